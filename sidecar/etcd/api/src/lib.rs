@@ -8,6 +8,7 @@
     reason = "generated code"
 )]
 
+mod codec;
 /// Requests, responses, clients and services.
 pub mod etcdserverpb;
 /// Keys and events.
