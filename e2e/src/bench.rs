@@ -63,9 +63,15 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// Baseline divided by `ours`: how many times faster Mycelium is. Both values must be times.
+    /// Baseline divided by `ours`: how many times faster Mycelium is. If the bar is a maximum, `ours` divided by the baseline. Both
+    /// values must be times.
     pub fn ratio(&self) -> Option<f64> {
-        self.baseline.as_ref().map(|baseline| baseline.value / self.ours)
+        let baseline = self.baseline.as_ref()?.value;
+        Some(if self.has_maximum() { self.ours / baseline } else { baseline / self.ours })
+    }
+
+    fn has_maximum(&self) -> bool {
+        matches!(self.bar, Some((Good::Below, _)))
     }
 
     /// Whether the bar is met.
@@ -97,7 +103,8 @@ impl std::fmt::Display for Measured {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:<34} {:>10.2} {:<4}", self.name, self.ours, self.unit)?;
         if let (Some(baseline), Some(ratio)) = (&self.baseline, self.ratio()) {
-            write!(f, " {ratio:.1} times faster than {} ({:.2} {})", baseline.name, baseline.value, self.unit)?;
+            let relation = if self.has_maximum() { "as long as" } else { "faster than" };
+            write!(f, " {ratio:.2} times {relation} {} ({:.2} {})", baseline.name, baseline.value, self.unit)?;
         }
         if let Some((_, bar)) = self.bar {
             write!(f, " bar {bar} {}", if self.passes() { "ok" } else { "MISSED" })?;
@@ -214,6 +221,7 @@ mod tests {
         assert!(measured(2.0, Some(600.0), Some((Good::Above, 250.0))).passes());
         assert!(!measured(3.0, Some(600.0), Some((Good::Above, 250.0))).passes());
         assert!(measured(3.0, None, Some((Good::Below, 3.0))).passes());
+        assert!(measured(1.0, Some(2.0), Some((Good::Below, 0.5))).passes());
         assert!(!measured(3.1, None, Some((Good::Below, 3.0))).passes());
         assert!(measured(1e9, None, None).passes());
     }

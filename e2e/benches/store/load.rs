@@ -28,16 +28,16 @@ pub(crate) const RATIOS: [&str; 5] = [
 pub(crate) const MANY_KEYS: [&str; 2] = ["store_rss_mb", "store_start_100k_s"];
 
 /// Arguments of the load generator for each ratio, the line of its report with the result, and the bar. `key` has a value.
-const LOADS: [(&str, &str, f64); 5] = [
+const LOADS: [(&str, &str, (Good, f64)); 5] = [
     (
         "--clients=64 --conns=6 put --val-size=256 --key-size=16 --key-space-size=10000 --total=8000",
         "Requests/sec:",
-        1.5,
+        (Good::Above, 1.5),
     ),
-    ("put --val-size=256 --key-size=16 --key-space-size=10000 --total=1000", "Average:", 1.0),
-    ("--clients=64 --conns=6 range key --total=16000", "Requests/sec:", 1.5),
-    ("--clients=64 --conns=6 range key --consistency=s --total=32000", "Requests/sec:", 2.0),
-    ("--clients=6 --conns=6 watch-latency --streams=6 --val-size=256 --put-total=300", "99% in", 1.0),
+    ("put --val-size=256 --key-size=16 --key-space-size=10000 --total=1000", "Average:", (Good::Below, 1.0)),
+    ("--clients=64 --conns=6 range key --total=16000", "Requests/sec:", (Good::Above, 1.5)),
+    ("--clients=64 --conns=6 range key --consistency=s --total=32000", "Requests/sec:", (Good::Above, 2.0)),
+    ("--clients=6 --conns=6 watch-latency --streams=6 --val-size=256 --put-total=300", "99% in", (Good::Below, 1.0)),
 ];
 
 /// Number of runs of each load. The median counts.
@@ -69,7 +69,7 @@ pub(crate) fn ratios() -> anyhow::Result<Vec<Measured>> {
             }
             let [ours, etcd] = times.map(median);
             let baseline = Some(Baseline { name: "etcd 3.7.3", value: etcd });
-            results.push(Measured { name, unit: "ms", ours, baseline, bar: Some((Good::Above, bar)) });
+            results.push(Measured { name, unit: "ms", ours, baseline, bar: Some(bar) });
         }
         Ok(results)
     })

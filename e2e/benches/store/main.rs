@@ -1,7 +1,7 @@
 //! Measures the store of three sidecars on this machine, beside three members of etcd. etcd's own load generator sends the
 //! requests. `make bench` sets `MYCELIUM_DEVCHAIN` and `MYCELIUM_SIDECAR`, the paths of the programs.
 //!
-//! All ratios state how many times faster the store is than etcd. `KILLS=100` changes the number of killed leaders.
+//! Each ratio is our rate or latency over that of etcd. `KILLS=100` changes the number of killed leaders.
 
 mod failover;
 mod group;
