@@ -32,6 +32,8 @@ impl Early {
         let EntryPayload::Normal(proposal) = &entry.payload else { return };
         let (proposal, replica) = (proposal.clone(), self.replica.clone());
         let task = tokio::spawn(async move {
+            // The leader first sends the entry to its followers.
+            tokio::task::yield_now().await;
             let mut command = proposal.command()?;
             if let Command::Envelope(envelope) = &mut command
                 && let Some(signer) = replica.read_state(|state| state.signer(&envelope.hotkey))

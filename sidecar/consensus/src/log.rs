@@ -45,8 +45,8 @@ use crate::type_config::{Entry, LogId, TypeConfig, Vote};
 
 /// Size of new entries after which a snapshot replaces the log, in bytes. The volume also has the journal of the signer.
 const LOG_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Size of the latest entries that stay in memory. Followers that are online need no others.
-const CACHE_BYTES: usize = 4 * 1024 * 1024;
+/// Size of the latest entries that stay in memory. The largest entry fits, and followers that keep up need no others.
+const CACHE_BYTES: usize = 2 * 1024 * 1024;
 /// Size of a record of the kind [`Kind::End`], and maximum size of one of the kind [`Kind::Mark`].
 const END_BYTES: usize = 16;
 const MARK_BYTES_MAX: usize = 128;

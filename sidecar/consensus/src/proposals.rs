@@ -31,7 +31,8 @@ pub(crate) struct Proposal {
 impl From<&Command> for Proposal {
     fn from(command: &Command) -> Self {
         let command = postcard::to_stdvec(command).expect("postcard supports all commands, and a Vec can grow");
-        Self { id: 0, command: command.into() }
+        // The log counts the length of a command, and the vector can have twice that capacity.
+        Self { id: 0, command: command.into_boxed_slice().into() }
     }
 }
 

@@ -107,6 +107,9 @@ impl WriterTask {
         // The reason why commands that were not sent have to wait.
         let mut delay = RequestError::TimedOut;
         while !waiting.is_empty() || self.queue.recv_many(&mut waiting, COMMANDS_MAX).await > 0 {
+            // Commands that have arrived at the same time share an envelope.
+            tokio::task::yield_now().await;
+            waiting.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(COMMANDS_MAX - waiting.len()));
             // A caller whose time is over must not wait for another attempt.
             let timeout = self.group.timeout();
             for late in waiting.extract_if(.., |waiting| waiting.since.elapsed() > timeout) {

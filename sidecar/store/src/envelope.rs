@@ -70,9 +70,18 @@ pub struct Envelope {
     pub commands: Vec<keyspace::Command>,
     #[serde(with = "serde_bytes")]
     signature: Vec<u8>,
-    /// The key for which the signature is known to be valid.
+    /// The result of [`Self::verify`].
     #[serde(skip)]
-    verified: Option<Arc<Signer>>,
+    verified: Option<Box<Verified>>,
+}
+
+/// The digests of an envelope, and the key that has signed them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Verified {
+    signer: Arc<Signer>,
+    signature: Signature,
+    rest: Digest,
+    values: Tree,
 }
 
 impl Envelope {
@@ -91,22 +100,21 @@ impl Envelope {
 
     /// Verifies the signature before the envelope is applied, which then takes less time.
     pub fn verify(&mut self, signer: Arc<Signer>) {
-        let (rest, values) = digest(&mut self.commands);
-        if self.check(&signer, &rest, &values).is_ok() {
-            self.verified = Some(signer);
-        }
+        self.verified = self.check(signer).ok().map(Box::new);
     }
 
-    /// Whether the signature of these digests is valid.
-    fn check(&self, signer: &Arc<Signer>, rest: &Digest, values: &Tree) -> Result<(), EnvelopeError> {
-        if self.verified.as_ref().is_some_and(|verified| Arc::ptr_eq(verified, signer)) {
-            return Ok(());
+    /// Verifies the signature, unless [`Self::verify`] has done this with the same key.
+    fn check(&mut self, signer: Arc<Signer>) -> Result<Verified, EnvelopeError> {
+        if let Some(verified) = self.verified.take().filter(|verified| Arc::ptr_eq(&verified.signer, &signer)) {
+            return Ok(*verified);
         }
+        let (rest, values) = digest(&mut self.commands);
         let signature = Signature::from_slice(&self.signature).map_err(|_| EnvelopeError::Signature)?;
         let key = VerifyingKey::from_bytes(&signer.certificate.key).map_err(|_| EnvelopeError::UnknownKey)?;
-        let message = statement(&signer.group, &self.hotkey, self.sequence, rest, &values.root());
+        let message = statement(&signer.group, &self.hotkey, self.sequence, &rest, &values.root());
         // The key may be that of a later start.
-        key.verify_strict(&message, &signature).map_err(|_| EnvelopeError::Signature)
+        key.verify_strict(&message, &signature).map_err(|_| EnvelopeError::Signature)?;
+        Ok(Verified { signer, signature, rest, values })
     }
 }
 
@@ -198,14 +206,12 @@ impl ReplicatedState {
         let group = self.access.as_ref().and_then(|table| table.group.as_deref());
         let known = self.writers.get_mut(&envelope.hotkey).filter(|writer| Some(&*writer.signer.group) == group);
         let writer = known.ok_or(EnvelopeError::UnknownKey)?;
-        let (rest, values) = digest(&mut envelope.commands);
-        envelope.check(&writer.signer, &rest, &values)?;
+        let Verified { signer, signature, rest, values } = envelope.check(writer.signer.clone())?;
         if envelope.sequence <= writer.sequence {
             return Err(EnvelopeError::Repeated);
         }
         writer.sequence = envelope.sequence;
-        let signature = envelope.signature.as_slice().try_into().map_err(|_| EnvelopeError::Signature)?;
-        let seal = Seal { signer: writer.signer.clone(), sequence: envelope.sequence, rest, signature };
+        let seal = Seal { signer, sequence: envelope.sequence, rest, signature: signature.to_bytes() };
         let steps = values.into_steps(seal, &self.keyspace.proofs);
         let mut proofs = steps.iter().flat_map(|step| std::iter::repeat_n(step, WIDTH));
         for_each_put(&mut envelope.commands, &mut |put| put.proof = proofs.next().cloned());

@@ -97,6 +97,7 @@ fn step_digest(digests: &[Digest; WIDTH]) -> Digest {
 }
 
 /// The digests of an envelope. The first level has those of the values, and the last one has only the root.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Tree(Vec<Vec<Digest>>);
 
 impl Tree {
