@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn waits_double_up_to_a_bound_and_start_anew_after_a_success() {
+    async fn waits_double_up_to_a_bound_and_start_again_after_a_success() {
         let queue = Arc::new(Queue::default());
         queue.push("a".to_owned());
         let times = looks(queue, SECOND * 260, |count| async move {
