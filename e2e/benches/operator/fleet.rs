@@ -1,6 +1,6 @@
 //! The operator and its nodes: how fast it makes their objects, what it needs, and what it asks of the API server.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use e2e::bench::chain::{Chain, genesis, rss_mb};
 use e2e::bench::{Measured, free_ports, ms};
 use futures::{StreamExt as _, TryStreamExt as _};
-use k8s_openapi::api::core::v1::{Namespace, Pod, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, Secret};
 use kube::api::{Api, DynamicObject, ListParams, PostParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Client, ResourceExt as _};
@@ -72,6 +72,8 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
     server.wait_for_silence(OPERATOR, SILENCE, patience(SOME))?;
     results.push(below("operator_rss_2k_mb", "MB", rss_mb(operator.0.id())?, 64.0));
 
+    fleet.wait_for_equal_files().await?;
+    server.wait_for_silence(OPERATOR, SILENCE, patience(SOME))?;
     drop(operator);
     let mark = server.mark();
     let operator = Operator::start(&kubeconfig)?;
@@ -264,6 +266,20 @@ impl Fleet {
                 return Ok(());
             }
             ensure!(started.elapsed() < patience(wanted), "{found} of {wanted} pods exist");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Waits for the last writes for new validators: namespaces without validators get the Network's file up to 90 s later.
+    async fn wait_for_equal_files(&self) -> anyhow::Result<()> {
+        let (started, maps) = (Instant::now(), Api::<ConfigMap>::all(self.client.clone()));
+        loop {
+            let list = maps.list(&ListParams::default()).await?;
+            let files: BTreeSet<_> = list.into_iter().filter_map(|map| map.data?.remove("network.json")).collect();
+            if files.len() == 1 {
+                return Ok(());
+            }
+            ensure!(started.elapsed() < Duration::from_mins(2), "the namespaces have {} different files", files.len());
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }
