@@ -9,3 +9,4 @@ mod elections;
 mod forming;
 mod harness;
 mod recovery;
+mod schedules;
