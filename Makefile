@@ -115,10 +115,11 @@ unit: build wheel ## Run the tests that need no cluster
 SIMULATE := cargo test --quiet --profile $(PROFILE) --workspace --lib -- --exact --nocapture
 
 .PHONY: simulate
-simulate: ## Simulate sidecars with one key, their submissions, and the whole operator under faults (SEEDS=1000, SEED=n repeats one)
+simulate: ## Simulate sidecars with one key, their submissions, the whole operator, and groups under faults (SEEDS=1000, SEED=n repeats one)
 	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) signer::simulation::schedules_of_two_sidecars_with_one_key_never_sign_twice_and_always_sign_again
 	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) signer::simulation::submissions::schedules_of_submissions_include_each_request_once_or_report_that_it_failed
 	@SEEDS=$(or $(SEEDS),1000) $(SIMULATE) simulation::fleets_converge_to_the_same_state_whatever_happens
+	@SEEDS=$(or $(SEEDS),100) cargo test --quiet --profile $(PROFILE) --workspace --test cluster -- --nocapture schedules::
 
 .PHONY: seeds
 seeds: ## Let random events happen on the running local cluster, and check that everything is as before (SEEDS=20, SEED=n repeats one)
@@ -141,7 +142,7 @@ python-versions: wheel free-threaded-wheel $(PYTHONS:%=$(TOOLS)/%/bin/python) ##
 	@QUICK=$(QUICK) .ci/test pythons $(PYTHONS:%=$(TOOLS)/%/bin/python)
 
 .PHONY: judge
-judge: build ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|roles|outside|update, BEFORE=older sidecar for update)
+judge: build ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|update, BEFORE=older sidecar for update)
 	@MYCELIUM_SIDECAR_BEFORE=$(BEFORE) e2e/judges/run.py $(if $(ONLY),--only $(ONLY))
 
 .PHONY: e2e

@@ -9,6 +9,7 @@
     group          does the same with three and five validators, and with three etcds, while their leader is killed,
                    frozen, cut off and stopped, and while a disk is full
     perf           runs `etcdctl check perf` on three validators
+    scans          sends many reads of large ranges to the leader, which must keep its term and accept writes
     roles          takes the stake of a validator away, and checks that its rights end
     outside        uses the store from the pod of a miner and by hand, and kills the validator that the miner uses
     update         updates three validators one after the other, and checks the history. `MYCELIUM_SIDECAR_BEFORE` is
@@ -39,6 +40,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -153,7 +155,7 @@ def main() -> int:
     """Runs the command line."""
     judges: dict[str, Callable[[Totals], None]] = {"etcdctl": etcdctl, "access": access, "etcd-client": etcd_client}
     judges |= {"history": history, "planted": planted, "group": group}
-    judges |= {"perf": perf, "roles": roles, "outside": outside}
+    judges |= {"perf": perf, "scans": scans, "roles": roles, "outside": outside}
     judges |= {"update": update} if BEFORE else {}
     parser = argparse.ArgumentParser(description="Judge the store with etcd's own programs.")
     parser.add_argument("--only", nargs="+", choices=judges, default=list(judges), help="run some of the judges")
@@ -665,6 +667,26 @@ def perf(totals: Totals) -> None:
         words = [judges(), "etcdctl", "--endpoints", urls, "check", "perf", "--load=s"]
         done = subprocess.run(words, capture_output=True, text=True, check=False)  # noqa: S603
         totals.add("check perf", None if done.returncode == 0 and "PASS" in done.stdout else done.stdout + done.stderr)
+
+
+def scans(totals: Totals) -> None:
+    """Reads 100,000 keys a thousand times at once, and writes meanwhile."""
+    with validators() as running:
+        url = until("group of three validators", lambda: leader(",".join(running), len(running)))
+
+        def term() -> int:
+            return int(json.loads(call(url, "get", "a", "--write-out=json").stdout)["header"]["raft_term"])
+
+        load = [judges(), "benchmark", "--endpoints", url, "--clients=1000"]
+        run([*load, "put", "--sequential-keys", "--key-space-size=100000", "--total=100000"], "write keys")
+        before, errors = term(), ""
+        with ThreadPoolExecutor() as threads:
+            reads = threads.submit(run, [*load, "range", "\x01", "\U0010ffff", "--limit=1", "--total=1000"], "read")
+            while not reads.done():
+                errors += call(url, "put", "a", "1").stderr
+        totals.add("scans: reads succeed", reads.result().partition("Error distribution")[2] or None)
+        totals.add("scans: writes succeed", errors or None)
+        totals.add("scans: the leader stays", None if term() == before else "there was an election")
 
 
 @contextlib.contextmanager

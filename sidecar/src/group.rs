@@ -2,6 +2,9 @@
 //! containers of the pod.
 //!
 //! Starts when the network file contains a group, which can be long after the start of the sidecar.
+//!
+//! The group has a thread of its own. A write passes through a dozen short tasks, and on several threads, waking the next thread costs
+//! more than the task. Load on the store also cannot delay the signer or the health checks, which use the shared threads.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +21,7 @@ use sidecar_util::config::{GroupConfig, Member, NetworkConfig};
 use sidecar_util::http::GroupStatus;
 use sidecar_util::{Hotkey, Sign, SignError};
 use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
@@ -112,6 +116,22 @@ pub(crate) struct GroupParts {
 /// A fault of the group is reported in the status, and the member starts again. It never stops the sidecar, because signer and
 /// API do not need the group.
 pub(crate) async fn run(app: Arc<App>, parts: GroupParts, stop: CancellationToken) -> anyhow::Result<()> {
+    let shared = Handle::current();
+    // The shared runtime waits for the thread before it ends, also after a panic.
+    let _stop_thread = stop.clone().drop_guard();
+    let thread = tokio::task::spawn_blocking(move || {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(run_with_retries(app, parts, shared, stop))
+    });
+    thread.await?
+}
+
+async fn run_with_retries(
+    app: Arc<App>,
+    parts: GroupParts,
+    shared: Handle,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
     let mut networks = app.file.network.clone();
     let listener = parts.listener.into_std().context("--peer-listen")?;
     while let Some(Ok(group)) = stop.run_until_cancelled(named_group(&mut networks)).await {
@@ -121,6 +141,7 @@ pub(crate) async fn run(app: Arc<App>, parts: GroupParts, stop: CancellationToke
             listener: &listener,
             store_socket: &parts.store_socket,
             state: &parts.member,
+            shared: &shared,
         };
         let Err(error) = run.take_part(&app, group.clone(), &mut networks, &stop).await else { continue };
         error!(error = format!("{error:#}"), "this validator does not take part in the group: will retry");
@@ -138,6 +159,8 @@ struct Run<'a> {
     listener: &'a std::net::TcpListener,
     store_socket: &'a Path,
     state: &'a watch::Sender<GroupMember>,
+    /// The runtime of the rest of the sidecar.
+    shared: &'a Handle,
 }
 
 impl Run<'_> {
@@ -178,7 +201,8 @@ impl Run<'_> {
         let handler = Arc::new(Service { peers: peers.clone(), consensus: consensus.clone() });
         let settings = settings(self.key, Vec::new(), Clients::Outside);
         let outside = Arc::new(StoreMember::of_group(settings, consensus.clone()));
-        let serving = peer_rpc::serve(listener, tls.clone(), handler, outside.clone(), serving_stop.clone());
+        let serving =
+            peer_rpc::serve(listener, tls.clone(), handler, outside.clone(), self.shared.clone(), serving_stop.clone());
         let mut serving = tokio::spawn(serving);
         let probing = tokio::spawn(peers.clone().probe(followed, serving_stop.clone()));
 
@@ -186,7 +210,7 @@ impl Run<'_> {
             () = stop.cancelled() => Ok(()),
             cause = consensus.stopped() => Err(anyhow::anyhow!(cause).context("the member of the Raft group has stopped")),
             served = &mut serving => Err(cause(served).context("the peer service has ended")),
-            served = &mut store.serving => Err(cause(served).context("the store has ended")),
+            served = &mut store.serving => Err(cause(served.map(Ok)).context("the store has ended")),
             () = follow(networks, &group, &peers) => Ok(()),
             never = tls.keep_valid() => match never {},
         };
@@ -222,7 +246,7 @@ fn settings(key: &Arc<dyn Sign>, client_urls: Vec<String>, clients: Clients) -> 
 struct Store<'a> {
     socket: &'a Path,
     member: Arc<StoreMember>,
-    serving: JoinHandle<anyhow::Result<()>>,
+    serving: JoinHandle<()>,
 }
 
 impl<'a> Store<'a> {
@@ -231,8 +255,7 @@ impl<'a> Store<'a> {
         let clients = Clients::Hotkey(consensus.writer(key.clone()));
         let settings = settings(key, vec![format!("unix://{}", socket.display())], clients);
         let member = Arc::new(StoreMember::of_group(settings, consensus.clone()));
-        let served = member.clone();
-        let serving = tokio::spawn(async move { Ok(sidecar_etcd::serve(incoming, served).await?) });
+        let serving = tokio::spawn(sidecar_etcd::serve(incoming, member.clone()));
         Ok(Self { socket, member, serving })
     }
 

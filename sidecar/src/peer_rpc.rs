@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{TryStreamExt as _, stream};
+use futures::{FutureExt as _, TryStreamExt as _, stream};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -27,11 +27,13 @@ use sidecar_util::config::Member;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter, split};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, server};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
 use tower::Service as _;
@@ -78,6 +80,8 @@ pub(crate) trait PeerHandler: Send + Sync + 'static {
 
 /// Serves the other members, and the clients of the store, until `stop`.
 ///
+/// Everybody can connect. So handshakes and clients use the runtime `shared`, where they do not delay the messages of members.
+///
 /// # Errors
 /// The TLS configuration is invalid.
 pub(crate) async fn serve(
@@ -85,28 +89,24 @@ pub(crate) async fn serve(
     tls: PeerTls,
     handler: Arc<dyn PeerHandler>,
     store: Arc<Store>,
+    shared: Handle,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let acceptor = Acceptor { members: Arc::new(tls.server()?), clients: Arc::new(tls.store_server()?), tls };
     let (outside, clients) = mpsc::channel(1);
-    let accepting_clients = accept(
-        ReceiverStream::new(clients).map(Ok),
-        STORE_LIMITS,
-        &stop,
-        |_| {},
-        |client: StoreClient, _, _| client.serve(store.clone(), stop.clone()),
-    );
     let (known, stopping) = (store.clone(), stop.clone());
+    let accepting_clients = AbortOnDropHandle::new(shared.spawn(serve_clients(clients, store, stop.clone())));
     let accepting = accept(
         TcpListenerStream::new(listener),
         LIMITS,
         &stop,
         |_| {},
         move |stream, client, place| {
-            let (acceptor, handler, outside) = (acceptor.clone(), handler.clone(), outside.clone());
+            let securing = AbortOnDropHandle::new(shared.spawn(acceptor.clone().secure(stream)));
+            let (handler, outside) = (handler.clone(), outside.clone());
             let (known, stopping) = (known.clone(), stopping.clone());
             async move {
-                match acceptor.secure(stream).await {
+                match securing.await.map_err(io::Error::other).flatten() {
                     Ok(Secured { stream, hotkey, is_member: true }) => {
                         // Connections of members never make room for others.
                         let _turn = Turn::new(place);
@@ -124,8 +124,14 @@ pub(crate) async fn serve(
             }
         },
     );
-    tokio::join!(accepting, accepting_clients);
+    tokio::try_join!(accepting.map(Ok), accepting_clients)?;
     Ok(())
+}
+
+/// Serves the store to clients outside the group until `stop`.
+async fn serve_clients(clients: mpsc::Receiver<StoreClient>, store: Arc<Store>, stop: CancellationToken) {
+    let serve = |client: StoreClient, _, _| client.serve(store.clone(), stop.clone());
+    accept(ReceiverStream::new(clients).map(Ok), STORE_LIMITS, &stop, |_| {}, serve).await;
 }
 
 /// Checks the certificates of new connections.
@@ -145,7 +151,7 @@ struct Secured {
 }
 
 impl Acceptor {
-    async fn secure(&self, stream: TcpStream) -> io::Result<Secured> {
+    async fn secure(self, stream: TcpStream) -> io::Result<Secured> {
         prepare(&stream)?;
         tokio::time::timeout(FIRST_BYTES_DEADLINE, stream.readable()).await??;
         let handshake = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
@@ -504,7 +510,7 @@ mod tests {
                 quota_bytes: 0,
                 clients: Clients::Outside,
             }));
-            let task = tokio::spawn(serve(listener, tls(id), echo.clone(), store, stop.clone()));
+            let task = tokio::spawn(serve(listener, tls(id), echo.clone(), store, Handle::current(), stop.clone()));
             Self { member, echo, stop, task }
         }
 

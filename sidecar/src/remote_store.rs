@@ -119,7 +119,7 @@ where
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        served = sidecar_etcd::forward(incoming, Remote { group, key, members: all }, stop.clone()) => Ok(served?),
+        () = sidecar_etcd::forward(incoming, Remote { group, key, members: all }, stop.clone()) => Ok(()),
         () = follow => Ok(()),
         never = tls.keep_valid() => match never {},
     }

@@ -73,7 +73,7 @@ pub(crate) async fn run(args: &StoreArgs) -> anyhow::Result<()> {
     match &args.listen {
         StoreAddress::Socket(path) => {
             let incoming = UnixListenerStream::new(bind_socket("--listen", path)?);
-            serve(incoming, start(args, &args.listen, clients, signals)).await?;
+            serve(incoming, start(args, &args.listen, clients, signals)).await;
             std::fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))?;
         }
         StoreAddress::Tcp(address) => {
@@ -82,7 +82,7 @@ pub(crate) async fn run(args: &StoreArgs) -> anyhow::Result<()> {
             let address = StoreAddress::Tcp(incoming.local_addr()?);
             // Otherwise the kernel delays small responses by 40 ms.
             let incoming = incoming.with_nodelay(Some(true));
-            serve(incoming, start(args, &address, clients, signals)).await?;
+            serve(incoming, start(args, &address, clients, signals)).await;
         }
     }
     info!("store stopped");

@@ -116,9 +116,10 @@ impl Maintenance for Api {
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
         let caller = self.caller(request.metadata()).await?;
-        let read = self.read_as(&caller, &[all(Access::Read)], |keyspace| {
-            (keyspace.revision(), keyspace.hash(request.get_ref().revision))
-        })?;
+        let uses = [all(Access::Read)];
+        self.admit_scan(&caller, &uses).await?;
+        let read =
+            self.read_as(&caller, &uses, |keyspace| (keyspace.revision(), keyspace.hash(request.get_ref().revision)))?;
         let Hash { hash, compacted, revision } = read.1.map_err(rejection)?;
         let header = Some(self.0.header(read.0));
         Ok(Response::new(HashKvResponse { header, hash, compact_revision: compacted, hash_revision: revision }))

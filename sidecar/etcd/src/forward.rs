@@ -31,16 +31,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
-use tonic::transport::server::Connected;
-use tonic::transport::{Channel, Server};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming, client, server};
 
 use crate::change::{Change, check_size};
 use crate::convert::rejection;
+use crate::listener::listen;
 use crate::member::{cluster_id, failure};
 use crate::outside::SUBMIT;
 use crate::raw::RawCodec;
-use crate::server::{GRACE, KEEP_ALIVE, MESSAGE_BYTES_MAX, STREAMS_MAX, WATCH, needs_leader};
+use crate::server::{KEEP_ALIVE, MESSAGE_BYTES_MAX, WATCH, needs_leader};
 
 /// Time for a request with all members together. They may have to elect a leader first.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -69,35 +69,18 @@ pub struct Remote {
 }
 
 /// Offers the store of a group to the clients of a listener until `stop`, and finishes open calls.
-///
-/// # Errors
-/// The listener has failed.
-pub async fn forward<S>(
-    incoming: impl Stream<Item = io::Result<S>>,
-    remote: Remote,
-    stop: CancellationToken,
-) -> Result<(), tonic::transport::Error>
+pub async fn forward<S>(incoming: impl Stream<Item = io::Result<S>>, remote: Remote, stop: CancellationToken)
 where
-    S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let Remote { group, key, members } = remote;
     let members = Arc::new(Members { all: members, turn: AtomicUsize::new(rand::random::<u16>().into()) });
     let cluster_id = cluster_id(&group);
     let (writer, sending) = Writer::new(Arc::new(RemoteGroup { id: group, members: members.clone() }), key);
     let forwarder = Forwarder { members, writer, cluster_id, stopping: stop.clone() };
-    let serving = Server::builder().max_concurrent_streams(STREAMS_MAX).serve_with_incoming_shutdown(
-        forwarder,
-        incoming,
-        stop.cancelled(),
-    );
-    let late = async {
-        stop.cancelled().await;
-        sleep(GRACE).await;
-    };
     tokio::select! {
-        served = serving => served,
-        () = late => Ok(()),
-        () = sending => Ok(()),
+        () = listen(incoming, forwarder, &stop) => {}
+        () = sending => {}
     }
 }
 

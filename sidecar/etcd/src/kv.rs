@@ -11,15 +11,11 @@ use sidecar_store::access::{Access, Use};
 use sidecar_store::keyspace::{Command, Keyspace, Output, Reply};
 use tonic::{Request, Response, Status};
 
-use crate::auth::Caller;
 use crate::change::{Change, check_size};
 use crate::convert::{self, rejection};
 use crate::parts::{PART_BYTES, RangeParts};
 use crate::room::{self, Place};
 use crate::server::Api;
-
-/// A read of this number of keys counts as another request, if the caller is outside the group.
-const KEYS_PER_STEP: usize = 1000;
 
 #[tonic::async_trait]
 impl Kv for Api {
@@ -82,6 +78,7 @@ impl Api {
         if !is_serializable {
             self.0.confirm_read().await?;
         }
+        self.admit_scan(&caller, &uses).await?;
         let read = |keyspace: &Keyspace| keyspace.range(&range).map_err(rejection);
         let small = self.read_as(&caller, &uses, |keyspace| {
             let bytes = keyspace.read_bytes(&range);
@@ -92,23 +89,13 @@ impl Api {
             Err(bytes) => {
                 self.reserve(&place, bytes, bytes.min(PART_BYTES)).await?;
                 if bytes > PART_BYTES {
-                    let parts = RangeParts::new(&self.0, &range)?;
-                    self.count_keys(&caller, parts.keys());
-                    return Ok(Read::Parts(parts));
+                    return RangeParts::new(&self.0, &range).map(Read::Parts);
                 }
                 self.read_as(&caller, &uses, read)??
             }
         };
-        self.count_keys(&caller, output.count);
         let header = self.0.header(output.revision);
         Ok(Read::Whole(convert::range_response(output, header)))
-    }
-
-    /// Counts the keys in the range of a read, if the caller is outside the group.
-    fn count_keys(&self, caller: &Caller, count: i64) {
-        if self.1.is_some() {
-            self.count_steps(caller, 1 + usize::try_from(count).unwrap_or_default() / KEYS_PER_STEP);
-        }
     }
 
     /// Executes a command if the caller has the rights.
@@ -117,12 +104,13 @@ impl Api {
         let mut request = request.into_inner();
         check_size(&request)?;
         let command = request.take_command()?;
-        let uses = if caller.is_some() { command.uses() } else { Vec::new() };
+        let uses = command.uses();
         self.count_steps(&caller, uses.len());
         let reply = match command {
             // It needs no log entry.
             Command::Execute(transaction) if transaction.is_read_only() => {
                 self.0.confirm_read().await?;
+                self.admit_scan(&caller, &uses).await?;
                 let bytes = self.0.read(|keyspace| keyspace.output_bytes(&transaction));
                 self.reserve(&place, bytes, bytes).await?;
                 self.read_as(&caller, &uses, |keyspace| {
@@ -136,6 +124,7 @@ impl Api {
                     self.0.check_space()?;
                 }
                 if let Command::Execute(transaction) = &command {
+                    self.admit_scan(&caller, &uses).await?;
                     let bytes = self.0.read(|keyspace| keyspace.output_bytes(transaction));
                     self.reserve(&place, bytes, bytes).await?;
                 }

@@ -13,6 +13,7 @@ mod convert;
 mod forward;
 mod kv;
 mod lease;
+mod listener;
 mod member;
 mod memory;
 mod outside;
@@ -21,6 +22,7 @@ mod rates;
 mod raw;
 mod restore;
 mod room;
+mod scans;
 mod server;
 mod watch;
 

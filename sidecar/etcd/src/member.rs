@@ -55,6 +55,8 @@ pub struct Member {
     pub(crate) memory: Arc<Memory>,
     /// Memory for the large messages of all other clients.
     pub(crate) room: Room,
+    /// The queue of requests that visit many keys.
+    pub(crate) scans: tokio::sync::Mutex<()>,
     /// Ends the watches and keep-alives, which would otherwise never end.
     pub(crate) stopping: CancellationToken,
 }
@@ -110,6 +112,7 @@ impl Member {
             rates: Rates::default(),
             memory: Arc::default(),
             room: Room::default(),
+            scans: tokio::sync::Mutex::default(),
             stopping: CancellationToken::new(),
         }
     }

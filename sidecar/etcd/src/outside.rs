@@ -92,7 +92,9 @@ impl Api {
         let signed =
             OutsideRequest::decode(request.get_ref()).map_err(|error| Status::invalid_argument(error.to_string()))?;
         if let OutsideRequest::Submit(Command::Envelope(envelope)) = &signed {
-            self.count_steps(&caller, envelope.commands.iter().map(|command| command.uses().len()).sum());
+            let uses: Vec<_> = envelope.commands.iter().flat_map(keyspace::Command::uses).collect();
+            self.count_steps(&caller, uses.len());
+            self.admit_scan(&caller, &uses).await?;
             if envelope.commands.iter().any(keyspace::Command::adds_data) {
                 self.0.check_space()?;
             }

@@ -39,11 +39,6 @@ impl RangeParts {
         Ok(Self { member: member.clone(), _hold: hold, reader, end: Some(end) })
     }
 
-    /// Number of keys in the range.
-    pub(crate) fn keys(&self) -> i64 {
-        self.reader.output.count
-    }
-
     /// All parts as one message: the fields of a message can come in any order, and repeatedly.
     pub(crate) async fn into_message(self) -> Result<LargeMessage, Status> {
         let sizes = self.clone().map(|part| part.map(|part| part.encoded_len()));

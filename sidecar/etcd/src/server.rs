@@ -21,10 +21,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::server::Grpc;
-use tonic::transport::Server;
-use tonic::transport::server::Connected;
 use tower::Service;
 
+use crate::listener::listen;
 use crate::member::Member;
 use crate::outside::{Outsider, SUBMIT};
 use crate::parts::LargeMessage;
@@ -37,44 +36,20 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Maximum size of a message about watches or leases. Clients can have many streams of them.
 const STREAM_MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// Maximum number of calls of a connection that are open at the same time. Some clients use one stream for each watch.
-pub(crate) const STREAMS_MAX: u32 = 65_536;
-
-/// Size of the data that a client sends before the store reads its request. Each connection of the pod can use this memory.
-const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
-
 /// Time after which a request appears in the log.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// Metadata of a denied request: the role of the caller.
 pub(crate) const ROLE: &str = "role";
 
-/// Time to finish open calls after [`Member::stop`].
-pub(crate) const GRACE: Duration = Duration::from_secs(5);
-
 /// Serves the store to the clients of a listener until [`Member::stop`], and finishes open calls.
-///
-/// # Errors
-/// The listener has failed.
-pub async fn serve<S>(
-    incoming: impl Stream<Item = io::Result<S>>,
-    member: Arc<Member>,
-) -> Result<(), tonic::transport::Error>
+pub async fn serve<S>(incoming: impl Stream<Item = io::Result<S>>, member: Arc<Member>)
 where
-    S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let stopping = member.stopping.clone();
-    let builder = Server::builder().max_concurrent_streams(STREAMS_MAX).initial_stream_window_size(STREAM_WINDOW_BYTES);
-    let serving =
-        builder.serve_with_incoming_shutdown(Services::new(Api(member.clone(), None)), incoming, stopping.cancelled());
-    let late = async {
-        member.stopping.cancelled().await;
-        tokio::time::sleep(GRACE).await;
-    };
     tokio::select! {
-        served = serving => served,
-        () = late => Ok(()),
-        () = member.expire_leases() => Ok(()),
+        () = listen(incoming, Services::new(Api(member.clone(), None)), &member.stopping) => {}
+        () = member.expire_leases() => {}
     }
 }
 
@@ -130,25 +105,22 @@ impl Service<Request<Body>> for Services {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (path, api) = (request.uri().path(), self.api.clone());
-        let is_stream = [WATCH, KEEP_ALIVE].contains(&path);
-        let service = path.split('/').nth(1).map(ToOwned::to_owned);
-        let (call, start) = (path.to_owned(), Instant::now());
-        let is_signed = path == SUBMIT;
+        let (uri, api, start) = (request.uri().clone(), self.api.clone(), Instant::now());
+        let is_stream = [WATCH, KEEP_ALIVE].contains(&uri.path());
         let place = Place::default();
         let mut request = request.map(|body| match &api.1 {
             None if !is_stream => api.0.room.request(body, place.clone()),
             _ => api.counted(body, !is_stream),
         });
         request.extensions_mut().insert(place.clone());
-        let answer = match service.as_deref() {
+        let answer = match uri.path().split('/').nth(1) {
             Some("etcdserverpb.KV") => self.kv.call(request),
             Some("etcdserverpb.Watch") => self.watch.call(request),
             Some("etcdserverpb.Lease") => self.lease.call(request),
             Some("etcdserverpb.Cluster") => self.cluster.call(request),
             Some("etcdserverpb.Maintenance") => self.maintenance.call(request),
             Some("etcdserverpb.Auth") => self.auth.call(request),
-            _ if is_signed => {
+            _ if uri.path() == SUBMIT => {
                 let api = api.clone();
                 Box::pin(async move {
                     let api = &api;
@@ -162,7 +134,11 @@ impl Service<Request<Body>> for Services {
         Box::pin(async move {
             let mut response = answer.await?;
             if !is_stream && start.elapsed() >= SLOW {
-                tracing::warn!(call, duration_ms = start.elapsed().as_millis(), "slow request to the store");
+                tracing::warn!(
+                    call = uri.path(),
+                    duration_ms = start.elapsed().as_millis(),
+                    "slow request to the store"
+                );
             }
             let role = response.headers().get(ROLE).and_then(|role| role.to_str().ok());
             if let Some(role) = StoreRole::ALL.into_iter().find(|known| Some(known.name()) == role) {

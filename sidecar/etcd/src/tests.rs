@@ -434,3 +434,27 @@ async fn snapshot_is_restored_into_an_empty_store_only() {
     let refused = restore(&address, Cursor::new(file.clone())).await.unwrap_err();
     assert!(refused.code() == Code::FailedPrecondition && refused.message().contains("not empty"), "{refused}");
 }
+
+#[tokio::test]
+async fn transaction_that_would_block_the_store_is_refused() {
+    use sidecar_etcd_api::etcdserverpb::{RequestOp, TxnRequest, TxnResponse, request_op};
+
+    let client = Client::new(settings());
+    for number in 0..5000 {
+        client.put(&number.to_string(), "").await.unwrap();
+    }
+    let all = RangeRequest { key: vec![0], range_end: vec![0], count_only: true, ..RangeRequest::default() };
+    let scan = RequestOp { request: Some(request_op::Request::RequestRange(all)) };
+    let put = PutRequest { key: "0".into(), value: "new".into(), ..PutRequest::default() };
+    let put = RequestOp { request: Some(request_op::Request::RequestPut(put)) };
+    let execute = async |scans, put: Option<&RequestOp>| {
+        let success = std::iter::repeat_n(&scan, scans).chain(put).cloned().collect();
+        client.call::<_, TxnResponse>("/etcdserverpb.KV/Txn", TxnRequest { success, ..TxnRequest::default() }).await
+    };
+    for put in [None, Some(&put)] {
+        let refused = execute(101, put).await.unwrap_err();
+        assert!(refused.message().contains("more than 500000 keys"), "{refused}");
+        assert_eq!(client.get("0").await.unwrap().unwrap(), b"");
+        execute(100, put).await.unwrap();
+    }
+}

@@ -165,7 +165,19 @@ impl Keyspace {
     pub fn read_bytes(&self, request: &Range) -> u64 {
         let bytes =
             |(key, version): (&Key, &Version)| key.len() + if request.keys_only { 0 } else { version.value.len() };
-        wide(self.select(request).found.into_iter().map(bytes).sum())
+        if request.count_only {
+            0
+        } else if request.is_in_order() {
+            let matching = self.existing(&request.range, request.revision).filter(|entry| request.matches(entry.1));
+            wide(matching.take(request.keys_max()).map(bytes).sum())
+        } else {
+            wide(self.select(request).found.into_iter().map(bytes).sum())
+        }
+    }
+
+    /// Number of keys that reads of these ranges visit, at most `max`. Deleted keys count while they have a history.
+    pub fn visited_keys<'a>(&self, ranges: impl Iterator<Item = &'a KeyRange>, max: usize) -> usize {
+        ranges.flat_map(|range| self.keys.range::<[u8], _>(range.bounds())).take(max).count()
     }
 
     fn select(&self, request: &Range) -> Selection<'_> {
@@ -173,9 +185,8 @@ impl Keyspace {
         if request.count_only {
             return Selection { found: Vec::new(), more: false, count: count(existing.count()) };
         }
-        let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         // In the order of the map, no more than the keys that are returned have to be remembered.
-        let is_in_order = request.sort_target == SortTarget::Key && request.sort_order != SortOrder::Descend;
+        let (limit, is_in_order) = (request.keys_max(), request.is_in_order());
         let (mut found, mut matching, mut total) = (Vec::new(), 0, 0);
         for entry in &mut existing {
             total += 1;
@@ -235,6 +246,14 @@ struct Selection<'a> {
 }
 
 impl Range {
+    fn keys_max(&self) -> usize {
+        usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+    }
+
+    fn is_in_order(&self) -> bool {
+        self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
+    }
+
     fn matches(&self, version: &Version) -> bool {
         let is_within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
         is_within(version.mod_revision, self.min_mod_revision, self.max_mod_revision)
