@@ -147,10 +147,10 @@ async fn write(consensus: &Consensus, member: u8, history: &Mutex<History>) {
     loop {
         sleep(PAUSE).await;
         let number = {
-            let writes = &mut history.lock().writes;
+            let results = &mut history.lock().writes;
             // This result stays if the member stops.
-            writes.push(Err(RequestError::Stopped));
-            writes.len() - 1
+            results.push(Err(RequestError::Stopped));
+            results.len() - 1
         };
         let result = writer.execute(put(number.to_string(), "")).await.map(|reply| reply.unwrap().revision);
         let mut history = history.lock();
