@@ -190,9 +190,10 @@ fn validators_write_snapshots_to_a_claim_on_a_schedule() -> Result<()> {
     });
     schedule(&Value::Null)?;
     written?;
-    until_ready(&world)?;
+    // The deletion waits until the last pod with the claim is gone. The next pod has not started then.
     world.run(&["--namespace", NAMESPACE, "delete", "pvc/store-snapshots"])?;
     world.run(&["delete", "persistentvolume/store-snapshots"])?;
     let delete = "from mycelium.store import Store; Store(timeout=30).delete('shared/snapshots')";
-    world.run(&python("validator", "validator-val-1", delete, &[])).map(drop)
+    wait_until(PATIENCE, "the new pod", || world.run(&python("validator", "validator-val-1", delete, &[])))?;
+    until_ready(&world)
 }
