@@ -279,6 +279,16 @@ impl Consensus {
         if signer != Some(from) {
             return Err(RequestError::NotSigned);
         }
+        if let Command::Envelope(envelope) = &command {
+            let check = || self.replica().read_state(|state| state.check_gap(envelope));
+            if check().is_err() {
+                // The previous envelope may have gone to another member.
+                self.confirm_read().await?;
+                if let Err(gap) = check() {
+                    return Ok(OutsideReply::Executed(Reply::Envelope(Err(gap))));
+                }
+            }
+        }
         Ok(OutsideReply::Executed(self.until_stopped(self.inner.execute(command)).await?))
     }
 

@@ -37,7 +37,8 @@ pub trait Group: Send + Sync + 'static {
     /// Generation of the last certificate of a hotkey, 0 if there is none.
     async fn generation(&self, hotkey: &Hotkey) -> Result<u64, RequestError>;
 
-    /// Executes a [`Command::Certify`] or [`Command::Envelope`].
+    /// Executes a [`Command::Certify`] or [`Command::Envelope`]. After [`RequestError::Denied`] and
+    /// [`RequestError::TooManyRequests`], an envelope must never take effect.
     async fn submit(&self, command: Command) -> Result<Reply, RequestError>;
 }
 
@@ -98,7 +99,10 @@ struct WriterTask {
 /// A key that the group knows.
 struct Session {
     key: SigningKey,
-    sequence: u64,
+    /// Number of the next envelope.
+    next: u64,
+    /// Whether an envelope with this number may have taken effect, or still can.
+    is_in_doubt: bool,
 }
 
 impl WriterTask {
@@ -148,19 +152,41 @@ impl WriterTask {
         commands: Vec<keyspace::Command>,
     ) -> Result<Vec<KeysReply>, RequestError> {
         for _ in 0..KEYS_MAX {
-            let Session { key, sequence } = match session {
+            let current = match session {
                 Some(session) => session,
                 None => session.insert(self.certify().await?),
             };
-            *sequence += 1;
-            let envelope = Envelope::new(self.group.id(), self.key.hotkey(), key, *sequence, commands.clone());
-            match self.group.submit(Command::Envelope(envelope)).await? {
-                Reply::Envelope(Ok(replies)) => return Ok(replies),
-                Reply::Envelope(Err(EnvelopeError::Repeated)) => return Err(RequestError::TimedOut),
-                _ => *session = None,
+            if current.is_in_doubt {
+                // Either the last envelope has its number, or this empty one takes it. So there is no gap.
+                self.submit(current, Vec::new()).await?;
             }
+            if !current.is_in_doubt {
+                match self.submit(current, commands.clone()).await? {
+                    Reply::Envelope(Ok(replies)) => return Ok(replies),
+                    Reply::Envelope(Err(EnvelopeError::Repeated)) => return Err(RequestError::TimedOut),
+                    _ => {}
+                }
+            }
+            *session = None;
         }
         Err(RequestError::NotSigned)
+    }
+
+    /// Sends an envelope with the next number, and records whether the number is used.
+    async fn submit(&self, session: &mut Session, commands: Vec<keyspace::Command>) -> Result<Reply, RequestError> {
+        let envelope = Envelope::new(self.group.id(), self.key.hotkey(), &session.key, session.next, commands);
+        let reply = self.group.submit(Command::Envelope(envelope)).await;
+        match &reply {
+            Ok(Reply::Envelope(Ok(_) | Err(EnvelopeError::Repeated))) => {
+                (session.next, session.is_in_doubt) = (session.next + 1, false);
+            }
+            Ok(Reply::Envelope(Err(error))) => {
+                tracing::info!(%error, "the group refused an envelope: will use a new key");
+            }
+            Err(RequestError::Denied | RequestError::TooManyRequests) => {}
+            _ => session.is_in_doubt = true,
+        }
+        reply
     }
 
     /// Creates a key, and makes it valid in the group.
@@ -177,7 +203,7 @@ impl WriterTask {
             })?;
             let certificate = Certificate { hotkey, key: public, generation, signature: signature.to_vec() };
             if let Reply::Envelope(Ok(_)) = self.group.submit(Command::Certify(certificate)).await? {
-                return Ok(Session { key, sequence: 0 });
+                return Ok(Session { key, next: 1, is_in_doubt: false });
             }
             // The group has no rules yet, or another process has certified a key at the same time.
             sleep(self.group.timeout() / 10).await;

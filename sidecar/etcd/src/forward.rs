@@ -206,7 +206,15 @@ impl Group for RemoteGroup {
     }
 
     async fn submit(&self, command: LogCommand) -> Result<Reply, RequestError> {
-        match self.send(OutsideRequest::Submit(command)).await? {
+        let turn = || self.members.turn.load(Ordering::Relaxed);
+        let (first, is_envelope) = (turn(), matches!(command, LogCommand::Envelope(_)));
+        let reply = self.send(OutsideRequest::Submit(command)).await;
+        let is_executed = matches!(reply, Ok(OutsideReply::Executed(Reply::Envelope(Ok(_)))));
+        if is_envelope && !is_executed && turn() != first {
+            // The refusal of the last member proves nothing, because an earlier one may have accepted the envelope.
+            return Err(RequestError::TimedOut);
+        }
+        match reply? {
             OutsideReply::Executed(reply) => Ok(reply),
             OutsideReply::Generation(_) => Err(RequestError::Stopped),
         }

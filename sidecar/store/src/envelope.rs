@@ -3,7 +3,7 @@
 //! A hotkey signs once for each start of its sidecar: it certifies a key that exists only in the memory of this process. The key signs
 //! the envelopes. So writes need neither the time of a remote signer nor its permission for each message.
 //!
-//! Envelopes have increasing numbers. An envelope takes effect once, however often the log contains it. After a restart, the new key
+//! Envelopes have consecutive numbers. An envelope takes effect once, however often the log contains it. After a restart, the new key
 //! replaces the old one, and envelopes of the old key that are still on their way take no effect.
 //!
 //! The signature is over digests of keys and values, so that a part of an envelope can be proven later (see [`crate::proof`]).
@@ -46,17 +46,21 @@ impl Certificate {
 
     pub(crate) fn is_valid(&self, group: &str) -> bool {
         let Ok(signature) = <&[u8; 64]>::try_from(&*self.signature) else { return false };
-        let message = Self::statement(group, self.generation, &self.key);
-        let hotkey = self.hotkey.as_bytes();
-        let is_sr25519 = || {
-            let key = schnorrkel::PublicKey::from_bytes(hotkey).ok()?;
-            let signature = schnorrkel::Signature::from_bytes(signature).ok()?;
-            key.verify_simple(b"substrate", &message, &signature).ok()
-        };
-        // The strict variant rejects weak keys, for which anybody can create signatures.
-        let is_ed25519 = || VerifyingKey::from_bytes(hotkey).ok()?.verify_strict(&message, &signature.into()).ok();
-        is_sr25519().or_else(is_ed25519).is_some()
+        is_signed_by(&self.hotkey, &Self::statement(group, self.generation, &self.key), signature)
     }
+}
+
+/// Whether a hotkey has signed a message, with sr25519 or ed25519.
+pub(crate) fn is_signed_by(hotkey: &Hotkey, message: &[u8], signature: &[u8; 64]) -> bool {
+    let hotkey = hotkey.as_bytes();
+    let is_sr25519 = || {
+        let key = schnorrkel::PublicKey::from_bytes(hotkey).ok()?;
+        let signature = schnorrkel::Signature::from_bytes(signature).ok()?;
+        key.verify_simple(b"substrate", message, &signature).ok()
+    };
+    // The strict variant rejects weak keys, for which anybody can create signatures.
+    let is_ed25519 = || VerifyingKey::from_bytes(hotkey).ok()?.verify_strict(message, &signature.into()).ok();
+    is_sr25519().or_else(is_ed25519).is_some()
 }
 
 /// Commands of one caller with a signature.
@@ -64,7 +68,7 @@ impl Certificate {
 pub struct Envelope {
     /// The caller.
     pub hotkey: Hotkey,
-    /// Higher than in all previous envelopes of the same key.
+    /// Number of the envelope among those of the same key, from 1.
     pub sequence: u64,
     /// What the caller wants to change. Each command takes effect or fails on its own.
     pub commands: Vec<keyspace::Command>,
@@ -156,6 +160,8 @@ pub enum EnvelopeError {
     Signature,
     #[error("the envelope has already taken effect, or a later one has")]
     Repeated,
+    #[error("the envelope has the number {found}, and the next one is {next}: send the missing envelopes first")]
+    Gap { found: u64, next: u64 },
 }
 
 impl ReplicatedState {
@@ -177,6 +183,13 @@ impl ReplicatedState {
     /// Generation of the last certificate of a hotkey, 0 if there is none.
     pub fn generation(&self, hotkey: &Hotkey) -> u64 {
         self.writers.get(hotkey).map_or(0, |writer| writer.signer.certificate.generation)
+    }
+
+    /// Refuses an envelope that skips a number. Members check this before they propose the envelope of a client. `apply` does not,
+    /// because existing logs can contain gaps.
+    pub fn check_gap(&self, envelope: &Envelope) -> Result<(), EnvelopeError> {
+        let next = self.writers.get(&envelope.hotkey).map_or(0, |writer| writer.sequence).saturating_add(1);
+        if envelope.sequence > next { Err(EnvelopeError::Gap { found: envelope.sequence, next }) } else { Ok(()) }
     }
 
     pub(crate) fn certify(&mut self, certificate: Certificate) -> Result<(), EnvelopeError> {

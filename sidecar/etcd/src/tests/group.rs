@@ -1,21 +1,29 @@
 //! A store with three members, whose network the tests can cut.
 
+use std::convert::Infallible;
 use std::time::Instant;
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
-use sidecar_consensus::fake::{FakeKey, FakeNetwork};
-use sidecar_consensus::{Consensus, ConsensusConfig};
+use sidecar_consensus::fake::{self, FakeKey, FakeNetwork};
+use sidecar_consensus::{Consensus, ConsensusConfig, OutsideReply, OutsideRequest, RequestError, Writer};
 use sidecar_etcd_api::etcdserverpb::{MemberListRequest, MemberListResponse};
 use sidecar_store::access::{Observation, ObservedNeuron};
+use sidecar_store::envelope::{Certificate, Envelope, EnvelopeError};
+use sidecar_store::{Command, Reply};
 use sidecar_util::access::StoreRole;
 use sidecar_util::config::{GroupConfig, Member as Listed, TimingProfile};
 use sidecar_util::{Hotkey, Sign, Tao, Uid};
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
 use tonic::transport::Server;
+use tower::Service;
 
 use super::*;
+use crate::listener::listen;
+use crate::member::failure;
 use crate::{Remote, Services, forward};
 
 struct Group {
@@ -416,5 +424,149 @@ async fn rights_and_limits_outside_the_group_are_those_of_the_hotkey() {
     let flood = futures::future::join_all((0..200).map(|_| direct.get("shared/a"))).await;
     let refused: Vec<Code> = flood.into_iter().filter_map(Result::err).map(|error| error.code()).collect();
     assert!(refused.len() > 100 && refused.iter().all(|code| *code == Code::ResourceExhausted), "{refused:?}");
+    group.end().await;
+}
+
+/// A member as a client outside the group reaches it, on a network that loses messages.
+struct Lossy {
+    member: Consensus,
+    hotkey: Hotkey,
+    /// The error of the next command, and whether the command takes effect.
+    fault: Mutex<Option<(RequestError, bool)>>,
+    /// Commands that have not arrived.
+    delayed: Mutex<Vec<Command>>,
+}
+
+impl Lossy {
+    async fn new(group: &Group, key: &FakeKey) -> Arc<Self> {
+        observe_outsiders(group, key.hotkey(), hotkey(9));
+        let member = group.members[0].0.clone();
+        member.replica().until_chain_is_read().await;
+        Arc::new(Self { member, hotkey: key.hotkey(), fault: Mutex::default(), delayed: Mutex::default() })
+    }
+
+    async fn send(&self, command: Command) -> Reply {
+        match self.member.handle_outside(OutsideRequest::Submit(command), self.hotkey).await.unwrap() {
+            OutsideReply::Executed(reply) => reply,
+            OutsideReply::Generation(_) => panic!("the reply to another request"),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl sidecar_consensus::Group for Lossy {
+    fn id(&self) -> &str {
+        self.member.cluster_id()
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_mins(1)
+    }
+
+    async fn generation(&self, hotkey: &Hotkey) -> Result<u64, RequestError> {
+        Ok(self.member.replica().read_state(|state| state.generation(hotkey)))
+    }
+
+    async fn submit(&self, command: Command) -> Result<Reply, RequestError> {
+        let fault = self.fault.lock().take();
+        let Some((error, takes_effect)) = fault else { return Ok(self.send(command).await) };
+        if takes_effect {
+            self.send(command).await;
+        } else {
+            self.delayed.lock().push(command);
+        }
+        Err(error)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn envelope_that_skips_a_number_changes_nothing() {
+    let (group, key) = (Group::formed().await, FakeKey::new(8));
+    let (member, process) = (Lossy::new(&group, &key).await, ed25519_dalek::SigningKey::from_bytes(&[3; 32]));
+    let (hotkey, public) = (key.hotkey(), process.verifying_key().to_bytes());
+    let signature = key.sign(&Certificate::statement("test", 1, &public)).await.unwrap().to_vec();
+    member.send(Command::Certify(Certificate { hotkey, key: public, generation: 1, signature })).await;
+    let send = |number: u64| {
+        let commands = vec![fake::put("shared/a", number.to_string())];
+        member.send(Command::Envelope(Envelope::new("test", hotkey, &process, number, commands)))
+    };
+    assert_eq!(send(2).await, Reply::Envelope(Err(EnvelopeError::Gap { found: 2, next: 1 })));
+    assert_eq!(group.client(1).get("shared/a").await.unwrap(), None);
+    for number in [1, 2] {
+        send(number).await;
+    }
+    assert_eq!(group.client(1).get("shared/a").await.unwrap().unwrap(), b"2");
+    group.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn write_after_an_error_leaves_no_gap_and_is_not_overwritten_by_the_failed_one() {
+    let (group, key) = (Group::formed().await, FakeKey::new(8));
+    let member = Lossy::new(&group, &key).await;
+    let (writer, sending) = Writer::new(member.clone(), key.clone());
+    tokio::spawn(sending);
+    let put = |value| writer.execute(fake::put("shared/a", value));
+    let mut revision = put("first").await.unwrap().unwrap().revision;
+    let faults =
+        [(RequestError::TimedOut, false), (RequestError::TimedOut, true), (RequestError::TooManyRequests, false)];
+    for (error, takes_effect) in faults {
+        // The second fault hits the repair of the first one.
+        for _ in 0..2 {
+            *member.fault.lock() = Some((error, takes_effect));
+            assert_eq!(put("failed").await, Err(error));
+        }
+        revision += 1 + i64::from(takes_effect);
+        assert_eq!(put("next").await.unwrap().unwrap().revision, revision);
+        let delayed = std::mem::take(&mut *member.delayed.lock());
+        for late in delayed {
+            member.send(late).await;
+        }
+        assert_eq!(group.client(1).get("shared/a").await.unwrap().unwrap(), b"next");
+    }
+    let generation = member.member.replica().read_state(|state| state.generation(&key.hotkey()));
+    assert_eq!(generation, 1, "the hotkey signs only once");
+    group.end().await;
+}
+
+/// A connection to services in this process.
+fn channel_to<S>(services: S) -> Channel
+where
+    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible, Future: Send>,
+    S: Clone + Send + Sync + 'static,
+{
+    Endpoint::from_static("http://store").connect_with_connector_lazy(tower::service_fn(move |_| {
+        let ((client, server), services) = (tokio::io::duplex(64 * 1024), services.clone());
+        let incoming = futures::stream::iter([Ok(server)]).chain(futures::stream::pending());
+        tokio::spawn(async move { listen(incoming, services, &CancellationToken::new()).await });
+        async { Ok::<_, std::io::Error>(TokioIo::new(client)) }
+    }))
+}
+
+/// The first member, as clients outside the group see it.
+fn for_outside(group: &Group) -> Arc<Member> {
+    Arc::new(Member::of_group(Settings { clients: Clients::Outside, ..settings() }, group.members[0].0.clone()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn write_that_took_effect_is_never_reported_as_refused() {
+    let (group, key) = (Group::formed().await, FakeKey::new(8));
+    observe_outsiders(&group, key.hotkey(), hotkey(9));
+    let services = Services::for_hotkey(for_outside(&group), key.hotkey(), CancellationToken::new());
+    let errors = Arc::new(Mutex::new(Vec::<Status>::new()));
+    let next_errors = errors.clone();
+    let faulty = tower::service_fn(move |request| {
+        let (response, error) = (services.clone().call(request), next_errors.lock().pop());
+        response.map(|response| error.map_or(response, |error| Ok(error.into_http())))
+    });
+    let outside = Outside::new(&group, key.hotkey());
+    outside.members.send_replace(vec![(String::new(), channel_to(faulty))]);
+    let client = outside.client(&group, key);
+    client.put("shared/a", "1").await.unwrap();
+    // The response is lost, and the retry is refused.
+    *errors.lock() = vec![failure(RequestError::TooManyRequests), Status::unavailable("connection reset")];
+    assert_eq!(client.put("shared/a", "2").await.unwrap_err().message(), "etcdserver: request timed out");
+    assert_eq!(client.get("shared/a").await.unwrap().unwrap(), b"2");
+    client.put("shared/a", "3").await.unwrap();
+    assert_eq!(client.get("shared/a").await.unwrap().unwrap(), b"3");
     group.end().await;
 }
