@@ -14,13 +14,17 @@ use sidecar_store::envelope::{Certificate, Envelope, EnvelopeError};
 use sidecar_store::{Command, KeysReply, Reply, keyspace};
 use sidecar_util::{Hotkey, Sign};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::clients::RequestError;
 
 /// Maximum number of commands in an envelope, and size after which an envelope gets no more of them.
 pub(crate) const COMMANDS_MAX: usize = 256;
 const ENVELOPE_BYTES: usize = 1024 * 1024;
+
+/// Number of commands in an envelope from which the next one waits for more commands, and maximum time of this wait.
+const BUSY_COMMANDS: usize = 5;
+const GATHER_MAX: Duration = Duration::from_millis(2);
 
 /// Number of attempts to send an envelope. Another process with the same hotkey can replace the key.
 const KEYS_MAX: usize = 3;
@@ -131,10 +135,12 @@ impl WriterTask {
             }
             let (commands, callers): (Vec<_>, Vec<_>) =
                 batch.into_iter().map(|waiting| (waiting.command, waiting.caller)).unzip();
+            let start = Instant::now();
             match self.send(&mut session, commands).await {
                 Ok(replies) => {
                     delay = RequestError::TimedOut;
                     callers.into_iter().zip(replies).for_each(|(caller, reply)| drop(caller.send(Ok(reply))));
+                    self.gather(&mut waiting, count, start.elapsed()).await;
                 }
                 Err(error) => {
                     delay = error;
@@ -143,6 +149,22 @@ impl WriterTask {
                     }
                 }
             }
+        }
+    }
+
+    /// Waits briefly for the next commands of the callers that just got their replies (group commit). Otherwise, busy callers form two
+    /// halves that take turns, with twice as many signatures and flushes. `took` is the time of the last envelope.
+    async fn gather(&mut self, waiting: &mut Vec<Waiting>, replies: usize, took: Duration) {
+        // Timers have a resolution of a millisecond, so a fast group would wait too long.
+        if replies < BUSY_COMMANDS || took < GATHER_MAX {
+            return;
+        }
+        let expected = COMMANDS_MAX.min(waiting.len() + self.queue.len() + replies);
+        let deadline = Instant::now() + GATHER_MAX.min(took / 2);
+        while waiting.len() < expected
+            && let Ok(Some(next)) = timeout_at(deadline, self.queue.recv()).await
+        {
+            waiting.push(next);
         }
     }
 
@@ -209,5 +231,57 @@ impl WriterTask {
             sleep(self.group.timeout() / 10).await;
         }
         Err(RequestError::NotSigned)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sidecar_store::keyspace::KeyspaceError;
+
+    use super::*;
+    use crate::fake::{FakeKey, put};
+
+    const FLUSH: Duration = Duration::from_millis(10);
+
+    /// A group that needs the same time for each envelope.
+    struct Slow;
+
+    #[async_trait]
+    impl Group for Slow {
+        fn id(&self) -> &'static str {
+            "test"
+        }
+
+        fn timeout(&self) -> Duration {
+            Duration::from_mins(1)
+        }
+
+        async fn generation(&self, _: &Hotkey) -> Result<u64, RequestError> {
+            Ok(0)
+        }
+
+        async fn submit(&self, command: Command) -> Result<Reply, RequestError> {
+            sleep(FLUSH).await;
+            Ok(Reply::Envelope(Ok(vec![Err(KeyspaceError::NoSpace); command.keys().len()])))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_callers_wait_for_one_flush_like_a_single_caller() {
+        let (writer, sending) = Writer::new(Arc::new(Slow), FakeKey::new(1));
+        tokio::spawn(sending);
+        let time_of_last_put = async |caller| {
+            let mut start = Instant::now();
+            for pause_ms in [caller, 1, 1, 1, 1, 1] {
+                sleep(Duration::from_millis(pause_ms)).await;
+                start = Instant::now();
+                let _ = writer.execute(put("a", "")).await.unwrap();
+            }
+            start.elapsed()
+        };
+        for callers in [1, 20] {
+            let times = futures::future::join_all((0..callers).map(&time_of_last_put)).await;
+            assert!(times.iter().all(|time| *time <= FLUSH + GATHER_MAX), "{times:?}");
+        }
     }
 }
