@@ -142,7 +142,7 @@ python-versions: wheel free-threaded-wheel $(PYTHONS:%=$(TOOLS)/%/bin/python) ##
 	@QUICK=$(QUICK) .ci/test pythons $(PYTHONS:%=$(TOOLS)/%/bin/python)
 
 .PHONY: judge
-judge: build ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|update, BEFORE=older sidecar for update)
+judge: build ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|update, BEFORE=older sidecar for update)
 	@MYCELIUM_SIDECAR_BEFORE=$(BEFORE) e2e/judges/run.py $(if $(ONLY),--only $(ONLY))
 
 .PHONY: e2e

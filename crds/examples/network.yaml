@@ -37,6 +37,7 @@ spec:
     snapshots:
       intervalSeconds: 3600
       keep: 48
+    tlsSecret: store-tls
   sidecar:
     imagePullSecrets:
       - name: registry-credentials

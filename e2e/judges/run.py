@@ -12,6 +12,7 @@
     scans          sends many reads of large ranges to the leader, which must keep its term and accept writes
     roles          takes the stake of a validator away, and checks that its rights end
     outside        uses the store from the pod of a miner and by hand, and kills the validator that the miner uses
+    tokens         reads and watches with etcdctl and a token, over TLS with a certificate that is added and renewed
     update         updates three validators one after the other, and checks the history. `MYCELIUM_SIDECAR_BEFORE` is
                    the path of the older sidecar. Without it, this judge does not run.
 
@@ -155,7 +156,7 @@ def main() -> int:
     """Runs the command line."""
     judges: dict[str, Callable[[Totals], None]] = {"etcdctl": etcdctl, "access": access, "etcd-client": etcd_client}
     judges |= {"history": history, "planted": planted, "group": group}
-    judges |= {"perf": perf, "scans": scans, "roles": roles, "outside": outside}
+    judges |= {"perf": perf, "scans": scans, "roles": roles, "outside": outside, "tokens": tokens}
     judges |= {"update": update} if BEFORE else {}
     parser = argparse.ArgumentParser(description="Judge the store with etcd's own programs.")
     parser.add_argument("--only", nargs="+", choices=judges, default=list(judges), help="run some of the judges")
@@ -265,6 +266,7 @@ def validators(
     count: int = 3,
     disk: Path | None = None,
     settings: dict[str, Any] | None = None,
+    *more_flags: str,
     program: str | None = None,
 ) -> Iterator[dict[str, subprocess.Popen[bytes]]]:
     """Runs validators, which share one store. Returns their processes by the URL of the store.
@@ -285,6 +287,7 @@ def validators(
             members = [{"hotkey": ALL[other], "address": f"127.0.0.1:{port}"} for other, port in ports.items()]
             group["members"] = sorted(members, key=lambda member: member["hotkey"])
             flags = ["--kind=validator", f"--peer-listen=127.0.0.1:{peer}"]
+            flags += more_flags
             if disk and number == 1:
                 flags.append(f"--data-dir={disk}")
             url, process = sidecar(stack, Path(name) / str(number), number, network, *flags, program=program)
@@ -810,6 +813,49 @@ def outside(totals: Totals) -> None:
         reader.start()
         reader.join(START_TIMEOUT_S)
         totals.add("outside: the watch has each write once", None if seen == written else f"{seen}")
+
+
+def tokens(totals: Totals) -> None:
+    """Reads and watches with a token, over TLS with a certificate that is added and renewed."""
+    with contextlib.ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="judges-")))
+        chain = stack.enter_context(devchain({**dict.fromkeys(HOTKEYS.values(), 5000), MINER: 0}))
+        running = stack.enter_context(validators(None, 3, None, {"endpoints": [chain]}, f"--store-tls-dir={folder}"))
+        first, second, _ = running
+        until("write without a certificate", lambda: call(second, "put", "shared/a", "one").stdout)
+        network = json.loads((Path(first.removeprefix("unix://")).parent / "network.json").read_text())
+        urls = [f"https://localhost:{port(url, network)}" for url in running]
+        (folder / "hotkey").write_text("0x" + "04" * 32)
+        authority = f"--cacert={folder / 'tls.crt'}"
+
+        def token(group: str) -> str:
+            words = [str(SIDECAR), "store", "token", f"--group={group}", f"--hotkey-file={folder / 'hotkey'}"]
+            return run(words, "create a token").strip()
+
+        def expect(what: str, code: int, text: str, *words: str) -> None:
+            done = call(",".join(urls), authority, *words)
+            is_expected = done.returncode == code and text in done.stdout + done.stderr
+            totals.add(f"tokens: {what}", None if is_expected else f"{done}")
+
+        user, get = f"--user={MINER}:{token('judges')}", ("get", "shared/a")
+        for key in ("rsa:2048", "ec -pkeyopt ec_paramgen_curve:P-256"):
+            command = f"openssl req -x509 -nodes -newkey {key} -subj /CN=store -addext subjectAltName=DNS:localhost"
+            run([*command.split(), "-keyout", str(folder / "tls.key"), "-out", str(folder / "tls.crt")], "certify")
+            until("read with the new certificate", lambda: call(urls[0], authority, user, *get).stdout)
+        expect("a miner reads shared keys", 0, "one", user, *get)
+        expect("each validator accepts the token", 0, urls[2], user, "endpoint", "status")
+        expect("the role limits the token", 1, "permission denied", user, "get", "validators/a")
+        expect("a token does not write", 1, "store connect", user, "put", f"miners/{MINER}/a", "1")
+        expect("no token", 1, "user name is empty", *get)
+        expect("another group", 2, "authentication failed", f"--user={MINER}:{token('other')}", *get)
+        expect("another user", 2, "authentication failed", f"--user={HOTKEYS[1]}:{token('judges')}", *get)
+
+        words = [judges(), "etcdctl", "--endpoints", urls[0], authority, user, "watch", "shared/a", "--rev=1"]
+        background(stack, words, folder / "watch")
+        until("first event", lambda: "seen" if "\none\n" in (folder / "watch").read_text() else None)
+        restart(running, first, signal.SIGKILL)
+        until("write after the restart", lambda: call(second, "put", "shared/a", "two").stdout)
+        until("event after the restart", lambda: "seen" if "\ntwo\n" in (folder / "watch").read_text() else None)
 
 
 def update(totals: Totals) -> None:

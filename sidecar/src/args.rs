@@ -259,23 +259,46 @@ pub enum StoreCommand {
     /// The clients on this machine connect to --listen, and need neither a key nor a certificate. If a validator fails, another one
     /// takes over.
     Connect(ConnectArgs),
+    /// Print a token with which any etcd client can read the store of a group, with the rights of a hotkey
+    ///
+    /// The client uses the SS58 address of the hotkey as its user, and the token as its password. This command needs no network.
+    Token(TokenArgs),
 }
 
-/// Arguments of `store connect`.
+/// A hotkey that uses the store of a group.
 #[derive(Debug, Clone, Args)]
-pub struct ConnectArgs {
+pub struct StoreCallerArgs {
     /// Id of the group: `status.group.clusterId` of the Network
     #[arg(long, env = "MYCELIUM_STORE_GROUP")]
     pub group: String,
-    /// Validator of the group, as HOTKEY@HOST:PORT. Other hotkeys at this address are rejected. Can be repeated
-    #[arg(long = "validator", env = "MYCELIUM_STORE_VALIDATORS", value_delimiter = ',', required = true, value_parser = validator)]
-    pub validators: Vec<Member>,
     /// Hotkey file of a Bittensor wallet
     #[arg(long, env = "MYCELIUM_HOTKEY_FILE")]
     pub hotkey_file: PathBuf,
     /// File with the password of an encrypted hotkey file
     #[arg(long, env = "MYCELIUM_HOTKEY_PASSWORD_FILE")]
     pub hotkey_password_file: Option<PathBuf>,
+}
+
+/// Arguments of `store token`.
+#[derive(Debug, Clone, Args)]
+pub struct TokenArgs {
+    /// The group and the hotkey.
+    #[command(flatten)]
+    pub caller: StoreCallerArgs,
+    /// Hours until the token expires, at most 720
+    #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u64).range(1..=sidecar_store::token::HOURS_MAX))]
+    pub hours: u64,
+}
+
+/// Arguments of `store connect`.
+#[derive(Debug, Clone, Args)]
+pub struct ConnectArgs {
+    /// The group and the hotkey.
+    #[command(flatten)]
+    pub caller: StoreCallerArgs,
+    /// Validator of the group, as HOTKEY@HOST:PORT. Other hotkeys at this address are rejected. Can be repeated
+    #[arg(long = "validator", env = "MYCELIUM_STORE_VALIDATORS", value_delimiter = ',', required = true, value_parser = validator)]
+    pub validators: Vec<Member>,
     /// Address to listen on: a unix socket for this user and group, or a loopback address such as `http://127.0.0.1:2379`
     #[arg(long, env = "MYCELIUM_STORE_LISTEN", default_value = DEFAULTS.store_listen)]
     pub listen: StoreAddress,
@@ -452,6 +475,9 @@ pub struct RunArgs {
     /// Directory for the snapshots of the store, if the Network has a schedule for them. Default: `snapshots` in --data-dir
     #[arg(long, env = "MYCELIUM_SNAPSHOT_DIR")]
     pub snapshot_dir: Option<PathBuf>,
+    /// Directory with `tls.crt` and `tls.key`. With this certificate, etcd clients with a token can read the store at --peer-listen
+    #[arg(long, env = "MYCELIUM_STORE_TLS_DIR")]
+    pub store_tls_dir: Option<PathBuf>,
     /// Address of the HTTP API
     #[arg(long, env = "MYCELIUM_LISTEN", default_value = DEFAULTS.listen)]
     pub listen: String,

@@ -67,6 +67,7 @@ pub struct Config {
     pub delegate_key: Option<DelegateKey>,
     pub data_dir: PathBuf,
     pub snapshot_dir: PathBuf,
+    pub store_tls_dir: Option<PathBuf>,
     pub listen: SocketAddr,
     pub peer_listen: SocketAddr,
     /// `--socket` first, then `--container-sockets`.
@@ -111,6 +112,7 @@ impl TryFrom<&RunArgs> for Config {
             }),
             data_dir: args.data_dir.clone(),
             snapshot_dir: args.snapshot_dir.clone().unwrap_or_else(|| args.data_dir.join("snapshots")),
+            store_tls_dir: args.store_tls_dir.clone(),
             listen,
             peer_listen,
             sockets: sockets(args)?,

@@ -107,6 +107,8 @@ pub(crate) struct GroupParts {
     pub(crate) listener: TcpListener,
     /// Unix socket of the store. It exists while this member runs.
     pub(crate) store_socket: PathBuf,
+    /// Directory with the certificate for clients of the store that have a token.
+    pub(crate) store_tls_dir: Option<PathBuf>,
     /// Receives the state of this member.
     pub(crate) member: watch::Sender<GroupMember>,
 }
@@ -140,6 +142,7 @@ async fn run_with_retries(
             data_dir: &parts.data_dir,
             listener: &listener,
             store_socket: &parts.store_socket,
+            store_tls_dir: parts.store_tls_dir.as_ref(),
             state: &parts.member,
             shared: &shared,
         };
@@ -158,6 +161,7 @@ struct Run<'a> {
     data_dir: &'a Path,
     listener: &'a std::net::TcpListener,
     store_socket: &'a Path,
+    store_tls_dir: Option<&'a PathBuf>,
     state: &'a watch::Sender<GroupMember>,
     /// The runtime of the rest of the sidecar.
     shared: &'a Handle,
@@ -201,8 +205,9 @@ impl Run<'_> {
         let handler = Arc::new(Service { peers: peers.clone(), consensus: consensus.clone() });
         let settings = settings(self.key, Vec::new(), Clients::Outside);
         let outside = Arc::new(StoreMember::of_group(settings, consensus.clone()));
+        let (folder, shared) = (self.store_tls_dir.cloned(), self.shared.clone());
         let serving =
-            peer_rpc::serve(listener, tls.clone(), handler, outside.clone(), self.shared.clone(), serving_stop.clone());
+            peer_rpc::serve(listener, tls.clone(), folder, handler, outside.clone(), shared, serving_stop.clone());
         let mut serving = tokio::spawn(serving);
         let probing = tokio::spawn(peers.clone().probe(followed, serving_stop.clone()));
 

@@ -23,6 +23,8 @@ mod run;
 mod signer;
 mod snapshots;
 mod store;
+mod store_clients;
+mod store_tls;
 mod tls;
 mod watched_file;
 

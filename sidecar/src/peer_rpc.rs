@@ -7,21 +7,19 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::pin::pin;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt as _, TryStreamExt as _, stream};
-use hyper::body::Incoming;
-use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 use sidecar_consensus::{FRAME_BYTES_MAX, Lane, PeerReply, PeerRequest, PeerTransport, TransportError};
-use sidecar_etcd::{Member as Store, Services};
+use sidecar_etcd::Member as Store;
 use sidecar_util::Hotkey;
 use sidecar_util::config::Member;
 use socket2::{SockRef, TcpKeepalive};
@@ -29,26 +27,20 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Bu
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
-use tokio_rustls::{LazyConfigAcceptor, TlsConnector, server};
-use tokio_stream::StreamExt as _;
-use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
+use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
-use tower::Service as _;
 use tracing::debug;
 
-use crate::http::connections::{ClientStream, Limits, STORE, Turn, accept};
+use crate::http::connections::{Limits, Turn, accept};
 use crate::peer_tls::PeerTls;
-use crate::principal::{Client, Origin};
+use crate::store_clients::{StoreClients, Stream};
+use crate::store_tls;
 
 /// A group has a few dozen members at most, with three connections each.
 const LIMITS: Limits = Limits { connections_max: 512, of_address_max: 128, patience: HANDSHAKE_DEADLINE };
-
-/// A client of the store has one connection, and perhaps a new one before the old one has ended. Hotkeys that are not registered share
-/// the places of one client. Certificates are valid for a day.
-const STORE_LIMITS: Limits = Limits { connections_max: 1024, of_address_max: 4, patience: Duration::from_hours(24) };
 
 /// Time for a TLS handshake.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
@@ -78,7 +70,7 @@ pub(crate) trait PeerHandler: Send + Sync + 'static {
     fn heard_from(&self, from: Hotkey);
 }
 
-/// Serves the other members, and the clients of the store, until `stop`.
+/// Serves the other members, and the clients of the store, until `stop`. Clients with a token need `store_tls_dir`.
 ///
 /// Everybody can connect. So handshakes and clients use the runtime `shared`, where they do not delay the messages of members.
 ///
@@ -87,15 +79,17 @@ pub(crate) trait PeerHandler: Send + Sync + 'static {
 pub(crate) async fn serve(
     listener: TcpListener,
     tls: PeerTls,
+    store_tls_dir: Option<PathBuf>,
     handler: Arc<dyn PeerHandler>,
     store: Arc<Store>,
     shared: Handle,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let acceptor = Acceptor { members: Arc::new(tls.server()?), clients: Arc::new(tls.store_server()?), tls };
-    let (outside, clients) = mpsc::channel(1);
-    let (known, stopping) = (store.clone(), stop.clone());
-    let accepting_clients = AbortOnDropHandle::new(shared.spawn(serve_clients(clients, store, stop.clone())));
+    let (clients, serving_clients) = StoreClients::new(store, tls.group().to_owned(), stop.clone());
+    let serving_clients = AbortOnDropHandle::new(shared.spawn(serving_clients));
+    let tokens = store_tls_dir.as_deref().map(store_tls::server).transpose()?.map(Arc::new);
+    let acceptor = Acceptor { members: Arc::new(tls.server()?), clients: Arc::new(tls.store_server()?), tokens, tls };
+    let stopping = stop.clone();
     let accepting = accept(
         TcpListenerStream::new(listener),
         LIMITS,
@@ -103,11 +97,10 @@ pub(crate) async fn serve(
         |_| {},
         move |stream, client, place| {
             let securing = AbortOnDropHandle::new(shared.spawn(acceptor.clone().secure(stream)));
-            let (handler, outside) = (handler.clone(), outside.clone());
-            let (known, stopping) = (known.clone(), stopping.clone());
+            let (handler, clients, stopping) = (handler.clone(), clients.clone(), stopping.clone());
             async move {
                 match securing.await.map_err(io::Error::other).flatten() {
-                    Ok(Secured { stream, hotkey, is_member: true }) => {
+                    Ok((stream, Peer::Member(hotkey))) => {
                         // Connections of members never make room for others.
                         let _turn = Turn::new(place);
                         let served = stopping.run_until_cancelled(serve_member(stream, hotkey, &*handler)).await;
@@ -115,23 +108,15 @@ pub(crate) async fn serve(
                             debug!(%hotkey, %error, "the connection of a member has ended");
                         }
                     }
-                    Ok(Secured { stream, hotkey, is_member: false }) => {
-                        let is_named = known.is_named(&hotkey);
-                        let _ = outside.send(StoreClient { stream, hotkey, is_named }).await;
-                    }
+                    Ok((stream, Peer::Client(hotkey))) => clients.add_with_certificate(stream, hotkey).await,
+                    Ok((stream, Peer::Unknown)) => clients.add_with_token(stream).await,
                     Err(error) => debug!(?client, %error, "rejected a peer connection"),
                 }
             }
         },
     );
-    tokio::try_join!(accepting.map(Ok), accepting_clients)?;
+    tokio::try_join!(accepting.map(Ok), serving_clients)?;
     Ok(())
-}
-
-/// Serves the store to clients outside the group until `stop`.
-async fn serve_clients(clients: mpsc::Receiver<StoreClient>, store: Arc<Store>, stop: CancellationToken) {
-    let serve = |client: StoreClient, _, _| client.serve(store.clone(), stop.clone());
-    accept(ReceiverStream::new(clients).map(Ok), STORE_LIMITS, &stop, |_| {}, serve).await;
 }
 
 /// Checks the certificates of new connections.
@@ -140,64 +125,31 @@ struct Acceptor {
     tls: PeerTls,
     members: Arc<ServerConfig>,
     clients: Arc<ServerConfig>,
+    tokens: Option<Arc<ServerConfig>>,
 }
 
-/// A connection after its handshake.
-struct Secured {
-    stream: server::TlsStream<TcpStream>,
-    hotkey: Hotkey,
-    /// Otherwise, the connection is for the store.
-    is_member: bool,
+/// The other side of a connection.
+enum Peer {
+    Member(Hotkey),
+    /// A client of the store with a certificate.
+    Client(Hotkey),
+    /// A client of the store that has to send a token.
+    Unknown,
 }
 
 impl Acceptor {
-    async fn secure(self, stream: TcpStream) -> io::Result<Secured> {
+    async fn secure(self, stream: TcpStream) -> io::Result<(Stream, Peer)> {
         prepare(&stream)?;
         tokio::time::timeout(FIRST_BYTES_DEADLINE, stream.readable()).await??;
         let handshake = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+        if let Some(config) = self.tokens.filter(|_| store_tls::is_wanted(&handshake.client_hello())) {
+            return Ok((handshake.into_stream(config).await?, Peer::Unknown));
+        }
         let is_member = !PeerTls::wants_store(&handshake.client_hello());
         let config = if is_member { &self.members } else { &self.clients };
         let stream = handshake.into_stream(config.clone()).await?;
         let hotkey = self.tls.peer(stream.get_ref().1.peer_certificates()).map_err(io::Error::other)?;
-        Ok(Secured { stream, hotkey, is_member })
-    }
-}
-
-/// Connection of a client of the store.
-struct StoreClient {
-    stream: server::TlsStream<TcpStream>,
-    hotkey: Hotkey,
-    is_named: bool,
-}
-
-impl ClientStream for StoreClient {
-    fn client(&self) -> Option<Client> {
-        self.stream.get_ref().0.client()
-    }
-
-    fn origin(&self) -> Option<Origin> {
-        Some(if self.is_named { Origin::Hotkey(self.hotkey) } else { Origin::Anonymous })
-    }
-}
-
-impl StoreClient {
-    /// Serves the requests of the client until the connection ends.
-    async fn serve(self, store: Arc<Store>, stop: CancellationToken) {
-        let close = CancellationToken::new();
-        let services = Services::for_hotkey(store, self.hotkey, close.clone());
-        let service = service_fn(move |request: http::Request<Incoming>| services.clone().call(request.map(Body::new)));
-        let mut connection = pin!(STORE.serve_connection(TokioIo::new(self.stream), service));
-        let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = close.cancelled() => Ok(()),
-            () = stop.cancelled() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
-            }
-        };
-        if let Err(error) = ended {
-            debug!(hotkey = %self.hotkey, %error, "the connection of a client of the store has failed");
-        }
+        Ok((stream, if is_member { Peer::Member(hotkey) } else { Peer::Client(hotkey) }))
     }
 }
 
@@ -510,7 +462,8 @@ mod tests {
                 quota_bytes: 0,
                 clients: Clients::Outside,
             }));
-            let task = tokio::spawn(serve(listener, tls(id), echo.clone(), store, Handle::current(), stop.clone()));
+            let task =
+                tokio::spawn(serve(listener, tls(id), None, echo.clone(), store, Handle::current(), stop.clone()));
             Self { member, echo, stop, task }
         }
 
@@ -644,7 +597,7 @@ mod tests {
             tokio::time::timeout(Duration::from_secs(1), connection.read_to_end(&mut received)).await.is_ok()
         };
         let closed = futures::future::join_all(connections.into_iter().map(is_closed)).await;
-        assert_eq!(closed.into_iter().filter(|closed| !closed).count(), STORE_LIMITS.of_address_max);
+        assert_eq!(closed.into_iter().filter(|closed| !closed).count(), crate::store_clients::LIMITS.of_address_max);
         member.ping(&server.member, TIMEOUT).await.unwrap();
         drop(member);
         server.stop().await;

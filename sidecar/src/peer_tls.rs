@@ -109,6 +109,11 @@ impl PeerTls {
         Ok(Self { identity: Arc::new(identity), accepts })
     }
 
+    /// Id of the group.
+    pub(crate) fn group(&self) -> &str {
+        &self.identity.cluster_id
+    }
+
     /// Whether this sidecar connects to a hotkey.
     pub(crate) fn accepts(&self, hotkey: &Hotkey) -> bool {
         (self.accepts)(hotkey)

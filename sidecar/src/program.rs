@@ -25,7 +25,7 @@ pub fn main() -> ExitCode {
     let outcome = match cli.command {
         Command::Run(args) => start(&args).map(|()| ExitCode::SUCCESS),
         Command::Signer(SignerCommand::Serve(args)) => serve_signer(&args).map(|()| ExitCode::SUCCESS),
-        Command::Store(args) => serve_store(&args).map(|()| ExitCode::SUCCESS),
+        Command::Store(args) => run_store(&args).map(|()| ExitCode::SUCCESS),
         Command::Openapi => print(http::description()).map(|()| ExitCode::SUCCESS),
         command => client_runtime().and_then(|runtime| runtime.block_on(cli::run(command))),
     };
@@ -56,14 +56,19 @@ fn start(args: &RunArgs) -> anyhow::Result<()> {
     runtime.block_on(run::run(config, keys))
 }
 
-fn serve_store(args: &StoreArgs) -> anyhow::Result<()> {
+fn run_store(args: &StoreArgs) -> anyhow::Result<()> {
     raise_file_limit();
-    if let Some(StoreCommand::Connect(args)) = &args.command {
-        let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
-        return server_runtime()?.block_on(remote_store::run_command(args));
+    match &args.command {
+        Some(StoreCommand::Token(args)) => print(&format!("{}\n", remote_store::token(args)?)),
+        Some(StoreCommand::Connect(args)) => {
+            let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
+            server_runtime()?.block_on(remote_store::run_command(args))
+        }
+        None => {
+            let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
+            server_runtime()?.block_on(store::run(args))
+        }
     }
-    let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
-    server_runtime()?.block_on(store::run(args))
 }
 
 fn serve_signer(args: &ServeArgs) -> anyhow::Result<()> {

@@ -1,13 +1,16 @@
-//! The store of a group that this process is no member of: for the containers of a miner, and for `mycelium-sidecar store connect`.
+//! The store of a group that this process is no member of: for the containers of a miner, and for the commands `store connect`
+//! and `store token`.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use futures::Stream;
 use sidecar_etcd::Remote;
+use sidecar_metagraph::keys::{HotkeyPair, KeyError};
+use sidecar_store::token::Token;
 use sidecar_util::config::{NetworkConfig, RemoteStore};
 use sidecar_util::{Hotkey, Sign};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -19,7 +22,7 @@ use tonic::transport::Channel;
 use tonic::transport::server::{Connected, TcpIncoming};
 use tracing::{error, info, warn};
 
-use crate::args::ConnectArgs;
+use crate::args::{ConnectArgs, StoreCallerArgs, TokenArgs};
 use crate::group::identity;
 use crate::keys;
 use crate::peer_rpc::channel;
@@ -125,14 +128,29 @@ where
     }
 }
 
+fn read_key(args: &StoreCallerArgs) -> Result<HotkeyPair, KeyError> {
+    keys::read(&args.hotkey_file, args.hotkey_password_file.as_deref())
+}
+
+/// Creates the token of `mycelium-sidecar store token`.
+///
+/// # Errors
+/// The hotkey file cannot be used.
+pub(crate) fn token(args: &TokenArgs) -> anyhow::Result<String> {
+    let key = read_key(&args.caller)?;
+    let expires = UNIX_EPOCH.elapsed()? + Duration::from_hours(args.hours);
+    let token = Token { hotkey: key.hotkey(), expires_s: expires.as_secs() };
+    Ok(token.encode(&args.caller.group, |statement| key.sign(statement)))
+}
+
 /// Runs `mycelium-sidecar store connect` until a signal.
 ///
 /// # Errors
 /// The hotkey file or the address cannot be used.
 pub(crate) async fn run_command(args: &ConnectArgs) -> anyhow::Result<()> {
     let [mut terminate, mut interrupt] = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
-    let key: Arc<dyn Sign> = Arc::new(keys::read(&args.hotkey_file, args.hotkey_password_file.as_deref())?);
-    let store = RemoteStore { group: args.group.clone(), validators: args.validators.clone() };
+    let key: Arc<dyn Sign> = Arc::new(read_key(&args.caller)?);
+    let store = RemoteStore { group: args.caller.group.clone(), validators: args.validators.clone() };
     let (_known, store) = watch::channel(store);
     let stop = CancellationToken::new();
     let stopped = stop.clone();

@@ -138,7 +138,14 @@ impl Sidecar {
                 remote_store::run(app_of_group.file.network.clone(), keys.hotkey, store_socket, stop).await;
                 return Ok(());
             };
-            let parts = GroupParts { key: keys.hotkey, data_dir: config.data_dir, listener, store_socket, member };
+            let parts = GroupParts {
+                key: keys.hotkey,
+                data_dir: config.data_dir,
+                listener,
+                store_socket,
+                store_tls_dir: config.store_tls_dir,
+                member,
+            };
             group::run(app_of_group, parts, stop).await
         }));
         Ok(Self {

@@ -648,6 +648,15 @@ spec:
                         minimum: 1.0
                         type: integer
                     type: object
+                  tlsSecret:
+                    description: |-
+                      Secret with `tls.crt` and `tls.key`, in the namespace of the validators. With this certificate, etcd clients can read the
+                      store on port 9101 with a token of `mycelium-sidecar store token`. Another name restarts the validators one after the other,
+                      and a renewed certificate does not. Default: tokens are not accepted.
+                    maxLength: 253
+                    nullable: true
+                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                    type: string
                 type: object
               tiers:
                 default: []

@@ -201,6 +201,12 @@ pub struct StoreSpec {
     /// Example: `{intervalSeconds: 3600, keep: 48}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<SnapshotSpec>,
+    /// Secret with `tls.crt` and `tls.key`, in the namespace of the validators. With this certificate, etcd clients can read the
+    /// store on port 9101 with a token of `mycelium-sidecar store token`. Another name restarts the validators one after the other,
+    /// and a renewed certificate does not. Default: tokens are not accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"))]
+    pub tls_secret: Option<String>,
     /// Store that the Miners of this Network use, for a cluster without the Validators of this store. Default: the store of the
     /// Network's own Validators.
     #[serde(default, skip_serializing_if = "Option::is_none")]

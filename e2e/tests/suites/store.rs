@@ -197,3 +197,63 @@ fn validators_write_snapshots_to_a_claim_on_a_schedule() -> Result<()> {
     wait_until(PATIENCE, "the new pod", || world.run(&python("validator", "validator-val-1", delete, &[])))?;
     until_ready(&world)
 }
+
+/// Reads a key as an observer, with a token that expires after some seconds. Watches the key until then.
+const READ_WITH_TOKEN: &str = "
+import os, sys, time
+from mycelium import Keypair
+from mycelium.errors import StoreError
+from mycelium.store import Store
+group, authority = sys.argv[1:]
+key = Keypair.create_from_uri('//Reader')
+expires = int(time.time()) + 15
+text = f'mycelium-store-token-v1:{group}:{key.ss58_address}:{expires}'
+token = f'{text}:{key.sign(text).hex()}'
+file = os.memfd_create('authority')
+os.write(file, authority.encode())
+store = Store('https://validator-val-1:9101', user=key.ss58_address, password=token, ca_file=f'/proc/self/fd/{file}')
+assert store.get('shared/token') is None
+try:
+    list(store.watch(prefix='shared/token'))
+except StoreError as error:
+    print(error)
+";
+
+#[test]
+#[ignore = "needs a cluster"]
+fn token_reads_the_store_with_the_certificate_of_the_network_until_it_expires() -> Result<()> {
+    let world = World::at_rest()?;
+    until_ready(&world)?;
+    let certified = rcgen::generate_simple_self_signed(["validator-val-1".to_owned()])?;
+    let secret = json!({
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "type": "kubernetes.io/tls",
+        "metadata": { "name": "store-tls", "namespace": NAMESPACE },
+        "stringData": { "tls.crt": certified.cert.pem(), "tls.key": certified.signing_key.serialize_pem() },
+    });
+    world.kubectl.apply(secret.to_string().as_bytes())?;
+    let change = |secret: Value, bindings: Value| {
+        let patch = json!({ "spec": { "store": { "tlsSecret": secret, "bindings": bindings } } });
+        world.run(&["patch", "network", "default", "--type=merge", &format!("--patch={patch}")])?;
+        wait_until(3 * PATIENCE, "new pods of the validators", || {
+            for pod in ["validator-val-1", "validator-val-2", "validator-val-3"] {
+                let has_secret = world.get("pod", pod)?["spec"]["volumes"].to_string().contains("store-tls");
+                ensure!(has_secret == secret.is_string(), "{pod} is still the old one");
+            }
+            Ok(())
+        })?;
+        until_ready(&world)
+    };
+    change(json!("store-tls"), json!([{ "to": "observer", "read": ["shared/token"] }]))?;
+    let group = world.group()?["clusterId"].as_str().context("the group has no id")?.to_owned();
+    let authority = certified.cert.pem();
+    let read = wait_until(PATIENCE, "a read with a token", || {
+        world.run(&python("miner", "miner-miner-1", READ_WITH_TOKEN, &[&group, &authority]))
+    });
+    change(Value::Null, Value::Null)?;
+    world.run(&["--namespace", NAMESPACE, "delete", "secret/store-tls"])?;
+    let end = read?;
+    ensure!(end.contains("the token expired"), "the watch has ended with: {end}");
+    Ok(())
+}

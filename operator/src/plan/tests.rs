@@ -844,6 +844,22 @@ fn settings_of_the_sidecar_override_those_of_the_network() {
 }
 
 #[test]
+fn only_the_sidecars_of_validators_get_the_certificate_of_the_store_and_they_start_without_it() {
+    let (before, mut observed) = (observed(), observed());
+    Arc::make_mut(observed.network.as_mut().unwrap()).spec.store.tls_secret = Some("store".into());
+    let [old, pod] = [&before, &observed].map(|observed| running(&validator(|_| {}), observed));
+    assert_ne!(old.annotations()[labels::MADE], pod.annotations()[labels::MADE], "the pod must be replaced");
+    let spec = pod.spec.as_ref().unwrap();
+    let secret = spec.volumes.iter().flatten().find_map(|volume| volume.secret.as_ref()).unwrap();
+    assert_eq!((secret.secret_name.as_deref(), secret.optional), (Some("store"), Some(true)));
+    let mount = sidecar_of(&pod).volume_mounts.iter().flatten().find(|mount| mount.name == "mycelium-store-tls");
+    let folder = sidecar_of(&pod).env.iter().flatten().find(|entry| entry.name == "MYCELIUM_STORE_TLS_DIR").unwrap();
+    assert_eq!(folder.value.as_ref(), Some(&mount.unwrap().mount_path));
+    assert_eq!(spec.containers, old.spec.unwrap().containers);
+    assert_eq!(running(&miner(), &observed), running(&miner(), &before));
+}
+
+#[test]
 fn claim_for_snapshots_is_mounted_by_the_sidecars_of_validators() {
     let mut observed = observed();
     let before = running(&validator(|_| {}), &observed);

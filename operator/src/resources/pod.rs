@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::sidecar::{
-    SIDECAR_ID, SOCKET_DIR, SOCKET_VOLUME, mount, own_socket, sidecar, sidecar_image, snapshot_claim, volumes,
+    SIDECAR_ID, SOCKET_DIR, SOCKET_VOLUME, mount, own_socket, sidecar, sidecar_image, snapshot_claim, store_tls_secret,
+    volumes,
 };
 use super::{owned_meta, service_account, settings};
 use crate::context::DefaultImage;
@@ -120,6 +121,7 @@ fn made(node: &NodeObject, context: PodContext<'_>) -> String {
         ("env", json!(Some(&of_network.env).filter(|env| !env.is_empty()))),
         ("caBundle", json!(of_network.ca_bundle.as_ref().filter(|_| own.ca_bundle.is_none()))),
         ("snapshotClaim", json!(snapshot_claim(node, context.network))),
+        ("storeTlsSecret", json!(store_tls_secret(node, context.network))),
         ("otlpEndpoint", json!(of_network.otlp_endpoint.as_ref().filter(|_| own.otlp_endpoint.is_none()))),
         (
             "probeIntervalSeconds",

@@ -8,7 +8,8 @@ use k8s_openapi::api::core::v1::{
     Capabilities, ConfigMapProjection, ConfigMapVolumeSource, Container, ContainerPort, DownwardAPIProjection,
     DownwardAPIVolumeFile, EmptyDirVolumeSource, EnvVar, HTTPGetAction, KeyToPath, ObjectFieldSelector,
     PersistentVolumeClaimVolumeSource, Pod, Probe, ProjectedVolumeSource, ResourceRequirements, SeccompProfile,
-    SecretProjection, SecurityContext, ServiceAccountTokenProjection, Volume, VolumeMount, VolumeProjection,
+    SecretProjection, SecretVolumeSource, SecurityContext, ServiceAccountTokenProjection, Volume, VolumeMount,
+    VolumeProjection,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -39,6 +40,7 @@ pub(crate) const SETTINGS_VOLUME: &str = "mycelium-settings";
 const POLICY_VOLUME: &str = "mycelium-policy";
 const AUTHORITIES_VOLUME: &str = "mycelium-authorities";
 const SNAPSHOTS_VOLUME: &str = "mycelium-snapshots";
+const STORE_TLS_VOLUME: &str = "mycelium-store-tls";
 
 const CONFIG_DIR: &str = "/etc/mycelium";
 const HOTKEY_DIR: &str = "/var/run/secrets/mycelium";
@@ -47,6 +49,7 @@ const STATE_DIR: &str = "/var/lib/mycelium";
 const SETTINGS_DIR: &str = "/etc/mycelium-node";
 const POLICY_DIR: &str = "/etc/mycelium-policy";
 const SNAPSHOTS_DIR: &str = "/var/lib/mycelium-snapshots";
+const STORE_TLS_DIR: &str = "/var/run/secrets/mycelium-store-tls";
 const AUTHORITIES_DIR: &str = "/etc/mycelium-authorities";
 /// Certificates of the public authorities in the sidecar's image.
 const PUBLIC_AUTHORITIES_DIR: &str = "/etc/ssl/certs";
@@ -119,7 +122,23 @@ pub(crate) fn volumes(node: &NodeObject, context: PodContext<'_>) -> Vec<Volume>
         }),
         ..Volume::default()
     }));
+    volumes.extend(store_tls_secret(node, context.network).map(|secret| Volume {
+        name: STORE_TLS_VOLUME.into(),
+        secret: Some(SecretVolumeSource {
+            secret_name: Some(secret.to_owned()),
+            default_mode: Some(0o440),
+            // A missing certificate must not stop a validator.
+            optional: Some(true),
+            items: None,
+        }),
+        ..Volume::default()
+    }));
     volumes
+}
+
+/// The Secret with the certificate that a validator shows to clients with a token.
+pub(super) fn store_tls_secret<'a>(node: &NodeObject, network: &'a Network) -> Option<&'a str> {
+    network.spec.store.tls_secret.as_deref().filter(|_| node.key.kind == Kind::Validator)
 }
 
 /// The claim for the snapshots of a validator, if they are not on its own volume.
@@ -264,6 +283,7 @@ fn env(node: &NodeObject, network: &Network) -> Vec<EnvVar> {
     if snapshot_claim(node, network).is_some() {
         env.push(set("MYCELIUM_SNAPSHOT_DIR", format!("{SNAPSHOTS_DIR}/{}", node.key.name)));
     }
+    env.extend(store_tls_secret(node, network).map(|_| set("MYCELIUM_STORE_TLS_DIR", STORE_TLS_DIR.into())));
     let sockets: Vec<_> = node.spec.sidecar.containers.iter().flatten().skip(1).map(|name| own_socket(name)).collect();
     if !sockets.is_empty() {
         env.push(set("MYCELIUM_CONTAINER_SOCKETS", sockets.join(",")));
@@ -301,6 +321,7 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
         mount(volume, folder, true)
     }));
     mounts.extend(snapshot_claim(node, context.network).map(|_| mount(SNAPSHOTS_VOLUME, SNAPSHOTS_DIR, false)));
+    mounts.extend(store_tls_secret(node, context.network).map(|_| mount(STORE_TLS_VOLUME, STORE_TLS_DIR, true)));
     let mut ports = vec![container_port("mycelium-http", HTTP_PORT), container_port("mycelium-peer", PEER_PORT)];
     let axon = &node.spec.axon;
     ports.extend(axon.gate.as_ref().map(|gate| ContainerPort {

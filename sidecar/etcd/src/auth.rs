@@ -128,11 +128,24 @@ impl Users {
 pub(crate) type Caller = Option<Arc<str>>;
 
 /// Adds data to an error of etcd. Clients compare the text, so the data is in the metadata.
-fn with_data(mut status: Status, name: &'static str, value: &str) -> Status {
+pub(crate) fn with_data(mut status: Status, name: &'static str, value: &str) -> Status {
     if let Ok(value) = value.parse() {
         status.metadata_mut().insert(name, value);
     }
     status
+}
+
+pub(crate) fn no_token() -> Status {
+    Status::invalid_argument("etcdserver: user name is empty")
+}
+
+/// Clients authenticate again after this error, for example after a restart of the store.
+pub(crate) fn invalid_token() -> Status {
+    Status::unauthenticated("etcdserver: invalid auth token")
+}
+
+pub(crate) fn wrong_password() -> Status {
+    Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password")
 }
 
 impl Api {
@@ -157,11 +170,9 @@ impl Api {
                 name
             }
             Clients::Users(users) => {
-                let token = metadata.get("token");
-                let token = token.ok_or_else(|| Status::invalid_argument("etcdserver: user name is empty"))?;
+                let token = metadata.get("token").ok_or_else(no_token)?;
                 let name = token.to_str().ok().and_then(|token| users.by_token.get(token));
-                // Clients then authenticate again, for example after a restart of the store.
-                name.cloned().ok_or_else(|| Status::unauthenticated("etcdserver: invalid auth token"))?
+                name.cloned().ok_or_else(invalid_token)?
             }
         };
         if let Some(limit) = self.requests_per_second(&caller)
@@ -239,8 +250,7 @@ impl Auth for Api {
             return Err(Status::failed_precondition("etcdserver: authentication is not enabled"));
         };
         let AuthenticateRequest { name, password } = request.into_inner();
-        let wrong = || Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password");
-        let token = users.authenticate(&name, &password).ok_or_else(wrong)?.to_owned();
+        let token = users.authenticate(&name, &password).ok_or_else(wrong_password)?.to_owned();
         Ok(Response::new(AuthenticateResponse { header: Some(self.0.header(0)), token }))
     }
 }

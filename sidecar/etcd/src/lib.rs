@@ -5,6 +5,7 @@
 //! types of `sidecar-store`, which decides everything that all replicas must agree on.
 //!
 //! Clients outside the group use the same services over the network (`outside`). [`forward()`] is their side of the connection.
+//! Those with a token need no forwarder, and can only read ([`Login`]).
 
 mod auth;
 mod change;
@@ -14,6 +15,7 @@ mod forward;
 mod kv;
 mod lease;
 mod listener;
+mod login;
 mod member;
 mod memory;
 mod outside;
@@ -31,6 +33,7 @@ mod tests;
 
 pub use auth::{AccessRules, Clients, Users};
 pub use forward::{Remote, forward};
+pub use login::Login;
 pub use member::{Member, Settings};
 pub use raw::RawCodec;
 pub use restore::restore;

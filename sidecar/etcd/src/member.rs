@@ -182,10 +182,7 @@ impl Member {
             }
             Log::Group(consensus) => match &self.settings.clients {
                 Clients::Hotkey(writer) if caller.is_some() => writer.execute(command).await,
-                Clients::Outside if caller.is_some() => {
-                    let fix = "the change is not signed: connect with `mycelium-sidecar store connect`";
-                    return Err(Status::failed_precondition(fix));
-                }
+                Clients::Outside if caller.is_some() => return Err(not_signed()),
                 _ => consensus.execute(command).await,
             }
             .map_err(failure)?,
@@ -338,6 +335,11 @@ pub(crate) fn failure(error: RequestError) -> Status {
         RequestError::Denied => Status::permission_denied("etcdserver: permission denied"),
         RequestError::TooManyRequests => Status::resource_exhausted("etcdserver: too many requests"),
     }
+}
+
+/// The response to a change from outside the group that has no envelope.
+pub(crate) fn not_signed() -> Status {
+    Status::failed_precondition("the change is not signed: connect with `mycelium-sidecar store connect`")
 }
 
 /// Id of a group in etcd's messages.

@@ -1,5 +1,5 @@
 //! Clients outside the group: miners, and validators of other owners. Each connection belongs to a hotkey, which its certificate
-//! proves. They use the API of etcd, and send their changes with a call of its own, because only they can sign these.
+//! or its token proves. They use the API of etcd, and send their changes with a call of its own, because only they can sign these.
 //!
 //! Everybody can connect, so each caller has limits for requests, watches, and the size of responses.
 

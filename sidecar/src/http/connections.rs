@@ -9,6 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::io;
 use std::path::Path;
 use std::pin::{Pin, pin};
@@ -24,6 +25,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use hyper_util::server::graceful::GracefulConnection;
 use parking_lot::Mutex;
 use sidecar_peer::limits::network;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -215,7 +217,12 @@ where
             Ok::<_, Infallible>(response.map(|body| ResponseBody { body, turn }))
         }
     });
-    let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
+    finish(server.serve_connection(TokioIo::new(stream), service), stop).await
+}
+
+/// Runs a connection. After `stop`, open requests are finished. Returns `false` if the connection ended with an error.
+pub(crate) async fn finish(connection: impl GracefulConnection<Error: Display>, stop: CancellationToken) -> bool {
+    let mut connection = pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         () = stop.cancelled() => {

@@ -18,6 +18,7 @@ pub mod keyspace;
 pub mod proof;
 mod snapshot;
 mod state;
+pub mod token;
 pub mod weights;
 
 pub use command::{Command, KeysReply, MemberRecord, Reply};

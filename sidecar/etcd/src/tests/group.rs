@@ -1,15 +1,16 @@
 //! A store with three members, whose network the tests can cut.
 
 use std::convert::Infallible;
-use std::time::Instant;
+use std::time::{Instant, UNIX_EPOCH};
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use sidecar_consensus::fake::{self, FakeKey, FakeNetwork};
 use sidecar_consensus::{Consensus, ConsensusConfig, OutsideReply, OutsideRequest, RequestError, Writer};
-use sidecar_etcd_api::etcdserverpb::{MemberListRequest, MemberListResponse};
+use sidecar_etcd_api::etcdserverpb::{MemberListRequest, MemberListResponse, RequestOp, TxnRequest, request_op};
 use sidecar_store::access::{Observation, ObservedNeuron};
 use sidecar_store::envelope::{Certificate, Envelope, EnvelopeError};
+use sidecar_store::token::Token;
 use sidecar_store::{Command, Reply};
 use sidecar_util::access::StoreRole;
 use sidecar_util::config::{GroupConfig, Member as Listed, TimingProfile};
@@ -24,7 +25,9 @@ use tower::Service;
 use super::*;
 use crate::listener::listen;
 use crate::member::failure;
-use crate::{Remote, Services, forward};
+use crate::outside::SUBMIT;
+use crate::server::KEEP_ALIVE;
+use crate::{Login, Remote, Services, forward};
 
 struct Group {
     network: FakeNetwork,
@@ -569,4 +572,65 @@ async fn write_that_took_effect_is_never_reported_as_refused() {
     client.put("shared/a", "3").await.unwrap();
     assert_eq!(client.get("shared/a").await.unwrap().unwrap(), b"3");
     group.end().await;
+}
+
+fn token(key: &FakeKey, group: &str, seconds: i64) -> String {
+    let expires_s = UNIX_EPOCH.elapsed().unwrap().as_secs().saturating_add_signed(seconds);
+    Token { hotkey: key.hotkey(), expires_s }.encode(group, |text| key.sign(text).now_or_never().unwrap().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn token_reads_with_the_rights_of_its_hotkey_and_changes_nothing() {
+    let (group, [validator, miner]) = (Group::formed().await, [7, 8].map(FakeKey::new));
+    observe_outsiders(&group, validator.hotkey(), miner.hotkey());
+    let outside = Outside::new(&group, validator.hotkey());
+    outside.client(&group, validator.clone()).put("shared/a", "1").await.unwrap();
+    let member = for_outside(&group);
+    let login = Login::new(member.clone(), "test", CancellationToken::new());
+    let mut client = Client { member, channel: channel_to(login.clone()), token: None };
+    assert_eq!(client.get("shared/a").await.unwrap_err().message(), "etcdserver: user name is empty");
+    client.token = Some(token(&miner, "test", 3600));
+    assert_eq!(client.get("shared/a").await.unwrap().unwrap(), b"1");
+    assert_eq!(login.hotkey().await, miner.hotkey());
+    assert_eq!(client.get("validators/a").await.unwrap_err().code(), Code::PermissionDenied);
+
+    let put = PutRequest { key: format!("miners/{}/a", miner.hotkey()).into(), ..PutRequest::default() };
+    let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(put)) }];
+    for path in
+        ["/etcdserverpb.KV/Txn", "/etcdserverpb.KV/Put", "/etcdserverpb.Maintenance/Restore", KEEP_ALIVE, SUBMIT]
+    {
+        let request = TxnRequest { success: success.clone(), ..TxnRequest::default() };
+        let error = client.call::<_, ()>(path, request).await.unwrap_err();
+        assert!(error.message().starts_with("the change is not signed"), "{path}: {error:?}");
+    }
+    let invalid = [
+        (token(&miner, "other", 3600), "is for the group `other`"),
+        (token(&miner, "test", -5), "seconds ago"),
+        (token(&miner, "test", 31 * 86_400), "the maximum is 720"),
+        (token(&validator, "test", 3600), "belongs to another hotkey"),
+        ("secret".into(), "malformed"),
+    ];
+    for (token, reason) in invalid {
+        client.token = Some(token);
+        let error = client.get("shared/a").await.unwrap_err();
+        assert_eq!((error.code(), error.message()), (Code::Unauthenticated, "etcdserver: invalid auth token"));
+        assert!(error.metadata().get("reason").unwrap().to_str().unwrap().contains(reason), "{error:?}");
+    }
+    client.token = Some(token(&miner, "test", 4));
+    client.get("shared/a").await.unwrap();
+    login.expired().await;
+    assert_eq!(client.get("shared/a").await.unwrap_err().code(), Code::Unauthenticated);
+    group.end().await;
+}
+
+#[tokio::test]
+async fn connection_without_a_valid_token_is_closed_after_a_few_calls() {
+    let (member, close) = (Arc::new(Member::new(settings())), CancellationToken::new());
+    let channel = channel_to(Login::new(member.clone(), "test", close.clone()));
+    let client = Client { member, channel, token: Some("guess".into()) };
+    for _ in 0..=16 {
+        assert!(!close.is_cancelled());
+        client.get("a").await.unwrap_err();
+    }
+    assert!(close.is_cancelled());
 }
