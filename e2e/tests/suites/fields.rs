@@ -83,10 +83,16 @@ fn signer_policy_changes_without_a_restart() -> Result<()> {
     wait_until(PATIENCE, "the policy", || sign("one"))?;
     let refused = sign("two").expect_err("the policy has no such domain").to_string();
     ensure!(refused.contains("policy-denied"), "{refused}");
-    let containers = world.containers(NAMESPACE, POD.0)?;
+    // The new pod responds before its status has the ids of all containers.
+    let containers = wait_until(PATIENCE, "the ids of the containers", || {
+        let containers = world.containers(NAMESPACE, POD.0)?;
+        ensure!(!containers.is_empty() && containers.iter().all(|(_, id, _)| !id.is_empty()), "{containers:?}");
+        Ok(containers)
+    })?;
     patched.patch(&domain("two"))?;
     wait_until(PATIENCE, "the new policy", || sign("two"))?;
     ensure!(sign("one").is_err(), "the old domain is still allowed");
-    ensure!(world.containers(NAMESPACE, POD.0)? == containers, "the pod was restarted");
+    let after = world.containers(NAMESPACE, POD.0)?;
+    ensure!(after == containers, "the pod was restarted: {containers:?} became {after:?}");
     Ok(())
 }
