@@ -76,7 +76,7 @@ fn headers(bytes: &[u8]) {
     }
     let hash = sidecar_peer::handshake::body_hash(body);
     let request = Request { method: "POST", target: "/any", body_hash: (!body.is_empty()).then_some(&*hash) };
-    let result = Claim::read(&headers)
+    let result = Claim::read_any(&headers)
         .map_err(|(_, error)| error)
         .and_then(|claim| RUNTIME.block_on(receiver().prove(&claim, request, now())));
     match result {
@@ -121,6 +121,7 @@ fn bodies(bytes: &[u8]) {
         time: now(),
         signature: [0; 64],
         uuid: Some("uuid".into()),
+        fields_hash: None,
         address: None,
     };
     let token = key().encrypt(bytes);

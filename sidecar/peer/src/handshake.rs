@@ -1,13 +1,15 @@
-//! Signed HTTP requests between validators and miners, in three schemes.
+//! Signed HTTP requests between validators and miners, in five schemes.
 //!
 //! | scheme | signed content | used by |
 //! |---|---|---|
 //! | `btauth/1` | method, target, body, time, sender, receiver | Bittensor SDK 11 and later, Mycelium |
 //! | `plain` | nonce, receiver, hash of the body | Fiber 2 and later |
 //! | `encrypted` | nonce, receiver, id of a symmetric key; the body is a Fernet token | all versions of Fiber |
+//! | `dendrite` | time, sender, receiver, hash of some fields of the body | Bittensor SDK 9 and 10 |
+//! | `epistula` | body, time, receiver | some subnets |
 //!
 //! All formats are those of the other implementations, byte for byte. A signature is valid in one scheme only:
-//! - Fiber's clients may sign `<Bytes>message</Bytes>` instead of the message, as wallets do. Other schemes reject this
+//! - Clients may sign `<Bytes>message</Bytes>` instead of the message, as wallets do. Only `btauth/1` rejects this
 //!   form, so a text that a wallet or `POST /v1/sign` has signed is never a `btauth/1` request.
 //! - The signed texts of Fiber's two schemes can be equal. The receiver then accepts one of them ([`receiver`]).
 //!
@@ -22,7 +24,9 @@
 
 pub mod auth_error;
 pub mod btauth;
+pub mod dendrite;
 pub mod encrypted;
+pub mod epistula;
 pub mod fernet;
 pub mod nonce;
 pub mod plain;
@@ -44,11 +48,18 @@ pub enum Scheme {
     Plain,
     /// Fiber's format with an encrypted body.
     Encrypted,
+    /// The format of the Dendrite in the Bittensor SDK 9 and 10.
+    Dendrite,
+    /// Epistula, version 2.
+    Epistula,
 }
 
 impl Scheme {
     /// All schemes.
-    pub const ALL: [Self; 3] = [Self::Btauth, Self::Plain, Self::Encrypted];
+    pub const ALL: [Self; 5] = [Self::Btauth, Self::Plain, Self::Encrypted, Self::Dendrite, Self::Epistula];
+
+    /// The schemes that Mycelium can sign, and verifies without the axon gate too.
+    pub const NATIVE: [Self; 3] = [Self::Btauth, Self::Plain, Self::Encrypted];
 
     /// Name of the scheme in requests, logs and metrics.
     pub fn name(self) -> &'static str {
@@ -56,11 +67,13 @@ impl Scheme {
             Self::Btauth => btauth::PROTOCOL,
             Self::Plain => "plain",
             Self::Encrypted => "encrypted",
+            Self::Dendrite => "dendrite",
+            Self::Epistula => "epistula",
         }
     }
 
-    /// Returns the names of all headers that the scheme uses.
-    pub fn headers(self) -> &'static [&'static str] {
+    /// Whether the scheme uses the header with this lower-case name.
+    pub fn uses_header(self, name: &str) -> bool {
         const FIBER: [&str; 5] = [
             plain::VALIDATOR_HOTKEY,
             plain::MINER_HOTKEY,
@@ -68,10 +81,13 @@ impl Scheme {
             plain::SIGNATURE,
             encrypted::SYMMETRIC_KEY_UUID,
         ];
+        let is_in = |headers: &[&str]| headers.iter().any(|header| name.eq_ignore_ascii_case(header));
         match self {
-            Self::Btauth => &btauth::HEADERS,
-            Self::Plain => &FIBER[..4],
-            Self::Encrypted => &FIBER,
+            Self::Btauth => is_in(&btauth::HEADERS),
+            Self::Plain => is_in(&FIBER[..4]),
+            Self::Encrypted => is_in(&FIBER),
+            Self::Dendrite => name.starts_with(dendrite::PREFIX) || name == dendrite::FIELDS_HASH,
+            Self::Epistula => name.starts_with(epistula::PREFIX),
         }
     }
 

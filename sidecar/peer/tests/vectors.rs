@@ -3,6 +3,7 @@
 //! `vectors/btauth.json` contains requests of the Bittensor SDK 11.3.0. `vectors/generate.py` writes `vectors/fiber.json`, the requests of a Fiber client. The tests here verify
 //! both. With `UPDATE_GOLDEN=1`, the tests write `vectors/mycelium.json`, the requests of this crate. `generate.py
 //! --check` verifies those. Signatures of sr25519 are random, so the tests verify them instead of comparing them with the file.
+//! `vectors/dendrite.py` writes `vectors/dendrite.json`, the requests of a Dendrite and of an Epistula client.
 
 #![expect(clippy::unwrap_used, reason = "clippy treats helpers of integration tests as production code")]
 
@@ -106,7 +107,7 @@ async fn prove(
     body: &[u8],
     now: UnixTime,
 ) -> Claim {
-    let claim = Claim::read(headers).unwrap();
+    let claim = Claim::read_any(headers).unwrap();
     let hash = body_hash(body);
     let request = Request { method, target, body_hash: (!body.is_empty()).then_some(&*hash) };
     let proof = receiver.prove(&claim, request, now).await.unwrap();
@@ -137,6 +138,21 @@ async fn btauth_requests_of_the_bittensor_sdk_are_accepted() {
         let message = btauth::message(request, claim.crypto, now, &sender, receiver);
         assert_eq!(message.len() as u64, vector["signed_len"].as_u64().unwrap());
         assert_eq!(body_hash(message.as_bytes()), text(&vector["signed_sha256"]));
+    }
+}
+
+#[tokio::test]
+async fn dendrite_and_epistula_requests_are_accepted() {
+    let vectors = vectors("dendrite.json");
+    let (now, cases) = (at(&vectors), vectors["cases"].as_array().unwrap());
+    let receiver = receiver(&key(2).hotkey(), ReceiverRules { accept_unbound: true, ..ReceiverRules::default() }, now);
+    assert_eq!(cases.len(), 7);
+    for case in cases {
+        let pairs = case["headers"].as_object().unwrap().iter().map(|(name, value)| json!([name, value])).collect();
+        let claim = prove(&receiver, &headers(&pairs), ("POST", "/any"), text(&case["body"]).as_bytes(), now).await;
+        assert_eq!(claim.scheme.name(), case["scheme"]);
+        assert_eq!(claim.crypto.name(), case["algorithm"]);
+        assert_eq!(claim.sender.to_string(), case["sender"]);
     }
 }
 
@@ -234,7 +250,7 @@ fn generate() -> Value {
         genesis_hash: Some(BlockHash([7; 32])),
         kind: NodeKind::Miner,
         version: "0.1.0".into(),
-        schemes: Scheme::ALL.map(|scheme| scheme.name().to_owned()).to_vec(),
+        schemes: Scheme::NATIVE.map(|scheme| scheme.name().to_owned()).to_vec(),
         consensus_address: Some("validator-a.example:9101".into()),
         time_ms: now.millis(),
         challenge: "00ff".into(),

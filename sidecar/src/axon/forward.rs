@@ -1,5 +1,7 @@
 //! Forwards verified requests to the user's container.
 
+pub(super) mod order;
+
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -7,10 +9,12 @@ use anyhow::Context;
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Full};
 use reqwest::{Client, Url, redirect};
+use sidecar_peer::handshake::dendrite;
 use sidecar_util::ValueError;
 
+use self::order::Ticket;
 use super::gate::{Body, BrokenOff};
 use super::requests::Verified;
 
@@ -55,7 +59,21 @@ const HOP_BY_HOP: [HeaderName; 8] = [
 #[derive(Debug)]
 pub(crate) struct Upstream {
     client: Client,
+    /// Opens a connection for each request, because a request on an open connection would overtake one on a new one.
+    ordered_client: Client,
     base: Url,
+}
+
+/// A body that keeps the ticket of its request until the HTTP client has written it.
+struct OrderedBody {
+    body: Bytes,
+    _ticket: Ticket,
+}
+
+impl AsRef<[u8]> for OrderedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
 }
 
 /// Reason why the container did not answer.
@@ -72,13 +90,16 @@ impl Upstream {
     /// Creates a client for a URL such as `http://127.0.0.1:8000`.
     pub(crate) fn new(base: &str) -> anyhow::Result<Self> {
         let base = check_upstream(base)?;
-        let client = Client::builder()
-            .no_proxy()
-            .redirect(redirect::Policy::none())
-            .connect_timeout(CONNECT_DEADLINE)
-            .build()
-            .context("cannot create the HTTP client of the axon gate")?;
-        Ok(Self { client, base })
+        let client = |idle_max| {
+            Client::builder()
+                .no_proxy()
+                .redirect(redirect::Policy::none())
+                .connect_timeout(CONNECT_DEADLINE)
+                .pool_max_idle_per_host(idle_max)
+                .build()
+                .context("cannot create the HTTP client of the axon gate")
+        };
+        Ok(Self { client: client(usize::MAX)?, ordered_client: client(0)?, base })
     }
 
     /// Forwards a verified request from an IP address.
@@ -86,7 +107,7 @@ impl Upstream {
         &self,
         parts: &Parts,
         (verified, ip): (&Verified, IpAddr),
-        body: Bytes,
+        (body, ticket): (Bytes, Option<Ticket>),
         decrypted: bool,
     ) -> Result<http::Response<Body>, UpstreamProblem> {
         let mut url = self.base.clone();
@@ -100,7 +121,16 @@ impl Upstream {
             return Err(UpstreamProblem::Path);
         }
         let headers = outgoing(&parts.headers, (verified, ip), decrypted);
-        let request = self.client.request(parts.method.clone(), url).headers(headers).body(body).send();
+        let (client, body) = match ticket {
+            None => (&self.client, reqwest::Body::from(body)),
+            Some(ticket) => {
+                ticket.wait().await;
+                // The client would keep a copy of plain bytes until the response.
+                let body = Full::new(Bytes::from_owner(OrderedBody { body, _ticket: ticket }));
+                (&self.ordered_client, reqwest::Body::wrap(body))
+            }
+        };
+        let request = client.request(parts.method.clone(), url).headers(headers).body(body).send();
         match tokio::time::timeout(ANSWER_DEADLINE, request).await {
             Err(_) => Err(UpstreamProblem::Timeout),
             Ok(Err(error)) if error.is_timeout() && !error.is_connect() => Err(UpstreamProblem::Timeout),
@@ -144,8 +174,11 @@ fn outgoing(incoming: &HeaderMap, (verified, ip): (&Verified, IpAddr), decrypted
     let mut headers = incoming.clone();
     strip_hop_by_hop(&mut headers);
     strip_own(&mut headers);
-    let proven = verified.proof.scheme.headers();
-    strip(&mut headers, &IDENTITY_PREFIXES, |name| proven.iter().any(|header| name.eq_ignore_ascii_case(header)));
+    strip(&mut headers, |name| {
+        // An Axon finds its prefix anywhere in a name, so `x-bt_header_dendrite_hotkey` would replace the sender.
+        let is_disguised = name.rfind(dendrite::PREFIX).is_some_and(|at| at > 0);
+        is_disguised || has_prefix(name, &IDENTITY_PREFIXES) && !verified.proof.scheme.uses_header(name)
+    });
     // The HTTP client sets these headers for the forwarded body.
     for name in [header::HOST, header::CONTENT_LENGTH, header::EXPECT] {
         headers.remove(name);
@@ -180,19 +213,20 @@ fn strip_hop_by_hop(headers: &mut HeaderMap) {
 }
 
 fn strip_own(headers: &mut HeaderMap) {
-    strip(headers, &[OWN_PREFIX], |_| false);
+    strip(headers, |name| has_prefix(name, &[OWN_PREFIX]));
 }
 
-/// Removes the headers that begin with one of the prefixes.
-fn strip(headers: &mut HeaderMap, prefixes: &[&str], keep: impl Fn(&str) -> bool) {
-    let names: Vec<HeaderName> = headers.keys().cloned().collect();
+fn strip(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let names: Vec<HeaderName> = headers.keys().filter(|name| is_unwanted(name.as_str())).cloned().collect();
     for name in names {
-        // Some programs treat `_` and `-` in header names as equal.
-        let normalized = name.as_str().replace('_', "-");
-        if !keep(name.as_str()) && prefixes.iter().any(|prefix| normalized.starts_with(prefix)) {
-            headers.remove(name);
-        }
+        headers.remove(name);
     }
+}
+
+fn has_prefix(name: &str, prefixes: &[&str]) -> bool {
+    // Some programs treat `_` and `-` in header names as equal.
+    let normalized = name.replace('_', "-");
+    prefixes.iter().any(|prefix| normalized.starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -11,17 +11,17 @@ use http::uri::PathAndQuery;
 use http::{Method, Request as HttpRequest, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
-use serde_json::json;
-use sidecar_peer::handshake::auth_error::AuthError;
+use sidecar_peer::handshake::auth_error::{AuthError, error_body};
 use sidecar_peer::handshake::encrypted::{
     EXCHANGE_BYTES_MAX, EXCHANGE_SYMMETRIC_KEY_PATH, EXCHANGED, KeyExchange, PUBLIC_ENCRYPTION_KEY_PATH,
 };
 use sidecar_peer::handshake::receiver::Claim;
 use sidecar_peer::handshake::record::{self, PeerRecord};
-use sidecar_peer::handshake::{Request, Scheme, SignError, UnixTime, body_hash, btauth};
+use sidecar_peer::handshake::{Request, Scheme, SignError, UnixTime, body_hash, btauth, dendrite};
 use sidecar_peer::limits::network;
 use tracing::debug;
 
+use super::forward::order::{Order, Ticket};
 use super::forward::{Upstream, UpstreamProblem};
 use super::requests::{Requests, Senders, Verified};
 use crate::app::App;
@@ -47,6 +47,7 @@ pub(crate) struct Gate {
     exchange: Arc<KeyExchange>,
     upstream: Option<Upstream>,
     schemes: Vec<Scheme>,
+    order: Order,
 }
 
 /// Reason why the container does not answer a request.
@@ -65,7 +66,7 @@ impl Gate {
         upstream: Option<Upstream>,
         schemes: Vec<Scheme>,
     ) -> Self {
-        Self { app, requests, exchange: Arc::new(exchange), upstream, schemes }
+        Self { app, requests, exchange: Arc::new(exchange), upstream, schemes, order: Order::default() }
     }
 
     /// Handles a request from an IP address.
@@ -85,8 +86,8 @@ impl Gate {
             Err(Denied::Failed(scheme, status, detail)) => {
                 debug!(%ip, scheme = scheme.name(), detail, "request failed");
                 self.app.metrics.axon_request(scheme.name(), "failed");
-                let body = json!({"detail": detail}).to_string();
-                respond(status, "application/json", body)
+                let response = respond(status, "application/json", error_body(scheme, detail).to_string());
+                with_status_message(response, scheme, &detail)
             }
         };
         if response.status().is_client_error() && self.count_garbage(ip) {
@@ -116,7 +117,8 @@ impl Gate {
         body: RequestBody,
         ip: IpAddr,
     ) -> Result<(&'static str, Response<Body>), Denied> {
-        let unsigned = |refusal| Denied::Refused(Scheme::Plain, refusal);
+        let format = if parts.headers.contains_key(dendrite::HOTKEY) { Scheme::Dendrite } else { Scheme::Plain };
+        let unsigned = |refusal| Denied::Refused(format, refusal);
         self.requests.limits.ask_ip(ip, UnixTime::now()).map_err(unsigned)?;
         match (&parts.method, parts.uri.path()) {
             (&Method::GET, PUBLIC_ENCRYPTION_KEY_PATH) => {
@@ -170,8 +172,10 @@ impl Gate {
         let refuse = |refusal| Denied::Refused(scheme, refusal);
         if !self.schemes.contains(&scheme) {
             let accepted: Vec<_> = self.schemes.iter().map(|scheme| scheme.name()).collect();
-            return Err(refuse(AuthError::SchemeNotAccepted { accepted: accepted.join(", ") }));
+            return Err(refuse(AuthError::SchemeNotAccepted { scheme: scheme.name(), accepted: accepted.join(", ") }));
         }
+        let dendrite = claim.nonce.split_once('.').filter(|_| scheme == Scheme::Dendrite);
+        let ticket = dendrite.map(|(_, uuid)| self.order.enter((claim.sender, uuid.to_owned(), claim.time)));
         let admitted = self.requests.admit(&self.app, &claim, Senders::Validators).await.map_err(refuse)?;
 
         let exchanging = parts.method == Method::POST && parts.uri.path() == EXCHANGE_SYMMETRIC_KEY_PATH;
@@ -179,8 +183,9 @@ impl Gate {
         let max_bytes = if exchanging { EXCHANGE_BYTES_MAX } else { body_bytes_max };
         let prove =
             async |hash| self.requests.prove(&self.app, &claim, admitted, request(parts, hash)).await.map_err(refuse);
-        // This scheme does not sign the body, so only verified senders can send one.
-        let early = if scheme == Scheme::Encrypted { Some(prove(None).await?) } else { None };
+        // These schemes do not sign the body, so only verified senders can send one.
+        let early =
+            if matches!(scheme, Scheme::Encrypted | Scheme::Dendrite) { Some(prove(None).await?) } else { None };
         let body = self.read_body(&claim, parts, body, (max_bytes, ip)).await?;
         let hash = body_hash(&body);
         let verified = match early {
@@ -198,7 +203,7 @@ impl Gate {
             }
             _ => (body, false),
         };
-        Ok((scheme, self.forward(parts, (&verified, ip), content, decrypted).await?))
+        Ok((scheme, self.forward(parts, (&verified, ip), (content, ticket), decrypted).await?))
     }
 
     async fn read_body(
@@ -244,7 +249,7 @@ impl Gate {
         &self,
         parts: &Parts,
         (verified, ip): (&Verified, IpAddr),
-        body: Bytes,
+        body: (Bytes, Option<Ticket>),
         decrypted: bool,
     ) -> Result<Response<Body>, Denied> {
         let scheme = verified.proof.scheme;
@@ -296,7 +301,7 @@ fn own_record(app: &App, requests: &Requests, challenge: &str) -> PeerRecord {
 }
 
 fn claim(parts: &Parts, ip: IpAddr) -> Result<Claim, Denied> {
-    let claim = Claim::read(&parts.headers).map_err(|(scheme, refusal)| Denied::Refused(scheme, refusal))?;
+    let claim = Claim::read_any(&parts.headers).map_err(|(scheme, refusal)| Denied::Refused(scheme, refusal))?;
     Ok(claim.with_address(ip))
 }
 
@@ -310,6 +315,16 @@ fn refused(scheme: Scheme, refusal: &AuthError) -> Response<Body> {
     let mut response = respond(status, AuthError::content_type(scheme), refusal.body(scheme));
     if let Some(seconds) = refusal.retry_after_s() {
         response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
+    }
+    with_status_message(response, scheme, refusal)
+}
+
+/// Adds the header in which an Axon gives the reason for an error.
+fn with_status_message(mut response: Response<Body>, scheme: Scheme, text: &impl ToString) -> Response<Body> {
+    if scheme == Scheme::Dendrite
+        && let Ok(text) = HeaderValue::try_from(text.to_string())
+    {
+        response.headers_mut().insert(dendrite::STATUS_MESSAGE, text);
     }
     response
 }

@@ -65,6 +65,7 @@ impl Requests {
     }
 
     /// Returns the signed headers of a request to `receiver`. `uuid` names the symmetric key of an encrypted request.
+    /// `scheme` is one of [`Scheme::NATIVE`].
     ///
     /// # Errors
     /// The key is not available.
@@ -81,6 +82,7 @@ impl Requests {
             Scheme::Btauth => btauth::headers(key, receiver, request, self.nonces.next(now)).await,
             Scheme::Plain => plain::headers_for_hash(key, receiver, &fiber_nonce(), request.payload_hash()).await,
             Scheme::Encrypted => encrypted::headers(key, receiver, &fiber_nonce(), uuid).await,
+            Scheme::Dendrite | Scheme::Epistula => unreachable!("callers pass one of `Scheme::NATIVE`"),
         }
     }
 

@@ -170,6 +170,7 @@ pub(crate) async fn sign(call: &Call) -> Result<SignedHttpHeaders, Problem> {
     let (app, question) = (&call.app, call.json::<SignHttpRequest<'_>>()?);
     let requests = requests(app)?;
     let scheme = Scheme::parse(&question.scheme)
+        .filter(|scheme| Scheme::NATIVE.contains(scheme))
         .ok_or_else(|| ValueError::new("scheme", &question.scheme, "is not `btauth/1`, `plain` or `encrypted`"))?;
     if scheme != Scheme::Btauth && requests.key().crypto() != CryptoType::Sr25519 {
         let expected = "supports sr25519 hotkeys only, and this hotkey is an ed25519 key: use `btauth/1`";
@@ -221,7 +222,11 @@ pub(crate) async fn verify(call: &Call) -> Result<VerifiedHttpRequest, Problem> 
         let value = HeaderValue::from_str(value).map_err(|_| wrong("has an invalid value"))?;
         headers.append(header, value);
     }
-    let claim = match Claim::read(&headers) {
+    let claim = match Claim::read_any(&headers) {
+        // Callers of this route trust the body of a valid request, and have not chosen to accept more schemes.
+        Ok(Claim { scheme, .. }) | Err((scheme, _)) if !Scheme::NATIVE.contains(&scheme) => {
+            return Ok(refused(scheme, &AuthError::GateOnly { scheme: scheme.name() }));
+        }
         Ok(claim) => claim,
         Err((scheme, refusal)) => return Ok(refused(scheme, &refusal)),
     };

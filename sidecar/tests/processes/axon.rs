@@ -129,6 +129,10 @@ struct Subnet {
 
 impl Subnet {
     fn start() -> Self {
+        Self::with_miner_flags(&[])
+    }
+
+    fn with_miner_flags(flags: &[&str]) -> Self {
         let (validator_axon, gate, program) = (free_address(), free_address(), Program::start());
         let (other, blocked) = (Program::start(), BlockedPort::start());
         let neuron = |id: u8, stake: u32, axon: &str| {
@@ -155,7 +159,7 @@ impl Subnet {
         };
         let upstream = format!("http://{}", program.address);
         let validator = pod("validator", 1, &["--axon-listen", &validator_axon]);
-        let miner = pod("miner", 2, &["--axon-listen", &gate, "--axon-upstream", &upstream]);
+        let miner = pod("miner", 2, &[&["--axon-listen", &gate, "--axon-upstream", &upstream], flags].concat());
         for pod in [&validator, &miner] {
             until("ready", || pod.get("/readyz").filter(|answer| answer.status == 200));
         }
@@ -279,6 +283,96 @@ fn headers_signed_by(subnet: &Subnet, id: u8, body: &[u8]) -> Vec<(String, Strin
     ]
     .map(|(name, value)| (name.to_owned(), value))
     .to_vec()
+}
+
+/// Returns the headers of a Dendrite or Epistula request that the key `id` signs.
+fn sdk_headers(subnet: &Subnet, scheme: &str, id: u8, body: &[u8]) -> Vec<(String, String)> {
+    let (sender, receiver) = (pair(id).hotkey().to_string(), subnet.miner.hotkey.to_string());
+    let (now, hash, uuid) = (UnixTime::now(), body_hash(body), "0b9ad3a6-e2c1-11f0-8de9-0242ac120002");
+    let sign = |text: String| format!("0x{}", hex::encode(pair(id).sign(text.as_bytes())));
+    let headers = if scheme == "dendrite" {
+        vec![
+            ("bt_header_dendrite_signature", sign(format!("{}.{sender}.{receiver}.{uuid}.{hash}", now.nanos()))),
+            ("bt_header_dendrite_hotkey", sender),
+            ("bt_header_dendrite_nonce", now.nanos().to_string()),
+            ("bt_header_dendrite_uuid", uuid.to_owned()),
+            ("bt_header_axon_hotkey", receiver),
+            ("bt_header_input_obj_text", "IiI=".to_owned()),
+            ("computed_body_hash", hash),
+        ]
+    } else {
+        vec![
+            ("epistula-request-signature", sign(format!("{hash}.{uuid}.{}.{receiver}", now.millis()))),
+            ("epistula-signed-by", sender),
+            ("epistula-timestamp", now.millis().to_string()),
+            ("epistula-uuid", uuid.to_owned()),
+            ("epistula-signed-for", receiver),
+            ("epistula-secret-signature-0", "0x00".to_owned()),
+        ]
+    };
+    headers.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+#[test]
+fn gate_forwards_dendrite_and_epistula_requests_unchanged() {
+    let subnet = Subnet::with_miner_flags(&["--axon-schemes", "dendrite,epistula"]);
+    let body = br#"{"text": "why"}"#;
+    let forged = ["x-bt_header_dendrite_hotkey", "bt_header_dendrite_hotkeybt_header_dendrite_", "epistula_signed_by"];
+    for scheme in ["dendrite", "epistula"] {
+        let signed = sdk_headers(&subnet, scheme, 1, body);
+        let headers = [signed.clone(), forged.map(|name| (name.to_owned(), "forged".to_owned())).to_vec()].concat();
+        let (status, head, _) = subnet.send("POST", "/Question", &headers, body);
+        assert_eq!(status, 200, "{head}");
+        let seen = subnet.program.last();
+        assert_eq!((seen.line.as_str(), seen.body.as_slice()), ("POST /Question HTTP/1.1", &body[..]));
+        assert!(signed.iter().all(|header| seen.headers.contains(header)), "{seen:?}");
+        assert!(seen.headers.iter().all(|(_, value)| value != "forged"), "{seen:?}");
+        assert_eq!((seen.header("x-mycelium-scheme"), seen.header("x-mycelium-uid")), (Some(scheme), Some("0")));
+
+        let refusal = |gate: &str, headers: &[(String, String)], status: u16, reason: &str| {
+            let answer = exchange(TcpStream::connect(gate).unwrap(), "POST", "/Question", headers, body).unwrap();
+            let text = detail(&answer.2).as_str().unwrap().to_owned();
+            assert!(answer.0 == status && text.contains(reason), "{scheme}: {} {text}", answer.0);
+            if scheme == "dendrite" {
+                assert_eq!(serde_json::from_slice::<Value>(&answer.2).unwrap()["message"], text);
+                assert!(answer.1.contains(&format!("bt_header_axon_status_message: {text}")), "{}", answer.1);
+            }
+            text
+        };
+        refusal(&subnet.gate, &signed, 401, "already used");
+        refusal(&subnet.gate, &sdk_headers(&subnet, scheme, 3, body), 403, "add stake");
+        // The validator's gate has the default schemes.
+        let text = refusal(&subnet.validator.flags[1], &signed, 401, &format!("the scheme `{scheme}`"));
+        assert!(text.contains("--axon-schemes"), "{text}");
+
+        let request = json!({"method": "POST", "target": "/", "headers": sdk_headers(&subnet, scheme, 1, b"")});
+        let answer = subnet.miner.post("/v1/requests/verify", &[], &request).unwrap().body;
+        assert!(answer["verified"] == false && answer["scheme"] == scheme, "{answer}");
+        assert!(answer["detail"].as_str().unwrap().starts_with("only the axon gate"), "{answer}");
+    }
+    assert_eq!(subnet.program.count(), 2);
+}
+
+#[test]
+fn gate_forwards_the_requests_of_a_dendrite_in_the_order_of_their_nonces() {
+    let subnet = Subnet::with_miner_flags(&["--axon-schemes", "dendrite"]);
+    let (older, newer) = (sdk_headers(&subnet, "dendrite", 1, b""), sdk_headers(&subnet, "dendrite", 1, b""));
+    let mut slow = TcpStream::connect(&subnet.gate).unwrap();
+    let head: Vec<String> = older.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+    write!(
+        slow,
+        "POST /older HTTP/1.1\r\nHost: a\r\n{}Expect: 100-continue\r\nContent-Length: 2\r\n\r\n",
+        head.concat()
+    )
+    .unwrap();
+    // The gate asks for the body after it has verified the request.
+    slow.read_exact(&mut [0; 12]).unwrap();
+
+    // The body never arrives, so the newer request waits for the whole limit, and no longer.
+    let start = std::time::Instant::now();
+    assert_eq!(subnet.send("POST", "/newer", &newer, b"{}").0, 200);
+    assert!(start.elapsed() >= Duration::from_secs(2));
+    assert_eq!((subnet.program.count(), subnet.program.last().body), (1, b"{}".to_vec()));
 }
 
 #[test]
@@ -408,6 +502,7 @@ fn peer_record_contains_the_challenge_and_only_the_socket_can_sign_requests() {
     assert_eq!(answer.status, 403, "{}", answer.body);
     for (field, bad) in [
         ("scheme", json!("none")),
+        ("scheme", json!("dendrite")),
         ("method", json!("get")),
         ("target", json!("no path")),
         ("target", json!("/a b")),

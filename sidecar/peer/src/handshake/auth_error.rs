@@ -48,8 +48,15 @@ pub enum AuthError {
     /// The signature would be valid in both of Fiber's schemes, and this receiver accepts the other one.
     #[error("this receiver accepts requests in Fiber's scheme `{accepted}` only: use this scheme or `btauth/1`")]
     OtherFiberScheme { accepted: &'static str },
-    #[error("this axon does not accept the scheme of the request: use {accepted}")]
-    SchemeNotAccepted { accepted: String },
+    #[error(
+        "this axon does not accept the scheme `{scheme}`: use {accepted}, or ask its operator to add the scheme to \
+         `--axon-schemes` or `spec.axon.gate.schemes`"
+    )]
+    SchemeNotAccepted { scheme: &'static str, accepted: String },
+    #[error(
+        "only the axon gate verifies the scheme `{scheme}`: receive these requests with the gate, or use `btauth/1`"
+    )]
+    GateOnly { scheme: &'static str },
     #[error("there is no symmetric key for this hotkey and uuid: exchange a new key")]
     NoSymmetricKey,
     /// The body cannot be decrypted. Contains the end of a sentence that begins with "the body".
@@ -84,8 +91,9 @@ impl From<NonceProblem> for AuthError {
 impl AuthError {
     /// Returns the HTTP status of the response to a request in this scheme.
     pub fn status(&self, scheme: Scheme) -> u16 {
+        let is_fiber = matches!(scheme, Scheme::Plain | Scheme::Encrypted);
         match self {
-            Self::MissingHeaders(_) | Self::MalformedHeader { .. } if scheme == Scheme::Btauth => 401,
+            Self::MissingHeaders(_) | Self::MalformedHeader { .. } if !is_fiber => 401,
             Self::MissingHeaders(_) | Self::MalformedHeader { .. } | Self::MalformedBody { .. } => 422,
             Self::UnknownHotkey | Self::LowStake(_) | Self::NoPermit => 403,
             Self::Nonce(NonceProblem::Full) | Self::RateLimited { .. } | Self::TooManyKeys => 429,
@@ -94,6 +102,7 @@ impl AuthError {
             | Self::ForeignReceiver
             | Self::OtherFiberScheme { .. }
             | Self::SchemeNotAccepted { .. }
+            | Self::GateOnly { .. }
             | Self::Undecryptable
             | Self::UnboundKey => 401,
             Self::NoSymmetricKey | Self::Token(_) | Self::KeyLength(_) => 400,
@@ -119,7 +128,7 @@ impl AuthError {
             Self::Signature => "invalid_signature",
             Self::ForeignReceiver => "foreign_receiver",
             Self::OtherFiberScheme { .. } => "other_fiber_scheme",
-            Self::SchemeNotAccepted { .. } => "scheme_not_accepted",
+            Self::SchemeNotAccepted { .. } | Self::GateOnly { .. } => "scheme_not_accepted",
             Self::NoSymmetricKey => "no_symmetric_key",
             Self::Token(_) => "malformed_token",
             Self::Undecryptable => "undecryptable_key",
@@ -173,10 +182,11 @@ impl AuthError {
         }
     }
 
-    /// Returns the response body: `{"detail": …}` for Fiber's schemes, problem details (RFC 9457) for `btauth/1`.
+    /// Returns the response body: problem details (RFC 9457) for `btauth/1`, and `{"detail": …}` for the other schemes.
     pub fn body(&self, scheme: Scheme) -> Vec<u8> {
         let body = match scheme {
             Scheme::Plain | Scheme::Encrypted => json!({"detail": self.detail()}),
+            Scheme::Dendrite | Scheme::Epistula => error_body(scheme, &self.to_string()),
             Scheme::Btauth => json!(Problem {
                 kind: format!("urn:mycelium:{}", self.reason().replace('_', "-")),
                 title: "Request rejected",
@@ -190,10 +200,15 @@ impl AuthError {
     /// Returns the content type of [`Self::body`].
     pub fn content_type(scheme: Scheme) -> &'static str {
         match scheme {
-            Scheme::Plain | Scheme::Encrypted => "application/json",
+            Scheme::Plain | Scheme::Encrypted | Scheme::Dendrite | Scheme::Epistula => "application/json",
             Scheme::Btauth => "application/problem+json",
         }
     }
+}
+
+/// Returns the body of an error response with this text. A Dendrite shows `message` as its status message.
+pub fn error_body(scheme: Scheme, text: &str) -> Value {
+    if scheme == Scheme::Dendrite { json!({"detail": text, "message": text}) } else { json!({"detail": text}) }
 }
 
 #[derive(Serialize)]

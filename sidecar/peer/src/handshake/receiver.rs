@@ -1,4 +1,4 @@
-//! Verifies signed requests of all three schemes, from the headers to the proven sender.
+//! Verifies signed requests of all schemes, from the headers to the proven sender.
 //!
 //! The order of the checks is that of `btauth/1`: headers, receiver, time, signature, and then whether the nonce is new.
 //! The nonce is stored last, so an unproven request does not change the receiver's state. The caller checks the sender's
@@ -17,13 +17,16 @@ use super::encrypted::{SYMMETRIC_KEY_UUID, SymmetricKeys, UUID_BYTES_MAX};
 use super::nonce::{FIBER, FIBER_WINDOW, NonceLimits, NonceProblem, NonceStore, Window, fiber_nonce_time};
 use super::plain::{MINER_HOTKEY, NONCE, SIGNATURE, VALIDATOR_HOTKEY};
 use super::signatures::{Signatures, SignedMessage};
-use super::{CryptoType, EMPTY_HASH, Request, Scheme, UnixTime, btauth, parse_signature, plain};
+use super::{CryptoType, EMPTY_HASH, Request, Scheme, UnixTime, btauth, dendrite, epistula, parse_signature, plain};
 use crate::limits::network;
 use crate::sync::Mutex;
 
 /// Maximum number of [`Receiver::proven`] senders: 256 validators with a few addresses each. If there are more, the
 /// receiver forgets them, which only costs time.
 const PROVEN_MAX: usize = 4096;
+
+/// Maximum length of the uuid of a Dendrite or Epistula request. An ordinary one has 36 characters.
+const ID_BYTES_MAX: usize = 64;
 
 /// The signed-request headers, not verified yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,14 +35,17 @@ pub struct Claim {
     pub scheme: Scheme,
     pub crypto: CryptoType,
     pub sender: Hotkey,
-    /// SS58 address of the intended receiver, as received. `btauth/1` allows requests without one.
+    /// SS58 address of the intended receiver, as received. `btauth/1` and Epistula allow requests without one.
     pub receiver: Option<String>,
+    /// Text that no other request of the sender has. For Dendrite and Epistula, it is `{time}.{uuid}`.
     pub nonce: String,
     /// Time of the request, from the nonce.
     pub time: UnixTime,
     pub signature: [u8; 64],
     /// Name of the symmetric key that encrypts the body.
     pub uuid: Option<String>,
+    /// Hash of the fields that a Dendrite signs.
+    pub fields_hash: Option<String>,
     /// IP address of the client, if this process knows it.
     pub address: Option<IpAddr>,
 }
@@ -55,9 +61,10 @@ pub struct Proof {
 /// Which requests a [`Receiver`] accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReceiverRules {
-    /// Maximum age of `btauth/1` requests.
+    /// Maximum age of `btauth/1` requests. Also that of Dendrite and Epistula requests, if it is above [`FIBER_WINDOW`].
     pub age_max: Duration,
-    /// Whether `btauth/1` requests without a receiver are accepted. Such a request is valid at every receiver once.
+    /// Whether `btauth/1` and Epistula requests without a receiver are accepted. Such a request is valid at every
+    /// receiver once.
     pub accept_unbound: bool,
     /// Fiber's scheme to accept where both have the same signed text: [`Scheme::Plain`] or [`Scheme::Encrypted`].
     ///
@@ -81,6 +88,8 @@ pub struct Receiver {
     signatures: Signatures,
     fiber_nonces: NonceStore,
     btauth_nonces: NonceStore,
+    /// Nonces of Dendrite and Epistula requests.
+    other_nonces: NonceStore,
     symmetric_keys: SymmetricKeys,
     /// Addresses and hotkeys whose last signature was valid. Anyone can name any hotkey, so the hotkey alone is not
     /// enough.
@@ -94,12 +103,16 @@ impl Receiver {
     /// If the caller is not in a tokio runtime.
     pub fn spawn(hotkey: &Hotkey, rules: ReceiverRules, workers: usize, started: UnixTime) -> Self {
         let (limits, window) = (NonceLimits::default(), Window { past: rules.age_max, ..btauth::WINDOW });
+        // An Axon accepts a request as long as its Dendrite waits, and a Dendrite signs before it waits for a connection.
+        // Neither an Axon nor an Epistula server rejects a clock that is ahead.
+        let wide = Window { past: rules.age_max.max(FIBER_WINDOW), ..FIBER };
         Self {
             hotkey: hotkey.to_string(),
             rules,
             signatures: Signatures::spawn(workers),
             fiber_nonces: NonceStore::new(FIBER, limits, started),
             btauth_nonces: NonceStore::new(window, limits, started),
+            other_nonces: NonceStore::new(wide, limits, started),
             symmetric_keys: SymmetricKeys::new(),
             proven: Mutex::default(),
         }
@@ -200,6 +213,7 @@ impl Receiver {
         match scheme {
             Scheme::Btauth => &self.btauth_nonces,
             Scheme::Plain | Scheme::Encrypted => &self.fiber_nonces,
+            Scheme::Dendrite | Scheme::Epistula => &self.other_nonces,
         }
     }
 
@@ -220,6 +234,16 @@ impl Receiver {
             }
             Scheme::Plain => fiber(request.payload_hash()),
             Scheme::Encrypted => fiber(claim.uuid.as_deref()),
+            Scheme::Dendrite => {
+                let (time, uuid) = nonce.split_once('.').unwrap_or_default();
+                let hash = claim.fields_hash.as_deref().unwrap_or_default();
+                Ok(dendrite::message(time, &claim.sender.to_string(), receiver.unwrap_or_default(), uuid, hash))
+            }
+            Scheme::Epistula => {
+                let (time, uuid) = nonce.split_once('.').unwrap_or_default();
+                let hash = request.body_hash.unwrap_or(EMPTY_HASH);
+                Ok(epistula::message(hash, uuid, time, receiver.unwrap_or_default()))
+            }
         }
     }
 }
@@ -243,7 +267,7 @@ impl<'a> Request<'a> {
 }
 
 impl Claim {
-    /// Reads the headers of a request. Headers that only one scheme has determine the scheme.
+    /// Reads the headers of a request in one of [`Scheme::NATIVE`]. Headers that only one scheme has determine the scheme.
     ///
     /// # Errors
     /// A header is missing, malformed or duplicated.
@@ -259,6 +283,24 @@ impl Claim {
         claim.map_err(|error| (scheme, error))
     }
 
+    /// Like [`Self::read`], but also reads Dendrite and Epistula requests. The caller must check the scheme, because a
+    /// Dendrite does not sign its body.
+    ///
+    /// # Errors
+    /// A header is missing, malformed or duplicated.
+    pub fn read_any(headers: &HeaderMap) -> Result<Self, (Scheme, AuthError)> {
+        Self::read(headers).or_else(|(scheme, error)| {
+            let has = |name| scheme != Scheme::Btauth && headers.contains_key(name);
+            if has(dendrite::HOTKEY) {
+                Self::read_dendrite(headers).map_err(|error| (Scheme::Dendrite, error))
+            } else if has(epistula::HOTKEY) {
+                Self::read_epistula(headers).map_err(|error| (Scheme::Epistula, error))
+            } else {
+                Err((scheme, error))
+            }
+        })
+    }
+
     /// Adds the IP address of the client.
     #[must_use]
     pub fn with_address(self, address: IpAddr) -> Self {
@@ -272,7 +314,6 @@ impl Claim {
         let signature = reader.read(btauth::SIGNATURE)?;
         let (receiver, crypto) = (reader.read_optional(btauth::RECEIVER)?, reader.read_optional(btauth::CRYPTO)?);
         reader.finish()?;
-        let malformed = |header, expected| AuthError::MalformedHeader { header, expected };
         if version != btauth::SUPPORTED_VERSION {
             return Err(malformed(btauth::VERSION, "is not `1`, the only supported version"));
         }
@@ -280,18 +321,13 @@ impl Claim {
         Ok(Self {
             scheme: Scheme::Btauth,
             crypto: crypto.ok_or(malformed(btauth::CRYPTO, "is neither `sr25519` nor `ed25519`"))?,
-            sender: sender
-                .parse()
-                .map_err(|_| malformed(btauth::HOTKEY, "is not an SS58 address with prefix 42: convert the address"))?,
-            time: btauth::parse_nonce(&nonce).ok_or(malformed(
-                btauth::NONCE,
-                "is not the time in nanoseconds since 1970: send decimal digits only, without leading zeros",
-            ))?,
-            signature: parse_signature(&signature)
-                .ok_or(malformed(btauth::SIGNATURE, "is not `0x` and 128 hex digits"))?,
+            sender: header_hotkey(btauth::HOTKEY, &sender)?,
+            time: header_nanos(btauth::NONCE, &nonce)?,
+            signature: header_signature(btauth::SIGNATURE, &signature)?,
             receiver,
             nonce,
             uuid: None,
+            fields_hash: None,
             address: None,
         })
     }
@@ -316,9 +352,90 @@ impl Claim {
             nonce,
             signature: parse_signature(&signature).ok_or(AuthError::Signature)?,
             uuid,
+            fields_hash: None,
             address: None,
         })
     }
+
+    fn read_dendrite(headers: &HeaderMap) -> Result<Self, AuthError> {
+        let mut reader = Reader { headers, missing: Vec::new() };
+        let (sender, receiver) = (reader.read(dendrite::HOTKEY)?, reader.read(dendrite::RECEIVER)?);
+        let (nanos, uuid) = (reader.read(dendrite::NONCE)?, reader.read(dendrite::UUID)?);
+        let (hash, signature) = (reader.read(dendrite::FIELDS_HASH)?, reader.read(dendrite::SIGNATURE)?);
+        reader.finish()?;
+        // For every caller, an Axon signs `{time}.{two texts of the caller}.{its uuid}`. Only the form of the last part
+        // distinguishes this text from a request of the Axon's hotkey.
+        if !is_hash(&hash) {
+            return Err(malformed(dendrite::FIELDS_HASH, "is not 64 lower-case hex digits"));
+        }
+        let signature = header_signature(dendrite::SIGNATURE, &signature)?;
+        Ok(Self {
+            scheme: Scheme::Dendrite,
+            crypto: algorithm(&signature),
+            sender: header_hotkey(dendrite::HOTKEY, &sender)?,
+            receiver: Some(receiver),
+            time: header_nanos(dendrite::NONCE, &nanos)?,
+            nonce: format!("{nanos}.{}", header_id(dendrite::UUID, &uuid)?),
+            signature,
+            uuid: None,
+            fields_hash: Some(hash),
+            address: None,
+        })
+    }
+
+    fn read_epistula(headers: &HeaderMap) -> Result<Self, AuthError> {
+        let mut reader = Reader { headers, missing: Vec::new() };
+        if reader.read_optional(epistula::VERSION)?.is_some_and(|version| version != epistula::SUPPORTED_VERSION) {
+            return Err(malformed(epistula::VERSION, "is not `2`, the only supported version"));
+        }
+        let (sender, receiver) = (reader.read(epistula::HOTKEY)?, reader.read_optional(epistula::RECEIVER)?);
+        let (millis, uuid) = (reader.read(epistula::TIMESTAMP)?, reader.read(epistula::UUID)?);
+        let signature = reader.read(epistula::SIGNATURE)?;
+        reader.finish()?;
+        let expected = "is not the time in milliseconds since 1970: send decimal digits only";
+        let millis: u64 = millis.parse().map_err(|_| malformed(epistula::TIMESTAMP, expected))?;
+        let signature = header_signature(epistula::SIGNATURE, &signature)?;
+        Ok(Self {
+            scheme: Scheme::Epistula,
+            crypto: algorithm(&signature),
+            sender: header_hotkey(epistula::HOTKEY, &sender)?,
+            receiver: receiver.filter(|receiver| !receiver.is_empty()),
+            time: UnixTime::from_millis(millis),
+            nonce: format!("{millis}.{}", header_id(epistula::UUID, &uuid)?),
+            signature,
+            uuid: None,
+            fields_hash: None,
+            address: None,
+        })
+    }
+}
+
+/// Returns the algorithm of a signature. The last bit is set in every sr25519 signature, and in no ed25519 signature.
+fn algorithm(signature: &[u8; 64]) -> CryptoType {
+    if signature[63] & 0x80 == 0 { CryptoType::Ed25519 } else { CryptoType::Sr25519 }
+}
+
+fn malformed(header: &'static str, expected: &'static str) -> AuthError {
+    AuthError::MalformedHeader { header, expected }
+}
+
+fn header_hotkey(header: &'static str, text: &str) -> Result<Hotkey, AuthError> {
+    text.parse().map_err(|_| malformed(header, "is not an SS58 address with prefix 42: convert the address"))
+}
+
+fn header_nanos(header: &'static str, text: &str) -> Result<UnixTime, AuthError> {
+    let expected = "is not the time in nanoseconds since 1970: send decimal digits only, without leading zeros";
+    btauth::parse_nonce(text).ok_or(malformed(header, expected))
+}
+
+fn header_signature(header: &'static str, text: &str) -> Result<[u8; 64], AuthError> {
+    parse_signature(text).ok_or(malformed(header, "is not `0x` and 128 hex digits"))
+}
+
+/// Checks a uuid. It has no dot, because dots separate the parts of the signed text.
+fn header_id<'a>(header: &'static str, text: &'a str) -> Result<&'a str, AuthError> {
+    let is_valid = (1..=ID_BYTES_MAX).contains(&text.len()) && !text.contains('.');
+    is_valid.then_some(text).ok_or(malformed(header, "does not have 1 to 64 characters without a dot: send a UUID"))
 }
 
 /// Reads headers and collects the names of all missing ones for one error.

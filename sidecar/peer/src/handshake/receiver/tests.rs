@@ -51,7 +51,34 @@ fn headers(scheme: Scheme, receiver: &Hotkey) -> HeaderMap {
             let hash = body_hash(BODY);
             ready(btauth::headers(&sender(), receiver, Request { body_hash: Some(&hash), ..LINE }, now()))
         }
+        Scheme::Dendrite => dendrite_headers(&receiver.to_string(), "uuid", EMPTY_HASH),
+        Scheme::Epistula => epistula_headers(&receiver.to_string(), "uuid"),
     })
+}
+
+fn dendrite_headers(receiver: &str, uuid: &str, hash: &str) -> Vec<Header> {
+    let (hotkey, nonce) = (sender().hotkey().to_string(), now().nanos().to_string());
+    let signature = sender().sign(dendrite::message(&nonce, &hotkey, receiver, uuid, hash).as_bytes());
+    vec![
+        (dendrite::HOTKEY, hotkey),
+        (dendrite::RECEIVER, receiver.to_owned()),
+        (dendrite::NONCE, nonce),
+        (dendrite::UUID, uuid.to_owned()),
+        (dendrite::FIELDS_HASH, hash.to_owned()),
+        (dendrite::SIGNATURE, crate::handshake::signature_text(&signature)),
+    ]
+}
+
+fn epistula_headers(receiver: &str, uuid: &str) -> Vec<Header> {
+    let millis = now().millis().to_string();
+    let signature = sender().sign(epistula::message(&body_hash(BODY), uuid, &millis, receiver).as_bytes());
+    vec![
+        (epistula::HOTKEY, sender().hotkey().to_string()),
+        (epistula::RECEIVER, receiver.to_owned()),
+        (epistula::TIMESTAMP, millis),
+        (epistula::UUID, uuid.to_owned()),
+        (epistula::SIGNATURE, crate::handshake::signature_text(&signature)),
+    ]
 }
 
 async fn prove_at(
@@ -61,7 +88,7 @@ async fn prove_at(
     body: &[u8],
     now: UnixTime,
 ) -> Result<Proof, AuthError> {
-    let claim = Claim::read(headers).map_err(|(_, error)| error)?;
+    let claim = Claim::read_any(headers).map_err(|(_, error)| error)?;
     let hash = body_hash(body);
     let request = Request { body_hash: (!body.is_empty()).then_some(&*hash), ..line };
     receiver.prove(&claim, request, now).await
@@ -102,13 +129,18 @@ async fn fiber_5_3_2_forged_requests_store_no_nonces() {
     for scheme in Scheme::ALL {
         for _ in 0..50 {
             let mut headers = headers(scheme, &own());
-            let name = if scheme == Scheme::Btauth { btauth::SIGNATURE } else { SIGNATURE };
+            let name = match scheme {
+                Scheme::Btauth => btauth::SIGNATURE,
+                Scheme::Plain | Scheme::Encrypted => SIGNATURE,
+                Scheme::Dendrite => dendrite::SIGNATURE,
+                Scheme::Epistula => epistula::SIGNATURE,
+            };
             let forged = crate::handshake::signature_text(&key(9).sign(b"forged"));
             headers.insert(name, forged.parse().unwrap());
             assert_eq!(prove(&receiver, &headers).await, Err(AuthError::Signature));
         }
     }
-    assert!(receiver.fiber_nonces.is_empty() && receiver.btauth_nonces.is_empty());
+    assert!(receiver.fiber_nonces.is_empty() && receiver.btauth_nonces.is_empty() && receiver.other_nonces.is_empty());
 }
 
 #[tokio::test]
@@ -361,6 +393,102 @@ async fn encrypted_body_is_accepted_once_even_with_new_headers() {
     }
     let unknown = Claim { uuid: Some("other".into()), ..claim };
     assert_eq!(receiver.decrypt(&unknown, token.as_bytes(), now).unwrap_err(), AuthError::NoSymmetricKey);
+}
+
+#[tokio::test]
+async fn changed_parts_invalidate_dendrite_and_epistula_requests() {
+    let (receiver, later) = (receiver(), now().plus(Duration::from_secs(1)));
+    for (scheme, name, value) in [
+        (Scheme::Dendrite, dendrite::HOTKEY, key(3).hotkey().to_string()),
+        (Scheme::Dendrite, dendrite::NONCE, later.nanos().to_string()),
+        (Scheme::Dendrite, dendrite::UUID, "other".to_owned()),
+        (Scheme::Dendrite, dendrite::FIELDS_HASH, body_hash(BODY)),
+        (Scheme::Epistula, epistula::HOTKEY, key(3).hotkey().to_string()),
+        (Scheme::Epistula, epistula::TIMESTAMP, later.millis().to_string()),
+        (Scheme::Epistula, epistula::UUID, "other".to_owned()),
+    ] {
+        let changed = with(&headers(scheme, &own()), name, &value);
+        assert_eq!(prove(&receiver, &changed).await, Err(AuthError::Signature), "{name}");
+    }
+    let valid = headers(Scheme::Epistula, &own());
+    assert_eq!(prove_at(&receiver, &valid, LINE, b"other", now()).await, Err(AuthError::Signature));
+}
+
+#[tokio::test]
+async fn requests_of_one_moment_differ_by_their_uuid_only() {
+    let (receiver, own) = (receiver(), own().to_string());
+    for uuid in ["a", "b"] {
+        prove(&receiver, &map(&dendrite_headers(&own, uuid, EMPTY_HASH))).await.unwrap();
+        prove(&receiver, &map(&epistula_headers(&own, uuid))).await.unwrap();
+    }
+    let respelled = with(&map(&epistula_headers(&own, "a")), epistula::TIMESTAMP, &format!("+0{}", now().millis()));
+    assert_eq!(prove(&receiver, &respelled).await, Err(AuthError::Nonce(NonceProblem::Used)));
+}
+
+#[tokio::test]
+async fn dendrite_and_epistula_requests_have_a_window_of_at_least_120_seconds() {
+    for scheme in [Scheme::Dendrite, Scheme::Epistula] {
+        let claim = Claim::read_any(&headers(scheme, &own())).unwrap();
+        let accepts = |age_max, at| {
+            let rules = ReceiverRules { age_max: Duration::from_secs(age_max), ..ReceiverRules::default() };
+            receiver_with(rules).check(&claim, at).is_ok()
+        };
+        let after = |secs| now().plus(Duration::from_secs(secs));
+        let before = |secs| now().minus(Duration::from_secs(secs));
+        assert!(accepts(10, after(120)) && accepts(10, before(120)) && accepts(300, after(300)));
+        assert!(!accepts(10, after(121)) && !accepts(300, before(121)) && !accepts(300, after(301)));
+    }
+}
+
+#[tokio::test]
+async fn epistula_request_without_a_receiver_is_accepted_only_if_the_rules_allow_it() {
+    let unbound = map(&epistula_headers("", "uuid"));
+    assert_eq!(prove(&receiver(), &unbound).await, Err(AuthError::ForeignReceiver));
+    let open = receiver_with(ReceiverRules { accept_unbound: true, ..ReceiverRules::default() });
+    prove(&open, &unbound).await.unwrap();
+    let mut removed = map(&epistula_headers(&key(3).hotkey().to_string(), "other"));
+    removed.remove(epistula::RECEIVER);
+    assert_eq!(prove(&open, &removed).await, Err(AuthError::Signature));
+}
+
+#[tokio::test]
+async fn signature_of_an_axons_response_is_never_a_dendrite_request() {
+    // The caller chooses all parts of this text except the time and the last one, which is the uuid of the Axon.
+    let response = dendrite_headers(&own().to_string(), "chosen", "0b9ad3a6-e2c1-11f0-8de9-0242ac120002");
+    let error = prove(&receiver(), &map(&response)).await.unwrap_err();
+    assert!(matches!(error, AuthError::MalformedHeader { header: dendrite::FIELDS_HASH, .. }), "{error}");
+}
+
+#[test]
+fn malformed_dendrite_and_epistula_headers_are_named() {
+    for (scheme, name, value) in [
+        (Scheme::Dendrite, dendrite::HOTKEY, "None"),
+        (Scheme::Dendrite, dendrite::NONCE, "1.5"),
+        (Scheme::Dendrite, dendrite::UUID, "a.b"),
+        (Scheme::Dendrite, dendrite::SIGNATURE, ""),
+        (Scheme::Epistula, epistula::VERSION, "1"),
+        (Scheme::Epistula, epistula::TIMESTAMP, "1764000000.5"),
+        (Scheme::Epistula, epistula::UUID, &"a".repeat(65)),
+    ] {
+        let (found, error) = Claim::read_any(&with(&headers(scheme, &own()), name, value)).unwrap_err();
+        assert_eq!((found, error.status(found)), (scheme, 401));
+        assert!(error.to_string().starts_with(&format!("header `{name}`")), "{error}");
+    }
+}
+
+#[test]
+fn native_schemes_take_precedence() {
+    for other in [Scheme::Dendrite, Scheme::Epistula] {
+        assert_eq!(Claim::read(&headers(other, &own())).unwrap_err().0, Scheme::Plain);
+        let mut both = HeaderMap::new();
+        for native in [Scheme::Plain, Scheme::Encrypted, Scheme::Btauth] {
+            both = headers(other, &own());
+            both.extend(headers(native, &own()));
+            assert_eq!(Claim::read_any(&both).unwrap().scheme, native);
+        }
+        both.remove(btauth::SIGNATURE);
+        assert_eq!(Claim::read_any(&both).unwrap_err().0, Scheme::Btauth);
+    }
 }
 
 #[test]
