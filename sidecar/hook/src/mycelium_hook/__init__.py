@@ -1,0 +1,107 @@
+"""Lets a program use a hotkey that only the sidecar has.
+
+The wallet files of the program contain public keys. After a known library is imported, the hook replaces the methods
+that sign messages and submit extrinsics. For the hotkey in `wallet.json`, they call the sidecar.
+
+Each Python process compiles and runs this file, so it is short and imports only what Python has loaded already.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from importlib.machinery import ModuleSpec
+    from types import ModuleType
+    from typing import Any
+
+# The keys of `libraries.LIBRARIES`.
+_MODULES = {
+    "async_substrate_interface",
+    "bittensor",
+    "bittensor_core",
+    "bittensor_wallet",
+    "fiber.chain.chain_utils",
+    "substrateinterface",
+}
+
+
+class HookError(RuntimeError):
+    """The hook cannot work with a library. No `ImportError`, which programs ignore for optional packages."""
+
+
+def start() -> None:
+    """Install the hook, unless this process has it."""
+    if _Finder not in sys.meta_path:
+        sys.meta_path.insert(0, _Finder)
+        _find_home()
+        _run_hidden_sitecustomize()
+
+
+class _Finder:
+    """Finds the known libraries where the other finders do, and gives them a `_Loader`."""
+
+    @staticmethod
+    def find_spec(name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        if name not in _MODULES:
+            return None
+        # Only later finders: an earlier one can be a hook like this, which has called this one.
+        for finder in sys.meta_path[sys.meta_path.index(_Finder) + 1 :]:
+            spec = finder.find_spec(name, path, target) if hasattr(finder, "find_spec") else None
+            if spec is not None:
+                # A directory without code has no loader.
+                if spec.loader is not None:
+                    spec.loader = _Loader(name, spec.loader)  # type: ignore[assignment]
+                return spec
+        return None
+
+
+class _Loader:
+    """Patches a module after its own loader has run it."""
+
+    def __init__(self, name: str, loader: Any) -> None:
+        self._name = name
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: Any) -> None:
+        module.__loader__ = module.__spec__.loader = self._loader
+        self._loader.exec_module(module)
+        from mycelium_hook import libraries
+
+        libraries.patch(self._name, module)
+
+
+def _find_home() -> None:
+    """Make `~/.bittensor` the directory that the pod has mounted, also if the image has another home directory."""
+    home = os.environ.get("MYCELIUM_HOME_DIR")
+    if not home:
+        return
+    mounted, own = os.path.join(home, ".bittensor"), os.path.expanduser("~/.bittensor")
+    try:
+        os.symlink(mounted, own)
+    except OSError:
+        if os.path.exists(own) and os.path.exists(mounted) and os.path.samefile(own, mounted):
+            return
+        # Child processes must still find the packages of `pip install --user`.
+        os.environ.setdefault("PYTHONUSERBASE", os.path.expanduser("~/.local"))
+        os.environ["HOME"] = home
+
+
+def _run_hidden_sitecustomize() -> None:
+    """Run the `sitecustomize` that Python would import without the hook, such as Debian's."""
+    from importlib.machinery import PathFinder
+
+    # The hook can be at several places of the path.
+    path = [entry for entry in sys.path if not os.path.isdir(os.path.join(entry, __name__))]
+    spec = PathFinder.find_spec("sitecustomize", path)
+    if spec is not None and spec.loader is not None:
+        from importlib.util import module_from_spec
+
+        module = sys.modules["sitecustomize"] = module_from_spec(spec)
+        spec.loader.exec_module(module)

@@ -1,0 +1,213 @@
+"""Replaces the methods that sign and submit extrinsics.
+
+`Keypair.sign` cannot do this: it gets only a hash of a long call, and the sidecar must own nonce and era. So the library
+creates its extrinsic with a signature of zeros, and the hook attaches the call to that object. `submit_extrinsic` sends
+the call to the sidecar, and returns the library's own receipt for the extrinsic that the sidecar has signed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import inspect
+import threading
+import time
+from concurrent.futures import Future
+from typing import Any
+
+from mycelium_hook import sidecar, wallet
+
+_CALL = "_mycelium_call"
+_PLACEHOLDERS = {"signature": bytes(64), "nonce": 0, "era": None}
+# Seconds between the checks whether the program's chain node has a block. It can be behind that of the sidecar.
+_BLOCK_PAUSES_S = (0.0, 0.1, 0.4, 1.5, 4.0, 6.0)
+
+
+class Receipts:
+    """Makes the receipts and errors of substrate-interface and async-substrate-interface."""
+
+    def __init__(self, receipt_class: Any, error_class: type[Exception]) -> None:
+        self.receipt_class = receipt_class
+        self.error_class = error_class
+        # Fails now if the library has other fields.
+        self.settled(None, {"extrinsic": None, "block_hash": None, "state": "unchanged"})
+
+    def error(self, refusal: sidecar.RefusalError) -> Exception:
+        """Return the exception for a refusal. Bittensor 9 and 10 parse its text as a Python literal."""
+        return self.error_class(repr(_rpc_error(refusal)))
+
+    def has_block(self, response: Any) -> bool:
+        """Whether the response to `chain_getHeader` has a header."""
+        return response["result"] is not None
+
+    def of_chain(self, substrate: Any, submission: dict[str, Any]) -> Any:
+        """Return a receipt that reads result, events and fee from the chain."""
+        hashes = {"extrinsic_hash": submission["extrinsic"], "block_hash": submission["block_hash"]}
+        return self.receipt_class(substrate=substrate, finalized=submission["state"] == "finalized", **hashes)
+
+    def settled(self, substrate: Any, submission: dict[str, Any]) -> Any:
+        """Return a receipt with the sidecar's result, and without events."""
+        receipt = self.of_chain(substrate, submission)
+        for name, value in _result(submission).items():
+            private = f"_{self.receipt_class.__name__}__{name}"
+            getattr(receipt, private)
+            setattr(receipt, private, value)
+        return receipt
+
+
+class Reports(Receipts):
+    """Makes the inclusion reports and errors of bittensor 11."""
+
+    def error(self, refusal: sidecar.RefusalError) -> Exception:
+        """Return the exception for a refusal."""
+        return self.error_class(_rpc_error(refusal))
+
+    def has_block(self, response: Any) -> bool:
+        """Whether the response to `chain_getHeader` has a header."""
+        return response is not None
+
+    def of_chain(self, substrate: Any, submission: dict[str, Any]) -> Any:
+        """Return a coroutine that reads the report from the chain, or the report of an extrinsic without a block."""
+        if submission["block_hash"] is None:
+            return self.receipt_class(extrinsic_hash=submission["extrinsic"])
+        finalized = submission["state"] == "finalized"
+        return substrate.resolve_extrinsic(submission["extrinsic"], submission["block_hash"], finalized=finalized)
+
+    def settled(self, substrate: Any, submission: dict[str, Any]) -> Any:  # noqa: ARG002
+        """Return a report with the sidecar's result, and without events."""
+        hashes = {"extrinsic_hash": submission["extrinsic"], "block_hash": submission["block_hash"]}
+        return self.receipt_class(finalized=submission["state"] == "finalized", **hashes, **_result(submission))
+
+
+def patch_blocking(interface: Any, receipts: Receipts) -> None:
+    """Patch the blocking connection class of a library."""
+    create, submit = interface.create_signed_extrinsic, interface.submit_extrinsic
+    parameters = _parameters(create)
+
+    @functools.wraps(create)
+    def create_signed_extrinsic(*args: Any, **kwargs: Any) -> Any:
+        arguments = _with_placeholders(parameters, args, kwargs)
+        if arguments is None:
+            return create(*args, **kwargs)
+        return _attach(create(**arguments), arguments["call"])
+
+    @functools.wraps(submit)
+    def submit_extrinsic(self: Any, extrinsic: Any, *args: Any, **kwargs: Any) -> Any:
+        call = getattr(extrinsic, _CALL, None)
+        if call is None:
+            return submit(self, extrinsic, *args, **kwargs)
+        try:
+            submission = sidecar.submit(call, _wait(*args, **kwargs), self.get_block_hash(0))
+        except sidecar.RefusalError as refusal:
+            raise receipts.error(refusal) from None
+        if _is_settled(submission):
+            return receipts.settled(self, submission)
+        for pause_s in _BLOCK_PAUSES_S:
+            time.sleep(pause_s)
+            block = submission["block_hash"]
+            if block is None or receipts.has_block(self.rpc_request("chain_getHeader", [block])):
+                return receipts.of_chain(self, submission)
+        return receipts.settled(self, submission)
+
+    interface.create_signed_extrinsic = create_signed_extrinsic
+    interface.submit_extrinsic = submit_extrinsic
+
+
+def patch_asynchronous(interface: Any, receipts: Receipts) -> None:
+    """Patch the asynchronous connection class of a library."""
+    create, submit = interface.create_signed_extrinsic, interface.submit_extrinsic
+    parameters = _parameters(create)
+
+    @functools.wraps(create)
+    async def create_signed_extrinsic(*args: Any, **kwargs: Any) -> Any:
+        arguments = _with_placeholders(parameters, args, kwargs)
+        if arguments is None:
+            return await create(*args, **kwargs)
+        return _attach(await create(**arguments), arguments["call"])
+
+    @functools.wraps(submit)
+    async def submit_extrinsic(self: Any, extrinsic: Any, *args: Any, **kwargs: Any) -> Any:
+        call = getattr(extrinsic, _CALL, None)
+        if call is None:
+            return await submit(self, extrinsic, *args, **kwargs)
+        try:
+            submission = await _submit_in_thread(call, _wait(*args, **kwargs), await self.get_block_hash(0))
+        except sidecar.RefusalError as refusal:
+            raise receipts.error(refusal) from None
+        if _is_settled(submission):
+            return receipts.settled(self, submission)
+        for pause_s in _BLOCK_PAUSES_S:
+            await asyncio.sleep(pause_s)
+            block = submission["block_hash"]
+            if block is None or receipts.has_block(await self.rpc_request("chain_getHeader", [block])):
+                receipt = receipts.of_chain(self, submission)
+                return await receipt if inspect.iscoroutine(receipt) else receipt
+        return receipts.settled(self, submission)
+
+    interface.create_signed_extrinsic = create_signed_extrinsic
+    interface.submit_extrinsic = submit_extrinsic
+
+
+def _parameters(create: Any) -> inspect.Signature:
+    signature = inspect.signature(create)
+    for name in ("call", "keypair", *_PLACEHOLDERS):
+        if name not in signature.parameters:
+            raise TypeError(f"`create_signed_extrinsic` has no parameter `{name}`")
+    return signature
+
+
+def _with_placeholders(parameters: inspect.Signature, args: Any, kwargs: Any) -> dict[str, Any] | None:
+    """Return the arguments for an extrinsic that the sidecar will sign, or `None` for other extrinsics."""
+    arguments = parameters.bind(*args, **kwargs).arguments
+    # Fee estimates have their own signature.
+    if arguments.get("signature") is not None or not wallet.is_hotkey(arguments["keypair"]):
+        return None
+    return {**arguments, **_PLACEHOLDERS}
+
+
+def _attach(extrinsic: Any, call: Any) -> Any:
+    if hasattr(call, "value"):
+        encoded = sidecar.Call(bytes(call.data.data), f"{call.value['call_module']}.{call.value['call_function']}")
+    else:
+        # Bittensor 11 has only the bytes.
+        encoded = sidecar.Call(bytes(getattr(call, "data", call)), None)
+    setattr(extrinsic, _CALL, encoded)
+    return extrinsic
+
+
+def _wait(wait_for_inclusion: bool = False, wait_for_finalization: bool = False) -> str:
+    if wait_for_finalization:
+        return "finalization"
+    return "inclusion" if wait_for_inclusion else "none"
+
+
+def _submit_in_thread(call: sidecar.Call, wait: str, genesis_hash: str) -> asyncio.Future[dict[str, Any]]:
+    """Submit without blocking the event loop. A thread of its executor would delay the end of the program."""
+    future: Future[dict[str, Any]] = Future()
+
+    def run() -> None:
+        if future.set_running_or_notify_cancel():
+            try:
+                future.set_result(sidecar.submit(call, wait, genesis_hash))
+            except Exception as error:  # noqa: BLE001 - the caller gets it
+                future.set_exception(error)
+
+    threading.Thread(target=run, name="mycelium-hook-call", daemon=True).start()
+    return asyncio.wrap_future(future)
+
+
+def _is_settled(submission: dict[str, Any]) -> bool:
+    """Whether the chain cannot show the result: nothing was sent, or a delegate's call may have failed in a proxy."""
+    return submission["state"] in ("unchanged", "failed", "unknown")
+
+
+def _result(submission: dict[str, Any]) -> dict[str, Any]:
+    error = None
+    if submission["state"] in ("failed", "unknown"):
+        error = {"type": "Module", "name": submission["reason"], "docs": [submission["detail"]]}
+    return {"is_success": error is None, "error_message": error, "triggered_events": [], "total_fee_amount": 0}
+
+
+def _rpc_error(refusal: sidecar.RefusalError) -> dict[str, object]:
+    """Return the response of a chain node that rejects an extrinsic."""
+    return {"error": {"code": 1010, "message": refusal.reason, "data": refusal.detail}}

@@ -1,0 +1,144 @@
+"""The libraries that the hook knows: their versions, and what is replaced in each."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+from collections.abc import Callable
+from importlib import import_module, metadata
+from pathlib import Path
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+from mycelium_hook import HookError, extrinsics, keypairs, reports, sidecar, wallet
+
+
+class Library(NamedTuple):
+    """A package, the major versions that the hook supports, and the function that patches its module."""
+
+    package: str
+    majors: tuple[str, ...]
+    patch: Callable[[Any], None]
+
+
+def patch(name: str, module: Any) -> None:
+    """Patch and report a module that was just imported. Raise `HookError` rather than let it fail to sign later."""
+    library = LIBRARIES[name]
+    try:
+        version = metadata.version(library.package)
+    except metadata.PackageNotFoundError:
+        # A copy of the source has no version. It works if it has all that the hook replaces.
+        version = "unknown"
+    reports.library(library.package, version)
+
+    if version != "unknown" and version.partition(".")[0] not in library.majors:
+        raise _unsupported(library, version, "its major version is unknown")
+    try:
+        library.patch(module)
+    except (AttributeError, ImportError, TypeError) as error:
+        raise _unsupported(library, version, str(error)) from error
+
+
+def _unsupported(library: Library, version: str, cause: str) -> HookError:
+    text = (
+        f"UnsupportedLibrary: the hook cannot sign for {library.package} {version} ({cause}): install a tested release "
+        f"of version {' or '.join(library.majors)}, upgrade Mycelium, or use the wallet mode `Mounted`"
+    )
+    reports.refusal(text)
+    return HookError(text)
+
+
+def _bittensor_wallet(module: Any) -> None:
+    keypairs.patch(module.Keypair, module.errors.ConfigurationError)
+
+
+def _bittensor_core(module: Any) -> None:
+    keypairs.patch(module.Keypair, ValueError)
+
+
+def _substrate_interface(module: Any) -> None:
+    errors = import_module("substrateinterface.exceptions")
+    keypairs.patch(module.Keypair, errors.ConfigurationError)
+    receipts = extrinsics.Receipts(module.ExtrinsicReceipt, errors.SubstrateRequestException)
+    extrinsics.patch_blocking(module.SubstrateInterface, receipts)
+
+
+def _async_substrate_interface(module: Any) -> None:
+    error = import_module("async_substrate_interface.errors").SubstrateRequestException
+    blocking, asynchronous = module.sync_substrate, module.async_substrate
+    extrinsics.patch_blocking(blocking.SubstrateInterface, extrinsics.Receipts(blocking.ExtrinsicReceipt, error))
+    receipts = extrinsics.Receipts(asynchronous.AsyncExtrinsicReceipt, error)
+    extrinsics.patch_asynchronous(asynchronous.AsyncSubstrateInterface, receipts)
+
+
+def _bittensor(module: Any) -> None:
+    if hasattr(module, "Dendrite"):
+        # Versions 9 and 10 sign and submit through other libraries.
+        _replace_address_lookup(import_module("bittensor.utils.networking"))
+        return
+    transport = import_module("bittensor._transport.interface")
+    receipts = extrinsics.Reports(transport.InclusionReport, transport.SubstrateRequestException)
+    extrinsics.patch_asynchronous(transport.SubstrateConnection, receipts)
+
+    create, default_path = module.Wallet.__init__, module.wallet.DEFAULT_WALLET_PATH
+
+    @functools.wraps(create)
+    def create_wallet(self: Any, name: str = "default", hotkey: str = "default", path: str = default_path) -> None:
+        if path == default_path:
+            path = str(_moved(Path(path, name.partition("/")[0])).parent)
+        create(self, name, hotkey, path)
+
+    module.Wallet.__init__ = create_wallet
+
+
+def _replace_address_lookup(networking: Any) -> None:
+    """The SDK requests its address from the internet, which returns the cluster's outgoing address or nothing."""
+    lookup = networking.get_external_ip
+
+    @functools.wraps(lookup)
+    def get_external_ip() -> Any:
+        if address := os.environ.get("MYCELIUM_EXTERNAL_IP"):
+            return address
+        axon = sidecar.published_axon()
+        return urlsplit(f"//{axon}").hostname if axon else lookup()
+
+    networking.get_external_ip = get_external_ip
+
+
+def _fiber(module: Any) -> None:
+    hotkey_path, coldkey_path = module.get_hotkey_file_path, module.get_coldkeypub_file_path
+    load = module.load_hotkey_keypair
+
+    def load_hotkey_keypair(wallet_name: str, hotkey_name: str) -> Any:
+        keypair = load(wallet_name, hotkey_name)
+        # Each file without a seed gives the sidecar's hotkey, because `create_from_seed` does not get the address.
+        path = module.get_hotkey_file_path(wallet_name, hotkey_name)
+        if wallet.is_hotkey(keypair) and json.loads(path.read_text()).get("ss58Address") != wallet.ADDRESS:
+            text = f"OtherHotkey: `{path}` has no secret, and the sidecar signs only for {wallet.ADDRESS}: use its wallet"
+            reports.refusal(text)
+            raise ValueError(text)
+        return keypair
+
+    module.get_hotkey_file_path = lambda *args, **kwargs: _moved(hotkey_path(*args, **kwargs))
+    module.get_coldkeypub_file_path = lambda *args, **kwargs: _moved(coldkey_path(*args, **kwargs))
+    module.load_hotkey_keypair = load_hotkey_keypair
+
+
+def _moved(path: Path) -> Path:
+    """Return the same path under BT_WALLET_PATH if it exists there. Fiber and bittensor 11 ignore that variable."""
+    wallets, default = os.environ.get("BT_WALLET_PATH"), Path.home() / ".bittensor/wallets"
+    if not wallets or not path.is_relative_to(default):
+        return path
+    moved = Path(wallets).expanduser() / path.relative_to(default)
+    return moved if moved.exists() else path
+
+
+LIBRARIES = {
+    "async_substrate_interface": Library("async-substrate-interface", ("1", "2"), _async_substrate_interface),
+    "bittensor": Library("bittensor", ("9", "10", "11"), _bittensor),
+    "bittensor_core": Library("bittensor-core", ("0",), _bittensor_core),
+    "bittensor_wallet": Library("bittensor-wallet", ("3", "4"), _bittensor_wallet),
+    "fiber.chain.chain_utils": Library("fiber", ("1", "2"), _fiber),
+    "substrateinterface": Library("substrate-interface", ("1",), _substrate_interface),
+}
