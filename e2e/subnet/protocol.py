@@ -4,7 +4,7 @@ import argparse
 import json
 import os
 import sys
-from typing import Optional
+from typing import Any, Optional
 
 import bittensor as bt
 
@@ -34,7 +34,7 @@ def configure(parser: argparse.ArgumentParser) -> "bt.Config":
     return config
 
 
-def outcome(result: object) -> tuple[bool, str]:
+def outcome(result: Any) -> tuple[bool, str]:  # noqa: ANN401
     """Success and message of an extrinsic. Bittensor 9 returns a flag or a pair, and bittensor 10 an object."""
     if isinstance(result, bool):
         return result, ""

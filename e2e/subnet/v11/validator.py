@@ -38,7 +38,7 @@ class Validator:
         except OSError as error:
             correct, message = False, str(error)
         log("queried", miner=hotkey, correct=correct, message=message)
-        return correct
+        return bool(correct)
 
     def forward(self, metagraph: bt.Metagraph) -> None:
         """Query each miner, and save the new scores."""
@@ -63,7 +63,7 @@ class Validator:
             # The SDK raises this if the chain's rate limit forbids new weights.
             success, message = False, str(error)
         log("weights", success=success, message=message, uids=list(weights))
-        return success
+        return bool(success)
 
     def run(self) -> None:
         """Query and set weights in turn."""

@@ -31,7 +31,9 @@ class Connection:
         if body is None:
             request = b"GET %b HTTP/1.1\r\nhost: sidecar\r\n\r\n" % path
         else:
-            head = b"POST %b HTTP/1.1\r\nhost: sidecar\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n%b"
+            head = (
+                b"POST %b HTTP/1.1\r\nhost: sidecar\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n%b"
+            )
             request = head % (path, len(body), body)
         try:
             if self._socket.gettimeout() != timeout_s:

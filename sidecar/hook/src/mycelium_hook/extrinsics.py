@@ -1,8 +1,8 @@
 """Replaces the methods that sign and submit extrinsics.
 
-`Keypair.sign` cannot do this: it gets only a hash of a long call, and the sidecar must own nonce and era. So the library
-creates its extrinsic with a signature of zeros, and the hook attaches the call to that object. `submit_extrinsic` sends
-the call to the sidecar, and returns the library's own receipt for the extrinsic that the sidecar has signed.
+`Keypair.sign` cannot do this: it gets only a hash of a long call, and the sidecar must own nonce and era. So the
+library creates its extrinsic with a signature of zeros, and the hook attaches the call to that object.
+`submit_extrinsic` sends the call to the sidecar, and returns the library's own receipt for the sidecar's extrinsic.
 """
 
 from __future__ import annotations

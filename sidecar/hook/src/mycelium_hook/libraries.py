@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import functools
-import json
 import os
 from collections.abc import Callable
 from importlib import import_module, metadata
-from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from mycelium_hook import HookError, extrinsics, keypairs, reports, sidecar, wallet
+from mycelium_hook import HookError, extrinsics, keypairs, locations, reports, sidecar
 
 
 class Library(NamedTuple):
@@ -51,6 +49,7 @@ def _unsupported(library: Library, version: str, cause: str) -> HookError:
 
 def _bittensor_wallet(module: Any) -> None:
     keypairs.patch(module.Keypair, module.errors.ConfigurationError)
+    locations.patch_bittensor_wallet(module)
 
 
 def _bittensor_core(module: Any) -> None:
@@ -80,16 +79,7 @@ def _bittensor(module: Any) -> None:
     transport = import_module("bittensor._transport.interface")
     receipts = extrinsics.Reports(transport.InclusionReport, transport.SubstrateRequestException)
     extrinsics.patch_asynchronous(transport.SubstrateConnection, receipts)
-
-    create, default_path = module.Wallet.__init__, module.wallet.DEFAULT_WALLET_PATH
-
-    @functools.wraps(create)
-    def create_wallet(self: Any, name: str = "default", hotkey: str = "default", path: str = default_path) -> None:
-        if path == default_path:
-            path = str(_moved(Path(path, name.partition("/")[0])).parent)
-        create(self, name, hotkey, path)
-
-    module.Wallet.__init__ = create_wallet
+    locations.patch_bittensor_11(module)
 
 
 def _replace_address_lookup(networking: Any) -> None:
@@ -106,39 +96,11 @@ def _replace_address_lookup(networking: Any) -> None:
     networking.get_external_ip = get_external_ip
 
 
-def _fiber(module: Any) -> None:
-    hotkey_path, coldkey_path = module.get_hotkey_file_path, module.get_coldkeypub_file_path
-    load = module.load_hotkey_keypair
-
-    def load_hotkey_keypair(wallet_name: str, hotkey_name: str) -> Any:
-        keypair = load(wallet_name, hotkey_name)
-        # Each file without a seed gives the sidecar's hotkey, because `create_from_seed` does not get the address.
-        path = module.get_hotkey_file_path(wallet_name, hotkey_name)
-        if wallet.is_hotkey(keypair) and json.loads(path.read_text()).get("ss58Address") != wallet.ADDRESS:
-            text = f"OtherHotkey: `{path}` has no secret, and the sidecar signs only for {wallet.ADDRESS}: use its wallet"
-            reports.refusal(text)
-            raise ValueError(text)
-        return keypair
-
-    module.get_hotkey_file_path = lambda *args, **kwargs: _moved(hotkey_path(*args, **kwargs))
-    module.get_coldkeypub_file_path = lambda *args, **kwargs: _moved(coldkey_path(*args, **kwargs))
-    module.load_hotkey_keypair = load_hotkey_keypair
-
-
-def _moved(path: Path) -> Path:
-    """Return the same path under BT_WALLET_PATH if it exists there. Fiber and bittensor 11 ignore that variable."""
-    wallets, default = os.environ.get("BT_WALLET_PATH"), Path.home() / ".bittensor/wallets"
-    if not wallets or not path.is_relative_to(default):
-        return path
-    moved = Path(wallets).expanduser() / path.relative_to(default)
-    return moved if moved.exists() else path
-
-
 LIBRARIES = {
     "async_substrate_interface": Library("async-substrate-interface", ("1", "2"), _async_substrate_interface),
     "bittensor": Library("bittensor", ("9", "10", "11"), _bittensor),
     "bittensor_core": Library("bittensor-core", ("0",), _bittensor_core),
     "bittensor_wallet": Library("bittensor-wallet", ("3", "4"), _bittensor_wallet),
-    "fiber.chain.chain_utils": Library("fiber", ("1", "2"), _fiber),
+    "fiber.chain.chain_utils": Library("fiber", ("1", "2"), locations.patch_fiber),
     "substrateinterface": Library("substrate-interface", ("1",), _substrate_interface),
 }
