@@ -87,20 +87,39 @@ def load_hotkey_keypair(wallet_name: str, hotkey_name: str, password: str | None
     """Read a hotkey from the file of any Bittensor wallet: sr25519 or ed25519, plain or encrypted.
 
     An encrypted file needs a `password`, or the variable in which the Bittensor wallet stores it (`BT_PW_...`). In a
-    pod without the file, the sidecar signs for the returned keypair. Raises `WalletError`, which is a `ValueError`.
+    pod without the file, or with a public file of its hotkey, the sidecar signs for the returned keypair. Raises
+    `WalletError`, which is a `ValueError`.
     """
     path = get_hotkey_file_path(wallet_name, hotkey_name)
     if password is not None:
         _arguments.text("password", password)
     socket = socket_of_pod()
-    if socket is not None and not path.exists():
+    if socket is not None and ((address := _public_address(path)) or not path.exists()):
         from mycelium._pod_keypair import PodKeypair  # noqa: PLC0415
 
-        return PodKeypair(socket)
+        keypair = PodKeypair(socket)
+        if address not in (None, keypair.ss58_address):
+            raise WalletError(
+                f"Failed to load keypair: key file `{path}` has no secret for {address}, and the sidecar signs only "
+                f"for {keypair.ss58_address}: check the names of the wallet and the hotkey",
+                path=str(path),
+            )
+        return keypair
     try:
         return Keypair._of(SecretKey.from_file(path, password))
     except WalletError as error:
         raise WalletError(f"Failed to load keypair: {error}", path=str(path)) from error
+
+
+def _public_address(path: Path) -> str | None:
+    """Return the address in a key file that has no secret."""
+    try:
+        content = json.loads(path.read_bytes())
+        has_secret = any(content.get(name) for name in ("secretSeed", "secretPhrase", "privateKey"))
+        return None if has_secret else str(content["ss58Address"])
+    except (OSError, ValueError, KeyError, AttributeError):
+        # Encrypted and damaged files are for the loader of secrets.
+        return None
 
 
 def get_netuids(substrate: HasUrl, block: int | None = None) -> list[int]:
