@@ -113,6 +113,7 @@ pub(crate) fn status_body() -> StatusBody {
         limits: None,
         submissions: None,
         snapshots: None,
+        wallet: None,
     }
 }
 

@@ -19,6 +19,7 @@ use crate::metrics::{Gauges, Metrics};
 use crate::node_status::NodeStatus;
 use crate::reads::{ChainReads, QuerierReads};
 use crate::signer::Signer;
+use crate::wallet::Wallet;
 use crate::watched_file::NetworkFile;
 
 /// Shared state of the HTTP API and the axon gate.
@@ -39,6 +40,8 @@ pub(crate) struct App {
     pub(crate) bodies: Arc<Budget>,
     /// Set at startup.
     pub(crate) signer: OnceLock<Arc<Signer>>,
+    /// Set at startup, if the program has a wallet.
+    pub(crate) wallet: OnceLock<Arc<Wallet>>,
     /// Kept current by [`crate::node_status::run`].
     pub(crate) node: watch::Sender<NodeStatus>,
     pub(crate) metrics: Arc<Metrics>,
@@ -77,6 +80,7 @@ impl App {
             group,
             requests: OnceLock::new(),
             signer: OnceLock::new(),
+            wallet: OnceLock::new(),
             reads,
             watchers,
             recent,

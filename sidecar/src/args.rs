@@ -3,10 +3,11 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use clap::builder::ArgPredicate;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use sidecar_util::Endpoint;
 use sidecar_util::config::Member;
 use sidecar_util::http::NodeKind;
+use sidecar_util::{Endpoint, Tao};
 
 use crate::config::{DEFAULTS, validator};
 use crate::store::StoreAddress;
@@ -45,7 +46,12 @@ impl Cli {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run the sidecar
-    Run(RunArgs),
+    Run(Box<RunArgs>),
+    /// Run an unmodified Python program with a public wallet. The sidecar signs its messages and submits its calls
+    ///
+    /// The sidecar must run with `--wallet-mode sidecar`. The command replaces this process, so it gets all signals and gives
+    /// the exit code.
+    Exec(ExecArgs),
     /// Check whether a hotkey is a validator with sufficient stake. The exit code is 2 if it is not
     Verify(VerifyArgs),
     /// List the validators and miners of the subnet
@@ -77,6 +83,30 @@ pub enum Command {
     Snapshot(SnapshotCommand),
     /// Print the `OpenAPI` description of the HTTP API
     Openapi,
+}
+
+/// Arguments of `exec`.
+#[derive(Debug, Clone, Args)]
+pub struct ExecArgs {
+    /// Unix socket of the sidecar
+    #[arg(long, env = "MYCELIUM_SOCKET", default_value = DEFAULTS.socket)]
+    pub socket: PathBuf,
+    /// Name of the wallet that the program opens
+    #[arg(long, env = "BT_WALLET_NAME", default_value = DEFAULTS.wallet_name)]
+    pub wallet_name: String,
+    /// Name of the hotkey in that wallet
+    #[arg(long, env = "BT_WALLET_HOTKEY", default_value = DEFAULTS.wallet_name)]
+    pub wallet_hotkey: String,
+    /// Directory for the wallet, for programs that ignore `BT_WALLET_PATH`. An existing wallet is never overwritten. Default: a
+    /// directory in `~/.local/state/mycelium`
+    #[arg(long)]
+    pub wallet_path: Option<PathBuf>,
+    /// Seconds to wait until the sidecar runs and has read the chain
+    #[arg(long, default_value_t = DEFAULTS.exec_wait_s)]
+    pub wait_s: u64,
+    /// The program and its arguments
+    #[arg(required = true, trailing_var_arg = true)]
+    pub command: Vec<OsString>,
 }
 
 /// Connection to a running sidecar, and format of the output.
@@ -367,6 +397,9 @@ pub struct ServeArgs {
     /// JSON file with the signer policy, as for `run`
     #[arg(long, env = "MYCELIUM_SIGNER_POLICY")]
     pub signer_policy: Option<PathBuf>,
+    /// With `sidecar`, also sign the messages and calls of programs with a wallet
+    #[arg(long, env = "MYCELIUM_WALLET_MODE", value_enum)]
+    pub wallet_mode: Option<WalletMode>,
     /// Log format
     #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
     pub log_format: LogFormat,
@@ -441,6 +474,38 @@ pub struct RunArgs {
     /// JSON file that describes the Network. The sidecar applies changes of this file while it runs
     #[arg(long, env = "MYCELIUM_CONFIG", default_value = DEFAULTS.config)]
     pub config: PathBuf,
+    /// Chain endpoint, instead of --config. Can be repeated. The sidecar then joins no group, and listens on a free port of
+    /// 127.0.0.1 by default
+    #[arg(
+        long = "endpoint",
+        env = "MYCELIUM_ENDPOINTS",
+        hide_env_values = true,
+        value_delimiter = ',',
+        requires = "netuid",
+        conflicts_with = "config"
+    )]
+    pub endpoints: Vec<Endpoint>,
+    /// Subnet, with --endpoint
+    #[arg(long, env = "MYCELIUM_NETUID", requires = "endpoints")]
+    pub netuid: Option<u16>,
+    /// Minimum stake weight of an accepted validator, in alpha, with --endpoint. Default: 0
+    #[arg(long, env = "MYCELIUM_MINIMUM_STAKE", requires = "endpoints")]
+    pub minimum_stake: Option<Tao>,
+    /// Accept private addresses of axons, with --endpoint. For chains that are not on the internet
+    #[arg(long, env = "MYCELIUM_ALLOW_PRIVATE_ADDRESSES", requires = "endpoints")]
+    pub allow_private_addresses: bool,
+    /// Serve a program that expects a Bittensor wallet. Default: the sidecar signs only what its API creates
+    #[arg(long, env = "MYCELIUM_WALLET_MODE", value_enum)]
+    pub wallet_mode: Option<WalletMode>,
+    /// Directory into which the sidecar writes the wallet, such as `wallets/default`. Not needed with `exec`
+    #[arg(long, env = "MYCELIUM_WALLET_DIR", requires = "wallet_mode")]
+    pub wallet_dir: Option<PathBuf>,
+    /// Name of the hotkey in --wallet-dir
+    #[arg(long, env = "MYCELIUM_WALLET_HOTKEY", default_value = DEFAULTS.wallet_name)]
+    pub wallet_hotkey: String,
+    /// Directory into which the sidecar writes the Python hook. Not needed with `exec`
+    #[arg(long, env = "MYCELIUM_HOOK_DIR", requires = "wallet_mode")]
+    pub hook_dir: Option<PathBuf>,
     /// Hotkey file of a Bittensor wallet
     #[arg(long, env = "MYCELIUM_HOTKEY_FILE", default_value = DEFAULTS.hotkey_file)]
     pub hotkey_file: PathBuf,
@@ -480,9 +545,11 @@ pub struct RunArgs {
     pub store_tls_dir: Option<PathBuf>,
     /// Address of the HTTP API
     #[arg(long, env = "MYCELIUM_LISTEN", default_value = DEFAULTS.listen)]
+    #[arg(default_value_if("endpoints", ArgPredicate::IsPresent, DEFAULTS.local_listen))]
     pub listen: String,
     /// Address for connections of the other validators in the group. Not used by miners
     #[arg(long, env = "MYCELIUM_PEER_LISTEN", default_value = DEFAULTS.peer_listen)]
+    #[arg(default_value_if("endpoints", ArgPredicate::IsPresent, DEFAULTS.local_listen))]
     pub peer_listen: String,
     /// Unix socket of the HTTP API, for the containers of this pod
     #[arg(long, env = "MYCELIUM_SOCKET", default_value = DEFAULTS.socket)]
@@ -498,19 +565,15 @@ pub struct RunArgs {
     /// URL of the container that receives verified requests from the axon gate, such as `http://127.0.0.1:8000`
     #[arg(long, env = "MYCELIUM_AXON_UPSTREAM")]
     pub axon_upstream: Option<String>,
-    /// Schemes of signed requests that the axon gate accepts, separated by commas
-    #[arg(
-        long,
-        env = "MYCELIUM_AXON_SCHEMES",
-        value_enum,
-        value_delimiter = ',',
-        default_value = "btauth,plain,encrypted"
-    )]
+    /// Schemes of signed requests that the axon gate accepts, separated by commas. Default: `btauth,plain,encrypted`, and with
+    /// --wallet-mode all schemes
+    #[arg(long, env = "MYCELIUM_AXON_SCHEMES", value_enum, value_delimiter = ',')]
     pub axon_schemes: Vec<RequestScheme>,
-    /// Maximum age of a `btauth/1` request when its body has arrived, in seconds, from 1 to 600
+    /// Maximum age of a `btauth/1` request when its body has arrived, in seconds, from 1 to 600. Requests of a Dendrite and of
+    /// Epistula can be at least 120 seconds old
     #[arg(long, env = "MYCELIUM_REQUEST_AGE_MAX_S", default_value_t = DEFAULTS.request_age_max_s)]
     pub request_age_max_s: u64,
-    /// Accept `btauth/1` requests that do not name this hotkey as their receiver. Another receiver can send such a
+    /// Accept `btauth/1` and Epistula requests that do not name this hotkey as their receiver. Another receiver can send such a
     /// request to this one
     #[arg(long, env = "MYCELIUM_ACCEPT_UNBOUND_REQUESTS")]
     pub accept_unbound_requests: bool,
@@ -577,6 +640,19 @@ pub enum RequestScheme {
     Plain,
     /// Requests of Fiber with an encrypted body
     Encrypted,
+    /// Requests of the `Dendrite` in the Bittensor SDK 9 and 10
+    Dendrite,
+    /// Requests with the headers of Epistula, version 2
+    Epistula,
+}
+
+/// Values of `--wallet-mode`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum WalletMode {
+    /// The wallet is public. The sidecar signs the program's messages and submits its calls
+    Sidecar,
+    /// The program has the hotkey. The sidecar submits nothing
+    Mounted,
 }
 
 /// Values of `--fiber-scheme`.

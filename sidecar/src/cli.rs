@@ -64,7 +64,11 @@ pub async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Signer(SignerCommand::Grant(args)) => show(&format!("{}\n", grant::run(&args).await?))?,
         Command::Snapshot(SnapshotCommand::Restore(args)) => restore(&args).await?,
         Command::Watch(args) => watch(&args).await?,
-        Command::Run(_) | Command::Store(_) | Command::Openapi | Command::Signer(SignerCommand::Serve(_)) => {
+        Command::Run(_)
+        | Command::Exec(_)
+        | Command::Store(_)
+        | Command::Openapi
+        | Command::Signer(SignerCommand::Serve(_)) => {
             bail!("this command is not a client command")
         }
     }

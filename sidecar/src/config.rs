@@ -5,17 +5,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use clap::ValueEnum as _;
 use sidecar_metagraph::extrinsics::Authority;
 use sidecar_peer::handshake::Scheme;
 use sidecar_peer::handshake::receiver::ReceiverRules;
+use sidecar_util::access::StoreAccess;
 use sidecar_util::config::{GroupConfig, Member, NetworkConfig, NodeSettings};
 use sidecar_util::http::NodeKind;
-use sidecar_util::{CryptoType, Hotkey, ValueError};
+use sidecar_util::wallet::WalletMode;
+use sidecar_util::{CryptoType, Hotkey, NetUid, ValueError};
 
-use crate::args::{DelegateGrant, FiberScheme, HotkeyScheme, RequestScheme, RunArgs};
+use crate::args::{self, DelegateGrant, FiberScheme, HotkeyScheme, RequestScheme, RunArgs};
 use crate::axon::{AxonConfig, check_upstream};
 use crate::keys::{DelegateKey, HotkeyPlace};
 use crate::signer::{LeasePlace, RemoteConfig};
+use crate::wallet::WalletConfig;
+use crate::wallet::files::check_name;
 
 /// Default values of the flags, with one field for each flag.
 #[derive(Debug, Clone, Copy)]
@@ -27,6 +32,9 @@ pub struct Defaults {
     pub listen: &'static str,
     pub peer_listen: &'static str,
     pub socket: &'static str,
+    pub local_listen: &'static str,
+    pub wallet_name: &'static str,
+    pub exec_wait_s: u64,
     pub store_listen: &'static str,
     pub store_quota_mib: u64,
     pub request_age_max_s: u64,
@@ -42,6 +50,10 @@ pub const DEFAULTS: Defaults = Defaults {
     listen: "0.0.0.0:9100",
     peer_listen: "0.0.0.0:9101",
     socket: "/run/mycelium/sidecar.sock",
+    // Many sidecars share a machine, and a sidecar without a group needs no known port.
+    local_listen: "127.0.0.1:0",
+    wallet_name: "default",
+    exec_wait_s: 120,
     store_listen: "unix:///run/mycelium/store.sock",
     store_quota_mib: 512,
     // The same as in the servers of the Bittensor SDK.
@@ -54,6 +66,9 @@ pub const DEFAULTS: Defaults = Defaults {
 /// Maximum of `--request-age-max-s`. Slow uploads need minutes, and the sidecar stores all nonces for this time.
 const REQUEST_AGE_MAX_S: u64 = 600;
 
+/// `verification_ttl_s` without a network file: the default of a Network.
+const VERIFICATION_TTL_S: u64 = 60;
+
 /// Valid numbers of voters. An even number tolerates no more failures than the next lower odd number.
 const VOTERS: [u8; 3] = [3, 5, 7];
 
@@ -62,7 +77,7 @@ const VOTERS: [u8; 3] = [3, 5, 7];
 #[expect(missing_docs, reason = "`RunArgs` documents the fields")]
 pub struct Config {
     pub kind: NodeKind,
-    pub network_file: PathBuf,
+    pub network: NetworkSource,
     pub hotkey: HotkeyPlace,
     pub delegate_key: Option<DelegateKey>,
     pub data_dir: PathBuf,
@@ -79,6 +94,16 @@ pub struct Config {
     pub(crate) lease: Option<LeasePlace>,
     pub signer_policy: Option<PathBuf>,
     pub settings: Option<PathBuf>,
+    pub wallet: Option<WalletConfig>,
+}
+
+/// Where the description of the Network comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NetworkSource {
+    /// `--config`.
+    File(PathBuf),
+    /// `--endpoint`, `--netuid` and the flags that depend on them.
+    Flags(Box<NetworkConfig>),
 }
 
 impl TryFrom<&RunArgs> for Config {
@@ -101,7 +126,7 @@ impl TryFrom<&RunArgs> for Config {
         }
         Ok(Self {
             kind: args.kind.into(),
-            network_file: args.config.clone(),
+            network: network_source(args)?,
             hotkey: hotkey_place(args)?,
             delegate_key: args.delegate_key_file.clone().map(|file| DelegateKey {
                 file,
@@ -122,8 +147,48 @@ impl TryFrom<&RunArgs> for Config {
             lease: lease_place(args)?,
             signer_policy: args.signer_policy.clone(),
             settings: args.settings.clone(),
+            wallet: wallet(args)?,
         })
     }
+}
+
+fn network_source(args: &RunArgs) -> Result<NetworkSource, ValueError> {
+    let Some(netuid) = args.netuid else { return Ok(NetworkSource::File(args.config.clone())) };
+    let network = NetworkConfig {
+        network: "default".to_owned(),
+        endpoints: args.endpoints.clone(),
+        archive_endpoints: Vec::new(),
+        netuid: NetUid(netuid),
+        genesis_hash: None,
+        allow_private_addresses: args.allow_private_addresses,
+        minimum_stake: args.minimum_stake.unwrap_or_default(),
+        verification_ttl_s: VERIFICATION_TTL_S,
+        tiers: Vec::new(),
+        group: None,
+        store: StoreAccess::default(),
+        remote_store: None,
+        snapshots: None,
+    };
+    check(&network).map_err(|error| error.of_field("--endpoint"))?;
+    Ok(NetworkSource::Flags(Box::new(network)))
+}
+
+fn wallet(args: &RunArgs) -> Result<Option<WalletConfig>, ValueError> {
+    let mode = match args.wallet_mode {
+        None => return Ok(None),
+        Some(args::WalletMode::Sidecar) => WalletMode::Sidecar,
+        Some(args::WalletMode::Mounted) => WalletMode::Mounted,
+    };
+    if mode == WalletMode::Mounted && args.hotkey.is_some() {
+        let expected = "gives the hotkey to the program: use --hotkey-file, without a remote signer or a delegate";
+        return Err(ValueError::new("--wallet-mode", "mounted", expected));
+    }
+    Ok(Some(WalletConfig {
+        mode,
+        directory: args.wallet_dir.clone(),
+        hotkey_name: check_name("--wallet-hotkey", &args.wallet_hotkey)?,
+        hook_directory: args.hook_dir.clone(),
+    }))
 }
 
 fn sockets(args: &RunArgs) -> Result<Vec<PathBuf>, ValueError> {
@@ -176,10 +241,17 @@ fn axon(args: &RunArgs) -> Result<Option<AxonConfig>, ValueError> {
             Err(ValueError::new("--axon-upstream", upstream, expected))
         }
         (Some(listen), upstream) => {
-            let schemes = args.axon_schemes.iter().map(|scheme| match scheme {
+            let schemes = match (&args.axon_schemes[..], args.wallet_mode) {
+                ([], None) => &[RequestScheme::Btauth, RequestScheme::Plain, RequestScheme::Encrypted],
+                ([], Some(_)) => RequestScheme::value_variants(),
+                (named, _) => named,
+            };
+            let schemes = schemes.iter().map(|scheme| match scheme {
                 RequestScheme::Btauth => Scheme::Btauth,
                 RequestScheme::Plain => Scheme::Plain,
                 RequestScheme::Encrypted => Scheme::Encrypted,
+                RequestScheme::Dendrite => Scheme::Dendrite,
+                RequestScheme::Epistula => Scheme::Epistula,
             });
             Ok(Some(AxonConfig {
                 listen: socket_address("--axon-listen", listen)?,
@@ -334,7 +406,7 @@ mod tests {
     fn args(flags: &[&str]) -> RunArgs {
         let cli = Cli::of(["mycelium-sidecar", "--kind=validator"].iter().chain(flags)).unwrap();
         let Command::Run(args) = cli.command else { panic!("{cli:?}") };
-        args
+        *args
     }
 
     #[test]

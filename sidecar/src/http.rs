@@ -1,7 +1,7 @@
 //! The HTTP API, on TCP and on the unix socket.
 //!
 //! [`routes`] is the table of all routes, with the role that each of them requires. `read`, `nodes`, `watch` and `chain`
-//! return data of the subnet. `consensus` and `store` explain the group and its store. `sign`, `submissions` and `requests` use the hotkey. `admin` is for the kubelet and
+//! return data of the subnet. `consensus` and `store` explain the group and its store. `sign`, `submissions`, `requests` and `wallet` use the hotkey. `admin` is for the kubelet and
 //! Prometheus. `openapi` describes the API, and `reject` defines the errors and their status codes. `connections` accepts
 //! the connections of all listeners.
 
@@ -19,6 +19,7 @@ mod routes;
 mod sign;
 mod store;
 mod submissions;
+mod wallet;
 mod watch;
 
 pub(crate) mod body;
@@ -203,7 +204,11 @@ impl Api {
             routes::Found::Route(route, parameter) => (route, parameter.to_owned()),
             routes::Found::Options { allow } => return Ok(options(&allow)),
         };
-        let (principal, body) = self.admit(route, &head, client, body).await?;
+        let admitted = self.admit(route, &head, client, body).await;
+        if let (Err(problem), Client::Socket(_)) = (&admitted, client) {
+            wallet::record_unread(&self.app, route.path, problem);
+        }
+        let (principal, body) = admitted?;
         let query = head.uri.query().unwrap_or_default().to_owned();
         let call = Call { app: self.app.clone(), principal, parameter, query, headers: head.headers, body };
         self.counted((route.handler)(call).await, &principal).await

@@ -3,7 +3,8 @@
 //!
 //! Reading order: `run` builds all parts and owns the order of shutdown. `app` is what the parts share. `ingest` passes
 //! chain data to the registry and the group. `http` serves the API, and `axon` serves peers. `group`, `peer_rpc` and
-//! `peer_tls` are the connection to the other validators. `remote_store` connects a miner to their store.
+//! `peer_tls` are the connection to the other validators. `remote_store` connects a miner to their store. `wallet` serves
+//! programs that know nothing of Mycelium.
 
 mod app;
 mod axon;
@@ -26,6 +27,7 @@ mod store;
 mod store_clients;
 mod store_tls;
 mod tls;
+mod wallet;
 mod watched_file;
 
 pub mod args;

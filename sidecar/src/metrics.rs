@@ -28,6 +28,7 @@ use crate::group::{GroupMember, STORE_BYTES_MAX};
 use crate::http::Refusal;
 use crate::node_status::NodeStatus;
 use crate::signer::SignerMetrics;
+use crate::wallet::WalletMetrics;
 
 /// Histogram buckets for the duration of a request, in seconds: from responses out of memory to the deadline of a chain
 /// query.
@@ -73,6 +74,7 @@ pub(crate) struct Metrics {
     submissions: Family<SubmissionLabels, Counter>,
     probes: Family<ProbeLabels, Counter>,
     signer: SignerMetrics,
+    wallet: WalletMetrics,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -178,6 +180,7 @@ impl Metrics {
         let probes = Family::default();
         registry.register("axon_probes", "Axon probes, by result", probes.clone());
         let signer = SignerMetrics::register(&mut registry);
+        let wallet = WalletMetrics::register(&mut registry);
         registry.register_collector(Box::new(gauges));
         let mut process = MetricRegistry::default();
         process.register_collector(Box::new(ProcessCollector { started_at: SystemTime::now() }));
@@ -196,12 +199,18 @@ impl Metrics {
             submissions,
             probes,
             signer,
+            wallet,
         }
     }
 
     /// The counters of the signer.
     pub(crate) fn signer(&self) -> SignerMetrics {
         self.signer.clone()
+    }
+
+    /// The metrics of the program's wallet.
+    pub(crate) fn wallet(&self) -> WalletMetrics {
+        self.wallet.clone()
     }
 
     /// The metrics of one route. The caller keeps them, so that a request needs no lookup.

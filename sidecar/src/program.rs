@@ -13,6 +13,7 @@ use crate::args::{Cli, Command, RunArgs, ServeArgs, SignerCommand, StoreArgs, St
 use crate::config::Config;
 use crate::keys::Keys;
 use crate::telemetry::{self, Traces};
+use crate::wallet::exec;
 use crate::{cli, http, remote_store, run, signer, store};
 
 /// The sidecar needs little CPU time. One thread per core would only cost memory on a large machine.
@@ -20,10 +21,16 @@ const WORKER_THREADS_MAX: usize = 4;
 
 /// Runs the command that the arguments name.
 pub fn main() -> ExitCode {
-    forbid_core_dumps();
     let cli = Cli::of(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    // `exec` has no key, and its command would inherit the limit.
+    if !matches!(cli.command, Command::Exec(_)) {
+        forbid_core_dumps();
+    }
     let outcome = match cli.command {
         Command::Run(args) => start(&args).map(|()| ExitCode::SUCCESS),
+        Command::Exec(args) => {
+            client_runtime().and_then(|runtime| runtime.block_on(exec::prepare(&args))).map(exec::replace)
+        }
         Command::Signer(SignerCommand::Serve(args)) => serve_signer(&args).map(|()| ExitCode::SUCCESS),
         Command::Store(args) => run_store(&args).map(|()| ExitCode::SUCCESS),
         Command::Openapi => print(http::description()).map(|()| ExitCode::SUCCESS),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use sidecar_metagraph::{ChainConfig, Querier};
 use sidecar_util::NetUid;
-use sidecar_util::config::NetworkConfig;
+use sidecar_util::config::{NetworkConfig, NodeSettings};
 use sidecar_util::http::NodeKind;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -23,10 +23,12 @@ use tracing::{error, info, warn};
 use crate::app::App;
 use crate::axon::requests::Requests;
 use crate::axon::{self, AxonConfig, AxonParts};
-use crate::config::{Config, parse_network, parse_settings};
+use crate::config::{Config, NetworkSource, parse_network, parse_settings};
 use crate::group::{self, GroupMember, GroupParts};
 use crate::keys::Keys;
 use crate::signer::{LeasePlace, Policy, Signer, SignerParts};
+use crate::wallet::Wallet;
+use crate::wallet::files::{self, ColdkeyFile};
 use crate::watched_file::{NetworkFile, open_optional};
 use crate::{http, ingest, node_status, remote_store, snapshots};
 
@@ -65,7 +67,7 @@ struct Sidecar {
 impl Sidecar {
     async fn start(config: Config, keys: Keys) -> anyhow::Result<Self> {
         let signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
-        let (file, file_watch) = NetworkFile::open(config.network_file.clone()).await?;
+        let (file, file_watch) = NetworkFile::of(&config.network).await?;
         let (settings, settings_watch) = open_optional(config.settings.as_ref(), parse_settings).await?;
         let (policy, policy_watch) = open_optional(config.signer_policy.as_ref(), Policy::parse).await?;
         let Listeners { listener, sockets, peer_listener, axon_listener } = Listeners::open(&config).await?;
@@ -98,15 +100,18 @@ impl Sidecar {
             chain: querier.handle(),
             network: app.file.network.clone(),
             metrics: app.metrics.signer(),
+            wallet: config.wallet.as_ref().map(|wallet| wallet.mode),
         };
         let signer = Signer::new(parts, &place)?;
         app.signer.get_or_init(|| signer.clone());
+        let coldkey_file = start_wallet(&config, &keys, &app, &settings.content).await?;
 
         let [stop_serving, stop_group, stop_core] = std::array::from_fn(|_| CancellationToken::new());
         let ended_early = CancellationToken::new();
-        let mut file_watches = vec![tokio::spawn(guarded(&ended_early, file_watch.run()))];
+        let mut file_watches = vec![tokio::spawn(guarded(&ended_early, file_watch))];
         file_watches.extend(settings_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         file_watches.extend(policy_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
+        file_watches.extend(coldkey_file.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         let ingesting = tokio::spawn(guarded(&ended_early, ingest::run(app.clone(), stop_core.clone())));
         let reading = tokio::spawn(guarded(&ended_early, node_status::run(app.clone(), stop_core.clone())));
         let stop_signing = stop_core.clone();
@@ -203,6 +208,22 @@ impl Sidecar {
     }
 }
 
+/// Sets up the wallet of the program, if it has one. The files exist before the sidecar answers the kubelet's first probe.
+async fn start_wallet(
+    config: &Config,
+    keys: &Keys,
+    app: &App,
+    settings: &watch::Receiver<Arc<NodeSettings>>,
+) -> anyhow::Result<Option<ColdkeyFile>> {
+    let Some(wallet) = &config.wallet else { return Ok(None) };
+    // In a pod, the directory of the socket lasts as long as the program.
+    let cache = config.sockets[0].with_extension("hook.json");
+    app.wallet.get_or_init(|| Arc::new(Wallet::new(wallet.mode, cache, settings.clone(), app.metrics.wallet())));
+    files::write_configured(wallet, (&config.hotkey, keys), &config.sockets[0])?;
+    let Some(directory) = &wallet.directory else { return Ok(None) };
+    Ok(Some(ColdkeyFile::start(directory.clone(), keys.hotkey(), app.chain.clone()).await))
+}
+
 /// Prefers the error of a task over the fact that a task has ended.
 fn prefer_cause(outcome: anyhow::Result<()>, task: anyhow::Result<()>) -> anyhow::Result<()> {
     match task {
@@ -219,8 +240,10 @@ fn prefer_cause(outcome: anyhow::Result<()>, task: anyhow::Result<()>) -> anyhow
 /// # Errors
 /// The network file cannot be used.
 pub(crate) fn netuid(config: &Config) -> anyhow::Result<NetUid> {
-    let path = &config.network_file;
-    Ok(parse_network(path, std::fs::read(path))?.netuid)
+    match &config.network {
+        NetworkSource::File(path) => Ok(parse_network(path, std::fs::read(path))?.netuid),
+        NetworkSource::Flags(network) => Ok(network.netuid),
+    }
 }
 
 /// All listeners of the process.

@@ -4,9 +4,11 @@
 //! holds the lease for long enough ([`guard`]), nobody else was seen to sign with the hotkey ([`foreign`]), and its caller
 //! has not used up its rate ([`Limits`]). When any of them is unknown nothing is signed and everything else goes on: what
 //! the sidecar says of itself to peers (certificates, records, probes) is signed beside this module, without a lease.
+//! The messages of a program with a wallet need only the policy and the rate ([`wallet`]).
 //!
 //! The key is read once, lives in memory that is wiped, and leaves the process only as signatures. Every signature made
-//! here leaves one line in the log, with the lease's epoch and without what was signed.
+//! here leaves one line in the log, with the lease's epoch and without what was signed. For messages of a wallet, that line has
+//! the level `debug`.
 
 mod clock;
 mod foreign;
@@ -16,6 +18,7 @@ mod metrics;
 mod policy;
 mod remote;
 mod submission;
+mod wallet;
 
 #[cfg(test)]
 mod simulation;
@@ -33,7 +36,8 @@ use sidecar_peer::handshake::UnixTime;
 use sidecar_peer::limits::{self, Buckets};
 use sidecar_util::config::{NetworkConfig, NodeSettings};
 use sidecar_util::http::{SignerState, SignerStatus};
-use sidecar_util::{Coldkey, CryptoType, Hotkey, SignError, ValueError, write_durably};
+use sidecar_util::wallet::WalletMode;
+use sidecar_util::{BlockHash, Coldkey, CryptoType, Hotkey, SignError, ValueError, write_durably};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -44,8 +48,8 @@ pub(crate) use guard::NotHeld;
 use guard::Rules;
 use lease::{FileStore, KubernetesStore, Lease, LeaseStore};
 pub(crate) use metrics::{Kind, SignerMetrics};
-pub(crate) use policy::Policy;
 use policy::{Operation, Rates};
+pub(crate) use policy::{Policy, innermost};
 pub(crate) use remote::serve_signer;
 pub(crate) use remote::{RemoteConfig, RemoteSigner, create_identity};
 pub(crate) use submission::Wanted;
@@ -102,6 +106,8 @@ pub(crate) struct SignerParts {
     pub(crate) network: watch::Receiver<Arc<NetworkConfig>>,
     /// Counters.
     pub(crate) metrics: SignerMetrics,
+    /// Mode of the program's wallet, if it has one.
+    pub(crate) wallet: Option<WalletMode>,
 }
 
 /// A message that was signed.
@@ -204,9 +210,10 @@ struct Limits {
 }
 
 impl Limits {
-    fn new(rates: Rates) -> Self {
+    fn new(rates: Rates, has_wallet: bool) -> Self {
         let buckets = |operation: Operation| {
-            let rate = limits::Rate::every(rates.of(operation).every(), rates.of(operation).burst);
+            let rate = rates.of(operation, has_wallet);
+            let rate = limits::Rate::every(rate.every(), rate.burst);
             (operation, Buckets::new(rate, rate, CONTAINERS_MAX))
         };
         // A client that repeats a rejected request at once must not fill the log.
@@ -246,6 +253,7 @@ pub(crate) struct Signer {
     chain: QuerierHandle,
     network: watch::Receiver<Arc<NetworkConfig>>,
     metrics: SignerMetrics,
+    wallet: Option<WalletMode>,
 }
 
 impl Signer {
@@ -254,7 +262,11 @@ impl Signer {
     /// # Errors
     /// The memory file is there and cannot be understood.
     pub(crate) fn new(parts: SignerParts, place: &LeasePlace) -> anyhow::Result<Arc<Self>> {
-        let SignerParts { keys, policy, settings, folder, chain, network, metrics } = parts;
+        let SignerParts { keys, policy, settings, folder, chain, network, metrics, wallet } = parts;
+        if wallet == Some(WalletMode::Mounted) {
+            // The program will use the account. With the old nonce, a later sidecar would find a foreign signer.
+            forget_memory(&memory_file(&folder))?;
+        }
         let memory = read_memory(&memory_file(&folder))?;
         let subject = subject(keys.signatory.account(), &network.borrow());
         let rules = match place {
@@ -264,7 +276,7 @@ impl Signer {
         let rates = policy.content.borrow().rates;
         let signer = Arc::new_cyclic(|own| Self {
             lease: Lease::new(rules, lease::identity(), Arc::new(MachineClock)),
-            limits: Mutex::new(Arc::new(Limits::new(rates))),
+            limits: Mutex::new(Arc::new(Limits::new(rates, wallet == Some(WalletMode::Sidecar)))),
             foreign: Mutex::new(ForeignWatch::new(subject, memory)),
             keys,
             policy,
@@ -277,6 +289,7 @@ impl Signer {
             chain,
             network,
             metrics,
+            wallet,
         });
         let weak = Arc::downgrade(&signer);
         signer.metrics.read_from(move || weak.upgrade().map(|signer| signer.gauges()).unwrap_or_default());
@@ -296,6 +309,10 @@ impl Signer {
                 }
             }
         };
+        if self.is_mounted() {
+            *self.submitter.lock() = Err("the program has the hotkey (--wallet-mode mounted)".to_owned());
+            return self.lease.keep(&*store, stop).await;
+        }
         let (watching, submitting) = (stop.clone(), stop.clone());
         tokio::join!(self.lease.keep(&*store, stop), self.watch_chain(watching), self.run_submitter(submitting));
     }
@@ -348,6 +365,20 @@ impl Signer {
         }
     }
 
+    /// Whether the program has the hotkey. It then submits its own extrinsics, and is no foreign signer.
+    fn is_mounted(&self) -> bool {
+        self.wallet == Some(WalletMode::Mounted)
+    }
+
+    /// Whether the hook signs through this sidecar.
+    fn has_public_wallet(&self) -> bool {
+        self.wallet == Some(WalletMode::Sidecar)
+    }
+
+    fn genesis(&self) -> Option<BlockHash> {
+        self.chain.view().genesis_hash.or(self.network.borrow().genesis_hash)
+    }
+
     /// The public part of the key.
     pub(crate) fn hotkey(&self) -> Hotkey {
         self.keys.hotkey()
@@ -368,7 +399,7 @@ impl Signer {
         let rates = self.policy().rates;
         let mut limits = self.limits.lock();
         if limits.rates != rates {
-            *limits = Arc::new(Limits::new(rates));
+            *limits = Arc::new(Limits::new(rates, self.has_public_wallet()));
         }
         limits.clone()
     }
@@ -378,7 +409,7 @@ impl Signer {
     /// # Errors
     /// Why not.
     pub(crate) async fn sign_message(&self, caller: Caller, domain: &str, message: &[u8]) -> Result<Signed, Refusal> {
-        let genesis = self.chain.view().genesis_hash.or(self.network.borrow().genesis_hash);
+        let genesis = self.genesis();
         let checked = if domain == policy::REQUESTS {
             policy::check_request(message, &self.keys.hotkey.hotkey(), UnixTime::now(), genesis.as_ref())
                 .map(|()| message.to_vec())
@@ -443,6 +474,7 @@ impl Signer {
     /// Nobody else was seen to sign.
     fn clear(&self) -> Result<(), Refusal> {
         match self.foreign.lock().verdict() {
+            _ if self.is_mounted() => Ok(()),
             Verdict::Clear => Ok(()),
             Verdict::Foreign(finding) => Err(Refusal::Foreign(finding)),
             Verdict::Watching { blocks } => Err(Refusal::NotLooked(format!(
@@ -534,6 +566,9 @@ impl Signer {
 
     /// Whether extrinsics can be submitted, and what is signed for the chain could be remembered.
     fn remembers(&self) -> Result<(), Refusal> {
+        if self.is_mounted() {
+            return Ok(());
+        }
         self.with_submitter(|_| ())?;
         self.forgetful.lock().clone().map_or(Ok(()), Err)?;
         self.missing_grant.lock().clone().map_or(Ok(()), |cause| Err(Refusal::NoGrant(cause)))
@@ -662,6 +697,15 @@ fn read_memory(path: &Path) -> anyhow::Result<Option<Memory>> {
             path.display()
         )
     })
+}
+
+fn forget_memory(path: &Path) -> anyhow::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(anyhow::Error::from(error).context(format!("cannot remove the signer state `{}`", path.display())))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn write_memory(path: &Path, memory: &Memory) -> std::io::Result<()> {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::ready;
+use futures::future::{BoxFuture, ready};
 use futures::stream::{BoxStream, StreamExt, pending};
 use inotify::{Inotify, WatchMask};
 use sidecar_util::config::NetworkConfig;
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};
 
-use crate::config::parse_network;
+use crate::config::{NetworkSource, parse_network};
 
 /// Time between two reads if the directory cannot be watched. The kubelet itself needs up to a minute to update the
 /// file.
@@ -40,11 +40,27 @@ pub(crate) struct NetworkFile {
 }
 
 impl NetworkFile {
-    /// Reads the file for the first time.
+    /// Reads the description for the first time. The future follows its changes.
     ///
     /// # Errors
     /// The file is missing or invalid.
-    pub(crate) async fn open(path: PathBuf) -> anyhow::Result<(Self, WatchedFile<NetworkConfig>)> {
+    pub(crate) async fn of(source: &NetworkSource) -> anyhow::Result<(Self, BoxFuture<'static, ()>)> {
+        match source {
+            NetworkSource::File(path) => {
+                let (file, watched) = Self::open(path.clone()).await?;
+                Ok((file, Box::pin(watched.run())))
+            }
+            NetworkSource::Flags(network) => {
+                let (sender, network) = watch::channel(Arc::new((**network).clone()));
+                let file = Self { network, error: watch::Sender::default().subscribe() };
+                // Parts of the sidecar take a dropped sender for the end of the process.
+                Ok((file, Box::pin(async move { sender.closed().await })))
+            }
+        }
+    }
+
+    /// Reads the file for the first time.
+    async fn open(path: PathBuf) -> anyhow::Result<(Self, WatchedFile<NetworkConfig>)> {
         let file = WatchedFile::open(path, |path, read| Ok(parse_network(path, read)?)).await?;
         Ok((Self { network: file.content.subscribe(), error: file.error.subscribe() }, file))
     }

@@ -148,12 +148,13 @@ def start(folder: Path, processes: list[subprocess.Popen[bytes]]) -> str:
     }
     (folder / "network.json").write_text(json.dumps(network))
     (folder / "hotkey").write_text(ALICE)
-    rates = dict.fromkeys(["message", "weights", "axon", "commitment"], UNLIMITED)
-    (folder / "policy.json").write_text(json.dumps({"rates": rates}))
+    rates = dict.fromkeys(["message", "weights", "axon", "commitment", "other"], UNLIMITED)
+    (folder / "policy.json").write_text(json.dumps({"rates": rates, "other_calls": [{"name": "System.remark"}]}))
     devchain = [os.environ["MYCELIUM_DEVCHAIN"], "--listen", chain, "--block-time", "250ms", "--genesis"]
     with (folder / "chain.log").open("wb") as log:
         processes.append(subprocess.Popen([*devchain, folder / "genesis.json"], stdout=log, stderr=log))
     sidecar = [os.environ["MYCELIUM_SIDECAR"], "run", "--kind", "miner", "--listen", http, "--log", "warn"]
+    sidecar += ["--wallet-mode", "sidecar"]
     files = {"--config": "network.json", "--hotkey-file": "hotkey", "--signer-policy": "policy.json"}
     files |= {"--socket": SOCKET, "--data-dir": "data", "--lease-file": "signer.lease"}
     for flag, name in files.items():

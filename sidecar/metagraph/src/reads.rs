@@ -369,7 +369,7 @@ impl Reads {
 
     /// Reads at a block. If the connection is lost, the read continues on the next one of the querier. If the node does
     /// not have the block or its state, the read uses an archive node.
-    async fn read<T, F>(&self, at: At, read: impl Fn(Block) -> F) -> Result<AtBlock<T>, ChainError>
+    pub(crate) async fn read<T, F>(&self, at: At, read: impl Fn(Block) -> F) -> Result<AtBlock<T>, ChainError>
     where
         F: Future<Output = Result<T, ChainError>>,
     {

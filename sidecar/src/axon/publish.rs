@@ -1,7 +1,8 @@
 //! Publishes the address of the axon that the settings of the node contain.
 //!
 //! The operator finds the address and writes it to the settings. The sidecar compares it with the chain after each block, so
-//! the address is also published again after a new registration of the hotkey.
+//! the address is also published again after a new registration of the hotkey. A program with a wallet chooses version and
+//! protocol with its `serve_axon`, which is not submitted.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use tracing::{info, warn};
 use crate::app::App;
 use crate::principal::Caller;
 use crate::signer::Wanted;
+use crate::wallet::AxonSoftware;
 
 /// Time until the same address is published again. Another process that publishes another address must not cause an extrinsic
 /// with each block. The chain accepts an axon every 50 blocks, which is the same time.
@@ -25,6 +27,9 @@ const REPEAT: Duration = Duration::from_mins(10);
 
 /// Time until a failed attempt is repeated. A sidecar needs a few blocks after its start until it can sign.
 const RETRY: Duration = Duration::from_secs(30);
+
+/// Version and protocol until the program or the chain has others.
+const NO_SOFTWARE: AxonSoftware = AxonSoftware { version: 0, protocol: AxonProtocol::Tcp };
 
 /// Publishes the address and its changes until `stop`.
 pub(crate) async fn run(app: Arc<App>, settings: watch::Receiver<Arc<NodeSettings>>, stop: CancellationToken) {
@@ -35,14 +40,20 @@ pub(crate) async fn run(app: Arc<App>, settings: watch::Receiver<Arc<NodeSetting
 async fn follow(app: &App, mut settings: watch::Receiver<Arc<NodeSettings>>) {
     let mut chain = app.chain.watch();
     // The last address, and the time from which it can be published again.
-    let mut last: Option<(SocketAddr, Instant)> = None;
+    let mut last: Option<((SocketAddr, AxonSoftware), Instant)> = None;
     loop {
         let view = chain.borrow_and_update().clone();
         let wanted = settings.borrow_and_update().axon;
         let own = view.metagraph.as_ref().and_then(|metagraph| metagraph.by_hotkey(&app.hotkey));
-        if let (Some(wanted), Some(own)) = (wanted, own) {
-            let is_published = own.axon.as_ref().is_some_and(|axon| SocketAddr::new(axon.ip, axon.port) == wanted);
-            let is_due = last.is_none_or(|(address, next)| address != wanted || Instant::now() >= next);
+        if let (Some(address), Some(own)) = (wanted, own) {
+            let shown = own.axon.as_ref().map(|axon| {
+                (SocketAddr::new(axon.ip, axon.port), AxonSoftware { version: axon.version, protocol: axon.protocol })
+            });
+            let of_program = app.wallet.get().and_then(|wallet| wallet.axon_software());
+            let software = of_program.or(shown.map(|(_, software)| software)).unwrap_or(NO_SOFTWARE);
+            let wanted = (address, software);
+            let is_published = shown == Some(wanted);
+            let is_due = last.is_none_or(|(tried, next)| tried != wanted || Instant::now() >= next);
             if !is_published && is_due {
                 let pause = if publish(app, wanted).await { REPEAT } else { RETRY };
                 last = Some((wanted, Instant::now() + pause));
@@ -58,10 +69,10 @@ async fn follow(app: &App, mut settings: watch::Receiver<Arc<NodeSettings>>) {
 }
 
 /// Returns whether the chain has the address.
-async fn publish(app: &App, address: SocketAddr) -> bool {
+async fn publish(app: &App, (address, AxonSoftware { version, protocol }): (SocketAddr, AxonSoftware)) -> bool {
     let Some(signer) = app.signer.get() else { return false };
     let (ip, port) = (address.ip(), address.port());
-    let wanted = Wanted::Axon { ip, port, protocol: AxonProtocol::Tcp, version: 0 };
+    let wanted = Wanted::Axon { ip, port, protocol, version };
     let key = format!("axon-{:032x}", rand::random::<u128>());
     match signer.submit(Caller::default(), &key, wanted, Wait::Finalized).await {
         Ok(submission) => {

@@ -15,6 +15,7 @@ use sidecar_util::http::{
     VerifyBody, WatchBlock, WatchChange, WatchSnapshot, WeightBody,
 };
 use sidecar_util::proof::AuthorBody;
+use sidecar_util::wallet::WalletMode;
 use sidecar_util::{Hotkey, RAO_PER_TAO, Score, Tao};
 
 use crate::args::Output;
@@ -246,6 +247,17 @@ pub(super) fn status(body: &StatusBody, output: Output) -> String {
     rows.push(("REGISTRY", states.collect::<Vec<_>>().join(", ")));
     if let Some(signer) = &body.signer {
         rows.push(("SIGNER", state_of(signer)));
+    }
+    if let Some(wallet) = &body.wallet {
+        rows.push(("WALLET", word(wallet.mode)));
+        if wallet.mode == WalletMode::Sidecar {
+            let libraries = wallet.libraries.iter().map(|library| format!(", {} {}", library.name, library.version));
+            let found =
+                wallet.python.as_ref().map(|python| format!("Python {python}") + &libraries.collect::<String>());
+            rows.push(("HOOK", found.unwrap_or_else(|| "not loaded: start the program with `exec`".to_owned())));
+            let last = wallet.last_refusal.as_ref().map(|last| format!(", last: {}", last.detail));
+            rows.push(("REFUSALS", format!("{}{}", wallet.refusals, last.unwrap_or_default())));
+        }
     }
     if let Some(limits) = &body.limits {
         rows.extend([

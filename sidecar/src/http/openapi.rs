@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use serde_json::{Value, json};
 use utoipa::OpenApi;
 
-use super::{admin, chain, consensus, nodes, read, reject, requests, routes, sign, store, submissions, watch};
+use super::{admin, chain, consensus, nodes, read, reject, requests, routes, sign, store, submissions, wallet, watch};
 use crate::principal::Role;
 
 /// What is described.
@@ -44,6 +44,9 @@ use crate::principal::Role;
         submissions::commitment,
         submissions::list,
         submissions::one,
+        wallet::sign,
+        wallet::submit,
+        wallet::report,
     ),
     components(schemas(
         sidecar_util::http::ProblemBody,

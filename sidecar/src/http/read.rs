@@ -58,6 +58,7 @@ pub(crate) fn status(call: &Call) -> Response {
         limits: held.map(|metagraph| app.node.borrow().limits(metagraph, own)),
         submissions: app.node.borrow().submissions.clone(),
         snapshots: app.node.borrow().snapshots.clone(),
+        wallet: app.wallet.get().map(|wallet| wallet.status()),
     };
     json(&Status { body, network_file_error: app.file.error.borrow().clone() })
 }

@@ -5,7 +5,9 @@ use futures::future::{BoxFuture, ready};
 use http::Method;
 use warp::reply::Response;
 
-use super::{Call, Problem, admin, chain, consensus, nodes, outcome, read, requests, sign, store, submissions, watch};
+use super::{
+    Call, Problem, admin, chain, consensus, nodes, outcome, read, requests, sign, store, submissions, wallet, watch,
+};
 use crate::principal::Role::{self, Anonymous, Owner};
 
 /// Maximum size of most bodies. The weights of a large subnet have some 60 kB.
@@ -13,6 +15,9 @@ const BODY_BYTES_MAX: usize = 256 * 1024;
 
 /// Maximum size of HTTP requests to sign or to verify. For larger bodies, clients send the hash.
 const HTTP_BODY_BYTES_MAX: usize = 12 * 1024 * 1024;
+
+/// Maximum size of a request to sign a message of a wallet: 16 MiB in base64, and the JSON around it.
+const MESSAGE_BODY_BYTES_MAX: usize = 22 * 1024 * 1024;
 
 /// A method of a path.
 pub(crate) struct Route {
@@ -26,7 +31,7 @@ pub(crate) struct Route {
     pub(crate) handler: fn(Call) -> BoxFuture<'static, Response>,
 }
 
-pub(crate) static ROUTES: [Route; 29] = [
+pub(crate) static ROUTES: [Route; 32] = [
     get("/healthz", Anonymous, |_| now(admin::healthz())),
     get("/readyz", Anonymous, |call| now(admin::readyz(&call.app))),
     get("/metrics", Anonymous, |call| now(admin::metrics(&call.app))),
@@ -66,6 +71,11 @@ pub(crate) static ROUTES: [Route; 29] = [
     }),
     get("/v1/submissions", Owner, |call| async move { outcome(submissions::list(&call).await) }.boxed()),
     get("/v1/submissions/{key}", Owner, |call| async move { outcome(submissions::one(&call).await) }.boxed()),
+    post("/v1/wallet/sign", MESSAGE_BODY_BYTES_MAX, |call| async move { outcome(wallet::sign(&call).await) }.boxed()),
+    post("/v1/wallet/calls", BODY_BYTES_MAX, |call| {
+        async move { submissions::respond(wallet::submit(&call).await) }.boxed()
+    }),
+    post("/v1/wallet/report", BODY_BYTES_MAX, |call| now(outcome(wallet::report(&call)))),
 ];
 
 const fn get(path: &'static str, role: Role, handler: fn(Call) -> BoxFuture<'static, Response>) -> Route {

@@ -18,7 +18,7 @@ use crate::signer::Wanted;
 /// Responses of all submissions, in addition to the result.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "is never created: it describes responses, for OpenAPI")]
-enum SubmissionAnswers {
+pub(super) enum SubmissionAnswers {
     /// A chain node accepted the extrinsic, but no block contains it yet. Possible with `wait` = `none` only
     #[response(status = 202)]
     OnItsWay(Box<SubmissionBody>),
@@ -170,7 +170,7 @@ async fn submit(call: &Call, key: String, wanted: Wanted, wait: Wait) -> Outcome
     }
 }
 
-fn body_of(submission: Submission) -> SubmissionBody {
+pub(super) fn body_of(submission: Submission) -> SubmissionBody {
     let (reason, detail) = submission.problem.unzip();
     let requested_at = i64::try_from(submission.made_at_s).ok().and_then(|at| Timestamp::from_second(at).ok());
     SubmissionBody {
@@ -199,7 +199,7 @@ pub(crate) fn respond(done: Outcome<SubmissionBody>) -> Response {
 }
 
 /// What the request waits for. It comes as text, so that a word that is none is refused under its name.
-fn wait_of(word: Option<&str>) -> Outcome<Wait> {
+pub(super) fn wait_of(word: Option<&str>) -> Outcome<Wait> {
     let wait_for = word.map(str::parse).transpose()?.unwrap_or_default();
     Ok(match wait_for {
         WaitFor::None => Wait::Sent,
@@ -209,7 +209,7 @@ fn wait_of(word: Option<&str>) -> Outcome<Wait> {
 }
 
 /// The key of the header or of the body, which have to agree; where there is none, one that nobody else has.
-fn key_or_new(headers: &HeaderMap, of_body: Option<String>) -> Outcome<String> {
+pub(super) fn key_or_new(headers: &HeaderMap, of_body: Option<String>) -> Outcome<String> {
     let of_header = key(headers)?;
     if let (Some(header), Some(body)) = (&of_header, &of_body)
         && header != body

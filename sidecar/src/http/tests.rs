@@ -769,6 +769,8 @@ async fn the_list_of_metrics_is_current() {
     metrics.probe("alive");
     metrics.signer().signature(crate::signer::Kind::Message, "signed");
     metrics.signer().read_from(Default::default);
+    metrics.wallet().refusal(crate::wallet::Refused::Message, "PolicyDenied", 1);
+    metrics.wallet().hook_loaded(true);
     let text = metrics.render().unwrap();
     let is_description = |line: &&str| line.starts_with("# HELP") || line.starts_with("# TYPE");
     let found: String = text.lines().filter(is_description).flat_map(|line| [line, "\n"]).collect();

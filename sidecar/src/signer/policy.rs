@@ -7,18 +7,28 @@
 //!
 //! Calls are made of typed arguments, for the Network's own subnet only. Transfers, stakes, proxies and everything else of a
 //! coldkey have no word in the policy, so that no file can allow them.
+//!
+//! [`wallet`] has the wider rules for programs that know nothing of Mycelium.
+
+mod wallet;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use sidecar_metagraph::extrinsics::CallPurpose;
 use sidecar_peer::handshake::{UnixTime, encrypted};
 use sidecar_util::{BlockHash, Hotkey, NetUid, ValueError};
 
-/// Most bytes of one message where the policy says nothing else, and what no policy can exceed: the bound of a request.
+pub(crate) use wallet::innermost;
+use wallet::{OtherCall, Pattern};
+
+/// Default maximum length of a message of a domain.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024;
-const MESSAGE_BYTES_LIMIT: usize = 128 * 1024;
+
+/// Default maximum length of a message of a wallet. No policy can exceed it.
+const MESSAGE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
 
 /// Domains of one policy; more are a mistake.
 const DOMAINS_MAX: usize = 64;
@@ -109,6 +119,17 @@ impl CallKind {
         }
     }
 
+    /// The kind of an encoded call; `None` for the calls that a policy allows by name.
+    fn of_purpose(purpose: CallPurpose) -> Option<Self> {
+        match purpose {
+            CallPurpose::SetWeights => Some(Self::SetWeights),
+            CallPurpose::CommitWeights => Some(Self::CommitWeights),
+            CallPurpose::Serve => Some(Self::ServeAxon),
+            CallPurpose::Commitment => Some(Self::SetCommitment),
+            CallPurpose::Other => None,
+        }
+    }
+
     /// The kind of a call by the chain's name of it.
     pub(crate) fn of(name: &str) -> Option<Self> {
         match name {
@@ -132,10 +153,12 @@ pub(crate) enum Operation {
     Axon,
     /// A commitment.
     Commitment,
+    /// A call that the policy allows by name.
+    Other,
 }
 
 impl Operation {
-    pub(crate) const ALL: [Self; 4] = [Self::Message, Self::Weights, Self::Axon, Self::Commitment];
+    pub(crate) const ALL: [Self; 5] = [Self::Message, Self::Weights, Self::Axon, Self::Commitment, Self::Other];
 
     /// The policy's word, and a metric's label.
     pub(crate) fn name(self) -> &'static str {
@@ -144,6 +167,7 @@ impl Operation {
             Self::Weights => "weights",
             Self::Axon => "axon",
             Self::Commitment => "commitment",
+            Self::Other => "other",
         }
     }
 }
@@ -165,38 +189,41 @@ impl Rate {
     }
 }
 
-/// Rates of each operation, for each user of the socket.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+/// Rates of each operation, for each user of the socket. [`Self::of`] has the defaults.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Rates {
-    pub(crate) message: Rate,
-    pub(crate) weights: Rate,
-    pub(crate) axon: Rate,
-    pub(crate) commitment: Rate,
-}
-
-impl Default for Rates {
-    fn default() -> Self {
-        Self {
-            // A validator that asks every miner of a subnet at once, and goes on asking.
-            message: Rate { burst: 1024, every_s: 0.01 },
-            // The chain takes weights once in 100 blocks or so. What fails may be tried again.
-            weights: Rate { burst: 4, every_s: 60.0 },
-            // The chain takes an axon once in 50 blocks.
-            axon: Rate { burst: 3, every_s: 300.0 },
-            commitment: Rate { burst: 4, every_s: 60.0 },
-        }
-    }
+    pub(crate) message: Option<Rate>,
+    pub(crate) weights: Option<Rate>,
+    pub(crate) axon: Option<Rate>,
+    pub(crate) commitment: Option<Rate>,
+    pub(crate) other: Option<Rate>,
 }
 
 impl Rates {
-    pub(crate) fn of(&self, operation: Operation) -> Rate {
-        match operation {
+    /// The rate of an operation. A program with a wallet knows no limits of Mycelium, so its defaults stop only a flood.
+    pub(crate) fn of(&self, operation: Operation, has_wallet: bool) -> Rate {
+        let configured = match operation {
             Operation::Message => self.message,
             Operation::Weights => self.weights,
             Operation::Axon => self.axon,
             Operation::Commitment => self.commitment,
-        }
+            Operation::Other => self.other,
+        };
+        configured.unwrap_or(match operation {
+            // These calls cost fees: one for each block.
+            Operation::Other => Rate { burst: 16, every_s: 12.0 },
+            // An Axon signs for each request of a stranger. This is more than a Python server can handle.
+            Operation::Message if has_wallet => Rate { burst: 10_000, every_s: 0.0001 },
+            // SDKs repeat a rejected call at once. The chain's own limits are lower.
+            _ if has_wallet => Rate { burst: 64, every_s: 1.0 },
+            // A validator that asks every miner of a subnet at once, and goes on asking.
+            Operation::Message => Rate { burst: 1024, every_s: 0.01 },
+            // The chain takes weights once in 100 blocks or so. What fails may be tried again.
+            Operation::Weights | Operation::Commitment => Rate { burst: 4, every_s: 60.0 },
+            // The chain takes an axon once in 50 blocks.
+            Operation::Axon => Rate { burst: 3, every_s: 300.0 },
+        })
     }
 }
 
@@ -229,7 +256,11 @@ pub(crate) struct Policy {
     /// Purposes of messages.
     pub(crate) domains: Vec<Domain>,
     /// Longest message.
-    pub(crate) message_bytes_max: usize,
+    pub(crate) message_bytes_max: Option<usize>,
+    /// A message of a wallet must match one of these. `None` allows all messages.
+    pub(crate) message_patterns: Option<Vec<Pattern>>,
+    /// Calls of a wallet in addition to `calls`.
+    pub(crate) other_calls: Vec<OtherCall>,
     /// How often.
     pub(crate) rates: Rates,
     /// Bounds of weights.
@@ -247,7 +278,9 @@ impl Default for Policy {
                 CallKind::SetCommitment,
             ]),
             domains: vec![domain("bytes", Form::Bytes), domain("app", Form::Prefixed)],
-            message_bytes_max: MESSAGE_BYTES_MAX,
+            message_bytes_max: None,
+            message_patterns: None,
+            other_calls: Vec::new(),
             rates: Rates::default(),
             weights: WeightLimits::default(),
         }
@@ -311,12 +344,12 @@ impl Policy {
                 return Err(ValueError::new(&format!("domains[{i}].name"), &domain.name, expected));
             }
         }
-        if self.message_bytes_max == 0 || self.message_bytes_max > MESSAGE_BYTES_LIMIT {
+        if let Some(bytes_max) = self.message_bytes_max.filter(|bytes| !(1..=MESSAGE_BYTES_LIMIT).contains(bytes)) {
             let expected = format!("is not a length from 1 to {MESSAGE_BYTES_LIMIT}");
-            return Err(ValueError::new("message_bytes_max", self.message_bytes_max, expected));
+            return Err(ValueError::new("message_bytes_max", bytes_max, expected));
         }
-        for operation in [Operation::Message, Operation::Weights, Operation::Axon, Operation::Commitment] {
-            let (rate, field) = (self.rates.of(operation), operation.name());
+        for operation in Operation::ALL {
+            let (rate, field) = (self.rates.of(operation, false), operation.name());
             if rate.burst == 0 {
                 let expected = "permits nothing: remove the call or domain instead";
                 return Err(ValueError::new(&format!("rates.{field}.burst"), rate.burst, expected));
@@ -338,7 +371,7 @@ impl Policy {
         if !(max_share > 0.0 && max_share <= 1.0) {
             return Err(ValueError::new("weights.max_share", max_share, "is not a share above 0 and up to 1"));
         }
-        Ok(())
+        self.check_wallet()
     }
 
     /// The bytes to sign for a message of a domain.
@@ -357,9 +390,9 @@ impl Policy {
                 format!("is not a domain of the signer policy ({}): add it in --signer-policy", names.join(", "));
             ValueError::new("domain", domain, expected)
         })?;
-        if message.len() > self.message_bytes_max {
-            let expected =
-                format!("bytes exceed the maximum message length of the signer policy ({})", self.message_bytes_max);
+        let bytes_max = self.message_bytes_max.unwrap_or(MESSAGE_BYTES_MAX);
+        if message.len() > bytes_max {
+            let expected = format!("bytes exceed the maximum message length of the signer policy ({bytes_max})");
             return Err(ValueError::new("message", message.len(), expected));
         }
         no_request(message)?;

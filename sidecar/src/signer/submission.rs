@@ -12,12 +12,12 @@ use sidecar_metagraph::extrinsics::{
 };
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::SubmissionState;
-use sidecar_util::{AxonProtocol, BlockHash, Endpoint, NetUid};
+use sidecar_util::{AxonProtocol, BlockHash, Endpoint, NetUid, ValueError};
 
 use super::foreign::Look;
 use super::guard::ERA_BLOCKS;
 use super::policy::CallKind;
-use super::{Caller, Kind, NotHeld, Operation, Refusal, Signer};
+use super::{Caller, Kind, NotHeld, Operation, Policy, Refusal, Signer};
 
 /// Time limit to read the account's nonce, which can need a new connection.
 const NONCE_DEADLINE: Duration = Duration::from_secs(30);
@@ -133,7 +133,8 @@ impl Signer {
 
     async fn look_before(&self, call: &str, netuid: NetUid, death: u64) -> Result<u64, Refusal> {
         let own = self.network.borrow().netuid;
-        self.policy().call(call, netuid, own).map_err(Refusal::Policy)?;
+        let check = if self.has_public_wallet() { Policy::wallet_permit } else { Policy::call };
+        check(&self.policy(), call, netuid, own).map_err(Refusal::Policy)?;
         self.clear()?;
         self.lease.held().map_err(Refusal::NotHeld)?;
         let block = self.current_block()?;
@@ -163,11 +164,16 @@ impl Signer {
     }
 
     /// Rejects a request without a query to the chain.
-    fn admit(&self, caller: Caller, operation: Operation, kinds: &[CallKind]) -> Result<(), Refusal> {
-        if !kinds.iter().any(|kind| self.policy().calls.contains(kind)) {
-            let own = self.network.borrow().netuid;
-            let name = kinds.first().map_or("", |kind| kind.name());
-            self.policy().call(name, own, own).map_err(Refusal::Policy)?;
+    fn admit(&self, caller: Caller, operation: Operation, request: &Request) -> Result<(), Refusal> {
+        if self.is_mounted() {
+            let expected = "means that the sidecar submits nothing: submit with the hotkey of the program's wallet";
+            return Err(Refusal::Policy(ValueError::new("--wallet-mode", "mounted", expected)));
+        }
+        let policy = self.policy();
+        // The subnet decides whether weights are set or committed.
+        let can_commit = matches!(request, Request::Weights(_)) && policy.calls.contains(&CallKind::CommitWeights);
+        if !can_commit && !matches!(request, Request::Call { .. }) {
+            policy.call(request.name(), request.netuid(), request.netuid()).map_err(Refusal::Policy)?;
         }
         self.clear()?;
         self.lease.held().map_err(Refusal::NotHeld)?;
@@ -185,16 +191,27 @@ impl Signer {
         wanted: Wanted,
         wait: Wait,
     ) -> Result<Submission, Refusal> {
-        let (operation, kinds): (_, &[CallKind]) = match &wanted {
-            Wanted::Weights { .. } => (Operation::Weights, &[CallKind::SetWeights, CallKind::CommitWeights]),
-            Wanted::Axon { .. } => (Operation::Axon, &[CallKind::ServeAxon]),
-            Wanted::Commitment(_) => (Operation::Commitment, &[CallKind::SetCommitment]),
+        let operation = match &wanted {
+            Wanted::Weights { .. } => Operation::Weights,
+            Wanted::Axon { .. } => Operation::Axon,
+            Wanted::Commitment(_) => Operation::Commitment,
         };
         let request = self.request_of(wanted);
         let request = request.inspect_err(|refusal| self.count_refusal(caller, refusal))?;
+        self.submit_request(caller, key, (request, operation), wait).await
+    }
+
+    /// Like [`Self::submit`], for a request whose arguments the policy allows.
+    pub(super) async fn submit_request(
+        &self,
+        caller: Caller,
+        key: &str,
+        (request, operation): (Request, Operation),
+        wait: Wait,
+    ) -> Result<Submission, Refusal> {
         let own_key = intent_key(caller, key);
         if !self.is_known(&own_key).await {
-            self.admit(caller, operation, kinds).inspect_err(|refusal| self.count_refusal(caller, refusal))?;
+            self.admit(caller, operation, &request).inspect_err(|refusal| self.count_refusal(caller, refusal))?;
         }
         let handle = self.with_submitter(Running::handle)?;
         handle.submit(Intent { key: own_key, request, wait }).await.map(without_caller).map_err(|mut error| {
@@ -264,7 +281,7 @@ impl Signer {
     }
 
     /// Counts a request that is rejected before the submitter gets it.
-    fn count_refusal(&self, caller: Caller, refusal: &Refusal) {
+    pub(super) fn count_refusal(&self, caller: Caller, refusal: &Refusal) {
         self.metrics.signature(Kind::Extrinsic, refusal.result());
         let (reason, uid, pid) = (refusal.reason(), caller.uid, caller.pid);
         if self.limits().is_new(reason) {

@@ -14,7 +14,7 @@ use super::signer::{set_weights, state};
 use super::{free_address, pair, seed, until};
 
 /// Runs the program and returns its output.
-fn run(arguments: &[&str]) -> String {
+pub(crate) fn run(arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_mycelium-sidecar")).args(arguments).output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
@@ -24,10 +24,10 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// A running `signer serve`. Dropping this value kills the process.
-struct RemoteSigner(Child);
+/// A running command of the sidecar, such as `signer serve`. Dropping this value kills the process.
+pub(crate) struct Process(pub(crate) Child);
 
-impl Drop for RemoteSigner {
+impl Drop for Process {
     fn drop(&mut self) {
         self.0.kill().unwrap();
         self.0.wait().unwrap();
@@ -59,7 +59,7 @@ fn sidecar_without_a_key_signs_through_a_remote_signer() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mycelium-sidecar"));
         command.args(["signer", "serve", "--listen", &address, "--client", &client, "--endpoint", &chain.endpoint()]);
         command.args(["--hotkey-file", text(&hotkey), "--identity-file", text(&own_identity)]);
-        RemoteSigner(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+        Process(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
     };
     let hotkey = pod.hotkey.to_string();
     pod.flags = ["--hotkey", &hotkey, "--remote-signer", &address, "--remote-signer-id", &id, "--identity-file"]

@@ -19,6 +19,7 @@ mod support;
 mod takeover;
 mod tls;
 mod traces;
+mod wallet;
 mod wire;
 
 use support::{free_address, pair, seed, until};

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::wallet::WalletStatus;
 use crate::{AxonProtocol, BlockHash, Coldkey, EpochConsensus, Hotkey, NetUid, Neuron, Tao, Uid, ValueError};
 
 /// Kind of node.
@@ -55,6 +56,9 @@ pub struct StatusBody {
     /// Scheduled snapshots of the store; null if the Network has no schedule, and for a miner.
     #[serde(default)]
     pub snapshots: Option<SnapshotsStatus>,
+    /// Wallet of the program; absent if the sidecar has no `--wallet-mode`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wallet: Option<WalletStatus>,
 }
 
 /// Scheduled snapshots of the store.

@@ -21,6 +21,7 @@ pub mod consensus;
 pub mod group;
 pub mod http;
 pub mod proof;
+pub mod wallet;
 
 pub use account::{AccountId, Coldkey, Hotkey, SS58_PREFIX};
 pub use amount::{Alpha, RAO_PER_TAO, Tao};

@@ -7,6 +7,7 @@ use subxt::ext::scale_value::Composite;
 use subxt::tx::DynamicPayload;
 
 use super::authority::{Authority, Signatory};
+use super::decoded::CallName;
 use super::request::{AxonInfo, CommitmentField, Weights};
 
 /// When the chain reveals timelocked weights.
@@ -24,13 +25,14 @@ pub(crate) struct Call {
     pallet: &'static str,
     /// The chain's name of the call: a word of the signer policy, and a label of metrics.
     pub(crate) name: &'static str,
-    arguments: Vec<(&'static str, Value)>,
+    arguments: Vec<(String, Value)>,
     pub(crate) reveal: Option<Reveal>,
 }
 
 impl Call {
     fn new(name: &'static str, netuid: NetUid, arguments: Vec<(&'static str, Value)>) -> Self {
-        let arguments = [vec![("netuid", number(netuid.0))], arguments].concat();
+        let arguments = [("netuid", number(netuid.0))].into_iter().chain(arguments);
+        let arguments = arguments.map(|(name, value)| (name.to_owned(), value)).collect();
         Self { pallet: "SubtensorModule", name, arguments, reveal: None }
     }
 
@@ -88,24 +90,23 @@ impl Call {
         Self { pallet: "Commitments", ..Self::new("set_commitment", netuid, vec![("info", info)]) }
     }
 
+    /// A call of another program.
+    pub(crate) fn decoded(name: CallName, arguments: Composite<()>) -> Self {
+        // Only a call without arguments has no names for them.
+        let arguments = if let Composite::Named(arguments) = arguments { arguments } else { Vec::new() };
+        Self { pallet: name.pallet, name: name.call, arguments, reveal: None }
+    }
+
     /// The call as the signatory must submit it.
     pub(crate) fn payload(&self, signatory: &Signatory) -> DynamicPayload<Composite<()>> {
         let arguments = self.arguments.clone();
         match signatory.authority {
             Authority::Hotkey => subxt::tx::dynamic(self.pallet, self.name, Composite::named(arguments)),
             Authority::WeightDelegate => {
-                // Delegates have one call for each kind of weights, always with a mechanism. For other calls they have
-                // none, so that the runtime does not find the name.
-                let name = match self.name {
-                    "set_weights" | "set_mechanism_weights" => "set_mechanism_weights_for",
-                    "commit_timelocked_weights" | "commit_timelocked_mechanism_weights" => {
-                        "commit_timelocked_mechanism_weights_for"
-                    }
-                    other => other,
-                };
-                let has_mechanism = arguments.iter().any(|(name, _)| *name == "mecid");
-                let mechanism = (!has_mechanism).then(|| ("mecid", number(0_u8)));
-                let hotkey = ("hotkey", Value::from_bytes(signatory.hotkey.as_bytes()));
+                let name = delegate_call(self.name).unwrap_or(self.name);
+                let has_mechanism = arguments.iter().any(|(name, _)| name == "mecid");
+                let mechanism = (!has_mechanism).then(|| ("mecid".to_owned(), number(0_u8)));
+                let hotkey = ("hotkey".to_owned(), Value::from_bytes(signatory.hotkey.as_bytes()));
                 let arguments = arguments.into_iter().chain(mechanism).chain([hotkey]);
                 subxt::tx::dynamic(self.pallet, name, Composite::named(arguments))
             }
@@ -119,6 +120,19 @@ impl Call {
                 subxt::tx::dynamic("Proxy", "proxy", Composite::named(arguments))
             }
         }
+    }
+}
+
+/// The call that a weight delegate submits instead of this one. It always has a mechanism.
+pub(crate) fn delegate_call(name: &str) -> Option<&'static str> {
+    match name {
+        "set_weights" | "set_mechanism_weights" => Some("set_mechanism_weights_for"),
+        "commit_timelocked_weights" | "commit_timelocked_mechanism_weights" => {
+            Some("commit_timelocked_mechanism_weights_for")
+        }
+        "commit_weights" | "commit_mechanism_weights" => Some("commit_mechanism_weights_for"),
+        "reveal_weights" | "reveal_mechanism_weights" => Some("reveal_mechanism_weights_for"),
+        _ => None,
     }
 }
 

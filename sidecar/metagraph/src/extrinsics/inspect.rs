@@ -1,9 +1,9 @@
 //! Derives what an extrinsic signs from its parts, for a signer that does not trust the process that made the extrinsic.
 
-use sidecar_util::{BlockHash, Endpoint, NetUid, UnsignedExtrinsic};
-use subxt::ext::scale_value::Composite;
+use sidecar_util::{BlockHash, Endpoint, UnsignedExtrinsic, ValueError};
 
 use super::chain_link::ChainLink as _;
+use super::decoded::{CallName, DecodedCall};
 use super::link::{Era, RpcLink};
 use super::unsigned::Unsigned;
 use crate::request_limiter::RequestLimiters;
@@ -13,12 +13,8 @@ use crate::{ChainConnection, ChainError};
 /// What an extrinsic does, and the bytes that its signature covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspected {
-    /// The chain's name of the pallet.
-    pub pallet: String,
-    /// The chain's name of the call.
-    pub call: String,
-    /// Subnet of the call.
-    pub netuid: Option<NetUid>,
+    /// The call.
+    pub call: DecodedCall,
     /// The bytes to sign.
     pub payload: Vec<u8>,
 }
@@ -40,34 +36,24 @@ impl ExtrinsicInspector {
         self.0.genesis_hash()
     }
 
-    /// Reads an extrinsic with the current runtime. Its own `payload` is ignored. `Err` in the result means that the
-    /// runtime has no such call.
+    /// Reads an extrinsic with the current runtime. Its own `payload` is ignored. `Err` in the result means that a
+    /// sidecar cannot sign the call.
     ///
     /// # Errors
     /// The node cannot be read.
-    pub async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<Result<Inspected, String>, ChainError> {
+    pub async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<Result<Inspected, ValueError>, ChainError> {
         let block = self.0.block(self.0.tips().await?.best).await?;
-        let at = block.runtimes.calls.at(block.head).await?;
         let UnsignedExtrinsic { call, nonce, birth, birth_hash, era_blocks, .. } = extrinsic;
-        let call = match at.tx().from_call_data_bytes(call) {
-            Ok(call) => call,
-            Err(error) => return Ok(Err(error.to_string())),
+        let unsignable = |why: String| ValueError::new("call", hex::encode_prefixed(call), why);
+        let decoded = match DecodedCall::of(&block, call) {
+            Ok(decoded) => decoded,
+            Err(error) => return Ok(Err(error)),
         };
+        let CallName { pallet, call: name, .. } = decoded.name;
+        let (.., arguments) = block.typed_call((pallet, name), &decoded.arguments)?;
         let era = Era { anchor: Head { number: *birth, hash: *birth_hash }, blocks: *era_blocks };
-        let payload = Unsigned::new(&block, call.clone(), *nonce, era).await?.payload();
-        let inspected = payload.map(|payload| {
-            let netuid = match call.call_data() {
-                Composite::Named(arguments) => arguments.iter().find(|(name, _)| name == "netuid"),
-                Composite::Unnamed(_) => None,
-            };
-            let netuid = netuid.and_then(|(_, value)| value.as_u128()).and_then(|netuid| u16::try_from(netuid).ok());
-            Inspected {
-                pallet: call.pallet_name().to_owned(),
-                call: call.call_name().to_owned(),
-                netuid: netuid.map(NetUid),
-                payload,
-            }
-        });
-        Ok(inspected.map_err(|error| error.chain()))
+        let unsigned = Unsigned::new(&block, subxt::tx::dynamic(pallet, name, arguments), *nonce, era).await?;
+        let payload = unsigned.payload().map_err(|error| unsignable(format!("cannot be signed: {}", error.chain())));
+        Ok(payload.map(|payload| Inspected { call: decoded, payload }))
     }
 }

@@ -21,8 +21,12 @@ use super::call::Reveal;
 use super::failure::SubmitError;
 use super::request::{Request, Weights};
 
-/// Version of the files. Files with another version are rejected.
+/// Version of the files with weights, axons and commitments.
 const VERSION: u32 = 1;
+
+/// Version of the files with [`Request::Call`]. Only these files have it, so an older sidecar can still read a journal without
+/// such calls. Files with a higher version are rejected.
+const VERSION_OF_CALLS: u32 = 2;
 
 /// Time for which a result is remembered. No client repeats a key for longer.
 const KEEP: Duration = Duration::from_hours(48);
@@ -203,7 +207,7 @@ pub struct Submission {
 impl Entry {
     pub(crate) fn new(key: &str, signer: Hotkey, request: Request) -> Self {
         Self {
-            version: VERSION,
+            version: if matches!(request, Request::Call { .. }) { VERSION_OF_CALLS } else { VERSION },
             key: key.to_owned(),
             signer,
             genesis_hash: None,
@@ -472,8 +476,8 @@ pub(crate) fn check_key(key: &str) -> Result<(), sidecar_util::ValueError> {
 
 fn parse(bytes: &[u8]) -> Result<Entry, String> {
     let entry: Entry = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-    if entry.version != VERSION {
-        return Err(format!("version {}, expected {VERSION}", entry.version));
+    if !(VERSION..=VERSION_OF_CALLS).contains(&entry.version) {
+        return Err(format!("version {}, expected {VERSION} or {VERSION_OF_CALLS}", entry.version));
     }
     Ok(entry)
 }
@@ -550,6 +554,15 @@ mod tests {
         assert_eq!(parse(text.as_bytes()).unwrap(), entry);
     }
 
+    #[test]
+    fn sample_of_version_2_opens_whole() {
+        let sample = include_bytes!("../../tests/vectors/journal-v2.json");
+        let entry = parse(sample).unwrap();
+        assert_eq!(serde_json::to_value(&entry).unwrap(), serde_json::from_slice::<serde_json::Value>(sample).unwrap());
+        assert_eq!((entry.submission().call.as_str(), entry.is_open()), ("set_weights", false));
+        assert_eq!((Entry::new("a", SIGNER, entry.request).version, self::entry("a").version), (2, 1));
+    }
+
     #[tokio::test]
     async fn two_processes_cannot_share_a_journal() {
         let folder = tempfile::tempdir().unwrap();
@@ -572,9 +585,9 @@ mod tests {
         std::fs::write(&path, b"{\"version\": 1").unwrap();
         let error = Journal::open(folder.path(), SIGNER).unwrap_err().to_string();
         assert!(error.contains(&path.display().to_string()) && error.contains("move the file away"), "{error}");
-        let other = serde_json::to_string(&Entry { version: 2, ..entry("a") }).unwrap();
+        let other = serde_json::to_string(&Entry { version: 3, ..entry("a") }).unwrap();
         std::fs::write(&path, other).unwrap();
-        assert!(Journal::open(folder.path(), SIGNER).unwrap_err().to_string().contains("version 2"));
+        assert!(Journal::open(folder.path(), SIGNER).unwrap_err().to_string().contains("version 3"));
     }
 
     #[tokio::test]

@@ -6,7 +6,8 @@
 use sidecar_util::{EpochConsensus, Hotkey, ValueError, ip_to_chain};
 
 use super::authority::{Signatory, missing_grant};
-use super::call::{Call, Reveal, protocol_byte};
+use super::call::{Call, Reveal, delegate_call, protocol_byte};
+use super::decoded::DecodedCall;
 use super::facts::{WeightsFacts, axon, block_interval, weights_facts};
 use super::failure::{FailureClass, Limit, SubmitError, verdict};
 use super::request::{AxonInfo, Request, Weights};
@@ -39,9 +40,10 @@ pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request
             Request::Weights(weights) => Ok(plan_weights(block, hotkey, weights).await?.map(Plan::Submit)),
             Request::Axon(axon) => plan_axon(block, hotkey, axon).await,
             Request::Commitment { netuid, fields } => Ok(Ok(Plan::Submit(Call::set_commitment(*netuid, fields)))),
+            Request::Call { call, .. } => Ok(plan_decoded(block, call).map(Plan::Submit)),
         }
     };
-    let (mechanism, only_weights) = ((request.netuid(), request.mecid()), matches!(request, Request::Weights(_)));
+    let (mechanism, only_weights) = ((request.netuid(), request.mecid()), delegate_call(request.name()).is_some());
     let (planned, missing) = futures::try_join!(planned, missing_grant(block, signatory, mechanism, only_weights))?;
     Ok(match (planned, missing) {
         (Ok(Plan::Submit(_)), Some(reason)) => {
@@ -50,6 +52,14 @@ pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request
         }
         (planned, _) => planned,
     })
+}
+
+/// The chain checks the call of another program itself, so that the program gets the errors that it knows.
+fn plan_decoded(block: &Block, DecodedCall { name, arguments }: &DecodedCall) -> Result<Call, SubmitError> {
+    let (.., arguments) = block
+        .typed_call((name.pallet, name.call), arguments)
+        .map_err(|error| SubmitError::NotOffered { call: name.call, why: error.chain() })?;
+    Ok(Call::decoded(*name, arguments))
 }
 
 async fn plan_weights(block: &Block, hotkey: &Hotkey, weights: &Weights) -> Planned<Call> {

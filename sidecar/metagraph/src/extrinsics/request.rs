@@ -9,6 +9,8 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use sidecar_util::{AxonProtocol, NetUid, ValueError, check_port, check_public_ip};
 
+use super::decoded::DecodedCall;
+
 /// Distance between the mechanisms of a subnet in the chain's maps: the maximum number of subnets.
 const MECHANISM_STRIDE: u16 = 4096;
 
@@ -38,6 +40,13 @@ pub enum Request {
         netuid: NetUid,
         /// Content.
         fields: Vec<CommitmentField>,
+    },
+    /// Submit a call of another program as it is.
+    Call {
+        /// Subnet of the program. Some calls name no subnet.
+        netuid: NetUid,
+        /// The call.
+        call: DecodedCall,
     },
 }
 
@@ -156,6 +165,7 @@ impl Request {
             Self::Weights(_) => "set_weights",
             Self::Axon(_) => "serve_axon",
             Self::Commitment { .. } => "set_commitment",
+            Self::Call { call, .. } => call.name.call,
         }
     }
 
@@ -164,7 +174,8 @@ impl Request {
         match self {
             Self::Weights(Weights { netuid, .. })
             | Self::Axon(AxonInfo { netuid, .. })
-            | Self::Commitment { netuid, .. } => *netuid,
+            | Self::Commitment { netuid, .. }
+            | Self::Call { netuid, .. } => *netuid,
         }
     }
 
@@ -173,6 +184,7 @@ impl Request {
         match self {
             Self::Weights(weights) => weights.mecid.unwrap_or(0),
             Self::Axon(_) | Self::Commitment { .. } => 0,
+            Self::Call { call, .. } => call.argument("mecid").unwrap_or(0),
         }
     }
 
@@ -192,6 +204,7 @@ impl Request {
             Self::Weights(weights) => weights.check(),
             Self::Axon(axon) => axon.check(),
             Self::Commitment { fields, .. } => check_commitment(fields),
+            Self::Call { .. } => Ok(()),
         }
     }
 }

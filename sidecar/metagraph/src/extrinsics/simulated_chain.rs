@@ -635,6 +635,9 @@ impl ChainLink for SimulatedLink {
             Request::Weights(weights) => Call::set_weights(weights),
             Request::Axon(axon) => Call::serve_axon(axon),
             Request::Commitment { netuid, fields } => Call::set_commitment(*netuid, fields),
+            Request::Call { call, .. } => {
+                Call::decoded(call.name, Vec::<(String, subxt::dynamic::Value)>::new().into())
+            }
         })))
     }
 

@@ -1,10 +1,13 @@
 //! One block with its runtimes, and the calls that read from it by name.
 
 use scale_decode::DecodeAsType;
+use scale_info::Variant;
+use scale_info::form::PortableForm;
 use serde_json::Value as Json;
 use sidecar_util::ValueError;
 use subxt::dynamic::{self, Value};
 use subxt::error::{RuntimeApiError, StorageError};
+use subxt::ext::scale_value::Composite;
 use subxt::ext::scale_value::scale::encode_as_type;
 use subxt::metadata::{ArcMetadata, StorageEntryMetadata};
 
@@ -130,17 +133,27 @@ impl Block {
 
     /// Encodes a call. `arguments` is an object with the names of the runtime.
     pub(crate) fn encode_call(&self, name: Name<'_>, arguments: &Json) -> Result<Vec<u8>, ChainError> {
+        let (pallet, call, arguments) = self.typed_call(name, arguments)?;
+        let types = self.runtimes.calls.metadata.types();
+        let mut bytes = vec![pallet, call.index];
+        for (field, value) in call.fields.iter().zip(arguments.into_values()) {
+            encode_as_type(&value, field.ty.id, types, &mut bytes).map_err(undecodable("the arguments of a call"))?;
+        }
+        Ok(bytes)
+    }
+
+    /// Finds a call in the metadata, and converts the arguments to its types. The number is the index of its pallet.
+    pub(crate) fn typed_call(
+        &self,
+        name: Name<'_>,
+        arguments: &Json,
+    ) -> Result<(u8, &Variant<PortableForm>, Composite<()>), ChainError> {
         let runtime = &self.runtimes.calls;
         let pallet = runtime.metadata.pallet_by_name(name.0);
         let call = pallet.as_ref().and_then(|pallet| pallet.call_variant_by_name(name.1));
         let (pallet, call) = pallet.as_ref().zip(call).ok_or_else(|| unsupported(name, runtime))?;
-        let types = runtime.metadata.types();
-        let mut bytes = vec![pallet.call_index(), call.index];
-        let arguments = json::composite_to_value(arguments, &call.fields, types, name.1);
-        for (field, value) in call.fields.iter().zip(arguments.map_err(ChainError::Argument)?.into_values()) {
-            encode_as_type(&value, field.ty.id, types, &mut bytes).map_err(undecodable("the arguments of a call"))?;
-        }
-        Ok(bytes)
+        let arguments = json::composite_to_value(arguments, &call.fields, runtime.metadata.types(), name.1);
+        Ok((pallet.call_index(), call, arguments.map_err(ChainError::Argument)?))
     }
 
     /// Calls a runtime API.

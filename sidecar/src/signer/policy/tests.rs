@@ -28,7 +28,7 @@ fn what_is_left_out_of_a_file_is_the_default() {
     assert_eq!(read("{}").unwrap(), Policy::default());
     let policy = read(r#"{"calls": ["serve_axon"], "rates": {"weights": {"burst": 1, "every_s": 10}}}"#).unwrap();
     assert_eq!(policy.calls, BTreeSet::from([CallKind::ServeAxon]));
-    assert_eq!((policy.rates.weights.burst, policy.rates.axon), (1, Rates::default().axon));
+    assert_eq!([Operation::Weights, Operation::Axon].map(|operation| policy.rates.of(operation, false).burst), [1, 3]);
     let written = serde_json::to_string(&Policy::default()).unwrap();
     assert_eq!(read(&written).unwrap(), Policy::default());
 }
@@ -37,7 +37,7 @@ fn what_is_left_out_of_a_file_is_the_default() {
 fn the_file_that_the_operator_writes_can_be_read() {
     let policy = read(include_str!("../../../../crds/examples/signer-policy.json")).unwrap();
     assert_eq!((policy.calls.len(), policy.domains.len(), policy.weights.max_share), (4, 3, 0.25));
-    assert_eq!(policy.rates.weights, Rate { burst: 2, every_s: 90.5 });
+    assert_eq!(policy.rates.weights, Some(Rate { burst: 2, every_s: 90.5 }));
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn a_file_that_cannot_be_used_is_refused_with_field_value_rule_and_remedy() {
         "domains[1].name: `a` is in the list twice",
     );
     refused(r#"{"message_bytes_max": 0}"#, "message_bytes_max: `0`");
-    refused(r#"{"message_bytes_max": 1000000}"#, "is not a length from 1 to 131072");
+    refused(r#"{"message_bytes_max": 20000000}"#, "is not a length from 1 to 16777216");
     refused(r#"{"rates": {"axon": {"burst": 0, "every_s": 1}}}"#, "rates.axon.burst: `0` permits nothing");
     refused(r#"{"rates": {"axon": {"burst": 1, "every_s": 0}}}"#, "rates.axon.every_s: `0`");
     refused(r#"{"weights": {"max_share": 1.5}}"#, "weights.max_share: `1.5`");

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
-use sidecar_metagraph::extrinsics::{ExtrinsicInspector, Inspected};
+use sidecar_metagraph::extrinsics::{DecodedCall, ExtrinsicInspector, Inspected};
 use sidecar_metagraph::keys::HotkeyPair;
 use sidecar_metagraph::{ChainError, RequestLimiters};
 use sidecar_util::http::ProblemBody;
@@ -24,11 +24,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::identity::{Identity, SignerId, create_identity};
-use super::{ALPN, BODY_BYTES_MAX, ExtrinsicBody, SIGN_PATH, SignBody, SignatureBody};
-use crate::args::ServeArgs;
+use super::{ALPN, BODY_BYTES_MAX, ExtrinsicBody, SIGN_PATH, SignBody, SignatureBody, WALLET_BODY_BYTES_MAX};
+use crate::args::{ServeArgs, WalletMode};
 use crate::http::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
 use crate::signer::clock::{Clock as _, MachineClock};
-use crate::signer::policy::{CallKind, Operation, Policy};
+use crate::signer::policy::{Operation, Policy};
 use crate::{keys, signer, tls};
 
 /// Connections without a request make room for others. A client keeps its connection between requests.
@@ -43,6 +43,9 @@ const BODY_DEADLINE: Duration = Duration::from_secs(5);
 /// Time for the chain endpoint to describe an extrinsic. It must be shorter than the client's deadline.
 const INSPECT_DEADLINE: Duration = Duration::from_secs(4);
 
+/// End of the refusals that a program with a wallet can cause.
+const WALLET_HINT: &str = "; for a program with a wallet, start the signer with `--wallet-mode sidecar`";
+
 /// Holds a hotkey and signs for its clients until a signal.
 ///
 /// # Errors
@@ -55,6 +58,11 @@ pub(crate) async fn serve_signer(args: &ServeArgs) -> anyhow::Result<()> {
     if let Some(endpoint) = &args.endpoint {
         endpoint.check().context("--endpoint")?;
     }
+    if args.wallet_mode == Some(WalletMode::Mounted) {
+        let expected = "gives the hotkey to the program, so it needs no remote signer: use `sidecar`";
+        return Err(ValueError::new("--wallet-mode", "mounted", expected).into());
+    }
+    let has_wallet = args.wallet_mode.is_some();
     let clients = clients(&args.clients)?;
     let listener = TcpListener::bind(&args.listen).await;
     let listener = listener.with_context(|| format!("--listen: cannot listen on {}", args.listen))?;
@@ -75,7 +83,8 @@ pub(crate) async fn serve_signer(args: &ServeArgs) -> anyhow::Result<()> {
     });
     let acceptor = TlsAcceptor::from(Arc::new(tls::server(check, identity.key, ALPN)?));
     let server = Arc::new(Server {
-        limits: signer::Limits::new(policy.rates),
+        limits: signer::Limits::new(policy.rates, has_wallet),
+        has_wallet,
         pair,
         policy,
         netuids: args.netuids.iter().copied().map(NetUid).collect(),
@@ -135,6 +144,8 @@ struct Server {
     pair: HotkeyPair,
     policy: Policy,
     limits: signer::Limits,
+    /// Whether the rules for programs with a wallet apply.
+    has_wallet: bool,
     /// Subnets of the calls that are signed. Empty for all.
     netuids: Vec<NetUid>,
     chain: Option<Chain>,
@@ -195,7 +206,8 @@ impl Server {
         if (request.method(), request.uri().path()) != (&Method::POST, SIGN_PATH) {
             return Err(Denied(StatusCode::NOT_FOUND, "not-found", format!("the only request is `POST {SIGN_PATH}`")));
         }
-        let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();
+        let bytes_max = if self.has_wallet { WALLET_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
+        let body = Limited::new(request.into_body(), bytes_max).collect();
         let body = tokio::time::timeout(BODY_DEADLINE, body).await.map_err(|_| invalid("body: too slow".to_owned()))?;
         let body = body.map_err(|error| invalid(format!("body: {error}")))?.to_bytes();
         let body: SignBody = serde_json::from_slice(&body).map_err(|error| invalid(format!("body: {error}")))?;
@@ -213,13 +225,12 @@ impl Server {
         let payload = decode("payload", &body.payload)?;
         let denied = |error: ValueError| Denied(StatusCode::FORBIDDEN, "policy-denied", error.to_string());
         let (operation, purpose) = match body.extrinsic {
-            None => (Operation::Message, self.policy.signed_message(&payload, &self.pair.hotkey()).map_err(denied)?),
+            None => (Operation::Message, self.message_purpose(&payload).map_err(denied)?),
             Some(ExtrinsicBody { call, nonce, birth, birth_hash, era_blocks }) => {
                 let call = decode("extrinsic.call", &call)?;
                 let extrinsic =
                     UnsignedExtrinsic { payload: payload.clone(), call, nonce, birth, birth_hash, era_blocks };
-                let kind = self.inspect(&extrinsic).await?;
-                (kind.operation(), kind.name().to_owned())
+                self.inspect(&extrinsic).await?
             }
         };
         let taken = self.limits.take(client.number, operation, MachineClock.now());
@@ -231,8 +242,34 @@ impl Server {
         Ok(self.pair.sign(&payload))
     }
 
-    /// Reads what an extrinsic does, and checks that the payload belongs to it.
-    async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<CallKind, Denied> {
+    /// Checks a message, and returns its purpose for the log.
+    fn message_purpose(&self, payload: &[u8]) -> Result<String, ValueError> {
+        self.policy.signed_message(payload, &self.pair.hotkey()).or_else(|error| {
+            if self.has_wallet {
+                return self.policy.signed_wallet_message(payload).map(|()| "wallet".to_owned());
+            }
+            // The sidecar shows this error in its status, which must not contain a message of its program.
+            Err(ValueError::new(&error.field, format_args!("{} bytes", payload.len()), error.expected + WALLET_HINT))
+        })
+    }
+
+    /// Checks a call, and returns its rate.
+    fn check_call(&self, call: &DecodedCall) -> Result<Operation, ValueError> {
+        if self.has_wallet {
+            return self.policy.wallet_call(call, &self.netuids);
+        }
+        let netuid = call.netuids().first().copied();
+        match self.policy.remote_call(call.name.pallet, call.name.call, netuid, &self.netuids) {
+            Ok(kind) => Ok(kind.operation()),
+            Err(error) if self.policy.wallet_call(call, &self.netuids).is_ok() => {
+                Err(ValueError { expected: error.expected + WALLET_HINT, ..error })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads what an extrinsic does, and checks that the payload belongs to it. Returns its rate and its name.
+    async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<(Operation, String), Denied> {
         let unavailable = |detail| Denied(StatusCode::SERVICE_UNAVAILABLE, "chain-unavailable", detail);
         let denied = |error: ValueError| Denied(StatusCode::FORBIDDEN, "policy-denied", error.to_string());
         let Some(chain) = &self.chain else {
@@ -243,21 +280,19 @@ impl Server {
         let inspected = inspected.map_err(|_| unavailable("the chain endpoint does not respond".to_owned()))?;
         let inspected =
             inspected.map_err(|error| unavailable(format!("the chain endpoint cannot be read: {}", error.chain())))?;
-        let Inspected { pallet, call, netuid, payload } = inspected.map_err(|error| {
-            denied(ValueError::new("extrinsic.call", "", format!("is not a call of the chain's runtime: {error}")))
-        })?;
-        let kind = self.policy.remote_call(&pallet, &call, netuid, &self.netuids).map_err(denied)?;
+        let Inspected { call, payload } = inspected.map_err(denied)?;
+        let operation = self.check_call(&call).map_err(denied)?;
         if payload != extrinsic.payload {
             let detail = "the payload does not belong to the call: use endpoints of the same chain for signer and sidecar, \
                           or try again after an upgrade of the runtime";
             return Err(Denied(StatusCode::CONFLICT, "payload-mismatch", detail.to_owned()));
         }
-        Ok(kind)
+        Ok((operation, call.name.call.to_owned()))
     }
 }
 
 impl Chain {
-    async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<Result<Inspected, String>, ChainError> {
+    async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<Result<Inspected, ValueError>, ChainError> {
         let mut inspector = self.inspector.lock().await;
         if let Some(connected) = &*inspector
             && let Ok(inspected) = connected.inspect(extrinsic).await

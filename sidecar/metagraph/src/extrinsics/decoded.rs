@@ -1,0 +1,195 @@
+//! Calls that another program has encoded.
+//!
+//! [`CALLS`] is the closed list of calls that a sidecar signs. None of them moves funds or stake, or contains another call. A
+//! list of forbidden calls would miss those that the next runtime adds.
+//!
+//! A call is kept as its name and its arguments, not as bytes. So the policy judges the values that are signed, and a call that
+//! waits in the journal is encoded again after an upgrade of the runtime.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use sidecar_util::{NetUid, ValueError, ip_from_chain};
+
+use super::request::{AxonInfo, Request};
+use crate::reads::block::Block;
+use crate::{At, ChainError, Reads, json};
+
+/// Maximum size of a call. The chain's largest commit of weights has 32 KiB.
+const CALL_BYTES_MAX: usize = 128 * 1024;
+
+/// What a call is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallPurpose {
+    /// Sets weights.
+    SetWeights,
+    /// Commits to weights, or reveals them.
+    CommitWeights,
+    /// Publishes an address.
+    Serve,
+    /// Publishes a commitment.
+    Commitment,
+    /// Anything else. A policy must allow such a call by its name.
+    Other,
+}
+
+/// A call that a sidecar can sign. Its text form is `Pallet.call`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CallName {
+    /// The chain's name of the pallet.
+    pub pallet: &'static str,
+    /// The chain's name of the call. No two entries of [`CALLS`] have the same.
+    pub call: &'static str,
+    /// What the call is for.
+    pub purpose: CallPurpose,
+}
+
+const fn subtensor(call: &'static str, purpose: CallPurpose) -> CallName {
+    CallName { pallet: "SubtensorModule", call, purpose }
+}
+
+/// All calls that a sidecar can sign.
+pub const CALLS: [CallName; 21] = [
+    subtensor("set_weights", CallPurpose::SetWeights),
+    subtensor("set_mechanism_weights", CallPurpose::SetWeights),
+    subtensor("batch_set_weights", CallPurpose::SetWeights),
+    subtensor("commit_timelocked_weights", CallPurpose::CommitWeights),
+    subtensor("commit_timelocked_mechanism_weights", CallPurpose::CommitWeights),
+    subtensor("commit_crv3_weights", CallPurpose::CommitWeights),
+    subtensor("commit_crv3_mechanism_weights", CallPurpose::CommitWeights),
+    subtensor("commit_weights", CallPurpose::CommitWeights),
+    subtensor("commit_mechanism_weights", CallPurpose::CommitWeights),
+    subtensor("batch_commit_weights", CallPurpose::CommitWeights),
+    subtensor("reveal_weights", CallPurpose::CommitWeights),
+    subtensor("reveal_mechanism_weights", CallPurpose::CommitWeights),
+    subtensor("batch_reveal_weights", CallPurpose::CommitWeights),
+    subtensor("serve_axon", CallPurpose::Serve),
+    subtensor("serve_axon_tls", CallPurpose::Serve),
+    subtensor("serve_prometheus", CallPurpose::Serve),
+    CallName { pallet: "Commitments", call: "set_commitment", purpose: CallPurpose::Commitment },
+    subtensor("associate_evm_key", CallPurpose::Other),
+    CallName { pallet: "System", call: "remark", purpose: CallPurpose::Other },
+    CallName { pallet: "System", call: "remark_with_event", purpose: CallPurpose::Other },
+    // The policy names the contract, and refuses a value above 0.
+    CallName { pallet: "Contracts", call: "call", purpose: CallPurpose::Other },
+];
+
+impl CallName {
+    /// Finds a call by `Pallet.call`.
+    ///
+    /// # Errors
+    /// A sidecar does not sign this call.
+    pub fn find(name: &str) -> Result<Self, ValueError> {
+        let found = CALLS.into_iter().find(|known| name.split_once('.') == Some((known.pallet, known.call)));
+        found.ok_or_else(|| {
+            let others = CALLS.iter().filter(|known| known.purpose == CallPurpose::Other).map(ToString::to_string);
+            let expected = format!(
+                "cannot be signed by a sidecar, which signs calls for weights, axons and commitments, and with a policy {}: \
+                 submit this call from a machine that has the key",
+                others.collect::<Vec<_>>().join(", ")
+            );
+            ValueError::new("call", name, expected)
+        })
+    }
+}
+
+impl std::fmt::Display for CallName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}.{}", self.pallet, self.call)
+    }
+}
+
+impl Serialize for CallName {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for CallName {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::find(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
+
+/// One of [`CALLS`] with its arguments.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DecodedCall {
+    /// Pallet and call.
+    pub name: CallName,
+    /// Object with the runtime's names of the arguments, in the format of `json.rs`.
+    pub arguments: Json,
+}
+
+impl DecodedCall {
+    /// Decodes a call with the runtime of a block.
+    pub(crate) fn of(block: &Block, bytes: &[u8]) -> Result<Self, ValueError> {
+        if bytes.len() > CALL_BYTES_MAX {
+            return Err(ValueError::new("call", bytes.len(), format!("bytes exceed the maximum of {CALL_BYTES_MAX}")));
+        }
+        let runtime = &block.runtimes.calls;
+        let undecodable = |why: &dyn std::fmt::Display| {
+            let expected = format!(
+                "is not a call of the chain's runtime {} ({why}): connect the program to the chain of the sidecar, or \
+                 encode the call again after an upgrade of the runtime",
+                runtime.spec_version
+            );
+            ValueError::new("call", hex::encode_prefixed(bytes), expected)
+        };
+        let [pallet, call, arguments @ ..] = bytes else { return Err(undecodable(&"too short")) };
+        let pallet = runtime.metadata.pallet_by_call_index(*pallet).ok_or_else(|| undecodable(&"unknown pallet"))?;
+        let call = pallet.call_variant_by_index(*call).ok_or_else(|| undecodable(&"unknown call"))?;
+
+        // The name comes first: calls that contain calls can be nested deeply enough to overflow the decoder's stack.
+        let name = CallName::find(&format!("{}.{}", pallet.name(), call.name))?;
+        let arguments = json::decode_fields(arguments, &call.fields, runtime.metadata.types());
+        let arguments = arguments.map_err(|error| undecodable(&error))?;
+        match block.encode_call((name.pallet, name.call), &arguments) {
+            Ok(encoded) if encoded == bytes => Ok(Self { name, arguments }),
+            Ok(_) => Err(undecodable(&format_args!("the bytes do not fit the arguments of {name}"))),
+            Err(error) => Err(undecodable(&error.chain())),
+        }
+    }
+
+    /// An argument, if it has this type.
+    pub fn argument<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {
+        T::deserialize(self.arguments.get(name)?).ok()
+    }
+
+    /// The subnets that the call names.
+    pub fn netuids(&self) -> Vec<NetUid> {
+        self.argument("netuids").or_else(|| self.argument("netuid").map(|netuid| vec![netuid])).unwrap_or_default()
+    }
+
+    /// The request for this call on a subnet. An ordinary axon becomes [`Request::Axon`], which is not submitted if the chain
+    /// already has it.
+    pub fn into_request(self, netuid: NetUid) -> Request {
+        let axon = self.axon(netuid).map(Request::Axon).filter(|axon| axon.check().is_ok());
+        axon.unwrap_or(Request::Call { netuid, call: self })
+    }
+
+    fn axon(&self, netuid: NetUid) -> Option<AxonInfo> {
+        let placeholders = [self.argument("placeholder1")?, self.argument::<u8>("placeholder2")?];
+        if self.name.call != "serve_axon" || placeholders != [0, 0] {
+            return None;
+        }
+        let ip = self.argument::<u64>("ip").map(u128::from).or_else(|| self.argument::<String>("ip")?.parse().ok())?;
+        Some(AxonInfo {
+            netuid,
+            ip: ip_from_chain(ip, self.argument("ip_type")?)?,
+            port: self.argument("port")?,
+            protocol: self.argument::<u8>("protocol")?.into(),
+            version: self.argument("version")?,
+            // The program chooses its address, as it does with a key of its own.
+            allow_private: true,
+        })
+    }
+}
+
+impl Reads {
+    /// Decodes a call with the runtime of the best block. `Err` in the result means that a sidecar cannot sign these bytes.
+    ///
+    /// # Errors
+    /// The chain cannot be read.
+    pub async fn decode_call(&self, bytes: &[u8]) -> Result<Result<DecodedCall, ValueError>, ChainError> {
+        Ok(self.read(At::Best, |block| async move { Ok(DecodedCall::of(&block, bytes)) }).await?.value)
+    }
+}

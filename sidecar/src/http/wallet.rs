@@ -1,0 +1,188 @@
+//! The routes of the hook, which signs and submits for a program with a public wallet. Each refusal reaches the status.
+
+use std::sync::Arc;
+
+use http::Method;
+use jiff::Timestamp;
+use sidecar_metagraph::extrinsics::{DecodedCall, SubmitError};
+use sidecar_peer::handshake::btauth;
+use sidecar_util::http::{SubmissionBody, SubmissionState};
+use sidecar_util::wallet::{
+    WalletCallRequest, WalletMode, WalletReportRequest, WalletSignBody, WalletSignRequest, WalletStatus,
+};
+use sidecar_util::{Hotkey, ValueError};
+
+use super::reject::SignerProblem;
+use super::routes::{self, Found};
+use super::sign::{KeyHeader, Outcome, bytes_of, held};
+use super::submissions::{SubmissionAnswers, body_of, key_or_new, wait_of};
+use super::{Call, Problem};
+use crate::app::App;
+use crate::principal::Role;
+use crate::signer::{Refusal, innermost};
+use crate::wallet::{Refused, Wallet};
+
+/// Sign a message for a program with a wallet
+///
+/// The sidecar signs every message that cannot be an extrinsic or a statement of Mycelium. This needs `--wallet-mode sidecar`.
+#[utoipa::path(
+    post,
+    path = "/v1/wallet/sign",
+    operation_id = "wallet_sign",
+    tag = "pod",
+    request_body = WalletSignRequest,
+    responses(
+        (status = 200, description = "Signature", body = WalletSignBody),
+        (
+            status = 400,
+            description = "`urn:mycelium:invalid-parameter`: invalid field\n\n`urn:mycelium:invalid-body`: invalid JSON body",
+        ),
+        (status = 403, description = "`urn:mycelium:policy-denied`: the signer policy does not allow the request"),
+        (status = 429, description = "`urn:mycelium:rate-limited`: rate limit exceeded"),
+        (status = 503, description = "`urn:mycelium:signer-unavailable`: `reason` contains the cause"),
+    )
+)]
+pub(crate) async fn sign(call: &Call) -> Outcome<WalletSignBody> {
+    let request: WalletSignRequest = call.json()?;
+    let wallet = hooked(&call.app)?;
+    let message = bytes_of("message", Some(&request.message), None)?;
+    drop(request);
+
+    let signed = match no_own_request(&message, &call.app.hotkey) {
+        Ok(()) => held(&call.app)?.sign_for_wallet(call.principal.caller(), message).await,
+        Err(error) => Err(Refusal::Policy(error)),
+    };
+    let (signature, wrapped) = signed.inspect_err(|refusal| record(wallet, Refused::Message, refusal))?;
+    Ok(WalletSignBody { signature: hex::encode_prefixed(signature), wrapped })
+}
+
+/// Submit an encoded call for a program with a wallet
+///
+/// The sidecar decodes the call, and submits it if the signer policy allows it. If the sidecar cannot sign yet, the request waits
+/// for up to 10 minutes. A call that fails in its block has the state `failed`. This needs `--wallet-mode sidecar`.
+#[utoipa::path(
+    post,
+    path = "/v1/wallet/calls",
+    operation_id = "wallet_call",
+    tag = "pod",
+    params(KeyHeader),
+    request_body = WalletCallRequest,
+    responses(
+        (status = 200, description = "Block and extrinsic of the call", body = SubmissionBody),
+        SubmissionAnswers,
+    )
+)]
+pub(crate) async fn submit(call: &Call) -> Outcome<SubmissionBody> {
+    let request: WalletCallRequest = call.json()?;
+    let wait = wait_of(request.wait.as_deref())?;
+    let key = key_or_new(&call.headers, request.idempotency_key)?;
+    let bytes = bytes_of("call", Some(&request.call), None)?;
+    let (wallet, signer, caller) = (hooked(&call.app)?, held(&call.app)?, call.principal.caller());
+
+    let submitted = async {
+        let decoded = signer.decode_for_wallet(caller, &bytes, request.name.as_deref()).await?;
+        if wallet.takes_axon(&decoded).map_err(Refusal::Policy)? {
+            return Ok(unchanged(&key, &decoded));
+        }
+        signer.submit_for_wallet(caller, &key, &decoded, wait).await.map(body_of)
+    };
+    let submitted = submitted.await.inspect_err(|refusal| record(wallet, Refused::Extrinsic, refusal));
+    submitted.map_err(|refusal| SignerProblem::Refused { refusal, key: Some(key) }.into())
+}
+
+/// Report what the hook has found
+///
+/// The status shows the libraries and the refusal. This needs `--wallet-mode sidecar`.
+#[utoipa::path(
+    post,
+    path = "/v1/wallet/report",
+    operation_id = "wallet_report",
+    tag = "pod",
+    request_body = WalletReportRequest,
+    responses(
+        (status = 200, description = "New status of the wallet", body = WalletStatus),
+        (
+            status = 400,
+            description = "`urn:mycelium:invalid-parameter`: invalid field\n\n`urn:mycelium:invalid-body`: invalid JSON body",
+        ),
+        (status = 403, description = "`urn:mycelium:policy-denied`: the sidecar has no public wallet"),
+    )
+)]
+pub(crate) fn report(call: &Call) -> Outcome<WalletStatus> {
+    let request: WalletReportRequest = call.json()?;
+    let wallet = hooked(&call.app)?;
+    wallet.report(request)?;
+    Ok(wallet.status())
+}
+
+/// The wallet, if the hook signs for it.
+fn hooked(app: &App) -> Outcome<&Arc<Wallet>> {
+    let wallet = app.wallet.get();
+    wallet.filter(|wallet| wallet.mode == WalletMode::Sidecar).ok_or_else(|| {
+        let expected =
+            "does not let the sidecar sign for a wallet: start it with `--wallet-mode sidecar`, or set spec.wallet";
+        Refusal::Policy(ValueError::new("--wallet-mode", if wallet.is_some() { "mounted" } else { "" }, expected))
+            .into()
+    })
+}
+
+fn record(wallet: &Wallet, kind: Refused, refusal: &Refusal) {
+    // The chain gives these results to a program with a key too, and the metrics of submissions count them.
+    let is_of_chain = matches!(refusal, Refusal::Submission(error)
+        if error.chain_error().is_some() || matches!(**error, SubmitError::Pending { .. }));
+    if !is_of_chain {
+        wallet.refuse(kind, refusal.reason(), &refusal.to_string());
+    }
+}
+
+/// Records a message of the hook that was refused before its handler got it.
+pub(super) fn record_unread(app: &App, path: &str, problem: &Problem) {
+    let (Some(wallet), "/v1/wallet/sign") = (app.wallet.get(), path) else { return };
+    let (reason, detail) = match problem {
+        Problem::BodyTooLarge { .. } => ("PolicyDenied", "the message has more than 16 MiB: sign a hash"),
+        Problem::NoMemory => ("RateLimited", "the memory for messages is in use: sign large messages one at a time"),
+        _ => return,
+    };
+    wallet.refuse(Refused::Message, reason, detail);
+}
+
+/// Refuses the text of a request that would prove the hotkey to the API of a sidecar, such as the one of another subnet.
+fn no_own_request(message: &[u8], own: &Hotkey) -> Result<(), ValueError> {
+    let text = innermost(message);
+    if !text.starts_with(btauth::PROTOCOL.as_bytes()) {
+        return Ok(());
+    }
+    let text = String::from_utf8_lossy(text);
+    let lines: Vec<&str> = text.splitn(9, '\n').collect();
+    let [_, _, method, target, _, _, _, receiver] = lines[..] else { return Ok(()) };
+    let path = target.split('?').next().unwrap_or_default();
+    let route = method.parse::<Method>().ok().and_then(|method| routes::find(&method, path).ok());
+    match route {
+        Some(Found::Route(route, _))
+            if route.role == Role::Owner && (receiver == "-" || receiver.parse() == Ok(*own)) =>
+        {
+            let expected = "is a request to the API of a sidecar: send it to the unix socket, or name another receiver";
+            Err(ValueError::new("message", route.path, expected))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The response to a call that needs no extrinsic of the program.
+fn unchanged(key: &str, call: &DecodedCall) -> SubmissionBody {
+    SubmissionBody {
+        idempotency_key: key.to_owned(),
+        state: SubmissionState::Unchanged,
+        call: call.name.call.to_owned(),
+        block: None,
+        block_hash: None,
+        extrinsic: None,
+        reveal_block: None,
+        reveal_round: None,
+        reason: None,
+        detail: Some(
+            "the sidecar publishes the address of the axon, with the version and protocol of this call".into(),
+        ),
+        requested_at: Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+    }
+}

@@ -1,0 +1,138 @@
+//! Signs messages and submits calls for a program with a wallet. [`super::policy`] has the rules.
+
+use std::time::Duration;
+
+use sidecar_metagraph::extrinsics::{DecodedCall, FailureClass, Submission, SubmitError, Wait};
+use sidecar_util::ValueError;
+use tokio::time::{Instant, timeout};
+use tracing::debug;
+
+use super::{Caller, Kind, NotHeld, Operation, Refusal, Signer};
+
+/// Time for which a call waits for the signer. Programs publish their axon once, at their start, and a new sidecar first waits
+/// for the extrinsics of an earlier signer to expire: 32 blocks, or 6.4 minutes on the public chain.
+const SIGNER_WAIT: Duration = Duration::from_mins(10);
+
+/// Maximum time between two attempts. A new block starts the next one earlier.
+const RETRY: Duration = Duration::from_secs(12);
+
+impl Signer {
+    /// Signs a message of the program. Returns the signature, and whether it covers `<Bytes>message</Bytes>`.
+    ///
+    /// This needs no lease, because two signatures of a message do no harm. A validator that cannot sign scores all miners as
+    /// failed, and would do so during each restart of the API server.
+    ///
+    /// # Errors
+    /// The policy, the rate or the key.
+    pub(crate) async fn sign_for_wallet(&self, caller: Caller, message: Vec<u8>) -> Result<([u8; 64], bool), Refusal> {
+        let length = message.len();
+        let signed = async {
+            let bytes = self.policy().wallet_message(message, self.genesis().as_ref()).map_err(Refusal::Policy)?;
+            self.take(caller, Operation::Message)?;
+            let signature = self.keys.hotkey.sign(&bytes).await.map_err(Refusal::Key)?;
+            Ok((signature, bytes.len() != length))
+        };
+        let signed = signed.await;
+        match &signed {
+            // Not in the default log: an Axon signs for each request of a stranger, who could fill the log in this way.
+            Ok(_) => {
+                self.metrics.signature(Kind::Message, "signed");
+                debug!(target: "sidecar::audit", purpose = "wallet", bytes = length, uid = caller.uid, "signed");
+            }
+            Err(refusal) => self.account(Kind::Message, caller, "wallet", length, Err(refusal)),
+        }
+        signed
+    }
+
+    /// Decodes a call of the program, and checks it against the policy. `name` is the call that the program means.
+    ///
+    /// # Errors
+    /// The bytes are no call that the policy allows, or the chain cannot be read in time.
+    pub(crate) async fn decode_for_wallet(
+        &self,
+        caller: Caller,
+        bytes: &[u8],
+        name: Option<&str>,
+    ) -> Result<DecodedCall, Refusal> {
+        let read = || async {
+            self.chain.reads().decode_call(bytes).await.map_err(|error| {
+                Refusal::NotLooked(format!("the call cannot be decoded without the chain: {}", error.chain()))
+            })
+        };
+        let checked = self.retry_until_signing(read).await?.and_then(|call| {
+            if let Some(name) = name.filter(|name| *name != call.name.to_string()) {
+                let expected = format!("is encoded as {} of the chain's runtime: encode the call again", call.name);
+                return Err(ValueError::new("name", name, expected));
+            }
+            self.check_for_wallet(&call)?;
+            Ok(call)
+        });
+        checked.map_err(Refusal::Policy).inspect_err(|refusal| self.count_refusal(caller, refusal))
+    }
+
+    fn check_for_wallet(&self, call: &DecodedCall) -> Result<Operation, ValueError> {
+        let (policy, netuid) = (self.policy(), self.network.borrow().netuid);
+        let operation = policy.wallet_call(call, &[netuid])?;
+        policy.wallet_weights(call)?;
+        Ok(operation)
+    }
+
+    /// Submits a call of the program once, and waits for its result. A call that fails in its block is a result too, as it is
+    /// for a program with a key.
+    ///
+    /// # Errors
+    /// The signer or the chain rejects the call.
+    pub(crate) async fn submit_for_wallet(
+        &self,
+        caller: Caller,
+        key: &str,
+        call: &DecodedCall,
+        wait: Wait,
+    ) -> Result<Submission, Refusal> {
+        let submit = || async {
+            let operation = self.check_for_wallet(call).map_err(Refusal::Policy)?;
+            let request = call.clone().into_request(self.network.borrow().netuid);
+            self.submit_request(caller, key, (request, operation), wait).await
+        };
+        let refusal = match self.retry_until_signing(submit).await {
+            Ok(submission) => return Ok(submission),
+            Err(refusal) => refusal,
+        };
+        // The extrinsic of a proxy succeeds also if its call fails, so the program would read a success from the block.
+        let is_in_block = matches!(&refusal, Refusal::Submission(error)
+            if matches!(&**error, SubmitError::Dispatch { receipt, .. } if receipt.has_event("System", "ExtrinsicFailed")));
+        if is_in_block { self.submission(caller, key).await?.ok_or(refusal) } else { Err(refusal) }
+    }
+
+    /// Repeats an attempt while its refusal ends by itself, for at most [`SIGNER_WAIT`].
+    async fn retry_until_signing<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        let deadline = Instant::now() + SIGNER_WAIT;
+        let mut views = self.chain.watch();
+        loop {
+            views.mark_unchanged();
+            match attempt().await {
+                Err(refusal) if is_temporary(&refusal) && Instant::now() < deadline => {
+                    if let Ok(Err(_stopped)) = timeout(RETRY, views.changed()).await {
+                        return Err(refusal);
+                    }
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+/// Whether nothing was submitted, and the cause needs no administrator.
+fn is_temporary(refusal: &Refusal) -> bool {
+    match refusal {
+        Refusal::NotHeld(cause) => !matches!(cause, NotHeld::Released),
+        Refusal::NotLooked(_) | Refusal::NoSubmitter { .. } => true,
+        Refusal::Submission(error) => {
+            matches!(**error, SubmitError::Gate { .. }) && matches!(error.class(), FailureClass::WaitBlocks(_))
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,210 @@
+//! The wallet of a program that knows nothing of Mycelium, and what the status shows of it.
+//!
+//! [`files`] writes the wallet and the hook (`sidecar/hook`). The hook sends messages and calls to `http/wallet.rs`, and
+//! `signer/policy/wallet.rs` decides about them. [`exec`] gives the same files to a process without Kubernetes.
+//!
+//! Programs catch errors and continue, for example with the weights of other validators. So each refusal is also logged, counted
+//! and kept for the status.
+
+pub(crate) mod exec;
+pub(crate) mod files;
+mod metrics;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use sidecar_metagraph::extrinsics::DecodedCall;
+use sidecar_util::config::NodeSettings;
+use sidecar_util::wallet::{WalletLibrary, WalletMode, WalletRefusal, WalletReportRequest, WalletStatus};
+use sidecar_util::{AxonProtocol, ValueError, write_durably};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::warn;
+
+pub(crate) use metrics::WalletMetrics;
+
+/// Limits of a report. The status shows it, and the program is not trusted.
+const LIBRARIES_MAX: usize = 32;
+const NAME_CHARS_MAX: usize = 64;
+const DETAIL_CHARS_MAX: usize = 1024;
+
+/// Minimum time between two refusals in the log. A busy axon can cause thousands in a second.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Checked values of `--wallet-mode` and the flags that depend on it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WalletConfig {
+    /// What the wallet contains.
+    pub mode: WalletMode,
+    /// Directory of the wallet, if the sidecar writes it.
+    pub directory: Option<PathBuf>,
+    /// Name of the hotkey in that directory.
+    pub hotkey_name: String,
+    /// Directory of the hook, if the sidecar writes it.
+    pub hook_directory: Option<PathBuf>,
+}
+
+/// What was refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refused {
+    Message,
+    Extrinsic,
+    /// The hook could not pass a message or call on.
+    Hook,
+}
+
+/// The parts of an axon that the program chooses while the sidecar owns the address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct AxonSoftware {
+    pub(crate) version: u32,
+    pub(crate) protocol: AxonProtocol,
+}
+
+/// The reports of all processes of the program.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Found {
+    python: Option<String>,
+    /// Versions by the name of the library.
+    libraries: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default)]
+struct Refusals {
+    count: u64,
+    last: Option<WalletRefusal>,
+    logged_at: Option<Instant>,
+}
+
+/// State of the program's wallet.
+pub(crate) struct Wallet {
+    pub(crate) mode: WalletMode,
+    settings: watch::Receiver<Arc<NodeSettings>>,
+    found: Mutex<Found>,
+    /// Cache of `found`. The hook reports when a process starts, and the sidecar can restart without the program.
+    cache: PathBuf,
+    refusals: Mutex<Refusals>,
+    axon: Mutex<Option<AxonSoftware>>,
+    metrics: WalletMetrics,
+}
+
+impl Wallet {
+    pub(crate) fn new(
+        mode: WalletMode,
+        cache: PathBuf,
+        settings: watch::Receiver<Arc<NodeSettings>>,
+        metrics: WalletMetrics,
+    ) -> Self {
+        // Without a readable cache, the status only lacks the libraries until the next report.
+        let cached = std::fs::read(&cache).ok().filter(|_| mode == WalletMode::Sidecar);
+        let found: Found = cached.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        if mode == WalletMode::Sidecar {
+            metrics.hook_loaded(found.python.is_some());
+        }
+        let (refusals, axon) = (Mutex::default(), Mutex::default());
+        Self { mode, settings, found: Mutex::new(found), cache, refusals, axon, metrics }
+    }
+
+    pub(crate) fn status(&self) -> WalletStatus {
+        let Found { python, libraries } = self.found.lock().clone();
+        let refusals = self.refusals.lock();
+        WalletStatus {
+            mode: self.mode,
+            python,
+            libraries: libraries.into_iter().map(|(name, version)| WalletLibrary { name, version }).collect(),
+            refusals: refusals.count,
+            last_refusal: refusals.last.clone(),
+            axon: self.settings.borrow().axon.map(|address| address.to_string()),
+        }
+    }
+
+    /// Adds the report of one process.
+    ///
+    /// # Errors
+    /// The report has too many libraries.
+    pub(crate) fn report(&self, report: WalletReportRequest) -> Result<(), ValueError> {
+        let WalletReportRequest { python, libraries, refusal } = report;
+        if libraries.len() > LIBRARIES_MAX {
+            let expected = format!("libraries exceed the maximum of {LIBRARIES_MAX}");
+            return Err(ValueError::new("libraries", libraries.len(), expected));
+        }
+        let mut texts = libraries.iter().flat_map(|library| [&library.name, &library.version]).chain([&python]);
+        if let Some(long) = texts.find(|text| text.chars().count() > NAME_CHARS_MAX) {
+            let expected = format!("is not a name or version of at most {NAME_CHARS_MAX} characters");
+            return Err(ValueError::new("report", long, expected));
+        }
+        if let Some(long) = refusal.as_ref().filter(|text| text.chars().count() > DETAIL_CHARS_MAX) {
+            return Err(ValueError::new("refusal", long, format!("has more than {DETAIL_CHARS_MAX} characters")));
+        }
+
+        let mut found = self.found.lock();
+        let before = found.clone();
+        found.python = Some(printable(&python));
+        for WalletLibrary { name, version } in &libraries {
+            let name = printable(name);
+            if found.libraries.len() < LIBRARIES_MAX || found.libraries.contains_key(&name) {
+                found.libraries.insert(name, printable(version));
+            }
+        }
+        if *found != before {
+            let bytes = serde_json::to_vec(&*found).expect("strings always serialize");
+            if let Err(error) = write_durably(&self.cache, &[&bytes]) {
+                warn!(%error, path = %self.cache.display(), "cannot keep the report of the hook");
+            }
+        }
+        drop(found);
+
+        self.metrics.hook_loaded(true);
+        if let Some(detail) = refusal {
+            self.refuse(Refused::Hook, "HookRefused", &detail);
+        }
+        Ok(())
+    }
+
+    /// Records a refusal. `reason` is one word from a closed set.
+    pub(crate) fn refuse(&self, kind: Refused, reason: &'static str, detail: &str) {
+        let time_s = u64::try_from(Timestamp::now().as_second()).unwrap_or_default();
+        let detail = printable(detail);
+        self.metrics.refusal(kind, reason, time_s);
+
+        let mut refusals = self.refusals.lock();
+        refusals.count += 1;
+        if refusals.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            refusals.logged_at = Some(Instant::now());
+            warn!(?kind, reason, detail, total = refusals.count, "refused a request of the program");
+        }
+        refusals.last = Some(WalletRefusal { reason: reason.to_owned(), detail, time_s });
+    }
+
+    /// Whether the sidecar publishes the axon instead of this call. The address has one owner: otherwise sidecar and program
+    /// would overwrite each other.
+    ///
+    /// # Errors
+    /// The call has a certificate, which the sidecar does not publish.
+    pub(crate) fn takes_axon(&self, call: &DecodedCall) -> Result<bool, ValueError> {
+        if !call.name.call.starts_with("serve_axon") || self.settings.borrow().axon.is_none() {
+            return Ok(false);
+        }
+        let parts = call.argument("version").zip(call.argument::<u8>("protocol"));
+        let Some((version, protocol)) = parts.filter(|_| call.name.call == "serve_axon") else {
+            let expected = "would replace the axon that the sidecar publishes: set axon.publish to false";
+            return Err(ValueError::new("call", call.name, expected));
+        };
+        *self.axon.lock() = Some(AxonSoftware { version, protocol: protocol.into() });
+        Ok(true)
+    }
+
+    /// Version and protocol of the program's last `serve_axon`.
+    pub(crate) fn axon_software(&self) -> Option<AxonSoftware> {
+        *self.axon.lock()
+    }
+}
+
+/// Text of the program that is safe for a terminal, and short enough for an Event.
+fn printable(text: &str) -> String {
+    text.chars().take(DETAIL_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}

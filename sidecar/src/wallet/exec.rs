@@ -1,0 +1,141 @@
+//! `mycelium-sidecar exec`: runs a command with the public wallet and the hook.
+//!
+//! The command replaces this process, so it gets all signals, and its exit code is the one that pm2 or systemd sees. Nothing is
+//! left to remove the files afterwards. They are public, and the next start uses them again.
+
+use std::env;
+use std::fs::DirBuilder;
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail};
+use sha2::{Digest as _, Sha256};
+use sidecar_client::{Address, Client};
+use sidecar_util::http::StatusBody;
+use sidecar_util::wallet::WalletMode;
+use sidecar_util::{CryptoType, Hotkey};
+use tokio::time::{Instant, sleep};
+
+use super::files::{self, check_name};
+use crate::args::ExecArgs;
+
+/// Time for one response, and between two requests while the sidecar starts.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(200);
+
+/// Exit codes of shells for a command that does not exist, and for one that cannot run.
+const NOT_FOUND: u8 = 127;
+const NOT_EXECUTABLE: u8 = 126;
+
+/// Waits for the sidecar, writes the files, and returns the command with its variables.
+///
+/// # Errors
+/// The sidecar does not respond or has no public wallet, or the files cannot be written.
+pub(crate) async fn prepare(args: &ExecArgs) -> anyhow::Result<Command> {
+    let wallet_name = check_name("--wallet-name", &args.wallet_name)?;
+    let hotkey_name = check_name("--wallet-hotkey", &args.wallet_hotkey)?;
+    // The command can change its directory.
+    let socket = std::path::absolute(&args.socket).context("--socket")?;
+    let status = wait_for_sidecar(&socket, Duration::from_secs(args.wait_s)).await?;
+    let crypto = status.hotkey_scheme.as_deref().and_then(CryptoType::parse).unwrap_or_default();
+
+    let directory = own_directory(status.hotkey)?;
+    let wallets = match &args.wallet_path {
+        Some(path) => std::path::absolute(expand_home(path)).context("--wallet-path")?,
+        None => directory.join("wallets"),
+    };
+    let wallet = wallets.join(&wallet_name);
+    files::write_hotkey(&wallet, &hotkey_name, (status.hotkey, crypto), None)?;
+    match &status.neuron {
+        Some(neuron) => files::write_coldkey(&wallet, neuron.coldkey)?,
+        None => eprintln!(
+            "warning: hotkey {} is not registered on subnet {}, so its coldkey is unknown: register it, and start again",
+            status.hotkey, status.netuid
+        ),
+    }
+    let hook = directory.join(hook_name(&socket));
+    files::write_hook(&hook, (status.hotkey, crypto), &socket)?;
+
+    let inherited = env::var_os("PYTHONPATH").filter(|paths| !paths.is_empty());
+    let python_path = env::join_paths([hook].into_iter().chain(inherited.iter().flat_map(env::split_paths)));
+    let (program, arguments) = args.command.split_first().context("give a command after `--`")?;
+    let mut command = Command::new(program);
+    command
+        .args(arguments)
+        .env("PYTHONPATH", python_path.context("the hook's directory cannot be in PYTHONPATH: change XDG_STATE_HOME")?)
+        .env("MYCELIUM_SOCKET", socket)
+        .env("BT_WALLET_PATH", wallets)
+        .env("BT_WALLET_NAME", wallet_name)
+        .env("BT_WALLET_HOTKEY", hotkey_name)
+        // Without this, bittensor 10.4 and 10.5 ignore the flags of the command.
+        .env("BT_NO_PARSE_CLI_ARGS", env::var_os("BT_NO_PARSE_CLI_ARGS").unwrap_or_else(|| "false".into()));
+    Ok(command)
+}
+
+/// Replaces this process by the command. Returns only if the command cannot start.
+pub(crate) fn replace(mut command: Command) -> ExitCode {
+    let error = command.exec();
+    eprintln!("error: cannot run `{}`: {error}: check the command after `--`", command.get_program().display());
+    ExitCode::from(if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE })
+}
+
+/// Returns the first status with a metagraph. A process manager starts sidecar and program at the same time.
+async fn wait_for_sidecar(socket: &Path, limit: Duration) -> anyhow::Result<StatusBody> {
+    let client = Client::new(Address::Socket(socket.to_owned()), TIMEOUT);
+    let started = Instant::now();
+    let mut has_told = false;
+    loop {
+        let problem = match client.status().await {
+            Ok(status) if status.wallet.as_ref().is_none_or(|wallet| wallet.mode != WalletMode::Sidecar) => bail!(
+                "the sidecar at `{}` does not sign for a wallet: start it with `--wallet-mode sidecar`",
+                socket.display()
+            ),
+            Ok(status) if status.chain.block.is_some() => return Ok(status),
+            Ok(status) => anyhow!("the sidecar has not read the chain: {}", status.chain.error.unwrap_or_default()),
+            Err(error) => error.into(),
+        };
+        if started.elapsed() >= limit {
+            return Err(problem.context(format!("the command was not started after {} s (--wait-s)", limit.as_secs())));
+        }
+        if !has_told && started.elapsed() >= TIMEOUT {
+            eprintln!("waiting for up to {} s: {problem}", limit.as_secs());
+            has_told = true;
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// The directory for the files of a hotkey. Python runs code from it, so no other user may write there.
+fn own_directory(hotkey: Hotkey) -> anyhow::Result<PathBuf> {
+    let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let state = state.or_else(|| env::home_dir().map(|home| home.join(".local/state")));
+    if let Some(directory) = state.map(|state| state.join("mycelium").join(hotkey.to_string()))
+        && DirBuilder::new().recursive(true).mode(0o755).create(&directory).is_ok()
+    {
+        return Ok(directory);
+    }
+    // Users of services often have no writable home. Another user could prepare a directory with a known name.
+    let directory = env::temp_dir().join(format!("mycelium-{:032x}", rand::random::<u128>()));
+    let created = DirBuilder::new().mode(0o755).create(&directory);
+    created.context("cannot create a directory for the wallet: set XDG_STATE_HOME to a writable directory")?;
+    Ok(directory)
+}
+
+/// Each sidecar and each version of the hook has a directory, because running programs read its files late.
+fn hook_name(socket: &Path) -> String {
+    let hash = Sha256::new_with_prefix(socket.as_os_str().as_encoded_bytes());
+    let hash = files::HOOK.iter().fold(hash, |hash, (_, content)| hash.chain_update(content));
+    format!("hook-{}", hex::encode(&hash.finalize()[..6]))
+}
+
+/// pm2 and systemd pass `~` on as it is.
+fn expand_home(path: &Path) -> PathBuf {
+    match (path.strip_prefix("~"), env::home_dir()) {
+        (Ok(rest), Some(home)) => home.join(rest),
+        _ => path.to_owned(),
+    }
+}

@@ -1,0 +1,224 @@
+//! Writes the wallet of a program, and the hook that signs for it.
+//!
+//! A public key file has `"secretSeed": null`. All SDKs load such a file, and fail to sign without the hook. With a dummy seed,
+//! they would continue under the dummy's address.
+//!
+//! Users can name any directory, so nothing here replaces a hotkey file, or another file that it has not written itself.
+
+use std::fs::{self, OpenOptions, Permissions};
+use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use serde_json::json;
+use sidecar_metagraph::QuerierHandle;
+use sidecar_metagraph::keys::public_hotkey;
+use sidecar_util::wallet::WalletMode;
+use sidecar_util::{AccountId, Coldkey, CryptoType, Hotkey, ValueError};
+use tracing::warn;
+
+use super::WalletConfig;
+use crate::keys::{HotkeyPlace, Keys};
+
+/// Paths and contents of the hook's files.
+pub(super) const HOOK: &[(&str, &str)] = include!("../../hook/files.rs");
+
+/// The program can run as any user.
+const PUBLIC_MODE: u32 = 0o644;
+
+/// Permissions of a mounted key: this user, and the group that the containers of the pod share.
+const SECRET_MODE: u32 = 0o640;
+
+/// Time for which a starting sidecar waits for the coldkey. The kubelet waits for a minute before it restarts the sidecar.
+const COLDKEY_WAIT: Duration = Duration::from_secs(30);
+
+/// Checks the name of a wallet or hotkey, which becomes the name of a file.
+pub(crate) fn check_name(field: &str, name: &str) -> Result<String, ValueError> {
+    if matches!(name, "" | "." | "..") || name.contains(['/', '\0']) {
+        return Err(ValueError::new(
+            field,
+            name,
+            "is not the name of a file: use a name without `/`, such as `default`",
+        ));
+    }
+    Ok(name.to_owned())
+}
+
+/// Writes the files that the flags of a sidecar name, apart from `coldkeypub.txt`.
+///
+/// # Errors
+/// A directory cannot be written, or contains another wallet.
+pub(crate) fn write_configured(
+    config: &WalletConfig,
+    (place, keys): (&HotkeyPlace, &Keys),
+    socket: &Path,
+) -> anyhow::Result<()> {
+    let (hotkey, crypto) = (keys.hotkey(), keys.hotkey.crypto());
+    if let Some(directory) = &config.hook_directory {
+        write_hook(directory, (hotkey, crypto), &std::path::absolute(socket)?).context("--hook-dir")?;
+    }
+    let Some(directory) = &config.directory else { return Ok(()) };
+    let secret = match (config.mode, place) {
+        (WalletMode::Mounted, HotkeyPlace::File { file, .. }) => {
+            Some(fs::read(file).with_context(|| format!("--hotkey-file: cannot read `{}`", file.display()))?)
+        }
+        _ => None,
+    };
+    write_hotkey(directory, &config.hotkey_name, (hotkey, crypto), secret.as_deref()).context("--wallet-dir")
+}
+
+/// Writes `hotkeys/NAME` and its public copy into a wallet. `secret` is the content of the real hotkey file.
+pub(super) fn write_hotkey(
+    wallet: &Path,
+    name: &str,
+    (hotkey, crypto): (Hotkey, CryptoType),
+    secret: Option<&[u8]>,
+) -> anyhow::Result<()> {
+    let public = key_file(hotkey.0, crypto, None);
+    let (content, mode) = match secret.map(|secret| (secret, bare_seed(secret))) {
+        None => (public.clone(), PUBLIC_MODE),
+        Some((_, Some(seed))) => (key_file(hotkey.0, crypto, Some(seed)), SECRET_MODE),
+        Some((secret, None)) => (secret.to_vec(), SECRET_MODE),
+    };
+    let path = wallet.join("hotkeys").join(name);
+    let has_secret_of_hotkey = |found: &[u8]| found != public && public_hotkey(found).is_ok_and(|key| key == hotkey);
+    match read(&path)? {
+        None => write(&path, &content, mode)?,
+        Some(found) if found == content || secret.is_some() && has_secret_of_hotkey(&found) => {}
+        Some(_) => bail!(
+            "`{}` is the hotkey file of another wallet, which is never overwritten: name another directory, or move the \
+             file away",
+            path.display()
+        ),
+    }
+    write_public(&path.with_file_name(format!("{name}pub.txt")), &public)
+}
+
+/// Writes `coldkeypub.txt` into a wallet.
+pub(super) fn write_coldkey(wallet: &Path, coldkey: Coldkey) -> anyhow::Result<()> {
+    write_public(&wallet.join("coldkeypub.txt"), &key_file(coldkey.0, CryptoType::Sr25519, None))
+}
+
+/// Writes the hook for a hotkey into a directory that Python searches. Processes without `MYCELIUM_SOCKET` use `socket`.
+pub(super) fn write_hook(
+    directory: &Path,
+    (hotkey, crypto): (Hotkey, CryptoType),
+    socket: &Path,
+) -> anyhow::Result<()> {
+    let wallet = json!({
+        "hotkey": hotkey,
+        "publicKey": hex::encode_prefixed(hotkey.as_bytes()),
+        "scheme": crypto.name(),
+        "socket": socket.to_string_lossy(),
+    });
+    // `uv run` reads this file for interpreters of its own, whose prefix the operator cannot know.
+    let variables = format!("PYTHONPATH={}\n", directory.display());
+    let wallet = wallet.to_string();
+    for (name, content) in [("wallet.json", &*wallet), ("uv.env", &*variables)].iter().chain(HOOK) {
+        let path = directory.join(name);
+        if read(&path)?.as_deref() != Some(content.as_bytes()) {
+            write(&path, content.as_bytes(), PUBLIC_MODE)?;
+        }
+    }
+    Ok(())
+}
+
+/// Keeps `coldkeypub.txt` equal to the hotkey's owner on the chain.
+pub(crate) struct ColdkeyFile {
+    wallet: PathBuf,
+    hotkey: Hotkey,
+    chain: QuerierHandle,
+    written: Option<Coldkey>,
+}
+
+impl ColdkeyFile {
+    /// Waits for the first metagraph, for a limited time, and writes the file. Programs read it when they start.
+    pub(crate) async fn start(wallet: PathBuf, hotkey: Hotkey, chain: QuerierHandle) -> Self {
+        let mut views = chain.watch();
+        let _ = tokio::time::timeout(COLDKEY_WAIT, views.wait_for(|view| view.metagraph.is_some())).await.map(drop);
+        let mut file = Self { wallet, hotkey, chain, written: None };
+        file.update();
+        if file.written.is_none() {
+            warn!("the wallet has no coldkeypub.txt until the chain shows the hotkey on the subnet");
+        }
+        file
+    }
+
+    /// Follows the chain: a hotkey can be registered later, and a coldkey can be swapped.
+    pub(crate) async fn run(mut self) {
+        let mut views = self.chain.watch();
+        loop {
+            self.update();
+            if views.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn update(&mut self) {
+        let view = self.chain.view();
+        let own = view.metagraph.as_ref().and_then(|metagraph| metagraph.by_hotkey(&self.hotkey));
+        let Some(coldkey) = own.map(|own| own.coldkey).filter(|coldkey| self.written != Some(*coldkey)) else { return };
+        match write_coldkey(&self.wallet, coldkey) {
+            Ok(()) => self.written = Some(coldkey),
+            Err(error) => warn!(error = format!("{error:#}"), "cannot write the public coldkey"),
+        }
+    }
+}
+
+/// A key file in the format of Bittensor's wallet.
+fn key_file(account: AccountId, crypto: CryptoType, seed: Option<&str>) -> Vec<u8> {
+    let public = hex::encode_prefixed(account.0);
+    let seed = seed.map(|digits| format!("0x{digits}"));
+    let mut file = json!({"accountId": public, "publicKey": public, "secretSeed": seed, "ss58Address": account});
+    // Wallets that know only sr25519 accept no number in the file.
+    if crypto == CryptoType::Ed25519 {
+        file["cryptoType"] = 0.into();
+    }
+    // The order of keys depends on how `serde_json` was built, and the content is compared.
+    file.sort_all_objects();
+    file.to_string().into_bytes()
+}
+
+/// The digits of a hotkey file that is only a seed. The sidecar accepts such a file, but the SDKs do not.
+fn bare_seed(file: &[u8]) -> Option<&str> {
+    let digits = std::str::from_utf8(file).ok()?.trim().trim_matches('"').trim_start_matches("0x");
+    (digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(digits)
+}
+
+/// Writes a public key file, unless a wallet program has written one.
+fn write_public(path: &Path, content: &[u8]) -> anyhow::Result<()> {
+    let is_ours = |found: &[u8]| {
+        let has_form = |key: Hotkey| {
+            [CryptoType::Sr25519, CryptoType::Ed25519].into_iter().any(|crypto| key_file(key.0, crypto, None) == found)
+        };
+        public_hotkey(found).is_ok_and(has_form)
+    };
+    match read(path)? {
+        Some(found) if found == content || !is_ours(&found) => Ok(()),
+        _ => write(path, content, PUBLIC_MODE),
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => Ok(None),
+        read => read.map(Some).with_context(|| format!("cannot read `{}`", path.display())),
+    }
+}
+
+/// Replaces a file in one step, because programs can start at any time.
+fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
+    let attempt = || {
+        fs::create_dir_all(path.parent().unwrap_or(path))?;
+        let new = path.with_file_name(format!(".new-{:016x}", rand::random::<u64>()));
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
+        file.set_permissions(Permissions::from_mode(mode))?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(&new, path)
+    };
+    attempt().with_context(|| format!("cannot write `{}`: name a writable directory", path.display()))
+}
