@@ -44,9 +44,10 @@ impl Cli {
 
 /// Commands of the program.
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process has one command")]
 pub enum Command {
     /// Run the sidecar
-    Run(Box<RunArgs>),
+    Run(RunArgs),
     /// Run an unmodified Python program with a public wallet. The sidecar signs its messages and submits its calls
     ///
     /// The sidecar must run with `--wallet-mode sidecar`. The command replaces this process, so it gets all signals and gives

@@ -406,7 +406,7 @@ mod tests {
     fn args(flags: &[&str]) -> RunArgs {
         let cli = Cli::of(["mycelium-sidecar", "--kind=validator"].iter().chain(flags)).unwrap();
         let Command::Run(args) = cli.command else { panic!("{cli:?}") };
-        *args
+        args
     }
 
     #[test]

@@ -70,18 +70,9 @@ impl Sidecar {
         let (file, file_watch) = NetworkFile::of(&config.network).await?;
         let (settings, settings_watch) = open_optional(config.settings.as_ref(), parse_settings).await?;
         let (policy, policy_watch) = open_optional(config.signer_policy.as_ref(), Policy::parse).await?;
-        let Listeners { listener, sockets, peer_listener, axon_listener } = Listeners::open(&config).await?;
-        info!(
-            kind = ?config.kind,
-            hotkey = %keys.hotkey(),
-            signer = ?keys.signatory,
-            http = %listener.local_addr()?,
-            peer = peer_listener.as_ref().and_then(|listener| listener.local_addr().ok()).map(tracing::field::display),
-            axon = axon_listener.as_ref().and_then(|(_, axon)| axon.local_addr().ok()).map(tracing::field::display),
-            sockets = ?config.sockets,
-            version = env!("CARGO_PKG_VERSION"),
-            "sidecar started"
-        );
+        let listeners = Listeners::open(&config).await?;
+        listeners.log_start(&config, &keys)?;
+        let Listeners { listener, sockets, peer_listener, axon_listener } = listeners;
 
         let mut networks = file.network.clone();
         let querier = Querier::spawn(chain_config(&networks.borrow_and_update()));
@@ -104,13 +95,13 @@ impl Sidecar {
         };
         let signer = Signer::new(parts, &place)?;
         app.signer.get_or_init(|| signer.clone());
-        let coldkey_file = start_wallet(&config, &keys, &app, &settings.content).await?;
 
         let [stop_serving, stop_group, stop_core] = std::array::from_fn(|_| CancellationToken::new());
         let ended_early = CancellationToken::new();
         let mut file_watches = vec![tokio::spawn(guarded(&ended_early, file_watch))];
         file_watches.extend(settings_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         file_watches.extend(policy_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
+        let coldkey_file = start_wallet(&config, &keys, &app, &settings.content).await?;
         file_watches.extend(coldkey_file.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         let ingesting = tokio::spawn(guarded(&ended_early, ingest::run(app.clone(), stop_core.clone())));
         let reading = tokio::spawn(guarded(&ended_early, node_status::run(app.clone(), stop_core.clone())));
@@ -270,6 +261,22 @@ impl Listeners {
             None => None,
         };
         Ok(Self { listener, sockets, peer_listener, axon_listener })
+    }
+
+    fn log_start(&self, config: &Config, keys: &Keys) -> anyhow::Result<()> {
+        let address = |listener: &TcpListener| listener.local_addr().ok().map(tracing::field::display);
+        info!(
+            kind = ?config.kind,
+            hotkey = %keys.hotkey(),
+            signer = ?keys.signatory,
+            http = %self.listener.local_addr()?,
+            peer = self.peer_listener.as_ref().and_then(address),
+            axon = self.axon_listener.as_ref().and_then(|(_, listener)| address(listener)),
+            sockets = ?config.sockets,
+            version = env!("CARGO_PKG_VERSION"),
+            "sidecar started"
+        );
+        Ok(())
     }
 }
 

@@ -151,8 +151,8 @@ impl Wallet {
             }
         }
         if *found != before {
-            let bytes = serde_json::to_vec(&*found).expect("strings always serialize");
-            if let Err(error) = write_durably(&self.cache, &[&bytes]) {
+            let bytes = serde_json::to_vec(&*found).map_err(std::io::Error::from);
+            if let Err(error) = bytes.and_then(|bytes| write_durably(&self.cache, &[&bytes])) {
                 warn!(%error, path = %self.cache.display(), "cannot keep the report of the hook");
             }
         }

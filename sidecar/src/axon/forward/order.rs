@@ -70,14 +70,14 @@ mod tests {
     async fn request_waits_for_older_ones_of_its_dendrite_only() {
         let order = Order::default();
         let enter = |uuid: &str, nanos| order.enter(([1; 32].into(), uuid.to_owned(), UnixTime::from_nanos(nanos)));
-        let (newer, older, other) = (enter("b", 2), enter("b", 1), enter("a", 0));
-        timeout(2 * HOLD, older.wait()).await.unwrap();
+        let (newer, earlier, unrelated) = (enter("b", 2), enter("b", 1), enter("a", 0));
+        timeout(2 * HOLD, earlier.wait()).await.unwrap();
         let start = Instant::now();
         newer.wait().await;
         assert!(start.elapsed() >= WAIT_MAX);
-        drop(older);
+        drop(earlier);
         timeout(2 * HOLD, newer.wait()).await.unwrap();
-        drop((newer, other));
+        drop((newer, unrelated));
         assert!(order.0.lock().is_empty());
     }
 }
