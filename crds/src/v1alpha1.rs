@@ -8,8 +8,10 @@ mod miner;
 mod network;
 mod reservation;
 mod signer;
+mod state;
 mod status;
 mod validator;
+mod wallet;
 
 pub use amount::TaoAmount;
 pub use axon::{AxonExposure, AxonGateSpec, AxonSpec, RequestScheme};
@@ -25,11 +27,13 @@ pub use network::{
 };
 pub use reservation::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder};
 pub use signer::{
-    DelegateGrant, DelegateSpec, HotkeyScheme, MessageDomain, MessageForm, RemoteSignerSpec, SignedCall, SignerPolicy,
-    SignerRate, SignerRates, SignerSpec, WeightLimits,
+    DelegateGrant, DelegateSpec, HotkeyScheme, MessageDomain, MessageForm, OtherCall, OtherCallName, RemoteSignerSpec,
+    SignedCall, SignerPolicy, SignerRate, SignerRates, SignerSpec, WeightLimits,
 };
+pub use state::StateSpec;
 pub use status::{AxonStatus, GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, SidecarStatus};
 pub use validator::{Validator, ValidatorSpec};
+pub use wallet::{WalletLibrary, WalletMode, WalletRefusal, WalletSpec, WalletStatus};
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt as _;

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::caches::{Kept, Live, controller};
 use crate::context::Context;
-use crate::error::{ApiContext as _, Error};
+use crate::error::{ApiContext as _, Error, is_lasting};
 use crate::events::{Note, POD_DELETED};
 use crate::finalize::delete_reservation;
 use crate::interruptions::ask;
@@ -128,7 +128,7 @@ async fn apply_object(ctx: &Context, node: &NodeObject, observed: &Observed, ste
         Step::Role(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
         Step::Service(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
         Step::Claim(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
-        Step::Settings(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
+        Step::Settings(desired) | Step::Variables(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
         Step::RoleBinding(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
         Step::Reserve(reservation) => reserve(ctx, &reservation).await.map(|()| true),
         // Sidecars write into their Leases all the time, so Leases are not watched. One that is missing stops its sidecar.
@@ -149,7 +149,7 @@ fn misses_lease(sidecar: &Answer) -> bool {
 /// The message of an answer that will stay the same until somebody changes the spec or the cluster's rules.
 pub(crate) fn refusal(error: &Error) -> Option<String> {
     match error {
-        Error::Api { operation, source: kube::Error::Api(status) } if matches!(status.code, 400 | 403 | 422) => {
+        Error::Api { operation, source: kube::Error::Api(status) } if is_lasting(status) => {
             Some(format!("cannot {operation}: {}", status.message))
         }
         Error::OwnedByAnother { .. } => Some(error.to_string()),
@@ -223,6 +223,7 @@ async fn carry_out(
         | Step::Service(_)
         | Step::Claim(_)
         | Step::Settings(_)
+        | Step::Variables(_)
         | Step::Lease(_) => {}
     }
     Ok(())

@@ -26,7 +26,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::SetOnce;
 
+use crate::labels;
 use crate::resources::sidecar::{SETTINGS_VOLUME, STATE_VOLUME};
+use crate::resources::wallet::{HOOK_VOLUME, WALLET_VOLUME};
 use crate::resources::{last_good, service};
 
 /// A kind with a cache.
@@ -335,11 +337,12 @@ impl Kept for Pod {
         let mut pod = self.clone();
         if let Some(spec) = &mut pod.spec {
             (spec.affinity, spec.tolerations, spec.topology_spread_constraints) = (None, None, None);
-            let read = |name: &str| [SETTINGS_VOLUME, STATE_VOLUME].contains(&name);
+            let read = |name: &str| [SETTINGS_VOLUME, STATE_VOLUME, WALLET_VOLUME, HOOK_VOLUME].contains(&name);
             spec.volumes.iter_mut().for_each(|volumes| volumes.retain(|volume| read(&volume.name)));
             for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
-                let Container { name, image, resources, .. } = std::mem::take(container);
-                *container = Container { name, image, resources, ..Container::default() };
+                let Container { name, image, resources, ports, .. } = std::mem::take(container);
+                let ports = ports.filter(|_| name == labels::SIDECAR);
+                *container = Container { name, image, resources, ports, ..Container::default() };
             }
         }
         if let Some(status) = &mut pod.status {

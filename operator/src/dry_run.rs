@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::error::{ApiContext as _, Error};
+use crate::error::{ApiContext as _, Error, is_lasting};
 use crate::node::NodeKey;
 use crate::{labels, quantity};
 
@@ -58,7 +58,7 @@ pub(crate) async fn refusal(ctx: &Context, running: &Pod, wanted: &Pod) -> Resul
     trial.metadata.name = Some(format!("{name}-check"));
     let params = PostParams { dry_run: true, field_manager: Some(labels::FIELD_MANAGER.into()) };
     let refusal = match api.create(&params, &trial).await {
-        Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => {
+        Err(kube::Error::Api(status)) if is_lasting(&status) => {
             is_final(&status, running, wanted).then(|| format!("cannot replace Pod {key}: {}", status.message))
         }
         other => other.map(|_| None).during(|| format!("check the new Pod {key}"))?,

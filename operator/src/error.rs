@@ -46,6 +46,12 @@ impl<T> ApiContext<T> for Result<T, kube::Error> {
     }
 }
 
+/// Whether the API server will give this error again until somebody changes the spec or the cluster. An admission webhook that is
+/// down gives the code 500, as passing faults do.
+pub(crate) fn is_lasting(status: &kube::core::Status) -> bool {
+    matches!(status.code, 400 | 403 | 422) || status.message.contains("failed calling webhook")
+}
+
 /// The whole chain of causes on one line.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();

@@ -113,8 +113,8 @@ fn is_bad(condition: &Condition) -> bool {
         // Most pods that do not match the spec wait for their turn.
         c::UP_TO_DATE => condition.reason == reason::REJECTED,
         // A pause was asked for; Ready repeats what another condition said first; a learner or an unexposed axon is as the
-        // user wanted it.
-        c::SUSPENDED | c::READY | c::VOTER | c::AXON_PUBLISHED | c::VOLUME_BOUND => false,
+        // user wanted it. Refusals of the wallet have events of their own.
+        c::SUSPENDED | c::READY | c::VOTER | c::AXON_PUBLISHED | c::VOLUME_BOUND | c::WALLET_REQUESTS => false,
         _ => condition.status == "False",
     }
 }

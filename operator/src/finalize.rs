@@ -16,7 +16,7 @@ use crate::events::Note;
 use crate::interruptions::{Report, ask};
 use crate::network::rollout::{Decision, PodState, Why};
 use crate::node::{Node, NodeKey, NodeObject};
-use crate::observe::{is_gone, pod_ip};
+use crate::observe::{is_gone, sidecar_address};
 use crate::reconcile::write_status;
 use crate::resources::pod::config_version_of;
 use crate::{clock, events, labels, machines, pod_health, status};
@@ -66,7 +66,7 @@ pub(crate) async fn finalize<N: Node>(ctx: &Context, node: &Guarded<N>) -> Resul
             return Ok(Some(POD_GONE_RECHECK));
         }
         // The sidecar hands over and leaves the group as soon as it reads that it is no member any more.
-        ctx.sidecars.locate(&key, pod_ip(&pod));
+        ctx.sidecars.locate(&key, sidecar_address(&pod));
         let file = node.0.as_ref().ok().and_then(|node| ctx.config_version(node.network(), &key)?.ok());
         if file.is_some() && file.as_deref() != config_version_of(&pod) {
             let annotations = json!({ labels::CONFIG_VERSION: file });

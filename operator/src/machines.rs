@@ -82,18 +82,21 @@ pub(crate) fn tell(stores: &Stores, triggers: &Triggers, machines: &[String]) {
 pub(crate) async fn must_move(
     ctx: &Context,
     pod: Option<&Pod>,
-    claim: Option<&PersistentVolumeClaim>,
+    claims: [Option<&PersistentVolumeClaim>; 2],
 ) -> Result<bool, Error> {
     let Some(pod) = pod.filter(|pod| is_on_cordoned(ctx, pod)) else { return Ok(false) };
-    let volume = match claim.and_then(|claim| claim.spec.as_ref()?.volume_name.as_ref()) {
-        Some(name) => {
-            let api: Api<PersistentVolume> = Api::all(ctx.client.clone());
-            api.get_opt(name).await.during(|| format!("get PersistentVolume {name}"))?
-        }
-        None => None,
-    };
+    let api: Api<PersistentVolume> = Api::all(ctx.client.clone());
+    let mut volumes = Vec::new();
+    for claim in claims {
+        volumes.push(match claim.and_then(|claim| claim.spec.as_ref()?.volume_name.as_ref()) {
+            Some(name) => api.get_opt(name).await.during(|| format!("get PersistentVolume {name}"))?,
+            None => None,
+        });
+    }
     let machines = Api::<Machine>::all(ctx.client.clone()).list(&ListParams::default()).await;
-    Ok(machines.during(|| "list Nodes".into())?.iter().any(|machine| can_run(machine, pod, volume.as_ref())))
+    let machines = machines.during(|| "list Nodes".into())?;
+    let has_all = |machine| volumes.iter().all(|volume| can_run(machine, pod, volume.as_ref()));
+    Ok(machines.iter().any(has_all))
 }
 
 /// Time since which a machine has not reported that it works.

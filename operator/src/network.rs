@@ -31,7 +31,7 @@ use crate::error::{ApiContext as _, Error};
 use crate::interruptions::eviction_budgets;
 use crate::node::{Kind, Node as _, NodeKey};
 use crate::observe::genesis;
-use crate::resources::{config_map, disruption_budget, service};
+use crate::resources::{claim, config_map, disruption_budget, service};
 use crate::retries::LOOK_INTERVAL;
 use crate::sidecars::Answer;
 use crate::{clock, events, labels};
@@ -177,7 +177,7 @@ fn claims(ctx: &Context, network: &str) -> Vec<PersistentVolumeClaim> {
     let mut claims: Vec<_> = ctx.caches.claims.select(|_| true).iter().map(Json::read).collect();
     claims.retain(|claim| {
         let has = |label: &str, value: &str| claim.labels().get(label).is_some_and(|found| found == value);
-        has(labels::NETWORK, network) && has(labels::KIND, Kind::Validator.word())
+        has(labels::NETWORK, network) && has(labels::KIND, Kind::Validator.word()) && !claim::is_of_program(claim)
     });
     claims
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crds::v1alpha1::{
     AxonSpec, KeyRef, Miner, Network, NodeStatus, PodTemplate, ReservationHolder, SecretKeyRef, SidecarOverrides,
-    SignerSpec, StorageSpec, Validator,
+    SignerSpec, StateSpec, StorageSpec, Validator, WalletMode, WalletSpec,
 };
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::core::v1::{ObjectReference, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
@@ -95,6 +95,9 @@ pub(crate) struct NodeSpec {
     pub(crate) signer: SignerSpec,
     pub(crate) coldkey: Option<String>,
     pub(crate) template: PodTemplate,
+    pub(crate) wallet: Option<WalletSpec>,
+    pub(crate) state: Option<StateSpec>,
+    pub(crate) allow_host_access: bool,
     pub(crate) axon: AxonSpec,
     pub(crate) storage: StorageSpec,
     pub(crate) sidecar: SidecarOverrides,
@@ -124,6 +127,16 @@ pub(crate) const POLICY_FILE: &str = "policy.json";
 pub(crate) const AUTHORITIES_FILE: &str = "ca.crt";
 
 impl NodeSpec {
+    pub(crate) fn wallet_mode(&self) -> Option<WalletMode> {
+        self.wallet.as_ref().map(|wallet| wallet.mode)
+    }
+
+    /// Names of the containers that get the socket, the wallet and the state: those that the spec names, or else the first one.
+    pub(crate) fn programs(&self, template: &PodSpec) -> Vec<String> {
+        let first = || template.containers.iter().take(1).map(|container| container.name.clone()).collect();
+        self.sidecar.containers.clone().unwrap_or_else(first)
+    }
+
     /// All keys and passwords. The hotkey file is the first one, if the hotkey is in the cluster.
     pub(crate) fn key_files(&self) -> Vec<File> {
         let secret = |field, secret: &str, key: &str, name| File {
@@ -250,6 +263,9 @@ impl Node for Validator {
             signer: spec.signer.clone().unwrap_or_default(),
             coldkey: spec.coldkey.clone(),
             template: spec.template.clone(),
+            wallet: spec.wallet.clone(),
+            state: spec.state.clone(),
+            allow_host_access: spec.allow_host_access,
             axon: spec.axon.clone(),
             storage: spec.storage.clone(),
             sidecar: spec.sidecar.clone().unwrap_or_default(),
@@ -284,6 +300,9 @@ impl Node for Miner {
             signer: spec.signer.clone().unwrap_or_default(),
             coldkey: spec.coldkey.clone(),
             template: spec.template.clone(),
+            wallet: spec.wallet.clone(),
+            state: spec.state.clone(),
+            allow_host_access: spec.allow_host_access,
             axon: spec.axon.clone(),
             storage: spec.storage.clone(),
             sidecar: spec.sidecar.clone().unwrap_or_default(),

@@ -20,6 +20,7 @@ use crate::error::{ApiContext as _, Error};
 use crate::node::{DELEGATE_FILE, File, HOTKEY_FILE, Kind, Node, NodeKey, NodeObject};
 use crate::resources::last_good::{self, LastGood};
 use crate::resources::pod::Revision;
+use crate::resources::ports::SidecarPorts;
 use crate::resources::{claim, reservation, service, settings};
 use crate::sidecars::Answer;
 use crate::{axon_address, machines, pod_health};
@@ -48,6 +49,8 @@ pub(crate) struct Observed {
     pub(crate) claim: Option<PersistentVolumeClaim>,
     /// Name of the claim for the hotkey that the spec asks for.
     pub(crate) claim_name: String,
+    /// The claim for `spec.state`.
+    pub(crate) program_claim: Option<PersistentVolumeClaim>,
     /// Whether there is a ConfigMap with settings that the sidecar applies while it runs.
     pub(crate) has_settings: bool,
     pub(crate) pod: Option<Pod>,
@@ -186,7 +189,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
     let axon_service = axon_service.map(|service| service.read());
     let pod = ctx.caches.pods.get(namespace, &name).map(|pod| pod.read());
     // First of all: a sidecar that was not asked yet is not silent.
-    ctx.sidecars.locate(&node.key, pod.as_ref().and_then(pod_ip));
+    ctx.sidecars.locate(&node.key, pod.as_ref().and_then(sidecar_address));
     // A missing Secret takes nothing from a node.
     let wanted = hotkey.as_ref().ok().copied().or_else(|| node.recorded_hotkey());
     // Only an edit, after which the Secret is read again, and the end of a pod can leave a reservation behind.
@@ -197,6 +200,9 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         _ => Vec::new(),
     };
     let Volume { claim_name, claim, old_hotkey } = volume(ctx, node, wanted.as_ref(), pod.as_ref());
+    let program_claim =
+        node.spec.state.as_ref().and_then(|_| ctx.caches.claims.get(namespace, &claim::program_name(&node.key)));
+    let program_claim = program_claim.map(|claim| claim.read());
     let machine = machine_of(ctx, node, pod.as_ref()).await?;
     let axon = network.as_deref().filter(|_| node.spec.axon.publish).map(|network| {
         axon_address::find(&node.spec.axon, network, axon_service.as_ref(), pod.as_ref(), machine.as_ref())
@@ -218,7 +224,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         has_settings: ctx.caches.config_maps.get(namespace, &settings::name(&node.key)).is_some(),
         axon_service,
         network_problem: ctx.stores.network_problem(&node.spec.network),
-        must_move: machines::must_move(ctx, pod.as_ref(), claim.as_ref()).await?,
+        must_move: machines::must_move(ctx, pod.as_ref(), [claim.as_ref(), program_claim.as_ref()]).await?,
         // The last working pod of another hotkey must not return: that hotkey may have leaked.
         last_good: last_good(ctx, node, pod.as_ref())
             .await?
@@ -228,6 +234,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         config_problem: config.and_then(Result::err),
         claim,
         claim_name,
+        program_claim,
         pod,
         network,
     };
@@ -241,6 +248,11 @@ pub(crate) fn pod_ip(pod: &Pod) -> Option<IpAddr> {
         return None;
     }
     pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
+}
+
+/// Address of the HTTP API of a pod's sidecar.
+pub(crate) fn sidecar_address(pod: &Pod) -> Option<SocketAddr> {
+    Some(SocketAddr::new(pod_ip(pod)?, SidecarPorts::of_pod(pod).http))
 }
 
 /// The pod to go back to. Most of the time that is the running one, and the record need not be read.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crds::v1alpha1::conditions::reason;
-use crds::v1alpha1::{HotkeyReservation, ReservationHolder};
+use crds::v1alpha1::{HotkeyReservation, ReservationHolder, WalletMode};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
@@ -22,8 +22,11 @@ use crate::node::NodeObject;
 use crate::observe::{Observed, Reservation, genesis, pod_ip};
 use crate::resources::last_good::{self, Failure, LastGood};
 use crate::resources::pod::{PodContext, Revision, config_version_of, pod};
+use crate::resources::ports::SidecarPorts;
 use crate::resources::sidecar::{TOKEN_LIFETIME, has_settings};
-use crate::resources::{claim, lease, reservation, role, role_binding, service, service_account, settings};
+use crate::resources::{
+    claim, lease, reservation, role, role_binding, service, service_account, settings, variables, wallet,
+};
 use crate::spec_check::spec_problem;
 use crate::{labels, pod_health};
 
@@ -47,6 +50,8 @@ pub(crate) enum Step {
     Claim(Box<PersistentVolumeClaim>),
     /// Settings that the sidecar applies while it runs.
     Settings(Box<ConfigMap>),
+    /// Environment variables of the program.
+    Variables(Box<ConfigMap>),
     /// Make the pod; there is none.
     CreatePod(Box<Pod>),
     /// Change what may be changed in a running pod.
@@ -78,7 +83,9 @@ pub(crate) enum Turn {
 impl Step {
     pub(crate) fn turn(&self) -> Turn {
         match self {
-            Self::Reserve(_) | Self::ServiceAccount(_) | Self::Claim(_) | Self::Settings(_) => Turn::BeforePod,
+            Self::Reserve(_) | Self::ServiceAccount(_) | Self::Claim(_) | Self::Settings(_) | Self::Variables(_) => {
+                Turn::BeforePod
+            }
             Self::Role(_) | Self::Lease(_) | Self::Service(_) => Turn::AfterPod,
             Self::RoleBinding(_) => Turn::AfterRole,
             _ => Turn::Pod,
@@ -211,7 +218,9 @@ pub(crate) fn plan(node: &NodeObject, observed: &Observed, default_image: &Defau
     if signs {
         steps.push(Step::Lease(Box::new(lease::lease(node, &lease, hotkey))));
     }
-    steps.extend(service::sidecar_service(node).map(|service| Step::Service(Box::new(service))));
+    // The pod that runs can have other ports than the spec.
+    let ports = observed.pod.as_ref().map_or_else(|| SidecarPorts::of_spec(&node.spec), SidecarPorts::of_pod);
+    steps.extend(service::sidecar_service(node, ports).map(|service| Step::Service(Box::new(service))));
     match service::axon_service(node) {
         Some(axon) => steps.push(Step::Service(Box::new(axon))),
         None if observed.axon_service.is_some() => steps.push(Step::DeleteAxonService),
@@ -222,6 +231,8 @@ pub(crate) fn plan(node: &NodeObject, observed: &Observed, default_image: &Defau
         // The running pod signs with the Lease of its own hotkey until it is gone.
         steps.retain(|step| !matches!(step, Step::Role(_) | Step::Lease(_) | Step::Claim(_)));
     }
+    steps.extend(claim::program_claim(node, observed.program_claim.as_ref()).map(|claim| Step::Claim(Box::new(claim))));
+    steps.extend(variables::config_maps(node, network).into_iter().map(|map| Step::Variables(Box::new(map))));
     let axon = observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied());
     let settings = settings::config_map(node, axon);
     // Settings that were removed from the spec must not stay in force.
@@ -282,7 +293,9 @@ fn plan_pod(plan: &mut Plan, node: &NodeObject, observed: &Observed, asked_for: 
         }
         return;
     };
-    if let (Some(after), Some(since)) = (node.spec.failover_after, observed.machine_silent_since) {
+    // A program with the hotkey goes on signing on a silent machine, whatever the spec says by now.
+    let failover_after = node.spec.failover_after.filter(|_| wallet::mode_of(live) != Some(WalletMode::Mounted));
+    if let (Some(after), Some(since)) = (failover_after, observed.machine_silent_since) {
         let left = after.saturating_sub(Duration::try_from(now.duration_since(since)).unwrap_or_default());
         if left.is_zero() {
             plan.steps.push(Step::FailOver);

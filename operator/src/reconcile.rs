@@ -81,6 +81,7 @@ async fn reconcile_node<N: Node>(node: &NodeObject, ctx: &Context) -> Result<Dur
     }
     let mut notes = outcome.notes.clone();
     notes.extend(events::of_conditions(&node.status.conditions, &status.conditions));
+    notes.extend(status::wallet::note(&node.status, &status));
     events::publish(&ctx.recorder, &node.reference, &notes).await;
     let hold = hold(node, &observed);
     if matches!(hold, Some(Hold::Invalid { .. })) {
@@ -90,7 +91,8 @@ async fn reconcile_node<N: Node>(node: &NodeObject, ctx: &Context) -> Result<Dur
     let recheck = (waits_for_unwatched || outcome.rejected.is_some()).then(|| recheck(&status, now));
     let turn = outcome.waits.then(|| ctx.interruptions.recheck());
     let resync = RESYNC.mul_f64(rand::random_range(1.0 - RESYNC_JITTER..=1.0 + RESYNC_JITTER));
-    Ok([recheck, turn, look_in, outcome.look_in].into_iter().flatten().fold(resync, Duration::min))
+    let wallet = status::wallet::recheck(&status);
+    Ok([recheck, turn, wallet, look_in, outcome.look_in].into_iter().flatten().fold(resync, Duration::min))
 }
 
 /// Makes what a new node needs whatever its hotkey is.

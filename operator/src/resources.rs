@@ -5,7 +5,9 @@ pub(crate) mod config_map;
 pub(crate) mod disruption_budget;
 pub(crate) mod last_good;
 pub(crate) mod lease;
+pub(crate) mod mounts;
 pub(crate) mod pod;
+pub(crate) mod ports;
 pub(crate) mod reservation;
 pub(crate) mod role;
 pub(crate) mod role_binding;
@@ -13,6 +15,8 @@ pub(crate) mod service;
 pub(crate) mod service_account;
 pub(crate) mod settings;
 pub(crate) mod sidecar;
+pub(crate) mod variables;
+pub(crate) mod wallet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 

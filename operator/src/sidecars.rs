@@ -1,7 +1,7 @@
 //! What the sidecars say of themselves: asked in turn by one task, remembered while they answer.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use sidecar_util::http::{GroupStatus, StatusBody};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::NodeKey;
-use crate::resources::sidecar::HTTP_PORT;
 
 /// A change of role is seen this much later at the most.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,7 +24,7 @@ const CONCURRENCY: usize = 32;
 const FAILURES_MAX: u32 = 2;
 
 struct Known {
-    ip: IpAddr,
+    address: SocketAddr,
     answer: Answer,
     failures: u32,
 }
@@ -53,7 +52,7 @@ impl Answer {
 }
 
 /// Asks the sidecar at an address for its status; `None` if it does not respond.
-pub(crate) type Ask = Arc<dyn Fn(IpAddr) -> BoxFuture<'static, Option<StatusBody>> + Send + Sync>;
+pub(crate) type Ask = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, Option<StatusBody>> + Send + Sync>;
 
 /// Called when what a sidecar says has changed.
 pub(crate) type OnAnswer = Arc<dyn Fn(&NodeKey) + Send + Sync>;
@@ -71,12 +70,12 @@ impl Sidecars {
     }
 
     /// Where a node's sidecar is from now on; `None` when its pod has no address.
-    pub(crate) fn locate(&self, key: &NodeKey, ip: Option<IpAddr>) {
+    pub(crate) fn locate(&self, key: &NodeKey, address: Option<SocketAddr>) {
         let mut known = self.known.lock();
-        match ip {
+        match address {
             None => drop(known.remove(key)),
-            Some(ip) if known.get(key).is_some_and(|sidecar| sidecar.ip == ip) => {}
-            Some(ip) => drop(known.insert(key.clone(), Known { ip, answer: Answer::NotAsked, failures: 0 })),
+            Some(address) if known.get(key).is_some_and(|sidecar| sidecar.address == address) => {}
+            Some(address) => drop(known.insert(key.clone(), Known { address, answer: Answer::NotAsked, failures: 0 })),
         }
     }
 
@@ -90,23 +89,25 @@ impl Sidecars {
         let mut rounds = tokio::time::interval(ROUND_INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while stop.run_until_cancelled(rounds.tick()).await.is_some() {
-            let targets: Vec<(NodeKey, IpAddr)> =
-                self.known.lock().iter().map(|(key, known)| (key.clone(), known.ip)).collect();
-            futures::stream::iter(targets).for_each_concurrent(CONCURRENCY, |(key, ip)| self.ask(key, ip)).await;
+            let targets: Vec<(NodeKey, SocketAddr)> =
+                self.known.lock().iter().map(|(key, known)| (key.clone(), known.address)).collect();
+            futures::stream::iter(targets)
+                .for_each_concurrent(CONCURRENCY, |(key, address)| self.ask(key, address))
+                .await;
         }
     }
 
-    async fn ask(&self, key: NodeKey, ip: IpAddr) {
-        let answer = (self.ask)(ip).await;
-        if self.remember(&key, ip, answer) {
+    async fn ask(&self, key: NodeKey, address: SocketAddr) {
+        let answer = (self.ask)(address).await;
+        if self.remember(&key, address, answer) {
             (self.on_answer)(&key);
         }
     }
 
     /// Keeps an answer, or forgets the last one after too many failures; tells whether what is known changed in a way that counts.
-    fn remember(&self, key: &NodeKey, ip: IpAddr, answer: Option<StatusBody>) -> bool {
+    fn remember(&self, key: &NodeKey, address: SocketAddr, answer: Option<StatusBody>) -> bool {
         let mut known = self.known.lock();
-        let Some(sidecar) = known.get_mut(key).filter(|sidecar| sidecar.ip == ip) else { return false };
+        let Some(sidecar) = known.get_mut(key).filter(|sidecar| sidecar.address == address) else { return false };
         sidecar.failures = if answer.is_some() { 0 } else { sidecar.failures.saturating_add(1) };
         let after = match answer {
             Some(answer) => Answer::Said(Arc::new(answer)),
@@ -123,8 +124,8 @@ impl Sidecars {
 }
 
 /// Asks over HTTP.
-pub(crate) fn ask(ip: IpAddr) -> BoxFuture<'static, Option<StatusBody>> {
-    let address = Address::from(SocketAddr::new(ip, HTTP_PORT));
+pub(crate) fn ask(address: SocketAddr) -> BoxFuture<'static, Option<StatusBody>> {
+    let address = Address::from(address);
     Box::pin(async move { Client::new(address, ANSWER_DEADLINE).status().await.ok() })
 }
 
@@ -138,7 +139,12 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
     // Without its words, which count blocks and seconds.
     let signer = body.signer.as_ref().map(|signer| (signer.state, signer.reason.clone()));
     let snapshots = body.snapshots.as_ref().map(|all| (all.last_file.is_some(), all.problem.is_some()));
-    (body.version.clone(), body.chain.synced, body.registry.total, group, signer, snapshots)
+    // A program can be refused all the time. While refusals are recent, the node is reconciled periodically.
+    let wallet = body.wallet.as_ref().map(|wallet| {
+        let minute = wallet.last_refusal.as_ref().map(|refusal| refusal.time_s / 60);
+        (wallet.python.is_some(), wallet.libraries.clone(), minute)
+    });
+    (body.version.clone(), body.chain.synced, body.registry.total, group, signer, snapshots, wallet)
 }
 
 #[cfg(test)]
@@ -151,24 +157,24 @@ mod tests {
     #[test]
     fn one_lost_answer_is_forgiven_and_the_second_counts_as_silence() {
         let sidecars = Sidecars::new(Arc::new(ask), Arc::new(|_| {}));
-        let (key, ip) = (key(), IpAddr::from([10, 0, 0, 1]));
-        sidecars.locate(&key, Some(ip));
-        assert!(sidecars.remember(&key, ip, Some(status_body())));
-        assert!(!sidecars.remember(&key, ip, None), "one lost answer is no news");
+        let (key, address) = (key(), SocketAddr::from(([10, 0, 0, 1], 9100)));
+        sidecars.locate(&key, Some(address));
+        assert!(sidecars.remember(&key, address, Some(status_body())));
+        assert!(!sidecars.remember(&key, address, None), "one lost answer is no news");
         assert!(sidecars.answer(&key).body().is_some());
-        assert!(sidecars.remember(&key, ip, None));
+        assert!(sidecars.remember(&key, address, None));
         assert!(matches!(sidecars.answer(&key), Answer::Silent));
     }
 
     #[test]
     fn a_signer_that_stops_is_news_and_what_it_counts_is_not() {
         let sidecars = Sidecars::new(Arc::new(ask), Arc::new(|_| {}));
-        let (key, ip) = (key(), IpAddr::from([10, 0, 0, 1]));
-        sidecars.locate(&key, Some(ip));
+        let (key, address) = (key(), SocketAddr::from(([10, 0, 0, 1], 9100)));
+        sidecars.locate(&key, Some(address));
         let say = |state: SignerState, reason: &str, detail: &str| {
             let (reason, detail) = (reason.to_owned(), Some(detail.to_owned()));
             let signer = Some(SignerStatus { state, held_since: None, epoch: None, reason, detail });
-            sidecars.remember(&key, ip, Some(StatusBody { signer, ..status_body() }))
+            sidecars.remember(&key, address, Some(StatusBody { signer, ..status_body() }))
         };
         assert!(say(SignerState::Waiting, "Settling", "try again in 7 s"));
         assert!(!say(SignerState::Waiting, "Settling", "try again in 5 s"));
@@ -179,7 +185,7 @@ mod tests {
     #[test]
     fn a_new_address_forgets_the_answers_of_the_old_one() {
         let sidecars = Sidecars::new(Arc::new(ask), Arc::new(|_| {}));
-        let (key, old, new) = (key(), IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let (key, old, new) = (key(), SocketAddr::from(([10, 0, 0, 1], 9100)), SocketAddr::from(([10, 0, 0, 2], 9100)));
         sidecars.locate(&key, Some(old));
         sidecars.remember(&key, old, Some(status_body()));
         sidecars.locate(&key, Some(new));

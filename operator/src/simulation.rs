@@ -156,8 +156,8 @@ impl World {
                 connect: Arc::new(self.chain.clone()),
                 ask: {
                     let world = Arc::clone(&self);
-                    Arc::new(move |ip| {
-                        let answer = world.cluster.lock().ask(ip);
+                    Arc::new(move |address| {
+                        let answer = world.cluster.lock().ask(address.ip());
                         Box::pin(async move { answer })
                     })
                 },

@@ -2,13 +2,15 @@
 
 use std::path::Path;
 
-use crds::v1alpha1::Network;
+use crds::v1alpha1::{AxonExposure, Network, WalletMode};
 use k8s_openapi::api::core::v1::{Container, PodSpec, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use sidecar_util::{Coldkey, Hotkey, check_public_ip};
 
-use crate::node::{File, NodeObject};
-use crate::resources::sidecar::{DECRYPTION_MEMORY, HTTP_PORT, PEER_PORT, VOLUME_PREFIX};
+use crate::node::{File, NodeObject, NodeSpec};
+use crate::resources::mounts;
+use crate::resources::ports::SidecarPorts;
+use crate::resources::sidecar::{DECRYPTION_MEMORY, VOLUME_PREFIX};
 use crate::{labels, quantity};
 
 /// What the API server's schema cannot check.
@@ -32,8 +34,15 @@ pub(crate) fn spec_problem(node: &NodeObject, network: &Network) -> Option<Strin
             return Some(message);
         }
     }
+    let other_calls = spec.signer.policy.iter().flat_map(|policy| policy.other_calls.iter().flatten());
+    if let Some(error) =
+        other_calls.filter_map(|call| call.contract.as_ref()).find_map(|address| address.parse::<Coldkey>().err())
+    {
+        return Some(error.of_field("signer.policy.otherCalls.contract").to_string());
+    }
     let template = &spec.template.spec.read();
-    let problem = template_problem(template, &spec.key_files());
+    let problem = template_problem(template, spec).or_else(|| host_problem(template, spec));
+    let problem = problem.or_else(|| mounts::problem(spec, template));
     problem.or_else(|| port_problem(node)).or_else(|| memory_problem(node, network)).or_else(|| {
         let containers = || template.containers.iter().chain(template.init_containers.iter().flatten());
         let unknown = |name: &&String| !containers().any(|container| container.name == **name);
@@ -46,7 +55,7 @@ pub(crate) fn spec_problem(node: &NodeObject, network: &Network) -> Option<Strin
     })
 }
 
-fn template_problem(template: &PodSpec, key_files: &[File]) -> Option<String> {
+fn template_problem(template: &PodSpec, spec: &NodeSpec) -> Option<String> {
     if template.containers.is_empty() {
         return Some("template.spec.containers is empty: add the container that runs your code".into());
     }
@@ -71,23 +80,37 @@ fn template_problem(template: &PodSpec, key_files: &[File]) -> Option<String> {
              remove the volume mount, and name the container in sidecar.containers if it needs the socket"
         ));
     }
-    for (field, shared) in [("hostPID", template.host_pid), ("shareProcessNamespace", template.share_process_namespace)]
-    {
-        if shared == Some(true) {
-            return Some(format!(
-                "template.spec.{field} must be false: \
-                 otherwise your containers can read the hotkey from the sidecar's process"
-            ));
-        }
+    if spec.wallet_mode() == Some(WalletMode::Mounted) {
+        return None;
     }
-    for File { object, .. } in key_files {
+    for File { object, .. } in &spec.key_files() {
         let secret = |name: &str| name == object;
         if template.volumes.iter().flatten().any(|volume| volume_uses(volume, secret))
             || containers().any(|c| container_uses(c, secret))
         {
             return Some(format!(
                 "template.spec: the Secret `{object}` contains a key and is reserved for the sidecar: \
-                 sign through the socket, and store other values in another Secret"
+                 sign through the socket, and store other values in another Secret; \
+                 if your program needs the hotkey itself, set wallet.mode to Mounted"
+            ));
+        }
+    }
+    None
+}
+
+/// A template that can read hotkeys through its Kubernetes node, unless the spec accepts that.
+fn host_problem(template: &PodSpec, spec: &NodeSpec) -> Option<String> {
+    let problem = host_access(template).filter(|_| !spec.allow_host_access)?;
+    Some(format!("{problem}; or accept the risk with `allowHostAccess: true`"))
+}
+
+fn host_access(template: &PodSpec) -> Option<String> {
+    for (field, shared) in [("hostPID", template.host_pid), ("shareProcessNamespace", template.share_process_namespace)]
+    {
+        if shared == Some(true) {
+            return Some(format!(
+                "template.spec.{field} must be false: \
+                 otherwise your containers can read the hotkey from the sidecar's process"
             ));
         }
     }
@@ -98,7 +121,7 @@ fn template_problem(template: &PodSpec, key_files: &[File]) -> Option<String> {
              use another directory, or a PersistentVolumeClaim"
         ));
     }
-    containers().find_map(power_problem)
+    template.containers.iter().chain(template.init_containers.iter().flatten()).find_map(power_problem)
 }
 
 /// Directories of a Kubernetes node with the Secrets, processes and sockets of all its pods.
@@ -143,28 +166,45 @@ fn power_problem(container: &Container) -> Option<String> {
     ))
 }
 
+const MOVE_SIDECAR: &str = "or change sidecar.httpPort and sidecar.peerPort";
+
 /// Two programs of a pod cannot listen on the same port.
 fn port_problem(node: &NodeObject) -> Option<String> {
     let axon = &node.spec.axon;
     let gate = axon.gate.as_ref().map(|gate| gate.port);
-    let of_sidecar = |port: i32| port == i32::from(HTTP_PORT) || port == i32::from(PEER_PORT);
-    if of_sidecar(axon.port) {
-        return Some(format!("axon.port: `{}` is a port of the sidecar: choose another port", axon.port));
+    let SidecarPorts { http, peer } = SidecarPorts::of_spec(&node.spec);
+    if http == peer {
+        return Some(format!("sidecar.httpPort and sidecar.peerPort are both `{http}`: choose two different ports"));
     }
-    if let Some(port) = gate.filter(|port| of_sidecar(*port) || *port == axon.port) {
+    let of_sidecar = |port: i32| port == i32::from(http) || port == i32::from(peer);
+    for (field, port) in [("axon.port", axon.port), ("axon.gate.upstreamPort", axon.program_port())] {
+        if of_sidecar(port) {
+            return Some(format!("{field}: `{port}` is a port of the sidecar: choose another port, {MOVE_SIDECAR}"));
+        }
+    }
+    if let Some(port) = gate.filter(|port| of_sidecar(*port) || *port == axon.program_port()) {
         return Some(format!(
             "axon.gate.port: `{port}` is in use by the sidecar or your container: choose another port"
         ));
     }
     let template = node.spec.template.spec.read();
+    if template.host_network == Some(true) && axon.exposure == AxonExposure::HostPort && axon.pod_port() != axon.port {
+        return Some(format!(
+            "axon.gate.port: with hostNetwork, Kubernetes cannot forward port {port} to `{}`: \
+             set axon.gate.port to {port}, and axon.gate.upstreamPort to another port for your container",
+            axon.pod_port(),
+            port = axon.port
+        ));
+    }
     let containers = template.containers.iter().chain(template.init_containers.iter().flatten());
     let mut ports = containers.flat_map(|container| {
         let ports = container.ports.iter().flatten().filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP");
         ports.map(move |port| (&container.name, port.container_port))
     });
     let (name, port) = ports.find(|(_, port)| of_sidecar(*port) || gate == Some(*port))?;
+    let other_fix = if of_sidecar(port) { MOVE_SIDECAR } else { "or change axon.gate.port" };
     Some(format!(
-        "template.spec: the container `{name}` uses port {port}, which is a port of the sidecar: choose another port"
+        "template.spec: the container `{name}` uses port {port}, which is a port of the sidecar: choose another port, {other_fix}"
     ))
 }
 

@@ -8,8 +8,10 @@ use std::net::SocketAddr;
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::{
     AxonExposure, AxonStatus, GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, ReservationHolder, SidecarStatus,
+    WalletStatus,
 };
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt as _;
 use sidecar_util::http::{GroupRole, SignerState, StatusBody};
@@ -22,6 +24,7 @@ use crate::plan::{Hold, hold};
 use crate::sidecars::Answer;
 
 mod ready;
+pub(crate) mod wallet;
 
 /// A condition before it has a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,7 +86,8 @@ pub(crate) fn conditions(
 /// The status of a node.
 pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outcome, now: Timestamp) -> NodeStatus {
     let neuron = neuron(node, observed);
-    let verdicts = verdicts(node, observed, outcome, neuron, now);
+    let wallet = wallet::status(node, observed, now);
+    let verdicts = verdicts(node, observed, outcome, neuron, wallet.as_ref(), now);
     let up_to_date = verdicts.iter().find(|(type_, _)| *type_ == c::UP_TO_DATE).map(|(_, verdict)| verdict.clone());
     NodeStatus {
         observed_generation: node.generation,
@@ -109,6 +113,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
             pending: up_to_date.filter(|verdict| verdict.status == "False").map(|verdict| verdict.reason),
         }),
+        wallet,
     }
 }
 
@@ -190,6 +195,7 @@ fn verdicts(
     observed: &Observed,
     outcome: &Outcome,
     neuron: Option<&Neuron>,
+    wallet: Option<&WalletStatus>,
     now: Timestamp,
 ) -> Vec<(&'static str, Verdict)> {
     let hold = hold(node, observed);
@@ -213,6 +219,7 @@ fn verdicts(
     verdicts.push((c::VOLUME_BOUND, durable(observed)));
     verdicts.push((c::SIGNING, signer_held(observed)));
     verdicts.push((c::AXON_PUBLISHED, axon_published(node, observed, neuron)));
+    verdicts.extend(wallet::verdicts(node, observed, wallet, now));
     keep_what_is_not_known_yet(&mut verdicts, node, observed);
     verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, hold.as_ref())));
     let ready = ready::ready(&verdicts, node, observed, now);
@@ -234,7 +241,8 @@ fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], node: &N
     for (type_, verdict) in verdicts {
         let chain_unknown = OF_CHAIN.contains(type_) && !observed.chain.looked_at;
         let signs = observed.other_signer().is_none();
-        let of_sidecar = [c::VOTER, c::SNAPSHOTS_WRITTEN].contains(type_) || (*type_ == c::SIGNING && signs);
+        let of_sidecar =
+            [c::VOTER, c::SNAPSHOTS_WRITTEN, c::WALLET_HOOK].contains(type_) || (*type_ == c::SIGNING && signs);
         let sidecar_unknown = of_sidecar && matches!(observed.sidecar, Answer::NotAsked);
         if chain_unknown || sidecar_unknown {
             let on_record = node.status.conditions.iter().find(|condition| condition.type_ == *type_);
@@ -393,6 +401,10 @@ fn axon_published(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron
         Some(_) if node.spec.axon.exposure == AxonExposure::None => {
             Verdict::no(reason::NOT_EXPOSED, "the axon is not exposed: spec.axon.exposure is None")
         }
+        Some(_) if node.spec.wallet.is_some() => Verdict::no(
+            reason::AXON_NOT_PUBLISHED,
+            "the axon is not published on the chain: your program publishes it with serve_axon, so see its log",
+        ),
         Some(_) => Verdict::no(
             reason::AXON_NOT_PUBLISHED,
             "the axon is not published on the chain: set spec.axon.publish to true",
@@ -401,8 +413,9 @@ fn axon_published(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron
 }
 
 fn durable(observed: &Observed) -> Verdict {
-    let phase = observed.claim.as_ref().and_then(|claim| claim.status.as_ref()?.phase.clone());
-    match phase.as_deref() {
+    let phase = |claim: &Option<PersistentVolumeClaim>| claim.as_ref()?.status.as_ref()?.phase.clone();
+    let of_program = phase(&observed.program_claim).filter(|phase| phase != "Bound");
+    match of_program.or_else(|| phase(&observed.claim)).as_deref() {
         Some("Bound") => Verdict::yes("the volume is bound"),
         Some(phase) => Verdict::no(
             reason::VOLUME_PENDING,

@@ -56,6 +56,10 @@ spec:
       name: Signs
       priority: 1
       type: string
+    - jsonPath: .status.wallet.mode
+      name: Wallet
+      priority: 1
+      type: string
     - jsonPath: .spec.networkRef.name
       name: Network
       priority: 1
@@ -78,6 +82,12 @@ spec:
           spec:
             description: Desired state of the Validator.
             properties:
+              allowHostAccess:
+                description: |-
+                  Accept a `template` with privileged containers, capabilities such as `SYS_ADMIN`, host paths such as the Docker socket,
+                  `hostPID` or `shareProcessNamespace`. Such a container can read the hotkeys of all pods on its Kubernetes node: use
+                  `signer.remote`, or a Kubernetes node for this pod alone. Default: false.
+                type: boolean
               axon:
                 default:
                   exposure: None
@@ -130,17 +140,21 @@ spec:
                           - `Btauth`: `btauth/1` of the Bittensor SDK.
                           - `FiberPlain`: requests of Fiber without encryption.
                           - `FiberEncrypted`: requests of Fiber with an encrypted body.
+                          - `Dendrite`: requests of the `Dendrite` of the Bittensor SDK 9 and 10.
+                          - `Epistula`: requests with Epistula headers.
 
-                          If the list has both schemes of Fiber, the first one counts where a signature is valid in both. Default: all, in
-                          this order.
+                          If the list has both schemes of Fiber, the first one counts where a signature is valid in both. Default: the first
+                          three, in this order. With `wallet`, all five.
                         items:
                           description: A scheme of signed requests.
                           enum:
                           - Btauth
                           - FiberPlain
                           - FiberEncrypted
+                          - Dendrite
+                          - Epistula
                           type: string
-                        maxItems: 3
+                        maxItems: 5
                         minItems: 1
                         nullable: true
                         type: array
@@ -218,8 +232,8 @@ spec:
                 type: string
               hotkeySecretRef:
                 description: |-
-                  Secret that contains the hotkey file. Only the sidecar mounts the Secret. Another hotkey replaces the pod, and has a
-                  volume of its own. Required, unless `signer.remote` or `signer.delegate` is set.
+                  Secret that contains the hotkey file. Only the sidecar can read it, unless `wallet.mode` is `Mounted`. Another hotkey
+                  replaces the pod, and has a volume of its own. Required, unless `signer.remote` or `signer.delegate` is set.
                 nullable: true
                 properties:
                   key:
@@ -389,6 +403,15 @@ spec:
                       type: object
                     maxItems: 64
                     type: array
+                  httpPort:
+                    description: |-
+                      Port of the pod for the sidecar's status, probes and metrics, 1024 to 65535. Its name is `mycelium-http`. Default:
+                      28471 with `wallet`, otherwise 9100.
+                    format: uint16
+                    maximum: 65535.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
                   image:
                     description: "Image of the sidecar. Default: the image of the Network's `sidecar.image`."
                     maxLength: 512
@@ -411,6 +434,15 @@ spec:
                     nullable: true
                     pattern: ^https?://.+
                     type: string
+                  peerPort:
+                    description: |-
+                      Port of the pod for the validator group and store clients, 1024 to 65535. Its name is `mycelium-peer`. The Service of a
+                      Validator always has port 9101 for it. Default: 28472 with `wallet`, otherwise 9101.
+                    format: uint16
+                    maximum: 65535.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
                   probeIntervalSeconds:
                     description: |-
                       Seconds between two probes of the same axon. 0 turns the probes off. Minimum 60, unless the Network allows private
@@ -659,12 +691,58 @@ spec:
                         - name
                         x-kubernetes-list-type: map
                       messageBytesMax:
-                        description: "Maximum length of a message in bytes, 1 to 131072. Default: 65536."
+                        description: "Maximum length of a message in bytes, 1 to 16777216. Default: 65536, or 16777216 with `wallet`."
                         format: uint32
-                        maximum: 131072.0
+                        maximum: 16777216.0
                         minimum: 1.0
                         nullable: true
                         type: integer
+                      messagePatterns:
+                        description: |-
+                          Regular expressions for the messages of `wallet`, at most 32. A message must match one of them as a whole. Default: all
+                          messages.
+
+                          Example: `['[0-9]+\.5\w+\.5\w+\..*']`
+                        items:
+                          maxLength: 512
+                          type: string
+                        maxItems: 32
+                        nullable: true
+                        type: array
+                      otherCalls:
+                        description: |-
+                          Calls that `wallet` can submit in addition to `calls`, at most 32. Default: none.
+
+                          Example: `[{name: System.remark}]`
+                        items:
+                          description: A call to the chain that is refused unless the policy names it.
+                          properties:
+                            contract:
+                              description: >-
+                                SS58 address of the contract, only for `Contracts.call`. The call cannot send
+                                funds to the contract.
+                              nullable: true
+                              pattern: ^[1-9A-HJ-NP-Za-km-z]{46,50}$
+                              type: string
+                            name:
+                              description: |-
+                                Pallet and name of the call: `System.remark`, `System.remark_with_event`, `SubtensorModule.associate_evm_key` or
+                                `Contracts.call`.
+                              enum:
+                              - System.remark
+                              - System.remark_with_event
+                              - SubtensorModule.associate_evm_key
+                              - Contracts.call
+                              type: string
+                          required:
+                          - name
+                          type: object
+                          x-kubernetes-validations:
+                          - message: "contract is required with name Contracts.call, and only allowed there: set the contract, or change the name"
+                            rule: (self.name == 'Contracts.call') == has(self.contract)
+                        maxItems: 32
+                        nullable: true
+                        type: array
                       rates:
                         description: |-
                           How often each container can request signatures.
@@ -673,7 +751,7 @@ spec:
                         nullable: true
                         properties:
                           axon:
-                            description: "Axons. Default: 3 at once, then one every 300 seconds."
+                            description: "Axons. Default: 3 at once, then one every 300 seconds. With `wallet`: 64, then one a second."
                             nullable: true
                             properties:
                               burst:
@@ -692,7 +770,7 @@ spec:
                             - everySeconds
                             type: object
                           commitment:
-                            description: "Commitments. Default: 4 at once, then one every 60 seconds."
+                            description: "Commitments. Default: 4 at once, then one every 60 seconds. With `wallet`: 64, then one a second."
                             nullable: true
                             properties:
                               burst:
@@ -711,7 +789,28 @@ spec:
                             - everySeconds
                             type: object
                           message:
-                            description: "Messages and signed requests. Default: 1024 at once, then one every 0.01 seconds."
+                            description: |-
+                              Messages and signed requests. Default: 1024 at once, then one every 0.01 seconds. With `wallet`: 10000, then
+                              10000 a second.
+                            nullable: true
+                            properties:
+                              burst:
+                                description: Number of signatures at once.
+                                format: uint32
+                                minimum: 1.0
+                                type: integer
+                              everySeconds:
+                                description: Seconds until the next signature, such as `60` or `0.5`.
+                                format: double
+                                maximum: 1000000000.0
+                                minimum: 1.0e-6
+                                type: number
+                            required:
+                            - burst
+                            - everySeconds
+                            type: object
+                          other:
+                            description: "Calls in `otherCalls`. Default: 16 at once, then one every 12 seconds."
                             nullable: true
                             properties:
                               burst:
@@ -730,7 +829,7 @@ spec:
                             - everySeconds
                             type: object
                           weights:
-                            description: "Weights. Default: 4 at once, then one every 60 seconds."
+                            description: "Weights. Default: 4 at once, then one every 60 seconds. With `wallet`: 64, then one a second."
                             nullable: true
                             properties:
                               burst:
@@ -860,6 +959,39 @@ spec:
                 x-kubernetes-validations:
                 - message: "signer.policy and signer.policyRef exclude each other: remove one of them"
                   rule: "!has(self.policy) || !has(self.policyRef)"
+              state:
+                description: |-
+                  Persistent volume for the files of your program, such as its scores. Applies to the containers in
+                  `sidecar.containers`. `storage.retention` also applies to this volume. Default: the files end with the pod.
+
+                  Example: `{}`
+                nullable: true
+                properties:
+                  path:
+                    default: ~/.bittensor/miners
+                    description: |-
+                      Directory of the volume in your container. Starts with `/` or `~/`. `~` is the variable `HOME` of the container in
+                      `template`, or `/root`. Default: `~/.bittensor/miners`, where programs from the subnet template keep their scores.
+                    maxLength: 512
+                    minLength: 1
+                    type: string
+                  size:
+                    default: 1Gi
+                    description: "Size of the volume. The volume can only grow, and only if the storage class supports expansion. Default: `1Gi`."
+                    nullable: false
+                    x-kubernetes-int-or-string: true
+                  storageClassName:
+                    description: "Storage class of the volume. Cannot be changed. Default: `storage.storageClassName`."
+                    nullable: true
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: "state.storageClassName cannot be changed: remove state, delete its PersistentVolumeClaim, and add state again"
+                  rule: >-
+                    has(self.storageClassName) == has(oldSelf.storageClassName) &&
+                    (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
+                - message: "state.size cannot be reduced: enter the old size or a larger one, such as 10Gi"
+                  rule: "!isQuantity(string(oldSelf.size)) || (isQuantity(string(self.size)) && quantity(string(self.size)).compareTo(quantity(string(oldSelf.size))) >= 0)"
               storage:
                 default:
                   retention: Retain
@@ -907,7 +1039,7 @@ spec:
                   Template of your pod. The operator adds the sidecar, its volumes and the socket.
 
                   Reserved for the sidecar: the container name `sidecar`, volume names that start with `mycelium-`, and the Secret
-                  of the hotkey.
+                  of the hotkey, unless `wallet.mode` is `Mounted`.
                 properties:
                   metadata:
                     description: Labels and annotations of the pod.
@@ -4236,6 +4368,62 @@ spec:
                 required:
                 - spec
                 type: object
+              wallet:
+                description: |-
+                  Give a wallet to a program that uses the Bittensor SDK or Fiber, so that the program runs unmodified. Applies to the
+                  containers in `sidecar.containers`. Default: no wallet, so the program must use the sidecar's API.
+
+                  Example: `{}`
+                nullable: true
+                properties:
+                  hotkey:
+                    default: default
+                    description: |-
+                      Name of the hotkey's file in the wallet, as in `--wallet.hotkey`: letters, digits, dots, dashes and underscores.
+                      Default: `default`.
+                    maxLength: 64
+                    pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*$
+                    type: string
+                  mode:
+                    default: Sidecar
+                    description: |-
+                      What the wallet contains:
+
+                      - `Sidecar`: public keys only. A hook in Python sends messages and calls to the sidecar, which signs them.
+                      - `Mounted`: the hotkey. Your program signs, in any language, and can read the key.
+
+                      Default: `Sidecar`.
+                    enum:
+                    - Sidecar
+                    - Mounted
+                    type: string
+                  name:
+                    default: default
+                    description: "Name of the wallet, as in `--wallet.name`: letters, digits, dots, dashes and underscores. Default: `default`."
+                    maxLength: 64
+                    pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*$
+                    type: string
+                  path:
+                    default: ~/.bittensor/wallets
+                    description: |-
+                      Directory in which your program looks for wallets, as in `--wallet.path`. Starts with `/` or `~/`. Default:
+                      `~/.bittensor/wallets`.
+                    maxLength: 512
+                    minLength: 1
+                    type: string
+                  pythonPrefixes:
+                    description: |-
+                      Prefixes of Python installations that get the hook, in addition to `/usr/local`, `/usr` and `/opt/conda`.
+                      `python -c 'import sys; print(sys.base_prefix)'` prints the prefix.
+
+                      Example: `[/opt/conda/envs/subnet]`
+                    items:
+                      maxLength: 512
+                      minLength: 1
+                      type: string
+                    maxItems: 8
+                    type: array
+                type: object
             required:
             - template
             type: object
@@ -4250,6 +4438,12 @@ spec:
               rule: >-
                 has(self.hotkey) || (has(self.hotkeySecretRef) &&
                 !has(self.hotkeySecretRef.passwordKey))
+            - message: "wallet.mode Mounted gives the hotkey file to your program: set hotkeySecretRef instead of signer.remote or signer.delegate, or use mode Sidecar"
+              rule: "!has(self.wallet) || self.wallet.mode != 'Mounted' || has(self.hotkeySecretRef)"
+            - message: "wallet.mode Mounted excludes axon.publish, because the sidecar submits nothing: let your program publish the axon, or use mode Sidecar"
+              rule: "!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.axon) || !has(self.axon.publish) || !self.axon.publish"
+            - message: "wallet.mode Mounted excludes failoverAfterSeconds, because the program on a silent Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"
+              rule: "!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.failoverAfterSeconds)"
           status:
             description: >-
               Observed state of the Validator or Miner. The chain's values are updated even
@@ -4503,6 +4697,66 @@ spec:
                 - registrySize
                 - synced
                 - version
+                type: object
+              wallet:
+                description: Wallet of the program. Absent without `spec.wallet`.
+                nullable: true
+                properties:
+                  lastRefusal:
+                    description: >-
+                      The last message or call of this pod that was not signed. Updated at most once
+                      a minute.
+                    nullable: true
+                    properties:
+                      count:
+                        description: Number of refusals from the start of the sidecar up to this one.
+                        format: int64
+                        type: integer
+                      message:
+                        description: What was refused, and the fix.
+                        type: string
+                      reason:
+                        description: Reason, as one word.
+                        type: string
+                      reportedAt:
+                        description: Time at which the operator reported the refusal in an Event.
+                        format: date-time
+                        type: string
+                      time:
+                        description: Time of the refusal.
+                        format: date-time
+                        type: string
+                    required:
+                    - count
+                    - message
+                    - reason
+                    - reportedAt
+                    - time
+                    type: object
+                  libraries:
+                    description: Python libraries that the hook has found in your program.
+                    items:
+                      description: A Python library whose signatures the hook sends to the sidecar.
+                      properties:
+                        name:
+                          description: Name of the package.
+                          type: string
+                        version:
+                          description: Version of the package.
+                          type: string
+                      required:
+                      - name
+                      - version
+                      type: object
+                    type: array
+                  mode:
+                    description: "Mode of the running pod: `Sidecar` or `Mounted`."
+                    enum:
+                    - Sidecar
+                    - Mounted
+                    type: string
+                required:
+                - mode
                 type: object
             type: object
         required:

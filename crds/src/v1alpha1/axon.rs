@@ -81,6 +81,11 @@ impl AxonSpec {
         Self { exposure, port: Self::DEFAULT_PORT, node_port: None, address: None, gate: None, publish: false }
     }
 
+    /// Port on which the user's container serves the axon.
+    pub fn program_port(&self) -> i32 {
+        self.gate.as_ref().and_then(|gate| gate.upstream_port).unwrap_or(self.port)
+    }
+
     /// Port of the pod that receives the requests of peers.
     pub fn pod_port(&self) -> i32 {
         self.gate.as_ref().map_or(self.port, |gate| gate.port)
@@ -110,11 +115,13 @@ pub struct AxonGateSpec {
     /// - `Btauth`: `btauth/1` of the Bittensor SDK.
     /// - `FiberPlain`: requests of Fiber without encryption.
     /// - `FiberEncrypted`: requests of Fiber with an encrypted body.
+    /// - `Dendrite`: requests of the `Dendrite` of the Bittensor SDK 9 and 10.
+    /// - `Epistula`: requests with Epistula headers.
     ///
-    /// If the list has both schemes of Fiber, the first one counts where a signature is valid in both. Default: all, in
-    /// this order.
+    /// If the list has both schemes of Fiber, the first one counts where a signature is valid in both. Default: the first
+    /// three, in this order. With `wallet`, all five.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 3))]
+    #[schemars(length(min = 1, max = 5))]
     pub schemes: Option<Vec<RequestScheme>>,
 }
 
@@ -134,4 +141,8 @@ pub enum RequestScheme {
     FiberPlain,
     /// Fiber, with an encrypted body.
     FiberEncrypted,
+    /// `Dendrite` of the Bittensor SDK.
+    Dendrite,
+    /// Epistula.
+    Epistula,
 }

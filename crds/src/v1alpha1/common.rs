@@ -196,6 +196,16 @@ pub struct SidecarOverrides {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 86400))]
     pub probe_interval_seconds: Option<u32>,
+    /// Port of the pod for the sidecar's status, probes and metrics, 1024 to 65535. Its name is `mycelium-http`. Default:
+    /// 28471 with `wallet`, otherwise 9100.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1024, max = 65535))]
+    pub http_port: Option<u16>,
+    /// Port of the pod for the validator group and store clients, 1024 to 65535. Its name is `mycelium-peer`. The Service of a
+    /// Validator always has port 9101 for it. Default: 28472 with `wallet`, otherwise 9101.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1024, max = 65535))]
+    pub peer_port: Option<u16>,
 }
 
 /// Template of the user's pod. The operator adds the sidecar, its volumes and the socket.

@@ -23,10 +23,14 @@ pub const AXON_PUBLISHED: &str = "AxonPublished";
 pub const VOTER: &str = "Voter";
 /// The validator writes the snapshots of the store that the Network has scheduled. Absent without a schedule.
 pub const SNAPSHOTS_WRITTEN: &str = "SnapshotsWritten";
-/// The node's persistent volume is bound.
+/// The node's persistent volumes are bound.
 pub const VOLUME_BOUND: &str = "VolumeBound";
 /// The sidecar holds the signing lease of the hotkey. If not, reason and message are those of the sidecar's signer.
 pub const SIGNING: &str = "Signing";
+/// The hook has loaded in the program. Only with `spec.wallet` in mode `Sidecar`.
+pub const WALLET_HOOK: &str = "WalletHook";
+/// No message or call of the program was refused recently. Only with `spec.wallet` in mode `Sidecar`.
+pub const WALLET_REQUESTS: &str = "WalletRequests";
 /// The running pod matches the spec. If not, reason and message show what the operator waits for, or what was rejected.
 pub const UP_TO_DATE: &str = "UpToDate";
 /// The Raft group of the validators has a leader.
@@ -53,7 +57,8 @@ pub mod reason {
     pub const NETWORK_NOT_FOUND: &str = "NetworkNotFound";
     /// The operator cannot read the Network in `networkRef`, because a value is invalid.
     pub const NETWORK_UNREADABLE: &str = "NetworkUnreadable";
-    /// The API server rejected an object that the operator creates from the spec: an invalid value, a quota, or a missing right.
+    /// The API server rejected an object that the operator creates from the spec: an invalid value, a quota, a missing right,
+    /// or a webhook that is down.
     pub const REJECTED: &str = "RejectedByApiServer";
 
     /// Another Validator or Miner has reserved the hotkey.
@@ -79,6 +84,13 @@ pub mod reason {
     pub const NOT_EXPOSED: &str = "NotExposed";
     /// The chain has no axon for the hotkey.
     pub const AXON_NOT_PUBLISHED: &str = "AxonNotPublished";
+
+    /// The program has not started, or has just started.
+    pub const WAITING_FOR_HOOK: &str = "WaitingForHook";
+    /// The program runs without the hook, so it cannot sign.
+    pub const HOOK_NOT_LOADED: &str = "HookNotLoaded";
+    /// The sidecar or the hook refused a message or call of the program. Also the reason of the Event.
+    pub const SIGNATURE_REFUSED: &str = "SignatureRefused";
 
     /// The pod is being created or is starting.
     pub const POD_STARTING: &str = "PodStarting";

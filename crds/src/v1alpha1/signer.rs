@@ -111,10 +111,23 @@ pub struct SignerPolicy {
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub domains: Option<Vec<MessageDomain>>,
-    /// Maximum length of a message in bytes, 1 to 131072. Default: 65536.
+    /// Maximum length of a message in bytes, 1 to 16777216. Default: 65536, or 16777216 with `wallet`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 131_072))]
+    #[schemars(range(min = 1, max = 16_777_216))]
     pub message_bytes_max: Option<u32>,
+    /// Regular expressions for the messages of `wallet`, at most 32. A message must match one of them as a whole. Default: all
+    /// messages.
+    ///
+    /// Example: `['[0-9]+\.5\w+\.5\w+\..*']`
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), inner(length(max = 512)))]
+    pub message_patterns: Option<Vec<String>>,
+    /// Calls that `wallet` can submit in addition to `calls`, at most 32. Default: none.
+    ///
+    /// Example: `[{name: System.remark}]`
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    pub other_calls: Option<Vec<OtherCall>>,
     /// How often each container can request signatures.
     ///
     /// Example: `{weights: {burst: 4, everySeconds: 60}}`
@@ -138,6 +151,34 @@ pub enum SignedCall {
     ServeAxon,
     /// Publish a commitment.
     SetCommitment,
+}
+
+/// A call to the chain that is refused unless the policy names it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = Rule::new("(self.name == 'Contracts.call') == has(self.contract)")
+    .message("contract is required with name Contracts.call, and only allowed there: set the contract, or change the name"))]
+pub struct OtherCall {
+    /// Pallet and name of the call: `System.remark`, `System.remark_with_event`, `SubtensorModule.associate_evm_key` or
+    /// `Contracts.call`.
+    pub name: OtherCallName,
+    /// SS58 address of the contract, only for `Contracts.call`. The call cannot send funds to the contract.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[1-9A-HJ-NP-Za-km-z]{46,50}$"))]
+    pub contract: Option<String>,
+}
+
+/// Pallet and name of a call that a policy can add.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the names are those of the chain")]
+pub enum OtherCallName {
+    #[serde(rename = "System.remark")]
+    Remark,
+    #[serde(rename = "System.remark_with_event")]
+    RemarkWithEvent,
+    #[serde(rename = "SubtensorModule.associate_evm_key")]
+    AssociateEvmKey,
+    #[serde(rename = "Contracts.call")]
+    ContractCall,
 }
 
 /// A purpose of signed messages.
@@ -174,18 +215,22 @@ pub enum MessageForm {
 /// Rates of each kind of signature.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SignerRates {
-    /// Messages and signed requests. Default: 1024 at once, then one every 0.01 seconds.
+    /// Messages and signed requests. Default: 1024 at once, then one every 0.01 seconds. With `wallet`: 10000, then
+    /// 10000 a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<SignerRate>,
-    /// Weights. Default: 4 at once, then one every 60 seconds.
+    /// Weights. Default: 4 at once, then one every 60 seconds. With `wallet`: 64, then one a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights: Option<SignerRate>,
-    /// Axons. Default: 3 at once, then one every 300 seconds.
+    /// Axons. Default: 3 at once, then one every 300 seconds. With `wallet`: 64, then one a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub axon: Option<SignerRate>,
-    /// Commitments. Default: 4 at once, then one every 60 seconds.
+    /// Commitments. Default: 4 at once, then one every 60 seconds. With `wallet`: 64, then one a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commitment: Option<SignerRate>,
+    /// Calls in `otherCalls`. Default: 16 at once, then one every 12 seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other: Option<SignerRate>,
 }
 
 /// A rate: a number of signatures at once, and one more after each interval.

@@ -4,8 +4,8 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AxonExposure, AxonSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides, SignerSpec,
-    StorageSpec,
+    AxonExposure, AxonSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides, SignerSpec, StateSpec,
+    StorageSpec, WalletSpec,
 };
 
 /// Desired state of the Validator.
@@ -34,6 +34,7 @@ use super::{
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Reason", type_ = "string", priority = "1", json_path = ".status.conditions[?(@.type==\"Ready\")].reason"),
     printcolumn(name = "Signs", type_ = "string", priority = "1", json_path = ".status.conditions[?(@.type==\"Signing\")].status"),
+    printcolumn(name = "Wallet", type_ = "string", priority = "1", json_path = ".status.wallet.mode"),
     printcolumn(name = "Network", type_ = "string", priority = "1", json_path = ".spec.networkRef.name"),
     printcolumn(name = "Hotkey", type_ = "string", priority = "1", json_path = ".status.hotkey"),
     printcolumn(name = "Update", type_ = "string", priority = "1", json_path = ".status.conditions[?(@.type==\"UpToDate\")].message"),
@@ -45,6 +46,12 @@ use super::{
     .message("hotkeySecretRef excludes signer.remote and signer.delegate, which keep the hotkey outside the cluster: remove one of them"))]
 #[x_kube(validation = Rule::new("has(self.hotkey) || (has(self.hotkeySecretRef) && !has(self.hotkeySecretRef.passwordKey))")
     .message("hotkey is required if the hotkey file is encrypted or outside the cluster: enter the SS58 address of the hotkey"))]
+#[x_kube(validation = Rule::new("!has(self.wallet) || self.wallet.mode != 'Mounted' || has(self.hotkeySecretRef)")
+    .message("wallet.mode Mounted gives the hotkey file to your program: set hotkeySecretRef instead of signer.remote or signer.delegate, or use mode Sidecar"))]
+#[x_kube(validation = Rule::new("!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.axon) || !has(self.axon.publish) || !self.axon.publish")
+    .message("wallet.mode Mounted excludes axon.publish, because the sidecar submits nothing: let your program publish the axon, or use mode Sidecar"))]
+#[x_kube(validation = Rule::new("!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.failoverAfterSeconds)")
+    .message("wallet.mode Mounted excludes failoverAfterSeconds, because the program on a silent Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"))]
 #[serde(rename_all = "camelCase")]
 pub struct ValidatorSpec {
     /// Network of the subnet to validate on. Cannot be changed: delete the Validator and create a new one.
@@ -52,8 +59,8 @@ pub struct ValidatorSpec {
     #[x_kube(validation = Rule::new("self == oldSelf")
         .message("networkRef cannot be changed: delete the Validator and create a new one"))]
     pub network_ref: NetworkRef,
-    /// Secret that contains the hotkey file. Only the sidecar mounts the Secret. Another hotkey replaces the pod, and has a
-    /// volume of its own. Required, unless `signer.remote` or `signer.delegate` is set.
+    /// Secret that contains the hotkey file. Only the sidecar can read it, unless `wallet.mode` is `Mounted`. Another hotkey
+    /// replaces the pod, and has a volume of its own. Required, unless `signer.remote` or `signer.delegate` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hotkey_secret_ref: Option<SecretKeyRef>,
     /// SS58 address of the hotkey. Required if the hotkey file is encrypted, and if the hotkey stays outside the cluster.
@@ -75,8 +82,25 @@ pub struct ValidatorSpec {
     /// Template of your pod. The operator adds the sidecar, its volumes and the socket.
     ///
     /// Reserved for the sidecar: the container name `sidecar`, volume names that start with `mycelium-`, and the Secret
-    /// of the hotkey.
+    /// of the hotkey, unless `wallet.mode` is `Mounted`.
     pub template: PodTemplate,
+    /// Give a wallet to a program that uses the Bittensor SDK or Fiber, so that the program runs unmodified. Applies to the
+    /// containers in `sidecar.containers`. Default: no wallet, so the program must use the sidecar's API.
+    ///
+    /// Example: `{}`
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wallet: Option<WalletSpec>,
+    /// Persistent volume for the files of your program, such as its scores. Applies to the containers in
+    /// `sidecar.containers`. `storage.retention` also applies to this volume. Default: the files end with the pod.
+    ///
+    /// Example: `{}`
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<StateSpec>,
+    /// Accept a `template` with privileged containers, capabilities such as `SYS_ADMIN`, host paths such as the Docker socket,
+    /// `hostPID` or `shareProcessNamespace`. Such a container can read the hotkeys of all pods on its Kubernetes node: use
+    /// `signer.remote`, or a Kubernetes node for this pod alone. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_host_access: bool,
     /// Port of the axon, and how peers reach the axon. Default: exposure `None` and port 8091.
     #[serde(default = "ValidatorSpec::default_axon")]
     pub axon: AxonSpec,

@@ -62,6 +62,12 @@ impl NodeFacts<'_> {
         self.neuron().filter(|_| self.kind == Kind::Validator)
     }
 
+    /// `None` if the node has no such condition.
+    fn is_false(&self, type_: &str) -> Option<f64> {
+        let condition = self.status.conditions.iter().find(|condition| condition.type_ == type_)?;
+        Some(flag(condition.status == "False"))
+    }
+
     fn unless_suspended(&self, is_set: bool) -> Option<f64> {
         (!is_true(&self.status.conditions, c::SUSPENDED)).then(|| flag(is_set))
     }
@@ -71,7 +77,7 @@ impl NodeFacts<'_> {
 type NodeGauge = (&'static str, &'static str, fn(&NodeFacts<'_>) -> Option<f64>);
 type NetworkGauge = (&'static str, &'static str, fn(&Network, &ChainState) -> Option<f64>);
 
-const OF_NODES: [NodeGauge; 16] = [
+const OF_NODES: [NodeGauge; 18] = [
     ("ready", "1 if the condition Ready is true, otherwise 0. Absent while the node is suspended", |node| {
         node.unless_suspended(is_true(&node.status.conditions, c::READY))
     }),
@@ -140,6 +146,16 @@ const OF_NODES: [NodeGauge; 16] = [
         "Free balance of the account that pays the fees, in TAO. Absent while the sidecar does not respond",
         |node| Some(node.sidecar?.limits.as_ref()?.fee_balance?.as_f64()),
     ),
+    (
+        "wallet_hook_missing",
+        "1 if the program runs without the hook of its wallet, otherwise 0. Only with a wallet in mode Sidecar",
+        |node| node.is_false(c::WALLET_HOOK),
+    ),
+    (
+        "wallet_refused",
+        "1 if a message or call of the program was refused in the last 90 minutes, otherwise 0. Only with a wallet in mode Sidecar",
+        |node| node.is_false(c::WALLET_REQUESTS),
+    ),
 ];
 
 const OF_NETWORKS: [NetworkGauge; 4] = [
@@ -178,7 +194,7 @@ struct Chain {
 type Sample<L, const N: usize> = (L, [Option<f64>; N]);
 
 impl Fleet {
-    fn samples(&self) -> (Vec<Sample<NetworkLabels, 4>>, Vec<Sample<NodeLabels, 16>>) {
+    fn samples(&self) -> (Vec<Sample<NetworkLabels, 4>>, Vec<Sample<NodeLabels, 18>>) {
         let (mut networks, mut chains) = (Vec::new(), HashMap::new());
         for network in self.stores.all_networks() {
             let (name, state) = (network.name_any(), self.chains.state(&network));
@@ -198,7 +214,7 @@ impl Fleet {
         (networks, nodes)
     }
 
-    fn node(&self, key: &NodeKey, network: &str, status: &NodeStatus, chain: Option<&Chain>) -> Sample<NodeLabels, 16> {
+    fn node(&self, key: &NodeKey, network: &str, status: &NodeStatus, chain: Option<&Chain>) -> Sample<NodeLabels, 18> {
         let hotkey = status.hotkey.as_ref().and_then(|hotkey| hotkey.parse::<Hotkey>().ok());
         let neuron = |chain: &Chain, hotkey: &Hotkey| chain.places.get(hotkey).copied();
         let answer = self.sidecars.answer(key);

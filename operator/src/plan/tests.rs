@@ -13,6 +13,8 @@ use crate::node::Node as _;
 use crate::observe::FileCause;
 use crate::sidecars::Answer;
 
+mod programs;
+
 const IMAGE: &str = "example/sidecar:1";
 
 /// What a validator has besides its pod.
@@ -29,6 +31,7 @@ fn kinds(steps: &[Step]) -> Vec<&'static str> {
         Step::Service(_) => "service",
         Step::Claim(_) => "claim",
         Step::Settings(_) => "settings",
+        Step::Variables(_) => "variables",
         Step::FailOver => "fail over",
         Step::CreatePod(_) => "create pod",
         Step::PatchPod(_) => "patch pod",
@@ -812,9 +815,9 @@ fn peers_reach_the_axon_gate_and_the_gate_reaches_the_container() {
     let args = args_of(&pod);
     assert!(args.contains("--axon-listen=[::]:9103 --axon-upstream=http://127.0.0.1:8091"), "{args}");
     assert!(args.contains("--axon-schemes=encrypted,btauth --fiber-scheme=encrypted"), "{args}");
-    let ports = sidecar_of(&pod).ports.as_ref().unwrap();
-    assert!(ports.iter().any(|port| (port.container_port, port.host_port) == (9103, Some(8091))), "{ports:?}");
-    assert_eq!(pod.spec.as_ref().unwrap().containers[0].ports, None);
+    // The kubelet maps no ports of init containers.
+    assert!(sidecar_of(&pod).ports.iter().flatten().all(|port| port.host_port.is_none()));
+    assert_eq!(json!(pod.spec.unwrap().containers[0].ports), json!([{ "containerPort": 9103, "hostPort": 8091 }]));
 }
 
 #[test]

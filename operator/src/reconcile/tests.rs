@@ -286,6 +286,37 @@ async fn an_edit_that_the_api_server_refuses_leaves_the_running_pod_up() {
 }
 
 #[tokio::test]
+async fn a_webhook_that_is_down_reaches_the_status_and_an_event() {
+    let world = World::new().with_secret();
+    world.server.put(VALIDATOR, written(|_| {}));
+    world.server.refuse(PODS, 500, "Internal error occurred: failed calling webhook \"pods.example\": no endpoints");
+    world.settle().await;
+    assert_eq!(world.condition("Ready"), ("False".into(), "RejectedByApiServer".into()));
+    assert!(json!(world.server.all("/events/")).to_string().contains("failed calling webhook"));
+
+    world.server.refuse(PODS, 200, "");
+    world.settle().await;
+    assert!(world.server.get(POD).is_some());
+}
+
+#[tokio::test]
+async fn the_objects_for_wallet_and_state_are_made_once() {
+    let world = World::new().with_secret();
+    let node = written(|value| (value["spec"]["wallet"], value["spec"]["state"]) = (json!({}), json!({})));
+    world.server.put(VALIDATOR, node);
+    world.settle().await;
+    let pod = world.server.get(POD).unwrap();
+    let sources = pod["spec"]["containers"][0]["envFrom"].as_array().unwrap();
+    let config_maps =
+        sources.iter().map(|source| format!("configmaps/{}", source["configMapRef"]["name"].as_str().unwrap()));
+    for object in config_maps.chain(["persistentvolumeclaims/data-validator-v1".into()]) {
+        assert!(world.server.get(&format!("/api/v1/namespaces/default/{object}")).is_some(), "{object}");
+    }
+    assert_eq!(world.stored()["status"]["wallet"], json!({ "mode": "Sidecar" }));
+    assert_eq!(world.look(&world.stored()).await, Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn a_full_quota_refuses_only_pods_that_need_more_than_the_running_one() {
     let check = async |memory: &str| {
         let world = World::new().with_secret();

@@ -5,11 +5,14 @@
 //! lost the journal may send to the chain a second time what was sent.
 //!
 //! Each hotkey of a node has a volume of its own, which its label names. A hotkey that returns to the node finds its journal.
+//!
+//! The volume of `spec.state` belongs to the program, and stays the same with another hotkey.
 
 use std::collections::BTreeMap;
 
 use crds::v1alpha1::{Network, StorageRetention};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, VolumeResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
@@ -37,7 +40,26 @@ pub(crate) fn mounted(pod: &Pod) -> Option<&str> {
     Some(&state.persistent_volume_claim.as_ref()?.claim_name)
 }
 
-/// The claim belongs to the node only where it is to go with it: a volume that is to stay has no owner.
+const PROGRAM_PREFIX: &str = "data-";
+
+/// Name of the claim for `spec.state`.
+pub(crate) fn program_name(key: &NodeKey) -> String {
+    format!("{PROGRAM_PREFIX}{}", key.object_name())
+}
+
+/// Whether a claim of the operator is one for `spec.state`.
+pub(crate) fn is_of_program(claim: &PersistentVolumeClaim) -> bool {
+    claim.name_any().starts_with(PROGRAM_PREFIX)
+}
+
+/// The claim for `spec.state`.
+pub(crate) fn program_claim(node: &NodeObject, live: Option<&PersistentVolumeClaim>) -> Option<PersistentVolumeClaim> {
+    let state = node.spec.state.as_ref()?;
+    let class = state.storage_class_name.clone().or_else(|| node.spec.storage.storage_class_name.clone());
+    Some(build(node, owned_meta(node, program_name(&node.key)), live, &state.size, class))
+}
+
+/// The claim of a hotkey.
 pub(crate) fn claim(
     node: &NodeObject,
     network: &Network,
@@ -46,10 +68,6 @@ pub(crate) fn claim(
     hotkey: &Hotkey,
 ) -> PersistentVolumeClaim {
     let storage = &node.spec.storage;
-    // A volume cannot shrink, and the same size can be written in different ways.
-    let requests = live.and_then(|live| live.spec.as_ref()?.resources.as_ref()?.requests.as_ref());
-    let size = requests.and_then(|requests| requests.get("storage"));
-    let size = size.filter(|size| quantity::value(size) >= quantity::value(&storage.size)).unwrap_or(&storage.size);
     let mut meta = owned_meta(node, name.to_owned());
     let labels = meta.labels.get_or_insert_default();
     labels.insert(labels::HOTKEY.into(), hotkey.to_string());
@@ -60,7 +78,22 @@ pub(crate) fn claim(
     let group =
         recorded.or_else(|| live?.labels().get(labels::GROUP).cloned()).filter(|_| node.key.kind == Kind::Validator);
     labels.extend(group.map(|group| (labels::GROUP.to_owned(), group)));
-    let metadata = match storage.retention {
+    build(node, meta, live, &storage.size, storage.storage_class_name.clone())
+}
+
+/// The claim belongs to the node only where it is to go with it: a volume that is to stay has no owner.
+fn build(
+    node: &NodeObject,
+    meta: ObjectMeta,
+    live: Option<&PersistentVolumeClaim>,
+    wanted: &Quantity,
+    storage_class_name: Option<String>,
+) -> PersistentVolumeClaim {
+    // A volume cannot shrink, and the same size can be written in different ways.
+    let requests = live.and_then(|live| live.spec.as_ref()?.resources.as_ref()?.requests.as_ref());
+    let size = requests.and_then(|requests| requests.get("storage"));
+    let size = size.filter(|size| quantity::value(size) >= quantity::value(wanted)).unwrap_or(wanted);
+    let metadata = match node.spec.storage.retention {
         StorageRetention::Delete => meta,
         StorageRetention::Retain => ObjectMeta { owner_references: None, ..meta },
     };
@@ -72,7 +105,7 @@ pub(crate) fn claim(
                 requests: Some(BTreeMap::from([("storage".into(), size.clone())])),
                 ..VolumeResourceRequirements::default()
             }),
-            storage_class_name: storage.storage_class_name.clone(),
+            storage_class_name,
             ..PersistentVolumeClaimSpec::default()
         }),
         ..PersistentVolumeClaim::default()

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use crds::v1alpha1::{AxonExposure, Network};
+use crds::v1alpha1::{AxonExposure, Network, NetworkSpec};
 use k8s_openapi::api::core::v1::{
     Container, ContainerPort, EnvVar, LocalObjectReference, Pod, PodSpec, TopologySpreadConstraint,
 };
@@ -16,7 +16,7 @@ use super::sidecar::{
     SIDECAR_ID, SOCKET_DIR, SOCKET_VOLUME, mount, own_socket, sidecar, sidecar_image, snapshot_claim, store_tls_secret,
     volumes,
 };
-use super::{owned_meta, service_account, settings};
+use super::{mounts, owned_meta, service_account, settings, variables};
 use crate::context::DefaultImage;
 use crate::labels;
 use crate::node::{NodeObject, NodeSpec};
@@ -84,7 +84,7 @@ impl fmt::Display for Revision {
 const FORM: u32 = 1;
 
 fn asked(node: &NodeObject, context: PodContext<'_>) -> String {
-    let NodeSpec { template, secret, hotkey, signer, axon, sidecar, .. } = &node.spec;
+    let NodeSpec { template, secret, hotkey, signer, axon, sidecar, wallet, state, .. } = &node.spec;
     let asked = json!({
         "spec": template.spec,
         "secret": secret,
@@ -104,12 +104,17 @@ fn asked(node: &NodeObject, context: PodContext<'_>) -> String {
         ("caBundle", json!(sidecar.ca_bundle)),
         ("otlpEndpoint", json!(sidecar.otlp_endpoint)),
         ("probeIntervalSeconds", json!(sidecar.probe_interval_seconds)),
+        ("httpPort", json!(sidecar.http_port)),
+        ("peerPort", json!(sidecar.peer_port)),
+        ("wallet", json!(wallet.as_ref().map(|wallet| (wallet, axon.program_port())))),
+        ("state", json!(state.as_ref().map(|state| &state.path))),
     ];
     hash(with_present(asked, later))
 }
 
 fn made(node: &NodeObject, context: PodContext<'_>) -> String {
     let (own, of_network) = (&node.spec.sidecar, &context.network.spec.sidecar);
+    let NetworkSpec { chain, allow_private_addresses, .. } = &context.network.spec;
     let made = json!({
         "form": FORM,
         "resources": own.resources.as_ref().or(of_network.resources.as_ref()),
@@ -127,6 +132,8 @@ fn made(node: &NodeObject, context: PodContext<'_>) -> String {
             "probeIntervalSeconds",
             json!(of_network.probe_interval_seconds.filter(|_| own.probe_interval_seconds.is_none())),
         ),
+        // A program reads its variables only when it starts.
+        ("wallet", json!(node.spec.wallet.as_ref().map(|_| (chain.endpoints.first(), allow_private_addresses)))),
     ];
     hash(with_present(made, later))
 }
@@ -141,7 +148,7 @@ fn with_present<const N: usize>(mut value: Value, later: [(&str, Value); N]) -> 
 }
 
 /// The order of keys depends on how `serde_json` was built, and the hash must not.
-fn hash(mut value: Value) -> String {
+pub(super) fn hash(mut value: Value) -> String {
     value.sort_all_objects();
     hex::encode(&Sha256::digest(value.to_string())[..8])
 }
@@ -152,6 +159,8 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     add_defaults(node, &mut spec);
     add_spread(node, &mut spec);
     add_socket(node, &mut spec);
+    mounts::add(node, &mut spec);
+    variables::add(node, context.network, &mut spec);
     add_axon_port(node, &mut spec);
     add_pull_secrets(&context.default_image.pull_secrets, &mut spec);
     let of_network = context.network.spec.sidecar.image_pull_secrets.iter().map(|secret| secret.name.clone());
@@ -185,6 +194,10 @@ fn add_defaults(node: &NodeObject, spec: &mut PodSpec) {
     // Nothing but the sidecar, which has a mount of its own, talks to the API server unless the user asks for it.
     spec.automount_service_account_token.get_or_insert(false);
     spec.enable_service_links.get_or_insert(false);
+    if spec.host_network == Some(true) {
+        // Otherwise the sidecar cannot resolve the names of other validators, or of a chain in the cluster.
+        spec.dns_policy.get_or_insert_with(|| "ClusterFirstWithHostNet".into());
+    }
     let security = spec.security_context.get_or_insert_default();
     security.fs_group.get_or_insert(SIDECAR_ID);
     security.fs_group_change_policy.get_or_insert_with(|| "OnRootMismatch".into());
@@ -217,12 +230,16 @@ fn add_pull_secrets(names: &[String], spec: &mut PodSpec) {
     }
 }
 
+/// The containers and init containers with these names.
+pub(super) fn named<'a>(spec: &'a mut PodSpec, names: &'a [String]) -> impl Iterator<Item = &'a mut Container> {
+    let all = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
+    all.filter(|container| names.contains(&container.name))
+}
+
 /// Gives the socket to the containers that the node names, or else to the first one. Nobody but the sidecar can replace it.
 fn add_socket(node: &NodeObject, spec: &mut PodSpec) {
-    let first = spec.containers.first().map(|container| container.name.clone());
-    let names = node.spec.sidecar.containers.clone().unwrap_or_else(|| first.into_iter().collect());
-    let all = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
-    for container in all.filter(|container| names.contains(&container.name)) {
+    let names = node.spec.programs(spec);
+    for container in named(spec, &names) {
         container.volume_mounts.get_or_insert_default().push(mount(SOCKET_VOLUME, SOCKET_DIR, true));
         let env = container.env.get_or_insert_default();
         if !env.iter().any(|variable| variable.name == SOCKET_ENV) {
@@ -233,21 +250,22 @@ fn add_socket(node: &NodeObject, spec: &mut PodSpec) {
     }
 }
 
-/// With exposure `HostPort` the container that listens on the axon's port, or else the first one, gets the host port. The axon
-/// gate is a port of the sidecar.
+/// With exposure `HostPort` the container that listens on the axon's port, or else the first one, gets the host port. That
+/// also holds for the port of the axon gate: the kubelet maps no ports of init containers, and all containers share one network.
 fn add_axon_port(node: &NodeObject, spec: &mut PodSpec) {
     let axon = &node.spec.axon;
-    if axon.exposure != AxonExposure::HostPort || axon.gate.is_some() {
+    if axon.exposure != AxonExposure::HostPort {
         return;
     }
-    let listens = |container: &Container| container.ports.iter().flatten().any(|port| port.container_port == axon.port);
+    let listens =
+        |container: &Container| container.ports.iter().flatten().any(|port| port.container_port == axon.pod_port());
     let index = spec.containers.iter().position(listens).unwrap_or(0);
     let Some(container) = spec.containers.get_mut(index) else { return };
     let ports = container.ports.get_or_insert_default();
-    match ports.iter_mut().find(|port| port.container_port == axon.port) {
+    match ports.iter_mut().find(|port| port.container_port == axon.pod_port()) {
         Some(port) => port.host_port = Some(axon.port),
         None => ports.push(ContainerPort {
-            container_port: axon.port,
+            container_port: axon.pod_port(),
             host_port: Some(axon.port),
             ..ContainerPort::default()
         }),

@@ -5,13 +5,15 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::owned_meta;
-use super::sidecar::{HTTP_PORT, PEER_PORT};
+use super::ports::SidecarPorts;
 use crate::labels;
 use crate::node::{Kind, NodeObject};
 
 /// The Service of a validator's sidecar: a steady address for the other members of the group. It leads to the pod before the pod
 /// is ready, too, because members of a group that is being founded wait for each other.
-pub(crate) fn sidecar_service(node: &NodeObject) -> Option<Service> {
+///
+/// Its own ports never change, so the addresses of the members do not depend on the `target` ports of the pod.
+pub(crate) fn sidecar_service(node: &NodeObject, target: SidecarPorts) -> Option<Service> {
     (node.key.kind == Kind::Validator).then(|| Service {
         metadata: owned_meta(node, node.key.object_name()),
         spec: Some(ServiceSpec {
@@ -19,8 +21,8 @@ pub(crate) fn sidecar_service(node: &NodeObject) -> Option<Service> {
             selector: Some(labels::selector(&node.key)),
             publish_not_ready_addresses: Some(true),
             ports: Some(vec![
-                port("http", HTTP_PORT.into(), HTTP_PORT.into()),
-                port("peer", PEER_PORT.into(), PEER_PORT.into()),
+                port("http", SidecarPorts::STANDARD.http.into(), target.http.into()),
+                port("peer", SidecarPorts::STANDARD.peer.into(), target.peer.into()),
             ]),
             ..ServiceSpec::default()
         }),
@@ -30,7 +32,7 @@ pub(crate) fn sidecar_service(node: &NodeObject) -> Option<Service> {
 
 /// `host:port` of the peer service behind [`sidecar_service`].
 pub(crate) fn peer_address(key: &crate::node::NodeKey) -> String {
-    format!("{}.{}.svc:{PEER_PORT}", key.object_name(), key.namespace)
+    format!("{}.{}.svc:{}", key.object_name(), key.namespace, SidecarPorts::STANDARD.peer)
 }
 
 const AXON_PREFIX: &str = "axon-";

@@ -53,7 +53,7 @@ fn data(node: &NodeObject, axon: Option<SocketAddr>) -> BTreeMap<String, String>
 
 /// The policy in the words of the sidecar's file. What the spec leaves out has the sidecar's defaults.
 fn policy_file(policy: &SignerPolicy) -> Value {
-    let SignerPolicy { calls, domains, message_bytes_max, rates, weights } = policy;
+    let SignerPolicy { calls, domains, message_bytes_max, message_patterns, other_calls, rates, weights } = policy;
     let call = |call: &SignedCall| match call {
         SignedCall::SetWeights => "set_weights",
         SignedCall::CommitWeights => "commit_weights",
@@ -75,11 +75,14 @@ fn policy_file(policy: &SignerPolicy) -> Value {
             domains.iter().map(domain).collect::<Vec<_>>()
         }),
         "message_bytes_max": message_bytes_max,
+        "message_patterns": message_patterns,
+        "other_calls": other_calls,
         "rates": rates.as_ref().map(|rates| json!({
             "message": rates.message.map(rate),
             "weights": rates.weights.map(rate),
             "axon": rates.axon.map(rate),
             "commitment": rates.commitment.map(rate),
+            "other": rates.other.map(rate),
         })),
         "weights": weights.as_ref().map(|weights| json!({
             "min_count": weights.min_count,
@@ -130,6 +133,17 @@ mod tests {
         let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap();
         assert_eq!(parse(&data[SETTINGS_FILE]), json!({ "accept_foreign_before": 1200, "axon": "203.0.113.7:8091" }));
         assert_eq!(parse(&data[POLICY_FILE]), parse(include_str!("../../../crds/examples/signer-policy.json")));
+    }
+
+    #[test]
+    fn the_rules_for_a_wallet_reach_the_file() {
+        let calls = json!([{ "name": "System.remark" }, { "name": "Contracts.call", "contract": "5Grw" }]);
+        let rates = json!({ "other": { "burst": 1, "everySeconds": 0.5 } });
+        let policy = json!({ "messagePatterns": [], "otherCalls": calls, "rates": rates });
+        assert_eq!(
+            policy_file(&serde_json::from_value(policy).unwrap()),
+            json!({ "message_patterns": [], "other_calls": calls, "rates": { "other": { "burst": 1, "every_s": 0.5 } } })
+        );
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crds::v1alpha1::{AxonExposure, DelegateGrant, HotkeyScheme, Network, RequestScheme};
+use crds::v1alpha1::{DelegateGrant, HotkeyScheme, Network, RequestScheme};
 use k8s_openapi::api::core::v1::{
     Capabilities, ConfigMapProjection, ConfigMapVolumeSource, Container, ContainerPort, DownwardAPIProjection,
     DownwardAPIVolumeFile, EmptyDirVolumeSource, EnvVar, HTTPGetAction, KeyToPath, ObjectFieldSelector,
@@ -15,16 +15,12 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::pod::PodContext;
-use super::{config_map, settings};
+use super::ports::SidecarPorts;
+use super::{config_map, settings, wallet};
 use crate::labels;
 use crate::node::{
     AUTHORITIES_FILE, DELEGATE_FILE, File, HOTKEY_FILE, IDENTITY_FILE, Kind, NodeObject, PASSWORD_FILE, POLICY_FILE,
 };
-
-/// Port of the sidecar's HTTP API.
-pub(crate) const HTTP_PORT: u16 = 9100;
-/// Port on which members of the group talk.
-pub(crate) const PEER_PORT: u16 = 9101;
 
 /// User and group of the sidecar; the group also owns the socket, so that containers with other users may use it.
 pub(crate) const SIDECAR_ID: i64 = 65532;
@@ -239,6 +235,7 @@ fn optional_args(node: &NodeObject, network: &Network) -> Vec<String> {
     };
     args.extend(policy.map(|folder| format!("--signer-policy={folder}/{POLICY_FILE}")));
     args.extend(gate_args(node));
+    args.extend(wallet::sidecar_args(spec));
     let endpoint = spec.sidecar.otlp_endpoint.as_ref().or(of_network.otlp_endpoint.as_ref());
     args.extend(endpoint.map(|endpoint| format!("--otlp-endpoint={endpoint}")));
     let interval = spec.sidecar.probe_interval_seconds.or(of_network.probe_interval_seconds);
@@ -257,16 +254,19 @@ fn gate_args(node: &NodeObject) -> Vec<String> {
     let Some(gate) = &axon.gate else { return Vec::new() };
     let mut args = vec![
         format!("--axon-listen=[::]:{}", gate.port),
-        format!("--axon-upstream=http://127.0.0.1:{}", gate.upstream_port.unwrap_or(axon.port)),
+        format!("--axon-upstream=http://127.0.0.1:{}", axon.program_port()),
     ];
     if let Some(schemes) = &gate.schemes {
         let name = |scheme: &RequestScheme| match scheme {
             RequestScheme::Btauth => "btauth",
             RequestScheme::FiberPlain => "plain",
             RequestScheme::FiberEncrypted => "encrypted",
+            RequestScheme::Dendrite => "dendrite",
+            RequestScheme::Epistula => "epistula",
         };
         args.push(format!("--axon-schemes={}", schemes.iter().map(name).collect::<Vec<_>>().join(",")));
-        let of_fiber = schemes.iter().find(|scheme| **scheme != RequestScheme::Btauth);
+        let of_fiber =
+            schemes.iter().find(|scheme| matches!(scheme, RequestScheme::FiberPlain | RequestScheme::FiberEncrypted));
         args.extend(of_fiber.map(|scheme| format!("--fiber-scheme={}", name(scheme))));
     }
     args
@@ -297,13 +297,15 @@ fn env(node: &NodeObject, network: &Network) -> Vec<EnvVar> {
 }
 
 pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
+    let own_ports = SidecarPorts::of_spec(&node.spec);
+    let probe = |path| probe(path, own_ports.http);
     let mut args = vec![
         "run".to_owned(),
         format!("--kind={}", node.key.kind.word()),
         format!("--config={CONFIG_DIR}/{}", config_map::FILE),
         format!("--socket={SOCKET_DIR}/sidecar.sock"),
-        format!("--listen=[::]:{HTTP_PORT}"),
-        format!("--peer-listen=[::]:{PEER_PORT}"),
+        format!("--listen=[::]:{}", own_ports.http),
+        format!("--peer-listen=[::]:{}", own_ports.peer),
         format!("--data-dir={STATE_DIR}"),
         format!("--lease={}/{}", node.key.namespace, context.lease),
     ];
@@ -322,12 +324,11 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
     }));
     mounts.extend(snapshot_claim(node, context.network).map(|_| mount(SNAPSHOTS_VOLUME, SNAPSHOTS_DIR, false)));
     mounts.extend(store_tls_secret(node, context.network).map(|_| mount(STORE_TLS_VOLUME, STORE_TLS_DIR, true)));
-    let mut ports = vec![container_port("mycelium-http", HTTP_PORT), container_port("mycelium-peer", PEER_PORT)];
-    let axon = &node.spec.axon;
-    ports.extend(axon.gate.as_ref().map(|gate| ContainerPort {
+    mounts.extend(wallet::sidecar_mounts(&node.spec));
+    let mut ports = own_ports.container_ports();
+    ports.extend(node.spec.axon.gate.as_ref().map(|gate| ContainerPort {
         name: Some("mycelium-axon".into()),
         container_port: gate.port,
-        host_port: (axon.exposure == AxonExposure::HostPort).then_some(axon.port),
         ..ContainerPort::default()
     }));
     let of_network = &context.network.spec.sidecar;
@@ -407,15 +408,11 @@ pub(crate) fn mount(volume: &str, path: &str, read_only: bool) -> VolumeMount {
     }
 }
 
-fn container_port(name: &str, port: u16) -> ContainerPort {
-    ContainerPort { name: Some(name.into()), container_port: port.into(), ..ContainerPort::default() }
-}
-
-fn probe(path: &str) -> Probe {
+fn probe(path: &str, port: u16) -> Probe {
     Probe {
         http_get: Some(HTTPGetAction {
             path: Some(path.into()),
-            port: IntOrString::Int(HTTP_PORT.into()),
+            port: IntOrString::Int(port.into()),
             ..HTTPGetAction::default()
         }),
         ..Probe::default()

@@ -1,0 +1,16 @@
+# The unmodified image of a subnet. Its program finds a wallet without a key, and keeps its scores on a volume.
+apiVersion: mycelium.network/v1alpha1
+kind: Validator
+metadata:
+  name: val-4
+spec:
+  hotkeySecretRef:
+    name: val-4-hotkey
+  wallet: {}
+  state: {}
+  template:
+    spec:
+      containers:
+        - name: validator
+          image: registry.example.com/my-subnet/validator:1.4.2
+          args: [--netuid, "$(NETUID)"]

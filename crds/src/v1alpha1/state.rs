@@ -1,0 +1,39 @@
+//! The volume for the files of a node's program.
+
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::KubeSchema;
+use serde::{Deserialize, Serialize};
+
+/// A persistent volume for the files of your program, such as its scores. `storage.retention` also applies to this volume.
+///
+/// Example: `{path: /app/data, size: 10Gi}`
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)")
+    .message("state.storageClassName cannot be changed: remove state, delete its PersistentVolumeClaim, and add state again"))]
+#[x_kube(validation = Rule::new("!isQuantity(string(oldSelf.size)) || (isQuantity(string(self.size)) && quantity(string(self.size)).compareTo(quantity(string(oldSelf.size))) >= 0)")
+    .message("state.size cannot be reduced: enter the old size or a larger one, such as 10Gi"))]
+#[serde(rename_all = "camelCase")]
+pub struct StateSpec {
+    /// Directory of the volume in your container. Starts with `/` or `~/`. `~` is the variable `HOME` of the container in
+    /// `template`, or `/root`. Default: `~/.bittensor/miners`, where programs from the subnet template keep their scores.
+    #[serde(default = "StateSpec::default_path")]
+    #[schemars(length(min = 1, max = 512))]
+    pub path: String,
+    /// Size of the volume. The volume can only grow, and only if the storage class supports expansion. Default: `1Gi`.
+    #[schemars(extend("nullable" = false))]
+    #[serde(default = "StateSpec::default_size")]
+    pub size: Quantity,
+    /// Storage class of the volume. Cannot be changed. Default: `storage.storageClassName`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage_class_name: Option<String>,
+}
+
+impl StateSpec {
+    fn default_path() -> String {
+        "~/.bittensor/miners".into()
+    }
+
+    fn default_size() -> Quantity {
+        Quantity("1Gi".into())
+    }
+}

@@ -1,0 +1,239 @@
+//! Where the program's containers find their wallet, the hook and their state.
+//!
+//! The operator cannot see the user or the home directory of an image. So the pod has a home directory that every user can write,
+//! and its `.bittensor` is also mounted in the likely home directory. The hook leads other users there.
+//!
+//! The container runtime creates the directories above a mount, and only root can write them. So each directory that must be
+//! writable is an emptyDir of its own.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::api::core::v1::{
+    Container, EmptyDirVolumeSource, EnvVar, PersistentVolumeClaimVolumeSource, PodSpec, Volume, VolumeMount,
+};
+use serde_json::json;
+
+use super::claim;
+use super::pod::{hash, named};
+use super::sidecar::{SOCKET_DIR, SOCKET_VOLUME, mount};
+use super::wallet::{self, HOOK_DIR, HOOK_VOLUME, WALLET_VOLUME, has_hook};
+use crate::node::{NodeObject, NodeSpec};
+
+/// A directory that can serve as the home directory of any user.
+pub(super) const HOME_DIR: &str = "/var/run/mycelium-home";
+/// Directories in a home directory.
+const BITTENSOR: &str = ".bittensor";
+pub(super) const WALLETS: &str = ".bittensor/wallets";
+
+/// The emptyDir of the home directory, and the prefix of those in it.
+const HOME_VOLUME: &str = "mycelium-home";
+const DATA_VOLUME: &str = "mycelium-data";
+
+/// Prefixes of Python in its official images, in Linux distributions, and in the images of conda and `PyTorch`.
+const PYTHON_PREFIXES: [&str; 3] = ["/usr/local", "/usr", "/opt/conda"];
+/// Minor versions of Python 3 that the hook supports.
+const PYTHON_VERSIONS: std::ops::RangeInclusive<u8> = 9..=14;
+
+/// A mount, and the field that asks for it.
+#[derive(Clone)]
+struct Mount {
+    path: PathBuf,
+    volume: String,
+    field: &'static str,
+}
+
+impl Mount {
+    fn new(path: impl Into<PathBuf>, volume: &str, field: &'static str) -> Self {
+        Self { path: path.into(), volume: volume.into(), field }
+    }
+
+    fn is_read_only(&self) -> bool {
+        [WALLET_VOLUME, HOOK_VOLUME, SOCKET_VOLUME].contains(&self.volume.as_str())
+    }
+}
+
+/// Adds the volumes and mounts to a pod whose spec has no [`problem`].
+pub(super) fn add(node: &NodeObject, spec: &mut PodSpec) {
+    let mut volumes: BTreeMap<_, _> = wallet::volumes(&node.spec).map(|volume| (volume.name.clone(), volume)).collect();
+    let user = spec.security_context.as_ref().map(|security| (security.run_as_user, security.run_as_non_root));
+    let names = node.spec.programs(spec);
+    for container in named(spec, &names) {
+        for wanted in mounts(&node.spec, container) {
+            let added = mount(&wanted.volume, &wanted.path.to_string_lossy(), wanted.is_read_only());
+            container.volume_mounts.get_or_insert_default().push(added);
+            volumes.entry(wanted.volume).or_insert_with_key(|name| volume(node, name));
+        }
+        // Without the hook, nothing leads another user than root to the files.
+        let has_home = container.volume_mounts.iter().flatten().any(|mount| mount.name == HOME_VOLUME);
+        if has_home && !has_hook(&node.spec) && home_variable(container).is_none() && is_not_root(container, user) {
+            let home = EnvVar { name: "HOME".into(), value: Some(HOME_DIR.into()), value_from: None };
+            container.env.get_or_insert_default().insert(0, home);
+        }
+    }
+    spec.volumes.get_or_insert_default().extend(volumes.into_values());
+}
+
+fn volume(node: &NodeObject, name: &str) -> Volume {
+    if name != DATA_VOLUME {
+        return wallet::empty_dir(name, EmptyDirVolumeSource::default());
+    }
+    let claim = PersistentVolumeClaimVolumeSource { claim_name: claim::program_name(&node.key), read_only: None };
+    Volume { name: name.into(), persistent_volume_claim: Some(claim), ..Volume::default() }
+}
+
+/// `of_pod` has `runAsUser` and `runAsNonRoot` of the pod.
+fn is_not_root(container: &Container, of_pod: Option<(Option<i64>, Option<bool>)>) -> bool {
+    let (user, non_root) = of_pod.unwrap_or_default();
+    let own = container.security_context.as_ref();
+    match own.and_then(|own| own.run_as_user).or(user) {
+        Some(user) => user != 0,
+        None => own.and_then(|own| own.run_as_non_root).or(non_root) == Some(true),
+    }
+}
+
+fn home_variable(container: &Container) -> Option<&EnvVar> {
+    container.env.iter().flatten().rfind(|variable| variable.name == "HOME")
+}
+
+/// The home directory of a container, as far as the template tells.
+fn home(container: &Container) -> &Path {
+    let value = home_variable(container).and_then(|variable| variable.value.as_deref());
+    // The kubelet expands `$(NAME)` in variables, but not in the paths of mounts.
+    Path::new(value.filter(|path| path.starts_with('/') && !path.contains('$') && is_plain(path)).unwrap_or("/root"))
+}
+
+/// The mounts of one container. Each parent comes before its children.
+fn mounts(spec: &NodeSpec, container: &Container) -> Vec<Mount> {
+    let home = home(container);
+    let mut asked = Vec::new();
+    if let Some(wallet) = &spec.wallet {
+        asked.push(Mount::new(Path::new("~").join(WALLETS).join(&wallet.name), WALLET_VOLUME, "wallet"));
+        asked.push(Mount::new(Path::new(&wallet.path).join(&wallet.name), WALLET_VOLUME, "wallet.path"));
+    }
+    asked.extend(spec.state.iter().map(|state| Mount::new(&state.path, DATA_VOLUME, "state.path")));
+
+    let (mut all, mut in_home) = (Vec::new(), Vec::new());
+    for mount in asked {
+        let relative =
+            [Path::new("~"), Path::new(HOME_DIR)].into_iter().find_map(|home| mount.path.strip_prefix(home).ok());
+        match relative.or_else(|| mount.path.strip_prefix(home).ok().filter(|path| path.starts_with(BITTENSOR))) {
+            Some(path) => in_home.push(Mount { path: path.into(), ..mount.clone() }),
+            None => all.push(mount),
+        }
+    }
+    for mount in &in_home {
+        let above = mount.path.ancestors().skip(1).filter(|path| !in_home.iter().any(|other| other.path == *path));
+        let above = above.map(|path| Mount::new(path, &home_volume(path), mount.field));
+        for part in above.chain([mount.clone()]) {
+            // An emptyDir outside of `.bittensor` would hide files of the image.
+            if part.path.starts_with(BITTENSOR) || !part.volume.starts_with(HOME_VOLUME) {
+                all.push(Mount { path: home.join(&part.path), ..part.clone() });
+            }
+            all.push(Mount { path: Path::new(HOME_DIR).join(&part.path), ..part });
+        }
+    }
+    all.extend(hook_mounts(spec));
+
+    // Without repeated and final slashes.
+    for mount in &mut all {
+        mount.path = mount.path.components().collect();
+    }
+    all.sort_by(|a, b| (&a.path, &a.volume).cmp(&(&b.path, &b.volume)));
+    all.dedup_by(|a, b| a.path == b.path && a.volume == b.volume);
+    all
+}
+
+/// Name of the emptyDir for a directory in the home directory.
+fn home_volume(path: &Path) -> String {
+    if path.as_os_str().is_empty() {
+        return HOME_VOLUME.into();
+    }
+    format!("{HOME_VOLUME}-{}", hash(json!(path.components().collect::<PathBuf>())))
+}
+
+/// `PREFIX/lib/python3X.zip` is always in Python's search path, also in a virtual environment, and normally does not exist.
+fn hook_mounts(spec: &NodeSpec) -> Vec<Mount> {
+    let Some(wallet) = spec.wallet.as_ref().filter(|_| has_hook(spec)) else { return Vec::new() };
+    let own = wallet.python_prefixes.iter().map(|prefix| (prefix.as_str(), "wallet.pythonPrefixes"));
+    let prefixes = PYTHON_PREFIXES.map(|prefix| (prefix, "wallet")).into_iter().chain(own);
+    let in_python = prefixes.flat_map(|(prefix, field)| {
+        PYTHON_VERSIONS.map(move |minor| Mount::new(format!("{prefix}/lib/python3{minor}.zip"), HOOK_VOLUME, field))
+    });
+    in_python.chain([Mount::new(HOOK_DIR, HOOK_VOLUME, "wallet")]).collect()
+}
+
+/// The first path of `wallet` and `state` that is invalid, or collides with another mount.
+pub(crate) fn problem(spec: &NodeSpec, template: &PodSpec) -> Option<String> {
+    let names = spec.programs(template);
+    let containers = template.containers.iter().chain(template.init_containers.iter().flatten());
+    let mut programs = containers.filter(|container| names.contains(&container.name));
+    path_problem(spec).or_else(|| programs.find_map(|container| collision(spec, template, container)))
+}
+
+fn is_plain(path: &str) -> bool {
+    !path.contains(|sign: char| sign == ':' || sign.is_control())
+        && !path.split('/').any(|part| part == "." || part == "..")
+}
+
+fn path_problem(spec: &NodeSpec) -> Option<String> {
+    let mut paths = Vec::new();
+    if let Some(wallet) = &spec.wallet {
+        paths.push(("wallet.path", &wallet.path, true));
+        paths.extend(wallet.python_prefixes.iter().map(|prefix| ("wallet.pythonPrefixes", prefix, false)));
+    }
+    paths.extend(spec.state.iter().map(|state| ("state.path", &state.path, true)));
+    paths.into_iter().find_map(|(field, path, allows_home)| {
+        let below = path.strip_prefix('/').or_else(|| path.strip_prefix("~/").filter(|_| allows_home));
+        let is_valid = below.is_some_and(|below| !below.trim_matches('/').is_empty()) && is_plain(path) && !path.contains('$');
+        let start = if allows_home { "`/` or `~/`" } else { "`/`" };
+        (!is_valid).then(|| {
+            format!("{field}: `{path}` cannot be mounted: enter a directory below {start}, without variables, colons, `.` and `..`")
+        })
+    })
+}
+
+fn collision(spec: &NodeSpec, template: &PodSpec, container: &Container) -> Option<String> {
+    let ours = mounts(spec, container);
+    let socket = Mount::new(SOCKET_DIR, SOCKET_VOLUME, "the socket");
+    for (index, mount) in ours.iter().enumerate() {
+        let (field, path) = (mount.field, mount.path.display());
+        let mut others = ours[..index].iter().chain([&socket]);
+        if let Some(other) = others.find(|other| collides(mount, &other.path, other.is_read_only())) {
+            let other_path = other.path.display();
+            return Some(format!(
+                "{field}: `{path}` collides with `{other_path}`, which is mounted for {}: enter a path outside of it",
+                other.field
+            ));
+        }
+        let mut of_template = container.volume_mounts.iter().flatten();
+        let collides =
+            |other: &&VolumeMount| collides(mount, Path::new(&other.mount_path), is_read_only(other, template));
+        if let Some(VolumeMount { name, mount_path, .. }) = of_template.find(collides) {
+            return Some(format!(
+                "{field}: `{path}` collides with the volume `{name}` at `{mount_path}` in the container `{}`: \
+                 remove that volume mount, or give it another mountPath",
+                container.name
+            ));
+        }
+    }
+    None
+}
+
+/// Whether two mounts have the same path, or one is inside a read-only one, where its mount point cannot be created.
+fn collides(mount: &Mount, other: &Path, other_is_read_only: bool) -> bool {
+    // In most images, `/var/run` is a link to `/run`.
+    let resolve =
+        |path: &Path| path.strip_prefix("/var/run").map_or(path.to_owned(), |rest| Path::new("/run").join(rest));
+    let (path, other) = (resolve(&mount.path), resolve(other));
+    path == other
+        || (other_is_read_only && path.starts_with(&other))
+        || (mount.is_read_only() && other.starts_with(&path))
+}
+
+fn is_read_only(mount: &VolumeMount, template: &PodSpec) -> bool {
+    let volume = template.volumes.iter().flatten().find(|volume| volume.name == mount.name);
+    mount.read_only == Some(true)
+        || volume
+            .is_some_and(|volume| volume.secret.is_some() || volume.config_map.is_some() || volume.projected.is_some())
+}

@@ -1,0 +1,56 @@
+//! The ports of the sidecar in the pod of a node.
+
+use k8s_openapi::api::core::v1::{ContainerPort, Pod};
+
+use crate::labels;
+use crate::node::NodeSpec;
+
+/// Names of the ports, by which Prometheus and network policies find them.
+const HTTP_NAME: &str = "mycelium-http";
+const PEER_NAME: &str = "mycelium-peer";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SidecarPorts {
+    /// Port of the HTTP API.
+    pub(crate) http: u16,
+    /// Port on which members of the group talk.
+    pub(crate) peer: u16,
+}
+
+impl SidecarPorts {
+    /// Ports of every validator's Service, and the default of pods without a wallet.
+    pub(crate) const STANDARD: Self = Self { http: 9100, peer: 9101 };
+    /// Programs of subnets use 9100 themselves, and their users cannot change that. These ports are below the node ports of
+    /// Kubernetes and the ephemeral ports of Linux, so they are also free with `hostNetwork`.
+    const WITH_WALLET: Self = Self { http: 28471, peer: 28472 };
+
+    pub(crate) fn of_spec(spec: &NodeSpec) -> Self {
+        let default = if spec.wallet.is_some() { Self::WITH_WALLET } else { Self::STANDARD };
+        Self {
+            http: spec.sidecar.http_port.unwrap_or(default.http),
+            peer: spec.sidecar.peer_port.unwrap_or(default.peer),
+        }
+    }
+
+    pub(crate) fn of_pod(pod: &Pod) -> Self {
+        let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+        let sidecar = containers.find(|container| container.name == labels::SIDECAR);
+        let port = |name: &str| {
+            let port = sidecar?.ports.iter().flatten().find(|port| port.name.as_deref() == Some(name))?;
+            u16::try_from(port.container_port).ok()
+        };
+        Self {
+            http: port(HTTP_NAME).unwrap_or(Self::STANDARD.http),
+            peer: port(PEER_NAME).unwrap_or(Self::STANDARD.peer),
+        }
+    }
+
+    pub(super) fn container_ports(self) -> Vec<ContainerPort> {
+        let port = |name: &str, port: u16| ContainerPort {
+            name: Some(name.into()),
+            container_port: port.into(),
+            ..ContainerPort::default()
+        };
+        vec![port(HTTP_NAME, self.http), port(PEER_NAME, self.peer)]
+    }
+}

@@ -1,0 +1,96 @@
+//! The environment variables that point the Bittensor SDK and Fiber to the wallet, the chain and the subnet.
+//!
+//! They come from the first entries of `envFrom`. So the template's `env` and `envFrom` both win, and the endpoint, which
+//! can contain an API key, is not in the pod.
+
+use std::collections::BTreeMap;
+
+use crds::v1alpha1::{Network, WalletSpec};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, ConfigMapEnvSource, EnvFromSource, EnvVar, EnvVarSource, ObjectFieldSelector, PodSpec,
+};
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use super::mounts::{HOME_DIR, WALLETS};
+use super::owned_meta;
+use super::pod::{hash, named};
+use super::wallet::{HOOK_DIR, has_hook};
+use crate::node::NodeObject;
+
+/// The hook gives this address to the SDK, which would ask services on the internet for it.
+const EXTERNAL_IP: &str = "MYCELIUM_EXTERNAL_IP";
+
+/// Variables with the endpoint: two of bittensor 10, two of bittensor 9 and 11, and two of Fiber. A network can be a URL.
+const ENDPOINT: [&str; 6] = [
+    "BT_SUBTENSOR_NETWORK",
+    "BT_SUBTENSOR_CHAIN_ENDPOINT",
+    "BT_NETWORK",
+    "BT_CHAIN_ENDPOINT",
+    "SUBTENSOR_NETWORK",
+    "SUBTENSOR_ADDRESS",
+];
+
+/// The sources of a node's variables; none without a wallet.
+pub(crate) fn config_maps(node: &NodeObject, network: &Network) -> Vec<ConfigMap> {
+    let Some(wallet) = &node.spec.wallet else { return Vec::new() };
+    let config_map = |suffix: &str, data| ConfigMap {
+        metadata: owned_meta(node, format!("{}-{suffix}", node.key.object_name())),
+        data: Some(data),
+        ..ConfigMap::default()
+    };
+    // These variables must fit the mounts of their pod, also after a rollback. So other values get another ConfigMap.
+    let of_wallet = of_wallet(node, wallet);
+    vec![config_map("chain", of_chain(network)), config_map(&format!("wallet-{}", hash(json!(of_wallet))), of_wallet)]
+}
+
+fn of_chain(network: &Network) -> BTreeMap<String, String> {
+    let endpoint = network.spec.chain.endpoints.iter().take(1);
+    let endpoint = endpoint.flat_map(|url| ENDPOINT.map(|name| (name.to_owned(), url.clone())));
+    endpoint.chain([("NETUID".to_owned(), network.spec.netuid.to_string())]).collect()
+}
+
+fn of_wallet(node: &NodeObject, wallet: &WalletSpec) -> BTreeMap<String, String> {
+    let mut variables = vec![
+        ("BT_WALLET_PATH", format!("{HOME_DIR}/{WALLETS}")),
+        ("BT_WALLET_NAME", wallet.name.clone()),
+        ("BT_WALLET_HOTKEY", wallet.hotkey.clone()),
+        ("BT_AXON_PORT", node.spec.axon.program_port().to_string()),
+        // Otherwise bittensor 10.4 and 10.5 ignore the flags of the program.
+        ("BT_NO_PARSE_CLI_ARGS", "false".into()),
+        // The command line of bittensor 11.
+        ("BT_WALLET", wallet.name.clone()),
+        // Fiber.
+        ("WALLET_NAME", wallet.name.clone()),
+        ("HOTKEY_NAME", wallet.hotkey.clone()),
+        ("MYCELIUM_HOME_DIR", HOME_DIR.into()),
+    ];
+    if has_hook(&node.spec) {
+        // The interpreters that `uv run` installs have prefixes that are not known in advance.
+        variables.push(("UV_ENV_FILE", format!("{HOOK_DIR}/uv.env")));
+    }
+    variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// Gives the variables to the program's containers.
+pub(super) fn add(node: &NodeObject, network: &Network, spec: &mut PodSpec) {
+    if node.spec.wallet.is_none() {
+        return;
+    }
+    let source = |config_map: &ConfigMap| EnvFromSource {
+        config_map_ref: Some(ConfigMapEnvSource { name: config_map.name_any(), optional: None }),
+        ..EnvFromSource::default()
+    };
+    let config_maps = config_maps(node, network);
+    let names = node.spec.programs(spec);
+    for container in named(spec, &names) {
+        container.env_from.get_or_insert_default().splice(0..0, config_maps.iter().map(source));
+        let env = container.env.get_or_insert_default();
+        if network.spec.allow_private_addresses && !env.iter().any(|variable| variable.name == EXTERNAL_IP) {
+            let field_ref = Some(ObjectFieldSelector { field_path: "status.podIP".into(), api_version: None });
+            let value_from = Some(EnvVarSource { field_ref, ..EnvVarSource::default() });
+            // The first one, so that the template's variables can refer to it.
+            env.insert(0, EnvVar { name: EXTERNAL_IP.into(), value: None, value_from });
+        }
+    }
+}
