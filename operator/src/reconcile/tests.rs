@@ -290,7 +290,10 @@ async fn a_webhook_that_is_down_reaches_the_status_and_an_event() {
     let world = World::new().with_secret();
     world.server.put(VALIDATOR, written(|_| {}));
     world.server.refuse(PODS, 500, "Internal error occurred: failed calling webhook \"pods.example\": no endpoints");
-    world.settle().await;
+    // Each reconcile tries to create the pod again.
+    for _ in 0..3 {
+        world.look(&world.stored()).await;
+    }
     assert_eq!(world.condition("Ready"), ("False".into(), "RejectedByApiServer".into()));
     assert!(json!(world.server.all("/events/")).to_string().contains("failed calling webhook"));
 
