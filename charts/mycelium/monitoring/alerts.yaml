@@ -25,6 +25,25 @@ groups:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} does not sign"
           description: "For 10 minutes, no sidecar has held the signing lease of the hotkey. The node cannot set weights or publish its axon."
           runbook_url: docs/runbooks/MyceliumNotSigning.md
+      - alert: MyceliumWalletHookMissing
+        expr: >-
+          max by (cluster, network, kind, namespace, name) (mycelium_node_wallet_hook_missing) == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The program of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} runs without the hook"
+          description: "The wallet has no key, so the program cannot sign. The condition WalletHook has the fix."
+          runbook_url: docs/runbooks/MyceliumWalletHookMissing.md
+      - alert: MyceliumSignatureRefused
+        expr: >-
+          max by (cluster, network, kind, namespace, name) (mycelium_node_wallet_refused) == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "A signature for the program of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} was refused"
+          description: "The program may continue with wrong results. The condition WalletRequests has the reason."
+          runbook_url: docs/runbooks/MyceliumSignatureRefused.md
       - alert: MyceliumPermitLost
         expr: >-
           max by (cluster, network, kind, namespace, name) (mycelium_node_validator_permit) == 0

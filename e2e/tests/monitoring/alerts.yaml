@@ -19,6 +19,8 @@ tests:
       - { series: 'mycelium_node_axon_reachable{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 1x60 }
       - { series: 'mycelium_node_reveal_overdue{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 0x60 }
       - { series: 'mycelium_node_fee_unpaid{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 0x60 }
+      - { series: 'mycelium_node_wallet_hook_missing{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 0x60 }
+      - { series: 'mycelium_node_wallet_refused{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 0x60 }
       - { series: 'mycelium_sidecar_snapshot_failed{namespace="a", pod="validator-v"}', values: 0x60 }
     promql_expr_test:
       - { expr: 'ALERTS', eval_time: 60m, exp_samples: [] }
@@ -65,6 +67,22 @@ tests:
         eval_time: 60m
         exp_samples:
           - { labels: '{alertname="MyceliumSnapshotFailed"}', value: 1 }
+
+  - name: A refusal fires at once, and a missing hook after five minutes
+    interval: 1m
+    input_series:
+      - { series: 'mycelium_node_wallet_hook_missing{network="default", kind="validator", namespace="a", name="v"}', values: 1x10 }
+      - { series: 'mycelium_node_wallet_refused{network="default", kind="validator", namespace="a", name="v"}', values: 1x10 }
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 0m
+        exp_samples:
+          - { labels: '{alertname="MyceliumSignatureRefused"}', value: 1 }
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="MyceliumSignatureRefused"}', value: 1 }
+          - { labels: '{alertname="MyceliumWalletHookMissing"}', value: 1 }
 
   - name: A store is almost full, and the volume of another one
     interval: 1m
