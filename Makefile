@@ -141,6 +141,13 @@ PYTHONS := $(addprefix python/,3.10 3.11 3.12 3.13 3.14) python-freethreading/3.
 python-versions: wheel free-threaded-wheel $(PYTHONS:%=$(TOOLS)/%/bin/python) ## Run the tests of the Python package on Python 3.10 to 3.14 (PYTHONS=python/3.10, QUICK=1)
 	@QUICK=$(QUICK) .ci/test pythons $(PYTHONS:%=$(TOOLS)/%/bin/python)
 
+UV := $(TOOLS)/uv/0.12.21/bin/uv
+PM2 := $(MYCELIUM_HOME)/pm2/node_modules/.bin/pm2
+
+.PHONY: subnets
+subnets: build $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS)/python/3.14/bin/python ## Run programs without a key: all library versions, Python 3.9 and 3.14, uv and pm2 (ONLY=part of a name)
+	@cd e2e/subnet && UV=$(UV) PM2=$(PM2) $(VENV)/bin/python -m pytest -q -n 2 -k '$(ONLY)'
+
 .PHONY: judge
 judge: build ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|update, BEFORE=older sidecar for update)
 	@MYCELIUM_SIDECAR_BEFORE=$(BEFORE) e2e/judges/run.py $(if $(ONLY),--only $(ONLY))
@@ -174,6 +181,11 @@ check: $(DENY) $(HELM) $(VENV)/.test ## Run the checks that take seconds: format
 	@cd e2e/judges && $(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check . && $(VENV)/bin/mypy --strict run.py
 	@cd e2e/conformance && $(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check . && \
 	  $(VENV)/bin/mypy --strict --ignore-missing-imports run.py clients/operations.py
+	@cd sidecar/hook && $(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check . && $(VENV)/bin/mypy --strict src
+	@cd e2e/subnet && $(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check . && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
+	@cd e2e/benches/sidecar && $(VENV)/bin/ruff check --quiet --config ../../subnet/ruff.toml hook.py && \
+	  $(VENV)/bin/ruff format --quiet --check --config ../../subnet/ruff.toml hook.py && \
+	  MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict hook.py
 	@.ci/words
 
 .PHONY: lint
@@ -199,6 +211,11 @@ advisories: $(DENY) ## Report dependencies with known vulnerabilities (needs the
 
 $(VENV)/.test: python/requirements-test.txt .ci/requirements.txt $(VENV)/.build
 	@$(VENV)/bin/pip install --quiet -r $< -r .ci/requirements.txt
+	@touch $@
+
+$(PM2): e2e/subnet/tests/pm2/package-lock.json
+	@mkdir -p $(MYCELIUM_HOME)/pm2 && cp -r $(<D)/. $(MYCELIUM_HOME)/pm2
+	@npm ci --prefix $(MYCELIUM_HOME)/pm2 --ignore-scripts --no-update-notifier --loglevel error
 	@touch $@
 
 $(TOOLS)/%: | $(VENV)/.build

@@ -12,6 +12,7 @@ packages in one file for all Python versions.
     run.py --table            prints the table of the last report, as Markdown
     run.py --readme           writes this table into e2e/devchain/README.md
     run.py --python STEM      prints the Python of the environment `requirements-STEM.txt`, and creates it if needed
+    run.py --python STEM --interpreter PATH    the same with another version of Python
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -174,9 +175,10 @@ def main() -> int:
     parser.add_argument("--table", action="store_true", help="print the table of the last report as Markdown")
     parser.add_argument("--readme", action="store_true", help="write the table of the last report to the README")
     parser.add_argument("--python", metavar="STEM", help="print the path of an environment's Python")
+    parser.add_argument("--interpreter", metavar="PATH", help="Python from which --python creates the environment")
     args = parser.parse_args()
     if args.python:
-        return print_python(args.python)
+        return print_python(args.python, args.interpreter)
     if args.table or args.readme:
         if not REPORT.exists():
             print(f"no report at `{REPORT}`: run `make conformance`")
@@ -214,12 +216,12 @@ def main() -> int:
     return 1 if counts["failed"] else 0
 
 
-def print_python(stem: str) -> int:
+def print_python(stem: str, base: str | None) -> int:
     """Prints the Python of an environment, for benchmarks with the same packages."""
     if not requirements(stem).exists():
         print(f"unknown environment `{stem}`", file=sys.stderr)
         return 1
-    print(python_environment(stem) / "bin" / "python")
+    print(python_environment(stem, base) / "bin" / "python")
     return 0
 
 
@@ -242,9 +244,10 @@ def requirements(stem: str) -> Path:
     return HERE / "environments" / f"requirements-{stem}.txt"
 
 
-def python_environment(stem: str) -> Path:
-    """Returns the directory of a virtual environment, and creates it if needed."""
-    return made(stem, [requirements(stem)], f"{interpreter()} {platform.machine()}", make_venv)
+def python_environment(stem: str, base: str | None = None) -> Path:
+    """Returns the directory of a virtual environment, and creates it if needed. `base` is its interpreter."""
+    base = base or interpreter()
+    return made(stem, [requirements(stem)], f"{base} {platform.machine()}", partial(make_venv, base=base))
 
 
 @cache
@@ -279,9 +282,9 @@ def made(name: str, sources: list[Path], tool: str, make: Maker) -> Path:
     return folder
 
 
-def make_venv(folder: Path, sources: list[Path]) -> None:
+def make_venv(folder: Path, sources: list[Path], base: str | None = None) -> None:
     """Creates a virtual environment with exactly the pinned packages."""
-    command([interpreter(), "-m", "venv", str(folder)], "make a virtual environment")
+    command([base or interpreter(), "-m", "venv", str(folder)], "make a virtual environment")
     pip = [str(folder / "bin" / "python"), "-m", "pip", "--disable-pip-version-check", "--quiet"]
     # Installs only pinned packages. `pip check` then reports missing ones.
     command([*pip, "install", "--no-deps", "-r", str(sources[0])], f"install {sources[0].name}")

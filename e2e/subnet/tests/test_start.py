@@ -1,0 +1,112 @@
+"""The hook gets into a process, however that is started, and changes little else."""
+
+import json
+import os
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from world import ROOT, TESTS, Node, World, output, python, until
+
+long = pytest.mark.long
+HOOK = ROOT / "sidecar/hook"
+SIGN = TESTS / "programs/sign.py"
+
+
+def test_sidecar_contains_every_file_of_the_hook() -> None:
+    listed = re.findall(r'\("([^"]+)", include_str!\("src/\1"\)\)', (HOOK / "files.rs").read_text())
+    assert sorted(listed) == sorted(str(path.relative_to(HOOK / "src")) for path in (HOOK / "src").rglob("*.py"))
+
+
+def with_hook(code: str, *path: Path, **variables: str) -> str:
+    """Run code with the source of the hook, which needs no wallet until a library is imported."""
+    variables["PYTHONPATH"] = os.pathsep.join(map(str, (HOOK / "src", *path)))
+    return output(python("bittensor-10"), "-B", "-c", code, env=variables)
+
+
+def test_process_without_a_library_loads_only_the_finder() -> None:
+    code = "import sys; print(*sys.modules)"
+    added = set(with_hook(code).split()) - set(output(python("bittensor-10"), "-c", code, env={}).split())
+    assert {name for name in added if "mycelium" in name} == {"mycelium_hook"}
+    assert not added & {"json", "re", "socket", "threading", "typing"}
+
+
+def test_hidden_sitecustomize_runs_once(tmp_path: Path) -> None:
+    second_copy = shutil.copytree(HOOK / "src", tmp_path / "copy")
+    (tmp_path / "sitecustomize.py").write_text("print('hidden')")
+    assert with_hook("import sitecustomize", second_copy, tmp_path) == "hidden"
+
+
+@pytest.mark.parametrize("home", ["empty", "mounted", "taken", "missing"])
+def test_home_has_the_directory_of_the_pod(tmp_path: Path, home: str) -> None:
+    own, pods = tmp_path / "own", tmp_path / "pod"
+    (pods / ".bittensor").mkdir(parents=True)
+    if home != "missing":
+        own.mkdir()
+    if home == "mounted":
+        (own / ".bittensor").symlink_to(pods / ".bittensor")
+    if home == "taken":
+        (own / ".bittensor").mkdir()
+
+    code = "import os, site; print(os.environ['HOME'], os.environ.get('PYTHONUSERBASE', site.USER_BASE))"
+    found, packages = map(Path, with_hook(code, HOME=str(own), MYCELIUM_HOME_DIR=str(pods)).split())
+    assert found == (own if home in ("empty", "mounted") else pods)
+    assert (found / ".bittensor").samefile(pods / ".bittensor")
+    assert packages == own / ".local"
+
+
+@pytest.mark.parametrize(
+    "environment",
+    ["bittensor-10", pytest.param("bittensor-9@3.9", marks=long), pytest.param("bittensor-10@3.14", marks=long)],
+)
+def test_zip_directory_needs_no_variable(world: World, validator: Node, tmp_path: Path, environment: str) -> None:
+    # A copy of the interpreter has a prefix in which the test can create what a pod mounts.
+    code = "import sys; print(sys.base_prefix, '%d.%d' % sys.version_info[:2])"
+    base, version = output(python(environment), "-c", code).split()
+    prefix, venv = tmp_path / "prefix", tmp_path / "venv"
+    for directory in (prefix / "bin", prefix / "lib", venv / "bin"):
+        directory.mkdir(parents=True)
+    shutil.copy(python(environment), prefix / "bin/python")
+    for entry in Path(base, "lib").iterdir():
+        (prefix / "lib" / entry.name).symlink_to(entry)
+    (prefix / f"lib/python{version.replace('.', '')}.zip").symlink_to(validator.hook)
+    (venv / "pyvenv.cfg").write_text(f"home = {prefix / 'bin'}\n")
+    (venv / "bin/python").symlink_to(prefix / "bin/python")
+    (venv / "lib").symlink_to(python(environment).parent.parent / "lib")
+
+    program = world.start("sign", [venv / "bin/python", "-I", SIGN, validator.wallets, "default", "default"], {})
+    assert program.event("signed")["by"] == world.validator.address
+
+
+@long
+def test_uv_run_keeps_the_hook(world: World, validator: Node) -> None:
+    uv = [os.environ["UV"], "run", "--offline", "--no-project", "--python", python("bittensor-10"), SIGN]
+    assert validator.run(*uv).event("signed")["by"] == world.validator.address
+
+    # In a pod, only this variable brings the hook to an interpreter that uv has installed.
+    variables = validator.environment() | {"UV_ENV_FILE": str(validator.hook / "uv.env")}
+    program = world.start("uv", [*uv, validator.wallets, "default", "default"], variables)
+    assert program.event("signed")["by"] == world.validator.address
+
+
+@long
+@pytest.mark.parametrize("order", ["pm2 starts exec", "exec starts pm2"])
+def test_pm2_keeps_the_hook(world: World, validator: Node, order: str) -> None:
+    # The file `touch` and the variable prevent that pm2 checks for new versions.
+    (validator.home / ".pm2").mkdir()
+    (validator.home / ".pm2/touch").touch()
+    variables = validator.environment() | {"PM2_DISABLE_VERSION_CHECK": "true"}
+    pm2, log, wrapper = os.environ["PM2"], world.directory / "pm2.log", validator.wrapper()
+    options = ["--name", "validator", "--no-autorestart", "--output", log, "--error", log]
+    if order == "pm2 starts exec":
+        command = [pm2, "start", wrapper[0], *options, "--", *wrapper[1:], python("bittensor-10"), SIGN]
+    else:
+        command = [*wrapper, pm2, "start", SIGN, "--interpreter", python("bittensor-10"), *options]
+    try:
+        output(*command, env=variables)
+        line = until("the output", lambda: log.exists() and log.read_text().endswith("\n") and log.read_text())
+        assert json.loads(line)["by"] == world.validator.address
+    finally:
+        output(pm2, "kill", env=variables)
