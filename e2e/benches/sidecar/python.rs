@@ -1,6 +1,6 @@
 //! The Python package, compared with the Bittensor SDK and with the libraries that Fiber uses.
 //!
-//! `python.py` starts the chains and measures both sides in the same run.
+//! `python.py` starts the chains and measures both sides in the same run. `hook.py` does that for the hook, with and without it.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ use e2e::bench::{Baseline, Bench, Good, Measured};
 pub(crate) fn ratio(names: &'static [&'static str; 1], baseline: &'static str, bar: f64) -> Bench<'static> {
     Bench::new(names, move || {
         let [name] = *names;
-        let results = run(name)?;
+        let results = run("python.py", name)?;
         ensure!(results.len() == 2, "python.py {name}: expected 2 results, got {results:?}");
         let baseline = Some(Baseline { name: baseline, value: results[1] });
         Ok(vec![Measured { name, unit: "ms", ours: results[0], baseline, bar: Some((Good::Above, bar)) }])
@@ -23,16 +23,42 @@ pub(crate) fn ratio(names: &'static [&'static str; 1], baseline: &'static str, b
 pub(crate) fn growth(names: &'static [&'static str; 1], bar: f64) -> Bench<'static> {
     Bench::new(names, move || {
         let [name] = *names;
-        let results = run(name)?;
+        let results = run("python.py", name)?;
         ensure!(results.len() == 1, "python.py {name}: expected 1 result, got {results:?}");
         Ok(vec![Measured { name, unit: "MB", ours: results[0], baseline: None, bar: Some((Good::Below, bar)) }])
     })
 }
 
-fn run(name: &str) -> anyhow::Result<Vec<f64>> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/sidecar/python.py");
-    let output = Command::new("python3").arg(script).arg(name).output().context("cannot start `python3`")?;
+/// Time of 256 signatures through the sidecar, and with a local key.
+pub(crate) fn hook_signatures() -> Bench<'static> {
+    const NAME: &str = "hook_sign_256_ratio";
+    Bench::new(&[NAME], || {
+        let (ours, value) = with_and_without_hook(NAME)?;
+        let baseline = Some(Baseline { name: "bittensor-wallet with a local key", value });
+        Ok(vec![Measured { name: NAME, unit: "ms", ours, baseline, bar: Some((Good::Below, 3.0)) }])
+    })
+}
+
+/// What the hook adds to the start of a Python process that imports no SDK.
+pub(crate) fn hook_start() -> Bench<'static> {
+    const NAME: &str = "hook_start_ms";
+    Bench::new(&[NAME], || {
+        let (with, without) = with_and_without_hook(NAME)?;
+        let bar = Some((Good::Below, 20.0));
+        Ok(vec![Measured { name: NAME, unit: "ms", ours: with - without, baseline: None, bar }])
+    })
+}
+
+fn with_and_without_hook(name: &str) -> anyhow::Result<(f64, f64)> {
+    let results = run("hook.py", name)?;
+    ensure!(results.len() == 2, "hook.py {name}: expected 2 results, got {results:?}");
+    Ok((results[0], results[1]))
+}
+
+fn run(script: &str, name: &str) -> anyhow::Result<Vec<f64>> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/sidecar").join(script);
+    let output = Command::new("python3").arg(path).arg(name).output().context("cannot start `python3`")?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "python.py {name}: {}", errors.lines().last().unwrap_or_default());
+    ensure!(output.status.success(), "{script} {name}: {}", errors.lines().last().unwrap_or_default());
     Ok(serde_json::from_slice(&output.stdout)?)
 }
