@@ -1,5 +1,6 @@
 # Three validators and two miners on the development chain. Their hotkeys are public, so never use them on another chain.
 # Their coldkeys are the development accounts //Alice to //Eve.
+# This chain is 48 times as fast as the public one, so the validators have a higher rate limit for weights than the default.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -67,6 +68,7 @@ spec:
     name: val-1-hotkey
   storage:
     size: 256Mi
+  signer: { policy: { rates: { weights: { burst: 4, everySeconds: 10 } } } }
   template:
     spec:
       securityContext:
@@ -96,6 +98,7 @@ spec:
     name: val-2-hotkey
   storage:
     size: 256Mi
+  signer: { policy: { rates: { weights: { burst: 4, everySeconds: 10 } } } }
   template:
     spec:
       securityContext:
@@ -125,6 +128,7 @@ spec:
     name: val-3-hotkey
   storage:
     size: 256Mi
+  signer: { policy: { rates: { weights: { burst: 4, everySeconds: 10 } } } }
   template:
     spec:
       securityContext:
@@ -152,6 +156,7 @@ metadata:
 spec:
   hotkeySecretRef:
     name: miner-1-hotkey
+  axon: { exposure: ClusterIP, publish: true }
   template:
     spec:
       securityContext:
@@ -179,6 +184,7 @@ metadata:
 spec:
   hotkeySecretRef:
     name: miner-2-hotkey
+  axon: { exposure: ClusterIP, publish: true }
   template:
     spec:
       securityContext:
@@ -190,6 +196,8 @@ spec:
         - name: miner
           image: mycelium/example:dev
           command: [python3, /opt/mycelium/examples/miner.py]
+          # This miner answers half of each request, and earns half as much.
+          env: [{ name: EFFORT, value: "0.5" }]
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { memory: 128Mi }

@@ -246,7 +246,7 @@ pub fn how_to_use(kubeconfig: &Path, bin: &Path) -> String {
          export KUBECONFIG={kubeconfig} PATH={bin}:$PATH\n  \
          kubectl get networks                                      the chain, the group and its leader\n  \
          kubectl -n quickstart describe validator val-1            chain data and group role of a validator\n  \
-         kubectl -n quickstart logs validator-val-1 -c validator   output of the example validator\n  \
+         kubectl -n quickstart logs validator-val-1 -c validator   scores and weights of the example validator\n  \
          kubectl explain validator.spec                            fields of your own Validator\n\
          Next steps:\n  \
          change e2e/quickstart.yaml or python/examples/, then apply the changes with `make up`\n  \

@@ -1,15 +1,27 @@
-"""Example miner: an HTTP server on the axon port. `/health` returns the state of the node on the chain."""
+"""Example miner: answers the signed requests of validators. The sidecar publishes its address (`axon.publish`).
 
+The miner verifies each request itself, so it runs without `axon.gate`: the sidecar accepts a request only once.
+"""
+
+import contextlib
 import json
 import os
-import signal
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from protocol import PATH, Numbers, exit_on_public_chain, exit_on_sigterm
+from pydantic import ValidationError
 
 from mycelium.errors import MyceliumError
 from mycelium.sidecar import Sidecar
 
+HOST = os.environ.get("HOST", "")
 PORT = int(os.environ.get("PORT", "8091"))
+# Share of the numbers that this miner computes. A miner that does less gets a lower score.
+EFFORT = float(os.environ.get("EFFORT", "1"))
+BODY_BYTES_MAX = 65536
+
 sidecar = Sidecar()
 
 
@@ -17,6 +29,26 @@ class Handler(BaseHTTPRequestHandler):
     """Handles one connection."""
 
     timeout = 10
+
+    def do_POST(self) -> None:
+        """Return the squares, if a validator of the subnet has signed the request."""
+        if self.path != PATH:
+            return self.respond(404, {"error": f"{self.path} not found: use {PATH}"})
+        length = self.headers.get("Content-Length", "0")
+        if not length.isdecimal() or int(length) > BODY_BYTES_MAX:
+            return self.respond(413, {"error": f"Content-Length is {length}: send at most {BODY_BYTES_MAX} bytes"})
+        body = self.rfile.read(int(length))
+        try:
+            sender = sidecar.verify_request("POST", self.path, self.headers.items(), body)
+            if not sender:
+                return self.respond(sender.status, {"error": sender.reason, "detail": sender.detail})
+            numbers = Numbers.model_validate_json(body).numbers
+        except MyceliumError as error:
+            return self.respond(503, {"error": str(error)})
+        except ValidationError as error:
+            return self.respond(400, {"error": str(error)})
+        done = numbers[: round(len(numbers) * EFFORT)]
+        return self.respond(200, {"numbers": [number**2 for number in done]})
 
     def do_GET(self) -> None:
         """Return the state of the node at `/health`."""
@@ -40,12 +72,18 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(content)
 
 
+def main() -> None:
+    """Serve until SIGTERM."""
+    exit_on_sigterm()
+    server = ThreadingHTTPServer((HOST, PORT), Handler)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    print(f"serving on port {server.server_port}", flush=True)
+    while True:
+        # The sidecar may be restarting, and has no genesis hash until it has reached the chain.
+        with contextlib.suppress(MyceliumError):
+            exit_on_public_chain(sidecar.status())
+        time.sleep(5)
+
+
 if __name__ == "__main__":
-    # The first process of a container ignores SIGTERM unless it has a handler.
-    stopped = threading.Event()
-    signal.signal(signal.SIGTERM, lambda *_: stopped.set())
-    with ThreadingHTTPServer(("", PORT), Handler) as server:
-        threading.Thread(target=server.serve_forever).start()
-        print(f"serving on port {server.server_port}", flush=True)
-        stopped.wait()
-        server.shutdown()
+    main()

@@ -1,60 +1,131 @@
-"""Example validator: regularly scores the miners of its subnet with the metagraph of the sidecar."""
+"""Example validator: sends signed requests to the miners, shares its scores through the store, and sets weights."""
 
 import os
-import signal
-import socket
-import sys
-import threading
+import secrets
+import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException
+from statistics import fmean
+from typing import Annotated
 
-from mycelium.errors import MyceliumError
+from protocol import PATH, Numbers, exit_on_public_chain, exit_on_sigterm
+from pydantic import BaseModel, Field, ValidationError
+
+from mycelium.errors import MyceliumError, StoreError
 from mycelium.sidecar import Metagraph, Neuron, Sidecar
+from mycelium.store import Store
 
 INTERVAL_S = float(os.environ.get("INTERVAL_S", "12"))
+# Blocks between two updates of the weights. The default is the usual rate limit of a subnet.
+WEIGHTS_BLOCKS = int(os.environ.get("WEIGHTS_BLOCKS", "100"))
+# Blocks for which the scores of another validator count.
+SHARED_BLOCKS = 200
+# Share of the last round in a score, so that one lost request does not remove a miner from the weights.
+SMOOTHING = 0.3
+RESPONSE_BYTES_MAX = 65536
+
+sidecar = Sidecar()
+store = Store(timeout=3)
 
 
-def answers(miner: Neuron) -> bool:
-    """Check whether the miner accepts connections at its axon."""
+class Report(BaseModel):
+    """The scores of one validator. They are by hotkey, because a UID can change hands."""
+
+    block: int
+    scores: dict[str, Annotated[float, Field(ge=0, le=1)]]
+
+
+def examine(miner: Neuron) -> float:
+    """Send a signed request to a miner, and return the share of correct answers."""
     if miner.axon is None:
-        return False
+        return 0.0
+    numbers = [secrets.randbelow(10**9) for _ in range(10)]
+    body = Numbers(numbers=numbers).model_dump_json().encode()
+    # An error of the sidecar ends the round, so that it does not count against the miner.
+    headers = sidecar.sign_request(miner.hotkey, "POST", PATH, body)
     try:
-        with socket.create_connection((miner.axon.ip, miner.axon.port), timeout=1):
-            return True
-    except OSError:
-        return False
+        with closing(HTTPConnection(miner.axon.ip, miner.axon.port, timeout=3)) as connection:
+            connection.request("POST", PATH, body, headers)
+            answers = Numbers.model_validate_json(connection.getresponse().read(RESPONSE_BYTES_MAX)).numbers
+    except (OSError, HTTPException, ValidationError):
+        return 0.0
+    return sum(answer == number**2 for number, answer in zip(numbers, answers, strict=False)) / len(numbers)
 
 
-def print_scores(metagraph: Metagraph) -> None:
-    """Print a score for each miner: its incentive, halved if the miner does not answer."""
-    # Miners earn stake and can get a validator permit, so the permit alone does not identify validators.
-    miners = [neuron for neuron in metagraph.neurons if neuron.incentive > 0 or not neuron.validator_permit]
+def score(metagraph: Metagraph, before: Report) -> Report:
+    """Examine all neurons that have an axon, and return their moving averages."""
+    miners = [neuron for neuron in metagraph.neurons if neuron.axon]
     with ThreadPoolExecutor(max_workers=16) as pool:
-        answering = list(pool.map(answers, miners))
-    print(f"block {metagraph.block}, last epoch at {metagraph.last_step}, {len(miners)} miners")
-    print(f"{'uid':>5}  {'hotkey':<48}  {'incentive':>9}  {'answers':<7}  {'score':>6}")
-    for miner, answer in zip(miners, answering, strict=True):
-        score = miner.incentive * (1.0 if answer else 0.5)
-        shown = "yes" if answer else "no"
-        print(f"{miner.uid:>5}  {miner.hotkey:<48}  {miner.incentive:>9.4f}  {shown:<7}  {score:>6.4f}")
+        results = list(pool.map(examine, miners))
+    scores = {}
+    for miner, result in zip(miners, results, strict=True):
+        average = before.scores.get(miner.hotkey, result)
+        scores[miner.hotkey] = average + SMOOTHING * (result - average)
+    return Report(block=metagraph.block, scores=scores)
+
+
+def share(hotkey: str, own: Report) -> list[Report]:
+    """Write this validator's report to the store, and return the recent reports of all validators."""
+    try:
+        # The store lets a validator write only below its own hotkey.
+        store.put(f"validators/{hotkey}/scores", own.model_dump_json())
+        entries = store.range("validators/")
+    except StoreError as error:
+        print(f"scores are not shared: {error}")
+        return [own]
+    reports = []
+    for entry in entries:
+        if entry.key.split(b"/")[2:] == [b"scores"]:
+            with suppress(ValidationError):
+                reports.append(Report.model_validate_json(entry.value))
+    return [report for report in reports if abs(own.block - report.block) <= SHARED_BLOCKS]
+
+
+def by_uid(metagraph: Metagraph, reports: list[Report]) -> dict[int, float]:
+    """Return the mean score of each miner in the reports."""
+    means = {}
+    for neuron in metagraph.neurons:
+        if scores := [report.scores[neuron.hotkey] for report in reports if neuron.hotkey in report.scores]:
+            means[neuron.uid] = round(fmean(scores), 2)
+    return means
+
+
+def set_weights(metagraph: Metagraph, reports: list[Report]) -> int | None:
+    """Set the mean scores as weights, and return their block. The sidecar uses commit-reveal if the subnet has it."""
+    weights = by_uid(metagraph, reports)
+    if not any(weights.values()):
+        print("no weights: no miner has answered")
+        return None
+    submission = sidecar.set_weights(weights, wait="inclusion", timeout=30)
+    print(f"block {submission.block}: weights {weights} from the scores of {len(reports)} validators")
+    return submission.block
 
 
 def main() -> None:
-    """Run until SIGTERM. The loop continues if the sidecar restarts or the chain is down."""
-    # The first process of a container ignores SIGTERM unless it has a handler.
-    stopped = threading.Event()
-    signal.signal(signal.SIGTERM, lambda *_: stopped.set())
-    sidecar = Sidecar()
-    while not stopped.is_set():
+    """Run until SIGTERM. The loop continues while the sidecar, the store or the chain is down."""
+    exit_on_sigterm()
+    report = Report(block=0, scores={})
+    weights_block = None
+    while True:
         try:
-            chain = sidecar.status().chain
-            if chain.synced:
-                print_scores(sidecar.metagraph())
+            status = sidecar.status()
+            exit_on_public_chain(status)
+            if not status.chain.synced:
+                print(f"no scores, the chain is not synced: {status.chain.error}")
+            elif status.neuron is None:
+                print(f"no scores, the hotkey {status.hotkey} is not registered")
             else:
-                print(f"no scores, the chain is not synced: {chain.error}")
+                metagraph = sidecar.metagraph()
+                report = score(metagraph, report)
+                print(f"block {report.block}: scores {by_uid(metagraph, [report])}")
+                reports = share(status.hotkey, report)
+                # The metagraph shows new weights only after their block is final.
+                if metagraph.block - max(status.neuron.last_update, weights_block or 0) >= WEIGHTS_BLOCKS:
+                    weights_block = set_weights(metagraph, reports)
         except MyceliumError as error:
-            print(f"no scores: {error}")
-        sys.stdout.flush()
-        stopped.wait(INTERVAL_S)
+            print(f"round failed: {error}")
+        time.sleep(INTERVAL_S)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 //! The functions of the sidecar as fields of resources.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use e2e::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ impl<'a> Patched<'a> {
 
 impl Drop for Patched<'_> {
     fn drop(&mut self) {
-        if let Err(error) = self.patch(&json!({ "signer": null, "axon": { "publish": null, "gate": null } })) {
+        if let Err(error) = self.patch(&json!({ "signer": null, "axon": { "gate": null } })) {
             eprintln!("cannot restore miner-2: {error:#}");
         }
     }
@@ -37,9 +37,8 @@ impl Drop for Patched<'_> {
 #[ignore = "needs a cluster"]
 fn published_axon_gate_lets_only_verified_requests_through() -> Result<()> {
     let world = World::at_rest()?;
-    let service = world.get("service", "axon-miner-miner-2")?;
-    let ip = service["spec"]["clusterIP"].as_str().context("the axon has no Service")?.to_owned();
-    let _patched = Patched::new(&world, &json!({ "axon": { "publish": true, "gate": {} } }))?;
+    let ip = world.axon_ip("miner-2")?;
+    let _patched = Patched::new(&world, &json!({ "axon": { "gate": {} } }))?;
     wait_until(PATIENCE, "the axon on the chain", || {
         let miner = world.get("miner", "miner-2")?;
         let endpoint = &miner["status"]["neuron"]["axon"]["endpoint"];

@@ -121,11 +121,10 @@ fn an_alert_fires_when_a_hotkey_stops_signing() -> Result<()> {
     let alerts = || prometheus.query("ALERTS{alertname=\"MyceliumNotSigning\", alertstate=\"firing\"}");
     ensure!(alerts()?.is_empty(), "{:?}", alerts()?);
 
-    // Another process signs with the hotkey, so the sidecar stops.
-    let ip =
-        world.get("pod", "miner-miner-2")?["status"]["podIP"].as_str().context("the pod has no address")?.to_owned();
+    // Another process signs with the hotkey, so the sidecar stops. The address stays, so the sidecar has nothing to publish.
+    let ip = world.axon_ip("miner-2")?;
     let seed = seed(&world, "miner-2")?;
-    world.chain(&["tx", "--from", &seed, "serve-axon", "--netuid", "1", "--ip", &ip, "--port", "8092"])?;
+    world.chain(&["tx", "--from", &seed, "serve-axon", "--netuid", "1", "--ip", &ip, "--port", "8091"])?;
     let fired = wait_until(PATIENCE, "the alert", || {
         let alerts = alerts()?;
         ensure!(alerts.len() == 1 && alerts[0].contains("name=\"miner-2\""), "{alerts:?}");

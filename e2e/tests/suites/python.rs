@@ -7,14 +7,25 @@ use crate::world::{NAMESPACE, PATIENCE, VAL_1, World};
 
 #[test]
 #[ignore = "needs a cluster"]
-fn example_validator_prints_scores() -> Result<()> {
+fn example_validators_set_weights_from_shared_scores() -> Result<()> {
     let world = World::at_rest()?;
-    wait_until(PATIENCE, "scores in the log", || {
+    // A miner that another suite has stopped needs some rounds to regain its score.
+    wait_until(2 * PATIENCE, "weights from the answers of both miners", || {
         let log =
             world.run(&["--namespace", NAMESPACE, "logs", "validator-val-1", "--container=validator", "--tail=40"])?;
-        ensure!(log.contains("5GCXWsxB5sFP") && log.contains("5EeupFpgU25W"), "no miner in the log:\n{log}");
+        let last = log.lines().rfind(|line| line.ends_with(" from the scores of 3 validators"));
+        let block = last.and_then(|line| line.strip_prefix("block ")?.split_once(':')?.0.parse::<u64>().ok());
+        let block = block.with_context(|| format!("no weights in the log:\n{log}"))?;
+        let metagraph = world.sidecar("validator-val-1", "/v1/metagraph")?;
+        let neurons = &metagraph["neurons"];
+        ensure!(neurons[0]["last_update"] == block, "the chain has the weights of block {}", neurons[0]["last_update"]);
+        let incentive = |uid: usize| neurons[uid]["incentive"].as_f64().unwrap_or_default();
+        ensure!(incentive(3) > incentive(4) && incentive(4) > 0.0, "miner-2 must earn less than miner-1:\n{log}");
         Ok(())
-    })
+    })?;
+    let limits = world.sidecar("validator-val-1", "/v1/status")?["limits"].clone();
+    ensure!(limits["activity_cutoff_blocks"] == 555, "not the default of 13.889 tempos: {limits}");
+    Ok(())
 }
 
 #[test]

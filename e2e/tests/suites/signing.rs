@@ -59,11 +59,14 @@ fn miner_container_signs_and_publishes_through_its_socket() -> Result<()> {
 
     let lease = lease_of(&world, NAMESPACE, &hotkey.to_string())?;
     wait_for_expired_extrinsics(&world, NAMESPACE, &lease)?;
-    let ip = world.get("pod", container.0)?["status"]["podIP"].clone();
-    post_json(&world, container, "/v1/axon", &json!({ "ip": ip, "port": 8091 }), &format!("{key}-axon"))?;
+    // `axon.publish` would replace another address, so only the version is new.
+    let ip = world.axon_ip("miner-2")?;
+    let axon = json!({ "ip": ip, "port": 8091, "version": std::process::id() });
+    let published = post_json(&world, container, "/v1/axon", &axon, &format!("{key}-axon"))?;
     wait_until(PATIENCE, "the axon in status", || {
-        let endpoint = world.get("miner", "miner-2")?["status"]["neuron"]["axon"]["endpoint"].clone();
-        ensure!(endpoint == format!("{}:8091", ip.as_str().unwrap_or_default()), "{endpoint} instead of {ip}");
+        let axon = world.get("miner", "miner-2")?["status"]["neuron"]["axon"].clone();
+        let expected = json!({ "endpoint": format!("{ip}:8091"), "publishedAtBlock": published["block"] });
+        ensure!(axon == expected, "{axon} instead of {expected}");
         world.expect_condition("miner", "miner-2", "AxonPublished", "True")
     })?;
 

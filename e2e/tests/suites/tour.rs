@@ -15,8 +15,8 @@ use crate::world::{NAMESPACE, PATIENCE, VAL_3, World};
 
 const PAGE: &str = include_str!("../../../docs/tour.md");
 
-/// Time for the cluster to reach the state that the page shows.
-const DEADLINE: Duration = Duration::from_mins(1);
+/// Time for the cluster to reach the state that the page shows. A new cluster needs a minute for its first weights.
+const DEADLINE: Duration = Duration::from_mins(2);
 
 /// Seconds after which `timeout` ends the shell and its commands, so that a command that hangs fails the test.
 const SHELL_TIMEOUT_S: &str = "900";
@@ -224,7 +224,7 @@ fn page_consists_of_commands_with_their_output() -> Result<()> {
     let examples = examples(PAGE)?;
     let functions: Vec<&str> =
         examples.iter().filter_map(|example| Some(example.command.split_once("() {")?.0)).collect();
-    ensure!(functions == ["post", "chain", "sidecar"], "{functions:?}");
+    ensure!(functions == ["chain", "sidecar"], "{functions:?}");
     let manifest = examples.iter().find(|example| example.command.contains("<<'YAML'")).context("no manifest")?;
     ensure!(manifest.command.ends_with("\nYAML") && manifest.output.is_empty(), "{}", manifest.command);
     Ok(())

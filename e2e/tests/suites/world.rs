@@ -90,6 +90,12 @@ impl World {
             .collect())
     }
 
+    /// Address that a miner of the quickstart publishes: that of its Service.
+    pub(crate) fn axon_ip(&self, miner: &str) -> Result<String> {
+        let service = self.get("service", &format!("axon-miner-{miner}"))?;
+        Ok(service["spec"]["clusterIP"].as_str().context("the axon has no Service")?.to_owned())
+    }
+
     /// Name of the operator's pod.
     pub(crate) fn operator_pod(&self) -> Result<String> {
         let selector = "app.kubernetes.io/component=operator";
