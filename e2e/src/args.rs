@@ -8,6 +8,7 @@ use crate::{
     addresses::DEFAULT_NETWORK,
     choice::Kind,
     cluster::{NODES_MAX, StoreKind, Wanted},
+    image::SubnetImage,
 };
 
 /// Run Mycelium on a local Kubernetes cluster.
@@ -44,6 +45,11 @@ pub enum Command {
     Deploy,
     /// Create the images and list their sizes. Import them if a local cluster is running.
     Images,
+    /// Create an image with the template subnet, import it into the running local cluster, and print its name.
+    SubnetImage {
+        /// Content of the image.
+        image: SubnetImage,
+    },
     /// Publish the images and charts of the checkout to an OCI registry.
     Release(ReleaseArgs),
     /// Show the processes of the local cluster and their memory.

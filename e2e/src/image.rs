@@ -3,6 +3,7 @@
 pub(crate) mod archive;
 mod base;
 pub(crate) mod layer;
+mod subnet;
 
 use std::{
     fmt::Write as _,
@@ -14,7 +15,10 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-pub use self::archive::{Config, Image, expected_bytes, write};
+pub use self::{
+    archive::{Config, Image, expected_bytes, write},
+    subnet::SubnetImage,
+};
 use self::{
     base::Bases,
     layer::{Files, Layer, USER},

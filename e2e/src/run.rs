@@ -9,7 +9,7 @@ use crate::{
     choice::{Facts, Kind, choose, docker_answers},
     cluster::{Cluster, Wanted, status_table},
     deploy::{Deployment, References, how_to_use},
-    image::{self, Image, Workspace},
+    image::{self, Image, SubnetImage, Workspace},
     kind::KindCluster,
     kubectl::Kubectl,
     layout::Layout,
@@ -34,6 +34,7 @@ pub fn run(args: Args) -> Result<()> {
         Command::Start(args) => session.start(&args),
         Command::Deploy => session.deploy(),
         Command::Images => session.images(),
+        Command::SubnetImage { image } => session.subnet_image(image),
         Command::Release(args) => session.release(&args),
         Command::Status => print(&status_table(&Cluster::status(&session.layout)?)),
         Command::Kubeconfig => print(&format!("{}\n", session.kubeconfig()?.display())),
@@ -116,6 +117,15 @@ impl Session {
         print(&image::table(&images))
     }
 
+    fn subnet_image(&self, image: SubnetImage) -> Result<()> {
+        let _lock = self.lock()?;
+        let cluster = self.running()?;
+        let image = self.progress.step("image", |step| image.create(step, &self.layout, &self.workspace))?;
+        continue_as_root(&self.layout)?;
+        self.import(&cluster, std::slice::from_ref(&image))?;
+        print(&format!("{}\n", image.reference()))
+    }
+
     fn release(&self, args: &ReleaseArgs) -> Result<()> {
         let target = Target::new(&args.registry, &args.tag)?;
         release::log_in(&target)?;
@@ -179,14 +189,18 @@ impl Session {
 
     fn local_images(&self, cluster: &Cluster) -> Result<Vec<Image>> {
         let images = self.progress.step("images", |step| image::workspace(step, &self.layout, &self.workspace))?;
+        self.import(cluster, &images)?;
+        Ok(images)
+    }
+
+    fn import(&self, cluster: &Cluster, images: &[Image]) -> Result<()> {
         self.progress.step("images on nodes", |step| {
-            match image::import(step, &cluster.runtimes(), &images)? {
+            match image::import(step, &cluster.runtimes(), images)? {
                 0 => step.unchanged("imported"),
                 imported => step.changed(format!("imported {imported}")),
             }
             Ok(())
-        })?;
-        Ok(images)
+        })
     }
 
     fn local_deployment(&self, cluster: &Cluster, images: &[Image]) -> Result<Deployment> {

@@ -87,13 +87,24 @@ fn key(release: &str) -> Result<String> {
 
 fn create(step: &Step, folder: &Path) -> Result<()> {
     let fetched = folder.with_extension(format!("packages-{}", std::process::id()));
-    let result = fetch(step, &fetched).and_then(|()| unpack(step, &fetched, folder));
+    let result = fetch(step, &[&BASE[..], &PYTHON].concat(), &fetched).and_then(|()| unpack(step, &fetched, folder));
     let _ = fs::remove_dir_all(&fetched);
     result
 }
 
+/// Files of further packages and their dependencies, for a layer above the base. `scratch` gets the downloads.
+pub(super) fn files_of(step: &Step, packages: &[&str], scratch: &Path) -> Result<Files> {
+    fetch(step, packages, scratch)?;
+    let mut files = Files::default();
+    // git depends on Perl only for commands that pods do not use.
+    for name in downloads(scratch, |package| !BASE.contains(&package) && !package.contains("perl"))? {
+        files.add_package(&fs_tarfile(&scratch.join(name))?)?;
+    }
+    Ok(files)
+}
+
 /// Downloads the packages with all their dependencies, including those that are installed on this machine.
-fn fetch(step: &Step, folder: &Path) -> Result<()> {
+fn fetch(step: &Step, packages: &[&str], folder: &Path) -> Result<()> {
     fs::create_dir_all(folder.join("partial")).with_context(|| format!("cannot create `{}`", folder.display()))?;
     let download = || {
         let mut apt = Command::new("apt-get");
@@ -103,8 +114,7 @@ fn fetch(step: &Step, folder: &Path) -> Result<()> {
             .args(["-o", "DPkg::Pre-Install-Pkgs::=true", "-o"])
             .arg(format!("Dir::Cache::archives={}", folder.display()))
             .args(["--yes", "--download-only", "install"])
-            .args(BASE)
-            .args(PYTHON);
+            .args(packages);
         command::stream(&mut apt, |line| step.say(line))
     };
     if download().is_ok() {
@@ -115,16 +125,20 @@ fn fetch(step: &Step, folder: &Path) -> Result<()> {
         .context("cannot download the packages of the base layers")
 }
 
-fn unpack(step: &Step, packages: &Path, folder: &Path) -> Result<()> {
-    let mut names: Vec<String> = fs::read_dir(packages)
+/// Sorted file names of the downloaded packages that are wanted.
+fn downloads(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<String>> {
+    let mut names: Vec<String> = fs::read_dir(folder)
         .context("cannot read the downloaded packages")?
         .flatten()
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
-        .filter(|name| {
-            Path::new(name).extension().is_some_and(|kind| kind == "deb") && !INSTALLERS.contains(&package_of(name))
-        })
+        .filter(|name| Path::new(name).extension().is_some_and(|kind| kind == "deb") && is_wanted(package_of(name)))
         .collect();
     names.sort();
+    Ok(names)
+}
+
+fn unpack(step: &Step, packages: &Path, folder: &Path) -> Result<()> {
+    let names = downloads(packages, |package| !INSTALLERS.contains(&package))?;
     let mut base = skeleton();
     let mut python = Files::default();
     for name in &names {

@@ -100,21 +100,30 @@ impl Files {
         Ok(())
     }
 
-    /// Adds the content of a directory of this machine at `prefix`.
+    /// Adds the content of a directory of this machine at `prefix`, without the bytecode of Python.
     pub(crate) fn add_tree(&mut self, folder: &Path, prefix: &str) -> Result<()> {
+        self.add_tree_except(folder, prefix, &["__pycache__"])
+    }
+
+    /// Adds the whole content of a directory of this machine at `prefix`.
+    pub(crate) fn add_tree_with_bytecode(&mut self, folder: &Path, prefix: &str) -> Result<()> {
+        self.add_tree_except(folder, prefix, &[])
+    }
+
+    fn add_tree_except(&mut self, folder: &Path, prefix: &str, skipped: &[&str]) -> Result<()> {
         let entries = fs::read_dir(folder).with_context(|| format!("cannot read `{}`", folder.display()))?;
         for entry in entries {
             let path = entry.with_context(|| format!("cannot read `{}`", folder.display()))?.path();
             let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
             let inside = format!("{prefix}/{name}");
-            if name == "__pycache__" {
+            if skipped.contains(&name.as_str()) {
                 continue;
             }
             let meta =
                 path.symlink_metadata().with_context(|| format!("cannot read the metadata of `{}`", path.display()))?;
             if meta.is_dir() {
                 self.add_folder(&inside, 0o755, 0);
-                self.add_tree(&path, &inside)?;
+                self.add_tree_except(&path, &inside, skipped)?;
             } else if meta.is_file() {
                 let mode = if meta.permissions().mode() & 0o111 == 0 { 0o644 } else { 0o755 };
                 self.add(&inside, mode, fs::read(&path).with_context(|| format!("cannot read `{}`", path.display()))?);

@@ -15,4 +15,5 @@ mod schedules;
 mod signing;
 mod store;
 mod tour;
+mod wallet;
 mod world;

@@ -1,0 +1,127 @@
+//! Images that stand for those of a subnet's owner. They contain the programs of `e2e/subnet`, and nothing of Mycelium.
+//!
+//! They are large, so they are created only on request, and are no part of a release.
+
+use std::{fs, path::Path, process::Command};
+
+use anyhow::{Context as _, Result};
+use clap::ValueEnum;
+
+use super::{
+    Config, Image, Workspace, base,
+    layer::{Files, Layer},
+    path_variable,
+};
+use crate::{
+    command,
+    layout::{Layout, keep_only},
+    packages,
+    progress::Step,
+    sha256_hex,
+};
+
+/// Directory of the programs.
+const PROGRAMS: &str = "/opt/subnet";
+/// Directory that replaces the package index, because the cluster has no internet.
+const WHEELS: &str = "/opt/wheels";
+
+/// An image with the template subnet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum SubnetImage {
+    /// Python with bittensor 10.
+    #[value(name = "bittensor-10")]
+    Bittensor10,
+    /// Python with bittensor 11.
+    #[value(name = "bittensor-11")]
+    Bittensor11,
+    /// Python with git and venv, like the official image `python`. pip finds bittensor 11 without the internet.
+    Python,
+}
+
+impl SubnetImage {
+    /// Name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Bittensor10 => "bittensor-10",
+            Self::Bittensor11 => "bittensor-11",
+            Self::Python => "python",
+        }
+    }
+
+    /// Creates the image. It runs the validator, and runs as root like most images of subnets.
+    pub fn create(self, step: &Step, layout: &Layout, workspace: &Workspace) -> Result<Image> {
+        let (bases, _) = base::ensure(step, layout)?;
+        let mut env = vec![path_variable(), ("PYTHONUNBUFFERED".to_owned(), "1".to_owned())];
+        // Binary wheels expect the C++ library on the system.
+        let mut debian = vec!["libstdc++6"];
+        if self == Self::Python {
+            debian.extend(["coreutils", "dash", "git", "python3-venv"]);
+            env.extend([("PIP_NO_INDEX".to_owned(), "1".to_owned()), ("PIP_FIND_LINKS".to_owned(), WHEELS.to_owned())]);
+        }
+        let (version, folder) = if self == Self::Bittensor10 { (10, "") } else { (11, "/v11") };
+        let requirements = format!("e2e/conformance/environments/requirements-bittensor-{version}.txt");
+        let requirements = workspace.root.join(requirements);
+        let pins = fs::read(&requirements).with_context(|| format!("cannot read `{}`", requirements.display()))?;
+
+        let system = self.cached(layout, "debian", format!("{} {debian:?}", bases.base.digest), |scratch| {
+            base::files_of(step, &debian, scratch)
+        })?;
+        let libraries = self.cached(layout, "pip", [bases.python_version.as_bytes(), &pins].concat(), |scratch| {
+            step.say(format!("installing bittensor {version}"));
+            self.pip(&requirements, scratch)
+        })?;
+        let mut programs = Files::default();
+        programs.add_tree(&workspace.root.join("e2e/subnet"), PROGRAMS)?;
+
+        let config = Config {
+            arguments: vec!["python3".to_owned(), "validator.py".to_owned()],
+            env,
+            user: "0:0".to_owned(),
+            folder: format!("{PROGRAMS}{folder}"),
+            ..Config::default()
+        };
+        let layers = vec![bases.base, bases.python, system, libraries, programs.into_layer()?];
+        Ok(Image::new(&format!("mycelium/{}", self.name()), layers, &config)?.with_alias("dev"))
+    }
+
+    /// Installs the requirements, or downloads them for a later installation in a pod.
+    fn pip(self, requirements: &Path, scratch: &Path) -> Result<Files> {
+        // The image has the Python of this machine's Debian. It decides which pins apply, and which bytecode is valid.
+        let python = packages::find_or_install("/usr/bin/python3", "python3")?;
+        let (action, destination) = match self {
+            Self::Python => (["download", "--dest"], WHEELS),
+            _ => (["install", "--target"], "/usr/lib/python3/dist-packages"),
+        };
+        let mut pip = Command::new("python3");
+        pip.args(["-m", "pip", "--python"]).arg(python).args(action).arg(scratch);
+        pip.args(["--quiet", "--disable-pip-version-check", "--no-input", "--only-binary=:all:", "--requirement"]);
+        // With this variable, bytecode stays valid although the files of a layer lose their times.
+        command::run(pip.arg(requirements).env("SOURCE_DATE_EPOCH", "0"))
+            .with_context(|| format!("cannot get the packages of `{}`", requirements.display()))?;
+        let mut files = Files::default();
+        files.add_tree_with_bytecode(scratch, destination)?;
+        Ok(files)
+    }
+
+    /// Reads a layer from the cache, or creates it. `create` gets a directory that is removed afterwards.
+    fn cached(
+        self,
+        layout: &Layout,
+        part: &str,
+        key: impl AsRef<[u8]>,
+        create: impl FnOnce(&Path) -> Result<Files>,
+    ) -> Result<Layer> {
+        let prefix = format!("subnet-{}-{part}-", self.name());
+        let path = layout.image_cache().join(format!("{prefix}{}.tar", &sha256_hex(key)[..16]));
+        if path.exists() {
+            return Layer::read(&path);
+        }
+        let scratch = path.with_extension(std::process::id().to_string());
+        let files = create(&scratch);
+        let _ = fs::remove_dir_all(&scratch);
+        let layer = files?.into_layer()?;
+        layer.write(&path)?;
+        keep_only(&layout.image_cache(), &prefix, &path)?;
+        Ok(layer)
+    }
+}

@@ -1,0 +1,6 @@
+//! Programs that know nothing of Mycelium run in pods. Each test has a chain and a Network of its own.
+
+mod git;
+mod pods;
+mod programs;
+mod subnet;
