@@ -4406,7 +4406,7 @@ spec:
                   path:
                     default: ~/.bittensor/wallets
                     description: |-
-                      Directory in which your program looks for wallets, as in `--wallet.path`. Starts with `/` or `~/`. Default:
+                      Directory with the wallets of your program, as in `--wallet.path`. Starts with `/` or `~/`. Default:
                       `~/.bittensor/wallets`.
                     maxLength: 512
                     minLength: 1

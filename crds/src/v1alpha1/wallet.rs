@@ -28,7 +28,7 @@ pub struct WalletSpec {
     #[serde(default = "WalletSpec::default_name")]
     #[schemars(length(max = 64), regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9._-]*$"))]
     pub hotkey: String,
-    /// Directory in which your program looks for wallets, as in `--wallet.path`. Starts with `/` or `~/`. Default:
+    /// Directory with the wallets of your program, as in `--wallet.path`. Starts with `/` or `~/`. Default:
     /// `~/.bittensor/wallets`.
     #[serde(default = "WalletSpec::default_path")]
     #[schemars(length(min = 1, max = 512))]

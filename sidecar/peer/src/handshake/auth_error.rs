@@ -49,7 +49,7 @@ pub enum AuthError {
     #[error("this receiver accepts requests in Fiber's scheme `{accepted}` only: use this scheme or `btauth/1`")]
     OtherFiberScheme { accepted: &'static str },
     #[error(
-        "this axon does not accept the scheme `{scheme}`: use {accepted}, or ask its operator to add the scheme to \
+        "this axon does not accept the scheme `{scheme}`: use {accepted}, or have its operator add the scheme to \
          `--axon-schemes` or `spec.axon.gate.schemes`"
     )]
     SchemeNotAccepted { scheme: &'static str, accepted: String },
