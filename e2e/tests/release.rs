@@ -1,8 +1,8 @@
 //! A release as its users see it: `mycelium-cluster release` publishes to a registry, and the commands of README.md install it on an empty cluster.
 //!
-//! The test supplies what README.md asks its reader for: the registry `registry.example`, a chain node `my-node.example`, and a
-//! registered hotkey in a wallet. All of them run in the network namespace of the cluster, so no packet leaves the machine. The
-//! test replaces a running cluster and removes its own.
+//! The test supplies what README.md asks its reader for: the registry `registry.example`, a chain node `my-node.example`, a
+//! registered hotkey in a wallet, and the image of a subnet. All of them run in the network namespace of the cluster, so no packet
+//! leaves the machine. The test replaces a running cluster and removes its own.
 
 use std::{
     fs,
@@ -26,6 +26,9 @@ use e2e::{
 use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_mins(3);
+
+/// The image that the reader of README.md replaces.
+const SUBNET_IMAGE: &str = "registry.example/my-subnet/validator:1.0";
 
 /// The credentials in docs/release.md, `USER` and `PASSWORD`, as docker-registry stores them.
 const LOGIN: &str = "USER:$2a$05$QdNJJipZ5Dmu1n0L2RQAYuKoyKQoSSWSzxOvFFZ5AI9aBiQifeFNe\n";
@@ -108,7 +111,8 @@ impl World {
         let genesis = self.checkout.join("e2e/quickstart.genesis.json");
         let program = program("mycelium-devchain")?;
         let chain = self.daemon("chain", program).flag("listen", format!("{}:9944", self.gateway));
-        self.serve(&chain.flag("block-time", "fast").flag("genesis", genesis), 9944)
+        // The weights of the genesis count for 555 blocks, and the validator must become Ready in that time.
+        self.serve(&chain.flag("block-time", "500ms").flag("genesis", genesis), 9944)
     }
 
     /// Runs a script in a shell that resolves the names of this test and trusts its registry. Returns what it printed.
@@ -194,7 +198,6 @@ fn readme_installs_a_ready_validator_from_the_registry() -> Result<()> {
     ensure!(error.contains("cannot reach registry"), "{error}");
 
     world.serve_registry(false)?;
-    world.serve_chain()?;
     let published = run(&release("0.1.0"), None)?;
     let repeated = run(&release("0.1.0"), None)?;
     let digests = |text: &str| -> Vec<String> {
@@ -211,14 +214,18 @@ fn readme_installs_a_ready_validator_from_the_registry() -> Result<()> {
         quickstart.lines().find(|line| line.contains("\"ss58Address\"")).context("no hotkey in the quickstart")?;
     fs::write(hotkeys.join("my-hotkey"), hotkey.trim())?;
 
+    let subnet = run(&format!("{cluster} subnet-image bittensor-11"), None)?;
+    let subnet = subnet.lines().next_back().context("the image of the subnet has no name")?;
+    world.serve_chain()?;
     let mut output = String::new();
     let blocks = readme_blocks(&world.checkout)?;
     ensure!(blocks.len() == 2, "README.md has {} marked blocks", blocks.len());
     for block in &blocks {
-        output = run(block, Some(home.path()))?;
+        output = run(&block.replace(SUBNET_IMAGE, subnet), Some(home.path()))?;
     }
     let row = output.lines().find(|line| line.starts_with("my-validator")).context("no validator in the table")?;
     ensure!(row.split_whitespace().nth(1) == Some("True"), "{output}");
+    run("kubectl wait --for=condition=WalletHook validator/my-validator --timeout=3m", None)?;
 
     // A private registry refuses what it does not know, and a new version arrives with the Secret.
     world.serve_registry(true)?;
