@@ -27,7 +27,7 @@ fn table_shows_chain_data() -> Result<()> {
 fn kubectl_explain_describes_the_fields() -> Result<()> {
     let world = World::at_rest()?;
     for (path, words) in [
-        ("validator.spec.hotkeySecretRef", "Only the sidecar mounts the"),
+        ("validator.spec.hotkeySecretRef", "Only the sidecar can read it"),
         ("validator.spec.signer.remote", "identitySecretRef"),
         ("miner.spec.axon.gate", "Example"),
         ("validator.spec.template.spec.containers", "resources"),
