@@ -217,7 +217,7 @@ fn verdicts(
         verdicts.extend(snapshots_written(observed).map(|verdict| (c::SNAPSHOTS_WRITTEN, verdict)));
     }
     verdicts.push((c::VOLUME_BOUND, durable(observed)));
-    verdicts.push((c::SIGNING, signer_held(observed)));
+    verdicts.push((c::SIGNING, wallet::signing(observed).unwrap_or_else(|| signer_held(observed))));
     verdicts.push((c::AXON_PUBLISHED, axon_published(node, observed, neuron)));
     verdicts.extend(wallet::verdicts(node, observed, wallet, now));
     keep_what_is_not_known_yet(&mut verdicts, node, observed);

@@ -7,6 +7,7 @@ use super::*;
 use crate::apply::Outcome;
 use crate::events;
 use crate::fixtures::{observed, status_body, validator};
+use crate::observe::Reservation;
 use crate::status::node_status;
 
 fn at(seconds: i64) -> Timestamp {
@@ -143,4 +144,19 @@ fn the_status_shows_the_mode_of_the_running_pod() {
     world.pod["spec"]["volumes"] = json!([]);
     world.reconcile(1000);
     assert_eq!(world.node.status.wallet, None);
+}
+
+#[test]
+fn program_with_a_mounted_key_signs_although_another_subnet_has_the_lease() {
+    let signing = |volumes: Value| {
+        let World { node, mut pod, .. } = World::new();
+        pod["spec"]["volumes"] = volumes;
+        let holder = json!({ "kind": "Validator", "namespace": "other", "name": "first", "uid": "1" });
+        let signing = Reservation::Taken(serde_json::from_value(holder).unwrap());
+        let observed = Observed { pod: serde_json::from_value(pod).unwrap(), signing, ..observed() };
+        let status = node_status(&node, &observed, &Outcome::default(), at(0));
+        status.conditions.into_iter().find(|condition| condition.type_ == c::SIGNING).unwrap().status
+    };
+    assert_eq!(signing(json!([{ "name": "mycelium-wallet" }])), "True");
+    assert_eq!(signing(json!([{ "name": "mycelium-wallet" }, { "name": "mycelium-hook" }])), "False");
 }
