@@ -98,7 +98,9 @@ def test_signer_has_its_policy(sidecar: Sidecar) -> None:
 
 def test_client_covers_the_whole_api() -> None:
     description = json.loads((Path(__file__).parents[2] / "sidecar/openapi.json").read_text())
-    code = inspect.getsource(mycelium.sidecar)
+    # The hook is the client of the routes for programs with a wallet.
+    hook = (Path(__file__).parents[2] / "sidecar/hook/src/mycelium_hook").glob("*.py")
+    code = inspect.getsource(mycelium.sidecar) + "".join(file.read_text() for file in hook)
     paths = {path for path in description["paths"] if path.split("{")[0] not in code}
     # `watch` is in the native module. The others are for Kubernetes, Prometheus and the generators of other clients.
     assert paths == {"/v1/watch", "/healthz", "/readyz", "/metrics", "/v1/openapi.json"}
