@@ -23,7 +23,7 @@ pub struct Args {
     #[arg(long, env = "MYCELIUM_CHECKOUT", global = true, default_value = ".", help_heading = "Directories")]
     pub root: PathBuf,
 
-    /// Cargo's target directory, with the release build and the wheel. Default: `target` in the checkout.
+    /// Cargo's target directory, with the programs and the wheel. Default: `target` in the checkout.
     #[arg(long, env = "CARGO_TARGET_DIR", global = true, help_heading = "Directories")]
     pub target_dir: Option<PathBuf>,
 

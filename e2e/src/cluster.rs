@@ -102,7 +102,7 @@ impl Cluster {
     pub fn open(layout: &Layout, programs: Programs, wanted: &Wanted) -> Result<Self> {
         let state = State::settle(State::load(layout)?, wanted)?;
         let addresses = state.addresses()?;
-        let network = Network::new(addresses, network_namespace(layout));
+        let network = Network::new(addresses, network_namespace(layout), layout.name());
         let site = Site {
             layout: layout.clone(),
             addresses,
@@ -143,7 +143,7 @@ impl Cluster {
         };
         node::write_cni(site)?;
         for name in &site.nodes {
-            node::ensure_cgroup(name)?;
+            node::ensure_cgroup(site.layout.name(), name)?;
             runtimes.push(node::containerd(site, name, &pause.reference())?);
         }
         progress.step("store, containerd", |step| self.ensure(step, &runtimes))?;
@@ -201,7 +201,7 @@ impl Cluster {
         let state = State::load(layout).unwrap_or_default();
         let registry = Registry::new(layout);
         let addresses = state.as_ref().map_or(crate::addresses::DEFAULT_NETWORK, |state| &state.network).parse()?;
-        let network = Network::new(addresses, network_namespace(layout));
+        let network = Network::new(addresses, network_namespace(layout), layout.name());
         progress.step("processes", |step| {
             match teardown::processes(layout, &registry)? {
                 0 => step.unchanged("none"),
@@ -212,7 +212,7 @@ impl Cluster {
         progress.step("mounts, network, cgroups", |step| {
             let removed = network.remove()?;
             let mounts = teardown::mounts(&layout.cluster())?;
-            teardown::cgroups()?;
+            teardown::cgroups(layout)?;
             teardown::shared_places(layout);
             if removed || mounts > 0 {
                 step.changed("removed");

@@ -250,7 +250,7 @@ pub fn how_to_use(kubeconfig: &Path, bin: &Path) -> String {
          kubectl explain validator.spec                            fields of your own Validator\n\
          Next steps:\n  \
          change e2e/quickstart.yaml or python/examples/, then apply the changes with `make up`\n  \
-         run all tests with `make test`, or remove the cluster with `make down`\n"
+         run the tests with `make test`, or remove the cluster with `make down`\n"
     )
 }
 

@@ -171,9 +171,14 @@ pub fn table(images: &[Image]) -> String {
 }
 
 impl Workspace {
+    /// Directory with the programs and wheels that were built with the same profile as this program.
+    fn built(&self) -> PathBuf {
+        self.target.join(if cfg!(debug_assertions) { "debug" } else { "release" })
+    }
+
     /// Path of a program of the workspace.
     pub(crate) fn program(&self, name: &str) -> Result<PathBuf> {
-        let path = self.target.join("release").join(name);
+        let path = self.built().join(name);
         if !path.is_file() {
             bail!("`{}` does not exist: run `make build` first", path.display());
         }
@@ -182,8 +187,8 @@ impl Workspace {
 
     /// The newest wheel. Wheels of older versions may be in the same directory.
     fn wheel(&self) -> Result<PathBuf> {
-        let folders = [self.target.join("wheels"), self.root.join("target/wheels")];
-        let wheels = folders.iter().flat_map(|folder| fs::read_dir(folder).into_iter().flatten().flatten());
+        let folder = self.built().join("wheels");
+        let wheels = fs::read_dir(&folder).into_iter().flatten().flatten();
         let newest = wheels
             .map(|entry| entry.path())
             .filter(|path| {
@@ -192,10 +197,7 @@ impl Workspace {
             })
             .max_by_key(|path| path.metadata().and_then(|file| file.modified()).ok());
         newest.with_context(|| {
-            format!(
-                "there is no wheel `mycelium_bittensor-*.whl` in `{}`: run `make wheel` first",
-                folders[0].display()
-            )
+            format!("there is no wheel `mycelium_bittensor-*.whl` in `{}`: run `make package` first", folder.display())
         })
     }
 }
@@ -383,7 +385,7 @@ mod tests {
         let error = workspace.program("mycelium-operator").unwrap_err().to_string();
         assert!(error.contains("run `make build`"), "{error}");
         let error = workspace.wheel().unwrap_err().to_string();
-        assert!(error.contains("run `make wheel`"), "{error}");
+        assert!(error.contains("run `make package`"), "{error}");
     }
 
     #[test]

@@ -17,8 +17,6 @@ use crate::{
     progress::{Progress, Step},
 };
 
-/// Name of the kind cluster.
-const CLUSTER: &str = "mycelium";
 /// Time for the nodes to become Ready.
 const WAIT: &str = "--wait=180s";
 
@@ -45,14 +43,14 @@ impl KindCluster {
         }
         progress.step("kind cluster", |step| self.create(step, nodes, kubectl))?;
         let references = progress.step("docker images", |step| self.build(step))?;
-        progress.step("images into kind", |step| Self::load(step, &references))?;
+        progress.step("images into kind", |step| self.load(step, &references))?;
         Ok(references)
     }
 
     /// Deletes the cluster.
     pub fn down(&self, progress: &Progress) -> Result<()> {
         progress.step("kind cluster", |step| {
-            command::run(Command::new("kind").args(["delete", "cluster", "--name", CLUSTER]))?;
+            command::run(Command::new("kind").args(["delete", "cluster", "--name", self.layout.name()]))?;
             crate::daemon::remove_if_present(&self.layout.kind_kubeconfig())?;
             step.changed("deleted");
             Ok(())
@@ -62,8 +60,8 @@ impl KindCluster {
     fn create(&self, step: &Step, nodes: u8, kubectl: &Kubectl) -> Result<()> {
         let clusters = command::run(Command::new("kind").args(["get", "clusters"]))?;
         let kubeconfig = self.layout.kind_kubeconfig();
-        if clusters.lines().any(|name| name == CLUSTER) {
-            let text = command::run(Command::new("kind").args(["get", "kubeconfig", "--name", CLUSTER]))?;
+        if clusters.lines().any(|name| name == self.layout.name()) {
+            let text = command::run(Command::new("kind").args(["get", "kubeconfig", "--name", self.layout.name()]))?;
             write_file(&kubeconfig, text.as_bytes(), 0o600)?;
             kubectl
                 .run(&["get", "--raw", "/readyz"])
@@ -76,7 +74,7 @@ impl KindCluster {
         let grown = self.layout.home().join("kind-config.yaml");
         write_file(&grown, with_nodes(&config, nodes)?.as_bytes(), 0o644)?;
         let mut kind = Command::new("kind");
-        kind.args(["create", "cluster", "--name", CLUSTER, WAIT]);
+        kind.args(["create", "cluster", "--name", self.layout.name(), WAIT]);
         kind.arg(format!("--config={}", grown.display())).arg(format!("--kubeconfig={}", kubeconfig.display()));
         command::stream(&mut kind, |line| step.say(line))?;
         step.changed("created");
@@ -94,9 +92,9 @@ impl KindCluster {
         Ok(References { operator, sidecar, devchain, example })
     }
 
-    fn load(step: &Step, references: &References) -> Result<()> {
+    fn load(&self, step: &Step, references: &References) -> Result<()> {
         let mut kind = Command::new("kind");
-        kind.args(["load", "docker-image", "--name", CLUSTER]);
+        kind.args(["load", "docker-image", "--name", self.layout.name()]);
         kind.args([&references.operator, &references.sidecar, &references.devchain, &references.example]);
         // kind skips images that a node already has.
         command::stream(&mut kind, |line| step.say(line))

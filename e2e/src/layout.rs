@@ -10,21 +10,39 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-/// Length of the longest socket path after the home directory. Linux allows 107 bytes for the whole path.
-const SOCKET_TAIL_BYTES: usize = "/cluster/run/mycelium-99/containerd.sock.ttrpc".len();
+/// Length of the longest socket path after the cluster's directory. Linux allows 107 bytes for the whole path.
+const SOCKET_TAIL_BYTES: usize = "/run/mycelium-99/containerd.sock.ttrpc".len();
+
+/// Variable with the name of the cluster. Clusters with different names and networks run side by side.
+pub const NAME_VARIABLE: &str = "MYCELIUM_CLUSTER_NAME";
+const DEFAULT_NAME: &str = "mycelium";
+/// The name is also that of a network interface.
+const NAME_BYTES_MAX: usize = 15;
 
 /// All paths of one installation. Other modules do not build paths themselves.
 #[derive(Clone, Debug)]
 pub struct Layout {
     home: PathBuf,
+    name: String,
 }
 
 impl Layout {
-    /// Layout in `home`, or in `~/.cache/mycelium` by default.
+    /// Layout in `home`, or in `~/.cache/mycelium` by default, for the cluster in [`NAME_VARIABLE`].
     ///
     /// # Errors
-    /// The path is not absolute, or it is too long for the sockets in it.
+    /// The path is not absolute, it is too long for the sockets in it, or the name is invalid.
     pub fn new(home: Option<PathBuf>) -> Result<Self> {
+        let name = env::var(NAME_VARIABLE).ok().filter(|name| !name.is_empty());
+        Self::named(home, name.as_deref().unwrap_or(DEFAULT_NAME))
+    }
+
+    fn named(home: Option<PathBuf>, name: &str) -> Result<Self> {
+        let is_plain = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+        if !is_plain || name.starts_with('-') || name.len() > NAME_BYTES_MAX {
+            bail!(
+                "{NAME_VARIABLE} `{name}` is invalid: use up to {NAME_BYTES_MAX} lowercase letters, digits and inner dashes"
+            );
+        }
         let home = match home {
             Some(home) => home,
             None => default_home()?,
@@ -32,15 +50,31 @@ impl Layout {
         if !home.is_absolute() {
             bail!("MYCELIUM_HOME `{}` is not absolute: use an absolute path", home.display());
         }
-        let length = home.as_os_str().len() + SOCKET_TAIL_BYTES;
+        let layout = Self { home, name: name.to_owned() };
+        let length = layout.cluster().as_os_str().len() + SOCKET_TAIL_BYTES;
         if length > 107 {
             bail!(
                 "MYCELIUM_HOME `{}` is too long by {} bytes for the sockets in it: choose a shorter path",
-                home.display(),
+                layout.home.display(),
                 length - 107
             );
         }
-        Ok(Self { home })
+        Ok(layout)
+    }
+
+    /// Name of the cluster's network interface and cgroup, or of the kind cluster.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// An entry of the home directory that belongs to this cluster only.
+    fn own(&self, entry: &str) -> PathBuf {
+        self.home.join(if self.name == DEFAULT_NAME { entry.to_owned() } else { format!("{entry}-{}", self.name) })
+    }
+
+    /// Unpacked Debian packages with programs that tests start.
+    pub fn unpacked(&self) -> PathBuf {
+        self.home.join("unpacked")
     }
 
     /// Directory that contains all other paths.
@@ -70,7 +104,7 @@ impl Layout {
 
     /// Files of the running cluster. `down` removes them.
     pub fn cluster(&self) -> PathBuf {
-        self.home.join("cluster")
+        self.own("cluster")
     }
 
     /// Settings of the cluster, and kernel settings from before its first start.
@@ -115,7 +149,7 @@ impl Layout {
 
     /// Administrator's kubeconfig of the kind cluster.
     pub fn kind_kubeconfig(&self) -> PathBuf {
-        self.home.join("kind.kubeconfig")
+        self.own("kind.kubeconfig")
     }
 
     /// Images, containers and pods of a node.
@@ -193,6 +227,19 @@ mod tests {
         assert!(error.contains("too long by"), "{error}");
         let error = Layout::new(Some(PathBuf::from("here"))).unwrap_err().to_string();
         assert!(error.contains("absolute"), "{error}");
+    }
+
+    #[test]
+    fn clusters_with_different_names_share_only_the_cache() {
+        let named = |name| Layout::named(Some(PathBuf::from("/cache")), name);
+        let (usual, other) = (named(DEFAULT_NAME).unwrap(), named("tests").unwrap());
+        assert_eq!(usual.cluster(), Path::new("/cache/cluster"));
+        assert!(!other.cluster().starts_with(usual.cluster()));
+        assert_ne!(other.kind_kubeconfig(), usual.kind_kubeconfig());
+        assert_eq!(other.programs(), usual.programs());
+        for invalid in ["../x", "-x", "sixteen-letters-"] {
+            assert!(named(invalid).unwrap_err().to_string().contains("lowercase letters"), "{invalid}");
+        }
     }
 
     #[test]

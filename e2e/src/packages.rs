@@ -1,15 +1,14 @@
 //! Finds the programs that a local cluster needs, and installs their Debian packages.
 
 use std::{
-    env,
+    env, fs,
     path::{Path, PathBuf},
     process::Command,
-    sync::Mutex,
 };
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{command, progress::Step};
+use crate::{command, layout::Layout, progress::Step};
 
 /// A required program and its Debian package. `version` contains the flag that prints the version, and the minimum.
 struct Need {
@@ -18,7 +17,7 @@ struct Need {
     version: Option<(&'static str, (u32, u32))>,
 }
 
-const NEEDS: [Need; 10] = [
+const NEEDS: [Need; 11] = [
     Need { program: "containerd", package: "containerd", version: Some(("--version", (1, 6))) },
     Need { program: "ctr", package: "containerd", version: None },
     Need { program: "containerd-shim-runc-v2", package: "containerd", version: None },
@@ -28,6 +27,8 @@ const NEEDS: [Need; 10] = [
     Need { program: "iptables", package: "iptables", version: Some(("--version", (1, 8))) },
     Need { program: "catatonit", package: "catatonit", version: None },
     Need { program: "ip", package: "iproute2", version: None },
+    // Images contain Debian's Python, and this interpreter selects their packages.
+    Need { program: "/usr/bin/python3", package: "python3", version: None },
     Need { program: "diff", package: "diffutils", version: None },
 ];
 
@@ -48,7 +49,7 @@ pub fn ensure(step: &Step) -> Result<()> {
     if packages.is_empty() {
         step.unchanged("installed");
     } else {
-        install_with(&packages, |line| step.say(line))?;
+        install(&packages, |line| step.say(line))?;
         step.changed(format!("installed {}", packages.join(", ")));
     }
     for need in &NEEDS {
@@ -73,27 +74,33 @@ fn find_in(program: &str, folders: impl Iterator<Item = PathBuf>) -> Option<Path
     folders.map(|folder| folder.join(program)).find(|path| runs(path))
 }
 
-/// Path of a program, whose Debian package is installed if it is missing.
+/// Path of a program that a test starts. Its Debian package is unpacked in the cache, and nothing is installed on the machine.
+/// Other systems must have the program in PATH.
 ///
 /// # Errors
-/// The package cannot be installed, or does not contain the program.
-pub fn find_or_install(program: &str, package: &str) -> Result<PathBuf> {
-    // Tests that run at the same time would wait for the lock of the package manager.
-    static INSTALLING: Mutex<()> = Mutex::new(());
-    let _installing = INSTALLING.lock();
-    if let Some(path) = find(program) {
-        return Ok(path);
+/// The package cannot be downloaded, or the program is missing.
+pub fn unpacked(program: &str, package: &str) -> Result<PathBuf> {
+    if find("apt-get").is_none() {
+        return find(program).with_context(|| format!("`{program}` is not in PATH: install {package}"));
     }
-    install(&[package])?;
-    find(program).with_context(|| format!("the package {package} does not contain `{program}`"))
+    let cache = Layout::new(env::var_os("MYCELIUM_HOME").map(PathBuf::from))?.unpacked();
+    fs::create_dir_all(cache.join("lists/partial")).with_context(|| format!("cannot create `{}`", cache.display()))?;
+    // Tests run at the same time, in different processes.
+    let lock = fs::File::create(cache.join("lock"))?;
+    lock.lock()?;
+    let folder = cache.join(package);
+    if !folder.exists() {
+        // With package lists of its own, apt needs no root.
+        let script = r#"apt() { apt-get -o Dir::State::lists="$PWD/lists" -o Dir::Cache="$PWD" -o APT::Sandbox::User="$(id -un)" "$@"; }
+            apt update && apt download "$1" && dpkg-deb --extract "$1"_*.deb "$1.draft" && rm "$1"_*.deb && mv "$1.draft" "$1""#;
+        command::run(Command::new("sh").args(["-c", script, "-", package]).current_dir(&cache))
+            .with_context(|| format!("cannot download the Debian package {package}"))?;
+    }
+    find_in(program, [folder.join("usr/bin")].into_iter())
+        .with_context(|| format!("the package {package} does not contain `{program}`"))
 }
 
-/// Installs Debian packages.
-pub fn install(packages: &[&str]) -> Result<()> {
-    install_with(packages, |_| ())
-}
-
-fn install_with(packages: &[&str], mut report: impl FnMut(&str)) -> Result<()> {
+fn install(packages: &[&str], mut report: impl FnMut(&str)) -> Result<()> {
     let install = |report: &mut dyn FnMut(&str)| {
         let mut apt = Command::new("apt-get");
         apt.args(["install", "--yes", "--no-install-recommends"]).args(packages);

@@ -12,7 +12,7 @@ use crate::{
     image::{self, Image, SubnetImage, Workspace},
     kind::KindCluster,
     kubectl::Kubectl,
-    layout::Layout,
+    layout::{Layout, NAME_VARIABLE},
     packages,
     programs::{self, Programs},
     progress::Progress,
@@ -286,8 +286,8 @@ impl Session {
 fn continue_as_root(layout: &Layout) -> Result<()> {
     use std::os::unix::process::CommandExt as _;
     /// Environment variables that the new process keeps.
-    const VARIABLES: [&str; 6] =
-        ["CARGO_TARGET_DIR", "MYCELIUM_CHECKOUT", "MYCELIUM_NETWORK", "CLUSTER", "NODES", "STORE"];
+    const VARIABLES: [&str; 7] =
+        ["CARGO_TARGET_DIR", NAME_VARIABLE, "MYCELIUM_CHECKOUT", "MYCELIUM_NETWORK", "CLUSTER", "NODES", "STORE"];
     if rustix::process::geteuid().is_root() {
         return Ok(());
     }

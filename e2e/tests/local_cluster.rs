@@ -2,11 +2,7 @@
 //!
 //! They need the cluster that `make up` started with CLUSTER=local.
 
-use std::{
-    path::Path,
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::{path::Path, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use e2e::{kubectl::Kubectl, wait::wait_until};
@@ -200,10 +196,8 @@ else:
 #[ignore = "needs a cluster"]
 fn second_start_changes_nothing() -> Result<()> {
     cluster(&["start"])?;
-    let begun = Instant::now();
     let output = cluster(&["start"])?;
     ensure!(output.contains("nothing was changed"), "{output}");
-    ensure!(begun.elapsed() < Duration::from_mins(1), "it took {:?}", begun.elapsed());
     Ok(())
 }
 

@@ -27,7 +27,7 @@ fn alerts() -> Result<BTreeMap<String, Value>> {
 
 #[test]
 fn alerts_fire_when_they_should() -> Result<()> {
-    let promtool = packages::find_or_install("promtool", "prometheus")?;
+    let promtool = packages::unpacked("promtool", "prometheus")?;
     let output = Command::new(promtool).args(["test", "rules", "tests/monitoring/alerts.yaml"]).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{text}");

@@ -2,7 +2,7 @@
 //!
 //! The test supplies what README.md asks its reader for: the registry `registry.example`, a chain node `my-node.example`, a
 //! registered hotkey in a wallet, and the image of a subnet. All of them run in the network namespace of the cluster, so no packet
-//! leaves the machine. The test replaces a running cluster and removes its own.
+//! leaves the machine. The test starts a cluster and removes it again.
 
 use std::{
     fs,
@@ -45,13 +45,15 @@ struct World {
 impl World {
     fn new() -> Result<Self> {
         let checkout = fs::canonicalize(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))?;
-        for words in ["down", "start"] {
-            let mut cluster = Command::new(env!("CARGO_BIN_EXE_mycelium-cluster"));
-            command::run(cluster.arg(words).env("CLUSTER", "local").current_dir(&checkout))?;
-        }
         let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?;
+        ensure!(
+            !layout.cluster().exists() && !layout.kind_kubeconfig().exists(),
+            "the cluster `{}` exists, and this test needs an empty one: run `make e2e`, which uses a cluster of its own",
+            layout.name()
+        );
+        let mut cluster = Command::new(env!("CARGO_BIN_EXE_mycelium-cluster"));
+        command::run(cluster.arg("start").env("CLUSTER", "local").current_dir(&checkout))?;
         let gateway = State::load(&layout)?.context("the cluster has no state")?.addresses()?.gateway();
-        packages::install(&["docker-registry"])?;
 
         let pki = Pki::new(layout.cluster().join("release"));
         let authority = pki.authority("registry-ca")?;
@@ -103,7 +105,7 @@ impl World {
         );
         let file = folder.join("registry.yaml");
         fs::write(&file, config)?;
-        let program = packages::find("docker-registry").context("docker-registry is not installed")?;
+        let program = packages::unpacked("docker-registry", "docker-registry")?;
         self.serve(&self.daemon("registry", program).arg("serve").arg(file), 443)
     }
 
@@ -185,7 +187,7 @@ fn readme_blocks(checkout: &Path) -> Result<Vec<String>> {
 }
 
 #[test]
-#[ignore = "replaces the cluster"]
+#[ignore = "starts a cluster"]
 fn readme_installs_a_ready_validator_from_the_registry() -> Result<()> {
     let world = World::new()?;
     let run = |script: &str, home: Option<&Path>| world.shell(script, home).map_err(anyhow::Error::msg);

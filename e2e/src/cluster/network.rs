@@ -17,8 +17,6 @@ use serde::Deserialize;
 
 use crate::{addresses::Addresses, command, daemon};
 
-/// The machine's end of the link.
-const LINK: &str = "mycelium";
 /// The bridge of pods and nodes, inside the namespace.
 pub(super) const BRIDGE: &str = "pods0";
 /// The namespace's end of the link.
@@ -32,6 +30,8 @@ pub(super) struct Network {
     addresses: Addresses,
     /// A mount on this file keeps the namespace alive. The names of `ip netns` are shared with the whole machine.
     namespace: PathBuf,
+    /// The machine's end of the link.
+    link: String,
 }
 
 /// Result of [`Network::ensure`].
@@ -61,8 +61,8 @@ struct Route {
 }
 
 impl Network {
-    pub(super) fn new(addresses: Addresses, namespace: PathBuf) -> Self {
-        Self { addresses, namespace }
+    pub(super) fn new(addresses: Addresses, namespace: PathBuf, link: &str) -> Self {
+        Self { addresses, namespace, link: link.to_owned() }
     }
 
     /// File on which the namespace is mounted.
@@ -135,7 +135,7 @@ impl Network {
                     self.addresses,
                     route.dst,
                     route.dev.as_deref().unwrap_or("-"),
-                    if route.dev.as_deref() == Some(LINK) {
+                    if route.dev.as_deref() == Some(self.link.as_str()) {
                         ", or remove the cluster of another MYCELIUM_HOME"
                     } else {
                         ""
@@ -216,26 +216,26 @@ impl Network {
         let mut changed = false;
         let outside = links(&mut Command::new("ip"))?;
         let inside = links(&mut self.inside("ip"))?;
-        if !is_up(&outside, LINK) || !is_up(&inside, UPLINK) {
+        if !is_up(&outside, &self.link) || !is_up(&inside, UPLINK) {
             let _ = self.inside_ip(&["link", "delete", UPLINK]);
             command::run(
                 Command::new("ip")
-                    .args(["link", "add", LINK, "type", "veth", "peer", "name", UPLINK, "netns"])
+                    .args(["link", "add", &self.link, "type", "veth", "peer", "name", UPLINK, "netns"])
                     .arg(&self.namespace),
             )?;
-            command::run(Command::new("ip").args(["link", "set", LINK, "up"]))?;
+            command::run(Command::new("ip").args(["link", "set", &self.link, "up"]))?;
             self.inside_ip(&["link", "set", UPLINK, "up"])?;
             changed = true;
         }
         changed |= self.ensure_addresses(UPLINK, &[format!("{}/30", self.addresses.link_inside())])?;
         let outside = format!("{}/30", self.addresses.link_outside());
-        if !addresses_of(&mut Command::new("ip"), LINK).contains(&outside) {
-            command::run(Command::new("ip").args(["address", "add", &outside, "dev", LINK]))?;
+        if !addresses_of(&mut Command::new("ip"), &self.link).contains(&outside) {
+            command::run(Command::new("ip").args(["address", "add", &outside, "dev", &self.link]))?;
             changed = true;
         }
         let via = self.addresses.link_inside().to_string();
         for range in [self.addresses.pod_range(), self.addresses.service_range()] {
-            changed |= ensure_route(|| Command::new("ip"), &range, &["via", &via, "dev", LINK])?;
+            changed |= ensure_route(|| Command::new("ip"), &range, &["via", &via, "dev", &self.link])?;
         }
         Ok(changed)
     }

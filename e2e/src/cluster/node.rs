@@ -18,8 +18,6 @@ use crate::{
 const KUBELET_PORT: u16 = 10250;
 const KUBELET_HEALTH_PORT: u16 = 10248;
 
-/// Parent cgroup of all nodes.
-pub(super) const CGROUP: &str = "mycelium";
 /// Mount point of the cgroup hierarchies.
 pub(super) const CGROUP_MOUNT: &str = "/sys/fs/cgroup";
 
@@ -76,7 +74,7 @@ pub(super) fn kubelet(site: &Site, pki: &Pki, node: &str, number: u8) -> Result<
         "clusterDomain": "cluster.local",
         "resolvConf": resolver,
         "cgroupDriver": "cgroupfs",
-        "cgroupRoot": format!("/{CGROUP}/{node}"),
+        "cgroupRoot": format!("/{}/{node}", site.layout.name()),
         "failCgroupV1": false,
         "failSwapOn": false,
         // A lower score needs a capability that root does not always have, and kubelet exits without it.
@@ -102,10 +100,10 @@ pub(super) fn kubelet(site: &Site, pki: &Pki, node: &str, number: u8) -> Result<
 }
 
 /// Creates the cgroup of a node in every hierarchy. kubelet needs the cgroup but does not create it.
-pub(super) fn ensure_cgroup(node: &str) -> Result<()> {
+pub(super) fn ensure_cgroup(cluster: &str, node: &str) -> Result<()> {
     for hierarchy in hierarchies(Path::new(CGROUP_MOUNT)) {
         let mut folder = hierarchy.clone();
-        for part in [CGROUP, node] {
+        for part in [cluster, node] {
             let parent = folder.clone();
             folder.push(part);
             match fs::create_dir(&folder) {

@@ -17,7 +17,7 @@ use rustix::{
     process::Signal,
 };
 
-use super::node::{CGROUP, CGROUP_MOUNT};
+use super::node::CGROUP_MOUNT;
 use crate::{
     daemon::{self, Registry},
     layout::Layout,
@@ -32,7 +32,7 @@ pub(super) fn processes(layout: &Layout, registry: &Registry) -> Result<usize> {
     stop_kubelets(layout, registry);
     // A process can start another one before it is killed, so the loop repeats until no process is left.
     loop {
-        let mut pids = contained();
+        let mut pids = contained(layout);
         pids.extend(registry.marked());
         pids.sort_unstable();
         pids.dedup();
@@ -61,8 +61,8 @@ pub(super) fn mounts(folder: &Path) -> Result<usize> {
 }
 
 /// Removes the cluster's cgroups.
-pub(super) fn cgroups() -> Result<()> {
-    for root in cgroup_roots() {
+pub(super) fn cgroups(layout: &Layout) -> Result<()> {
+    for root in cgroup_roots(layout) {
         let begun = Instant::now();
         // A cgroup becomes empty shortly after its last process has exited.
         while let Err(error) = remove_cgroup(&root) {
@@ -95,6 +95,7 @@ pub(super) fn shared_places(layout: &Layout) {
             let _ = fs::remove_file(entry.path());
         }
     }
+    // A kubelet of another cluster may still use these two files. It needs them only for device plugins.
     let _ = fs::remove_file("/var/lib/kubelet/device-plugins/kubelet.sock");
     let _ = fs::remove_file("/var/lib/kubelet/device-plugins/DEPRECATION");
     // Innermost first. A directory that another program uses is not empty and stays.
@@ -127,9 +128,9 @@ fn stop_kubelets(layout: &Layout, registry: &Registry) {
 }
 
 /// Processes in the cluster's cgroups: everything that runs in a pod.
-fn contained() -> Vec<i32> {
+fn contained(layout: &Layout) -> Vec<i32> {
     let mut pids = Vec::new();
-    for root in cgroup_roots() {
+    for root in cgroup_roots(layout) {
         walk(&root, &mut |folder| {
             let procs = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
             pids.extend(procs.lines().filter_map(|line| line.parse::<i32>().ok()).filter(|pid| *pid > 0));
@@ -138,10 +139,10 @@ fn contained() -> Vec<i32> {
     pids
 }
 
-fn cgroup_roots() -> Vec<PathBuf> {
+fn cgroup_roots(layout: &Layout) -> Vec<PathBuf> {
     super::node::hierarchies(Path::new(CGROUP_MOUNT))
         .into_iter()
-        .map(|hierarchy| hierarchy.join(CGROUP))
+        .map(|hierarchy| hierarchy.join(layout.name()))
         .filter(|root| root.exists())
         .collect()
 }

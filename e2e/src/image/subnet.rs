@@ -87,7 +87,7 @@ impl SubnetImage {
     /// Installs the requirements, or downloads them for a later installation in a pod.
     fn pip(self, requirements: &Path, scratch: &Path) -> Result<Files> {
         // The image has the Python of this machine's Debian. It decides which pins apply, and which bytecode is valid.
-        let python = packages::find_or_install("/usr/bin/python3", "python3")?;
+        let python = packages::find("/usr/bin/python3").context("Debian's Python is missing: run `make up` first")?;
         let (action, destination) = match self {
             Self::Python => (["download", "--dest"], WHEELS),
             _ => (["install", "--target"], "/usr/lib/python3/dist-packages"),

@@ -26,7 +26,7 @@ struct Prometheus {
 
 impl Prometheus {
     fn start(world: &World, layout: &Layout) -> Result<Self> {
-        let program = packages::find_or_install("prometheus", "prometheus")?;
+        let program = packages::unpacked("prometheus", "prometheus")?;
         let folder = tempfile::tempdir()?;
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/mycelium/monitoring");
         // Debian's Prometheus cannot read pods from the API server, so it gets the same targets from a file. An alert that fires
@@ -51,7 +51,7 @@ impl Prometheus {
 
     /// Series that an expression returns, one on each line.
     fn query(&self, expression: &str) -> Result<Vec<String>> {
-        let promtool = packages::find_or_install("promtool", "prometheus")?;
+        let promtool = packages::unpacked("promtool", "prometheus")?;
         let mut query = inside(&self.namespace, &promtool);
         let text = command::run(query.args(["query", "instant", &format!("http://{ADDRESS}"), expression]))?;
         Ok(text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect())
