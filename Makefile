@@ -8,15 +8,17 @@ SHELL := /bin/bash
 export MYCELIUM_HOME ?= $(HOME)/.cache/mycelium
 # The folder of cargo and rust-analyzer, so that nothing is compiled twice.
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
-# One profile for images, tests and benches: compiling the dependencies twice takes longer than the optimiser.
-PROFILE := release
-BIN := $(CARGO_TARGET_DIR)/$(PROFILE)
+# `release` tests the optimised programs, and takes much longer to compile.
+export PROFILE ?= dev
+BIN := $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)
 VENV := $(MYCELIUM_HOME)/venv
 # Programs of conda-forge: folder PACKAGE/VERSION.
 TOOLS := $(MYCELIUM_HOME)/tools
 DENY := $(TOOLS)/cargo-deny/0.19.0/bin/cargo-deny
 MDBOOK := $(TOOLS)/mdbook/0.5.2/bin/mdbook
-HELM := $(TOOLS)/$(subst =,/,$(shell grep helm e2e/programs/packages.txt))/bin/helm
+export NEXTEST := $(TOOLS)/cargo-nextest/0.9.132/bin/cargo-nextest
+SHELLCHECK := $(TOOLS)/shellcheck/0.11.0/bin/shellcheck
+export HELM := $(TOOLS)/$(subst =,/,$(shell grep helm e2e/programs/packages.txt))/bin/helm
 # Programs that tests start.
 export MYCELIUM_DEVCHAIN := $(BIN)/mycelium-devchain
 export MYCELIUM_OPERATOR := $(BIN)/mycelium-operator
@@ -40,35 +42,44 @@ down: ## Remove the cluster
 kubeconfig: ## Print the path of the cluster's kubeconfig
 	@$(BIN)/mycelium-cluster kubeconfig
 
-.PHONY: preflight
+.PHONY: preflight preflight-tests
 preflight:
 	@e2e/preflight.sh
+preflight-tests:
+	@e2e/preflight.sh tests
 
 # ---- building ------------------------------------------------------------------------------------
 
 # The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
 BUILD := cargo build --profile $(PROFILE) --workspace
-MATURIN = CARGO=$(CURDIR)/.ci/cargo-wheel WHEEL_PROFILE=$(PROFILE) $(VENV)/bin/maturin build --quiet --profile $(PROFILE) \
-  --out $(CARGO_TARGET_DIR)/wheels --manifest-path
+# With `--zig`, maturin finds Zig through the Python in PATH.
+MATURIN = PATH=$(VENV)/bin:$$PATH maturin build --quiet --manifest-path
+# A wheel for this machine and its images.
+PACKAGE = $(MATURIN) python/Cargo.toml --profile $(PROFILE) --compatibility linux --out $(BIN)/wheels
+# Panic messages contain the paths of dependencies, and the same commit should give the same program on every machine.
+REPRODUCIBLE := RUSTFLAGS=--remap-path-prefix=$(or $(CARGO_HOME),$(HOME)/.cargo)=/cargo
+# A wheel for users: on Linux, Zig links it for glibc 2.17 and newer.
+PORTABLE := --release --out $(CARGO_TARGET_DIR)/wheels $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014)
 
 .PHONY: build
 build: ## Build the programs
 	@$(BUILD) --bin mycelium-cluster --bin mycelium-devchain --bin mycelium-operator --bin mycelium-sidecar
 
 .PHONY: package
-package: $(VENV)/.build ## Build the wheel of the Python package
-	@$(MATURIN) python/Cargo.toml
+package: $(VENV)/.build ## Build the Python package for this machine
+	@$(PACKAGE)
 
 .PHONY: wheel
-wheel: package ## Build the wheels of the Python package and of the development chain
-	@$(MATURIN) e2e/devchain/Cargo.toml
+wheel: $(VENV)/.build ## Build the wheels of the Python package and of the development chain for users, in target/wheels
+	@$(REPRODUCIBLE) $(MATURIN) python/Cargo.toml $(PORTABLE)
+	@$(REPRODUCIBLE) $(MATURIN) e2e/devchain/Cargo.toml $(PORTABLE)
 
-# The wheel for all versions of Python does not work without a global lock.
+# The wheel for all versions of Python does not work without the GIL.
 FREE_THREADED := $(TOOLS)/python-freethreading/3.14/bin/python
 
 .PHONY: free-threaded-wheel
 free-threaded-wheel: $(FREE_THREADED) $(VENV)/.build ## Build the wheel of the Python package for free-threaded Python 3.14
-	@$(MATURIN) python/Cargo.toml --interpreter $<
+	@$(REPRODUCIBLE) $(MATURIN) python/Cargo.toml $(PORTABLE) --interpreter $<
 
 .PHONY: sdist
 sdist: $(VENV)/.build ## Build the source package for Python, and a wheel from it in an empty environment (takes minutes)
@@ -86,15 +97,16 @@ $(VENV)/.build: python/requirements-build.txt
 release: ## Publish images and charts to an OCI registry (REGISTRY=registry.example/mycelium, TAG=0.1.0)
 	@: $(if $(REGISTRY),,$(error REGISTRY is not set: name a registry and a path in it, such as REGISTRY=registry.example/mycelium))
 	@: $(if $(TAG),,$(error TAG is not set: name the version of the release, such as TAG=0.1.0))
-	@$(MAKE) --no-print-directory build wheel
-	@$(BIN)/mycelium-cluster release --registry '$(REGISTRY)' --tag '$(TAG)'
+	@$(REPRODUCIBLE) $(MAKE) --no-print-directory build package PROFILE=release
+	@$(CARGO_TARGET_DIR)/release/mycelium-cluster release --registry '$(REGISTRY)' --tag '$(TAG)'
 
 .PHONY: generate
-generate: build ## Generate the CRDs and the description of the sidecar's API from the code
+generate: build $(VENV)/.test ## Generate the CRDs, the description of the sidecar's API and the list of public names from the code
 	@$(BUILD) --bin crdgen
 	@$(BIN)/mycelium-sidecar openapi >sidecar/openapi.json.new
 	@mv sidecar/openapi.json.new sidecar/openapi.json
 	@$(BIN)/crdgen charts/mycelium-crds/templates
+	@$(VENV)/bin/python e2e/compatibility/names.py
 
 .PHONY: generate-etcd
 generate-etcd: ## Generate the messages of etcd's API from sidecar/etcd/api/proto
@@ -103,13 +115,19 @@ generate-etcd: ## Generate the messages of etcd's API from sidecar/etcd/api/prot
 
 # ---- tests -----------------------------------------------------------------------------------------
 
+TESTED := build package $(VENV)/.test $(NEXTEST) $(HELM)
+
 .PHONY: test
-test: preflight build wheel ## Run all tests and print the totals (starts the cluster)
-	@.ci/test all
+test: preflight-tests $(TESTED) ## Run the tests and print the totals. They start a cluster of their own (ONLY=steps of .ci/test, TEST_SEED=0)
+	@.ci/test $(or $(ONLY),all)
 
 .PHONY: unit
-unit: build wheel ## Run the tests that need no cluster
-	@.ci/test unit
+unit: $(TESTED) ## Run the tests that need no cluster (ONLY=steps of .ci/test)
+	@.ci/test $(or $(ONLY),unit)
+
+.PHONY: test-long
+test-long: preflight-tests $(TESTED) ## Run all tests, also those that are too long for CI, with a new seed (takes hours)
+	@.ci/test long
 
 # The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
 SIMULATE := cargo test --quiet --profile $(PROFILE) --workspace --lib -- --exact --nocapture
@@ -131,14 +149,15 @@ conformance: build ## Run unmodified clients against the development chain (ONLY
 	@e2e/conformance/run.py $(if $(ONLY),--only "$(ONLY)")
 
 .PHONY: fiber-tests
-fiber-tests: wheel ## Run the tests of Fiber against the Python package (FIBER_DIR=checkout of Fiber)
+fiber-tests: package ## Run the tests of Fiber against the Python package (FIBER_DIR=checkout of Fiber)
 	@.ci/fiber-tests '$(FIBER_DIR)'
 
 # Versions of Python, as packages of conda-forge.
 PYTHONS := $(addprefix python/,3.10 3.11 3.12 3.13 3.14) python-freethreading/3.14
 
 .PHONY: python-versions
-python-versions: wheel free-threaded-wheel $(PYTHONS:%=$(TOOLS)/%/bin/python) ## Run the tests of the Python package on Python 3.10 to 3.14 (PYTHONS=python/3.10, QUICK=1)
+python-versions: build package $(PYTHONS:%=$(TOOLS)/%/bin/python) ## Run the tests of the Python package on Python 3.10 to 3.14 (PYTHONS=python/3.10, QUICK=1)
+	@$(if $(findstring freethreading,$(PYTHONS)),$(PACKAGE) --interpreter $(FREE_THREADED),true)
 	@QUICK=$(QUICK) .ci/test pythons $(PYTHONS:%=$(TOOLS)/%/bin/python)
 
 UV := $(TOOLS)/uv/0.12.21/bin/uv
@@ -146,20 +165,24 @@ PM2 := $(MYCELIUM_HOME)/pm2/node_modules/.bin/pm2
 
 .PHONY: subnets
 subnets: build $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS)/python/3.14/bin/python ## Run programs without a key: all library versions, Python 3.9 and 3.14, uv and pm2 (ONLY=part of a name)
-	@cd e2e/subnet && UV=$(UV) PM2=$(PM2) $(VENV)/bin/python -m pytest -q -n 2 -k '$(ONLY)'
+	@cd e2e/subnet && PYTHONPATH=$(CURDIR)/e2e/devchain/python UV=$(UV) PM2=$(PM2) $(VENV)/bin/python -m pytest -q -n 2 -k '$(ONLY)'
 
 .PHONY: judge
 judge: build ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|update, BEFORE=older sidecar for update)
 	@MYCELIUM_SIDECAR_BEFORE=$(BEFORE) e2e/judges/run.py $(if $(ONLY),--only $(ONLY))
 
 .PHONY: e2e
-e2e: preflight build wheel ## Run the tests that need a cluster
+e2e: preflight-tests $(TESTED) ## Run the tests that need a cluster
 	@.ci/test e2e
 
 # ---- measurements ------------------------------------------------------------------------------------
 
 .PHONY: bench
-bench: build wheel ## Measure speed, memory and sizes (ONLY=prefix|store, RSS_MINUTES=60, KILLS=100); writes target/bench/report.json
+bench: ## Measure speed, memory and sizes (ONLY=prefix|store, RSS_MINUTES=60, KILLS=100); writes target/bench/report.json
+	@$(MAKE) --no-print-directory measure PROFILE=release
+
+.PHONY: measure
+measure: build package
 	@# The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
 	@cargo bench --quiet --profile $(PROFILE) --workspace --bench build --bench devchain --bench operator --bench sidecar --bench store --no-fail-fast -- --only '$(ONLY)' \
 		--report $(CURDIR)/target/bench/report.json
@@ -170,35 +193,43 @@ bench: build wheel ## Measure speed, memory and sizes (ONLY=prefix|store, RSS_MI
 SNIPPETS := $(CARGO_TARGET_DIR)/snippets
 
 .PHONY: check
-check: $(DENY) $(HELM) $(VENV)/.test ## Run the checks that take seconds: format, licences, layers, charts, Python, wording
+check: $(DENY) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks: format, licences, layers, charts, Python, shell, Go
 	@cargo fmt --all --check
 	@$(DENY) --log-level error check bans licenses sources
 	@$(VENV)/bin/python .ci/charts $(HELM)
-	@cd python && $(VENV)/bin/ruff check --quiet . ../e2e/devchain && $(VENV)/bin/ruff format --quiet --check . ../e2e/devchain && $(VENV)/bin/mypy
+	@.ci/lint $(SHELLCHECK)
+	@$(VENV)/bin/mypy --strict .ci/test e2e/compatibility/names.py
+	@cd python && $(VENV)/bin/mypy
 	@cd python && $(VENV)/bin/pyright --pythonpath $(VENV)/bin/python
 	@rm -rf $(SNIPPETS) && cd python && $(VENV)/bin/python tests/snippets.py $(SNIPPETS) && $(VENV)/bin/mypy $(SNIPPETS) && \
 	  $(VENV)/bin/pyright --pythonpath $(VENV)/bin/python $(SNIPPETS)
-	@cd e2e/judges && $(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check . && $(VENV)/bin/mypy --strict run.py
-	@cd e2e/conformance && $(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check . && \
-	  $(VENV)/bin/mypy --strict --ignore-missing-imports run.py clients/operations.py
-	@cd sidecar/hook && $(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check . && $(VENV)/bin/mypy --strict src
-	@cd e2e/subnet && $(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check . && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
-	@cd e2e/benches/sidecar && $(VENV)/bin/ruff check --quiet --config ../../subnet/ruff.toml hook.py && \
-	  $(VENV)/bin/ruff format --quiet --check --config ../../subnet/ruff.toml hook.py && \
-	  MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict hook.py
-	@.ci/words
+	@cd e2e/judges && $(VENV)/bin/mypy --strict run.py
+	@cd e2e/conformance && $(VENV)/bin/mypy --strict --ignore-missing-imports run.py clients/operations.py
+	@cd sidecar/hook && $(VENV)/bin/mypy --strict src
+	@cd e2e/subnet && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
+	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict hook.py
 
+# Clippy and rustdoc check the code as it is released. They do not optimise, and do not wait for the lock of a build.
 .PHONY: lint
 lint: ## Run clippy; warnings are errors
-	@cargo clippy --profile $(PROFILE) --workspace --all-targets -- -D warnings
+	@cargo clippy --release --workspace --all-targets -- -D warnings
 	@# Alone, the operator gets only the features that it names itself.
-	@cargo check --quiet --profile $(PROFILE) -p operator
+	@cargo check --quiet --release -p operator
+
+# C code of dependencies needs a compiler for the target, and Zig is one.
+ZIG_CC := $(VENV)/bin/maturin zig cc -- -target aarch64-macos
+
+.PHONY: check-macos
+check-macos: $(VENV)/.build ## Check that the Python package, the development chain and the sidecar compile for macOS
+	@rustup target add aarch64-apple-darwin
+	@PATH=$(VENV)/bin:$$PATH CC_aarch64_apple_darwin='$(ZIG_CC)' AR_aarch64_apple_darwin='$(VENV)/bin/maturin zig ar --' CRATE_CC_NO_DEFAULTS=1 \
+	  cargo check --target aarch64-apple-darwin -p python -p e2e-devchain -p sidecar
 
 .PHONY: docs
 docs: $(MDBOOK) $(VENV)/.test ## Build the documentation: docs/ into target/book, and that of the code; broken links are errors
 	@PATH=$(VENV)/bin:$$PATH $(MDBOOK) build --dest-dir $(CURDIR)/target/book docs
 	@# A link to a private item is not broken, because private items are documented too.
-	@RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" cargo doc --profile $(PROFILE) --keep-going --workspace --no-deps --document-private-items
+	@RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" cargo doc --release --keep-going --workspace --no-deps --document-private-items
 
 .PHONY: verify
 verify: check lint docs ## Run everything that changes no file of the checkout and needs no cluster, apart from tests

@@ -1,6 +1,8 @@
 #!/bin/sh
 # Checks whether this machine meets the requirements of `make up`. Reports all missing requirements at once, each with a fix. Changes nothing.
 #
+# With the argument `tests`, it also requires root and the packages that `make up` installs, because tests install nothing.
+#
 # Environment: CLUSTER (local or kind), MYCELIUM_HOME, CARGO_TARGET_DIR.
 set -u
 
@@ -81,7 +83,9 @@ if [ "$kind" = kind ]; then
   fi
   have kind || miss 'kind is not installed' 'go install sigs.k8s.io/kind@v0.33.0, or use CLUSTER=local'
 elif [ "$kind" = local ]; then
-  if [ "$(id -u)" -ne 0 ]; then
+  if [ "$(id -u)" -ne 0 ] && [ "${1:-}" = tests ]; then
+    miss 'the tests with a cluster need root' 'run them as root, or run make unit'
+  elif [ "$(id -u)" -ne 0 ]; then
     have sudo || miss 'root is required to create containers and networks, and sudo is not installed' 'install sudo, or use CLUSTER=kind with Docker'
   elif ! unshare --net true 2>/dev/null; then
     miss 'root cannot create network namespaces here' 'use a virtual machine, or a privileged container'
@@ -90,9 +94,12 @@ elif [ "$kind" = local ]; then
   for pair in containerd:containerd runc:runc iptables:iptables catatonit:catatonit ip:iproute2; do
     installed "${pair%%:*}" || packages="$packages ${pair##*:}"
   done
+  [ -x /usr/bin/python3 ] || packages="$packages python3"
   [ -x /usr/lib/cni/bridge ] || packages="$packages containernetworking-plugins"
   if ! have apt-get || ! have dpkg-deb; then
     miss 'this system is not Debian (no apt-get or dpkg-deb), and images are built from Debian packages' 'use Debian 12 or newer, or CLUSTER=kind with Docker'
+  elif [ -n "$packages" ] && [ "${1:-}" = tests ]; then
+    miss "packages are not installed:$packages" "run make up once, or apt-get install$packages"
   elif [ -n "$packages" ]; then
     # If the package lists are empty, `up` runs `apt-get update`.
     if [ -n "$(apt-cache pkgnames containerd 2>/dev/null | head -n 1)" ]; then
@@ -103,7 +110,7 @@ elif [ "$kind" = local ]; then
     fi
   fi
   if [ "$(uname -s)" != Linux ]; then
-    miss "this system is $(uname -s), and CLUSTER=local needs Linux" 'use CLUSTER=kind with Docker'
+    miss "this system is $(uname -s), and CLUSTER=local needs Linux" 'use a virtual machine with Debian'
   fi
 fi
 
@@ -116,13 +123,13 @@ room() { # DIRECTORY GB PURPOSE FIX
 if [ ! -d "$home/programs" ]; then
   room "$home" 5 'the cluster' 'free some space, or set MYCELIUM_HOME to a directory with more space'
 fi
-if [ ! -d "$target/release" ]; then
+if [ ! -d "$target/debug" ]; then
   room "$target" 8 'the build' 'free some space, or set CARGO_TARGET_DIR to a directory with more space'
 fi
 memory=$(awk '/^MemTotal:/ { print int($2 / 1048576) }' /proc/meminfo 2>/dev/null || echo 99)
 [ "$memory" -ge 3 ] || miss "the machine has $memory GB of memory, but 4 GB are required" 'use a larger machine'
 
 if [ "$missing" -gt 0 ]; then
-  printf 'cannot run make up: %s missing, see the list above\n' "$missing" >&2
+  printf 'cannot start a cluster: %s missing, see the list above\n' "$missing" >&2
   exit 1
 fi

@@ -36,7 +36,7 @@ def measure(sign):
     return (time.perf_counter() - started) * 1e3
 unpatched = Keypair.sign.__wrapped__.__get__(local)
 times = [(measure(hotkey.sign), measure(unpatched)) for _ in range({ROUNDS})]
-print(json.dumps([statistics.median(side) for side in zip(*times)]))
+print(json.dumps([statistics.median(side) for side in zip(*times, strict=True)]))
 """
 
 
@@ -63,7 +63,7 @@ def start(directory: Path) -> list[float]:
         return (time.perf_counter() - started) * 1e3
 
     times = [(measure(plain | {"PYTHONPATH": str(hook)}), measure(plain)) for _ in range(ROUNDS)]
-    return [statistics.median(side) for side in zip(*times)]
+    return [statistics.median(side) for side in zip(*times, strict=True)]
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 """Measures the Python package, and other libraries that do the same on the same chain.
 
 `python.py NAME` prints a JSON list: the result of Mycelium, and that of the other library if there is one. Times are in
-milliseconds. The package is the newest wheel in `$CARGO_TARGET_DIR/wheels`. Each library runs in its environment of the
+milliseconds. The package is the newest wheel in `$CARGO_TARGET_DIR/release/wheels`. Each library runs in its environment of the
 conformance run.
 """
 
@@ -139,9 +139,9 @@ def main() -> None:
     """Unpack the wheel and run a measurement."""
     name = sys.argv[1]
     target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-    wheels = sorted(target.glob("wheels/mycelium_bittensor-*.whl"), key=lambda wheel: wheel.stat().st_mtime)
+    wheels = sorted(target.glob("release/wheels/mycelium_bittensor-*.whl"), key=lambda wheel: wheel.stat().st_mtime)
     if not wheels:
-        sys.exit(f"no wheel in `{target}/wheels`: run `make wheel`")
+        sys.exit(f"no wheel in `{target}/release/wheels`: run `make bench`")
     with tempfile.TemporaryDirectory() as folder:
         zipfile.ZipFile(wheels[-1]).extractall(folder)
         print(json.dumps(growth(Path(folder)) if name == "py_leak_1000_calls_mb" else ratio(name, Path(folder))))

@@ -24,6 +24,8 @@ MINER = Keypair.create_from_seed("0x" + "02" * 32).ss58_address
 
 
 class Question(bt.Synapse):
+    """A request with one signed field."""
+
     required_hash_fields: ClassVar[tuple[str, ...]] = ("text",)
     text: str
 
