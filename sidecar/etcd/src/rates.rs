@@ -1,4 +1,7 @@
 //! Limits the requests of each caller.
+//!
+//! `sidecar_peer::limits::Buckets` has the same algorithm, but one rate for all keys and no debt beyond the burst. Here each caller has
+//! its own rate, which the chain can change, and a large request is paid for afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
