@@ -5,6 +5,10 @@
 //! the keys in it keep their buckets and all new keys share one bucket. An attacker with a million addresses therefore
 //! slows down other new clients, but not the known ones. (`governor` has the same algorithm, but does not show whether
 //! a key is known.)
+//!
+//! An address that sends only garbage loses its connections: after [`GARBAGE_BURST`] refused requests, it gets one new
+//! connection per [`GARBAGE_INTERVAL`]. Addresses of verified senders and private addresses are exempt, because many
+//! clients can share them.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -65,6 +69,14 @@ pub struct LimitPolicy {
     pub body_bytes_max: u64,
 }
 
+/// Number of refused requests before an address loses connections. A new peer with a wrong clock or key must be able to read the reason,
+/// also if its library retries and it sends several requests at once.
+pub const GARBAGE_BURST: u32 = 10;
+
+/// Time between two connections of an address afterwards. It is shorter than a block, so a peer that calls once per block always gets
+/// a response.
+pub const GARBAGE_INTERVAL: Duration = Duration::from_secs(5);
+
 impl Default for LimitPolicy {
     fn default() -> Self {
         Self {
@@ -73,8 +85,7 @@ impl Default for LimitPolicy {
             per_hotkey: Rate::new(200, 1000),
             exchanges: Rate::new(1, 20),
             unsigned: Rate::new(50, 200),
-            // A client with a mistake can read the reason a few times. Each time costs as much as a valid request.
-            garbage: Rate::every(Duration::from_secs(10), 3),
+            garbage: Rate::every(GARBAGE_INTERVAL, GARBAGE_BURST),
             overflow: Rate::new(200, 400),
             // A full table needs about 3 MB.
             keys_max: 32 * 1024,
@@ -404,6 +415,17 @@ mod tests {
         assert!(!limits.may_connect(attacker, at(1000)));
         limits.count_verified(attacker, at(1000));
         assert!(limits.may_connect(attacker, at(1000)));
+    }
+
+    #[test]
+    fn new_peer_with_a_mistake_gets_responses_to_its_retries_and_then_once_per_block() {
+        let (limits, peer) = (Limits::new(LimitPolicy::default()), "1.1.1.1".parse().unwrap());
+        let retries = [0; 10];
+        let blocks = (1..100).map(|block| block * 12_000);
+        for millis in retries.into_iter().chain(blocks) {
+            assert!(limits.may_connect(peer, at(millis)), "reset after {millis} ms");
+            limits.count_garbage(peer, at(millis));
+        }
     }
 
     proptest! {

@@ -347,10 +347,11 @@ mod attack {
         });
         let seconds = u32::try_from(started.elapsed().as_secs()).unwrap();
         let (sent, answered) = (sent.load(Ordering::Relaxed), answered.load(Ordering::Relaxed));
-        // Each of the seven other addresses gets three responses, and then a place every ten seconds, which its five clients can take
+        // Each of the seven other addresses gets a burst of responses, and then one place per interval, which its five clients can take
         // at the same moment.
+        let intervals = seconds.div_ceil(u32::try_from(sidecar_peer::limits::GARBAGE_INTERVAL.as_secs()).unwrap());
         assert!(
-            answered <= 7 * (3 + 5 * seconds.div_ceil(10)) && sent > 20 * answered,
+            answered <= 7 * (sidecar_peer::limits::GARBAGE_BURST + 5 * intervals) && sent > 20 * answered,
             "{answered} responses to {sent} connections"
         );
     }
