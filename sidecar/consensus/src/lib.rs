@@ -24,7 +24,6 @@ mod bootstrap;
 mod campaign;
 mod clients;
 mod disk;
-mod early;
 mod error;
 mod explain;
 mod fallback;

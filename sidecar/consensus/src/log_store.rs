@@ -9,7 +9,6 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 
 use crate::disk::Disk;
-use crate::early::Early;
 use crate::type_config::{Entry, LogId, TypeConfig, Vote};
 
 /// Maximum total size of the entries in one append message, in bytes. openraft limits only the number of entries, and
@@ -20,12 +19,11 @@ const APPEND_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     disk: Arc<Disk>,
-    early: Arc<Early>,
 }
 
 impl LogStore {
-    pub(crate) fn new(disk: Arc<Disk>, early: Arc<Early>) -> Self {
-        Self { disk, early }
+    pub(crate) fn new(disk: Arc<Disk>) -> Self {
+        Self { disk }
     }
 }
 
@@ -85,11 +83,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<_> = entries.into_iter().collect();
-        for entry in &entries {
-            self.early.start(entry);
-        }
-        self.disk.log.append(entries, callback)
+        self.disk.log.append(entries.into_iter().collect(), callback)
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
@@ -118,7 +112,7 @@ mod tests {
 
     fn open(dir: &TempDir) -> LogStore {
         let disk = Disk::open(dir.path(), "suite", Hotkey::from([1; 32])).unwrap();
-        LogStore::new(Arc::new(disk), Arc::new(Early::new(Arc::default())))
+        LogStore::new(Arc::new(disk))
     }
 
     impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {

@@ -136,7 +136,7 @@ impl Consensus {
             node_id,
             Arc::new(timing.config(&described.cluster_id)),
             Network { link: link.clone() },
-            LogStore::new(disk, machine.early()),
+            LogStore::new(disk),
             machine,
         )
         .await

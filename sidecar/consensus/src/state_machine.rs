@@ -12,7 +12,6 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use sidecar_store::ReplicatedState;
 
-use crate::early::Early;
 use crate::log::Log;
 use crate::proposals::Proposals;
 use crate::replica::{Replica, StateFile};
@@ -26,7 +25,6 @@ pub(crate) struct StateMachine {
     membership: StoredMembership,
     replica: Arc<Replica>,
     proposals: Arc<Proposals>,
-    early: Arc<Early>,
     file: Arc<SnapshotFile>,
 }
 
@@ -35,8 +33,7 @@ impl StateMachine {
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         let file = Arc::new(SnapshotFile::of(folder)?);
         let (replica, proposals) = <(Arc<Replica>, Arc<Proposals>)>::default();
-        let early = Arc::new(Early::new(replica.clone()));
-        let mut machine = Self { last: None, membership: StoredMembership::default(), replica, proposals, early, file };
+        let mut machine = Self { last: None, membership: StoredMembership::default(), replica, proposals, file };
         if let Some((meta, mut snapshot)) = machine.file.open()? {
             machine.restore(&meta, snapshot.take_state().map_err(|_| machine.file.damaged())?);
         }
@@ -80,11 +77,6 @@ impl StateMachine {
         self.replica.clone()
     }
 
-    /// Where new entries prepare for this state machine.
-    pub(crate) fn early(&self) -> Arc<Early> {
-        self.early.clone()
-    }
-
     /// The proposals whose callers wait for this state machine.
     pub(crate) fn proposals(&self) -> Arc<Proposals> {
         self.proposals.clone()
@@ -110,7 +102,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let reply = match entry.payload {
                 EntryPayload::Blank => self.replica.apply(index, None),
                 EntryPayload::Normal(proposal) => {
-                    let command = self.early.take(entry.log_id, &proposal).await?;
+                    let command = proposal.command()?;
                     self.proposals.reply(proposal.id(), self.replica.apply(index, Some(command)))
                 }
                 EntryPayload::Membership(membership) => {

@@ -74,18 +74,6 @@ pub struct Envelope {
     pub commands: Vec<keyspace::Command>,
     #[serde(with = "serde_bytes")]
     signature: Vec<u8>,
-    /// The result of [`Self::verify`].
-    #[serde(skip)]
-    verified: Option<Box<Verified>>,
-}
-
-/// The digests of an envelope, and the key that has signed them.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Verified {
-    signer: Arc<Signer>,
-    signature: Signature,
-    rest: Digest,
-    values: Tree,
 }
 
 impl Envelope {
@@ -99,26 +87,18 @@ impl Envelope {
     ) -> Self {
         let (rest, values) = digest(&mut commands);
         let signature = key.sign(&statement(group, &hotkey, sequence, &rest, &values.root())).to_vec();
-        Self { hotkey, sequence, commands, signature, verified: None }
+        Self { hotkey, sequence, commands, signature }
     }
 
-    /// Verifies the signature before the envelope is applied, which then takes less time.
-    pub fn verify(&mut self, signer: Arc<Signer>) {
-        self.verified = self.check(signer).ok().map(Box::new);
-    }
-
-    /// Verifies the signature, unless [`Self::verify`] has done this with the same key.
-    fn check(&mut self, signer: Arc<Signer>) -> Result<Verified, EnvelopeError> {
-        if let Some(verified) = self.verified.take().filter(|verified| Arc::ptr_eq(&verified.signer, &signer)) {
-            return Ok(*verified);
-        }
+    /// Verifies the signature. Returns it with the digests that it covers.
+    fn verify(&mut self, signer: &Signer) -> Result<(Signature, Digest, Tree), EnvelopeError> {
         let (rest, values) = digest(&mut self.commands);
         let signature = Signature::from_slice(&self.signature).map_err(|_| EnvelopeError::Signature)?;
         let key = VerifyingKey::from_bytes(&signer.certificate.key).map_err(|_| EnvelopeError::UnknownKey)?;
         let message = statement(&signer.group, &self.hotkey, self.sequence, &rest, &values.root());
         // The key may be that of a later start.
         key.verify_strict(&message, &signature).map_err(|_| EnvelopeError::Signature)?;
-        Ok(Verified { signer, signature, rest, values })
+        Ok((signature, rest, values))
     }
 }
 
@@ -175,11 +155,6 @@ impl ReplicatedState {
         self.signed_group().is_none()
     }
 
-    /// The key that signs for a hotkey.
-    pub fn signer(&self, hotkey: &Hotkey) -> Option<Arc<Signer>> {
-        self.writers.get(hotkey).map(|writer| writer.signer.clone())
-    }
-
     /// Generation of the last certificate of a hotkey, 0 if there is none.
     pub fn generation(&self, hotkey: &Hotkey) -> u64 {
         self.writers.get(hotkey).map_or(0, |writer| writer.signer.certificate.generation)
@@ -219,7 +194,8 @@ impl ReplicatedState {
         let group = self.access.as_ref().and_then(|table| table.group.as_deref());
         let known = self.writers.get_mut(&envelope.hotkey).filter(|writer| Some(&*writer.signer.group) == group);
         let writer = known.ok_or(EnvelopeError::UnknownKey)?;
-        let Verified { signer, signature, rest, values } = envelope.check(writer.signer.clone())?;
+        let signer = writer.signer.clone();
+        let (signature, rest, values) = envelope.verify(&signer)?;
         if envelope.sequence <= writer.sequence {
             return Err(EnvelopeError::Repeated);
         }
@@ -320,25 +296,6 @@ mod tests {
         assert!(open(&mut state, envelope(GROUP, 3, 1, "new")).is_ok());
         assert_eq!(certify(&mut state, certificate(GROUP, 1, 2)), Err(EnvelopeError::Repeated), "an old certificate");
         assert_eq!(value(&state), "new");
-    }
-
-    #[test]
-    fn an_envelope_that_was_verified_early_must_still_have_the_current_key() {
-        let (mut state, refused) = (state(), Reply::Envelope(Err(EnvelopeError::Signature)));
-        assert_eq!(state.certify(certificate(GROUP, 1, 2)), Ok(()));
-        let verified = |state: &ReplicatedState, mut envelope: Envelope| {
-            envelope.verify(state.signer(&hotkey()).unwrap());
-            envelope
-        };
-        let changed = Envelope { sequence: 3, ..envelope(GROUP, 2, 2, "changed") };
-        let changed = verified(&state, changed);
-        assert_eq!(state.open(changed), refused);
-        let (first, second) = (envelope(GROUP, 2, 1, "1"), envelope(GROUP, 2, 2, "2"));
-        let (first, second) = (verified(&state, first), verified(&state, second));
-        assert!(first.verified.is_some() && matches!(state.open(first), Reply::Envelope(Ok(_))));
-        assert_eq!(state.certify(certificate(GROUP, 2, 3)), Ok(()), "the sidecar has restarted");
-        assert_eq!(state.open(second), refused);
-        assert_eq!(value(&state), "1");
     }
 
     #[test]
