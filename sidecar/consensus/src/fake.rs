@@ -16,8 +16,8 @@ use sidecar_util::config::Member;
 use sidecar_util::{Hotkey, Sign, SignError};
 
 use crate::node::Consensus;
-use crate::transport::{PeerTransport, TransportError};
-use crate::wire::{PeerReply, PeerRequest};
+use crate::rpc::transport::{PeerTransport, TransportError};
+use crate::rpc::wire::{PeerReply, PeerRequest};
 
 /// The command that sets a key.
 pub fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Command {

@@ -20,51 +20,25 @@
 //!
 //! No other crate of the workspace uses openraft, and no public signature contains its types.
 
-mod bootstrap;
-mod campaign;
-mod clients;
-mod disk;
-mod error;
-mod explain;
-mod fallback;
-mod folder;
-mod format;
-mod guard;
-mod heartbeat;
-mod inbox;
-mod leader;
-mod leases;
-mod log;
-mod log_store;
+mod client;
+mod election;
 mod membership;
-mod network;
 mod node;
-mod outside;
-mod proposals;
-mod purge;
-mod ranking;
-mod replica;
-mod segment;
-mod snapshot;
-mod space;
-mod state_machine;
-mod timing;
-mod transport;
-mod type_config;
-mod watchers;
-mod wire;
-mod writer;
+mod rpc;
+mod state;
+mod storage;
+mod types;
 
 pub mod fake;
 
-pub use clients::RequestError;
-pub use error::ConsensusError;
-pub use leader::StakeObservation;
+pub use client::requests::RequestError;
+pub use client::writer::{Group, Writer};
+pub use membership::leader::StakeObservation;
 pub use node::{Consensus, ConsensusConfig, GroupMember};
-pub use outside::{OutsideReply, OutsideRequest};
-pub use replica::{Replica, StateFile};
-pub use space::free_space;
-pub use transport::{PeerTransport, TransportError};
-pub use watchers::{Hold, Watcher, Watchers};
-pub use wire::{FRAME_BYTES_MAX, Lane, PeerReply, PeerRequest, WireError};
-pub use writer::{Group, Writer};
+pub use rpc::external::{OutsideReply, OutsideRequest};
+pub use rpc::transport::{PeerTransport, TransportError};
+pub use rpc::wire::{FRAME_BYTES_MAX, Lane, PeerReply, PeerRequest, WireError};
+pub use state::replica::{Replica, StateFile};
+pub use state::watchers::{Hold, Watcher, Watchers};
+pub use storage::space::free_space;
+pub use types::error::ConsensusError;

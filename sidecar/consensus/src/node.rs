@@ -20,32 +20,32 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::bootstrap::BootstrapTask;
-use crate::campaign::{Campaigner, Contact};
-use crate::clients::{ProposalTask, ReadTask, Reads, RequestError, reads};
-use crate::disk::Disk;
-use crate::error::ConsensusError;
-use crate::fallback::Fallback;
-use crate::folder;
-use crate::guard::{self, Transfers};
-use crate::heartbeat::Heartbeat;
-use crate::inbox::Inbox;
-use crate::leader::{HAND_OVER_LEASES, History, LeaderTask, StakeObservation, Won, hand_over, successor};
-use crate::leases::LeaseTask;
-use crate::log_store::LogStore;
-use crate::network::{Directory, Link, Network};
-use crate::outside::{OutsideReply, OutsideRequest};
-use crate::proposals::{Proposal, Proposals};
-use crate::purge::PurgeTask;
-use crate::ranking::campaign_order;
-use crate::replica::Replica;
-use crate::timing::Timing;
-use crate::transport::PeerTransport;
-use crate::type_config::{LeaderId, Membership, NodeId, PeerNode, Raft, Snapshot};
-use crate::wire::{
+use crate::client::leases::LeaseTask;
+use crate::client::requests::{ProposalTask, ReadTask, Reads, RequestError, reads};
+use crate::client::writer::{COMMANDS_MAX, Group, Writer};
+use crate::election::campaign::{Campaigner, Contact};
+use crate::election::heartbeat::Heartbeat;
+use crate::election::ranking::campaign_order;
+use crate::election::watchdog::Fallback;
+use crate::membership::bootstrap::BootstrapTask;
+use crate::membership::leader::{HAND_OVER_LEASES, History, LeaderTask, StakeObservation, Won, hand_over, successor};
+use crate::rpc::external::{OutsideReply, OutsideRequest};
+use crate::rpc::guard::{self, Transfers};
+use crate::rpc::network::{Directory, Link, Network};
+use crate::rpc::snapshot_receiver::Inbox;
+use crate::rpc::transport::PeerTransport;
+use crate::rpc::wire::{
     Hello, PeerRefusal, PeerReply, PeerRequest, ReplyBody, RequestBody, SNAPSHOT_BYTES_MAX, SnapshotChunk,
 };
-use crate::writer::{COMMANDS_MAX, Group, Writer};
+use crate::state::proposals::{Proposal, Proposals};
+use crate::state::replica::Replica;
+use crate::storage::disk::Disk;
+use crate::storage::folder;
+use crate::storage::log_store::LogStore;
+use crate::storage::purge::PurgeTask;
+use crate::types::error::ConsensusError;
+use crate::types::timing::Timing;
+use crate::types::type_config::{LeaderId, Membership, NodeId, PeerNode, Raft, Snapshot};
 
 /// Time limit for the last users of the disk during a shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

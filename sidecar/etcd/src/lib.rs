@@ -7,34 +7,20 @@
 //! Clients outside the group use the same services over the network (`outside`). [`forward()`] is their side of the connection.
 //! Those with a token need no forwarder, and can only read ([`Login`]).
 
-mod auth;
-mod change;
-mod cluster;
-mod convert;
-mod forward;
-mod kv;
-mod lease;
-mod listener;
-mod login;
-mod member;
-mod memory;
-mod outside;
-mod parts;
-mod rates;
-mod raw;
-mod restore;
-mod room;
-mod scans;
+mod client;
+mod limits;
+mod protocol;
 mod server;
-mod watch;
+mod services;
+mod store;
 
 #[cfg(test)]
 mod tests;
 
-pub use auth::{AccessRules, Clients, Users};
-pub use forward::{Remote, forward};
-pub use login::Login;
-pub use member::{Member, Settings};
-pub use raw::RawCodec;
-pub use restore::restore;
-pub use server::{Services, serve};
+pub use client::forward::{Remote, forward};
+pub use client::restore::restore;
+pub use protocol::raw::RawCodec;
+pub use server::login::Login;
+pub use server::router::{Services, serve};
+pub use services::auth::{AccessRules, Clients, Users};
+pub use store::member::{Member, Settings};

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::fake::{FakeNetwork, put};
-use crate::type_config::{AppendRequest, Entry, LogId, Vote, VoteRequest, VoteResponse};
+use crate::types::type_config::{AppendRequest, Entry, LogId, Vote, VoteRequest, VoteResponse};
 
 struct Group {
     network: FakeNetwork,

@@ -23,10 +23,10 @@ use tonic::transport::Server;
 use tower::Service;
 
 use super::*;
-use crate::listener::listen;
-use crate::member::failure;
-use crate::outside::SUBMIT;
-use crate::server::KEEP_ALIVE;
+use crate::protocol::listener::listen;
+use crate::server::router::KEEP_ALIVE;
+use crate::services::external::SUBMIT;
+use crate::store::member::failure;
 use crate::{Login, Remote, Services, forward};
 
 struct Group {

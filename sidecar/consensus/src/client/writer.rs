@@ -1,0 +1,287 @@
+//! Signs the commands of a hotkey, and sends them in envelopes.
+//!
+//! One envelope is on its way at a time, and contains everything that has arrived while the previous one was. So the signature costs
+//! little under load, and the commands of a caller take effect in their order.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ed25519_dalek::SigningKey;
+use rand::Rng as _;
+use sidecar_store::envelope::{Certificate, Envelope, EnvelopeError};
+use sidecar_store::{Command, KeysReply, Reply, keyspace};
+use sidecar_util::{Hotkey, Sign};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::client::requests::RequestError;
+
+/// Maximum number of commands in an envelope, and size after which an envelope gets no more of them.
+pub(crate) const COMMANDS_MAX: usize = 256;
+const ENVELOPE_BYTES: usize = 1024 * 1024;
+
+/// Number of commands in an envelope from which the next one waits for more commands, and maximum time of this wait.
+const BUSY_COMMANDS: usize = 5;
+const GATHER_MAX: Duration = Duration::from_millis(2);
+
+/// Number of attempts to send an envelope. Another process with the same hotkey can replace the key.
+const KEYS_MAX: usize = 3;
+
+/// The group, as a [`Writer`] reaches it: through a member in this process, or from outside.
+#[async_trait]
+pub trait Group: Send + Sync + 'static {
+    /// Id of the group.
+    fn id(&self) -> &str;
+
+    /// Time limit for a command.
+    fn timeout(&self) -> Duration;
+
+    /// Generation of the last certificate of a hotkey, 0 if there is none.
+    async fn generation(&self, hotkey: &Hotkey) -> Result<u64, RequestError>;
+
+    /// Executes a [`Command::Certify`] or [`Command::Envelope`]. After [`RequestError::Denied`] and
+    /// [`RequestError::TooManyRequests`], an envelope must never take effect.
+    async fn submit(&self, command: Command) -> Result<Reply, RequestError>;
+}
+
+/// Writes keys with the rights of one hotkey. Clones use the same key.
+#[derive(Clone)]
+pub struct Writer {
+    caller: Arc<str>,
+    queue: mpsc::UnboundedSender<Waiting>,
+}
+
+impl fmt::Debug for Writer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Writer").field(&self.caller).finish()
+    }
+}
+
+/// A command whose caller waits.
+struct Waiting {
+    command: keyspace::Command,
+    since: Instant,
+    caller: oneshot::Sender<Result<KeysReply, RequestError>>,
+}
+
+impl Writer {
+    /// Creates a writer, and the task that sends its commands. The task ends with the last clone of the writer.
+    pub fn new(group: Arc<dyn Group>, key: Arc<dyn Sign>) -> (Self, impl Future<Output = ()> + Send + 'static) {
+        let (sender, queue) = mpsc::unbounded_channel();
+        (Self { caller: key.hotkey().to_string().into(), queue: sender }, WriterTask { group, key, queue }.run())
+    }
+
+    /// Name of the caller: the SS58 address of the hotkey.
+    pub fn caller(&self) -> &Arc<str> {
+        &self.caller
+    }
+
+    /// Executes a command. Each member verifies the signature and judges the rights of the hotkey when it applies the command.
+    ///
+    /// # Cancel safety
+    /// A dropped command may still take effect.
+    ///
+    /// # Errors
+    /// There was no result in time, or no signature.
+    pub async fn execute(&self, command: keyspace::Command) -> Result<KeysReply, RequestError> {
+        let (caller, reply) = oneshot::channel();
+        let waiting = Waiting { command, since: Instant::now(), caller };
+        self.queue.send(waiting).map_err(|_| RequestError::Stopped)?;
+        reply.await.unwrap_or(Err(RequestError::Stopped))
+    }
+}
+
+/// Sends the envelopes of one hotkey.
+struct WriterTask {
+    group: Arc<dyn Group>,
+    key: Arc<dyn Sign>,
+    queue: mpsc::UnboundedReceiver<Waiting>,
+}
+
+/// A key that the group knows.
+struct Session {
+    key: SigningKey,
+    /// Number of the next envelope.
+    next: u64,
+    /// Whether an envelope with this number may have taken effect, or still can.
+    is_in_doubt: bool,
+}
+
+impl WriterTask {
+    async fn run(mut self) {
+        let (mut session, mut waiting) = (None, Vec::new());
+        // The reason why commands that were not sent have to wait.
+        let mut delay = RequestError::TimedOut;
+        while !waiting.is_empty() || self.queue.recv_many(&mut waiting, COMMANDS_MAX).await > 0 {
+            // Commands that have arrived at the same time share an envelope.
+            tokio::task::yield_now().await;
+            waiting.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(COMMANDS_MAX - waiting.len()));
+            // A caller whose time is over must not wait for another attempt.
+            let timeout = self.group.timeout();
+            for late in waiting.extract_if(.., |waiting| waiting.since.elapsed() > timeout) {
+                let _ = late.caller.send(Err(delay));
+            }
+            let mut bytes = 0;
+            let mut is_within = |waiting: &Waiting| {
+                bytes += postcard::experimental::serialized_size(&waiting.command).unwrap_or(ENVELOPE_BYTES);
+                bytes <= ENVELOPE_BYTES
+            };
+            let count = waiting.iter().take_while(|waiting| is_within(waiting)).count().max(1).min(waiting.len());
+            let batch: Vec<Waiting> = waiting.drain(..count).collect();
+            if batch.is_empty() {
+                continue;
+            }
+            let (commands, callers): (Vec<_>, Vec<_>) =
+                batch.into_iter().map(|waiting| (waiting.command, waiting.caller)).unzip();
+            let start = Instant::now();
+            match self.send(&mut session, commands).await {
+                Ok(replies) => {
+                    delay = RequestError::TimedOut;
+                    callers.into_iter().zip(replies).for_each(|(caller, reply)| drop(caller.send(Ok(reply))));
+                    self.gather(&mut waiting, count, start.elapsed()).await;
+                }
+                Err(error) => {
+                    delay = error;
+                    for caller in callers {
+                        let _ = caller.send(Err(error));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Waits briefly for the next commands of the callers that just got their replies (group commit). Otherwise, busy callers form two
+    /// halves that take turns, with twice as many signatures and flushes. `took` is the time of the last envelope.
+    async fn gather(&mut self, waiting: &mut Vec<Waiting>, replies: usize, took: Duration) {
+        // Timers have a resolution of a millisecond, so a fast group would wait too long.
+        if replies < BUSY_COMMANDS || took < GATHER_MAX {
+            return;
+        }
+        let expected = COMMANDS_MAX.min(waiting.len() + self.queue.len() + replies);
+        let deadline = Instant::now() + GATHER_MAX.min(took / 2);
+        while waiting.len() < expected
+            && let Ok(Some(next)) = timeout_at(deadline, self.queue.recv()).await
+        {
+            waiting.push(next);
+        }
+    }
+
+    async fn send(
+        &self,
+        session: &mut Option<Session>,
+        commands: Vec<keyspace::Command>,
+    ) -> Result<Vec<KeysReply>, RequestError> {
+        for _ in 0..KEYS_MAX {
+            let current = match session {
+                Some(session) => session,
+                None => session.insert(self.certify().await?),
+            };
+            if current.is_in_doubt {
+                // Either the last envelope has its number, or this empty one takes it. So there is no gap.
+                self.submit(current, Vec::new()).await?;
+            }
+            if !current.is_in_doubt {
+                match self.submit(current, commands.clone()).await? {
+                    Reply::Envelope(Ok(replies)) => return Ok(replies),
+                    Reply::Envelope(Err(EnvelopeError::Repeated)) => return Err(RequestError::TimedOut),
+                    _ => {}
+                }
+            }
+            *session = None;
+        }
+        Err(RequestError::NotSigned)
+    }
+
+    /// Sends an envelope with the next number, and records whether the number is used.
+    async fn submit(&self, session: &mut Session, commands: Vec<keyspace::Command>) -> Result<Reply, RequestError> {
+        let envelope = Envelope::new(self.group.id(), self.key.hotkey(), &session.key, session.next, commands);
+        let reply = self.group.submit(Command::Envelope(envelope)).await;
+        match &reply {
+            Ok(Reply::Envelope(Ok(_) | Err(EnvelopeError::Repeated))) => {
+                (session.next, session.is_in_doubt) = (session.next + 1, false);
+            }
+            Ok(Reply::Envelope(Err(error))) => {
+                tracing::info!(%error, "the group refused an envelope: will use a new key");
+            }
+            Err(RequestError::Denied | RequestError::TooManyRequests) => {}
+            _ => session.is_in_doubt = true,
+        }
+        reply
+    }
+
+    /// Creates a key, and makes it valid in the group.
+    async fn certify(&self) -> Result<Session, RequestError> {
+        let key = SigningKey::from_bytes(&rand::rng().random());
+        let (hotkey, public) = (self.key.hotkey(), key.verifying_key().to_bytes());
+        let deadline = Instant::now() + self.group.timeout();
+        while Instant::now() < deadline {
+            let generation = self.group.generation(&hotkey).await? + 1;
+            let statement = Certificate::statement(self.group.id(), generation, &public);
+            let signature = self.key.sign(&statement).await.map_err(|error| {
+                tracing::warn!(%error, "cannot sign the key for the store");
+                RequestError::NotSigned
+            })?;
+            let certificate = Certificate { hotkey, key: public, generation, signature: signature.to_vec() };
+            if let Reply::Envelope(Ok(_)) = self.group.submit(Command::Certify(certificate)).await? {
+                return Ok(Session { key, next: 1, is_in_doubt: false });
+            }
+            // The group has no rules yet, or another process has certified a key at the same time.
+            sleep(self.group.timeout() / 10).await;
+        }
+        Err(RequestError::NotSigned)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sidecar_store::keyspace::KeyspaceError;
+
+    use super::*;
+    use crate::fake::{FakeKey, put};
+
+    const FLUSH: Duration = Duration::from_millis(10);
+
+    /// A group that needs the same time for each envelope.
+    struct Slow;
+
+    #[async_trait]
+    impl Group for Slow {
+        fn id(&self) -> &'static str {
+            "test"
+        }
+
+        fn timeout(&self) -> Duration {
+            Duration::from_mins(1)
+        }
+
+        async fn generation(&self, _: &Hotkey) -> Result<u64, RequestError> {
+            Ok(0)
+        }
+
+        async fn submit(&self, command: Command) -> Result<Reply, RequestError> {
+            sleep(FLUSH).await;
+            Ok(Reply::Envelope(Ok(vec![Err(KeyspaceError::NoSpace); command.keys().len()])))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_callers_wait_for_one_flush_like_a_single_caller() {
+        let (writer, sending) = Writer::new(Arc::new(Slow), FakeKey::new(1));
+        tokio::spawn(sending);
+        let time_of_last_put = async |caller| {
+            let mut start = Instant::now();
+            for pause_ms in [caller, 1, 1, 1, 1, 1] {
+                sleep(Duration::from_millis(pause_ms)).await;
+                start = Instant::now();
+                let _ = writer.execute(put("a", "")).await.unwrap();
+            }
+            start.elapsed()
+        };
+        for callers in [1, 20] {
+            let times = futures::future::join_all((0..callers).map(&time_of_last_put)).await;
+            assert!(times.iter().all(|time| *time <= FLUSH + GATHER_MAX), "{times:?}");
+        }
+    }
+}

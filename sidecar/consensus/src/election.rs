@@ -1,0 +1,10 @@
+//! Elections. `ranking` orders the voters by election weight, `campaign` starts elections in this order, and `watchdog` starts one if
+//! nobody else does. `explain` shows the ranking to people.
+//!
+//! Idle tasks do not wake up: openraft's ticks are off, and `heartbeat` sends heartbeats only while the leader has followers.
+
+pub(crate) mod campaign;
+pub(crate) mod explain;
+pub(crate) mod heartbeat;
+pub(crate) mod ranking;
+pub(crate) mod watchdog;

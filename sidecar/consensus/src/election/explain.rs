@@ -1,0 +1,234 @@
+//! Explains to people who votes, who campaigns first and who leads.
+//!
+//! Only the leader observes all members, so every other member requests its observations. The decisions themselves are in
+//! [`crate::membership::changes`] and [`crate::election::ranking`], and this module must agree with them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use openraft::async_runtime::WatchReceiver;
+use sidecar_store::WeightTable;
+use sidecar_util::Hotkey;
+use sidecar_util::consensus::{ConsensusBody, MemberHealth, RankedMember};
+use sidecar_util::http::{GroupRole, WeightBody};
+use tokio::time::Instant;
+
+use crate::election::ranking::place;
+use crate::membership::leader::Progress;
+use crate::node::Inner;
+use crate::rpc::wire::{ReplyBody, RequestBody};
+use crate::types::timing::Timing;
+use crate::types::type_config::{Membership, NodeId, PeerNode};
+
+impl Inner {
+    /// What this member observes of the others, if it leads.
+    pub(crate) fn progress(&self) -> Vec<(NodeId, Progress)> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let replicated = metrics.replication.iter().flat_map(BTreeMap::keys);
+        replicated.map(|id| (*id, Progress::of(*id, &metrics))).collect()
+    }
+
+    pub(crate) async fn ranking(&self) -> ConsensusBody {
+        let leader = self.leader().and_then(|_| self.followed()).map(|leader| leader.node_id);
+        let progress = match leader {
+            None => Vec::new(),
+            Some(leader) if leader == self.node_id => self.progress(),
+            Some(leader) => {
+                let deadline = Instant::now() + self.timing.lease;
+                let request =
+                    async { self.link().ok()?.call_node(&self.raft, leader, RequestBody::Progress, deadline).await };
+                if let Some(ReplyBody::Progress(progress)) = request.await { progress } else { Vec::new() }
+            }
+        };
+        let live = self.replica.live();
+        let standings = Standings {
+            membership: &self.membership(),
+            weights: live.state.weights(),
+            leader,
+            progress: &progress.into_iter().collect(),
+            voters_wanted: usize::from(self.group.borrow().voters),
+            timing: self.timing,
+        };
+        ConsensusBody {
+            cluster_id: self.raft.config().cluster_name.clone(),
+            term: self.term(),
+            leader: leader.and_then(|leader| standings.hotkey(leader)),
+            successor: standings.successor().and_then(|id| standings.hotkey(id)),
+            block: live.state.weights().map(|table| table.block),
+            members: standings.members(),
+            elections: live.state.elections().iter().rev().copied().collect(),
+        }
+    }
+}
+
+/// Everything that the explanations depend on.
+struct Standings<'a> {
+    membership: &'a Membership,
+    weights: Option<&'a WeightTable>,
+    leader: Option<NodeId>,
+    /// What the leader observes of the other members. Empty if the leader has not replied.
+    progress: &'a BTreeMap<NodeId, Progress>,
+    voters_wanted: usize,
+    timing: Timing,
+}
+
+impl Standings<'_> {
+    fn members(&self) -> Vec<RankedMember> {
+        let member = |(id, node): (NodeId, &PeerNode)| RankedMember {
+            weight: self.weight(&node.hotkey),
+            role: match self.leader {
+                Some(leader) if leader == id => GroupRole::Leader,
+                _ if self.voters().contains(&id) => GroupRole::Follower,
+                _ => GroupRole::Learner,
+            },
+            health: self.health(id),
+            reason: self.reason(id),
+        };
+        self.ranked().into_iter().map(member).collect()
+    }
+
+    /// The voter that campaigns first if the leader fails.
+    fn successor(&self) -> Option<NodeId> {
+        self.campaigners().find(|id| self.health(*id) == MemberHealth::Ready)
+    }
+
+    /// All members, highest rank first.
+    fn ranked(&self) -> Vec<(NodeId, &PeerNode)> {
+        let mut ranked: Vec<_> = self.membership.nodes().map(|(id, node)| (*id, node)).collect();
+        ranked.sort_by_key(|(id, node)| (place(&node.hotkey, self.weights), *id));
+        ranked
+    }
+
+    fn voters(&self) -> BTreeSet<NodeId> {
+        self.membership.voter_ids().collect()
+    }
+
+    /// The voters that do not lead, in the order in which they campaign.
+    fn campaigners(&self) -> impl Iterator<Item = NodeId> {
+        let voters = self.voters();
+        let ids = self.ranked().into_iter().map(|(id, _)| id);
+        ids.filter(move |id| voters.contains(id) && Some(*id) != self.leader)
+    }
+
+    fn hotkey(&self, id: NodeId) -> Option<Hotkey> {
+        self.membership.get_node(&id).map(|node| node.hotkey)
+    }
+
+    fn weight(&self, hotkey: &Hotkey) -> WeightBody {
+        let weight = self.weights.and_then(|table| table.entries.get(hotkey));
+        WeightBody {
+            hotkey: *hotkey,
+            tier: weight.and_then(|weight| weight.tier.clone()),
+            band: weight.map_or(0, |weight| weight.band),
+            stake: weight.map(|weight| weight.stake).unwrap_or_default(),
+        }
+    }
+
+    fn band(&self, id: NodeId) -> u32 {
+        self.hotkey(id).map_or(0, |hotkey| self.weight(&hotkey).band)
+    }
+
+    fn health(&self, id: NodeId) -> MemberHealth {
+        match self.progress.get(&id) {
+            _ if self.leader == Some(id) => MemberHealth::Ready,
+            None => MemberHealth::Unknown,
+            Some(progress) if !progress.is_heard_within(self.timing.lease) => MemberHealth::Silent,
+            Some(progress) if !progress.is_caught_up() => MemberHealth::Behind,
+            Some(_) => MemberHealth::Ready,
+        }
+    }
+
+    fn reason(&self, id: NodeId) -> String {
+        // Silent voters delay nobody.
+        let counts = |other: &NodeId| *other == id || self.health(*other) != MemberHealth::Silent;
+        let place = self.campaigners().filter(counts).position(|other| other == id);
+        match (self.health(id), place) {
+            _ if self.leader == Some(id) => self.reason_of_leader(id),
+            (MemberHealth::Silent, Some(_)) => {
+                let minutes = self.timing.lost_after.as_secs().div_ceil(60);
+                format!("does not respond: after {minutes} minutes, a learner can get its vote")
+            }
+            (MemberHealth::Silent, None) => "does not respond".into(),
+            (MemberHealth::Behind, _) => {
+                let missing = self.progress.get(&id).and_then(|progress| progress.missing);
+                missing.map_or_else(|| "receives the data".into(), |missing| format!("lacks {missing} log entries"))
+            }
+            (_, Some(0)) => "campaigns first if the leader fails".into(),
+            (_, Some(place)) => format!("campaigns as number {} if the leader fails", place + 1),
+            (_, None) if self.voters().len() < self.voters_wanted => {
+                "gets a vote together with another learner, because the number of voters is odd".into()
+            }
+            (_, None) if self.campaigners().any(|voter| self.band(voter) < self.band(id)) => {
+                "replaces a voter of a lower band in the next epoch".into()
+            }
+            (_, None) => format!("the {} voters have the same band or a higher one", self.voters().len()),
+        }
+    }
+
+    fn reason_of_leader(&self, leader: NodeId) -> String {
+        let higher = self.campaigners().find(|id| self.band(*id) > self.band(leader));
+        let Some((higher, hotkey)) = higher.and_then(|id| Some((id, self.hotkey(id)?))) else {
+            return "no voter has a higher band".into();
+        };
+        match self.health(higher) {
+            MemberHealth::Ready => format!(
+                "until {hotkey} has been ready for {} seconds, at most once per epoch",
+                self.timing.settled_after.as_secs()
+            ),
+            _ => format!("until {hotkey} is ready, which has a higher band"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sidecar_store::weights::{Observation, next};
+    use sidecar_util::Tao;
+    use sidecar_util::config::TimingProfile;
+
+    use super::*;
+
+    const READY: Progress = Progress { silence_ms: Some(50), missing: Some(0) };
+
+    fn hotkey(seed: u8) -> Hotkey {
+        Hotkey::from([seed; 32])
+    }
+
+    /// Explains a group in which a member with a higher number has more stake. Returns role, health and reason by rank.
+    fn explain(voters: &[NodeId], leader: NodeId, others: &[(NodeId, Progress)]) -> Vec<(u8, MemberHealth, String)> {
+        let ids = || [leader].into_iter().chain(others.iter().map(|(id, _)| *id));
+        let seed = |id: NodeId| u8::try_from(id).unwrap();
+        let node = |id| (id, PeerNode { hotkey: hotkey(seed(id)), address: String::new() });
+        let nodes: BTreeMap<_, _> = ids().map(node).collect();
+        let stakes = ids().map(|id| (hotkey(seed(id)), Tao::from_rao(1 << (10 * id)))).collect();
+        let weights = next(None, &Observation { epoch: 1, block: 7, tiers: Vec::new(), stakes });
+        let standings = Standings {
+            membership: &Membership::new(vec![voters.iter().copied().collect()], nodes).unwrap(),
+            weights: weights.as_ref(),
+            leader: Some(leader),
+            progress: &others.iter().copied().collect(),
+            voters_wanted: 3,
+            timing: Timing::of(TimingProfile::Lan),
+        };
+        let members = standings.members().into_iter();
+        members.map(|member| (member.weight.hotkey.as_bytes()[0], member.health, member.reason)).collect()
+    }
+
+    #[test]
+    fn reasons_name_what_decides() {
+        let behind = Progress { missing: Some(900), ..READY };
+        let silent = Progress { silence_ms: Some(9000), ..READY };
+        let found = explain(&[1, 3, 4], 3, &[(4, silent), (2, READY), (1, READY), (5, behind)]);
+        let expected = [
+            (5, MemberHealth::Behind, "lacks 900 log entries".to_owned()),
+            (4, MemberHealth::Silent, "does not respond: after 10 minutes, a learner can get its vote".to_owned()),
+            (3, MemberHealth::Ready, format!("until {} is ready, which has a higher band", hotkey(4))),
+            (2, MemberHealth::Ready, "replaces a voter of a lower band in the next epoch".to_owned()),
+            (1, MemberHealth::Ready, "campaigns first if the leader fails".to_owned()),
+        ];
+        assert_eq!(found, expected);
+        let found = explain(&[3], 3, &[(2, READY)]);
+        assert_eq!(found[0].2, "no voter has a higher band");
+        assert!(found[1].2.contains("together with another learner"), "{found:?}");
+    }
+}

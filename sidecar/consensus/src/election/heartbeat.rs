@@ -1,0 +1,38 @@
+//! Sends the heartbeats of the leader.
+//!
+//! openraft triggers heartbeats with ticks, five per heartbeat interval, on every member. Mycelium needs ticks only for
+//! the heartbeats of a leader, because `campaign` runs the elections. For a follower, or a leader without other
+//! members, ticks would only cause 50 wake-ups per second. Ticks are therefore off, except while [`crate::election::watchdog`]
+//! needs them, and this task triggers heartbeats while there are other members.
+
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+use tokio::time::MissedTickBehavior;
+
+use crate::types::timing::Timing;
+use crate::types::type_config::{Raft, TypeConfig};
+
+pub(crate) struct Heartbeat {
+    pub(crate) raft: Raft,
+    pub(crate) timing: Timing,
+}
+
+impl Heartbeat {
+    /// Runs until openraft stops. openraft itself skips heartbeats during a hand-over and without a quorum.
+    pub(crate) async fn run(self) {
+        let mut server = self.raft.server_metrics();
+        let mut beats = tokio::time::interval(self.timing.heartbeat);
+        beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while server.wait_until(leads_others).await.is_ok() {
+            beats.tick().await;
+            if self.raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+fn leads_others(server: &RaftServerMetrics<TypeConfig>) -> bool {
+    server.state == ServerState::Leader && server.membership_config.nodes().nth(1).is_some()
+}

@@ -1,0 +1,59 @@
+//! The watchdog of elections. It makes sure that election weights never prevent an election.
+//!
+//! If there is no leader for so long that even the last rank should have won, this task turns on openraft's own
+//! elections for one lease, and repeats this until there is a leader. The task is independent of [`crate::election::campaign`]:
+//! it uses no election weights, no pings and no disk, only openraft.
+
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
+
+use crate::election::campaign::Sample;
+use crate::types::timing::Timing;
+use crate::types::type_config::Raft;
+
+/// Pause between two attempts, in leases. If elections were always on, a voter without a quorum would send pre-votes at
+/// every tick.
+const PAUSE_LEASES: u32 = 2;
+
+pub(crate) struct Fallback {
+    pub(crate) raft: Raft,
+    pub(crate) timing: Timing,
+}
+
+impl Fallback {
+    /// Runs until openraft stops.
+    pub(crate) async fn run(self) {
+        let started = Instant::now();
+        let mut server = self.raft.server_metrics();
+        while let Some(sample) = Sample::take(&self.raft).await {
+            if !sample.may_campaign() {
+                let _ = server.changed().await;
+                continue;
+            }
+            let idle = sample.idle.unwrap_or_else(|| started.elapsed());
+            let patience = self.timing.fallback(self.voters());
+            if idle > patience {
+                tracing::warn!(
+                    idle_ms = idle.as_millis(),
+                    "no leader for too long: turning on openraft's own elections"
+                );
+                self.native_elections(true);
+                tokio::time::sleep(self.timing.lease).await;
+                self.native_elections(false);
+                tokio::time::sleep(self.timing.lease * PAUSE_LEASES).await;
+            } else {
+                tokio::time::sleep(patience.saturating_sub(idle).max(self.timing.lease / 4)).await;
+            }
+        }
+    }
+
+    /// openraft checks at each tick whether to campaign, so elections need ticks.
+    fn native_elections(&self, on: bool) {
+        self.raft.runtime_config().elect(on);
+        self.raft.runtime_config().tick(on);
+    }
+
+    fn voters(&self) -> usize {
+        self.raft.server_metrics().borrow_watched().membership_config.voter_ids().count()
+    }
+}

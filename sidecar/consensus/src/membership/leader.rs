@@ -1,0 +1,451 @@
+//! The tasks of the leader: it replicates roles and election weights, and changes the membership.
+//!
+//! This task runs on every member and does nothing until the member leads. It has no state that the next leader needs.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures::future::join_all;
+use openraft::async_runtime::{Instant as _, WatchReceiver};
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::metrics::RaftMetrics;
+use openraft::raft::ClientWriteResponse;
+use openraft::{ChangeMembers, Precondition, ServerState};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use sidecar_store::weights::{Observation, next};
+use sidecar_store::{Command, Reply, access};
+use sidecar_util::config::{GroupConfig, Member, Tier};
+use sidecar_util::consensus::{Election, ElectionReason};
+use sidecar_util::{Hotkey, Tao};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::membership::changes::{MembershipChange, Peer, Phase, View};
+use crate::rpc::guard::Transfers;
+use crate::rpc::network::Link;
+use crate::rpc::wire::Hello;
+use crate::state::replica::Replica;
+use crate::types::timing::Timing;
+use crate::types::type_config::{NodeId, PeerNode, Raft, TypeConfig};
+
+/// Maximum number of log entries that a new voter may lack. The leader sends them within one round trip.
+pub(crate) const LAG_MAX: u64 = 64;
+/// Maximum number of changes without a pause. A group of seven needs fewer, so more changes mean an endless loop.
+const CHANGES_MAX: usize = 32;
+
+/// The stakes in one metagraph.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StakeObservation {
+    /// Block of the metagraph.
+    pub block: u64,
+    /// Number of blocks between two epochs of the subnet. Election weights change once per epoch.
+    pub tempo: u16,
+    /// Tiers of the Network, in any order.
+    pub tiers: Vec<Tier>,
+    /// Total stake per hotkey. Hotkeys outside the group are ignored, and missing members have no stake.
+    pub stakes: Vec<(Hotkey, Tao)>,
+}
+
+/// Replicates roles and election weights, and changes the membership while this member leads.
+pub(crate) struct LeaderTask {
+    pub(crate) raft: Raft,
+    pub(crate) link: Arc<Link>,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) timing: Timing,
+    pub(crate) group: watch::Receiver<GroupConfig>,
+    pub(crate) stakes: watch::Receiver<Option<Arc<StakeObservation>>>,
+    pub(crate) access: watch::Receiver<Option<Arc<access::Observation>>>,
+    /// Epoch in which this leader last replaced a voter by a higher-ranked learner.
+    pub(crate) exchanged_in: Option<u64>,
+    /// Epoch in which this member last handed over leadership. If the successor fails at once, the group is not interrupted
+    /// again and again.
+    pub(crate) handed_over_in: Option<u64>,
+    pub(crate) history: History,
+    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) won: Arc<Mutex<Won>>,
+}
+
+/// Elections that this member has won since its start.
+#[derive(Debug, Default)]
+pub(crate) struct Won {
+    /// Term of the last one.
+    term: u64,
+    pub(crate) by_reason: BTreeMap<ElectionReason, u64>,
+}
+
+/// What the leader observes of another member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// Time since the last reply, in milliseconds.
+    pub(crate) silence_ms: Option<u64>,
+    /// Number of log entries that the member lacks.
+    pub(crate) missing: Option<u64>,
+}
+
+impl Progress {
+    pub(crate) fn of(id: NodeId, metrics: &RaftMetrics<TypeConfig>) -> Self {
+        let acked = metrics.heartbeat.as_ref().and_then(|all| all.get(&id).copied().flatten());
+        let matched = metrics.replication.as_ref().and_then(|all| all.get(&id).copied().flatten());
+        let last = metrics.last_log_index.unwrap_or(0);
+        Self {
+            silence_ms: acked.map(|acked| u64::try_from(acked.elapsed().as_millis()).unwrap_or(u64::MAX)),
+            missing: matched.map(|matched| last.saturating_sub(matched.index())),
+        }
+    }
+
+    /// Whether the last reply is at most `time` old.
+    pub(crate) fn is_heard_within(&self, time: Duration) -> bool {
+        self.silence_ms.is_some_and(|silence_ms| Duration::from_millis(silence_ms) <= time)
+    }
+
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.missing.is_some_and(|missing| missing <= LAG_MAX)
+    }
+}
+
+/// The state of each node, and the time since which the node has been in this state.
+#[derive(Default)]
+pub(crate) struct History(BTreeMap<NodeId, (NodeState, Instant)>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum NodeState {
+    Silent,
+    Behind,
+    Ready,
+}
+
+impl History {
+    /// Records the current states, and adds to each peer what follows from their duration.
+    fn update(&mut self, peers: &mut BTreeMap<NodeId, Peer>, timing: Timing) {
+        self.0.retain(|id, _| peers.contains_key(id));
+        for (id, peer) in peers {
+            let state = match (peer.alive, peer.caught_up) {
+                (false, _) => NodeState::Silent,
+                (true, false) => NodeState::Behind,
+                (true, true) => NodeState::Ready,
+            };
+            let (known, since) = self.0.entry(*id).or_insert((state, Instant::now()));
+            if *known != state {
+                (*known, *since) = (state, Instant::now());
+            }
+            peer.settled = state == NodeState::Ready && since.elapsed() >= timing.settled_after;
+            peer.lost = state == NodeState::Silent && since.elapsed() >= timing.lost_after;
+        }
+    }
+}
+
+impl LeaderTask {
+    pub(crate) async fn run(mut self) -> Infallible {
+        let mut server = self.raft.server_metrics();
+        loop {
+            self.group.mark_unchanged();
+            self.stakes.mark_unchanged();
+            self.access.mark_unchanged();
+            let leads = server.borrow_and_update().state == ServerState::Leader;
+            let is_done = if leads {
+                // A caller that has lost its rights must not wait for the others.
+                self.replicate_access().await
+                    & self.replicate_weights().await
+                    & self.record_election().await
+                    & self.end_old_alarms().await
+                    & self.change_membership().await
+            } else {
+                self.exchanged_in = None;
+                self.history = History::default();
+                true
+            };
+            let pause = if is_done { Duration::MAX } else { self.timing.membership_interval() };
+            tokio::select! {
+                Ok(()) = self.group.changed() => {}
+                Ok(()) = self.stakes.changed() => {}
+                Ok(()) = self.access.changed() => {}
+                Ok(()) = server.changed() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Returns whether the replicated roles match the chain.
+    async fn replicate_access(&self) -> bool {
+        let Some(seen) = self.access.borrow().clone() else { return true };
+        let current = self.replica.live().state.access().cloned();
+        let Some(table) = access::next(current.as_deref(), &seen) else { return true };
+        let (block, callers) = (table.block, table.callers.len());
+        let done = matches!(self.propose(Command::ReplaceAccess(table)).await, Some(Reply::Done));
+        if done {
+            tracing::info!(block, callers, "roles of the store replicated");
+        }
+        done
+    }
+
+    /// Writes into the log why this member leads. Returns whether the log contains this.
+    async fn record_election(&self) -> bool {
+        let leader = self.raft.server_metrics().borrow_watched().vote.leader_id;
+        let recorded = || self.replica.live().state.elections().last().copied().filter(|last| last.term == leader.term);
+        if recorded().is_none() {
+            let election = Election {
+                term: leader.term,
+                leader: self.link.disk.identity().hotkey,
+                reason: self.transfers.reason(leader).unwrap_or(ElectionReason::LeaderSilent),
+                time_s: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
+            };
+            self.propose(Command::RecordElection(election)).await;
+        }
+        let Some(Election { term, reason, .. }) = recorded() else { return false };
+        let mut won = self.won.lock();
+        if won.term != term {
+            won.term = term;
+            *won.by_reason.entry(reason).or_default() += 1;
+            tracing::info!(term, reason = reason.name(), "this member leads the group");
+        }
+        true
+    }
+
+    /// Returns whether the replicated election weights match the stakes.
+    async fn replicate_weights(&self) -> bool {
+        let Some(seen) = self.stakes.borrow().clone() else { return true };
+        let observation = observe(&seen, &self.group.borrow());
+        let table = next(self.replica.live().state.weights(), &observation);
+        let Some(table) = table else { return true };
+        let (epoch, entries) = (table.epoch, table.entries.len());
+        let done = matches!(self.propose(Command::ReplaceWeights(table)).await, Some(Reply::Done));
+        if done {
+            tracing::info!(epoch, block = seen.block, entries, "election weights replicated");
+        }
+        done
+    }
+
+    /// Ends the alarms of nodes that have left the group. Returns whether there are none.
+    async fn end_old_alarms(&self) -> bool {
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.membership().clone();
+        let mut old = self.replica.alarms().into_iter().filter(|id| membership.get_node(id).is_none());
+        let Some(node_id) = old.next() else { return true };
+        self.propose(Command::SetAlarm { node_id, is_full: false }).await;
+        false
+    }
+
+    /// Returns whether no change is necessary and there are no other members to watch.
+    async fn change_membership(&mut self) -> bool {
+        for _ in 0..CHANGES_MAX {
+            let Some(view) = self.view().await else { return false };
+            let Some(change) = view.next_change() else { return view.is_alone() };
+            tracing::info!(?change, "changing the membership");
+            let done = self.carry_out(change, &view).await;
+            if !done {
+                return false;
+            }
+        }
+        tracing::error!("the membership changes endlessly: please report this bug with the log of this member");
+        false
+    }
+
+    /// Carries out one change. Returns whether to continue without a pause.
+    async fn carry_out(&mut self, change: MembershipChange, view: &View) -> bool {
+        match change {
+            MembershipChange::Finish => self.change(ChangeMembers::ReplaceAllVoters(view.voters.clone()), view).await,
+            MembershipChange::Record(record) => {
+                matches!(self.propose(Command::RecordMember(record)).await, Some(Reply::Done))
+            }
+            MembershipChange::AddLearner(id, node) => {
+                self.change(ChangeMembers::AddNodes([(id, node)].into()), view).await
+            }
+            MembershipChange::UpdateAddress(id, node) => {
+                self.change(ChangeMembers::SetNodes([(id, node)].into()), view).await
+            }
+            MembershipChange::RemoveLearner(id) => self.change(ChangeMembers::RemoveNodes([id].into()), view).await,
+            MembershipChange::SetVoters { voters, exchange } => {
+                if exchange {
+                    self.exchanged_in = view.weights.as_ref().map(|table| table.epoch);
+                }
+                self.change(ChangeMembers::ReplaceAllVoters(voters), view).await
+            }
+            MembershipChange::HandOver(to) => {
+                self.handed_over_in = view.weights.as_ref().map(|table| table.epoch);
+                let is_leaving = view.is_stale(view.me);
+                let reason = if is_leaving { ElectionReason::LeaderRemoved } else { ElectionReason::HigherRank };
+                hand_over(&self.raft, &self.link, to, reason).await;
+                false
+            }
+        }
+    }
+
+    /// Proposes a change of the membership in the view. Previous voters become learners.
+    pub(crate) async fn change(&self, members: ChangeMembers<NodeId, PeerNode>, view: &View) -> bool {
+        let guard = Precondition::LastMembershipLogId { last_membership_log_id: view.changed_at };
+        self.finish(self.raft.change_membership_if(members, true, [guard])).await.is_some()
+    }
+
+    async fn propose(&self, command: Command) -> Option<Reply> {
+        let reply = self.finish(self.raft.client_write((&command).into())).await?.data;
+        if let Reply::Refused(error) = &reply {
+            tracing::warn!(%error, "the group refused a command");
+        }
+        Some(reply)
+    }
+
+    /// Waits for a proposal with a time limit, because without a quorum it would never return.
+    async fn finish(
+        &self,
+        proposal: impl Future<
+            Output = Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>,
+        >,
+    ) -> Option<ClientWriteResponse<TypeConfig>> {
+        match tokio::time::timeout(self.timing.lease * 10, proposal).await {
+            Ok(Ok(response)) => Some(response),
+            Ok(Err(error)) => {
+                tracing::info!(%error, "a proposal did not take effect");
+                None
+            }
+            Err(_) => {
+                tracing::warn!("a proposal is not committed yet");
+                None
+            }
+        }
+    }
+
+    /// The current view of the leader. `None` if this member does not lead any more.
+    pub(crate) async fn view(&mut self) -> Option<View> {
+        let group = self.group.borrow().clone();
+        let mut view = self.view_of_openraft(&group)?;
+        view.replying = self.identify(&group, &view).await;
+        // Read openraft again after the requests, so that its data is not older than the replies.
+        let replying = view.replying;
+        let mut view = View { replying, ..self.view_of_openraft(&group)? };
+        self.history.update(&mut view.peers, self.timing);
+        Some(view)
+    }
+
+    fn view_of_openraft(&self, group: &GroupConfig) -> Option<View> {
+        let metrics = self.raft.metrics();
+        let metrics = &*metrics.borrow_watched();
+        metrics.replication.as_ref()?;
+        let membership = &metrics.membership_config;
+        let configs = membership.get_joint_config();
+        let phase = match (metrics.committed_membership_config.log_id() == membership.log_id(), configs.len()) {
+            (false, _) => Phase::Pending,
+            (true, 0 | 1) => Phase::Settled,
+            (true, _) => Phase::Joint,
+        };
+        let peer = |id: &NodeId| {
+            let progress = Progress::of(*id, metrics);
+            Peer {
+                alive: progress.is_heard_within(self.timing.lease),
+                gone: !progress.is_heard_within(self.timing.replaced_after()),
+                caught_up: progress.is_caught_up(),
+                settled: false,
+                lost: false,
+            }
+        };
+        let nodes: BTreeMap<NodeId, PeerNode> = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
+        let applied = self.replica.live();
+        let recorded = |hotkey: &Hotkey| Some((*hotkey, applied.state.member(hotkey)?.node_id));
+        let hotkeys = nodes.values().map(|node| &node.hotkey).chain(group.members.iter().map(|member| &member.hotkey));
+        Some(View {
+            me: metrics.id,
+            listed: group.members.iter().map(|member| (member.hotkey, member.address.clone())).collect(),
+            voters_wanted: usize::from(group.voters),
+            voters: configs.last().cloned().unwrap_or_default(),
+            phase,
+            changed_at: *membership.log_id(),
+            recorded: hotkeys.filter_map(recorded).collect(),
+            replying: BTreeMap::new(),
+            peers: nodes.keys().map(|id| (*id, peer(id))).collect(),
+            nodes,
+            weights: applied.state.weights().cloned(),
+            exchanged_in: self.exchanged_in,
+            handed_over_in: self.handed_over_in,
+        })
+    }
+
+    /// Requests the identity of listed members that are new, silent or have a new address. Returns the node ids of the
+    /// members that may join.
+    async fn identify(&self, group: &GroupConfig, view: &View) -> BTreeMap<Hotkey, NodeId> {
+        let is_unclear = |member: &&Member| {
+            let known = view.recorded.get(&member.hotkey).and_then(|id| Some((id, view.nodes.get(id)?)));
+            known.is_none_or(|(id, node)| {
+                let alive = *id == view.me || view.peers.get(id).is_some_and(|peer| peer.alive);
+                !alive || node.address != member.address
+            })
+        };
+        let me = self.link.disk.identity().hotkey;
+        let unclear: Vec<&Member> =
+            group.members.iter().filter(|member| member.hotkey != me).filter(is_unclear).collect();
+        let replies = join_all(unclear.iter().map(|member| self.link.hello(member))).await;
+        let joinable = replies.into_iter().flatten().filter(|hello| self.may_join(hello));
+        joinable.map(|hello| (hello.hotkey, hello.node_id)).collect()
+    }
+
+    fn may_join(&self, hello: &Hello) -> bool {
+        let incarnation = self.link.disk.identity().incarnation;
+        let foreign = hello.incarnation != 0 && hello.incarnation != incarnation;
+        let error = self.replica.live().state.check_member(&hello.hotkey, hello.node_id).err();
+        let problem = if foreign {
+            "its disk belongs to another incarnation of this group: delete the folder `group` on its volume".to_owned()
+        } else if hello.timing != self.timing.profile {
+            "it uses another timing profile: restart its sidecar".to_owned()
+        } else if let Some(error) = error {
+            error.to_string()
+        } else {
+            return true;
+        };
+        tracing::warn!(hotkey = %hello.hotkey, node_id = hello.node_id, problem, "a member cannot join");
+        false
+    }
+}
+
+/// Transfers the leadership to another voter. openraft accepts no writes until there is a new leader, so the caller
+/// must choose a voter that is online and has the log. If that voter fails, the other members elect a leader after one
+/// lease.
+pub(crate) async fn hand_over(raft: &Raft, link: &Link, to: NodeId, reason: ElectionReason) {
+    let me = *raft.node_id();
+    *link.hand_over_reason.lock() = reason;
+    let mut server = raft.server_metrics();
+    if raft.trigger().transfer_leader(to).await.is_err() {
+        return;
+    }
+    let new_leader = async {
+        while server.borrow_watched().current_leader.is_none_or(|leader| leader == me) {
+            if server.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    if tokio::time::timeout(link.timing.lease, new_leader).await.is_err() {
+        tracing::warn!(to, "the hand-over took longer than a lease: the other members will elect a leader");
+    }
+}
+
+/// Selects the stakes of the group's members.
+fn observe(seen: &StakeObservation, group: &GroupConfig) -> Observation {
+    let stakes: BTreeMap<Hotkey, Tao> = seen.stakes.iter().copied().collect();
+    let stake = |member: &Member| (member.hotkey, stakes.get(&member.hotkey).copied().unwrap_or_default());
+    Observation {
+        epoch: seen.block / u64::from(seen.tempo.max(1)),
+        block: seen.block,
+        tiers: seen.tiers.clone(),
+        stakes: group.members.iter().map(stake).collect(),
+    }
+}
+
+/// Number of leases that a leader waits for its successor during a shutdown.
+pub(crate) const HAND_OVER_LEASES: u32 = 2;
+
+/// The highest-ranked other voter that is online and has the log.
+pub(crate) fn successor(order: &[NodeId], me: NodeId, raft: &Raft, timing: Timing) -> Option<NodeId> {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let ready = |id: &NodeId| {
+        let progress = Progress::of(*id, &metrics);
+        progress.is_heard_within(heartbeat_age_max(timing)) && progress.is_caught_up()
+    };
+    order.iter().copied().find(|id| *id != me && ready(id))
+}
+
+/// Maximum age of the last heartbeat that the successor acknowledged.
+fn heartbeat_age_max(timing: Timing) -> Duration {
+    timing.heartbeat * 2 + timing.heartbeat / 2
+}

@@ -1,0 +1,10 @@
+//! Messages between members. `wire` has their content, `network` sends them through a `transport`, and `guard` checks incoming ones.
+//!
+//! `external` has the messages of clients that are no members.
+
+pub(crate) mod external;
+pub(crate) mod guard;
+pub(crate) mod network;
+pub(crate) mod snapshot_receiver;
+pub(crate) mod transport;
+pub(crate) mod wire;

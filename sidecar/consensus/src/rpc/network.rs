@@ -1,0 +1,253 @@
+//! Calls to other members, both by openraft and by this crate.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::network::RPCOption;
+use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
+use parking_lot::Mutex;
+use sidecar_util::Hotkey;
+use sidecar_util::config::{GroupConfig, Member};
+use sidecar_util::consensus::ElectionReason;
+use tokio::sync::watch;
+
+use crate::rpc::transport::{PeerTransport, TransportError};
+use crate::rpc::wire::{CHUNK_BYTES, Hello, PeerRequest, ReplyBody, RequestBody, SnapshotChunk};
+use crate::storage::disk::Disk;
+use crate::storage::snapshot::StoredSnapshot;
+use crate::types::timing::Timing;
+use crate::types::type_config::{
+    AppendRequest, AppendResponse, NodeId, PeerNode, Snapshot, SnapshotResponse, TransferRequest, TransferResponse,
+    TypeConfig, Vote, VoteRequest, VoteResponse,
+};
+
+/// Number of times that a receiver can request an earlier part of a snapshot. After that, openraft starts the transfer
+/// again later.
+const REWINDS_MAX: usize = 8;
+
+/// Resolves the addresses of members.
+///
+/// The member list of the operator takes precedence over the membership in the log. If all addresses change at once,
+/// there is no quorum that could write the new addresses to the log.
+#[derive(Clone)]
+pub(crate) struct Directory {
+    group: watch::Receiver<GroupConfig>,
+}
+
+impl Directory {
+    pub(crate) fn new(group: watch::Receiver<GroupConfig>) -> Self {
+        Self { group }
+    }
+
+    /// Hotkey and current address of a node.
+    pub(crate) fn resolve(&self, node: &PeerNode) -> Member {
+        let listed = self.address(&node.hotkey);
+        Member { hotkey: node.hotkey, address: listed.unwrap_or_else(|| node.address.clone()) }
+    }
+
+    /// Whether a hotkey is in the member list.
+    pub(crate) fn contains(&self, hotkey: &Hotkey) -> bool {
+        self.group.borrow().members.iter().any(|member| member.hotkey == *hotkey)
+    }
+
+    fn address(&self, hotkey: &Hotkey) -> Option<String> {
+        let group = self.group.borrow();
+        group.members.iter().find(|member| member.hotkey == *hotkey).map(|member| member.address.clone())
+    }
+}
+
+/// Calls other members.
+pub(crate) struct Link {
+    pub(crate) disk: Arc<Disk>,
+    pub(crate) directory: Directory,
+    pub(crate) transport: Arc<dyn PeerTransport>,
+    pub(crate) timing: Timing,
+    /// Reason of the next hand-over. openraft's requests cannot contain it.
+    pub(crate) hand_over_reason: Mutex<ElectionReason>,
+}
+
+impl Link {
+    /// Calls a member. `to` is the node id of the member, 0 if unknown. If the member refuses the request, this is an
+    /// error.
+    pub(crate) async fn call(
+        &self,
+        peer: &Member,
+        to: NodeId,
+        body: RequestBody,
+        timeout: Duration,
+    ) -> Result<ReplyBody, TransportError> {
+        let identity = self.disk.identity();
+        let request = PeerRequest {
+            cluster_id: identity.cluster_id,
+            incarnation: identity.incarnation,
+            from: identity.node_id,
+            to,
+            body,
+        };
+        let kind = request.kind();
+        // The transport has the same timeout. This one protects the group against a faulty transport.
+        let reply = tokio::time::timeout(timeout, self.transport.call(peer, request, timeout))
+            .await
+            .map_err(|_| TransportError::Timeout { address: peer.address.clone(), timeout })??;
+        match reply.body {
+            ReplyBody::Refused(refusal) => {
+                tracing::debug!(peer = %peer.hotkey, kind, %refusal, "a member refused a request");
+                Err(TransportError::Unreachable { address: peer.address.clone(), cause: refusal.to_string() })
+            }
+            body => Ok(body),
+        }
+    }
+
+    /// Requests the identity of a member. Returns `None` if another hotkey replies.
+    pub(crate) async fn hello(&self, peer: &Member) -> Option<Hello> {
+        match self.call(peer, 0, RequestBody::Hello, self.timing.hello_timeout()).await {
+            Ok(ReplyBody::Hello(hello)) if hello.hotkey == peer.hotkey => Some(hello),
+            Ok(_) => None,
+            Err(error) => {
+                tracing::debug!(peer = %peer.hotkey, %error, "a member did not reply to `Hello`");
+                None
+            }
+        }
+    }
+
+    /// Whether a node replies.
+    pub(crate) async fn ping(&self, to: NodeId, node: &PeerNode) -> bool {
+        let peer = self.directory.resolve(node);
+        let reply = self.call(&peer, to, RequestBody::Ping, self.timing.silent_after()).await;
+        matches!(reply, Ok(ReplyBody::Pong))
+    }
+}
+
+/// Creates a client for each node that openraft calls.
+pub(crate) struct Network {
+    pub(crate) link: Arc<Link>,
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = Peer;
+
+    async fn new_client(&mut self, target: NodeId, node: &PeerNode) -> Peer {
+        Peer { link: self.link.clone(), target, node: node.clone() }
+    }
+}
+
+/// The client of one node.
+pub(crate) struct Peer {
+    link: Arc<Link>,
+    target: NodeId,
+    node: PeerNode,
+}
+
+impl Peer {
+    async fn call(
+        &self,
+        kind: RPCTypes,
+        body: RequestBody,
+        timeout: Duration,
+    ) -> Result<ReplyBody, RPCError<TypeConfig>> {
+        let peer = self.link.directory.resolve(&self.node);
+        self.link.call(&peer, self.target, body, timeout).await.map_err(|error| match error {
+            TransportError::Timeout { .. } => RPCError::Timeout(Timeout {
+                action: kind,
+                id: self.link.disk.identity().node_id,
+                target: self.target,
+                timeout,
+            }),
+            error => RPCError::Unreachable(Unreachable::new(&error)),
+        })
+    }
+}
+
+/// The reply does not match the request. This is a bug in the other member.
+fn unexpected(reply: &ReplyBody) -> RPCError<TypeConfig> {
+    RPCError::Network(NetworkError::from_string(format!("unexpected reply: {reply:?}")))
+}
+
+impl RaftNetworkV2<TypeConfig> for Peer {
+    type SnapshotData = StoredSnapshot;
+
+    async fn append_entries(
+        &mut self,
+        rpc: AppendRequest,
+        option: RPCOption,
+    ) -> Result<AppendResponse, RPCError<TypeConfig>> {
+        // openraft limits both heartbeats and entries to one heartbeat interval. Entries need more time, because the
+        // member writes them to disk first. Otherwise the leader would send entries again whenever a disk is slow.
+        let timeout = if rpc.entries.is_empty() { option.hard_ttl() } else { self.link.timing.lease };
+        match self.call(RPCTypes::AppendEntries, RequestBody::Append(rpc), timeout).await? {
+            ReplyBody::Append(response) => Ok(response),
+            reply => Err(unexpected(&reply)),
+        }
+    }
+
+    async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<TypeConfig>> {
+        match self.call(RPCTypes::Vote, RequestBody::Vote(rpc), option.hard_ttl()).await? {
+            ReplyBody::Vote(response) => Ok(response),
+            reply => Err(unexpected(&reply)),
+        }
+    }
+
+    async fn pre_vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<TypeConfig>> {
+        match self.call(RPCTypes::Vote, RequestBody::PreVote(rpc), option.hard_ttl()).await? {
+            ReplyBody::Vote(response) => Ok(response),
+            reply => Err(unexpected(&reply)),
+        }
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
+        tokio::select! {
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            sent = self.send_snapshot(vote, snapshot, option.hard_ttl()) => sent,
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        req: TransferRequest,
+        option: RPCOption,
+    ) -> Result<TransferResponse, RPCError<TypeConfig>> {
+        let request = RequestBody::TransferLeader(req, *self.link.hand_over_reason.lock());
+        match self.call(RPCTypes::TransferLeader, request, option.hard_ttl()).await? {
+            ReplyBody::TransferLeader(response) => Ok(response),
+            reply => Err(unexpected(&reply)),
+        }
+    }
+}
+
+impl Peer {
+    /// Sends the snapshot in chunks. Each reply contains the next offset.
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: Snapshot,
+        chunk_timeout: Duration,
+    ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
+        let total = snapshot.snapshot.size;
+        let (mut offset, mut rewinds) = (0, 0);
+        loop {
+            let bytes = snapshot.snapshot.read(offset, CHUNK_BYTES).map_err(|error| NetworkError::new(&error))?;
+            let chunk = SnapshotChunk { vote, meta: snapshot.meta.clone(), total, offset, bytes };
+            match self.call(RPCTypes::InstallSnapshot, RequestBody::Snapshot(chunk), chunk_timeout).await? {
+                ReplyBody::SnapshotDone(response) => return Ok(response),
+                ReplyBody::SnapshotMore(next) => {
+                    let next = next.min(total);
+                    rewinds += usize::from(next <= offset);
+                    if rewinds > REWINDS_MAX {
+                        let text = "the receiver repeatedly requested the same part of the snapshot";
+                        return Err(StreamingError::Network(NetworkError::from_string(text)));
+                    }
+                    offset = next;
+                }
+                reply => return Err(unexpected(&reply).into()),
+            }
+        }
+    }
+}

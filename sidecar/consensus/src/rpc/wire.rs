@@ -1,0 +1,359 @@
+//! Messages between members, and their encoding: a version byte, then the fields by position.
+//!
+//! Each request contains the id and the incarnation of the group, the node of the sender and the node of the receiver.
+//! An address can point to another member after a change, and a member with a wiped disk must not reply for its
+//! previous node.
+//!
+//! The incarnation is a random number that the bootstrap of the group creates. If the same group is bootstrapped twice,
+//! the two groups have different incarnations and reject each other's messages.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use sidecar_util::Hotkey;
+use sidecar_util::config::TimingProfile;
+use sidecar_util::consensus::ElectionReason;
+
+use crate::client::requests::NotLeading;
+use crate::membership::leader::Progress;
+use crate::state::proposals::Proposal;
+use crate::types::type_config::{
+    AppendRequest, AppendResponse, LeaderId, NodeId, SnapshotMeta, SnapshotResponse, TransferRequest, TransferResponse,
+    Vote, VoteRequest, VoteResponse,
+};
+
+/// Maximum size of a message, in bytes. Log entries are sent in messages of up to 1
+/// MiB or one entry, snapshots in chunks of 512 KiB.
+pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Size of a snapshot chunk, in bytes. A heartbeat on the same connection waits only milliseconds for such a chunk.
+pub(crate) const CHUNK_BYTES: usize = 512 * 1024;
+/// Maximum size of an accepted snapshot, in bytes. The store refuses new values long before.
+pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+
+/// Version of all messages. Members reject messages of other versions, so a new version needs a migration.
+const VERSION: u8 = 1;
+
+/// Classes of traffic. Use one connection per class, so that small messages do not wait for large ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Lane {
+    /// Votes, heartbeats and pings: small and urgent.
+    Control,
+    /// Log entries.
+    Data,
+    /// Snapshots.
+    Bulk,
+}
+
+/// A request to a member.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PeerRequest {
+    pub(crate) cluster_id: String,
+    /// Incarnation of the sender's group, 0 if the sender has not joined one.
+    pub(crate) incarnation: u64,
+    /// Node of the sender.
+    pub(crate) from: NodeId,
+    /// Node of the receiver, 0 if the sender does not know the node.
+    pub(crate) to: NodeId,
+    pub(crate) body: RequestBody,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum RequestBody {
+    /// Requests the identity of the receiver.
+    Hello,
+    Ping,
+    Append(#[serde(with = "crate::types::format")] AppendRequest),
+    Vote(#[serde(with = "crate::types::format")] VoteRequest),
+    PreVote(#[serde(with = "crate::types::format")] VoteRequest),
+    Snapshot(SnapshotChunk),
+    /// Hands the leadership over, and announces this to the other members.
+    TransferLeader(#[serde(with = "crate::types::format")] TransferRequest, ElectionReason),
+    /// Writes commands to the log, if the receiver is this leader.
+    Propose {
+        #[serde(with = "crate::types::format")]
+        leader: LeaderId,
+        proposals: Vec<Proposal>,
+    },
+    /// Requests the index up to which the log must be applied before a read.
+    ReadIndex,
+    /// Requests the remaining time of a lease of the store, or renews the lease.
+    Lease {
+        id: i64,
+        renew: bool,
+    },
+    /// Requests what the leader observes of the other members.
+    Progress,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SnapshotChunk {
+    /// Vote of the leader that sends the snapshot.
+    #[serde(with = "crate::types::format")]
+    pub(crate) vote: Vote,
+    #[serde(with = "crate::types::format")]
+    pub(crate) meta: SnapshotMeta,
+    /// Size of the complete snapshot, in bytes.
+    pub(crate) total: u64,
+    pub(crate) offset: u64,
+    #[serde(with = "serde_bytes")]
+    pub(crate) bytes: Vec<u8>,
+}
+
+/// The reply of a member.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PeerReply {
+    pub(crate) body: ReplyBody,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum ReplyBody {
+    Hello(Hello),
+    Pong,
+    Append(#[serde(with = "crate::types::format")] AppendResponse),
+    /// The reply to a vote or a pre-vote.
+    Vote(#[serde(with = "crate::types::format")] VoteResponse),
+    /// The snapshot is not complete. Contains the offset of the next chunk.
+    SnapshotMore(u64),
+    SnapshotDone(#[serde(with = "crate::types::format")] SnapshotResponse),
+    TransferLeader(#[serde(with = "crate::types::format")] TransferResponse),
+    Refused(PeerRefusal),
+    /// Ids of the proposals that are certainly not in the log.
+    Proposed {
+        refused: Vec<u64>,
+    },
+    ReadIndex(Result<u64, NotLeading>),
+    /// The time in seconds, or `None` if there is no such lease.
+    Lease(Result<Option<i64>, NotLeading>),
+    /// Empty if the member does not lead.
+    Progress(Vec<(NodeId, Progress)>),
+}
+
+/// Identity of a member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    pub(crate) hotkey: Hotkey,
+    pub(crate) node_id: NodeId,
+    /// Incarnation of the member's group, 0 if the member has not joined one.
+    pub(crate) incarnation: u64,
+    /// Whether the member has a log or a vote.
+    pub(crate) initialized: bool,
+    /// All members need the same profile, because leases of different lengths are unsafe.
+    pub(crate) timing: TimingProfile,
+}
+
+/// The reason why a member refused a request.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub(crate) enum PeerRefusal {
+    #[error("the member belongs to group `{0}`")]
+    ForeignCluster(String),
+    #[error("the member belongs to another incarnation of the group")]
+    OtherIncarnation,
+    #[error("the member has node id {0}, not the requested one")]
+    AnotherNode(NodeId),
+    #[error("{0} is not a member of the group")]
+    NotAMember(Hotkey),
+    #[error("node {node_id} belongs to {owner}, not to {sender}")]
+    ForeignNode { node_id: NodeId, owner: Hotkey, sender: Hotkey },
+    #[error("node {sender} sent a vote of node {owner}")]
+    ForeignVote { owner: NodeId, sender: NodeId },
+    #[error("term {requested} is too far above the current term {known}")]
+    TermJump { requested: u64, known: u64 },
+    #[error("the member has not joined the group yet")]
+    NotInGroup,
+    #[error("only the leader can announce a hand-over")]
+    ForeignTransfer,
+    #[error("snapshot has {0} bytes, and the maximum is {SNAPSHOT_BYTES_MAX}")]
+    SnapshotSize(u64),
+    #[error("the member has stopped: {0}")]
+    Stopped(String),
+    #[error("the message would replace committed entries")]
+    ReplacesCommitted,
+    #[error("the member cannot read the message: {0}")]
+    Unreadable(String),
+}
+
+impl PeerRequest {
+    /// Encodes the message with its version.
+    pub fn encode(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    /// Decodes a message of the same version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        decode(bytes)
+    }
+
+    /// Traffic class of the request.
+    pub fn lane(&self) -> Lane {
+        match &self.body {
+            RequestBody::Append(append) if !append.entries.is_empty() => Lane::Data,
+            RequestBody::Propose { .. } => Lane::Data,
+            RequestBody::Snapshot(_) => Lane::Bulk,
+            _ => Lane::Control,
+        }
+    }
+
+    /// Name of the kind, for metrics and traces. There is a fixed set of names.
+    pub fn kind(&self) -> &'static str {
+        match &self.body {
+            RequestBody::Hello => "hello",
+            RequestBody::Ping => "ping",
+            RequestBody::Append(append) if append.entries.is_empty() => "heartbeat",
+            RequestBody::Append(_) => "append",
+            RequestBody::Vote(_) => "vote",
+            RequestBody::PreVote(_) => "pre_vote",
+            RequestBody::Snapshot(_) => "snapshot",
+            RequestBody::TransferLeader(..) => "transfer_leader",
+            RequestBody::Propose { .. } => "propose",
+            RequestBody::ReadIndex => "read_index",
+            RequestBody::Lease { .. } => "lease",
+            RequestBody::Progress => "progress",
+        }
+    }
+}
+
+impl PeerReply {
+    /// Encodes the message with its version.
+    pub fn encode(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    /// Decodes a message of the same version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        decode(bytes)
+    }
+
+    /// The reason, if the member refused the request.
+    pub fn refusal(&self) -> Option<impl fmt::Display> {
+        match &self.body {
+            ReplyBody::Refused(refusal) => Some(refusal),
+            _ => None,
+        }
+    }
+}
+
+impl From<ReplyBody> for PeerReply {
+    fn from(body: ReplyBody) -> Self {
+        Self { body }
+    }
+}
+
+impl From<PeerRefusal> for PeerReply {
+    fn from(refusal: PeerRefusal) -> Self {
+        Self { body: ReplyBody::Refused(refusal) }
+    }
+}
+
+impl From<WireError> for PeerReply {
+    /// The reply to a message that cannot be decoded. If the sender has another version, it cannot decode the reply either, and finds the
+    /// reason itself.
+    fn from(error: WireError) -> Self {
+        PeerRefusal::Unreadable(error.to_string()).into()
+    }
+}
+
+/// The reason why a message cannot be decoded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants and their fields")]
+#[non_exhaustive]
+pub enum WireError {
+    #[error("empty message")]
+    Empty,
+    #[error("message has `{bytes}` bytes, and the maximum is {FRAME_BYTES_MAX}")]
+    TooLarge { bytes: usize },
+    #[error("message has version `{found}`, expected {VERSION}: run the same release on all members")]
+    Version { found: u8 },
+    #[error("cannot decode the message")]
+    Decode(#[source] postcard::Error),
+}
+
+pub(crate) fn encode<T: Serialize>(message: &T) -> Vec<u8> {
+    postcard::to_extend(message, vec![VERSION]).expect("postcard supports all types of the messages")
+}
+
+pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, WireError> {
+    if bytes.len() > FRAME_BYTES_MAX {
+        return Err(WireError::TooLarge { bytes: bytes.len() });
+    }
+    let (version, message) = bytes.split_first().ok_or(WireError::Empty)?;
+    if *version != VERSION {
+        return Err(WireError::Version { found: *version });
+    }
+    postcard::from_bytes(message).map_err(WireError::Decode)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fake::put;
+    use crate::types::type_config::{Entry, LogId};
+    use openraft::EntryPayload;
+    use openraft::vote::RaftLeaderId;
+    use proptest::prelude::*;
+    use sidecar_store::Command;
+
+    fn request(body: RequestBody) -> PeerRequest {
+        PeerRequest { cluster_id: "a".into(), incarnation: 7, from: 1, to: 2, body }
+    }
+
+    fn append(entries: Vec<Entry>) -> RequestBody {
+        let vote = Vote::new_committed(3, 1);
+        RequestBody::Append(AppendRequest { vote, prev_log_id: None, entries, leader_commit: None })
+    }
+
+    #[test]
+    fn every_kind_of_request_round_trips() {
+        let leader = openraft::impls::leader_id_adv::LeaderId::new(3, 1).to_committed();
+        let log_id = LogId::new(leader, 9);
+        let proposal = Proposal::from(&Command::Keys(put("k", "v")));
+        let entry = Entry { log_id, payload: EntryPayload::Normal(proposal.clone()) };
+        let chunk = SnapshotChunk {
+            vote: Vote::new_committed(3, 1),
+            meta: SnapshotMeta { last_log_id: Some(log_id), ..SnapshotMeta::default() },
+            total: 10,
+            offset: 5,
+            bytes: vec![1, 2, 3],
+        };
+        let vote = VoteRequest::new(Vote::new(4, 1), Some(log_id));
+        let check = |body, kind, lane| {
+            let sent = request(body);
+            let got = PeerRequest::decode(&sent.encode()).unwrap();
+            assert_eq!(format!("{got:?}"), format!("{sent:?}"));
+            assert_eq!((got.kind(), got.lane()), (kind, lane));
+        };
+        check(RequestBody::Hello, "hello", Lane::Control);
+        check(RequestBody::Ping, "ping", Lane::Control);
+        check(append(Vec::new()), "heartbeat", Lane::Control);
+        check(append(vec![entry]), "append", Lane::Data);
+        check(RequestBody::Vote(vote.clone()), "vote", Lane::Control);
+        check(RequestBody::PreVote(vote), "pre_vote", Lane::Control);
+        check(RequestBody::Snapshot(chunk), "snapshot", Lane::Bulk);
+        let transfer = TransferRequest::new(Vote::new_committed(3, 1), 2, Some(log_id));
+        check(RequestBody::TransferLeader(transfer, ElectionReason::HigherRank), "transfer_leader", Lane::Control);
+        check(RequestBody::Propose { leader, proposals: vec![proposal] }, "propose", Lane::Data);
+        check(RequestBody::ReadIndex, "read_index", Lane::Control);
+        check(RequestBody::Lease { id: 7, renew: true }, "lease", Lane::Control);
+        check(RequestBody::Progress, "progress", Lane::Control);
+    }
+
+    #[test]
+    fn messages_of_other_versions_and_sizes_are_refused() {
+        let mut bytes = request(RequestBody::Ping).encode();
+        bytes[0] = 9;
+        let error = PeerRequest::decode(&bytes).unwrap_err();
+        assert_eq!(error, WireError::Version { found: 9 });
+        assert!(error.to_string().contains("same release"));
+        assert_eq!(PeerRequest::decode(&[]).unwrap_err(), WireError::Empty);
+        let huge = vec![VERSION; FRAME_BYTES_MAX + 1];
+        assert!(matches!(PeerReply::decode(&huge).unwrap_err(), WireError::TooLarge { .. }));
+    }
+
+    proptest! {
+        #[test]
+        fn invalid_messages_never_cause_a_panic(mut bytes in proptest::collection::vec(any::<u8>(), 1..300)) {
+            bytes[0] = VERSION;
+            let _ = PeerRequest::decode(&bytes);
+            let _ = PeerReply::decode(&bytes);
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! The replicated state in memory, and the watchers and proposals that wait for its changes.
+
+pub(crate) mod proposals;
+pub(crate) mod replica;
+pub(crate) mod watchers;

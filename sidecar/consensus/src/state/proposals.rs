@@ -1,0 +1,210 @@
+//! Commands that this member has proposed for its clients, until their replies are known.
+//!
+//! A member finds the reply when it applies the command itself. So it does not matter which member leads, and a leader that fails
+//! after the others have the command causes no error.
+//!
+//! Each proposal names one leader, and no other leader writes it to the log. The log has the entries of a leader before those of all
+//! later leaders. When this member applies an entry of a later leader, the missing proposals of earlier ones are therefore lost: they
+//! never take effect, and can be proposed again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rand::Rng as _;
+use serde::{Deserialize, Serialize};
+use sidecar_store::{Command, Reply};
+use tokio::sync::oneshot;
+
+use crate::types::type_config::LeaderId;
+
+/// A command in the log. It is encoded once, and decoded when it is applied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Proposal {
+    /// Random number of a proposal for a client, else 0.
+    id: u64,
+    command: Bytes,
+}
+
+impl From<&Command> for Proposal {
+    fn from(command: &Command) -> Self {
+        let command = postcard::to_stdvec(command).expect("postcard supports all commands, and a Vec can grow");
+        // The log counts the length of a command, and the vector can have twice that capacity.
+        Self { id: 0, command: command.into_boxed_slice().into() }
+    }
+}
+
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "command of {} bytes", self.command.len())
+    }
+}
+
+/// What became of a proposal.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Applied(Reply),
+    /// It has not taken effect, and never will.
+    Lost,
+    Unknown,
+}
+
+/// The proposals whose callers wait.
+#[derive(Debug, Default)]
+pub(crate) struct Proposals(Mutex<Open>);
+
+#[derive(Debug, Default)]
+struct Open {
+    /// Number of all proposals so far.
+    count: u64,
+    /// Leader that wrote the last applied entry.
+    leader: Option<LeaderId>,
+    /// If the sender is dropped, the proposal is lost.
+    callers: BTreeMap<u64, (LeaderId, oneshot::Sender<Fate>)>,
+}
+
+impl Proposals {
+    /// Creates a proposal for one leader.
+    pub(crate) fn create(self: &Arc<Self>, leader: LeaderId, command: &Command) -> (Proposal, Pending) {
+        let id = rand::rng().random_range(1..=u64::MAX);
+        let (caller, fate) = oneshot::channel();
+        let mut open = self.0.lock();
+        open.count += 1;
+        if open.leader.is_none_or(|last| last <= leader) {
+            open.callers.insert(id, (leader, caller));
+        }
+        (Proposal { id, ..command.into() }, Pending { id, fate, proposals: self.clone() })
+    }
+
+    /// Number of proposals since the start.
+    pub(crate) fn count(&self) -> u64 {
+        self.0.lock().count
+    }
+
+    /// Must be called before an entry of this leader is applied.
+    pub(crate) fn follow(&self, leader: LeaderId) {
+        let mut open = self.0.lock();
+        if open.leader != Some(leader) {
+            open.leader = Some(leader);
+            open.callers.retain(|_, (proposed_to, _)| *proposed_to >= leader);
+        }
+    }
+
+    /// Passes the reply to the caller, if this member has proposed the command for a client. Returns the reply otherwise.
+    pub(crate) fn reply(&self, id: u64, reply: Reply) -> Reply {
+        if id == 0 {
+            return reply;
+        }
+        if let Some((_, caller)) = self.0.lock().callers.remove(&id) {
+            // The caller may have disconnected.
+            let _ = caller.send(Fate::Applied(reply));
+        }
+        Reply::Nothing
+    }
+
+    /// The leader has refused these proposals, so they never take effect.
+    pub(crate) fn lose(&self, ids: &[u64]) {
+        let mut open = self.0.lock();
+        for id in ids {
+            open.callers.remove(id);
+        }
+    }
+
+    /// A snapshot has replaced the state. It may contain the effect of any proposal, and has no replies.
+    pub(crate) fn skip(&self, leader: Option<LeaderId>) {
+        let mut open = self.0.lock();
+        open.leader = leader;
+        for (_, caller) in std::mem::take(&mut open.callers).into_values() {
+            let _ = caller.send(Fate::Unknown);
+        }
+    }
+}
+
+impl Proposal {
+    pub(crate) fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// The command.
+    ///
+    /// # Errors
+    /// A newer version has proposed it.
+    pub(crate) fn command(&self) -> io::Result<Command> {
+        postcard::from_bytes(&self.command).map_err(|error| {
+            let text =
+                format!("the log contains a command that this version does not know ({error}): update the sidecar");
+            io::Error::new(io::ErrorKind::InvalidData, text)
+        })
+    }
+
+    /// Size of the command, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.command.len()
+    }
+}
+
+/// A proposal whose caller waits. Dropping this value ends the wait, and the command may still take effect.
+pub(crate) struct Pending {
+    id: u64,
+    fate: oneshot::Receiver<Fate>,
+    proposals: Arc<Proposals>,
+}
+
+impl Pending {
+    pub(crate) async fn fate(&mut self) -> Fate {
+        (&mut self.fate).await.unwrap_or(Fate::Lost)
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.proposals.0.lock().callers.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use sidecar_store::keyspace::{self, KeyspaceError};
+
+    use super::*;
+
+    fn leader(term: u64) -> LeaderId {
+        LeaderId { term, node_id: 1 }
+    }
+
+    fn command() -> Command {
+        Command::Keys(keyspace::Command::RevokeLease { id: 1 })
+    }
+
+    #[test]
+    fn proposal_is_lost_when_an_entry_of_a_later_leader_comes_first() {
+        let proposals = Arc::new(Proposals::default());
+        proposals.follow(leader(1));
+        let reply = || Reply::Keys(Err(KeyspaceError::LeaseNotFound));
+        let (first, mut replied) = proposals.create(leader(1), &command());
+        let (second, mut lost) = proposals.create(leader(1), &command());
+        let (_, mut next) = proposals.create(leader(2), &command());
+        proposals.follow(leader(1));
+        assert_eq!(proposals.reply(first.id(), reply()), Reply::Nothing);
+        assert_eq!(replied.fate().now_or_never(), Some(Fate::Applied(reply())));
+        assert_eq!(lost.fate().now_or_never(), None);
+        proposals.follow(leader(2));
+        assert_eq!((lost.fate().now_or_never(), next.fate().now_or_never()), (Some(Fate::Lost), None));
+        assert_eq!(proposals.reply(second.id(), reply()), Reply::Nothing, "its caller is gone");
+        let (_, mut late) = proposals.create(leader(1), &command());
+        assert_eq!(late.fate().now_or_never(), Some(Fate::Lost), "this leader cannot write to the log any more");
+        proposals.skip(Some(leader(3)));
+        assert_eq!(next.fate().now_or_never(), Some(Fate::Unknown));
+        drop((replied, lost, next, late));
+        assert!(proposals.0.lock().callers.is_empty());
+    }
+
+    #[test]
+    fn reply_to_a_command_without_a_client_returns_to_its_proposer() {
+        let reply = Reply::Keys(Err(KeyspaceError::LeaseNotFound));
+        assert_eq!(Proposals::default().reply(0, reply.clone()), reply);
+    }
+}

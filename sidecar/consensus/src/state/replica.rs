@@ -1,0 +1,315 @@
+//! The replicated state on this member, with everything that follows its changes: watchers, and the deadlines of leases.
+
+use std::collections::BTreeMap;
+use std::iter;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use postcard::experimental::serialized_size;
+use sidecar_store::envelope::{Envelope, EnvelopeError};
+use sidecar_store::keyspace::{self, Keyspace, KeyspaceError, LeaseClock};
+use sidecar_store::{Command, FileReader, ReplicatedState, Reply};
+use sidecar_util::Hotkey;
+use sidecar_util::access::StoreRole;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until};
+
+use crate::state::watchers::{Hold, Watchers};
+
+/// Maximum number of leases that end together.
+const EXPIRED_MAX: usize = 256;
+
+/// Maximum number of clients outside the group whose last reply is kept, and maximum size of a kept reply: 16 MiB together.
+const REPLIES_MAX: usize = 1024;
+const REPLY_BYTES_MAX: usize = 16 * 1024;
+
+/// The state after the last applied log entry.
+#[derive(Debug)]
+pub struct Replica {
+    live: RwLock<Live>,
+    applied: watch::Sender<u64>,
+    /// Has the same leases as the keyspace. Only the leader uses their deadlines. Locked after `live`.
+    leases: Mutex<LeaseClock>,
+    /// Notified when another lease may expire first.
+    leases_changed: Notify,
+    started: Instant,
+    /// Number of requests that this member has refused, by the role of the caller.
+    denials: Mutex<BTreeMap<StoreRole, u64>>,
+}
+
+/// What changes together.
+#[derive(Debug, Default)]
+pub(crate) struct Live {
+    /// Index of the last applied log entry, 0 before the first one.
+    pub(crate) index: u64,
+    pub(crate) state: ReplicatedState,
+    watchers: Watchers,
+    /// Number and reply of the last envelope of each client outside the group. After a failure, the client sends the envelope
+    /// again, to any member.
+    replies: BTreeMap<Hotkey, (u64, Reply)>,
+}
+
+/// The parts of a file with the state at one moment. The state can change meanwhile.
+#[derive(Debug, Clone)]
+pub struct StateFile {
+    /// Revision of the keys.
+    pub revision: i64,
+    replica: Arc<Replica>,
+    reader: FileReader,
+    _hold: Arc<Hold>,
+}
+
+impl Iterator for StateFile {
+    type Item = Result<Vec<u8>, KeyspaceError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.replica.read(|keyspace| self.reader.next_part(keyspace)).transpose()
+    }
+}
+
+impl Default for Replica {
+    /// An empty state.
+    fn default() -> Self {
+        Self {
+            live: RwLock::default(),
+            applied: watch::Sender::new(0),
+            leases: Mutex::default(),
+            leases_changed: Notify::new(),
+            started: Instant::now(),
+            denials: Mutex::default(),
+        }
+    }
+}
+
+impl Replica {
+    /// Locks the current state for reading. Do not hold the guard across an `await`.
+    pub(crate) fn live(&self) -> RwLockReadGuard<'_, Live> {
+        self.live.read()
+    }
+
+    /// Reads the keys. No change is made until `read` returns.
+    pub fn read<T>(&self, read: impl FnOnce(&Keyspace) -> T) -> T {
+        read(self.live.read().state.keyspace())
+    }
+
+    /// Nodes whose volumes are almost full. The store refuses new data while there is one.
+    pub fn alarms(&self) -> Vec<u64> {
+        self.live.read().state.alarms().iter().copied().collect()
+    }
+
+    /// Reads keys together with the rights of the callers. No change is made until `read` returns.
+    pub fn read_state<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
+        read(&self.live.read().state)
+    }
+
+    /// Number of watches of all clients of this member.
+    pub fn watches(&self) -> usize {
+        self.live.read().watchers.count()
+    }
+
+    /// Counts a request that this member has refused.
+    pub fn count_denial(&self, role: StoreRole) {
+        *self.denials.lock().entry(role).or_default() += 1;
+    }
+
+    /// Number of requests that this member has refused since its start, by the role of the caller.
+    pub fn denials(&self) -> BTreeMap<StoreRole, u64> {
+        self.denials.lock().clone()
+    }
+
+    /// Changes the table of watchers. No change is made until `update` returns.
+    pub fn update_watchers<T>(&self, update: impl FnOnce(&ReplicatedState, &mut Watchers) -> T) -> T {
+        let Live { state, watchers, .. } = &mut *self.live.write();
+        update(state, watchers)
+    }
+
+    /// Starts to read the state in several steps. `start` returns the oldest revision that the reader needs. The history since then stays
+    /// until the returned [`Hold`] is dropped, and for `time` at most.
+    pub fn hold<T>(&self, time: Option<Duration>, start: impl FnOnce(&ReplicatedState) -> (i64, T)) -> (Arc<Hold>, T) {
+        self.update_watchers(|state, watchers| {
+            let (revision, reader) = start(state);
+            (watchers.hold(revision, time.map(|time| Instant::now() + time)), reader)
+        })
+    }
+
+    /// Starts to read a file with the current state. The history that it needs stays for `time` at most.
+    pub fn file(
+        self: &Arc<Self>,
+        time: Option<Duration>,
+        start: impl FnOnce(&ReplicatedState) -> FileReader,
+    ) -> StateFile {
+        let (hold, (revision, reader)) = self.hold(time, |state| {
+            let reader = start(state);
+            (reader.oldest(), (state.keyspace().revision(), reader))
+        });
+        StateFile { revision, replica: self.clone(), reader, _hold: hold }
+    }
+
+    /// Waits until the rights of the callers follow from a block of the chain.
+    pub async fn until_chain_is_read(&self) {
+        let is_read = |_: &u64| self.read_state(|state| state.access().is_some_and(|table| table.block > 0));
+        // `self` has the sender, so there is no error.
+        let _ = self.applied.subscribe().wait_for(is_read).await;
+    }
+
+    /// Index of the last applied log entry, 0 before the first one.
+    pub fn applied_index(&self) -> u64 {
+        *self.applied.borrow()
+    }
+
+    /// Applies a log entry. Entries without a command only raise the index.
+    pub fn apply(&self, index: u64, command: Option<Command>) -> Reply {
+        let mut live = self.live.write();
+        live.index = index;
+        let reply = command.map_or(Reply::Nothing, |command| self.execute(&mut live, command));
+        drop(live);
+        self.applied.send_replace(index);
+        reply
+    }
+
+    fn execute(&self, live: &mut Live, command: Command) -> Reply {
+        let Command::Envelope(Envelope { hotkey, sequence, .. }) = command else { return self.change(live, command) };
+        let reply = self.change(live, command);
+        let Live { state, replies, .. } = live;
+        match &reply {
+            Reply::Envelope(Err(EnvelopeError::Repeated)) => match replies.get(&hotkey) {
+                Some((last, reply)) if *last == sequence => return reply.clone(),
+                _ => {}
+            },
+            // Members do not send an envelope again.
+            Reply::Envelope(Ok(_)) if state.member(&hotkey).is_none() => {
+                replies.remove(&hotkey);
+                if serialized_size(&reply).is_ok_and(|bytes| bytes <= REPLY_BYTES_MAX) {
+                    if replies.len() >= REPLIES_MAX {
+                        replies.pop_first();
+                    }
+                    replies.insert(hotkey, (sequence, reply.clone()));
+                }
+            }
+            _ => {}
+        }
+        reply
+    }
+
+    fn change(&self, Live { state, watchers, .. }: &mut Live, command: Command) -> Reply {
+        let before = state.keyspace().revision();
+        let lease = |command: &keyspace::Command| match command {
+            keyspace::Command::GrantLease { id, ttl_s } => Some((*id, Some(*ttl_s))),
+            keyspace::Command::RevokeLease { id } => Some((*id, None)),
+            _ => None,
+        };
+        let restores = matches!(command, Command::Restore { .. });
+        let leases: Vec<_> = command.keys().iter().map(lease).collect();
+        let changes_rights = matches!(command, Command::ReplaceAccess(_));
+        let reply = state.apply(command);
+        let revision = state.keyspace().revision();
+        if restores && revision > before {
+            self.wake_after_snapshot(state, watchers, before + 1);
+            return reply;
+        }
+        if changes_rights {
+            watchers.wake_streams();
+        }
+        for (lease, reply) in leases.into_iter().zip(reply.keys()) {
+            match lease.filter(|_| reply.is_ok()) {
+                Some((id, Some(ttl_s))) => {
+                    self.leases.lock().start(id, ttl_s, self.started.elapsed());
+                    self.leases_changed.notify_one();
+                }
+                Some((id, None)) => self.leases.lock().remove(id),
+                None => {}
+            }
+        }
+        let revision = state.keyspace().revision();
+        if revision > before {
+            watchers.wake(state.keyspace().changed_keys(before + 1));
+        }
+        if !state.keyspace().is_swept() {
+            state.sweep(watchers.oldest_unread(revision));
+        }
+        reply
+    }
+
+    /// Replaces the state by a newer one from a snapshot.
+    pub(crate) fn replace(&self, index: u64, state: ReplicatedState) {
+        let mut live = self.live.write();
+        let next = live.state.keyspace().revision() + 1;
+        (live.index, live.state) = (index, state);
+        live.replies.clear();
+        self.wake_after_snapshot(&live.state, &live.watchers, next);
+        drop(live);
+        self.applied.send_replace(index);
+    }
+
+    /// Wakes the watchers, and starts all leases, after a snapshot has replaced the keys. `next` is the first revision that is new.
+    fn wake_after_snapshot(&self, state: &ReplicatedState, watchers: &Watchers, next: i64) {
+        if state.keyspace().compacted() > next {
+            // The stream of each watcher finds out whether it has missed something.
+            watchers.wake_all(next, state.keyspace().revision());
+        } else {
+            watchers.wake(state.keyspace().changed_keys(next));
+        }
+        watchers.wake_streams();
+        *self.leases.lock() = LeaseClock::new(state.keyspace(), self.started.elapsed());
+        self.leases_changed.notify_one();
+    }
+
+    /// Waits until this member has applied a log entry.
+    pub(crate) async fn until_applied(&self, index: u64) {
+        // `self` has the sender, so there is no error.
+        let _ = self.applied.subscribe().wait_for(|applied| *applied >= index).await;
+    }
+
+    /// Gives all leases their full time to live.
+    pub(crate) fn restart_leases(&self) {
+        let live = self.live.read();
+        *self.leases.lock() = LeaseClock::new(live.state.keyspace(), self.started.elapsed());
+        self.leases_changed.notify_one();
+    }
+
+    /// Renews a lease. Returns its time to live in seconds, or `None` if the lease is unknown or has expired.
+    pub fn renew_lease(&self, id: i64) -> Option<i64> {
+        let ttl_s = self.read(|keyspace| keyspace.lease(id).map(|lease| lease.ttl_s))?;
+        self.leases.lock().renew(id, ttl_s, self.started.elapsed()).then_some(ttl_s)
+    }
+
+    /// Remaining time of a lease in seconds, or `None` if the lease is unknown.
+    pub fn lease_remaining(&self, id: i64) -> Option<i64> {
+        let remaining = self.leases.lock().remaining(id, self.started.elapsed())?;
+        Some(i64::try_from(remaining.as_secs()).unwrap_or(i64::MAX))
+    }
+
+    /// Waits until leases have expired, and returns them once. The caller revokes them with a command.
+    pub async fn expired_leases(&self) -> Vec<i64> {
+        loop {
+            let next = {
+                let (mut clock, now) = (self.leases.lock(), self.started.elapsed());
+                let expired: Vec<i64> = iter::from_fn(|| clock.take_expired(now)).take(EXPIRED_MAX).collect();
+                if !expired.is_empty() {
+                    return expired;
+                }
+                clock.next_deadline()
+            };
+            let expired = async {
+                match next {
+                    Some(deadline) => sleep_until(self.started + deadline).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = expired => {}
+                () = self.leases_changed.notified() => {}
+            }
+        }
+    }
+
+    /// Returns a lease again from [`Self::expired_leases`], because it could not be revoked.
+    pub(crate) fn expire_again(&self, id: i64, after: Duration) {
+        let live = self.live.read();
+        if live.state.keyspace().lease(id).is_some() {
+            self.leases.lock().start(id, 0, self.started.elapsed() + after);
+            self.leases_changed.notify_one();
+        }
+    }
+}

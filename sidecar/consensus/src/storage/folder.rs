@@ -1,0 +1,119 @@
+//! Opens the folder of the group on the disk of a member: log, vote and state, and nothing else.
+//!
+//! If the user or the operator has given up a group, its members go on in a new one. One of them restores its own state, and
+//! all others set their folder aside and join with an empty one. [`disk_plan`] decides.
+//!
+//! A restored group gets the state after all log entries on this disk. A majority may have confirmed each of them, and the
+//! members that know are gone. The new folder is complete before it replaces the old one, so a crash loses nothing.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use sidecar_util::config::GroupConfig;
+use sidecar_util::group::{DiskPlan, disk_plan};
+use sidecar_util::rename_durably;
+
+use crate::node::ConsensusConfig;
+use crate::storage::disk::{Disk, Identity, random_id};
+use crate::storage::log::Log;
+use crate::storage::state_machine::StateMachine;
+use crate::types::error::ConsensusError;
+use crate::types::type_config::{Membership, PeerNode, SnapshotMeta, StoredMembership};
+
+/// Opens or creates the folder for the group of the configuration. Blocks.
+pub(crate) fn open(config: &ConsensusConfig, group: &GroupConfig) -> Result<(Disk, StateMachine), ConsensusError> {
+    let folder = &config.folder;
+    let failed = |source| ConsensusError::Disk { path: folder.clone(), source };
+    finish_restore(folder).map_err(failed)?;
+    let create = || Disk::open(folder, &group.cluster_id, config.hotkey);
+    let disk = create()?;
+    let Identity { cluster_id, incarnation, .. } = disk.identity();
+    let disk = match disk_plan(group, &config.hotkey, &cluster_id, incarnation != 0) {
+        DiskPlan::Keep => disk,
+        DiskPlan::Rename => {
+            let identity = Identity { cluster_id: group.cluster_id.clone(), ..disk.identity() };
+            disk.replace_identity(identity).map_err(failed)?;
+            disk
+        }
+        DiskPlan::Restore => {
+            tracing::warn!(from = cluster_id, to = group.cluster_id, "restoring the state of an abandoned group");
+            restore(config, group, &disk)?;
+            drop(disk);
+            set_aside(folder, &cluster_id).and_then(|()| finish_restore(folder)).map_err(failed)?;
+            create()?
+        }
+        DiskPlan::SetAside => {
+            drop(disk);
+            set_aside(folder, &cluster_id).map_err(failed)?;
+            create()?
+        }
+        DiskPlan::Refuse => {
+            let (folder, expected) = (folder.clone(), group.cluster_id.clone());
+            return Err(ConsensusError::ForeignCluster { folder, found: cluster_id, expected });
+        }
+    };
+    let machine = StateMachine::open(folder).map_err(failed)?;
+    Ok((disk, machine))
+}
+
+/// Prepares the folder of the new group, with this member as its only voter. Does nothing if the old log is empty.
+fn restore(config: &ConsensusConfig, group: &GroupConfig, old: &Disk) -> Result<(), ConsensusError> {
+    let path = beside(&config.folder, "new");
+    let failed = |source| ConsensusError::Disk { path: path.clone(), source };
+    remove(&path).map_err(failed)?;
+    let (last, state) = StateMachine::replay(&config.folder, &old.log).map_err(failed)?;
+    if last.is_none() {
+        // The member had joined but not received the log yet, so there is nothing to restore.
+        return Ok(());
+    }
+    let identity = Identity {
+        cluster_id: group.cluster_id.clone(),
+        incarnation: random_id(),
+        bootstrapped_here: true,
+        ..old.identity()
+    };
+    let listed = group.members.iter().find(|member| member.hotkey == config.hotkey);
+    let address = listed.map_or_else(String::new, |member| member.address.clone());
+    let node = (identity.node_id, PeerNode { hotkey: config.hotkey, address });
+    let membership = Membership::new(vec![[identity.node_id].into()], BTreeMap::from([node])).map_err(io::Error::other);
+    let meta =
+        SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, membership.map_err(failed)?) };
+    let new = Disk::open(&path, &group.cluster_id, config.hotkey)?;
+    copy_vote(&old.log, &new.log).and_then(|()| new.replace_identity(identity)).map_err(failed)?;
+    StateMachine::write(&path, &meta, &state).map_err(failed)
+}
+
+/// Terms must never decrease.
+fn copy_vote(old: &Log, new: &Log) -> io::Result<()> {
+    old.vote()?.map_or(Ok(()), |vote| futures::executor::block_on(new.save_vote(vote)))
+}
+
+/// Puts a prepared folder into its place, if there is none.
+fn finish_restore(folder: &Path) -> io::Result<()> {
+    let new = beside(folder, "new");
+    if new.exists() && !folder.exists() { rename_durably(&new, folder) } else { Ok(()) }
+}
+
+/// Keeps the data of a group that was given up as `group.ID`.
+fn set_aside(folder: &Path, cluster_id: &str) -> io::Result<()> {
+    let safe = cluster_id.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+    let kept = beside(folder, &safe);
+    remove(&kept)?;
+    tracing::warn!(cluster_id, kept = %kept.display(), "this group was given up: joining the new one");
+    rename_durably(folder, &kept)
+}
+
+fn beside(folder: &Path, suffix: &str) -> PathBuf {
+    let mut path = folder.as_os_str().to_owned();
+    path.push(".");
+    path.push(suffix);
+    path.into()
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match std::fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}

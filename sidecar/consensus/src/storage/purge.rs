@@ -1,0 +1,40 @@
+//! Replaces the log by a snapshot when its entries are large.
+//!
+//! openraft does this after a number of entries. Its limit alone would allow a log of several GiB.
+
+use std::sync::Arc;
+
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::timeout;
+
+use crate::rpc::network::Link;
+use crate::types::type_config::Raft;
+
+pub(crate) struct PurgeTask {
+    pub(crate) raft: Raft,
+    pub(crate) link: Arc<Link>,
+}
+
+impl PurgeTask {
+    /// Runs until openraft stops.
+    pub(crate) async fn run(self) {
+        let mut data = self.raft.data_metrics();
+        loop {
+            self.link.disk.log.until_long().await;
+            let Some(applied) = data.borrow_watched().last_applied else { continue };
+            // openraft ignores the request while it builds another snapshot.
+            loop {
+                if self.raft.trigger().snapshot().await.is_err() {
+                    return;
+                }
+                let built = data.wait_until(|data| data.snapshot >= Some(applied));
+                if timeout(self.link.timing.lease * 5, built).await.is_ok() {
+                    break;
+                }
+            }
+            if self.raft.trigger().purge_log(applied.index()).await.is_err() {
+                return;
+            }
+        }
+    }
+}

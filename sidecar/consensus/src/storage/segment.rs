@@ -1,0 +1,270 @@
+//! One file of the log: a head, then records, then zeros. All numbers are big-endian.
+//!
+//! The head has 24 bytes: `MYCL`, the format in two bytes, two zeros, the number of the file in eight bytes, a random tag in
+//! four bytes, and a CRC-32 of these bytes. A record has the tag, the length of its body, a CRC-32 of its offset and its body,
+//! each in four bytes, and the body. Zeros fill it up to a multiple of eight bytes. A body starts with its [`Kind`].
+//!
+//! The tag prevents a value that a client has stored from looking like a record.
+//!
+//! The file has its full size from the start. Otherwise, each flush would also have to write the size, which takes longer.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use sidecar_util::rename_durably;
+
+use crate::rpc::wire::FRAME_BYTES_MAX;
+use crate::types::error::ConsensusError;
+use crate::types::format::{self, Format};
+use crate::types::type_config::{LogId, Vote};
+
+/// Size of a file, in bytes. The largest record fits: it comes from a message.
+pub(crate) const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
+const _: () = assert!(2 * FRAME_BYTES_MAX <= SEGMENT_BYTES, "a record needs more than one file");
+
+const MAGIC: &[u8; 4] = b"MYCL";
+const FORMAT: u16 = 1;
+/// Size of the pieces in which zeros are written. The kernel remembers them, and later needs more time for each record in a larger one.
+const PIECE_BYTES: usize = 4096;
+/// Offset of the first record.
+pub(crate) const HEAD_BYTES: usize = 24;
+/// Tag, length and checksum of a record.
+pub(crate) const PREFIX_BYTES: usize = 12;
+const ALIGNMENT: usize = 8;
+
+/// The first byte of a record's body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Kind {
+    /// [`Mark`].
+    Mark = 0,
+    /// An entry of the log. It replaces all entries from its index on.
+    Entry = 1,
+    /// The log continues in the next file.
+    End = 2,
+}
+
+/// The state of the log before the next entries are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Mark {
+    /// Index of the next entry. The log has no entries from there on.
+    pub(crate) next: u64,
+    /// The last committed entry.
+    pub(crate) committed: Option<LogId>,
+    /// The last entry that the log does not need any more.
+    pub(crate) purged: Option<LogId>,
+    pub(crate) vote: Option<Vote>,
+}
+
+impl Format for Mark {
+    type Encoded = (
+        u64,
+        <Option<LogId> as Format>::Encoded,
+        <Option<LogId> as Format>::Encoded,
+        <Option<Vote> as Format>::Encoded,
+    );
+
+    fn to_encoded(&self) -> Self::Encoded {
+        (self.next, self.committed.to_encoded(), self.purged.to_encoded(), self.vote.to_encoded())
+    }
+
+    fn from_encoded((next, committed, purged, vote): Self::Encoded) -> Result<Self, format::Invalid> {
+        let (committed, purged) = (Format::from_encoded(committed)?, Format::from_encoded(purged)?);
+        Ok(Self { next, committed, purged, vote: Format::from_encoded(vote)? })
+    }
+}
+
+/// Position of a record in its file, without the zeros at its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Span {
+    pub(crate) start: usize,
+    pub(crate) length: usize,
+}
+
+/// A record that was read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Record<'a> {
+    pub(crate) kind: Kind,
+    pub(crate) content: &'a [u8],
+    pub(crate) span: Span,
+    /// Offset of the next record.
+    pub(crate) next: usize,
+}
+
+/// A file of the log.
+#[derive(Debug)]
+pub(crate) struct Segment {
+    pub(crate) number: u64,
+    pub(crate) path: PathBuf,
+    file: File,
+    tag: u32,
+}
+
+impl Segment {
+    /// Creates a file without records. It is complete on disk before it gets its name.
+    pub(crate) fn create(folder: &Path, number: u64) -> io::Result<Self> {
+        let tag = rand::random_range(1..=u32::MAX);
+        let mut piece = [0; PIECE_BYTES];
+        piece[..HEAD_BYTES].copy_from_slice(&head(number, tag));
+        let path = path(folder, number);
+        let new = path.with_extension("new");
+        let file = options().create(true).truncate(true).mode(0o600).open(&new)?;
+        for offset in (0..SEGMENT_BYTES).step_by(PIECE_BYTES) {
+            file.write_all_at(&piece, wide(offset))?;
+            piece[..HEAD_BYTES].fill(0);
+        }
+        file.sync_all()?;
+        rename_durably(&new, &path)?;
+        Ok(Self { number, path, file, tag })
+    }
+
+    /// Opens a file, and returns its content.
+    pub(crate) fn open(path: PathBuf) -> Result<(Self, Vec<u8>), ConsensusError> {
+        let failed = |source| ConsensusError::Disk { path: path.clone(), source };
+        let bytes = std::fs::read(&path).map_err(failed)?;
+        let is_whole = |head: &&[u8]| {
+            bytes.len() == SEGMENT_BYTES
+                && head.starts_with(MAGIC)
+                && number(&head[20..]) == crc32fast::hash(&head[..20])
+        };
+        let head = bytes
+            .get(..HEAD_BYTES)
+            .filter(is_whole)
+            .ok_or_else(|| ConsensusError::Damaged { file: path.clone(), offset: 0 })?;
+        let found = u16::from_be_bytes([head[4], head[5]]);
+        if found != FORMAT {
+            return Err(ConsensusError::DiskFormat { path, found, known: FORMAT });
+        }
+        let (number, tag) =
+            ((u64::from(number(&head[8..12])) << 32) | u64::from(number(&head[12..16])), number(&head[16..20]));
+        let file = options().open(&path).map_err(failed)?;
+        Ok((Self { number, path, file, tag }, bytes))
+    }
+
+    /// The record at an offset of the file's content.
+    pub(crate) fn record<'a>(&self, bytes: &'a [u8], offset: usize) -> Option<Record<'a>> {
+        let (prefix, rest) = bytes.get(offset..)?.split_first_chunk::<PREFIX_BYTES>()?;
+        if prefix[..4] != self.tag.to_be_bytes() {
+            return None;
+        }
+        let body = rest.get(..usize::try_from(number(&prefix[4..8])).ok()?)?;
+        if number(&prefix[8..]) != checksum(offset, body) {
+            return None;
+        }
+        let (kind, content) = body.split_first()?;
+        let kind = [Kind::Mark, Kind::Entry, Kind::End].into_iter().find(|known| *known as u8 == *kind)?;
+        let span = Span { start: offset, length: PREFIX_BYTES + body.len() };
+        Some(Record { kind, content, span, next: (offset + span.length).next_multiple_of(ALIGNMENT) })
+    }
+
+    /// Appends a record to `buffer`, whose first byte belongs to `start` in the file.
+    pub(crate) fn encode(&self, buffer: &mut Vec<u8>, start: usize, kind: Kind, content: &impl Format) -> Span {
+        let begin = buffer.len();
+        buffer.extend_from_slice(&[0; PREFIX_BYTES]);
+        buffer.push(kind as u8);
+        *buffer = format::append(content, std::mem::take(buffer));
+        self.finish(buffer, start, begin)
+    }
+
+    /// Writes the prefix of the last record in `buffer`, and the zeros behind it.
+    pub(crate) fn finish(&self, buffer: &mut Vec<u8>, start: usize, begin: usize) -> Span {
+        let body = &buffer[begin + PREFIX_BYTES..];
+        let length = u32::try_from(body.len()).expect("a record is smaller than a file");
+        let checksum = checksum(start + begin, body);
+        for (place, value) in [self.tag, length, checksum].into_iter().enumerate() {
+            buffer[begin + place * 4..][..4].copy_from_slice(&value.to_be_bytes());
+        }
+        let span = Span { start: start + begin, length: buffer.len() - begin };
+        buffer.resize(buffer.len().next_multiple_of(ALIGNMENT), 0);
+        span
+    }
+
+    /// Reads the content of a record again.
+    pub(crate) fn read(&self, span: Span) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; span.length];
+        self.file.read_exact_at(&mut bytes, wide(span.start))?;
+        let body = &bytes[PREFIX_BYTES..];
+        if number(&bytes[8..PREFIX_BYTES]) != checksum(span.start, body) {
+            let text = format!("`{}` is damaged at byte {}", self.path.display(), span.start);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        Ok(bytes.split_off(PREFIX_BYTES + 1))
+    }
+
+    /// Writes records. A crash of the machine can lose them until the next [`Self::sync`].
+    pub(crate) fn write(&self, bytes: &[u8], offset: usize) -> io::Result<()> {
+        self.file.write_all_at(bytes, wide(offset))
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+}
+
+/// The name of a file in the folder of the log. Names have the order of numbers.
+pub(crate) fn path(folder: &Path, number: u64) -> PathBuf {
+    folder.join(format!("{number:016}.log"))
+}
+
+fn options() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true);
+    options
+}
+
+fn head(number: u64, tag: u32) -> [u8; HEAD_BYTES] {
+    let mut head = [0; HEAD_BYTES];
+    head[..4].copy_from_slice(MAGIC);
+    head[4..6].copy_from_slice(&FORMAT.to_be_bytes());
+    head[8..16].copy_from_slice(&number.to_be_bytes());
+    head[16..20].copy_from_slice(&tag.to_be_bytes());
+    let checksum = crc32fast::hash(&head[..20]);
+    head[20..].copy_from_slice(&checksum.to_be_bytes());
+    head
+}
+
+/// The record is valid only at its own offset.
+fn checksum(offset: usize, body: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&wide(offset).to_be_bytes());
+    hasher.update(body);
+    hasher.finalize()
+}
+
+/// Decodes a number of four bytes.
+fn number(bytes: &[u8]) -> u32 {
+    bytes.iter().fold(0, |number, byte| (number << 8) | u32::from(*byte))
+}
+
+fn wide(offset: usize) -> u64 {
+    u64::try_from(offset).expect("no supported machine has lengths above 64 bits")
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+
+    use super::*;
+    use crate::types::type_config::{Entry, LeaderId};
+
+    #[test]
+    fn format_of_the_file_is_stable() {
+        assert_eq!(hex::encode(head(2, 0x0102_0304)), "4d59434c00010000000000000000000201020304c0637b37");
+        let dir = tempfile::tempdir().unwrap();
+        let segment = Segment { tag: 0x0102_0304, ..Segment::create(dir.path(), 1).unwrap() };
+        let log_id = LogId { leader_id: LeaderId { term: 5, node_id: 300 }, index: 9 };
+        let mark = Mark { next: 9, committed: Some(log_id), purged: None, vote: Some(Vote::new_committed(5, 300)) };
+        let mut bytes = Vec::new();
+        segment.encode(&mut bytes, HEAD_BYTES, Kind::Mark, &mark);
+        segment.encode(&mut bytes, HEAD_BYTES, Kind::Entry, &Entry { log_id, payload: EntryPayload::Blank });
+        segment.encode(&mut bytes, HEAD_BYTES, Kind::End, &());
+        let records = [
+            "010203040000000de421d50000090105ac0209000105ac020100000000000000",
+            "01020304000000069c7007bd0105ac020900000000000000",
+            "0102030400000001b2bc28d602000000",
+        ];
+        assert_eq!(hex::encode(&bytes), records.concat());
+    }
+}

@@ -1,0 +1,177 @@
+//! The snapshot on the disk of a member: `MYCR`, the format in one byte, the length and the CRC-32 of the [`SnapshotMeta`] in four bytes each,
+//! the [`SnapshotMeta`], and the encoded state, which has its own checksums.
+//!
+//! A snapshot can be as large as the store, so no part of it is in memory for long: it is written in parts, sent in parts from the
+//! file, and received into a new file. A new file replaces the old one by a rename. After a crash, either of them exists.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+use sidecar_store::ReplicatedState;
+use tempfile::{NamedTempFile, TempPath};
+
+use crate::types::format;
+use crate::types::type_config::{LogId, SnapshotMeta};
+
+const MAGIC: &[u8; 4] = b"MYCR";
+/// Version of the file format. The encoded state in the file has its own version.
+const FORMAT: u8 = 1;
+/// Size of everything before the [`SnapshotMeta`].
+const HEAD_BYTES: usize = 13;
+/// Start of the names of new files.
+const NEW: &str = "snapshot-";
+
+/// A complete snapshot. It can be read until this value is dropped, also after a newer one has replaced it.
+#[derive(Debug)]
+pub(crate) struct StoredSnapshot {
+    file: File,
+    /// Offset of the encoded state, and its size.
+    start: u64,
+    pub(crate) size: u64,
+    /// Name of the file until it replaces the snapshot of this member.
+    new: Option<TempPath>,
+    /// The state, if it was decoded.
+    state: Option<ReplicatedState>,
+}
+
+impl StoredSnapshot {
+    /// Reads a part of the encoded state, which ends at the end of the snapshot at the latest.
+    pub(crate) fn read(&self, offset: u64, size: usize) -> io::Result<Vec<u8>> {
+        let rest = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; size.min(rest)];
+        self.file.read_exact_at(&mut bytes, self.start + offset)?;
+        Ok(bytes)
+    }
+
+    /// Decodes the state, and keeps it for [`Self::take_state`].
+    pub(crate) fn check(&mut self) -> io::Result<()> {
+        self.state = Some(self.take_state()?);
+        Ok(())
+    }
+
+    pub(crate) fn take_state(&mut self) -> io::Result<ReplicatedState> {
+        if let Some(state) = self.state.take() {
+            return Ok(state);
+        }
+        self.file.seek(SeekFrom::Start(self.start))?;
+        ReplicatedState::decode(BufReader::new(&self.file))
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    }
+}
+
+/// A snapshot that is not complete.
+#[derive(Debug)]
+pub(crate) struct NewSnapshot {
+    file: NamedTempFile,
+    start: u64,
+    pub(crate) size: u64,
+}
+
+impl NewSnapshot {
+    pub(crate) fn create(folder: &Path, meta: &SnapshotMeta) -> io::Result<Self> {
+        let mut file = tempfile::Builder::new().prefix(NEW).tempfile_in(folder)?;
+        let meta = format::append(meta, Vec::new());
+        let length = u32::try_from(meta.len()).map_err(io::Error::other)?.to_be_bytes();
+        let head = [&MAGIC[..], &[FORMAT], &length, &crc32fast::hash(&meta).to_be_bytes(), &meta].concat();
+        file.write_all(&head)?;
+        Ok(Self { file, start: wide(head.len()), size: 0 })
+    }
+
+    /// Adds the next part of the encoded state.
+    pub(crate) fn write(&mut self, part: &[u8]) -> io::Result<()> {
+        self.file.write_all(part)?;
+        self.size += wide(part.len());
+        Ok(())
+    }
+
+    /// Returns the snapshot when it is on disk.
+    pub(crate) fn finish(self) -> io::Result<StoredSnapshot> {
+        let (file, path) = self.file.into_parts();
+        file.sync_all()?;
+        Ok(StoredSnapshot { file, start: self.start, size: self.size, new: Some(path), state: None })
+    }
+}
+
+/// The place of the latest snapshot.
+#[derive(Debug)]
+pub(crate) struct SnapshotFile {
+    pub(crate) folder: PathBuf,
+    /// Last log id in the file. Locked while the file is replaced.
+    last: Mutex<Option<LogId>>,
+}
+
+impl SnapshotFile {
+    /// Opens the folder, and removes what a crash has left.
+    pub(crate) fn of(folder: &Path) -> io::Result<Self> {
+        for entry in std::fs::read_dir(folder)? {
+            let entry = entry?;
+            if entry.file_name().as_encoded_bytes().starts_with(NEW.as_bytes()) {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
+        let file = Self { folder: folder.to_owned(), last: Mutex::default() };
+        *file.last.lock() = file.open()?.and_then(|(meta, _)| meta.last_log_id);
+        Ok(file)
+    }
+
+    fn path(&self) -> PathBuf {
+        self.folder.join("snapshot")
+    }
+
+    /// Replaces the snapshot. Does nothing if the new one is not newer: the leader may have sent a newer snapshot while this member
+    /// has built one.
+    pub(crate) fn replace(&self, meta: &SnapshotMeta, snapshot: &mut StoredSnapshot) -> io::Result<()> {
+        let mut last = self.last.lock();
+        if last.is_some() && meta.last_log_id <= *last {
+            return Ok(());
+        }
+        let new = if let Some(new) = snapshot.new.take() {
+            new
+        } else {
+            // It belongs to another folder.
+            let mut copy = NewSnapshot::create(&self.folder, meta)?;
+            snapshot.file.seek(SeekFrom::Start(snapshot.start))?;
+            io::copy(&mut snapshot.file, &mut copy.file)?;
+            copy.file.as_file().sync_all()?;
+            copy.file.into_temp_path()
+        };
+        new.persist(self.path())?;
+        File::open(&self.folder)?.sync_all()?;
+        *last = meta.last_log_id;
+        Ok(())
+    }
+
+    /// The latest snapshot.
+    pub(crate) fn open(&self) -> io::Result<Option<(SnapshotMeta, StoredSnapshot)>> {
+        let mut file = match File::open(self.path()) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let mut head = [0; HEAD_BYTES];
+        file.read_exact(&mut head).map_err(|_| self.damaged())?;
+        let number = |at: usize| head[at..at + 4].iter().fold(0_u32, |number, byte| (number << 8) | u32::from(*byte));
+        let (length, checksum, mut meta) = (number(5), number(9), Vec::new());
+        (&file).take(length.into()).read_to_end(&mut meta)?;
+        if !head.starts_with(MAGIC) || head[4] != FORMAT || crc32fast::hash(&meta) != checksum {
+            return Err(self.damaged());
+        }
+        let start = wide(HEAD_BYTES + meta.len());
+        let size = file.metadata()?.len() - start;
+        Ok(Some((format::take(&meta)?.0, StoredSnapshot { file, start, size, new: None, state: None })))
+    }
+
+    pub(crate) fn damaged(&self) -> io::Error {
+        let (path, folder) = (self.path(), self.folder.display());
+        let text =
+            format!("snapshot `{}` is damaged: delete the folder `{folder}` to join the group again", path.display());
+        io::Error::new(io::ErrorKind::InvalidData, text)
+    }
+}
+
+fn wide(length: usize) -> u64 {
+    u64::try_from(length).expect("no supported machine has lengths above 64 bits")
+}

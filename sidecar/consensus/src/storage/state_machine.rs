@@ -1,0 +1,224 @@
+//! Applies the log to [`Replica`], and keeps snapshots on disk.
+//!
+//! The state is kept in memory and rebuilt at each start: [`StateMachine::open`] reads the latest snapshot, and openraft applies the log
+//! up to the committed index. Only the log must be durable, so there are never two durable copies that could differ.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend};
+use sidecar_store::ReplicatedState;
+
+use crate::state::proposals::Proposals;
+use crate::state::replica::{Replica, StateFile};
+use crate::storage::log::Log;
+use crate::storage::snapshot::{NewSnapshot, SnapshotFile, StoredSnapshot};
+use crate::storage::space::{FULL_PAUSE, is_full};
+use crate::types::type_config::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+
+/// The state machine of openraft.
+pub(crate) struct StateMachine {
+    last: Option<LogId>,
+    membership: StoredMembership,
+    replica: Arc<Replica>,
+    proposals: Arc<Proposals>,
+    file: Arc<SnapshotFile>,
+}
+
+impl StateMachine {
+    /// Opens the folder, and reads the snapshot. A damaged one is an error, because the log does not contain its entries.
+    pub(crate) fn open(folder: &Path) -> io::Result<Self> {
+        let file = Arc::new(SnapshotFile::of(folder)?);
+        let (replica, proposals) = <(Arc<Replica>, Arc<Proposals>)>::default();
+        let mut machine = Self { last: None, membership: StoredMembership::default(), replica, proposals, file };
+        if let Some((meta, mut snapshot)) = machine.file.open()? {
+            machine.restore(&meta, snapshot.take_state().map_err(|_| machine.file.damaged())?);
+        }
+        Ok(machine)
+    }
+
+    /// The state after the snapshot and all log entries in a folder, committed or not. Blocks.
+    pub(crate) fn replay(folder: &Path, log: &Log) -> io::Result<(Option<LogId>, ReplicatedState)> {
+        let (mut last, mut state) = match SnapshotFile::of(folder)?.open()? {
+            Some((meta, mut snapshot)) => (meta.last_log_id, snapshot.take_state()?),
+            None => (None, ReplicatedState::default()),
+        };
+        for entry in log.read(last.map_or(0, |last| last.index() + 1), u64::MAX, usize::MAX)? {
+            if let EntryPayload::Normal(proposal) = entry.payload {
+                state.apply(proposal.command()?);
+            }
+            last = Some(entry.log_id);
+        }
+        Ok((last, state))
+    }
+
+    /// Writes a state as the snapshot of a folder. Blocks.
+    pub(crate) fn write(folder: &Path, meta: &SnapshotMeta, state: &ReplicatedState) -> io::Result<()> {
+        let file = SnapshotFile::of(folder)?;
+        let mut new = NewSnapshot::create(folder, meta)?;
+        let mut reader = state.reader();
+        while let Some(part) = reader.next_part(state.keyspace()).map_err(io::Error::other)? {
+            new.write(&part)?;
+        }
+        file.replace(meta, &mut new.finish()?)
+    }
+
+    fn restore(&mut self, meta: &SnapshotMeta, state: ReplicatedState) {
+        (self.last, self.membership) = (meta.last_log_id, meta.last_membership.clone());
+        self.replica.replace(self.last.map_or(0, |last| last.index()), state);
+        self.proposals.skip(self.last.map(|last| *last.committed_leader_id()));
+    }
+
+    /// The state, shared with other tasks.
+    pub(crate) fn replica(&self) -> Arc<Replica> {
+        self.replica.clone()
+    }
+
+    /// The proposals whose callers wait for this state machine.
+    pub(crate) fn proposals(&self) -> Arc<Proposals> {
+        self.proposals.clone()
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = StoredSnapshot;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        Ok((self.last, self.membership.clone()))
+    }
+
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
+    where
+        Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+    {
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let index = entry.log_id.index();
+            self.last = Some(entry.log_id);
+            self.proposals.follow(*entry.log_id.committed_leader_id());
+            let reply = match entry.payload {
+                EntryPayload::Blank => self.replica.apply(index, None),
+                EntryPayload::Normal(proposal) => {
+                    let command = proposal.command()?;
+                    self.proposals.reply(proposal.id(), self.replica.apply(index, Some(command)))
+                }
+                EntryPayload::Membership(membership) => {
+                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                    self.replica.apply(index, None)
+                }
+            };
+            if let Some(responder) = responder {
+                responder.send(reply);
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        let meta = SnapshotMeta { last_log_id: self.last, last_membership: self.membership.clone() };
+        SnapshotBuilder { meta, state: self.replica.file(None, ReplicatedState::reader), file: self.file.clone() }
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, mut snapshot: StoredSnapshot) -> io::Result<()> {
+        let (file, replaced) = (self.file.clone(), meta.clone());
+        let install = move || {
+            let state = snapshot.take_state()?;
+            file.replace(&replaced, &mut snapshot).map(|()| state)
+        };
+        let state = tokio::task::spawn_blocking(install).await.map_err(io::Error::other)??;
+        self.restore(meta, state);
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        Ok(self.file.open()?.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+    }
+}
+
+/// Writes a state to disk, while the state machine applies the next entries.
+pub(crate) struct SnapshotBuilder {
+    meta: SnapshotMeta,
+    state: StateFile,
+    file: Arc<SnapshotFile>,
+}
+
+/// Blocks.
+fn write(meta: &SnapshotMeta, state: StateFile, file: &SnapshotFile) -> io::Result<StoredSnapshot> {
+    let mut new = NewSnapshot::create(&file.folder, meta)?;
+    for part in state {
+        match part {
+            Ok(part) => new.write(&part)?,
+            // Meanwhile, this member has received a newer snapshot.
+            Err(error) => return file.open()?.map(|(_, newer)| newer).ok_or_else(|| io::Error::other(error)),
+        }
+    }
+    let mut snapshot = new.finish()?;
+    file.replace(meta, &mut snapshot).map(|()| snapshot)
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = StoredSnapshot;
+
+    /// Waits while the volume is full.
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        loop {
+            let (meta, state, file) = (self.meta.clone(), self.state.clone(), self.file.clone());
+            match tokio::task::spawn_blocking(move || write(&meta, state, &file)).await.map_err(io::Error::other)? {
+                Err(error) if is_full(&error) => {
+                    let folder = self.file.folder.display();
+                    tracing::warn!(%folder, "the volume is full: the snapshot waits for space");
+                    tokio::time::sleep(FULL_PAUSE).await;
+                }
+                written => return written.map(|snapshot| Snapshot { meta: self.meta.clone(), snapshot }),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::vote::RaftLeaderId;
+
+    use super::*;
+
+    fn meta(index: u64) -> SnapshotMeta {
+        let leader = openraft::impls::leader_id_adv::LeaderId::new(1, 1).to_committed();
+        SnapshotMeta { last_log_id: Some(LogId::new(leader, index)), ..SnapshotMeta::default() }
+    }
+
+    /// Installs a snapshot of a leader.
+    async fn install(machine: &mut StateMachine, folder: &Path) {
+        let mut received = NewSnapshot::create(folder, &meta(5)).unwrap();
+        received.write(&ReplicatedState::default().encode()).unwrap();
+        machine.install_snapshot(&meta(5), received.finish().unwrap()).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn older_snapshot_never_replaces_a_newer_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut machine = StateMachine::open(dir.path()).unwrap();
+        let mut late = machine.get_snapshot_builder().await;
+        late.meta = meta(3);
+        install(&mut machine, dir.path()).await;
+        late.build_snapshot().await.unwrap();
+        assert_eq!(machine.get_current_snapshot().await.unwrap().unwrap().meta, meta(5));
+        let mut reopened = StateMachine::open(dir.path()).unwrap();
+        assert_eq!(reopened.get_current_snapshot().await.unwrap().unwrap().meta, meta(5));
+    }
+
+    #[tokio::test]
+    async fn damaged_snapshot_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut machine = StateMachine::open(dir.path()).unwrap();
+        install(&mut machine, dir.path()).await;
+        let path = dir.path().join("snapshot");
+        let mut bytes = std::fs::read(&path).unwrap();
+        *bytes.last_mut().unwrap() ^= 1;
+        std::fs::write(&path, bytes).unwrap();
+        let error = StateMachine::open(dir.path()).err().unwrap().to_string();
+        assert!(error.contains("damaged") && error.contains("delete the folder"), "{error}");
+    }
+}

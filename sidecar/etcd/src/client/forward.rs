@@ -1,0 +1,318 @@
+//! The store of a group for clients on this machine, by a process outside the group.
+//!
+//! Requests go to one member of the group. If it fails, they go to the next one. A change is signed here, and takes effect once, also
+//! if several members receive it. All other requests pass through unread, apart from those of watches.
+
+mod watch;
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use http::uri::PathAndQuery;
+use prost::Message as _;
+use sidecar_consensus::{Group, OutsideReply, OutsideRequest, RequestError, Writer};
+use sidecar_etcd_api::etcdserverpb::watch_server::WatchServer;
+use sidecar_etcd_api::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, ResponseHeader,
+    TxnRequest,
+};
+use sidecar_store::keyspace::{Command, KeyspaceError};
+use sidecar_store::{Command as LogCommand, Reply};
+use sidecar_util::{Hotkey, Sign};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status, Streaming, client, server};
+
+use crate::protocol::change::{Change, check_size};
+use crate::protocol::convert::rejection;
+use crate::protocol::listener::listen;
+use crate::protocol::raw::RawCodec;
+use crate::server::router::{KEEP_ALIVE, MESSAGE_BYTES_MAX, WATCH, needs_leader};
+use crate::services::external::SUBMIT;
+use crate::store::member::{cluster_id, failure};
+
+/// Time for a request with all members together. They may have to elect a leader first.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The same while no member can be reached. Clients wait for five seconds by default, and would not see the reason later.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Time for the response of one member. A second one can then still respond to clients with the default timeout.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Pause before the next member is used. It doubles up to the maximum.
+const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// The messages of a response. There is one, unless the call returns a stream.
+type Messages = BoxStream<'static, Result<Bytes, Status>>;
+
+/// The group whose store is offered, and how to reach it.
+pub struct Remote {
+    /// Id of the group.
+    pub group: String,
+    /// Signs the changes.
+    pub key: Arc<dyn Sign>,
+    /// Address of each member, with a connection.
+    pub members: tokio::sync::watch::Receiver<Vec<(String, Channel)>>,
+}
+
+/// Offers the store of a group to the clients of a listener until `stop`, and finishes open calls.
+pub async fn forward<S>(incoming: impl Stream<Item = io::Result<S>>, remote: Remote, stop: CancellationToken)
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let Remote { group, key, members } = remote;
+    let members = Arc::new(Members { all: members, turn: AtomicUsize::new(rand::random::<u16>().into()) });
+    let cluster_id = cluster_id(&group);
+    let (writer, sending) = Writer::new(Arc::new(RemoteGroup { id: group, members: members.clone() }), key);
+    let forwarder = Forwarder { members, writer, cluster_id, stopping: stop.clone() };
+    tokio::select! {
+        () = listen(incoming, forwarder, &stop) => {}
+        () = sending => {}
+    }
+}
+
+/// The members of a group, of which one is used at a time.
+struct Members {
+    all: tokio::sync::watch::Receiver<Vec<(String, Channel)>>,
+    /// Number of the current member, modulo the number of members.
+    turn: AtomicUsize,
+}
+
+impl Members {
+    fn current(&self) -> Option<(usize, String, Channel)> {
+        let (all, turn) = (self.all.borrow(), self.turn.load(Ordering::Relaxed));
+        let (address, channel) = all.get(turn.checked_rem(all.len())?)?.clone();
+        Some((turn, address, channel))
+    }
+
+    /// Sends a request to one member after the other, until there is a response or a final error. Clients that need a leader want to hear
+    /// at once that there is none.
+    async fn request<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        needs_leader: bool,
+        send: impl Fn(Channel) -> F,
+    ) -> Result<T, Status> {
+        let (start, mut pause) = (Instant::now(), PAUSE);
+        loop {
+            let Some((turn, address, member)) = self.current() else {
+                return Err(Status::unavailable("the group has no validators"));
+            };
+            let error = match timeout(MEMBER_TIMEOUT, send(member)).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(error)) if !is_temporary(&error) => return Err(error),
+                Ok(Err(error)) => error,
+                Err(_) => failure(RequestError::TimedOut),
+            };
+            // Another request may have chosen the next member already.
+            let next = turn.wrapping_add(1);
+            if self.turn.compare_exchange(turn, next, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+                tracing::warn!(address, error = error.message(), "a validator does not respond: will use the next one");
+            }
+            let has_responded = error.message().starts_with("etcdserver: ");
+            let limit = if has_responded { REQUEST_TIMEOUT } else { CONNECT_TIMEOUT };
+            if needs_leader || start.elapsed() + pause >= limit {
+                let reason = || format!("no validator of the group responds: {address}: {}", error.message());
+                return Err(if has_responded { error } else { Status::unavailable(reason()) });
+            }
+            sleep(pause).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    /// Passes on a call with one request.
+    async fn call(&self, path: &PathAndQuery, message: &Bytes, needs_leader: bool) -> Result<Messages, Status> {
+        let send = |member| async {
+            let mut grpc = client::Grpc::new(member).max_decoding_message_size(usize::MAX);
+            grpc.ready().await.map_err(|error: tonic::transport::Error| Status::from_error(Box::new(error)))?;
+            let request = with_leader(Request::new(message.clone()), needs_leader);
+            let mut messages = grpc.server_streaming(request, path.clone(), RawCodec).await?.into_inner();
+            // Until the first message, another member can still respond.
+            let first = messages.message().await?;
+            Ok(stream::iter(first.map(Ok)).chain(messages).boxed())
+        };
+        self.request(needs_leader, send).await
+    }
+}
+
+/// Whether another member may succeed. The store itself uses only the first of these codes.
+fn is_temporary(error: &Status) -> bool {
+    matches!(error.code(), Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled)
+}
+
+fn with_leader<T>(mut request: Request<T>, needs_leader: bool) -> Request<T> {
+    if needs_leader {
+        request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
+    }
+    request
+}
+
+/// The group, for the writer of this process.
+struct RemoteGroup {
+    id: String,
+    members: Arc<Members>,
+}
+
+impl RemoteGroup {
+    async fn send(&self, request: OutsideRequest) -> Result<OutsideReply, RequestError> {
+        let (path, message) = (PathAndQuery::from_static(SUBMIT), request.encode().into());
+        let reply = async { self.members.call(&path, &message, false).await?.try_next().await };
+        match reply.await {
+            Ok(Some(reply)) => OutsideReply::decode(&reply).map_err(|error| {
+                tracing::warn!(%error, "cannot read the reply of a validator");
+                RequestError::Stopped
+            }),
+            Ok(None) => Err(RequestError::Stopped),
+            Err(error) => {
+                tracing::debug!(%error, "the group has not executed a command");
+                Err(match (error.code(), error.message()) {
+                    (_, "etcdserver: too many requests") => RequestError::TooManyRequests,
+                    (Code::PermissionDenied | Code::ResourceExhausted, _) => RequestError::Denied,
+                    (_, "etcdserver: no leader") => RequestError::NoLeader,
+                    _ => RequestError::TimedOut,
+                })
+            }
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Group for RemoteGroup {
+    fn id(&self) -> &str {
+        &self.id
+    }
+
+    fn timeout(&self) -> Duration {
+        REQUEST_TIMEOUT
+    }
+
+    async fn generation(&self, _: &Hotkey) -> Result<u64, RequestError> {
+        match self.send(OutsideRequest::Generation).await? {
+            OutsideReply::Generation(generation) => Ok(generation),
+            OutsideReply::Executed(_) => Err(RequestError::Stopped),
+        }
+    }
+
+    async fn submit(&self, command: LogCommand) -> Result<Reply, RequestError> {
+        let turn = || self.members.turn.load(Ordering::Relaxed);
+        let (first, is_envelope) = (turn(), matches!(command, LogCommand::Envelope(_)));
+        let reply = self.send(OutsideRequest::Submit(command)).await;
+        let is_executed = matches!(reply, Ok(OutsideReply::Executed(Reply::Envelope(Ok(_)))));
+        if is_envelope && !is_executed && turn() != first {
+            // The refusal of the last member proves nothing, because an earlier one may have accepted the envelope.
+            return Err(RequestError::TimedOut);
+        }
+        match reply? {
+            OutsideReply::Executed(reply) => Ok(reply),
+            OutsideReply::Generation(_) => Err(RequestError::Stopped),
+        }
+    }
+}
+
+/// Serves the clients.
+#[derive(Clone)]
+struct Forwarder {
+    members: Arc<Members>,
+    writer: Writer,
+    cluster_id: u64,
+    /// Ends the watches.
+    stopping: CancellationToken,
+}
+
+impl Forwarder {
+    /// Handles a call with one request.
+    async fn answer(&self, path: &PathAndQuery, request: Request<Bytes>) -> Result<Response<Messages>, Status> {
+        let (needs_leader, message) = (needs_leader(request.metadata()), request.into_inner());
+        let messages = match path.path() {
+            "/etcdserverpb.KV/Put" => self.change::<PutRequest>(path, message).await,
+            "/etcdserverpb.KV/DeleteRange" => self.change::<DeleteRangeRequest>(path, message).await,
+            "/etcdserverpb.KV/Txn" => self.change::<TxnRequest>(path, message).await,
+            "/etcdserverpb.KV/Compact" => self.change::<CompactionRequest>(path, message).await,
+            "/etcdserverpb.Lease/LeaseGrant" => self.change::<LeaseGrantRequest>(path, message).await,
+            "/etcdserverpb.Lease/LeaseRevoke" => self.change::<LeaseRevokeRequest>(path, message).await,
+            // It has a stream of requests.
+            "/etcdserverpb.Maintenance/Restore" => {
+                Err(Status::unimplemented("only a validator can restore a snapshot: run the command in its pod"))
+            }
+            _ => self.members.call(path, &message, needs_leader).await,
+        };
+        messages.map(Response::new)
+    }
+
+    async fn change<C: Change>(&self, path: &PathAndQuery, message: Bytes) -> Result<Messages, Status> {
+        let mut request = C::decode(&*message).map_err(|error| Status::internal(error.to_string()))?;
+        check_size(&request)?;
+        let command = request.take_command()?;
+        if let Command::Execute(transaction) = &command
+            && transaction.is_read_only()
+        {
+            return self.members.call(path, &message, false).await;
+        }
+        match self.writer.execute(command).await {
+            Ok(Ok(reply)) => {
+                let header = ResponseHeader { cluster_id: self.cluster_id, revision: reply.revision, ..<_>::default() };
+                let response = request.response(reply, header)?.encode_to_vec();
+                Ok(stream::iter([Ok(response.into())]).boxed())
+            }
+            // A member refuses the same request with the reason.
+            Ok(Err(KeyspaceError::PermissionDenied)) | Err(RequestError::Denied) => {
+                self.members.call(path, &message, false).await
+            }
+            Ok(Err(error)) => Err(rejection(error)),
+            Err(error) => Err(failure(error)),
+        }
+    }
+
+    /// Renews leases. Each renewal is a call of its own, so that another member can take over between two of them.
+    fn keep_alive(&self, request: Request<Streaming<Bytes>>) -> Response<Messages> {
+        let (members, stopping) = (self.members.clone(), self.stopping.clone());
+        let renew = move |message: Bytes| {
+            let members = members.clone();
+            async move { members.call(&PathAndQuery::from_static(KEEP_ALIVE), &message, false).await }
+        };
+        let responses = request.into_inner().and_then(renew).try_flatten();
+        Response::new(responses.take_until(stopping.cancelled_owned()).boxed())
+    }
+}
+
+impl tower::Service<http::Request<Body>> for Forwarder {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let forwarder = self.clone();
+        if request.uri().path() == WATCH {
+            return WatchServer::new(forwarder).call(request);
+        }
+        Box::pin(async move {
+            let mut grpc = server::Grpc::new(RawCodec).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            let Some(path) = request.uri().path_and_query().cloned() else {
+                return Ok(Status::unimplemented("the request has no path").into_http());
+            };
+            if path == KEEP_ALIVE {
+                let keep_alive = tower::service_fn(|request| std::future::ready(Ok(forwarder.keep_alive(request))));
+                return Ok(grpc.streaming(keep_alive, request).await);
+            }
+            let (forwarder, path) = (&forwarder, &path);
+            let answer = tower::service_fn(|request| forwarder.answer(path, request));
+            Ok(grpc.server_streaming(answer, request).await)
+        })
+    }
+}

@@ -1,0 +1,155 @@
+//! Serves the API on any kind of connection.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use futures::Stream;
+use futures::future::BoxFuture;
+use http::{Request, Response};
+use sidecar_etcd_api::etcdserverpb::auth_server::AuthServer;
+use sidecar_etcd_api::etcdserverpb::cluster_server::ClusterServer;
+use sidecar_etcd_api::etcdserverpb::kv_server::KvServer;
+use sidecar_etcd_api::etcdserverpb::lease_server::LeaseServer;
+use sidecar_etcd_api::etcdserverpb::maintenance_server::MaintenanceServer;
+use sidecar_etcd_api::etcdserverpb::watch_server::WatchServer;
+use sidecar_util::access::StoreRole;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::metadata::MetadataMap;
+use tonic::server::Grpc;
+use tower::Service;
+
+use crate::limits::local_memory::Place;
+use crate::protocol::listener::listen;
+use crate::protocol::raw::RawCodec;
+use crate::services::external::{Outsider, SUBMIT};
+use crate::services::parts::LargeMessage;
+use crate::store::member::Member;
+
+/// Maximum size of a message. A valid request has at most 1.5 MiB, and the store rejects larger ones with etcd's error.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// Maximum size of a message about watches or leases. Clients can have many streams of them.
+const STREAM_MESSAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// Time after which a request appears in the log.
+const SLOW: Duration = Duration::from_secs(1);
+
+/// Metadata of a denied request: the role of the caller.
+pub(crate) const ROLE: &str = "role";
+
+/// Serves the store to the clients of a listener until [`Member::stop`], and finishes open calls.
+pub async fn serve<S>(incoming: impl Stream<Item = io::Result<S>>, member: Arc<Member>)
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    tokio::select! {
+        () = listen(incoming, Services::new(Api(member.clone(), None)), &member.stopping) => {}
+        () = member.expire_leases() => {}
+    }
+}
+
+/// Paths of the calls with a stream of requests.
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+
+/// Whether a client wants an error while there is no leader.
+pub(crate) fn needs_leader(metadata: &MetadataMap) -> bool {
+    metadata.get("hasleader").is_some_and(|value| value == "true")
+}
+
+/// The response to calls of etcd that the store does not have.
+const UNKNOWN: &str = "the store does not offer this call: docs/store.md has the list of calls";
+
+/// Implements the services. Connections from outside the group have a client of their own.
+#[derive(Debug, Clone)]
+pub(crate) struct Api(pub(crate) Arc<Member>, pub(crate) Option<Arc<Outsider>>);
+
+/// All services. The path of a call starts with the name of its service.
+#[derive(Debug, Clone)]
+pub struct Services {
+    api: Api,
+    kv: KvServer<Api>,
+    watch: WatchServer<Api>,
+    lease: LeaseServer<Api>,
+    cluster: ClusterServer<Api>,
+    maintenance: MaintenanceServer<Api>,
+    auth: AuthServer<Api>,
+}
+
+impl Services {
+    pub(crate) fn new(api: Api) -> Self {
+        Self {
+            api: api.clone(),
+            kv: KvServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
+            watch: WatchServer::new(api.clone()).max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX),
+            lease: LeaseServer::new(api.clone()).max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX),
+            cluster: ClusterServer::new(api.clone()),
+            maintenance: MaintenanceServer::new(api.clone()),
+            auth: AuthServer::new(api),
+        }
+    }
+}
+
+impl Service<Request<Body>> for Services {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let (uri, api, start) = (request.uri().clone(), self.api.clone(), Instant::now());
+        let is_stream = [WATCH, KEEP_ALIVE].contains(&uri.path());
+        let place = Place::default();
+        let mut request = request.map(|body| match &api.1 {
+            None if !is_stream => api.0.room.request(body, place.clone()),
+            _ => api.counted(body, !is_stream),
+        });
+        request.extensions_mut().insert(place.clone());
+        let answer = match uri.path().split('/').nth(1) {
+            Some("etcdserverpb.KV") => self.kv.call(request),
+            Some("etcdserverpb.Watch") => self.watch.call(request),
+            Some("etcdserverpb.Lease") => self.lease.call(request),
+            Some("etcdserverpb.Cluster") => self.cluster.call(request),
+            Some("etcdserverpb.Maintenance") => self.maintenance.call(request),
+            Some("etcdserverpb.Auth") => self.auth.call(request),
+            _ if uri.path() == SUBMIT => {
+                let api = api.clone();
+                Box::pin(async move {
+                    let api = &api;
+                    let submit = tower::service_fn(|request| api.submit(request));
+                    let mut grpc = Grpc::new(RawCodec).max_decoding_message_size(MESSAGE_BYTES_MAX);
+                    Ok(grpc.unary(submit, request).await)
+                })
+            }
+            _ => Box::pin(async { Ok(Status::unimplemented("").into_http()) }),
+        };
+        Box::pin(async move {
+            let mut response = answer.await?;
+            if !is_stream && start.elapsed() >= SLOW {
+                tracing::warn!(
+                    call = uri.path(),
+                    duration_ms = start.elapsed().as_millis(),
+                    "slow request to the store"
+                );
+            }
+            let role = response.headers().get(ROLE).and_then(|role| role.to_str().ok());
+            if let Some(role) = StoreRole::ALL.into_iter().find(|known| Some(known.name()) == role) {
+                api.0.count_denial(role);
+            }
+            LargeMessage::put_into(&mut response);
+            let response = response.map(|body| place.keep(api.counted(body, false)));
+            // The generated services give no reason for an unknown call.
+            let is_unknown = response.headers().get(Status::GRPC_STATUS).is_some_and(|status| status == "12")
+                && response.headers().get(Status::GRPC_MESSAGE).is_none_or(http::HeaderValue::is_empty);
+            Ok(if is_unknown { Status::unimplemented(UNKNOWN).into_http() } else { response })
+        })
+    }
+}

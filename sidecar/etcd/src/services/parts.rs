@@ -1,0 +1,93 @@
+//! Large reads. Their keys are taken from the history when the client has received the previous ones, so the whole response is never in
+//! memory.
+
+use std::iter;
+use std::sync::Arc;
+
+use futures::stream;
+use http::{HeaderMap, HeaderValue};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use parking_lot::Mutex;
+use prost::Message as _;
+use sidecar_consensus::Hold;
+use sidecar_etcd_api::etcdserverpb::RangeResponse;
+use sidecar_store::keyspace::{KeyspaceError, Range, RangeReader};
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::protocol::convert::{key_value, range_response, rejection};
+use crate::store::member::Member;
+
+/// Size of keys and values after which a part ends. Smaller reads have one part.
+pub(crate) const PART_BYTES: u64 = 512 * 1024;
+
+/// The parts of a response. Only the last one has the head, `more` and `count`.
+#[derive(Clone)]
+pub(crate) struct RangeParts {
+    member: Arc<Member>,
+    _hold: Arc<Hold>,
+    reader: RangeReader,
+    /// `None` after the last part.
+    end: Option<RangeResponse>,
+}
+
+impl RangeParts {
+    pub(crate) fn new(member: &Arc<Member>, range: &Range) -> Result<Self, Status> {
+        let (hold, reader) = member.read_range(range)?;
+        let end = range_response(reader.output.clone(), member.header(reader.output.revision));
+        Ok(Self { member: member.clone(), _hold: hold, reader, end: Some(end) })
+    }
+
+    /// All parts as one message: the fields of a message can come in any order, and repeatedly.
+    pub(crate) async fn into_message(self) -> Result<LargeMessage, Status> {
+        let sizes = self.clone().map(|part| part.map(|part| part.encoded_len()));
+        let size = tokio::task::spawn_blocking(|| sizes.sum::<Result<usize, Status>>()).await;
+        let size = u32::try_from(size.map_err(|error| Status::internal(error.to_string()))??);
+        let size = size.map_err(|_| Status::resource_exhausted("the response is too large: use `limit`"))?;
+        let prefix = Frame::data([&[0], &size.to_be_bytes()[..]].concat().into());
+        let parts = self.map(|part| part.map(|part| Frame::data(part.encode_to_vec().into())));
+        let status = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
+        let frames = iter::once(Ok(prefix)).chain(parts).chain(iter::once(Ok(Frame::trailers(status))));
+        Ok(LargeMessage(Arc::new(Mutex::new(Some(Body::new(StreamBody::new(stream::iter(frames))))))))
+    }
+}
+
+impl Iterator for RangeParts {
+    type Item = Result<RangeResponse, Status>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.end.as_ref()?;
+        let (mut kvs, mut bytes) = (Vec::new(), 0);
+        let read = self.member.read(|keyspace| {
+            while bytes < PART_BYTES
+                && let Some(entry) = self.reader.next_key(keyspace)?
+            {
+                bytes += (entry.key.len() + entry.value.len()) as u64;
+                kvs.push(key_value(entry));
+            }
+            Ok::<_, KeyspaceError>(())
+        });
+        if let Err(error) = read {
+            self.end = None;
+            return Some(Err(rejection(error)));
+        }
+        let end = if self.reader.is_empty() { self.end.take() } else { None };
+        Some(Ok(RangeResponse { kvs, ..end.unwrap_or_default() }))
+    }
+}
+
+/// The body of a response with one large message. It replaces the body that the generated service creates.
+#[derive(Clone)]
+pub(crate) struct LargeMessage(Arc<Mutex<Option<Body>>>);
+
+impl LargeMessage {
+    /// Replaces the body of a response, if the response has a large message.
+    pub(crate) fn put_into(response: &mut http::Response<Body>) {
+        if let Some(Self(body)) = response.extensions_mut().remove()
+            && let Some(body) = body.lock().take()
+        {
+            *response.body_mut() = body;
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Requests that visit many keys.
+//!
+//! The thread of such a request also sends the heartbeats of Raft, or holds a lock that this thread needs. So scans wait for each
+//! other, all other tasks run between two scans, and one request has a maximum number of keys.
+
+use sidecar_store::access::Use;
+use tonic::Status;
+
+use crate::server::router::Api;
+use crate::services::auth::Caller;
+
+/// Number of keys from which on a request is a scan. For a caller outside the group, these keys count as another request.
+const SCAN_KEYS: usize = 1000;
+
+/// Maximum number of keys in all ranges of a request with several ranges. A full store of a group has less than half of this number.
+const KEYS_MAX: usize = 500_000;
+
+impl Api {
+    /// Waits until a request may visit its ranges. Returns at once if they have few keys.
+    pub(crate) async fn admit_scan(&self, caller: &Caller, uses: &[Use]) -> Result<(), Status> {
+        let ranges = uses.iter().filter_map(|used| match used {
+            Use::Keys { range, .. } if range.single().is_none() => Some(range),
+            _ => None,
+        });
+        let count = |max| self.0.read(|keyspace| keyspace.visited_keys(ranges.clone(), max));
+        if count(SCAN_KEYS) < SCAN_KEYS {
+            return Ok(());
+        }
+        let _turn = self.0.scans.lock().await;
+        tokio::task::yield_now().await;
+        let keys = count(KEYS_MAX + 1);
+        if self.1.is_some() {
+            self.count_steps(caller, 1 + keys / SCAN_KEYS);
+        }
+        if keys > KEYS_MAX && ranges.count() > 1 {
+            return Err(Status::resource_exhausted(format!(
+                "the ranges of the request have more than {KEYS_MAX} keys together: use fewer or smaller ranges"
+            )));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,401 @@
+//! The service `Watch`: one task for each stream, which can have many watchers.
+//!
+//! The revision in the head of a response is a promise: a client resumes after it. A response therefore never contains a revision
+//! with events that were not sent before.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use prost::Message as _;
+use sidecar_consensus::Watcher;
+use sidecar_etcd_api::etcdserverpb::watch_create_request::FilterType;
+use sidecar_etcd_api::etcdserverpb::watch_request::RequestUnion;
+use sidecar_etcd_api::etcdserverpb::watch_server::Watch;
+use sidecar_etcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use sidecar_etcd_api::mvccpb;
+use sidecar_etcd_api::mvccpb::event::EventType;
+use sidecar_store::access::{Access, AccessTable, Use};
+use sidecar_store::keyspace::{Event, KeyRange, Keyspace, KeyspaceError};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use crate::protocol::convert::key_value;
+use crate::server::router::Api;
+use crate::services::auth::Caller;
+use crate::store::member::Member;
+
+/// Responses that wait for a slow client. Everything else waits in the history.
+const RESPONSES_MAX: usize = 8;
+
+/// Size of the events in a response, after which the next revision goes into another one. etcd's limit for a request.
+const EVENT_BYTES: usize = 1024 * 1024 + 512 * 1024;
+
+/// Time after which a quiet watcher with `progress_notify` hears that it has missed nothing. The same as in etcd.
+const PROGRESS_INTERVAL: Duration = Duration::from_mins(10);
+
+/// Time between two checks whether there is still a leader.
+const LEADER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Id in responses that concern no watcher, or all of them.
+const NO_WATCHER: i64 = -1;
+
+/// The client has disconnected.
+struct Disconnected;
+
+#[tonic::async_trait]
+impl Watch for Api {
+    type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
+
+    async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
+        let (responses, receiver) = mpsc::channel(if self.1.is_some() { 1 } else { RESPONSES_MAX });
+        let needs_leader = crate::server::router::needs_leader(request.metadata());
+        let stream = WatchStream {
+            api: self.clone(),
+            member: self.0.clone(),
+            caller: self.caller(request.metadata()).await?,
+            judged: None,
+            responses,
+            watchers: BTreeMap::new(),
+            changed: Arc::default(),
+            progress: None,
+            leader_checks: needs_leader.then(|| interval_at(Instant::now() + LEADER_INTERVAL, LEADER_INTERVAL)),
+        };
+        tokio::spawn(stream.run(request.into_inner()));
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+}
+
+/// One stream with its watchers.
+struct WatchStream {
+    api: Api,
+    member: Arc<Member>,
+    caller: Caller,
+    /// The roles and rules by which all watchers were judged.
+    judged: Option<Arc<AccessTable>>,
+    responses: mpsc::Sender<Result<WatchResponse, Status>>,
+    watchers: BTreeMap<i64, Watched>,
+    /// Wakes the stream after a change of a watched key.
+    changed: Arc<Notify>,
+    /// Set when a watcher wants notifications of its progress.
+    progress: Option<Interval>,
+    /// Set if the client has to hear that there is no leader. Otherwise, the stream continues when there is one again.
+    leader_checks: Option<Interval>,
+}
+
+struct Watched {
+    watcher: Arc<Watcher>,
+    /// The request that created the watcher, without its keys.
+    options: WatchCreateRequest,
+    /// Whether nothing was sent since the last notification of progress.
+    is_quiet: bool,
+    /// A client outside the group has a limited number of them.
+    _place: Option<OwnedSemaphorePermit>,
+}
+
+impl WatchStream {
+    async fn run(mut self, mut requests: Streaming<WatchRequest>) {
+        let mut is_open = true;
+        loop {
+            let step = tokio::select! {
+                request = requests.message(), if is_open => match request {
+                    Ok(Some(request)) => self.handle(request).await,
+                    // A client may end its requests and still read events.
+                    Ok(None) => { is_open = false; Ok(()) }
+                    Err(_) => break,
+                },
+                () = self.changed.notified() => self.deliver().await.map(drop),
+                () = tick(&mut self.progress) => self.report_progress().await,
+                () = tick(&mut self.leader_checks) => match self.member.check_leader() {
+                    Ok(()) => Ok(()),
+                    Err(error) => {
+                        let _ = self.responses.send(Err(error)).await;
+                        break;
+                    }
+                },
+                () = self.responses.closed() => break,
+                () = self.member.stopping.cancelled() => {
+                    let _ = self.responses.send(Err(Status::unavailable("etcdserver: server stopped"))).await;
+                    break;
+                }
+            };
+            if step.is_err() {
+                break;
+            }
+        }
+    }
+
+    async fn handle(&mut self, request: WatchRequest) -> Result<(), Disconnected> {
+        self.api.pace(&self.caller).await;
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(request)) => self.create(request).await,
+            Some(RequestUnion::CancelRequest(request)) => {
+                let Some(watched) = self.watchers.remove(&request.watch_id) else { return Ok(()) };
+                let revision = self.forget(&watched.watcher);
+                self.send(revision, WatchResponse { watch_id: request.watch_id, canceled: true, ..<_>::default() })
+                    .await
+            }
+            Some(RequestUnion::ProgressRequest(_)) => {
+                let revision = self.deliver().await?;
+                // No answer while a watcher waits for a future revision.
+                if self.watchers.values().all(|watched| watched.watcher.start <= revision + 1) {
+                    self.send(revision, WatchResponse { watch_id: NO_WATCHER, ..<_>::default() }).await?;
+                }
+                Ok(())
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn create(&mut self, mut request: WatchCreateRequest) -> Result<(), Disconnected> {
+        let (key, end) = (std::mem::take(&mut request.key), std::mem::take(&mut request.range_end));
+        let range = KeyRange::new(if key.is_empty() { vec![0] } else { key }, end);
+        let refused = self.api.authorise(&self.caller, &reads(&range)).await.err();
+        let place = self.api.1.as_ref().map(|outsider| outsider.watches.clone().try_acquire_owned());
+        let reason = if request.start_revision < 0 {
+            Some("etcdserver: mvcc: required revision has been compacted")
+        } else if refused.as_ref().is_some_and(|status| status.code() == Code::PermissionDenied) {
+            Some("rpc error: code = PermissionDenied desc = etcdserver: permission denied")
+        } else if refused.is_some() {
+            Some("rpc error: code = Unavailable desc = etcdserver: no leader")
+        } else if range.is_empty() {
+            Some("mvcc: watcher range is empty")
+        } else if request.watch_id != 0 && self.watchers.contains_key(&request.watch_id) {
+            Some("mvcc: duplicate watch ID provided on the WatchStream")
+        } else if matches!(place, Some(Err(_))) {
+            Some("rpc error: code = ResourceExhausted desc = too many watches: end some of them")
+        } else {
+            None
+        };
+        if let Some(reason) = reason {
+            let revision = self.member.read(Keyspace::revision);
+            let refusal = WatchResponse { watch_id: NO_WATCHER, created: true, canceled: true, ..<_>::default() };
+            return self.send(revision, WatchResponse { cancel_reason: reason.to_owned(), ..refusal }).await;
+        }
+        let watch_id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        let (start, stream) = (request.start_revision, self.changed.clone());
+        let (revision, compacted, watcher) = self.member.update_watchers(|state, watchers| {
+            let keyspace = state.keyspace();
+            let revision = keyspace.revision();
+            let watcher = Arc::new(Watcher::new(range, if start == 0 { revision + 1 } else { start }, stream));
+            let is_compacted = start != 0 && start < keyspace.compacted();
+            if !is_compacted {
+                watchers.add(watcher.clone());
+                if watcher.start <= revision {
+                    watcher.mark(watcher.start);
+                }
+            }
+            (revision, is_compacted.then(|| keyspace.compacted()), watcher)
+        });
+        self.send(revision, WatchResponse { watch_id, created: true, ..<_>::default() }).await?;
+        if let Some(compacted) = compacted {
+            return self.cancel_compacted(watch_id, compacted).await;
+        }
+        if request.progress_notify && self.progress.is_none() {
+            let mut interval = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+            interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            self.progress = Some(interval);
+        }
+        let place = place.and_then(Result::ok);
+        self.watchers.insert(watch_id, Watched { watcher, options: request, is_quiet: true, _place: place });
+        Ok(())
+    }
+
+    /// The lowest id that no watcher has. 0 is valid.
+    fn free_id(&self) -> i64 {
+        let mut free = 0;
+        while self.watchers.contains_key(&free) {
+            free += 1;
+        }
+        free
+    }
+
+    /// Removes a watcher from the table, and returns the current revision.
+    fn forget(&self, watcher: &Arc<Watcher>) -> i64 {
+        self.member.update_watchers(|state, watchers| {
+            watchers.remove(watcher);
+            state.keyspace().revision()
+        })
+    }
+
+    /// Sends all events that the watchers have not received. Returns the revision up to which they have received all.
+    async fn deliver(&mut self) -> Result<i64, Disconnected> {
+        loop {
+            let batch = self.read_batch();
+            for (watch_id, reason) in batch.denied {
+                if let Some(watched) = self.watchers.remove(&watch_id) {
+                    let revision = self.forget(&watched.watcher);
+                    let cancel_reason = format!("etcdserver: permission denied: {reason}");
+                    let response = WatchResponse { watch_id, canceled: true, cancel_reason, ..<_>::default() };
+                    self.send(revision, response).await?;
+                }
+            }
+            for (revision, response) in batch.responses {
+                self.send(revision, response).await?;
+            }
+            for watch_id in batch.too_slow {
+                if let Some(watched) = self.watchers.remove(&watch_id) {
+                    self.forget(&watched.watcher);
+                    self.cancel_compacted(watch_id, batch.compacted).await?;
+                }
+            }
+            if batch.is_complete {
+                return Ok(batch.revision);
+            }
+        }
+    }
+
+    /// Reads the next events of all watchers at one revision of the store.
+    fn read_batch(&mut self) -> Batch {
+        self.member.read_state(|state| {
+            let keyspace = state.keyspace();
+            let (revision, compacted) = (keyspace.revision(), keyspace.compacted());
+            let mut batch = Batch { revision, compacted, is_complete: true, ..Batch::default() };
+            if let (Some(caller), Some(table)) = (&self.caller, state.access())
+                && !self.judged.as_ref().is_some_and(|judged| Arc::ptr_eq(judged, table))
+            {
+                self.judged = Some(table.clone());
+                for (watch_id, Watched { watcher, .. }) in &self.watchers {
+                    if let Err(refused) = state.judge(caller, &reads(&watcher.range)) {
+                        batch.denied.push((*watch_id, state.explain(caller, refused)));
+                    }
+                }
+                if !batch.denied.is_empty() {
+                    batch.is_complete = false;
+                    return batch;
+                }
+            }
+            let mut bytes = 0;
+            for (watch_id, watched) in &mut self.watchers {
+                let Some(from) = watched.watcher.take_unread() else { continue };
+                let Ok((events, rest)) = watched.read(keyspace, from, &mut bytes) else {
+                    batch.too_slow.push(*watch_id);
+                    continue;
+                };
+                if let Some(next) = rest {
+                    watched.watcher.mark(next);
+                    batch.is_complete = false;
+                }
+                if !events.is_empty() {
+                    watched.is_quiet = false;
+                    let promised = rest.map_or(revision, |next| next - 1);
+                    let response = WatchResponse { watch_id: *watch_id, events, ..WatchResponse::default() };
+                    let parts = if watched.options.fragment { split(response) } else { vec![response] };
+                    batch.responses.extend(parts.into_iter().map(|part| (promised, part)));
+                }
+            }
+            batch
+        })
+    }
+
+    async fn report_progress(&mut self) -> Result<(), Disconnected> {
+        let revision = self.deliver().await?;
+        let mut quiet = Vec::new();
+        for (watch_id, watched) in &mut self.watchers {
+            let is_current = watched.watcher.start <= revision + 1;
+            if std::mem::replace(&mut watched.is_quiet, true) && watched.options.progress_notify && is_current {
+                quiet.push(*watch_id);
+            }
+        }
+        for watch_id in quiet {
+            self.send(revision, WatchResponse { watch_id, ..WatchResponse::default() }).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends a watch whose next events are compacted. Clients start again from `compact_revision`.
+    async fn cancel_compacted(&self, watch_id: i64, compact_revision: i64) -> Result<(), Disconnected> {
+        self.send(0, WatchResponse { watch_id, canceled: true, compact_revision, ..WatchResponse::default() }).await
+    }
+
+    async fn send(&self, revision: i64, response: WatchResponse) -> Result<(), Disconnected> {
+        let response = WatchResponse { header: Some(self.member.header(revision)), ..response };
+        self.responses.send(Ok(response)).await.map_err(|_| Disconnected)
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.member.update_watchers(|_, watchers| {
+            self.watchers.values().for_each(|watched| watchers.remove(&watched.watcher));
+        });
+    }
+}
+
+/// Events for the watchers of a stream.
+#[derive(Default)]
+struct Batch {
+    revision: i64,
+    compacted: i64,
+    /// Whether the watchers have everything up to `revision`.
+    is_complete: bool,
+    /// Each with the revision for its head.
+    responses: Vec<(i64, WatchResponse)>,
+    /// Watchers of keys that the caller may no longer read, with the reason.
+    denied: Vec<(i64, String)>,
+    /// Watchers whose next events are gone.
+    too_slow: Vec<i64>,
+}
+
+impl Watched {
+    /// Reads events from a revision on until `bytes` reaches the limit. Returns them with the revision that comes next, if
+    /// there is more. A revision is never split.
+    fn read(
+        &self,
+        keyspace: &Keyspace,
+        from: i64,
+        bytes: &mut usize,
+    ) -> Result<(Vec<mvccpb::Event>, Option<i64>), KeyspaceError> {
+        let (mut events, mut last) = (Vec::new(), 0);
+        for event in keyspace.events(&self.watcher.range, from)? {
+            if event.revision() != last && *bytes >= EVENT_BYTES {
+                return Ok((events, Some(event.revision())));
+            }
+            last = event.revision();
+            let filter = if event.is_deletion() { FilterType::Nodelete } else { FilterType::Noput };
+            if self.options.filters.contains(&i32::from(filter)) {
+                continue;
+            }
+            let event = self.convert(&event);
+            *bytes += event.encoded_len();
+            events.push(event);
+        }
+        Ok((events, None))
+    }
+
+    fn convert(&self, event: &Event<'_>) -> mvccpb::Event {
+        let kind = if event.is_deletion() { EventType::Delete } else { EventType::Put };
+        let previous = if self.options.prev_kv { event.previous() } else { None };
+        mvccpb::Event { r#type: kind.into(), kv: Some(key_value(event.key_value())), prev_kv: previous.map(key_value) }
+    }
+}
+
+fn reads(range: &KeyRange) -> [Use; 1] {
+    [Use::Keys { access: Access::Read, range: range.clone() }]
+}
+
+/// Splits a response that is too large for some clients. All parts but the last have `fragment`.
+fn split(response: WatchResponse) -> Vec<WatchResponse> {
+    let part = |events, fragment| WatchResponse { watch_id: response.watch_id, events, fragment, ..<_>::default() };
+    let (mut parts, mut events, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for event in response.events {
+        let size = event.encoded_len();
+        if bytes > 0 && bytes + size > EVENT_BYTES {
+            parts.push(part(std::mem::take(&mut events), true));
+            bytes = 0;
+        }
+        bytes += size;
+        events.push(event);
+    }
+    parts.push(part(events, false));
+    parts
+}
+
+async fn tick(interval: &mut Option<Interval>) {
+    match interval {
+        Some(interval) => drop(interval.tick().await),
+        None => std::future::pending().await,
+    }
+}

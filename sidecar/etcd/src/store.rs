@@ -1,0 +1,3 @@
+//! The store in this process, standalone or in a group, and the kinds of clients that it can have.
+
+pub(crate) mod member;
