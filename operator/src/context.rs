@@ -15,12 +15,12 @@ use tokio::sync::SetOnce;
 
 use crate::caches::{Caches, version};
 use crate::chains::Chains;
+use crate::controller::Trigger;
 use crate::dry_run::DryRuns;
 use crate::events::Recorder;
 use crate::hotkeys::Hotkeys;
 use crate::interruptions::Interruptions;
 use crate::labels;
-use crate::looks::Queue;
 use crate::machines::Cordoned;
 use crate::metrics::Metrics;
 use crate::node::{Kind, Node, NodeKey};
@@ -82,9 +82,9 @@ where
         self.hear(&watcher::Event::Apply(DeserializeGuard(Ok(object))), |_| {});
     }
 
-    /// An object as it was heard of last.
-    pub(crate) fn get(&self, object: &ObjectRef<Guarded<K>>) -> Option<Arc<Guarded<K>>> {
-        self.store.get(object)
+    /// The store that a controller reads.
+    pub(crate) fn store(&self) -> Store<Guarded<K>> {
+        self.store.clone()
     }
 
     /// Number of objects that `wanted` selects.
@@ -206,23 +206,23 @@ where
 /// Asks for reconciles from outside the watches.
 #[derive(Default)]
 pub(crate) struct Triggers {
-    pub(crate) networks: Queue<String>,
-    pub(crate) validators: Queue<NodeKey>,
-    pub(crate) miners: Queue<NodeKey>,
+    pub(crate) networks: Trigger<Guarded<Network>>,
+    pub(crate) validators: Trigger<Guarded<Validator>>,
+    pub(crate) miners: Trigger<Guarded<Miner>>,
 }
 
 impl Triggers {
     /// Asks for a look at a node.
     pub(crate) fn node(&self, key: &NodeKey) {
         match key.kind {
-            Kind::Validator => self.validators.push(key.clone()),
-            Kind::Miner => self.miners.push(key.clone()),
+            Kind::Validator => self.validators.send(ObjectRef::new(&key.name).within(&key.namespace)),
+            Kind::Miner => self.miners.send(ObjectRef::new(&key.name).within(&key.namespace)),
         }
     }
 
     /// Asks for a look at a Network.
     pub(crate) fn network(&self, name: &str) {
-        self.networks.push(name.to_owned());
+        self.networks.send(ObjectRef::new(name));
     }
 }
 

@@ -1,7 +1,7 @@
 //! The operator: makes pods of Validators and Miners, and mirrors in their status what the chain and the sidecars say.
 //!
-//! A reconcile is always the same four steps: [`observe`] what is there, [`plan`] what to do (pure), [`apply`] it,
-//! and write the [`status`] (pure). What triggers a reconcile is never looked at.
+//! A reconcile adds the finalizer, and then runs [`observe`], [`plan`] (pure), [`apply`] and [`status`] (pure). It does not depend
+//! on what triggered it.
 
 use std::process::ExitCode;
 
@@ -16,6 +16,7 @@ mod caches;
 mod chains;
 mod clock;
 mod context;
+mod controller;
 mod dry_run;
 mod error;
 mod events;
@@ -24,7 +25,6 @@ mod hotkeys;
 mod interruptions;
 mod labels;
 mod leader;
-mod looks;
 mod machines;
 mod metrics;
 mod network;

@@ -13,7 +13,6 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::{Api, Client, ResourceExt as _};
 use kube_runtime::events::Reporter;
-use kube_runtime::reflector::ObjectRef;
 use kube_runtime::watcher::{self, Event};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -28,8 +27,8 @@ use crate::axons::Axons;
 use crate::caches::{Kept, News};
 use crate::chains::{ChainState, Chains, Problem};
 use crate::context::{Context, DefaultImage, Guarded, Stores, Triggers};
+use crate::controller::{self, Trigger};
 use crate::dry_run::DryRuns;
-use crate::error::Error;
 use crate::events::Recorder;
 use crate::hotkeys::Hotkeys;
 use crate::interruptions::Interruptions;
@@ -154,9 +153,9 @@ async fn act(ctx: Arc<Context>, stop: CancellationToken) -> anyhow::Result<()> {
         // Before everything that exists has been read once, what is missing is only not read yet.
         if stop.run_until_cancelled(ctx.ready()).await.is_some() {
             tokio::join!(
-                ctx.triggers.networks.run(&stop, |name| look_at_network(name, Arc::clone(&ctx))),
-                ctx.triggers.validators.run(&stop, |key| look_at_node::<Validator>(key, Arc::clone(&ctx))),
-                ctx.triggers.miners.run(&stop, |key| look_at_node::<Miner>(key, Arc::clone(&ctx))),
+                run_networks(&ctx, &stop),
+                run_nodes(&ctx, &ctx.triggers.validators, &stop),
+                run_nodes(&ctx, &ctx.triggers.miners, &stop),
             );
         }
     };
@@ -282,19 +281,21 @@ impl Listener {
     }
 }
 
-async fn look_at_network(name: String, ctx: Arc<Context>) -> Result<Option<Duration>, Error> {
-    let Some(found) = ctx.stores.networks.get(&ObjectRef::new(&name)) else {
-        network::forget(&name, &ctx);
-        return Ok(None);
+async fn run_networks(ctx: &Arc<Context>, stop: &CancellationToken) {
+    let reconcile = |network: Arc<Guarded<Network>>| {
+        let ctx = Arc::clone(ctx);
+        async move { network::reconcile(&network, &ctx).await }
     };
-    network::reconcile(&found, &ctx).await
+    let forget = |name: &str| network::forget(name, ctx);
+    controller::run(ctx.stores.networks.store(), &ctx.triggers.networks, stop, reconcile, forget).await;
 }
 
-async fn look_at_node<N: Node>(key: NodeKey, ctx: Arc<Context>) -> Result<Option<Duration>, Error> {
-    match N::watched(&ctx.stores).get(&ObjectRef::new(&key.name).within(&key.namespace)) {
-        Some(found) => reconcile::reconcile::<N>(&found, &ctx).await,
-        None => Ok(None),
-    }
+async fn run_nodes<N: Node>(ctx: &Arc<Context>, trigger: &Trigger<Guarded<N>>, stop: &CancellationToken) {
+    let reconcile = |node: Arc<Guarded<N>>| {
+        let ctx = Arc::clone(ctx);
+        async move { reconcile::reconcile(&node, &ctx).await }
+    };
+    controller::run(N::watched(&ctx.stores).store(), trigger, stop, reconcile, |_| {}).await;
 }
 
 fn context(args: &Args, outside: Outside, metrics: Metrics) -> Context {
