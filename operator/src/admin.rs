@@ -4,15 +4,16 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use axum::Router;
-use axum::http::{StatusCode, header};
-use axum::response::IntoResponse;
-use axum::routing::get;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use warp::http::{StatusCode, header};
+use warp::reply::{self, Response};
+use warp::{Filter, Rejection, Reply as _};
 
 use crate::metrics::Metrics;
 use crate::watches::Watches;
+
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Serves until told to stop.
 pub(crate) async fn serve(
@@ -21,10 +22,6 @@ pub(crate) async fn serve(
     watches: Arc<Watches>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let app = Router::new()
-        .route("/healthz", get(|| async { "ok\n" }))
-        .route("/readyz", get(move || async move { readyz(&watches) }))
-        .route("/metrics", get(move || async move { metrics_text(&metrics) }));
     let listener = match TcpListener::bind(listen).await {
         // `[::]` stands for all IPv4 and IPv6 addresses, also on machines without IPv6.
         Err(_) if listen.ip() == Ipv6Addr::UNSPECIFIED => {
@@ -33,25 +30,43 @@ pub(crate) async fn serve(
         bound => bound,
     };
     let listener = listener.with_context(|| format!("--listen: cannot listen on {listen}"))?;
-    axum::serve(listener, app).with_graceful_shutdown(stop.cancelled_owned()).await.context("the HTTP server failed")
+    warp::serve(routes(metrics, watches)).incoming(listener).graceful(stop.cancelled_owned()).run().await;
+    Ok(())
 }
 
-/// A replica that waits for the Lease is ready when it hears of everything: then it can take over.
-fn readyz(watches: &Watches) -> impl IntoResponse + use<> {
-    match watches.problems() {
-        None => (StatusCode::OK, "ok\n".to_owned()),
-        Some(problems) => {
-            (StatusCode::SERVICE_UNAVAILABLE, format!("the operator does not hear of all objects\n{problems}"))
-        }
+fn routes(metrics: Metrics, watches: Arc<Watches>) -> impl Filter<Extract = (Response,), Error = Rejection> + Clone {
+    let get = |name| warp::path(name).and(warp::path::end()).and(warp::get().or(warp::head()).unify());
+    let healthz = get("healthz").map(|| "ok\n".into_response());
+    let readyz = get("readyz").map(move || readyz(&watches));
+    let metrics = get("metrics").map(move || metrics_text(&metrics));
+    healthz.or(readyz).unify().or(metrics).unify()
+}
+
+/// A standby replica is ready when all its watches work: then it can take over.
+fn readyz(watches: &Watches) -> Response {
+    let Some(problems) = watches.problems() else { return "ok\n".into_response() };
+    let text = format!("the operator cannot watch all kinds\n{problems}");
+    reply::with_status(text, StatusCode::SERVICE_UNAVAILABLE).into_response()
+}
+
+fn metrics_text(metrics: &Metrics) -> Response {
+    match metrics.text() {
+        Ok(text) => reply::with_header(text, header::CONTENT_TYPE, OPEN_METRICS).into_response(),
+        Err(error) => reply::with_status(error.to_string(), StatusCode::INTERNAL_SERVER_ERROR).into_response(),
     }
 }
 
-fn metrics_text(metrics: &Metrics) -> impl IntoResponse + use<> {
-    match metrics.text() {
-        Ok(text) => {
-            let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-            ([(header::CONTENT_TYPE, kind)], text).into_response()
-        }
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_operator_without_watches_is_alive_but_not_ready() {
+        let routes = routes(Metrics::new(), Arc::default());
+        let get = |path| warp::test::request().path(path).reply(&routes);
+        assert_eq!(get("/healthz").await.status(), StatusCode::OK);
+        assert_eq!(get("/readyz").await.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(get("/metrics").await.headers()[header::CONTENT_TYPE], OPEN_METRICS);
+        assert_eq!(get("/metrics/more").await.status(), StatusCode::NOT_FOUND);
     }
 }
