@@ -15,6 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use sidecar_util::Hotkey;
 use sidecar_util::http::SignerState;
 use tokio::time::Instant;
 
@@ -26,9 +27,9 @@ use crate::finalize::delete_reservation;
 use crate::interruptions::ask;
 use crate::network::rollout::{Decision, Why};
 use crate::node::{NodeKey, NodeObject};
-use crate::observe::{Observed, claim_of};
-use crate::plan::{How, Interruption, Plan, Step, Turn, reservations};
-use crate::resources::{service, service_account};
+use crate::observe::Observed;
+use crate::plan::{ApplyPhase, How, Interruption, Plan, Step};
+use crate::resources::service;
 use crate::sidecars::Answer;
 use crate::{clock, dry_run, labels};
 
@@ -56,34 +57,30 @@ pub(crate) struct Outcome {
 /// Carries out the steps. A refused step does not stop the others: a volume that cannot grow must not cost the pod.
 pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed, plan: Plan) -> Result<Outcome, Error> {
     let behind = plan.rolled_back.map(|message| (reason::ROLLED_BACK, message));
-    let mut outcome = Outcome { behind, rejected: observed.config_problem.clone(), ..Outcome::default() };
+    let rejected = observed.config_problem.clone();
+    let mut outcome = Outcome { behind, rejected, look_in: plan.look_in, ..Outcome::default() };
+    if let Some((claim, hotkey)) = &plan.label_claim {
+        label_claim(ctx, &node.key.namespace, claim, hotkey).await?;
+    }
+
     let mut steps = plan.steps;
-    let mut of_turn = |turn| steps.extract_if(.., |step| step.turn() == turn).collect::<Vec<_>>();
-    let (first, later, last) = (of_turn(Turn::BeforePod), of_turn(Turn::AfterPod), of_turn(Turn::AfterRole));
-    apply_objects(ctx, node, observed, first, &mut outcome).await?;
+    for phase in [ApplyPhase::Objects, ApplyPhase::RoleBinding] {
+        let objects = steps.extract_if(.., |step| step.phase() == phase);
+        for written in join_all(objects.map(|step| apply_object(ctx, node, observed, step))).await {
+            outcome.look_again |= unless_refused(written, &mut outcome)?.unwrap_or_default();
+        }
+    }
     for step in steps {
         let done = carry_out(ctx, node, observed, step, &mut outcome).await;
         unless_refused(done, &mut outcome)?;
     }
-    apply_objects(ctx, node, observed, later, &mut outcome).await?;
-    apply_objects(ctx, node, observed, last, &mut outcome).await?;
     Ok(outcome)
 }
 
-/// Names the hotkey of a volume that an earlier version made. The status is about to name another hotkey, and then nobody would
-/// know whose journal the volume has.
-pub(crate) async fn label_claim(ctx: &Context, node: &NodeObject, observed: &Observed) -> Result<(), Error> {
-    let wanted = observed.hotkey.as_ref().and_then(|hotkey| hotkey.as_ref().ok());
-    let Some(hotkey) = node.recorded_hotkey().filter(|recorded| wanted.is_some_and(|wanted| wanted != recorded)) else {
-        return Ok(());
-    };
-    let (name, Some(claim)) = claim_of(ctx, node, &hotkey) else { return Ok(()) };
-    if claim.labels().contains_key(labels::HOTKEY) {
-        return Ok(());
-    }
-    let api: Api<PersistentVolumeClaim> = Api::namespaced(ctx.client.clone(), &node.key.namespace);
+async fn label_claim(ctx: &Context, namespace: &str, name: &str, hotkey: &Hotkey) -> Result<(), Error> {
+    let api: Api<PersistentVolumeClaim> = Api::namespaced(ctx.client.clone(), namespace);
     let patch = json!({ "metadata": { "labels": { labels::HOTKEY: hotkey.to_string() } } });
-    let labelled = api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await;
+    let labelled = api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
     ignore_missing(labelled.inspect(|claim| ctx.caches.claims.put(claim))).during(|| format!("label the claim {name}"))
 }
 
@@ -97,45 +94,21 @@ fn unless_refused<T>(result: Result<T, Error>, outcome: &mut Outcome) -> Result<
     })
 }
 
-/// Creates the account of a new node. What the API server refuses, it refuses again when the plan is carried out, and then the user
-/// hears of it.
-pub(crate) async fn begin_account(ctx: &Context, node: &NodeObject) -> Result<(), Error> {
-    let made = apply_if_needed(ctx, &node.key.namespace, service_account::service_account(node), true).await;
-    unless_refused(made, &mut Outcome::default()).map(drop)
-}
-
-/// Applies objects that do not depend on each other.
-async fn apply_objects(
-    ctx: &Context,
-    node: &NodeObject,
-    observed: &Observed,
-    objects: Vec<Step>,
-    outcome: &mut Outcome,
-) -> Result<(), Error> {
-    for written in join_all(objects.into_iter().map(|step| apply_object(ctx, node, observed, step))).await {
-        // The next look sees the objects, and then the status does.
-        outcome.look_again |= unless_refused(written, outcome)?.unwrap_or_default();
-    }
-    Ok(())
-}
-
 /// Applies the object of a step; tells whether that was necessary.
 async fn apply_object(ctx: &Context, node: &NodeObject, observed: &Observed, step: Step) -> Result<bool, Error> {
-    // The first look adds the finalizer.
-    let (namespace, is_new) = (node.key.namespace.as_str(), !node.has_finalizer);
+    let namespace = node.key.namespace.as_str();
     match step {
-        Step::ServiceAccount(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
-        Step::Role(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
-        Step::Service(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
-        Step::Claim(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
-        Step::Settings(desired) | Step::Variables(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
-        Step::RoleBinding(desired) => apply_if_needed(ctx, namespace, *desired, is_new).await,
-        Step::Reserve(reservation) => reserve(ctx, &reservation).await.map(|()| true),
+        Step::ServiceAccount(desired) => apply_if_needed(ctx, namespace, *desired).await,
+        Step::Role(desired) => apply_if_needed(ctx, namespace, *desired).await,
+        Step::Service(desired) => apply_if_needed(ctx, namespace, *desired).await,
+        Step::Claim(desired) => apply_if_needed(ctx, namespace, *desired).await,
+        Step::Settings(desired) | Step::Variables(desired) => apply_if_needed(ctx, namespace, *desired).await,
+        Step::RoleBinding(desired) => apply_if_needed(ctx, namespace, *desired).await,
         // Sidecars write into their Leases all the time, so Leases are not watched. One that is missing stops its sidecar.
         Step::Lease(desired) if observed.pod.is_none() || misses_lease(&observed.sidecar) => {
             // The hotkey may have been another node's. The reservation says whose it is now.
             let adopt = |live: &mut Live| live.controller = None;
-            Ok(apply_unseen(ctx, namespace, *desired, is_new, adopt).await?.is_some())
+            Ok(apply_unseen(ctx, namespace, *desired, adopt).await?.is_some())
         }
         _ => Ok(false),
     }
@@ -202,7 +175,7 @@ async fn carry_out(
         }
         Step::Interrupt(interruption) => interrupt(ctx, node, observed, *interruption, outcome).await?,
         Step::Remember(record) => {
-            apply_if_needed(ctx, namespace, record.config_map(node), false).await?;
+            apply_if_needed(ctx, namespace, record.config_map(node)).await?;
             if let Some(failure) = &record.failure {
                 let text =
                     format!("the last working pod returns, because the new pod did not become ready: {}", failure.why);
@@ -239,16 +212,15 @@ async fn interrupt(
 ) -> Result<(), Error> {
     let Some(live) = &observed.pod else { return Ok(()) };
     let Interruption { why, revision, how } = interruption;
-    if let How::ReplacePod(wanted) = &how {
-        if let Some(words) = dry_run::refusal(ctx, live, wanted).await? {
+    if let How::ReplacePod { pod, reserve } = &how {
+        if let Some(words) = dry_run::refusal(ctx, live, pod).await? {
             outcome.rejected.get_or_insert(words);
             return Ok(());
         }
         // With the next hotkey reserved, the validator starts to leave the group. A refused pod must not cost it its vote.
-        let reserve = reservations(node, observed);
         if !reserve.is_empty() {
             for step in reserve {
-                Box::pin(carry_out(ctx, node, observed, step, outcome)).await?;
+                Box::pin(carry_out(ctx, node, observed, step.clone(), outcome)).await?;
             }
             outcome.behind = Some((reason::LEAVING_GROUP, "the pod runs until its next hotkey is reserved".into()));
             return Ok(());
@@ -345,7 +317,7 @@ pub(crate) fn ignore_missing<T>(answer: Result<T, kube::Error>) -> Result<(), ku
 
 /// Applies an object unless the live one already says all that the desired one says, and was last applied as it. Tells whether that
 /// was necessary.
-pub(crate) async fn apply_if_needed<K>(ctx: &Context, namespace: &str, desired: K, is_new: bool) -> Result<bool, Error>
+pub(crate) async fn apply_if_needed<K>(ctx: &Context, namespace: &str, desired: K) -> Result<bool, Error>
 where
     K: Kept + Resource<DynamicType = (), Scope = NamespaceResourceScope>,
 {
@@ -359,7 +331,7 @@ where
             }
             answer
         }
-        None => apply_unseen(ctx, namespace, desired, is_new, |_| {}).await?,
+        None => apply_unseen(ctx, namespace, desired, |_| {}).await?,
     };
     if let Some(answer) = &answer {
         cache.applied(answer, hash);
@@ -368,23 +340,16 @@ where
 }
 
 /// Applies an object that no watch has seen. The watches select by label, so an object of somebody else may have this name. It is
-/// read first, unless the node is new: then there is hardly ever one, and the API server refuses a second controller.
+/// read first.
 async fn apply_unseen<K>(
     ctx: &Context,
     namespace: &str,
     desired: K,
-    is_new: bool,
     change: impl FnOnce(&mut Live),
 ) -> Result<Option<K>, Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Serialize + DeserializeOwned,
 {
-    if is_new {
-        match apply_over(ctx, namespace, desired.clone(), None).await {
-            Err(error) if refusal(&error).is_some() || exists(&error) => {}
-            answer => return answer,
-        }
-    }
     let mut live = get(ctx, namespace, &desired).await?.as_ref().map(Live::of);
     live.as_mut().map(change);
     apply_over(ctx, namespace, desired, live.as_ref()).await
@@ -396,10 +361,6 @@ where
 {
     let (api, name): (Api<K>, _) = (Api::namespaced(ctx.client.clone(), namespace), like.name_any());
     api.get_opt(&name).await.during(|| format!("get {} {namespace}/{name}", K::kind(&())))
-}
-
-fn exists(error: &Error) -> bool {
-    matches!(error, Error::Api { source: kube::Error::Api(status), .. } if status.is_already_exists())
 }
 
 fn hash(object: &impl Serialize) -> Result<u64, Error> {

@@ -40,8 +40,8 @@ pub(crate) async fn add_finalizer<N: Node>(ctx: &Context, node: &NodeObject) -> 
     // A manager of its own, so that the other patches of the operator do not take the finalizer back.
     let params = apply::params(&format!("{}-finalizer", labels::FIELD_MANAGER));
     let answer = api.patch(&node.key.name, &params, &Patch::Apply(&patch)).await;
-    ignore_missing(answer.map(|node| N::watched(&ctx.stores).put(node)))
-        .during(|| format!("add the finalizer of {}", node.key))
+    // A node that is gone is an error here, so that it gets no pod.
+    answer.map(|node| N::watched(&ctx.stores).put(node)).during(|| format!("add the finalizer of {}", node.key))
 }
 
 /// Removes the pod, sees it gone, frees the hotkey, and lets the node go. The volume stays unless it is owned by the node.

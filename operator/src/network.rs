@@ -305,8 +305,7 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
             namespaces.insert(namespace.clone(), Ok(()));
             continue;
         }
-        let written =
-            apply_if_needed(ctx, namespace, config_map::config_map(network, namespace, whole.clone()), false).await;
+        let written = apply_if_needed(ctx, namespace, config_map::config_map(network, namespace, whole.clone())).await;
         match written.as_ref().map_err(refusal) {
             Ok(_) => drop(namespaces.insert(namespace.clone(), Ok(()))),
             Err(Some(words)) => drop(namespaces.insert(namespace.clone(), Err(words))),
@@ -334,7 +333,7 @@ async fn write_budgets(ctx: &Context, network: &Network) -> Result<(), Error> {
     for (namespace, validators) in eviction_budgets(ctx, &network.name_any(), clock::now()).into_iter().flatten() {
         let wanted = disruption_budget::disruption_budget(network, &namespace, validators);
         // A namespace that refuses its budget must not cost the others theirs.
-        result = result.and(apply_if_needed(ctx, &namespace, wanted, false).await.map(drop));
+        result = result.and(apply_if_needed(ctx, &namespace, wanted).await.map(drop));
     }
     result
 }

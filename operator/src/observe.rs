@@ -23,7 +23,7 @@ use crate::resources::pod::Revision;
 use crate::resources::ports::SidecarPorts;
 use crate::resources::{claim, reservation, service, settings};
 use crate::sidecars::Answer;
-use crate::{axon_address, machines, pod_health};
+use crate::{axon_address, labels, machines, pod_health};
 
 /// Everything a plan is made from.
 #[derive(Debug, Clone, Default)]
@@ -49,6 +49,8 @@ pub(crate) struct Observed {
     pub(crate) claim: Option<PersistentVolumeClaim>,
     /// Name of the claim for the hotkey that the spec asks for.
     pub(crate) claim_name: String,
+    /// Name and hotkey of a claim that lacks the hotkey label, if the spec asks for another hotkey now.
+    pub(crate) unlabelled_claim: Option<(String, Hotkey)>,
     /// The claim for `spec.state`.
     pub(crate) program_claim: Option<PersistentVolumeClaim>,
     /// Whether there is a ConfigMap with settings that the sidecar applies while it runs.
@@ -70,19 +72,6 @@ pub(crate) struct Observed {
 }
 
 impl Observed {
-    /// Sees who has the hotkey. A missing Secret takes nothing from a node.
-    pub(crate) async fn read_reservations(&mut self, ctx: &Context, node: &NodeObject) -> Result<(), Error> {
-        let wanted = self.hotkey.as_ref().and_then(|hotkey| hotkey.as_ref().ok().copied());
-        (self.reservation, self.signing) = match (&self.network, wanted.or_else(|| node.recorded_hotkey())) {
-            (Some(network), Some(hotkey)) => tokio::try_join!(
-                reservation_of(ctx, node, network, Some(NetUid(network.spec.netuid)), &hotkey),
-                reservation_of(ctx, node, network, None, &hotkey),
-            )?,
-            _ => Default::default(),
-        };
-        Ok(())
-    }
-
     /// The node that signs with the hotkey of this node's pod.
     pub(crate) fn other_signer(&self) -> Option<&ReservationHolder> {
         match &self.signing {
@@ -194,9 +183,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
     let wanted = hotkey.as_ref().ok().copied().or_else(|| node.recorded_hotkey());
     // Only an edit, after which the Secret is read again, and the end of a pod can leave a reservation behind.
     let outdated = match &wanted {
-        Some(hotkey) if node.has_finalizer && (known.is_none() || pod.is_none()) => {
-            outdated(ctx, node, hotkey, pod.as_ref()).await?
-        }
+        Some(hotkey) if known.is_none() || pod.is_none() => outdated(ctx, node, hotkey, pod.as_ref()).await?,
         _ => Vec::new(),
     };
     let Volume { claim_name, claim, old_hotkey } = volume(ctx, node, wanted.as_ref(), pod.as_ref());
@@ -208,12 +195,20 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         axon_address::find(&node.spec.axon, network, axon_service.as_ref(), pod.as_ref(), machine.as_ref())
     });
     let config = ctx.config_version(&node.spec.network, &node.key);
-    let mut observed = Observed {
+    let (reservation, signing) = match network.as_deref().zip(wanted) {
+        Some((network, hotkey)) => (
+            reservation_of(ctx, node, network, Some(NetUid(network.spec.netuid)), &hotkey).await?,
+            reservation_of(ctx, node, network, None, &hotkey).await?,
+        ),
+        None => Default::default(),
+    };
+    Ok(Observed {
+        unlabelled_claim: unlabelled_claim(ctx, node, wanted.as_ref()),
         chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
         hotkey: Some(hotkey),
         old_hotkey,
-        reservation: Reservation::default(),
-        signing: Reservation::default(),
+        reservation,
+        signing,
         outdated,
         account_created: ctx.caches.service_accounts.get(namespace, &name).flatten(),
         axon,
@@ -237,9 +232,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         program_claim,
         pod,
         network,
-    };
-    observed.read_reservations(ctx, node).await?;
-    Ok(observed)
+    })
 }
 
 /// Address of a pod's sidecar while the pod is there to stay.
@@ -359,7 +352,7 @@ async fn machine_of(ctx: &Context, node: &NodeObject, pod: Option<&Pod>) -> Resu
 }
 
 /// Name of the claim with the volume of a node's hotkey, and the claim if it exists.
-pub(crate) fn claim_of(ctx: &Context, node: &NodeObject, hotkey: &Hotkey) -> (String, Option<PersistentVolumeClaim>) {
+fn claim_of(ctx: &Context, node: &NodeObject, hotkey: &Hotkey) -> (String, Option<PersistentVolumeClaim>) {
     let get = |name: &str| ctx.caches.claims.get(&node.key.namespace, name).map(|claim| claim.read());
     let (first, later) = (node.key.claim_name(), claim::later_name(&node.key, hotkey));
     if let Some(claim) = get(&later) {
@@ -372,6 +365,13 @@ pub(crate) fn claim_of(ctx: &Context, node: &NodeObject, hotkey: &Hotkey) -> (St
         Some(claim) if is_of_another(&claim) => (later, None),
         claim => (first, claim),
     }
+}
+
+/// Earlier versions of the operator created claims without the hotkey label. Only the status names their hotkey.
+fn unlabelled_claim(ctx: &Context, node: &NodeObject, wanted: Option<&Hotkey>) -> Option<(String, Hotkey)> {
+    let recorded = node.recorded_hotkey().filter(|recorded| Some(recorded) != wanted)?;
+    let (name, claim) = claim_of(ctx, node, &recorded);
+    (!claim?.labels().contains_key(labels::HOTKEY)).then_some((name, recorded))
 }
 
 /// What [`Observed`] has of the node's volumes.

@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service,
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
-use sidecar_util::NetUid;
+use sidecar_util::{Hotkey, NetUid};
 
 use crate::context::DefaultImage;
 use crate::network::rollout::Why;
@@ -68,27 +68,29 @@ pub(crate) enum Step {
     DeleteAxonService,
 }
 
-/// When a step is carried out. Objects of one turn are written at the same time.
+/// When a step is applied. A phase begins after the previous one has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Turn {
-    /// Objects without which the API server, the scheduler or the kubelet refuses the pod, or runs it with old settings.
-    BeforePod,
+pub(crate) enum ApplyPhase {
+    /// The objects that the pod needs and that do not depend on each other. They are written concurrently.
+    Objects,
+    /// The API server refuses a `RoleBinding` before its Role exists.
+    RoleBinding,
+    /// Reservations and the pod, in the order of the plan.
     Pod,
-    /// Objects for the running sidecar. The kubelet takes longer to start a pod than the API server to write them.
-    AfterPod,
-    /// The `RoleBinding`, which needs its Role.
-    AfterRole,
 }
 
 impl Step {
-    pub(crate) fn turn(&self) -> Turn {
+    pub(crate) fn phase(&self) -> ApplyPhase {
         match self {
-            Self::Reserve(_) | Self::ServiceAccount(_) | Self::Claim(_) | Self::Settings(_) | Self::Variables(_) => {
-                Turn::BeforePod
-            }
-            Self::Role(_) | Self::Lease(_) | Self::Service(_) => Turn::AfterPod,
-            Self::RoleBinding(_) => Turn::AfterRole,
-            _ => Turn::Pod,
+            Self::ServiceAccount(_)
+            | Self::Role(_)
+            | Self::Lease(_)
+            | Self::Service(_)
+            | Self::Claim(_)
+            | Self::Settings(_)
+            | Self::Variables(_) => ApplyPhase::Objects,
+            Self::RoleBinding(_) => ApplyPhase::RoleBinding,
+            _ => ApplyPhase::Pod,
         }
     }
 }
@@ -104,8 +106,12 @@ pub(crate) struct Interruption {
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum How {
-    /// Remove the pod to make room for this one, if the API server accepts this one.
-    ReplacePod(Box<Pod>),
+    /// Remove the pod to make room for `pod`, if the API server accepts `pod`.
+    ReplacePod {
+        pod: Box<Pod>,
+        /// Steps that reserve the hotkey of `pod`. If there are any, the old pod stays until the next reconcile.
+        reserve: Vec<Step>,
+    },
     /// Change the sidecar's image in the running pod. The user's containers are not restarted.
     RestartSidecar(Value),
     /// Remove the pod.
@@ -159,19 +165,15 @@ pub(crate) fn hold(node: &NodeObject, observed: &Observed) -> Option<Hold> {
 /// What to do about a node.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Plan {
+    /// A claim and the hotkey to label it with, before all steps. The status is about to name another hotkey, and then nothing
+    /// else records whose journal the volume contains.
+    pub(crate) label_claim: Option<(String, Hotkey)>,
     /// Changes that bring the node nearer to its spec. Nothing is to be done if there are none.
     pub(crate) steps: Vec<Step>,
     /// Why the node runs its last working pod and not the one that the spec asks for.
     pub(crate) rolled_back: Option<String>,
     /// When to look again even if nothing happens.
     pub(crate) look_in: Option<Duration>,
-}
-
-impl Plan {
-    /// Whether the node waits for its hotkey.
-    pub(crate) fn reserves(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, Step::Reserve(_)))
-    }
 }
 
 impl From<Vec<Step>> for Plan {
@@ -190,6 +192,10 @@ const STARTING_MAX: Duration = Duration::from_mins(15);
 
 /// The steps that bring a node nearer to its spec.
 pub(crate) fn plan(node: &NodeObject, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
+    Plan { label_claim: observed.unlabelled_claim.clone(), ..plan_steps(node, observed, default_image, now) }
+}
+
+fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let Some(network) = observed.network.as_deref() else { return Plan::default() };
     match hold(node, observed) {
         None => {}
@@ -200,12 +206,9 @@ pub(crate) fn plan(node: &NodeObject, observed: &Observed, default_image: &Defau
         return Plan::default();
     };
     let reserve = reservations(node, observed);
-    let claim = claim::claim(node, network, observed.claim.as_ref(), &observed.claim_name, hotkey);
-    let claim = Step::Claim(Box::new(claim));
     // A pod with another hotkey runs until the API server has accepted the next one.
     if !reserve.is_empty() && observed.old_hotkey.is_none() {
-        // Another node rarely reserves the same hotkey at the same moment. The volume that is created then does no harm.
-        return reserve.into_iter().chain([claim]).collect::<Vec<_>>().into();
+        return reserve.into();
     }
     let lease = lease::name(genesis, hotkey);
     // Without the right to write to the Lease, the sidecar signs nothing.
@@ -226,7 +229,8 @@ pub(crate) fn plan(node: &NodeObject, observed: &Observed, default_image: &Defau
         None if observed.axon_service.is_some() => steps.push(Step::DeleteAxonService),
         None => {}
     }
-    steps.push(claim);
+    let claim = claim::claim(node, network, observed.claim.as_ref(), &observed.claim_name, hotkey);
+    steps.push(Step::Claim(Box::new(claim)));
     if observed.old_hotkey.is_some() {
         // The running pod signs with the Lease of its own hotkey until it is gone.
         steps.retain(|step| !matches!(step, Step::Role(_) | Step::Lease(_) | Step::Claim(_)));
@@ -247,21 +251,23 @@ pub(crate) fn plan(node: &NodeObject, observed: &Observed, default_image: &Defau
     plan
 }
 
-/// Takes the hotkey on the subnet, and the right to sign with it on all subnets, as far as the node does not have them yet.
-pub(crate) fn reservations(node: &NodeObject, observed: &Observed) -> Vec<Step> {
+/// Takes the next reservation that the node lacks: the hotkey on the subnet, then the right to sign with it on all subnets.
+///
+/// One per reconcile, because a node that loses the race for the first one must not take the second one from the winner.
+fn reservations(node: &NodeObject, observed: &Observed) -> Vec<Step> {
     let Some(network) = observed.network.as_deref() else { return Vec::new() };
     let (Some(genesis), Some(Ok(hotkey))) = (genesis(network), &observed.hotkey) else { return Vec::new() };
-    let places = [(&observed.reservation, Some(NetUid(network.spec.netuid))), (&observed.signing, None)];
-    let steps = places.into_iter().flat_map(|(found, netuid)| {
-        let release = match found {
-            Reservation::Free => None,
-            Reservation::Abandoned { name, uid } => Some(Step::Release { name: name.clone(), uid: uid.clone() }),
-            _ => return Vec::new(),
-        };
-        let reserve = Step::Reserve(Box::new(reservation::reservation(node, genesis, netuid, hotkey)));
-        release.into_iter().chain([reserve]).collect()
-    });
-    steps.collect()
+    for (found, netuid) in [(&observed.reservation, Some(NetUid(network.spec.netuid))), (&observed.signing, None)] {
+        let reserve = || Step::Reserve(Box::new(reservation::reservation(node, genesis, netuid, hotkey)));
+        match found {
+            Reservation::Free => return vec![reserve()],
+            Reservation::Abandoned { name, uid } => {
+                return vec![Step::Release { name: name.clone(), uid: uid.clone() }, reserve()];
+            }
+            Reservation::Unknown | Reservation::Held | Reservation::Taken(_) => {}
+        }
+    }
+    Vec::new()
 }
 
 /// Frees the hotkeys that the node had before.
@@ -340,7 +346,11 @@ fn plan_pod(plan: &mut Plan, node: &NodeObject, observed: &Observed, asked_for: 
             (false, false) => Why::Upgrade,
         },
         revision: should.shared(),
-        how: if replace || moves { How::ReplacePod(Box::new(wanted)) } else { How::RestartSidecar(restart) },
+        how: if replace || moves {
+            How::ReplacePod { pod: Box::new(wanted), reserve: reservations(node, observed) }
+        } else {
+            How::RestartSidecar(restart)
+        },
     })));
 }
 

@@ -1,4 +1,6 @@
-//! A reconcile of a Validator or Miner: observe, plan, apply, status.
+//! A reconcile of a Validator or Miner: finalizer, observe, plan, apply, status.
+//!
+//! Each step runs once. A node that needs more, such as a reservation and then a pod, is requeued at once.
 
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use kube::Resource as _;
 use kube::api::{Api, Patch};
 use serde_json::json;
 
+use crate::apply::Outcome;
 use crate::context::{Context, Guarded};
 use crate::error::{ApiContext as _, Error};
 use crate::interruptions::Report;
@@ -44,36 +47,30 @@ pub(crate) async fn reconcile<N: Node>(guarded: &Guarded<N>, ctx: &Context) -> R
 
 #[tracing::instrument(skip_all, fields(node = %node.key))]
 async fn reconcile_node<N: Node>(node: &NodeObject, ctx: &Context) -> Result<Duration, Error> {
-    let begun = async { if node.has_finalizer { Ok(()) } else { begin::<N>(ctx, node).await } };
-    let reserved = async {
-        let mut observed = Box::pin(observe(ctx, node)).await?;
-        apply::label_claim(ctx, node, &observed).await?;
-        let mut planned = plan(node, &observed, &ctx.default_image, clock::now());
-        if planned.reserves() {
-            // With its hotkey, the node gets everything else at once.
-            apply::apply(ctx, node, &observed, planned).await?;
-            observed.read_reservations(ctx, node).await?;
-            planned = plan(node, &observed, &ctx.default_image, clock::now());
-        }
-        Ok((observed, planned))
-    };
-    // A pod without the finalizer could still run while another node gets its hotkey.
-    let ((observed, planned), ()) = tokio::try_join!(reserved, begun)?;
+    // Without the finalizer, a deleted node could lose its hotkey to another node while its pod still runs.
+    if !node.has_finalizer {
+        finalize::add_finalizer::<N>(ctx, node).await?;
+    }
+
+    let observed = Box::pin(observe(ctx, node)).await?;
     let now = clock::now();
     if ctx.interruptions.report(&node.key, report(ctx, node, &observed), now) {
         // The Network sums up its nodes.
         ctx.triggers.network(&node.spec.network);
     }
-    let look_in = planned.look_in;
-    let outcome = apply::apply(ctx, node, &observed, planned).await?;
+
+    let plan = plan(node, &observed, &ctx.default_image, now);
+
+    let outcome = apply::apply(ctx, node, &observed, plan).await?;
     if !outcome.waits {
         ctx.interruptions.withdraw(&node.key);
     }
     if outcome.look_again {
-        // The next look writes the status, and sees what this one has done.
+        // The observation is out of date now, so the next reconcile writes the status.
         events::publish(&ctx.recorder, &node.reference, &outcome.notes).await;
         return Ok(Duration::ZERO);
     }
+
     let status = status::node_status(node, &observed, &outcome, now);
     let tempo = observed.chain.metagraph.as_ref().map(|metagraph| metagraph.tempo);
     if status::worth_writing(&node.status, &status, tempo) {
@@ -83,21 +80,28 @@ async fn reconcile_node<N: Node>(node: &NodeObject, ctx: &Context) -> Result<Dur
     notes.extend(events::of_conditions(&node.status.conditions, &status.conditions));
     notes.extend(status::wallet::note(&node.status, &status));
     events::publish(&ctx.recorder, &node.reference, &notes).await;
+
     let hold = hold(node, &observed);
     if matches!(hold, Some(Hold::Invalid { .. })) {
         ctx.hotkeys.forget(&node.key);
     }
-    let waits_for_unwatched = matches!(hold, Some(Hold::Invalid { .. } | Hold::Taken(_) | Hold::WaitingForChain));
-    let recheck = (waits_for_unwatched || outcome.rejected.is_some()).then(|| recheck(&status, now));
-    let turn = outcome.waits.then(|| ctx.interruptions.recheck());
-    let resync = RESYNC.mul_f64(rand::random_range(1.0 - RESYNC_JITTER..=1.0 + RESYNC_JITTER));
-    let wallet = status::wallet::recheck(&status);
-    Ok([recheck, turn, wallet, look_in, outcome.look_in].into_iter().flatten().fold(resync, Duration::min))
+    Ok(requeue_delay(ctx, hold.as_ref(), &outcome, &status, now))
 }
 
-/// Makes what a new node needs whatever its hotkey is.
-async fn begin<N: Node>(ctx: &Context, node: &NodeObject) -> Result<(), Error> {
-    tokio::try_join!(finalize::add_finalizer::<N>(ctx, node), apply::begin_account(ctx, node)).map(drop)
+/// The shortest of the delays that the node waits for, or else the time until its resync.
+fn requeue_delay(
+    ctx: &Context,
+    hold: Option<&Hold>,
+    outcome: &Outcome,
+    status: &NodeStatus,
+    now: Timestamp,
+) -> Duration {
+    let waits_for_unwatched = matches!(hold, Some(Hold::Invalid { .. } | Hold::Taken(_) | Hold::WaitingForChain));
+    let recheck = (waits_for_unwatched || outcome.rejected.is_some()).then(|| recheck(status, now));
+    let rollout = outcome.waits.then(|| ctx.interruptions.recheck());
+    let wallet = status::wallet::recheck(status);
+    let resync = RESYNC.mul_f64(rand::random_range(1.0 - RESYNC_JITTER..=1.0 + RESYNC_JITTER));
+    [recheck, rollout, wallet, outcome.look_in].into_iter().flatten().fold(resync, Duration::min)
 }
 
 /// A quarter of the time for which the node has not been ready.

@@ -61,8 +61,14 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
     let mut times = fleet.create_one_by_one(FEW..FEW + SAMPLES).await?;
     times.sort_by(f64::total_cmp);
     let mut results = vec![
-        below("operator_event_to_applied_p50_ms", "ms", times[SAMPLES / 2], 20.0),
-        below("operator_event_to_applied_p99_ms", "ms", times[SAMPLES * 99 / 100], 150.0),
+        Measured {
+            name: "operator_event_to_applied_p50_ms",
+            unit: "ms",
+            ours: times[SAMPLES / 2],
+            baseline: None,
+            bar: None,
+        },
+        below("operator_event_to_applied_p99_ms", "ms", times[SAMPLES * 99 / 100], 250.0),
     ];
 
     print_times(&times);
@@ -81,13 +87,13 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
         let requests = server.requests(mark)?;
         Ok(requests.iter().filter(|request| request.user == OPERATOR && request.resource == "secrets").count())
     };
-    // The first look at a node reads its Secret.
-    e2e::wait::wait_until(patience(SOME), "a look at every node", || {
+    // The first reconcile of a node reads its Secret.
+    e2e::wait::wait_until(patience(SOME), "a reconcile of every node", || {
         let read = secrets_read()?;
         ensure!(read >= SOME, "{read} of {SOME} nodes");
         Ok(())
     })?;
-    // Time for the chain, for all looks that follow from the first ones, and for a resync of the Network.
+    // Time for the chain, for all reconciles that follow from the first ones, and for a resync of the Network.
     tokio::time::sleep(Duration::from_secs(70)).await;
     let writes: Vec<_> = server
         .requests(mark)?

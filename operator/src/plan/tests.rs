@@ -37,7 +37,7 @@ fn kinds(steps: &[Step]) -> Vec<&'static str> {
         Step::PatchPod(_) => "patch pod",
         Step::DeletePod(_) => "delete pod",
         Step::Interrupt(interruption) => match interruption.how {
-            How::ReplacePod(_) => "replace pod",
+            How::ReplacePod { .. } => "replace pod",
             How::RestartSidecar(_) => "restart sidecar",
             How::StopPod => "stop pod",
         },
@@ -79,11 +79,12 @@ fn invalid(node: &NodeObject, observed: &Observed) -> (&'static str, String) {
 }
 
 #[test]
-fn a_free_hotkey_is_reserved_before_the_pod_is_made() {
-    let observed = Observed { reservation: Reservation::Free, ..observed() };
+fn a_free_hotkey_is_reserved_on_its_subnet_before_anything_else() {
+    let observed = Observed { reservation: Reservation::Free, signing: Reservation::Free, ..observed() };
     let steps = steps(&validator(|_| {}), &observed);
-    let [Step::Reserve(reservation), Step::Claim(_)] = steps.as_slice() else { panic!("{steps:?}") };
+    let [Step::Reserve(reservation)] = steps.as_slice() else { panic!("{steps:?}") };
     assert_eq!(reservation.spec.holder.uid, "validator-uid");
+    assert_eq!(reservation.spec.netuid, Some(1));
     assert_eq!((reservation.spec.genesis_hash.as_str(), &reservation.spec.hotkey), (GENESIS, &hotkey(1).to_string()));
 }
 
@@ -242,7 +243,7 @@ fn an_edit_is_told_from_a_change_that_concerns_many_nodes() {
         let pod = Some(running(&validator(|_| {}), &observed()));
         let all = steps(node, &Observed { pod, ..changed });
         let Some(Step::Interrupt(interruption)) = all.last() else { panic!("{all:?}") };
-        (interruption.why, matches!(interruption.how, How::ReplacePod(_)))
+        (interruption.why, matches!(interruption.how, How::ReplacePod { .. }))
     };
     let resources = json!({ "limits": { "memory": "1Gi" } });
     let edited = validator(|value| value["spec"]["sidecar"]["resources"] = resources.clone());
@@ -345,7 +346,7 @@ fn a_pod_on_a_cordoned_machine_is_replaced_as_it_is() {
     let pod = running(&node, &observed());
     let all = steps(&node, &Observed { pod: Some(pod.clone()), must_move: true, ..observed() });
     let Some(Step::Interrupt(interruption)) = all.last() else { panic!("{all:?}") };
-    let How::ReplacePod(next) = &interruption.how else { panic!("{interruption:?}") };
+    let How::ReplacePod { pod: next, .. } = &interruption.how else { panic!("{interruption:?}") };
     assert_eq!((interruption.why, &next.spec), (Why::Move, &pod.spec));
 }
 

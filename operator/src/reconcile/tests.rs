@@ -153,22 +153,22 @@ async fn a_validator_is_reserved_then_made_and_then_left_alone() {
         crate::resources::reservation::name(GENESIS, Some(sidecar_util::NetUid(1)), &hotkey(1))
     );
 
-    let made = world.look(&world.stored()).await;
+    let (finalizer, reserve) = (format!("PATCH {VALIDATOR}"), format!("POST {RESERVATIONS}"));
+    assert_eq!(world.look(&world.stored()).await, [finalizer, reserve.clone()]);
+    assert_eq!(world.look(&world.stored()).await, [reserve], "the right to sign");
+    let mut made = world.look(&world.stored()).await;
+    // These are written concurrently.
+    made[..5].sort();
     assert_eq!(
         made,
         [
-            "POST /api/v1/namespaces/default/serviceaccounts",
-            // The finalizer.
-            &format!("PATCH {VALIDATOR}"),
-            "POST /apis/mycelium.network/v1alpha1/hotkeyreservations",
-            // The right to sign.
-            "POST /apis/mycelium.network/v1alpha1/hotkeyreservations",
-            "POST /api/v1/namespaces/default/persistentvolumeclaims",
-            "POST /api/v1/namespaces/default/pods",
-            "POST /apis/rbac.authorization.k8s.io/v1/namespaces/default/roles",
-            "POST /apis/coordination.k8s.io/v1/namespaces/default/leases",
             "PATCH /api/v1/namespaces/default/services/validator-v1",
+            "POST /api/v1/namespaces/default/persistentvolumeclaims",
+            "POST /api/v1/namespaces/default/serviceaccounts",
+            "POST /apis/coordination.k8s.io/v1/namespaces/default/leases",
+            "POST /apis/rbac.authorization.k8s.io/v1/namespaces/default/roles",
             "POST /apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings",
+            "POST /api/v1/namespaces/default/pods",
         ]
     );
     assert!(world.server.get(&reservation).is_some());
@@ -182,16 +182,27 @@ async fn a_validator_is_reserved_then_made_and_then_left_alone() {
 }
 
 #[tokio::test]
-async fn the_api_server_gets_no_role_binding_before_its_role() {
+async fn a_validator_that_is_deleted_before_its_finalizer_gets_nothing() {
+    let world = World::new().with_secret();
+    let node: Guarded<Validator> = serde_json::from_value(written(|_| {})).unwrap();
+    reconcile(&node, &world.ctx).await.unwrap_err();
+    assert_eq!(world.server.take_writes(), [format!("PATCH {VALIDATOR}")]);
+}
+
+#[tokio::test]
+async fn role_binding_and_pod_wait_for_the_role() {
     let world = World::new().with_secret();
     world.server.put(VALIDATOR, written(|_| {}));
     world.server.refuse("POST /apis/rbac.authorization.k8s.io/v1/namespaces/default/roles", 503, "busy");
-    world.hear_all();
+    // The two reservations.
+    for _ in 0..2 {
+        world.look(&world.stored()).await;
+    }
     let node: Guarded<Validator> = serde_json::from_value(world.stored()).unwrap();
     reconcile(&node, &world.ctx).await.unwrap_err();
     let writes = world.server.take_writes();
     assert!(writes.iter().any(|write| write.contains("/roles")), "{writes:?}");
-    assert!(!writes.iter().any(|write| write.contains("/rolebindings")), "{writes:?}");
+    assert!(!writes.iter().any(|write| write.contains("/rolebindings") || write == PODS), "{writes:?}");
 }
 
 #[tokio::test]
@@ -199,9 +210,7 @@ async fn a_service_that_somebody_changed_or_deleted_is_put_back() {
     let service = "/api/v1/namespaces/default/services/validator-v1";
     let world = World::new().with_secret();
     world.server.put(VALIDATOR, written(|_| {}));
-    for _ in 0..3 {
-        world.look(&world.stored()).await;
-    }
+    world.settle().await;
     let made = world.server.get(service).unwrap();
     let mut changed = made.clone();
     changed["spec"]["ports"][0]["port"] = json!(1);
@@ -214,9 +223,8 @@ async fn a_service_that_somebody_changed_or_deleted_is_put_back() {
 async fn without_its_secret_a_validator_gets_no_pod_but_a_condition() {
     let world = World::new();
     world.server.put(VALIDATOR, written(|_| {}));
-    let account = "POST /api/v1/namespaces/default/serviceaccounts".to_owned();
     let made = world.look(&world.stored()).await;
-    assert_eq!(made, [account, format!("PATCH {VALIDATOR}"), format!("PATCH {VALIDATOR}/status")]);
+    assert_eq!(made, [format!("PATCH {VALIDATOR}"), format!("PATCH {VALIDATOR}/status")]);
     assert_eq!(world.condition("InvalidSpec"), ("True".into(), "SecretNotFound".into()));
     assert_eq!(world.look(&world.stored()).await, Vec::<String>::new());
 }
@@ -243,9 +251,7 @@ async fn a_hotkey_that_another_runs_is_refused_by_name() {
 async fn a_deleted_validator_frees_its_hotkey_after_its_pod_is_gone() {
     let world = World::new().with_secret();
     world.server.put(VALIDATOR, written(|_| {}));
-    for _ in 0..2 {
-        world.look(&world.stored()).await;
-    }
+    world.settle().await;
     let mut deleted = world.stored();
     deleted["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
     assert_eq!(world.look(&deleted).await, [format!("PATCH {VALIDATOR}/status"), format!("DELETE {POD}")]);
@@ -291,7 +297,7 @@ async fn a_webhook_that_is_down_reaches_the_status_and_an_event() {
     world.server.put(VALIDATOR, written(|_| {}));
     world.server.refuse(PODS, 500, "Internal error occurred: failed calling webhook \"pods.example\": no endpoints");
     // Each reconcile tries to create the pod again.
-    for _ in 0..3 {
+    for _ in 0..5 {
         world.look(&world.stored()).await;
     }
     assert_eq!(world.condition("Ready"), ("False".into(), "RejectedByApiServer".into()));
@@ -708,7 +714,8 @@ async fn another_hotkey_has_a_volume_of_its_own_and_the_old_one_finds_its_volume
     world.ask_for(2);
     let reserve = format!("POST {RESERVATIONS}");
     let writes = world.look(&world.stored()).await;
-    assert_eq!(writes[..3], [format!("{PODS}?dryRun"), reserve.clone(), reserve], "the new hotkey is reserved first");
+    assert_eq!(writes[..2], [format!("{PODS}?dryRun"), reserve.clone()], "the new hotkey is reserved first");
+    assert_eq!(world.look(&world.stored()).await[0], reserve, "the right to sign");
     assert_eq!(world.condition("HotkeyReserved").0, "True");
     let writes = world.look(&world.stored()).await;
     assert_eq!(writes[0], format!("DELETE {POD}"), "{writes:?}");

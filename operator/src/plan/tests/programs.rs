@@ -46,7 +46,9 @@ fn variables_of(node: &NodeObject, observed: &Observed) -> BTreeMap<String, Stri
     for source in main_container(&pod).env_from.iter().flatten() {
         let name = &source.config_map_ref.as_ref().unwrap().name;
         let data = all.iter().find_map(|step| match step {
-            Step::Variables(made) if made.name_any() == *name && step.turn() == Turn::BeforePod => made.data.clone(),
+            Step::Variables(made) if made.name_any() == *name && step.phase() == ApplyPhase::Objects => {
+                made.data.clone()
+            }
             _ => None,
         });
         variables.extend(data.unwrap_or_else(|| [("NETUID".into(), "other".into())].into()));
