@@ -15,7 +15,7 @@ use crate::watches::Watches;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Serves until told to stop.
+/// Serves until `stop`.
 pub(crate) async fn serve(
     listen: SocketAddr,
     metrics: Metrics,

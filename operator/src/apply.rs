@@ -1,4 +1,4 @@
-//! Carries out a plan. Objects are applied server-side under one field manager, and only where something differs.
+//! Applies a plan. Objects are applied server-side under one field manager, and only where something differs.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -19,46 +19,46 @@ use sidecar_util::Hotkey;
 use sidecar_util::http::SignerState;
 use tokio::time::Instant;
 
-use crate::caches::{Kept, Live, controller};
+use crate::caches::{Cached, Live, controller};
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error, is_lasting};
-use crate::events::{Note, POD_DELETED};
+use crate::events::{EventMessage, POD_DELETED};
 use crate::finalize::delete_reservation;
 use crate::interruptions::ask;
-use crate::network::rollout::{Decision, Why};
+use crate::network::rollout::{Decision, DisruptionReason};
 use crate::node::{NodeKey, NodeObject};
 use crate::observe::Observed;
-use crate::plan::{ApplyPhase, How, Interruption, Plan, Step};
+use crate::plan::{ApplyPhase, Disruption, DisruptionMethod, Plan, Step};
 use crate::resources::service;
-use crate::sidecars::Answer;
+use crate::sidecars::PollResult;
 use crate::{clock, dry_run, labels};
 
 /// Kinds that are created and merged, not applied, which costs the API server less CPU time. A merge keeps fields that the desired
 /// object no longer has. Of these kinds, that can only be the owner.
 const MERGED: [&str; 5] = ["ServiceAccount", "Role", "RoleBinding", "Lease", "PersistentVolumeClaim"];
 
-/// What came of a plan.
+/// The result of applying a plan.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Outcome {
-    /// The API server's words for an object that it refused as the spec asks for it.
+    /// The API server's message for an object that it refused as the spec asks for it.
     pub(crate) rejected: Option<String>,
     /// Reason and message of why the running pod is not the one that the spec asks for.
     pub(crate) behind: Option<(&'static str, String)>,
     /// Whether the node waits for other nodes.
     pub(crate) waits: bool,
-    /// Whether something was done after which the next look should come at once.
-    pub(crate) look_again: bool,
-    /// When a step may be tried again that had to wait.
-    pub(crate) look_in: Option<Duration>,
-    /// What was decided, for events.
-    pub(crate) notes: Vec<Note>,
+    /// Whether a write has outdated the observation, so that the node must be requeued at once.
+    pub(crate) requeue_now: bool,
+    /// Requeue delay for a step that has to wait.
+    pub(crate) requeue_after: Option<Duration>,
+    /// Events to publish.
+    pub(crate) messages: Vec<EventMessage>,
 }
 
-/// Carries out the steps. A refused step does not stop the others: a volume that cannot grow must not cost the pod.
+/// Applies the steps. A refused step does not stop the others: a volume that cannot grow must not cost the pod.
 pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed, plan: Plan) -> Result<Outcome, Error> {
     let behind = plan.rolled_back.map(|message| (reason::ROLLED_BACK, message));
     let rejected = observed.config_problem.clone();
-    let mut outcome = Outcome { behind, rejected, look_in: plan.look_in, ..Outcome::default() };
+    let mut outcome = Outcome { behind, rejected, requeue_after: plan.requeue_after, ..Outcome::default() };
     if let Some((claim, hotkey)) = &plan.label_claim {
         label_claim(ctx, &node.key.namespace, claim, hotkey).await?;
     }
@@ -67,11 +67,11 @@ pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed,
     for phase in [ApplyPhase::Objects, ApplyPhase::RoleBinding] {
         let objects = steps.extract_if(.., |step| step.phase() == phase);
         for written in join_all(objects.map(|step| apply_object(ctx, node, observed, step))).await {
-            outcome.look_again |= unless_refused(written, &mut outcome)?.unwrap_or_default();
+            outcome.requeue_now |= unless_refused(written, &mut outcome)?.unwrap_or_default();
         }
     }
     for step in steps {
-        let done = carry_out(ctx, node, observed, step, &mut outcome).await;
+        let done = apply_step(ctx, node, observed, step, &mut outcome).await;
         unless_refused(done, &mut outcome)?;
     }
     Ok(outcome)
@@ -86,15 +86,15 @@ async fn label_claim(ctx: &Context, namespace: &str, name: &str, hotkey: &Hotkey
 
 fn unless_refused<T>(result: Result<T, Error>, outcome: &mut Outcome) -> Result<Option<T>, Error> {
     result.map(Some).or_else(|error| match refusal(&error) {
-        Some(words) => {
-            outcome.rejected.get_or_insert(words);
+        Some(message) => {
+            outcome.rejected.get_or_insert(message);
             Ok(None)
         }
         None => Err(error),
     })
 }
 
-/// Applies the object of a step; tells whether that was necessary.
+/// Applies the object of a step, and returns whether that needed a write.
 async fn apply_object(ctx: &Context, node: &NodeObject, observed: &Observed, step: Step) -> Result<bool, Error> {
     let namespace = node.key.namespace.as_str();
     match step {
@@ -114,12 +114,12 @@ async fn apply_object(ctx: &Context, node: &NodeObject, observed: &Observed, ste
     }
 }
 
-fn misses_lease(sidecar: &Answer) -> bool {
+fn misses_lease(sidecar: &PollResult) -> bool {
     let signer = sidecar.body().and_then(|body| body.signer.as_ref());
     signer.is_some_and(|signer| signer.state == SignerState::Unreachable)
 }
 
-/// The message of an answer that will stay the same until somebody changes the spec or the cluster's rules.
+/// The message of an error that persists until somebody changes the spec or the cluster's rules.
 pub(crate) fn refusal(error: &Error) -> Option<String> {
     match error {
         Error::Api { operation, source: kube::Error::Api(status) } if is_lasting(status) => {
@@ -130,7 +130,7 @@ pub(crate) fn refusal(error: &Error) -> Option<String> {
     }
 }
 
-async fn carry_out(
+async fn apply_step(
     ctx: &Context,
     node: &NodeObject,
     observed: &Observed,
@@ -142,12 +142,12 @@ async fn carry_out(
         Step::Release { name, uid } => delete_reservation(ctx, &name, uid).await?,
         Step::Reserve(reservation) => {
             reserve(ctx, &reservation).await?;
-            outcome.look_again = true;
+            outcome.requeue_now = true;
         }
         Step::CreatePod(desired) => {
             create_pod(ctx, namespace, &desired).await?;
-            outcome.look_again = true;
-            outcome.notes.push(Note::normal("PodCreated", format!("created pod {}", desired.name_any())));
+            outcome.requeue_now = true;
+            outcome.messages.push(EventMessage::normal("PodCreated", format!("created pod {}", desired.name_any())));
         }
         Step::PatchPod(patch) => patch_pod(ctx, &node.key, &patch).await?,
         Step::FailOver => {
@@ -155,8 +155,8 @@ async fn carry_out(
                 delete_pod_with(ctx, live, Some(0)).await?;
                 let machine = live.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
                 let text = format!("removed pod {}: its Kubernetes node `{machine}` does not respond", live.name_any());
-                outcome.notes.push(Note::warning("FailedOver", text));
-                outcome.look_again = true;
+                outcome.messages.push(EventMessage::warning("FailedOver", text));
+                outcome.requeue_now = true;
             }
         }
         Step::DeletePod(why) => {
@@ -166,21 +166,23 @@ async fn carry_out(
                 let life = Duration::try_from(life).unwrap_or_default();
                 let wait = ctx.ended_pods.wait(&node.key, live.uid(), life, Instant::now());
                 if !wait.is_zero() {
-                    outcome.look_in = Some(wait);
+                    outcome.requeue_after = Some(wait);
                     return Ok(());
                 }
                 delete_pod(ctx, live).await?;
-                outcome.notes.push(Note::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
+                outcome
+                    .messages
+                    .push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
             }
         }
-        Step::Interrupt(interruption) => interrupt(ctx, node, observed, *interruption, outcome).await?,
+        Step::Disrupt(disruption) => disrupt(ctx, node, observed, *disruption, outcome).await?,
         Step::Remember(record) => {
             apply_if_needed(ctx, namespace, record.config_map(node)).await?;
             if let Some(failure) = &record.failure {
                 let text =
                     format!("the last working pod returns, because the new pod did not become ready: {}", failure.why);
-                outcome.notes.push(Note::warning(reason::ROLLED_BACK, text));
-                outcome.look_again = true;
+                outcome.messages.push(EventMessage::warning(reason::ROLLED_BACK, text));
+                outcome.requeue_now = true;
             }
         }
         Step::DeleteAxonService => {
@@ -203,53 +205,53 @@ async fn carry_out(
 }
 
 /// Takes a pod down, or its sidecar, when the API server accepts what follows and the other nodes can do without this one.
-async fn interrupt(
+async fn disrupt(
     ctx: &Context,
     node: &NodeObject,
     observed: &Observed,
-    interruption: Interruption,
+    disruption: Disruption,
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
     let Some(live) = &observed.pod else { return Ok(()) };
-    let Interruption { why, revision, how } = interruption;
-    if let How::ReplacePod { pod, reserve } = &how {
-        if let Some(words) = dry_run::refusal(ctx, live, pod).await? {
-            outcome.rejected.get_or_insert(words);
+    let Disruption { reason: cause, revision, method } = disruption;
+    if let DisruptionMethod::ReplacePod { pod, reserve } = &method {
+        if let Some(message) = dry_run::refusal(ctx, live, pod).await? {
+            outcome.rejected.get_or_insert(message);
             return Ok(());
         }
         // With the next hotkey reserved, the validator starts to leave the group. A refused pod must not cost it its vote.
         if !reserve.is_empty() {
             for step in reserve {
-                Box::pin(carry_out(ctx, node, observed, step.clone(), outcome)).await?;
+                Box::pin(apply_step(ctx, node, observed, step.clone(), outcome)).await?;
             }
             outcome.behind = Some((reason::LEAVING_GROUP, "the pod runs until its next hotkey is reserved".into()));
             return Ok(());
         }
     }
-    if let Decision::Wait { reason, message } = ask(ctx, &node.key, why, revision, clock::now()) {
+    if let Decision::Wait { reason, message } = ask(ctx, &node.key, cause, revision, clock::now()) {
         outcome.behind = Some((reason, message));
         outcome.waits = true;
         return Ok(());
     }
-    if let How::RestartSidecar(patch) = &how {
-        outcome.notes.push(Note::normal("SidecarUpdated", "the sidecar restarts with another image".into()));
+    if let DisruptionMethod::RestartSidecar(patch) = &method {
+        outcome.messages.push(EventMessage::normal("SidecarUpdated", "the sidecar restarts with another image".into()));
         return patch_pod(ctx, &node.key, patch).await;
     }
     delete_pod(ctx, live).await?;
-    let why = match why {
-        Why::Suspend => "the node is suspended",
-        Why::Delete => "the node is deleted",
-        Why::Repair => "the sidecar cannot sign, because its token or its hotkey is out of date",
-        Why::Hotkey => "the node gets another hotkey",
-        Why::Edit => "the spec has changed",
-        Why::Move => "its Kubernetes node is being emptied",
-        Why::Upgrade => "the Network's settings have changed",
+    let why = match cause {
+        DisruptionReason::Suspend => "the node is suspended",
+        DisruptionReason::Delete => "the node is deleted",
+        DisruptionReason::Repair => "the sidecar cannot sign, because its token or its hotkey is out of date",
+        DisruptionReason::Hotkey => "the node gets another hotkey",
+        DisruptionReason::Edit => "the spec has changed",
+        DisruptionReason::Move => "its Kubernetes node is being emptied",
+        DisruptionReason::Upgrade => "the Network's settings have changed",
     };
-    outcome.notes.push(Note::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
+    outcome.messages.push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
     Ok(())
 }
 
-/// Losing this race is no error: the next look sees who won.
+/// Losing this race is no error: the next reconcile sees who won.
 async fn reserve(ctx: &Context, reservation: &HotkeyReservation) -> Result<(), Error> {
     let api: Api<HotkeyReservation> = Api::all(ctx.client.clone());
     match api.create(&PostParams::default(), reservation).await {
@@ -267,7 +269,7 @@ async fn create_pod(ctx: &Context, namespace: &str, pod: &Pod) -> Result<(), Err
     let api: Api<Pod> = Api::namespaced(ctx.client.clone(), namespace);
     let params = PostParams { field_manager: Some(labels::FIELD_MANAGER.into()), ..PostParams::default() };
     let made = match api.create(&params, pod).await {
-        // Its labels were removed, so that the watch does not see it. The next look puts them back.
+        // Its labels were removed, so that the watch does not see it. The next reconcile puts them back.
         Err(kube::Error::Api(status)) if status.is_already_exists() => get(ctx, namespace, pod).await?,
         other => Some(other.during(|| format!("create Pod {namespace}/{}", pod.name_any()))?),
     };
@@ -307,7 +309,7 @@ async fn delete_pod_with(ctx: &Context, pod: &Pod, grace_period_seconds: Option<
     ignore_missing(deleted).during(|| format!("delete Pod {namespace}/{name}"))
 }
 
-/// Gone is what a deletion wants.
+/// Treats "not found" and a failed precondition as success: the object that was meant is gone.
 pub(crate) fn ignore_missing<T>(answer: Result<T, kube::Error>) -> Result<(), kube::Error> {
     match answer {
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
@@ -315,11 +317,10 @@ pub(crate) fn ignore_missing<T>(answer: Result<T, kube::Error>) -> Result<(), ku
     }
 }
 
-/// Applies an object unless the live one already says all that the desired one says, and was last applied as it. Tells whether that
-/// was necessary.
+/// Applies an object unless the live one already says all that the desired one says, and was last applied as it. Returns whether that needed a write.
 pub(crate) async fn apply_if_needed<K>(ctx: &Context, namespace: &str, desired: K) -> Result<bool, Error>
 where
-    K: Kept + Resource<DynamicType = (), Scope = NamespaceResourceScope>,
+    K: Cached + Resource<DynamicType = (), Scope = NamespaceResourceScope>,
 {
     let (cache, name, hash) = (K::cache(&ctx.caches), desired.name_any(), hash(&desired)?);
     let answer = match cache.live(namespace, &name) {
@@ -376,7 +377,7 @@ pub(crate) fn params(manager: &str) -> PatchParams {
     PatchParams { field_validation: Some(ValidationDirective::Ignore), ..PatchParams::apply(manager).force() }
 }
 
-/// Returns the API server's answer; `None` if the live object is as desired.
+/// Returns the API server's response; `None` if the live object is as desired.
 async fn apply_over<K>(ctx: &Context, namespace: &str, mut desired: K, live: Option<&Live>) -> Result<Option<K>, Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Serialize + DeserializeOwned,

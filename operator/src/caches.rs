@@ -1,10 +1,10 @@
-//! What the API server said last of the objects that the operator makes. A look reads here and needs no request.
+//! Caches of the objects that the operator creates. A reconcile reads from them, so it costs no request if nothing has changed.
 //!
 //! A cluster can have ten thousand nodes with eight objects each. So a cache keeps no whole objects. It keeps hashes of their
-//! fields, which tell whether an object is as it should be, and of some kinds the facts that a look needs.
+//! fields, which tell whether an object is as it should be, and of some kinds the facts that a reconcile needs.
 //!
-//! A cache hears the watch of its kind and the answers to the operator's own writes. What is older than the entry changes
-//! nothing, so that a look always sees what the look before it did.
+//! A cache receives watch events and the responses to the operator's own writes, and ignores older versions. So a reconcile always
+//! sees the writes of the previous one. Only decisions that cannot be undone, such as handing over a hotkey, read from the API server.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
@@ -32,10 +32,10 @@ use crate::resources::wallet::{HOOK_VOLUME, WALLET_VOLUME};
 use crate::resources::{last_good, service};
 
 /// A kind with a cache.
-pub(crate) trait Kept:
+pub(crate) trait Cached:
     Resource<DynamicType = ()> + Clone + Debug + Serialize + DeserializeOwned + Send + Sync + 'static
 {
-    /// What looks need to know of an object, besides whether it is as it should be.
+    /// What reconciles need to know of an object, besides whether it is as it should be.
     type Facts: Clone + PartialEq + Send + 'static;
 
     /// Whether the operator changes objects of this kind after it has created them.
@@ -61,7 +61,7 @@ pub(crate) struct Caches {
 }
 
 impl Caches {
-    /// Waits until everything that exists has been read once: before that, what is missing is only not read yet.
+    /// Waits until the initial lists are complete.
     pub(crate) async fn ready(&self) {
         tokio::join!(
             self.pods.read.wait(),
@@ -80,7 +80,7 @@ impl Caches {
 /// Namespace and name. Objects of the cluster have an empty namespace.
 type Key = (String, String);
 
-pub(crate) struct Cache<K: Kept> {
+pub(crate) struct Cache<K: Cached> {
     content: Mutex<Content<K::Facts>>,
     read: SetOnce<()>,
 }
@@ -102,30 +102,30 @@ struct Entry<F> {
     facts: F,
 }
 
-/// What is news in a cache.
-pub(crate) enum News<'a, K> {
+/// A change of a cache.
+pub(crate) enum CacheEvent<'a, K> {
     /// An object is new, or has changed.
-    Put(&'a K),
-    Gone(&'a K),
-    /// Objects are gone, and nobody knows which ones.
-    Lost,
+    Changed(&'a K),
+    Deleted(&'a K),
+    /// A relist showed that objects are gone. The cache no longer has their metadata.
+    DeletedUnknown,
 }
 
-impl<K: Kept> Default for Cache<K> {
+impl<K: Cached> Default for Cache<K> {
     fn default() -> Self {
         Self { content: Mutex::new(Content { entries: HashMap::new(), listed: HashSet::new() }), read: SetOnce::new() }
     }
 }
 
-impl<K: Kept> Cache<K> {
-    /// Takes an event of the watch.
-    pub(crate) fn hear(&self, event: &Event<K>, tell: impl Fn(News<'_, K>)) {
+impl<K: Cached> Cache<K> {
+    /// Applies an event of the watch.
+    pub(crate) fn handle(&self, event: &Event<K>, notify: impl Fn(CacheEvent<'_, K>)) {
         match event {
             Event::Init => self.content.lock().listed.clear(),
             Event::InitApply(object) => {
                 self.content.lock().listed.insert(key(object));
                 if self.insert(object, None) {
-                    tell(News::Put(object));
+                    notify(CacheEvent::Changed(object));
                 }
             }
             Event::InitDone => {
@@ -135,15 +135,15 @@ impl<K: Kept> Cache<K> {
                 content.entries.retain(|key, _| listed.contains(key));
                 let lost = content.entries.len() < before;
                 drop(content);
-                // A watch that starts again reads all once more: it is marked already.
+                // After a relist, this is set already.
                 let _ = self.read.set(());
                 if lost {
-                    tell(News::Lost);
+                    notify(CacheEvent::DeletedUnknown);
                 }
             }
             Event::Apply(object) => {
                 if self.insert(object, None) {
-                    tell(News::Put(object));
+                    notify(CacheEvent::Changed(object));
                 }
             }
             Event::Delete(object) => {
@@ -156,18 +156,18 @@ impl<K: Kept> Cache<K> {
                 }
                 drop(content);
                 if gone {
-                    tell(News::Gone(object));
+                    notify(CacheEvent::Deleted(object));
                 }
             }
         }
     }
 
-    /// Takes the answer to a write.
+    /// Stores the response to a write.
     pub(crate) fn put(&self, object: &K) {
         self.insert(object, None);
     }
 
-    /// Returns whether something changed that looks can see.
+    /// Returns whether something changed that reconciles can see.
     fn insert(&self, object: &K, applied: Option<u64>) -> bool {
         let (key, version) = (key(object), version(object));
         let known = |entry: &Entry<K::Facts>| entry.version != 0 && entry.version >= version;
@@ -229,7 +229,7 @@ impl<K: Kept> Cache<K> {
         }
     }
 
-    /// Takes the API server's answer to an applied object.
+    /// Stores the response to an apply.
     pub(crate) fn applied(&self, object: &K, hash: u64) {
         self.insert(object, Some(hash));
     }
@@ -268,7 +268,7 @@ impl Live {
         Self { controller: controller(object), hash: hasher.finish(), fields }
     }
 
-    /// Whether the live object says all that another one says. What the API server added does not count.
+    /// Whether the live object has all fields of `wanted`. What the API server added does not count.
     pub(crate) fn covers<K: Serialize>(&self, wanted: &K) -> bool {
         fields(wanted).iter().all(|field| self.fields.binary_search(field).is_ok())
     }
@@ -327,7 +327,7 @@ fn text<K: Resource + Serialize + DeserializeOwned>(mut object: K) -> Json<K> {
     Json::new(&object)
 }
 
-impl Kept for Pod {
+impl Cached for Pod {
     type Facts = Json<Self>;
 
     const IS_APPLIED: bool = false;
@@ -362,7 +362,7 @@ impl Kept for Pod {
     }
 }
 
-impl Kept for PersistentVolumeClaim {
+impl Cached for PersistentVolumeClaim {
     type Facts = Json<Self>;
 
     fn facts(&self) -> Self::Facts {
@@ -374,7 +374,7 @@ impl Kept for PersistentVolumeClaim {
     }
 }
 
-impl Kept for ConfigMap {
+impl Cached for ConfigMap {
     /// Of the record of a working pod: which pod that is, if no later one has failed.
     type Facts = Option<String>;
 
@@ -387,7 +387,7 @@ impl Kept for ConfigMap {
     }
 }
 
-impl Kept for Service {
+impl Cached for Service {
     /// Of an axon's Service, which has the address that others see.
     type Facts = Option<Json<Self>>;
 
@@ -408,7 +408,7 @@ pub(crate) struct Reserved {
     pub(crate) spec: HotkeyReservationSpec,
 }
 
-impl Kept for HotkeyReservation {
+impl Cached for HotkeyReservation {
     type Facts = Reserved;
 
     const IS_APPLIED: bool = false;
@@ -422,7 +422,7 @@ impl Kept for HotkeyReservation {
     }
 }
 
-impl Kept for ServiceAccount {
+impl Cached for ServiceAccount {
     /// When it was created.
     type Facts = Option<Timestamp>;
 
@@ -435,9 +435,9 @@ impl Kept for ServiceAccount {
     }
 }
 
-macro_rules! kept_without_facts {
+macro_rules! cached_without_facts {
     ($($kind:ty: $field:ident),*) => {$(
-        impl Kept for $kind {
+        impl Cached for $kind {
             type Facts = ();
 
             fn facts(&self) {}
@@ -449,7 +449,7 @@ macro_rules! kept_without_facts {
     )*};
 }
 
-kept_without_facts!(Role: roles, RoleBinding: role_bindings, PodDisruptionBudget: budgets);
+cached_without_facts!(Role: roles, RoleBinding: role_bindings, PodDisruptionBudget: budgets);
 
 #[cfg(test)]
 mod tests {
@@ -477,35 +477,35 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_is_older_than_an_answer_changes_nothing() {
-        let (cache, news) = (Cache::<Service>::default(), RefCell::new(Vec::new()));
-        let hear = |event: Event<Service>| {
-            cache.hear(&event, |what| {
-                news.borrow_mut().push(match what {
-                    News::Put(object) => format!("put {}", object.name_any()),
-                    News::Gone(object) => format!("gone {}", object.name_any()),
-                    News::Lost => "lost".into(),
+    fn an_event_that_is_older_than_a_response_changes_nothing() {
+        let (cache, events) = (Cache::<Service>::default(), RefCell::new(Vec::new()));
+        let handle = |event: Event<Service>| {
+            cache.handle(&event, |what| {
+                events.borrow_mut().push(match what {
+                    CacheEvent::Changed(object) => format!("put {}", object.name_any()),
+                    CacheEvent::Deleted(object) => format!("gone {}", object.name_any()),
+                    CacheEvent::DeletedUnknown => "lost".into(),
                 });
             });
-            news.take()
+            events.take()
         };
-        assert_eq!(hear(Event::Apply(service("axon-a", 5, 1))), ["put axon-a"]);
+        assert_eq!(handle(Event::Apply(service("axon-a", 5, 1))), ["put axon-a"]);
         cache.put(&service("axon-a", 7, 2));
-        assert!(hear(Event::Apply(service("axon-a", 6, 1))).is_empty());
-        assert!(hear(Event::Delete(service("axon-a", 6, 1))).is_empty());
-        assert!(hear(Event::Apply(service("axon-a", 7, 2))).is_empty(), "the operator's own write is no news");
+        assert!(handle(Event::Apply(service("axon-a", 6, 1))).is_empty());
+        assert!(handle(Event::Delete(service("axon-a", 6, 1))).is_empty());
+        assert!(handle(Event::Apply(service("axon-a", 7, 2))).is_empty(), "the operator's own write is no change");
         let port = |service: Service| service.spec.unwrap().ports.unwrap()[0].port;
         assert_eq!(cache.get("default", "axon-a").flatten().map(|service| port(service.read())), Some(2));
 
-        hear(Event::Init);
-        assert_eq!(hear(Event::InitApply(service("axon-b", 8, 1))), ["put axon-b"]);
-        assert_eq!(hear(Event::InitDone), ["lost"]);
+        handle(Event::Init);
+        assert_eq!(handle(Event::InitApply(service("axon-b", 8, 1))), ["put axon-b"]);
+        assert_eq!(handle(Event::InitDone), ["lost"]);
         assert!(cache.get("default", "axon-a").is_none());
-        assert_eq!(hear(Event::Delete(service("axon-b", 9, 1))), ["gone axon-b"]);
+        assert_eq!(handle(Event::Delete(service("axon-b", 9, 1))), ["gone axon-b"]);
     }
 
     #[test]
-    fn a_pod_is_kept_with_all_that_a_look_reads() {
+    fn a_pod_is_kept_with_all_that_a_reconcile_reads() {
         let pod: Pod = serde_json::from_value(json!({
             "metadata": { "name": "a", "resourceVersion": "1", "managedFields": [{ "manager": "x" }], "annotations": { "a": "b" } },
             "spec": {

@@ -1,6 +1,6 @@
 //! One view of the chain per Network, shared by all reconciles.
 //!
-//! A querier keeps the view; a task beside it tells the controllers which nodes the newest block is news for,
+//! A querier keeps the view; a task beside it triggers only the nodes that the newest block changes,
 //! so that a block costs a comparison per node and not a reconcile.
 
 use std::collections::HashMap;
@@ -31,8 +31,8 @@ pub(crate) struct ChainState {
     pub(crate) problem: Option<Problem>,
     /// Time since the metagraph was read.
     pub(crate) age: Option<Duration>,
-    /// Whether the first look at the chain has come to an end, good or bad. Before it, status keeps what it said.
-    pub(crate) looked_at: bool,
+    /// Whether the first attempt to read the chain has ended, with or without success. Until then, the status keeps its values.
+    pub(crate) attempted: bool,
 }
 
 /// Why the chain is not being read, as a condition says it.
@@ -50,7 +50,7 @@ impl From<&ChainView> for ChainState {
             spec_version: view.spec_version,
             metagraph: view.metagraph.clone(),
             age: view.age(),
-            looked_at: view.problem != Some(ChainProblem::Connecting),
+            attempted: view.problem != Some(ChainProblem::Connecting),
             problem: view
                 .problem
                 .as_ref()
@@ -81,8 +81,8 @@ struct Chain {
     source: Source,
     view: watch::Receiver<Arc<ChainView>>,
     querier: Querier,
-    /// Ends with the chain it tells of.
-    _teller: AbortOnDropHandle<()>,
+    /// Calls [`OnChange`] until the chain is dropped.
+    _notifier: AbortOnDropHandle<()>,
 }
 
 /// Called after every change of a Network's view.
@@ -119,9 +119,9 @@ impl Chains {
         };
         let querier = Querier::spawn_with(config, Arc::clone(&self.connect));
         let view = querier.watch();
-        let teller =
-            AbortOnDropHandle::new(tokio::spawn(tell(name.clone(), view.clone(), Arc::clone(&self.on_change))));
-        chains.insert(name, Chain { source, view, querier, _teller: teller });
+        let notifier =
+            AbortOnDropHandle::new(tokio::spawn(notify(name.clone(), view.clone(), Arc::clone(&self.on_change))));
+        chains.insert(name, Chain { source, view, querier, _notifier: notifier });
     }
 
     /// Stops reading chains of Networks that are gone.
@@ -129,7 +129,7 @@ impl Chains {
         self.by_network.lock().retain(|name, _| exists(name));
     }
 
-    /// The view of a Network's chain, empty before the first look.
+    /// The view of a Network's chain, empty before the first read.
     pub(crate) fn state(&self, network: &Network) -> ChainState {
         let chains = self.by_network.lock();
         chains.get(&network.name_any()).map(|chain| ChainState::from(&**chain.view.borrow())).unwrap_or_default()
@@ -144,7 +144,7 @@ impl Chains {
     }
 }
 
-async fn tell(network: String, mut view: watch::Receiver<Arc<ChainView>>, on_change: OnChange) {
+async fn notify(network: String, mut view: watch::Receiver<Arc<ChainView>>, on_change: OnChange) {
     while view.changed().await.is_ok() {
         let state = ChainState::from(&**view.borrow_and_update());
         on_change(&network, &state);

@@ -19,19 +19,19 @@ use crate::controller::Trigger;
 use crate::dry_run::DryRuns;
 use crate::events::Recorder;
 use crate::hotkeys::Hotkeys;
-use crate::interruptions::Interruptions;
+use crate::interruptions::Disruptions;
 use crate::labels;
 use crate::machines::Cordoned;
 use crate::metrics::Metrics;
 use crate::node::{Kind, Node, NodeKey};
-use crate::retries::{EndedPods, Pace};
+use crate::retries::{EndedPods, Throttle};
 use crate::sidecars::Sidecars;
 use crate::watches::strip;
 
 /// An object whose spec may not be readable, as after a downgrade; one such object must not stop the watch of all others.
 pub(crate) type Guarded<K> = DeserializeGuard<K>;
 
-/// A watched kind: the objects as they were heard of last, and whether all that exist were read once.
+/// The reflector store of one kind, and whether its initial list is complete.
 #[derive(Clone)]
 pub(crate) struct Watched<K: kube::Resource<DynamicType = ()> + Clone + 'static> {
     store: Store<Guarded<K>>,
@@ -54,32 +54,32 @@ impl<K> Watched<K>
 where
     K: kube::Resource<DynamicType = ()> + Clone + 'static,
 {
-    /// Takes an event of the watch, and calls `tell` for each object that is news.
-    pub(crate) fn hear(&self, event: &watcher::Event<Guarded<K>>, tell: impl Fn(&Guarded<K>)) {
+    /// Applies a watch event, and calls `notify` for each changed object.
+    pub(crate) fn handle(&self, event: &watcher::Event<Guarded<K>>, notify: impl Fn(&Guarded<K>)) {
         let known = |object: &Guarded<K>| {
             self.store.get(&ObjectRef::from_obj(object)).map(|known| version(&*known)).filter(|version| *version != 0)
         };
         match event {
-            // The operator's own writes are heard twice.
+            // The operator's own writes arrive twice: as a response and as an event.
             watcher::Event::Apply(object) if known(object).is_some_and(|known| known >= version(object)) => return,
             watcher::Event::Delete(object) if known(object).is_some_and(|known| known > version(object)) => return,
             event => self.writer.lock().apply_watcher_event(event),
         }
         match event {
-            watcher::Event::Apply(object) | watcher::Event::Delete(object) => tell(object),
+            watcher::Event::Apply(object) | watcher::Event::Delete(object) => notify(object),
             watcher::Event::InitDone => {
-                // A watch that starts again reads all once more: it is marked already.
+                // After a relist, this is set already.
                 let _ = self.read.set(());
-                self.store.state().iter().for_each(|object| tell(object));
+                self.store.state().iter().for_each(|object| notify(object));
             }
             watcher::Event::Init | watcher::Event::InitApply(_) => {}
         }
     }
 
-    /// Takes the answer to a write, so that the next look starts from it.
+    /// Stores the response to a write, so that the next reconcile starts from it.
     pub(crate) fn put(&self, mut object: K) {
         strip(object.meta_mut());
-        self.hear(&watcher::Event::Apply(DeserializeGuard(Ok(object))), |_| {});
+        self.handle(&watcher::Event::Apply(DeserializeGuard(Ok(object))), |_| {});
     }
 
     /// The store that a controller reads.
@@ -111,7 +111,7 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
-    /// Waits until everything that exists has been read once: before that, what is missing is only not read yet.
+    /// Waits until the initial lists are complete.
     pub(crate) async fn ready(&self) {
         tokio::join!(self.networks.read.wait(), self.validators.read.wait(), self.miners.read.wait());
     }
@@ -203,7 +203,7 @@ where
         .collect()
 }
 
-/// Asks for reconciles from outside the watches.
+/// The triggers of the three controllers.
 #[derive(Default)]
 pub(crate) struct Triggers {
     pub(crate) networks: Trigger<Guarded<Network>>,
@@ -212,7 +212,7 @@ pub(crate) struct Triggers {
 }
 
 impl Triggers {
-    /// Asks for a look at a node.
+    /// Triggers a reconcile of a node.
     pub(crate) fn node(&self, key: &NodeKey) {
         match key.kind {
             Kind::Validator => self.validators.send(ObjectRef::new(&key.name).within(&key.namespace)),
@@ -220,7 +220,7 @@ impl Triggers {
         }
     }
 
-    /// Asks for a look at a Network.
+    /// Triggers a reconcile of a Network.
     pub(crate) fn network(&self, name: &str) {
         self.networks.send(ObjectRef::new(name));
     }
@@ -246,12 +246,12 @@ pub(crate) struct Context {
     pub(crate) recorder: Recorder,
     pub(crate) metrics: Metrics,
     pub(crate) ended_pods: EndedPods,
-    /// Of looks at Networks.
-    pub(crate) pace: Pace,
-    /// Of files for namespaces without validators.
-    pub(crate) spread: Pace,
+    /// Limits the reconciles of each Network.
+    pub(crate) reconcile_throttle: Throttle,
+    /// Limits the updates of a Network's file in namespaces without validators.
+    pub(crate) file_throttle: Throttle,
     pub(crate) dry_runs: DryRuns,
-    pub(crate) interruptions: Interruptions,
+    pub(crate) disruptions: Disruptions,
     pub(crate) cordoned: Arc<Cordoned>,
     /// Image of Networks that name none.
     pub(crate) default_image: DefaultImage,
@@ -273,7 +273,7 @@ pub(crate) struct NetworkVersion {
 }
 
 impl Context {
-    /// Waits until everything that exists has been read once.
+    /// Waits until the initial lists of all kinds are complete.
     pub(crate) async fn ready(&self) {
         tokio::join!(self.stores.ready(), self.caches.ready());
     }
@@ -295,8 +295,8 @@ impl Context {
         }))
     }
 
-    /// Remembers what a look at a Network came to. Nodes for which it is news have a look, too.
-    pub(crate) fn network_seen(&self, network: &str, version: NetworkVersion) {
+    /// Records the result of a Network's reconcile, and triggers the nodes that it affects.
+    pub(crate) fn set_network_version(&self, network: &str, version: NetworkVersion) {
         let mut versions = self.versions.lock();
         let before = versions.get(network).cloned();
         if before.as_ref() == Some(&version) {
@@ -309,10 +309,10 @@ impl Context {
         nodes.filter(|key| !of_group || key.kind == Kind::Validator).for_each(|key| self.triggers.node(&key));
     }
 
-    /// Asks for a look at the node, or else the Network, that an object was made for.
-    pub(crate) fn tell_owner(&self, object: &ObjectMeta) {
+    /// Triggers a reconcile of the node, or else the Network, that an object was made for.
+    pub(crate) fn trigger_owner(&self, object: &ObjectMeta) {
         let label = |name: &str| object.labels.as_ref()?.get(name);
-        match (label(labels::KIND).and_then(|word| Kind::from_word(word)), label(labels::NODE), &object.namespace) {
+        match (label(labels::KIND).and_then(|word| Kind::parse(word)), label(labels::NODE), &object.namespace) {
             (Some(kind), Some(name), Some(namespace)) => {
                 self.triggers.node(&NodeKey { kind, namespace: namespace.clone(), name: name.clone() });
             }
@@ -320,13 +320,13 @@ impl Context {
         }
     }
 
-    /// Asks for a look at every node.
-    pub(crate) fn tell_all(&self) {
+    /// Triggers a reconcile of every node.
+    pub(crate) fn trigger_all(&self) {
         self.stores.keys_with(|_| true).iter().for_each(|key| self.triggers.node(key));
     }
 
-    /// Asks for a look at every node of a Network.
-    pub(crate) fn tell_nodes_of(&self, network: &str) {
+    /// Triggers a reconcile of every node of a Network.
+    pub(crate) fn trigger_nodes_of(&self, network: &str) {
         for key in self.stores.keys_of(network) {
             self.triggers.node(&key);
         }
@@ -348,10 +348,10 @@ mod tests {
                 tokio::spawn(async move { *networks.read.wait().await })
             })
             .collect();
-        // All of them wait before there is anything to hear.
+        // All of them wait before the first event.
         tokio::task::yield_now().await;
-        networks.hear(&watcher::Event::Init, |_| {});
-        networks.hear(&watcher::Event::InitDone, |_| {});
+        networks.handle(&watcher::Event::Init, |_| {});
+        networks.handle(&watcher::Event::InitDone, |_| {});
         let all = tokio::time::timeout(Duration::from_secs(30), futures::future::join_all(waiters)).await;
         assert!(all.expect("a waiter still waits").iter().all(Result::is_ok));
     }

@@ -19,22 +19,22 @@ use crate::error::{ApiContext as _, Error, is_lasting};
 use crate::node::NodeKey;
 use crate::{labels, quantity};
 
-/// An answer is used for this long. Later the API server is asked again, because a quota, a policy or a service account can
+/// A result is used for this long. Later the API server is asked again, because a quota, a policy or a service account can
 /// change without the spec.
-const ANSWER_AGE_MAX: Duration = Duration::from_mins(1);
+const RESULT_TTL: Duration = Duration::from_mins(1);
 
-/// The last answer for each pod.
+/// The last dry run of each pod.
 #[derive(Default)]
-pub(crate) struct DryRuns(Mutex<HashMap<String, Answer>>);
+pub(crate) struct DryRuns(Mutex<HashMap<String, DryRun>>);
 
 impl DryRuns {
-    /// Removes the answer for a node that is gone.
+    /// Removes the result for a node that is gone.
     pub(crate) fn forget(&self, node: &NodeKey) {
         self.0.lock().remove(&format!("{}/{}", node.namespace, node.object_name()));
     }
 }
 
-struct Answer {
+struct DryRun {
     /// The pod that was checked.
     pod: Pod,
     at: Instant,
@@ -46,11 +46,11 @@ pub(crate) async fn refusal(ctx: &Context, running: &Pod, wanted: &Pod) -> Resul
     let namespace = wanted.namespace().unwrap_or_default();
     let name = wanted.name_any();
     let key = format!("{namespace}/{name}");
-    if let Some(answer) = ctx.dry_runs.0.lock().get(&key)
-        && answer.pod == *wanted
-        && answer.at.elapsed() < ANSWER_AGE_MAX
+    if let Some(result) = ctx.dry_runs.0.lock().get(&key)
+        && result.pod == *wanted
+        && result.at.elapsed() < RESULT_TTL
     {
-        return Ok(answer.refusal.clone());
+        return Ok(result.refusal.clone());
     }
     let api: Api<Pod> = Api::namespaced(ctx.client.clone(), &namespace);
     let mut trial = wanted.clone();
@@ -63,8 +63,8 @@ pub(crate) async fn refusal(ctx: &Context, running: &Pod, wanted: &Pod) -> Resul
         }
         other => other.map(|_| None).during(|| format!("check the new Pod {key}"))?,
     };
-    let answer = Answer { pod: wanted.clone(), at: Instant::now(), refusal: refusal.clone() };
-    ctx.dry_runs.0.lock().insert(key, answer);
+    let result = DryRun { pod: wanted.clone(), at: Instant::now(), refusal: refusal.clone() };
+    ctx.dry_runs.0.lock().insert(key, result);
     Ok(refusal)
 }
 

@@ -1,9 +1,9 @@
-//! What can go wrong in a reconcile and is tried again.
+//! Errors of a reconcile. The controller retries them.
 
-/// A reconcile that did not come to its end. What a user must mend is no error but a condition.
+/// A failed reconcile. What a user must correct is reported as a condition instead.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The API server could not be asked, or refused.
+    /// A request to the API server failed.
     #[error("cannot {operation}")]
     Api {
         /// What was tried, such as "apply Pod default/validator-a".
@@ -25,7 +25,7 @@ pub(crate) enum Error {
 }
 
 impl Error {
-    /// Word for metrics.
+    /// Label value for metrics.
     pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Api { .. } => "api",
@@ -35,7 +35,7 @@ impl Error {
     }
 }
 
-/// Adds what was tried to an answer of the API server.
+/// Adds the operation to an error of the API server.
 pub(crate) trait ApiContext<T> {
     fn during(self, operation: impl FnOnce() -> String) -> Result<T, Error>;
 }

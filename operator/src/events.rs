@@ -1,4 +1,4 @@
-//! Events: every decision and every change of a condition, told once.
+//! Publishes one Kubernetes event for each decision and each change of a condition.
 
 use std::collections::HashMap;
 
@@ -11,26 +11,26 @@ use parking_lot::Mutex;
 
 use crate::error::chain;
 
-/// What an event says.
+/// Type, reason and text of an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Note {
+pub(crate) struct EventMessage {
     warning: bool,
     reason: String,
     text: String,
 }
 
-/// Reason of the event that tells of a deleted pod.
+/// Reason of the event for a deleted pod.
 pub(crate) const POD_DELETED: &str = "PodDeleted";
 
 /// The API server refuses longer notes.
 const NOTE_LENGTH_MAX: usize = 1024;
 
-impl Note {
+impl EventMessage {
     pub(crate) fn normal(reason: &str, text: String) -> Self {
         Self { warning: false, reason: reason.into(), text }
     }
 
-    /// Whether this tells of a pod that was deleted to make place for another.
+    /// Whether this reports a pod that was deleted to make place for another.
     pub(crate) fn is_pod_deletion(&self) -> bool {
         self.reason == POD_DELETED
     }
@@ -67,44 +67,45 @@ impl Recorder {
     }
 }
 
-/// Publishes notes about an object. An event that cannot be written is logged and forgotten: status has the same facts.
-pub(crate) async fn publish(recorder: &Recorder, regarding: &ObjectReference, notes: &[Note]) {
-    for note in notes {
+/// Publishes events about an object. An event that cannot be written is logged and forgotten: status has the same facts.
+pub(crate) async fn publish(recorder: &Recorder, regarding: &ObjectReference, messages: &[EventMessage]) {
+    for message in messages {
         let event = Event {
-            type_: if note.warning { EventType::Warning } else { EventType::Normal },
-            reason: note.reason.clone(),
-            note: Some(note.text.chars().take(NOTE_LENGTH_MAX).collect()),
+            type_: if message.warning { EventType::Warning } else { EventType::Normal },
+            reason: message.reason.clone(),
+            note: Some(message.text.chars().take(NOTE_LENGTH_MAX).collect()),
             action: "Reconcile".into(),
             secondary: None,
         };
-        if let Err(error) = recorder.of_text(&note.text).publish(&event, regarding).await {
-            tracing::warn!(error = chain(&error), reason = note.reason, "event not written");
+        if let Err(error) = recorder.of_text(&message.text).publish(&event, regarding).await {
+            tracing::warn!(error = chain(&error), reason = message.reason, "event not written");
         }
     }
 }
 
-/// Notes for the conditions that changed: what turned bad warns, what turned good says so.
-pub(crate) fn of_conditions(before: &[Condition], after: &[Condition]) -> Vec<Note> {
-    let mut notes = Vec::new();
+/// Events for the conditions that changed: a warning for each that turned bad, and a normal event for each that recovered.
+pub(crate) fn of_conditions(before: &[Condition], after: &[Condition]) -> Vec<EventMessage> {
+    let mut messages = Vec::new();
     for condition in after {
         let old = before.iter().find(|old| old.type_ == condition.type_);
         let same = old.is_some_and(|old| old.status == condition.status && old.reason == condition.reason);
-        // A first visit with nothing wrong is no news, and an unknown is none either.
+        // A condition that starts good, or is unknown, needs no event.
         if same || condition.status == "Unknown" || (old.is_none() && !is_bad(condition)) {
             continue;
         }
         if is_bad(condition) {
-            notes.push(Note::warning(&condition.reason, format!("{}: {}", condition.type_, condition.message)));
+            messages
+                .push(EventMessage::warning(&condition.reason, format!("{}: {}", condition.type_, condition.message)));
         } else if old.is_some_and(is_bad) {
             // `InvalidSpec` is good when it is false, so its type does not name the event.
             let reason = if condition.type_ == c::INVALID_SPEC { "SpecAccepted" } else { condition.type_.as_str() };
-            notes.push(Note::normal(reason, condition.message.clone()));
+            messages.push(EventMessage::normal(reason, condition.message.clone()));
         }
     }
-    notes
+    messages
 }
 
-/// Whether somebody should look: most conditions are good when true, two are when false.
+/// Whether a condition needs attention: most conditions are good when true, two are when false.
 fn is_bad(condition: &Condition) -> bool {
     match condition.type_.as_str() {
         c::INVALID_SPEC => condition.status == "True",
@@ -135,8 +136,8 @@ mod tests {
             ..ObjectReference::default()
         };
         for stake in [99, 50, 50] {
-            let note = Note::warning("BelowMinimumStake", format!("stake weight is {stake} alpha"));
-            publish(&recorder, &regarding, &[note]).await;
+            let message = EventMessage::warning("BelowMinimumStake", format!("stake weight is {stake} alpha"));
+            publish(&recorder, &regarding, &[message]).await;
         }
         let mut events = server.all("/events/");
         events.sort_by_key(|event| event["note"].to_string());
@@ -149,13 +150,13 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changed_is_told() {
+    fn only_changes_become_events() {
         let bad = condition(c::STAKE_SUFFICIENT, "False", "BelowMinimumStake");
         let good = condition(c::STAKE_SUFFICIENT, "True", "AsExpected");
-        let told = |before: &[Condition], after: &Condition| of_conditions(before, std::slice::from_ref(after)).len();
-        assert_eq!(told(&[], &good), 0);
-        assert_eq!(told(&[], &bad), 1);
-        assert_eq!(told(std::slice::from_ref(&bad), &bad), 0);
-        assert_eq!(told(std::slice::from_ref(&bad), &good), 1);
+        let count = |before: &[Condition], after: &Condition| of_conditions(before, std::slice::from_ref(after)).len();
+        assert_eq!(count(&[], &good), 0);
+        assert_eq!(count(&[], &bad), 1);
+        assert_eq!(count(std::slice::from_ref(&bad), &bad), 0);
+        assert_eq!(count(std::slice::from_ref(&bad), &good), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! The end of a node: its pod is gone before its hotkey is free.
+//! The finalizer of a node: the pod is gone before the hotkey is released.
 
 use std::time::Duration;
 
@@ -12,20 +12,20 @@ use sidecar_util::Hotkey;
 use crate::apply::{self, delete_pod, ignore_missing, patch_pod};
 use crate::context::{Context, Guarded};
 use crate::error::{ApiContext as _, Error, chain};
-use crate::events::Note;
+use crate::events::EventMessage;
 use crate::interruptions::{Report, ask};
-use crate::network::rollout::{Decision, PodState, Why};
+use crate::network::rollout::{Decision, DisruptionReason, PodState};
 use crate::node::{Node, NodeKey, NodeObject};
 use crate::observe::{is_gone, sidecar_address};
 use crate::reconcile::write_status;
 use crate::resources::pod::config_version_of;
 use crate::{clock, events, labels, machines, pod_health, status};
 
-/// How often a pod that is on its way out is looked at, should its deletion not be heard of.
+/// Requeue delay while the pod terminates, in case the watch misses its deletion.
 const POD_GONE_RECHECK: Duration = Duration::from_secs(5);
-/// How often hotkeys are searched whose nodes are gone.
+/// Interval of the search for reservations whose nodes are gone.
 const ABANDONED_INTERVAL: Duration = Duration::from_mins(10);
-/// How often a node that the group still needs asks again.
+/// Requeue delay while the group still needs the node.
 const LEAVE_RECHECK: Duration = Duration::from_secs(2);
 
 /// Holds the node back from deletion until [`finalize`] is through.
@@ -34,7 +34,7 @@ pub(crate) async fn add_finalizer<N: Node>(ctx: &Context, node: &NodeObject) -> 
     let patch = json!({
         "apiVersion": N::api_version(&()),
         "kind": N::kind(&()),
-        // With its uid the patch can only meet the object that was looked at, never a later one of the same name.
+        // With its uid the patch only matches this object, never a later one of the same name.
         "metadata": { "uid": node.uid, "finalizers": [labels::FINALIZER] },
     });
     // A manager of its own, so that the other patches of the operator do not take the finalizer back.
@@ -53,7 +53,7 @@ pub(crate) async fn finalize<N: Node>(ctx: &Context, node: &Guarded<N>) -> Resul
         return Ok(None);
     };
     if let Ok(node) = &node.0 {
-        // The Network sums up its nodes.
+        // The status of the Network aggregates its nodes.
         ctx.triggers.network(node.network());
     }
     let key = NodeKey { kind: N::KIND, namespace: node.namespace().unwrap_or_default(), name: node.name_any() };
@@ -74,7 +74,7 @@ pub(crate) async fn finalize<N: Node>(ctx: &Context, node: &Guarded<N>) -> Resul
         }
         if let Decision::Wait { reason, message } = ask_to_leave(ctx, &key, node.0.as_ref().ok(), &pod) {
             report(ctx, node, &format!("the pod still runs: {message}")).await?;
-            events::publish(&ctx.recorder, &node.object_ref(&()), &[Note::normal(reason, message)]).await;
+            events::publish(&ctx.recorder, &node.object_ref(&()), &[EventMessage::normal(reason, message)]).await;
             return Ok(Some(LEAVE_RECHECK));
         }
         report(ctx, node, TERMINATING).await?;
@@ -83,7 +83,7 @@ pub(crate) async fn finalize<N: Node>(ctx: &Context, node: &Guarded<N>) -> Resul
         return Ok(Some(POD_GONE_RECHECK));
     }
     ctx.sidecars.locate(&key, None);
-    ctx.interruptions.forget(&key);
+    ctx.disruptions.forget(&key);
     ctx.dry_runs.forget(&key);
     ctx.hotkeys.forget(&key);
     ctx.ended_pods.forget(&key);
@@ -119,8 +119,8 @@ fn ask_to_leave<N: Node>(ctx: &Context, key: &NodeKey, node: Option<&N>, pod: &P
         cordoned: machines::is_on_cordoned(ctx, pod),
         failed: None,
     };
-    ctx.interruptions.report(key, report, now);
-    ask(ctx, key, Why::Delete, String::new(), now)
+    ctx.disruptions.report(key, report, now);
+    ask(ctx, key, DisruptionReason::Delete, String::new(), now)
 }
 
 /// Keeps the volumes of earlier hotkeys, too. They still belong to the node if it had another `storage.retention` then.
@@ -138,7 +138,7 @@ async fn keep_claims(ctx: &Context, key: &NodeKey) -> Result<(), Error> {
 
 /// Selects what was made for a node.
 fn selector(key: &NodeKey) -> String {
-    format!("{}={},{}={}", labels::KIND, key.kind.word(), labels::NODE, key.name)
+    format!("{}={},{}={}", labels::KIND, key.kind.as_str(), labels::NODE, key.name)
 }
 
 /// Frees every hotkey that a node holds, and none that another node holds.

@@ -155,7 +155,7 @@ pub(crate) fn observed() -> Observed {
         network: Some(Arc::new(network())),
         chain: ChainState {
             metagraph: Some(Arc::new(metagraph(&[(1, 1000)]))),
-            looked_at: true,
+            attempted: true,
             ..ChainState::default()
         },
         hotkey: Some(Ok(hotkey(1))),
@@ -174,6 +174,6 @@ where
 {
     let watched = Watched::default();
     let all = objects.into_iter().map(|object| Event::InitApply(kube::core::DeserializeGuard(Ok(object))));
-    [Event::Init].into_iter().chain(all).chain([Event::InitDone]).for_each(|event| watched.hear(&event, |_| {}));
+    [Event::Init].into_iter().chain(all).chain([Event::InitDone]).for_each(|event| watched.handle(&event, |_| {}));
     watched
 }

@@ -1,4 +1,5 @@
-//! The hotkeys that nodes' Secrets gave. The operator may not watch Secrets, so it reads each one again from time to time.
+//! Caches the hotkey address of each node. The operator never lists or watches Secrets: it reads each one by name from time to time,
+//! and keeps only the public key.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::node::{NodeKey, NodeObject};
 /// Shorter than the time between two resyncs, so that each resync reads the Secret.
 const AGE_MAX: Duration = Duration::from_mins(8);
 
-struct Known {
+struct Entry {
     /// Another spec can name another Secret.
     spec: (String, Option<i64>),
     hotkey: Hotkey,
@@ -21,7 +22,7 @@ struct Known {
 
 /// By node.
 #[derive(Default)]
-pub(crate) struct Hotkeys(Mutex<HashMap<NodeKey, Known>>);
+pub(crate) struct Hotkeys(Mutex<HashMap<NodeKey, Entry>>);
 
 impl Hotkeys {
     /// The hotkey of a node, if its Secret need not be read now.
@@ -32,13 +33,13 @@ impl Hotkeys {
         fresh.then_some(known.hotkey)
     }
 
-    /// Keeps what a Secret gave.
+    /// Stores the hotkey that was read.
     pub(crate) fn put(&self, node: &NodeObject, hotkey: Hotkey) {
-        let known = Known { spec: spec(node), hotkey, at: Instant::now() };
+        let known = Entry { spec: spec(node), hotkey, at: Instant::now() };
         self.0.lock().insert(node.key.clone(), known);
     }
 
-    /// The next look reads the Secret.
+    /// The next reconcile reads the Secret.
     pub(crate) fn forget(&self, node: &NodeKey) {
         self.0.lock().remove(node);
     }

@@ -1,8 +1,7 @@
-//! Every node reports here what it is and what it wants. [`decide`] judges all nodes of a Network together, under one lock, so
+//! Collects the state and the disruption request of every node. [`decide`] sees all nodes of a Network together, under one lock, so
 //! that two reconciles never take down two pods that need each other.
 //!
-//! Nothing is stored. After a start of the operator every node reports again, and until then no working validator is
-//! interrupted.
+//! Nothing is stored. After a start of the operator every node reports again, and until then no working validator is disrupted.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -13,21 +12,23 @@ use sidecar_util::http::{GroupRole, GroupStatus};
 use sidecar_util::{Hotkey, Metagraph, Neuron, Tao};
 
 use crate::context::Context;
-use crate::network::rollout::{Decision, Evictable, Group, PodState, Policy, View, Vote, Want, Why, budgets, decide};
+use crate::network::rollout::{
+    Decision, DisruptionReason, DisruptionRequest, Evictable, Group, NodeView, PodState, Policy, Vote, budgets, decide,
+};
 use crate::node::{Kind, NodeKey};
-use crate::sidecars::Answer;
+use crate::sidecars::PollResult;
 use crate::status::has_set_weights;
 
-/// A member whose log is behind by fewer entries has caught up: sidecars are asked one after the other.
+/// A member whose log is behind by fewer entries has caught up: sidecars are polled one after the other.
 const LAG_MAX: u64 = 1000;
 /// Time after which a waiting node asks again. It is longer if many nodes wait. A permission wakes the node immediately.
 const RECHECK: Duration = Duration::from_secs(5);
 const RECHECK_PER_NODE: Duration = Duration::from_millis(20);
 
-/// An interruption shows in the pod after this time at the latest.
+/// A disruption shows in the pod after this time at the latest.
 const EFFECT_MAX: Duration = Duration::from_secs(30);
 
-/// What a node reports at each look.
+/// What a node reports in each reconcile.
 #[derive(Debug, Clone)]
 pub(crate) struct Report {
     pub(crate) network: String,
@@ -41,43 +42,46 @@ pub(crate) struct Report {
     pub(crate) failed: Option<String>,
 }
 
-struct Known {
+struct NodeState {
     report: Report,
     since: Timestamp,
-    want: Option<Want>,
+    request: Option<DisruptionRequest>,
     /// Time of the last [`Decision::Go`], until the pod shows its effect.
-    went: Option<Timestamp>,
+    allowed_at: Option<Timestamp>,
 }
 
-impl Known {
-    fn go(&mut self, now: Timestamp) {
-        (self.want, self.report.pod, self.since, self.went) = (None, PodState::Down, now, Some(now));
+impl NodeState {
+    fn allow(&mut self, now: Timestamp) {
+        (self.request, self.report.pod, self.since, self.allowed_at) = (None, PodState::Down, now, Some(now));
     }
 }
 
 /// The nodes of all Networks.
 #[derive(Default)]
-pub(crate) struct Interruptions(Mutex<HashMap<NodeKey, Known>>);
+pub(crate) struct Disruptions(Mutex<HashMap<NodeKey, NodeState>>);
 
-impl Interruptions {
-    /// Takes a node's report. Returns whether it is news for the Network.
+impl Disruptions {
+    /// Takes a node's report. Returns whether the Network must be reconciled.
     pub(crate) fn report(&self, key: &NodeKey, mut report: Report, now: Timestamp) -> bool {
         let mut nodes = self.0.lock();
         let before = nodes.remove(key);
         // The kubelet takes a moment to restart a sidecar. Until then the pod looks as if nothing had happened.
-        let went = before.as_ref().and_then(|before| before.went).filter(|went| {
-            let unchanged = report.ready_since.is_some_and(|since| since <= *went);
-            unchanged && Duration::try_from(now.duration_since(*went)).is_ok_and(|age| age < EFFECT_MAX)
+        let allowed_at = before.as_ref().and_then(|before| before.allowed_at).filter(|allowed_at| {
+            let unchanged = report.ready_since.is_some_and(|since| since <= *allowed_at);
+            unchanged && Duration::try_from(now.duration_since(*allowed_at)).is_ok_and(|age| age < EFFECT_MAX)
         });
-        if went.is_some() {
+        if allowed_at.is_some() {
             (report.pod, report.ready_since) = (PodState::Down, None);
         }
         let same = before.as_ref().filter(|before| before.report.pod == report.pod);
         let since = report.ready_since.or(same.map(|before| before.since)).unwrap_or(now);
         let seen = |report: &Report| (report.pod, report.hotkey, report.cordoned, report.network.clone());
-        let news = before.as_ref().is_none_or(|before| seen(&before.report) != seen(&report));
-        nodes.insert(key.clone(), Known { report, since, want: before.and_then(|before| before.want), went });
-        news
+        let changed = before.as_ref().is_none_or(|before| seen(&before.report) != seen(&report));
+        nodes.insert(
+            key.clone(),
+            NodeState { report, since, request: before.and_then(|before| before.request), allowed_at },
+        );
+        changed
     }
 
     /// Whether all these nodes have reported since the operator started.
@@ -86,10 +90,10 @@ impl Interruptions {
         keys.iter().all(|key| nodes.contains_key(key))
     }
 
-    /// The node wants nothing any more.
+    /// Withdraws the node's request.
     pub(crate) fn withdraw(&self, key: &NodeKey) {
         if let Some(node) = self.0.lock().get_mut(key) {
-            node.want = None;
+            node.request = None;
         }
     }
 
@@ -100,17 +104,23 @@ impl Interruptions {
 
     /// When a node that waits should ask again.
     pub(crate) fn recheck(&self) -> Duration {
-        let waiting = self.0.lock().values().filter(|node| node.want.is_some()).count();
+        let waiting = self.0.lock().values().filter(|node| node.request.is_some()).count();
         RECHECK + RECHECK_PER_NODE * u32::try_from(waiting).unwrap_or(u32::MAX)
     }
 }
 
-/// Asks whether a node that has reported may be interrupted now. After [`Decision::Go`] the node counts as down.
-pub(crate) fn ask(ctx: &Context, key: &NodeKey, why: Why, revision: String, now: Timestamp) -> Decision {
-    let mut nodes = ctx.interruptions.0.lock();
+/// Asks whether a node that has reported may be disrupted now. After [`Decision::Go`] the node counts as down.
+pub(crate) fn ask(
+    ctx: &Context,
+    key: &NodeKey,
+    reason: DisruptionReason,
+    revision: String,
+    now: Timestamp,
+) -> Decision {
+    let mut nodes = ctx.disruptions.0.lock();
     let Some(node) = nodes.get_mut(key) else { return Decision::Go };
-    let same = node.want.take().filter(|want| want.why == why && want.revision == revision);
-    node.want = Some(same.unwrap_or(Want { why, revision, since: now }));
+    let same = node.request.take().filter(|request| request.reason == reason && request.revision == revision);
+    node.request = Some(same.unwrap_or(DisruptionRequest { reason, revision, since: now }));
     let network = node.report.network.clone();
     let (group, views) = views(ctx, &nodes, &network);
     let mut decisions = decide(&Policy::of(ctx.network(&network).as_deref()), group, &views, now);
@@ -118,7 +128,7 @@ pub(crate) fn ask(ctx: &Context, key: &NodeKey, why: Why, revision: String, now:
     if decision == Decision::Go
         && let Some(node) = nodes.get_mut(key)
     {
-        node.go(now);
+        node.allow(now);
     } else {
         let others = decisions.iter().filter(|(_, decision)| **decision == Decision::Go);
         others.for_each(|(other, _)| ctx.triggers.node(other));
@@ -128,14 +138,15 @@ pub(crate) fn ask(ctx: &Context, key: &NodeKey, why: Why, revision: String, now:
 
 /// How many validators evictions must leave running, by namespace; `None` while the operator does not know all of them.
 pub(crate) fn eviction_budgets(ctx: &Context, network: &str, now: Timestamp) -> Option<BTreeMap<String, u32>> {
-    let nodes = ctx.interruptions.0.lock();
+    let nodes = ctx.disruptions.0.lock();
     let (group, views) = views(ctx, &nodes, network);
-    let given_up = |view: &View| {
+    let given_up = |view: &NodeView| {
         let down_for = Duration::try_from(now.duration_since(view.since)).unwrap_or_default();
         view.pod == PodState::Down && view.vote < Vote::Voter && down_for >= Policy::DEFAULT.stuck
     };
-    let counts = |view: &&View| view.key.kind == Kind::Validator && view.pod != PodState::Unwanted && !given_up(view);
-    let evictable = |view: &View| Evictable {
+    let counts =
+        |view: &&NodeView| view.key.kind == Kind::Validator && view.pod != PodState::Unwanted && !given_up(view);
+    let evictable = |view: &NodeView| Evictable {
         namespace: view.key.namespace.clone(),
         up: view.pod == PodState::Ready,
         leaving: nodes.get(&view.key).is_some_and(|node| node.report.cordoned),
@@ -144,27 +155,28 @@ pub(crate) fn eviction_budgets(ctx: &Context, network: &str, now: Timestamp) -> 
 }
 
 /// A Network as [`decide`] sees it.
-fn views(ctx: &Context, nodes: &HashMap<NodeKey, Known>, network: &str) -> (Group, Vec<View>) {
+fn views(ctx: &Context, nodes: &HashMap<NodeKey, NodeState>, network: &str) -> (Group, Vec<NodeView>) {
     let nodes: HashMap<_, _> = nodes.iter().filter(|(_, node)| node.report.network == network).collect();
     let validators = || nodes.iter().filter(|(key, _)| key.kind == Kind::Validator);
-    let answers: HashMap<&NodeKey, Answer> = validators().map(|(key, _)| (*key, ctx.sidecars.answer(key))).collect();
+    let answers: HashMap<&NodeKey, PollResult> =
+        validators().map(|(key, _)| (*key, ctx.sidecars.last_poll(key))).collect();
     let reports = answers.values().filter_map(|answer| answer.body()?.group.as_ref());
     let led = reports.filter(|group| group.leader.is_some());
     let newest = led.max_by_key(|group| (group.term, group.role == GroupRole::Leader));
     let all_reported = ctx.stores.keys_of(network).iter().all(|key| nodes.contains_key(key));
     let group = Group {
-        known: all_reported && !answers.values().any(|answer| matches!(answer, Answer::NotAsked)),
+        known: all_reported && !answers.values().any(|answer| matches!(answer, PollResult::NotPolled)),
         led: newest.is_some(),
         voters: newest.map_or(0, |group| group.voters.len()),
     };
     let metagraph = ctx.network(network).and_then(|network| ctx.chains.state(&network).metagraph);
-    let view = |(key, node): (&&NodeKey, &&Known)| {
+    let view = |(key, node): (&&NodeKey, &&NodeState)| {
         let hotkey = node.report.hotkey;
         let neuron = hotkey.and_then(|hotkey| metagraph.as_ref()?.by_hotkey(&hotkey));
         let own = answers.get(*key).and_then(|answer| answer.body()?.group.as_ref());
-        View {
+        NodeView {
             key: (*key).clone(),
-            want: node.want.clone(),
+            request: node.request.clone(),
             pod: node.report.pod,
             since: node.since,
             vote: newest.zip(hotkey).map_or(Vote::Outside, |(group, hotkey)| vote(group, &hotkey)),
@@ -207,7 +219,7 @@ mod tests {
     #[test]
     fn a_node_counts_as_down_from_the_decision_until_its_pod_is_back() {
         let at = |second: i64| Timestamp::from_second(1000 + second).unwrap();
-        let nodes = Interruptions::default();
+        let nodes = Disruptions::default();
         let state = |ready_since: Option<i64>, now: i64| {
             let pod = if ready_since.is_some() { PodState::Ready } else { PodState::Down };
             let ready_since = ready_since.map(at);
@@ -217,13 +229,13 @@ mod tests {
             nodes.0.lock()[&key()].report.pod
         };
         assert_eq!(state(Some(-100), 0), PodState::Ready);
-        nodes.0.lock().get_mut(&key()).unwrap().go(at(1));
+        nodes.0.lock().get_mut(&key()).unwrap().allow(at(1));
         assert_eq!(state(Some(-100), 2), PodState::Down, "the kubelet has not restarted the sidecar yet");
         assert_eq!(state(None, 3), PodState::Down);
         assert_eq!(state(Some(6), 6), PodState::Ready);
 
-        nodes.0.lock().get_mut(&key()).unwrap().go(at(10));
+        nodes.0.lock().get_mut(&key()).unwrap().allow(at(10));
         assert_eq!(state(Some(6), 39), PodState::Down);
-        assert_eq!(state(Some(6), 40), PodState::Ready, "the interruption did not happen");
+        assert_eq!(state(Some(6), 40), PodState::Ready, "the disruption did not happen");
     }
 }

@@ -47,9 +47,9 @@ pub(crate) const SIDECAR: &str = "sidecar";
 /// Labels of everything made for a node.
 pub(crate) fn of_node(key: &NodeKey, network: &str) -> BTreeMap<String, String> {
     let mut labels = of_network(network);
-    labels.insert("app.kubernetes.io/component".into(), key.kind.word().into());
+    labels.insert("app.kubernetes.io/component".into(), key.kind.as_str().into());
     labels.insert("app.kubernetes.io/instance".into(), key.name.clone());
-    labels.insert(KIND.into(), key.kind.word().into());
+    labels.insert(KIND.into(), key.kind.as_str().into());
     labels.insert(NODE.into(), key.name.clone());
     labels
 }
@@ -65,5 +65,5 @@ pub(crate) fn of_network(network: &str) -> BTreeMap<String, String> {
 
 /// Labels that select a node's pod and nothing else.
 pub(crate) fn selector(key: &NodeKey) -> BTreeMap<String, String> {
-    BTreeMap::from([(KIND.into(), key.kind.word().into()), (NODE.into(), key.name.clone())])
+    BTreeMap::from([(KIND.into(), key.kind.as_str().into()), (NODE.into(), key.name.clone())])
 }

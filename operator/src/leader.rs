@@ -1,4 +1,4 @@
-//! Which replica acts: the one that holds the Lease.
+//! Leader election: only the replica that holds the Lease runs the controllers.
 //!
 //! All replicas watch the Lease. So the next one acts as soon as the holder gives the Lease back, and does not wait for its end.
 //! Replicas never compare clocks. The Lease ends for its holder counted from before the last renewal was sent, and for the others
@@ -38,7 +38,7 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
-    /// Starts to ask for the Lease.
+    /// Starts the task that acquires and renews the Lease.
     pub(crate) fn seek(client: Client, watching: Client, args: &Args) -> Self {
         let namespace = &args.lease_namespace;
         let election = Election {
@@ -65,7 +65,7 @@ impl Leadership {
         let _ = self.held.wait_for(|held| !*held).await;
     }
 
-    /// Gives the Lease back, so that another replica need not wait for its end.
+    /// Releases the Lease, so that another replica need not wait until it expires.
     pub(crate) async fn release(self) {
         self.release.cancel();
         if let Err(error) = self.task.await {

@@ -1,4 +1,4 @@
-//! The operator: makes pods of Validators and Miners, and mirrors in their status what the chain and the sidecars say.
+//! The operator: creates a pod for each Validator and Miner, and reports the state of chain and sidecar in their status.
 //!
 //! A reconcile adds the finalizer, and then runs [`observe`], [`plan`] (pure), [`apply`] and [`status`] (pure). It does not depend
 //! on what triggered it.

@@ -37,8 +37,8 @@ impl Cordoned {
         self.0.lock().names.contains(machine)
     }
 
-    /// Takes an event of the watch on [`Self::SELECTOR`]. Returns the machines that were cordoned or uncordoned.
-    pub(crate) fn hear(&self, event: &Event<Machine>) -> Vec<String> {
+    /// Applies an event of the watch on [`Self::SELECTOR`]. Returns the machines that were cordoned or uncordoned.
+    pub(crate) fn handle(&self, event: &Event<Machine>) -> Vec<String> {
         let mut cordoned = self.0.lock();
         match event {
             Event::Apply(machine) => {
@@ -66,7 +66,7 @@ impl Cordoned {
     }
 }
 
-/// Asks for a look at every Validator and Miner with a pod on one of the machines.
+/// Triggers a reconcile of every Validator and Miner with a pod on one of the machines.
 pub(crate) fn tell(stores: &Stores, triggers: &Triggers, machines: &[String]) {
     if machines.is_empty() {
         return;

@@ -55,7 +55,7 @@ impl Metrics {
         let _ = self.fleet.0.set(fleet);
     }
 
-    /// Counts a reconcile; `error` is the word of its failure.
+    /// Counts a reconcile; `error` is the label of its failure.
     pub(crate) fn reconciled(&self, kind: &'static str, took: Duration, error: Option<&'static str>) {
         self.reconciles.get_or_create(&KindLabels { kind }).inc();
         self.durations.get_or_create(&KindLabels { kind }).observe(took.as_secs_f64());

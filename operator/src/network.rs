@@ -32,21 +32,21 @@ use crate::interruptions::eviction_budgets;
 use crate::node::{Kind, Node as _, NodeKey};
 use crate::observe::genesis;
 use crate::resources::{claim, config_map, disruption_budget, service};
-use crate::retries::LOOK_INTERVAL;
-use crate::sidecars::Answer;
+use crate::retries::RECONCILE_INTERVAL;
+use crate::sidecars::PollResult;
 use crate::{clock, events, labels};
 
-/// A Network is looked at this often even if nothing is heard of it.
+/// A Network is reconciled this often even without a trigger.
 const RESYNC: Duration = Duration::from_mins(1);
 /// The same for a Network whose group has no leader: the next step depends on the time since then.
 const LEADERLESS_RECHECK: Duration = Duration::from_secs(10);
 
-/// Namespaces without validators hear of new validators this often. To the kubelets, it makes no difference: they hand on a changed
+/// Namespaces without validators get the list of validators this often. To the kubelets, it makes no difference: they hand on a changed
 /// file within a minute or so.
 const SPREAD_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What a look at a Network starts from.
-struct Seen {
+/// The current state of a Network.
+struct ObservedNetwork {
     chain: ChainState,
     /// Validators that may be part of the group, in the order of hotkeys.
     members: Vec<MemberStatus>,
@@ -55,10 +55,10 @@ struct Seen {
     group: Observation,
 }
 
-/// Looks at one Network, and says when to look again.
+/// Reconciles one Network and returns the requeue delay.
 pub(crate) async fn reconcile(guarded: &Guarded<Network>, ctx: &Context) -> Result<Option<Duration>, Error> {
     let started = Instant::now();
-    if let Err(wait) = ctx.pace.begin(&guarded.name_any(), LOOK_INTERVAL, started) {
+    if let Err(wait) = ctx.reconcile_throttle.begin(&guarded.name_any(), RECONCILE_INTERVAL, started) {
         return Ok(Some(wait));
     }
     ctx.chains.retain(|name| ctx.network(name).is_some());
@@ -74,41 +74,41 @@ pub(crate) async fn reconcile(guarded: &Guarded<Network>, ctx: &Context) -> Resu
     result
 }
 
-/// A Network is gone: its nodes must say so.
+/// Drops the state of a deleted Network, and triggers its nodes, which report that it is missing.
 pub(crate) fn forget(name: &str, ctx: &Context) {
     ctx.chains.retain(|known| known != name);
     ctx.versions.lock().remove(name);
-    ctx.tell_nodes_of(name);
+    ctx.trigger_nodes_of(name);
 }
 
 #[tracing::instrument(skip_all, fields(network = network.name_any()))]
 async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration, Error> {
     ctx.chains.follow(network);
     let now = clock::now();
-    let seen = see(network, ctx, now);
+    let observed = observe(network, ctx, now);
     let before = network.status.clone().unwrap_or_default();
-    let group = group::next(before.group.as_ref(), &seen.members, &seen.group, now);
-    let status = status::network_status(network, &seen, group, now);
-    // The identity of the group is on record before any sidecar hears of it: founded twice is worse than founded late.
+    let group = group::next(before.group.as_ref(), &observed.members, &observed.group, now);
+    let status = status::network_status(network, &observed, group, now);
+    // The identity of the group is on record before any sidecar reads it: founded twice is worse than founded late.
     if status::worth_writing(&before, &status) {
         write_status(ctx, network, &status).await?;
     }
-    let notes = events::of_conditions(&before.conditions, &status.conditions);
-    events::publish(&ctx.recorder, &network.object_ref(&()), &notes).await;
+    let messages = events::of_conditions(&before.conditions, &status.conditions);
+    events::publish(&ctx.recorder, &network.object_ref(&()), &messages).await;
     let written = write_file(ctx, network, status.group.as_ref()).await;
     write_budgets(ctx, network).await.and(written)?;
     let leaderless = status.group.is_some_and(|group| group.leader.is_none() && !group.members.is_empty());
     Ok(if leaderless { LEADERLESS_RECHECK } else { RESYNC })
 }
 
-fn see(network: &Network, ctx: &Context, now: jiff::Timestamp) -> Seen {
+fn observe(network: &Network, ctx: &Context, now: jiff::Timestamp) -> ObservedNetwork {
     let name = network.name_any();
     let staying = |meta: &ObjectMeta| meta.deletion_timestamp.is_none();
     let mut validators = ctx.stores.validators_of(&name);
     // A validator that is being deleted still knows who leads.
-    let bodies = validators.iter().filter_map(|validator| match ctx.sidecars.answer(&validator.key()) {
-        Answer::Said(body) => Some((body.hotkey, body.group.clone())),
-        Answer::NotAsked | Answer::Silent => None,
+    let bodies = validators.iter().filter_map(|validator| match ctx.sidecars.last_poll(&validator.key()) {
+        PollResult::Status(body) => Some((body.hotkey, body.group.clone())),
+        PollResult::NotPolled | PollResult::Unreachable => None,
     });
     let reports = bodies.collect();
     validators.retain(|validator| staying(&validator.metadata));
@@ -127,18 +127,18 @@ fn see(network: &Network, ctx: &Context, now: jiff::Timestamp) -> Seen {
         members: hotkeys.map(|hotkey| (hotkey, stake(&hotkey))).collect(),
         undecided: validators.iter().any(|validator| !is_member(validator) && undecided(validator)),
         reports,
-        // Before its first look, the operator does not know where a node's sidecar is.
-        all_asked: ctx.interruptions.know(&keys)
-            && !keys.iter().any(|key| matches!(ctx.sidecars.answer(key), Answer::NotAsked)),
+        // Before a node's first reconcile, the operator does not know where its sidecar is.
+        all_asked: ctx.disruptions.know(&keys)
+            && !keys.iter().any(|key| matches!(ctx.sidecars.last_poll(key), PollResult::NotPolled)),
         volumes_kept: !members.is_empty() || !claims.is_empty(),
         claimed: claims.iter().filter_map(|claim| claim.labels().get(labels::GROUP).cloned()).collect(),
         leaderless_for: group::leaderless_for(recorded, now),
         abandon: network.spec.group.abandon.clone(),
     };
-    Seen { chain, members, validators: count(validators.len()), miners: count(miners), group }
+    ObservedNetwork { chain, members, validators: count(validators.len()), miners: count(miners), group }
 }
 
-/// Whether it is not known yet whether a validator runs its hotkey. One that is suspended or must be mended is not waited for.
+/// Whether it is not known yet whether a validator runs its hotkey. One that is suspended or must be corrected is not waited for.
 fn undecided(validator: &Validator) -> bool {
     let conditions = validator.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let status = |type_: &str| conditions.iter().find(|condition| condition.type_ == type_).map(|found| &*found.status);
@@ -177,7 +177,7 @@ fn claims(ctx: &Context, network: &str) -> Vec<PersistentVolumeClaim> {
     let mut claims: Vec<_> = ctx.caches.claims.select(|_| true).iter().map(Json::read).collect();
     claims.retain(|claim| {
         let has = |label: &str, value: &str| claim.labels().get(label).is_some_and(|found| found == value);
-        has(labels::NETWORK, network) && has(labels::KIND, Kind::Validator.word()) && !claim::is_of_program(claim)
+        has(labels::NETWORK, network) && has(labels::KIND, Kind::Validator.as_str()) && !claim::is_of_program(claim)
     });
     claims
 }
@@ -274,7 +274,7 @@ fn group_config(network: &Network, group: &NetworkGroupStatus) -> Option<GroupCo
     })
 }
 
-/// Writes the file into every namespace that has nodes of the Network, and tells the pods. A namespace that refuses the file stops
+/// Writes the file into every namespace that has nodes of the Network, and triggers the nodes. A namespace that refuses the file stops
 /// only its own nodes, and they say why.
 async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGroupStatus>) -> Result<(), Error> {
     let (name, object) = (network.name_any(), config_map::name(&network.name_any()));
@@ -283,7 +283,7 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
     };
     let version = |text: &str| hex::encode(&Sha256::digest(text)[..8]);
     let whole = text(file(network, group))?;
-    // Miners need the group only for its store, and one validator is enough for that. So a new validator is no news for them.
+    // Miners need the group only for its store, and one validator is enough for that. So a new validator does not affect them.
     let of_miners = text(file(network, None))? + group.map_or("", |group| &group.cluster_id);
     let (version, version_of_miners) = (version(&whole), version(&of_miners));
     // By namespace: whether it has validators.
@@ -292,7 +292,7 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
         *with_nodes.entry(key.namespace).or_default() |= key.kind == Kind::Validator;
     }
     let before = ctx.versions.lock().get(&name).cloned().filter(|before| before.file_of_miners == version_of_miners);
-    let spreads = ctx.spread.begin(&name, SPREAD_INTERVAL, Instant::now()).is_ok();
+    let spreads = ctx.file_throttle.begin(&name, SPREAD_INTERVAL, Instant::now()).is_ok();
     let can_wait = |namespace: &String| {
         let has_file = before.as_ref().is_some_and(|before| before.namespaces.get(namespace) == Some(&Ok(())));
         let is_unchanged =
@@ -308,7 +308,7 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
         let written = apply_if_needed(ctx, namespace, config_map::config_map(network, namespace, whole.clone())).await;
         match written.as_ref().map_err(refusal) {
             Ok(_) => drop(namespaces.insert(namespace.clone(), Ok(()))),
-            Err(Some(words)) => drop(namespaces.insert(namespace.clone(), Err(words))),
+            Err(Some(message)) => drop(namespaces.insert(namespace.clone(), Err(message))),
             // It is tried again, and until then nobody knows.
             Err(None) => {}
         }
@@ -323,7 +323,7 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
     }
     let generation = network.metadata.generation;
     let version = NetworkVersion { file: version, file_of_miners: version_of_miners, namespaces, generation };
-    ctx.network_seen(&name, version);
+    ctx.set_network_version(&name, version);
     result
 }
 

@@ -27,15 +27,15 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// As labels, names and the sidecar's command line spell it.
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Validator => "validator",
             Self::Miner => "miner",
         }
     }
 
-    pub(crate) fn from_word(word: &str) -> Option<Self> {
-        [Self::Validator, Self::Miner].into_iter().find(|kind| kind.word() == word)
+    pub(crate) fn parse(word: &str) -> Option<Self> {
+        [Self::Validator, Self::Miner].into_iter().find(|kind| kind.as_str() == word)
     }
 
     /// As Kubernetes spells it.
@@ -64,7 +64,7 @@ impl NodeKey {
 
     /// Name of the node's pod, Services and ServiceAccount. A Validator and a Miner may share a name.
     pub(crate) fn object_name(&self) -> String {
-        format!("{}-{}", self.kind.word(), self.name)
+        format!("{}-{}", self.kind.as_str(), self.name)
     }
 
     /// Name of the volume claim of the node's first hotkey.

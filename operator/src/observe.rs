@@ -1,4 +1,4 @@
-//! What is there: the node's objects, its key, its reservation, and what chain and sidecar say.
+//! Collects the current state of a node: its objects, hotkey, reservations, chain and sidecar. It writes nothing to the cluster.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -22,7 +22,7 @@ use crate::resources::last_good::{self, LastGood};
 use crate::resources::pod::Revision;
 use crate::resources::ports::SidecarPorts;
 use crate::resources::{claim, reservation, service, settings};
-use crate::sidecars::Answer;
+use crate::sidecars::PollResult;
 use crate::{axon_address, labels, machines, pod_health};
 
 /// Everything a plan is made from.
@@ -64,7 +64,7 @@ pub(crate) struct Observed {
     pub(crate) axon: Option<Result<SocketAddr, String>>,
     /// The pod to go back to if this one does not work.
     pub(crate) last_good: Option<LastGood>,
-    pub(crate) sidecar: Answer,
+    pub(crate) sidecar: PollResult,
     /// Hash of the Network's file as it stands in the node's namespace; `None` while it is not known to stand there.
     pub(crate) config_version: Option<String>,
     /// Why that file could not be written.
@@ -130,7 +130,7 @@ pub(crate) enum FileCause {
 /// The node that may run the hotkey.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Reservation {
-    /// Hotkey or chain are not known, so there is nothing to look for.
+    /// Hotkey or chain are not known, so the name of the reservation is not known.
     #[default]
     Unknown,
     /// Nobody yet.
@@ -161,12 +161,12 @@ pub(crate) fn expected_genesis(network: &Network) -> Option<&str> {
 /// Reason of a chain problem: the endpoints serve another chain than the spec names.
 const GENESIS_MISMATCH: &str = "GenesisMismatch";
 
-/// Looks at everything that belongs to a node.
+/// Reads everything that belongs to a node.
 pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed, Error> {
     let namespace = &node.key.namespace;
     let name = node.key.object_name();
     let network = ctx.network(&node.spec.network);
-    let sidecar = ctx.sidecars.answer(&node.key);
+    let sidecar = ctx.sidecars.last_poll(&node.key);
     // A sidecar that has restarted runs the hotkey that the Secret has now.
     let is_confirmed = |known: &Hotkey| sidecar.body().is_none_or(|body| body.hotkey == *known);
     let known = ctx.hotkeys.get(node).filter(is_confirmed);
@@ -177,7 +177,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
     let axon_service = ctx.caches.services.get(namespace, &service::axon_service_name(&node.key)).flatten();
     let axon_service = axon_service.map(|service| service.read());
     let pod = ctx.caches.pods.get(namespace, &name).map(|pod| pod.read());
-    // First of all: a sidecar that was not asked yet is not silent.
+    // First of all: a sidecar that was not polled yet is not unreachable.
     ctx.sidecars.locate(&node.key, pod.as_ref().and_then(sidecar_address));
     // A missing Secret takes nothing from a node.
     let wanted = hotkey.as_ref().ok().copied().or_else(|| node.recorded_hotkey());
@@ -224,7 +224,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         last_good: last_good(ctx, node, pod.as_ref())
             .await?
             .filter(|record| claim::mounted(&record.pod) == Some(claim_name.as_str())),
-        sidecar: ctx.sidecars.answer(&node.key),
+        sidecar: ctx.sidecars.last_poll(&node.key),
         config_version: config.as_ref().and_then(|config| config.clone().ok()),
         config_problem: config.and_then(Result::err),
         claim,

@@ -1,7 +1,8 @@
-//! What to do about a node: pure, from what was observed.
+//! Computes the steps that bring a node to its spec. Pure.
 //!
 //! A pod is replaced by deleting it, seeing it gone, and making the new one: two pods with one hotkey would be two signers.
-//! Whatever is wrong with a spec, a pod that runs is left alone until the spec is mended.
+//! A node that gets another hotkey first reserves it, then replaces its pod, and then releases the old hotkey.
+//! Whatever is wrong with a spec, a pod that runs is left alone until the spec is corrected.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 use sidecar_util::{Hotkey, NetUid};
 
 use crate::context::DefaultImage;
-use crate::network::rollout::Why;
+use crate::network::rollout::DisruptionReason;
 use crate::node::NodeObject;
 use crate::observe::{Observed, Reservation, genesis, pod_ip};
 use crate::resources::last_good::{self, Failure, LastGood};
@@ -60,8 +61,8 @@ pub(crate) enum Step {
     DeletePod(&'static str),
     /// Remove the pod although its machine does not answer, so that another machine can run the next one.
     FailOver,
-    /// Interrupt the pod as soon as the Network's other nodes allow it.
-    Interrupt(Box<Interruption>),
+    /// Disrupt the pod as soon as the Network's other nodes allow it.
+    Disrupt(Box<Disruption>),
     /// Record which pod works.
     Remember(Box<LastGood>),
     /// Remove the axon's Service, which the exposure no longer asks for.
@@ -95,17 +96,17 @@ impl Step {
     }
 }
 
-/// A planned interruption of a pod.
+/// A planned disruption of a pod.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Interruption {
-    pub(crate) why: Why,
+pub(crate) struct Disruption {
+    pub(crate) reason: DisruptionReason,
     /// What the pod will have in common with pods of other nodes.
     pub(crate) revision: String,
-    pub(crate) how: How,
+    pub(crate) method: DisruptionMethod,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum How {
+pub(crate) enum DisruptionMethod {
     /// Remove the pod to make room for `pod`, if the API server accepts `pod`.
     ReplacePod {
         pod: Box<Pod>,
@@ -120,8 +121,8 @@ pub(crate) enum How {
 
 /// Why a node gets no pod, or keeps the one it has as it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Hold {
-    /// The spec, or what it refers to, must be mended.
+pub(crate) enum BlockedReason {
+    /// The spec, or what it refers to, must be corrected.
     Invalid { reason: &'static str, message: String },
     /// The chain is not known yet, so the hotkey cannot be reserved on it.
     WaitingForChain,
@@ -133,31 +134,31 @@ pub(crate) enum Hold {
     Paused,
 }
 
-/// What stands in the way of a node, if anything does. The first reason found is the one to mend first.
-pub(crate) fn hold(node: &NodeObject, observed: &Observed) -> Option<Hold> {
+/// What stands in the way of a node, if anything does. The first reason found is the one to correct first.
+pub(crate) fn blocked_reason(node: &NodeObject, observed: &Observed) -> Option<BlockedReason> {
     let Some(network) = observed.network.as_deref() else {
         let name = &node.spec.network;
         if let Some(problem) = &observed.network_problem {
             let message = format!("networkRef.name: Network `{name}` cannot be read: {problem}: correct the Network");
-            return Some(Hold::Invalid { reason: reason::NETWORK_UNREADABLE, message });
+            return Some(BlockedReason::Invalid { reason: reason::NETWORK_UNREADABLE, message });
         }
         let message =
             format!("networkRef.name: Network `{name}` does not exist: create the Network, or name an existing one");
-        return Some(Hold::Invalid { reason: reason::NETWORK_NOT_FOUND, message });
+        return Some(BlockedReason::Invalid { reason: reason::NETWORK_NOT_FOUND, message });
     };
     if let Some(message) = spec_problem(node, network) {
-        return Some(Hold::Invalid { reason: reason::INVALID_FIELD, message });
+        return Some(BlockedReason::Invalid { reason: reason::INVALID_FIELD, message });
     }
     if let Some(Err(problem)) = &observed.hotkey {
         let (reason, message) = problem.explain(&node.key.namespace);
-        return Some(Hold::Invalid { reason, message });
+        return Some(BlockedReason::Invalid { reason, message });
     }
     match &observed.reservation {
-        Reservation::Unknown => Some(Hold::WaitingForChain),
-        _ if node.spec.paused => Some(Hold::Paused),
+        Reservation::Unknown => Some(BlockedReason::WaitingForChain),
+        _ if node.spec.paused => Some(BlockedReason::Paused),
         // Two nodes can exchange their hotkeys: a suspended one releases its own.
-        _ if node.spec.suspend => Some(Hold::Suspended),
-        Reservation::Taken(holder) => Some(Hold::Taken(holder.clone())),
+        _ if node.spec.suspend => Some(BlockedReason::Suspended),
+        Reservation::Taken(holder) => Some(BlockedReason::Taken(holder.clone())),
         Reservation::Free | Reservation::Abandoned { .. } | Reservation::Held => None,
     }
 }
@@ -172,8 +173,8 @@ pub(crate) struct Plan {
     pub(crate) steps: Vec<Step>,
     /// Why the node runs its last working pod and not the one that the spec asks for.
     pub(crate) rolled_back: Option<String>,
-    /// When to look again even if nothing happens.
-    pub(crate) look_in: Option<Duration>,
+    /// Requeue delay, for decisions that depend on time.
+    pub(crate) requeue_after: Option<Duration>,
 }
 
 impl From<Vec<Step>> for Plan {
@@ -197,9 +198,9 @@ pub(crate) fn plan(node: &NodeObject, observed: &Observed, default_image: &Defau
 
 fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let Some(network) = observed.network.as_deref() else { return Plan::default() };
-    match hold(node, observed) {
+    match blocked_reason(node, observed) {
         None => {}
-        Some(Hold::Suspended) => return without_pod(observed).into(),
+        Some(BlockedReason::Suspended) => return without_pod(observed).into(),
         Some(_) => return Plan::default(),
     }
     let (Some(genesis), Some(Ok(hotkey))) = (genesis(network), observed.hotkey.as_ref()) else {
@@ -278,8 +279,9 @@ fn release(observed: &Observed) -> impl Iterator<Item = Step> {
 /// A suspended node keeps everything but its pod.
 fn without_pod(observed: &Observed) -> Vec<Step> {
     let running = observed.pod.as_ref().is_some_and(|pod| pod.metadata.deletion_timestamp.is_none());
-    let stop = Interruption { why: Why::Suspend, revision: String::new(), how: How::StopPod };
-    release(observed).chain(running.then(|| Step::Interrupt(Box::new(stop)))).collect()
+    let stop =
+        Disruption { reason: DisruptionReason::Suspend, revision: String::new(), method: DisruptionMethod::StopPod };
+    release(observed).chain(running.then(|| Step::Disrupt(Box::new(stop)))).collect()
 }
 
 fn plan_pod(plan: &mut Plan, node: &NodeObject, observed: &Observed, asked_for: &Pod, now: Timestamp) {
@@ -290,7 +292,7 @@ fn plan_pod(plan: &mut Plan, node: &NodeObject, observed: &Observed, asked_for: 
         wanted = record.pod_again(asked_for);
         plan.rolled_back = Some(rolled_back(node, failure));
         // The failure can be taken off the record, and that is not watched.
-        plan.look_in = Some(PROVEN_AFTER);
+        plan.requeue_after = Some(PROVEN_AFTER);
     }
     let Some(live) = &observed.pod else {
         // A pod that is made before the file it mounts waits for the kubelet's next try.
@@ -306,7 +308,7 @@ fn plan_pod(plan: &mut Plan, node: &NodeObject, observed: &Observed, asked_for: 
         if left.is_zero() {
             plan.steps.push(Step::FailOver);
         } else {
-            plan.look_in = Some(left);
+            plan.requeue_after = Some(left);
         }
         return;
     }
@@ -337,19 +339,19 @@ fn plan_pod(plan: &mut Plan, node: &NodeObject, observed: &Observed, asked_for: 
         "metadata": { "annotations": { labels::SIDECAR_IMAGE: should.image } },
         "spec": { "initContainers": [{ "name": labels::SIDECAR, "image": should.image }] },
     });
-    plan.steps.push(Step::Interrupt(Box::new(Interruption {
-        why: match (moves, own) {
-            _ if observed.old_hotkey.is_some() => Why::Hotkey,
-            _ if repair => Why::Repair,
-            (true, _) => Why::Move,
-            (false, true) => Why::Edit,
-            (false, false) => Why::Upgrade,
+    plan.steps.push(Step::Disrupt(Box::new(Disruption {
+        reason: match (moves, own) {
+            _ if observed.old_hotkey.is_some() => DisruptionReason::Hotkey,
+            _ if repair => DisruptionReason::Repair,
+            (true, _) => DisruptionReason::Move,
+            (false, true) => DisruptionReason::Edit,
+            (false, false) => DisruptionReason::Upgrade,
         },
         revision: should.shared(),
-        how: if replace || moves {
-            How::ReplacePod { pod: Box::new(wanted), reserve: reservations(node, observed) }
+        method: if replace || moves {
+            DisruptionMethod::ReplacePod { pod: Box::new(wanted), reserve: reservations(node, observed) }
         } else {
-            How::RestartSidecar(restart)
+            DisruptionMethod::RestartSidecar(restart)
         },
     })));
 }
@@ -391,7 +393,7 @@ fn try_out(plan: &mut Plan, observed: &Observed, (live, made): (&Pod, &Pod), now
     };
     let age = now.duration_since(pod_health::since(live).unwrap_or(now));
     let left = wait.saturating_sub(Duration::try_from(age).unwrap_or_default());
-    plan.look_in = Some(left);
+    plan.requeue_after = Some(left);
     if !left.is_zero() {
         return;
     }
@@ -420,7 +422,7 @@ fn pod_patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
     let mut annotations = desired.annotations().clone();
     annotations.remove(labels::SIDECAR_IMAGE);
     if pod_ip(live).is_none() {
-        // The kubelet reads the files when it starts the pod, and only later has to be told of changes.
+        // The kubelet reads the files when it starts the pod, and only later needs the annotations to refresh them.
         annotations.retain(|name, _| ![labels::CONFIG_VERSION, labels::SETTINGS_VERSION].contains(&name.as_str()));
     }
     if replace {

@@ -17,19 +17,19 @@ use crate::interruptions::Report;
 use crate::network::rollout::PodState;
 use crate::node::{Node, NodeObject};
 use crate::observe::{Observed, observe};
-use crate::plan::{Hold, hold, plan};
+use crate::plan::{BlockedReason, blocked_reason, plan};
 use crate::resources::last_good::LastGood;
 use crate::{apply, clock, events, finalize, labels, machines, pod_health, status};
 
-/// Every node is looked at this often even if nothing is heard of it, to read its Secret: Secrets are not watched.
+/// Every node is reconciled this often even without a trigger, to read its Secret: Secrets are not watched.
 const RESYNC: Duration = Duration::from_mins(10);
-/// Share of that time by which the looks at different nodes are apart.
+/// Random share of that time, which spreads the resyncs of different nodes.
 const RESYNC_JITTER: f64 = 0.1;
-/// What is not watched is looked for this often while a node waits for it: often at first, and rarely when nobody comes to it.
+/// Shortest and longest requeue delay of a node that waits for an object that is not watched, such as a Secret.
 const RECHECK_MIN: Duration = Duration::from_secs(5);
 const RECHECK_MAX: Duration = Duration::from_mins(1);
 
-/// Looks at one node, brings it nearer to its spec, and says when to look again.
+/// Reconciles one node and returns the requeue delay.
 pub(crate) async fn reconcile<N: Node>(guarded: &Guarded<N>, ctx: &Context) -> Result<Option<Duration>, Error> {
     let started = tokio::time::Instant::now();
     let result = match &guarded.0 {
@@ -41,7 +41,7 @@ pub(crate) async fn reconcile<N: Node>(guarded: &Guarded<N>, ctx: &Context) -> R
             Ok(None)
         }
     };
-    ctx.metrics.reconciled(N::KIND.word(), started.elapsed(), result.as_ref().err().map(Error::label));
+    ctx.metrics.reconciled(N::KIND.as_str(), started.elapsed(), result.as_ref().err().map(Error::label));
     result
 }
 
@@ -54,8 +54,8 @@ async fn reconcile_node<N: Node>(node: &NodeObject, ctx: &Context) -> Result<Dur
 
     let observed = Box::pin(observe(ctx, node)).await?;
     let now = clock::now();
-    if ctx.interruptions.report(&node.key, report(ctx, node, &observed), now) {
-        // The Network sums up its nodes.
+    if ctx.disruptions.report(&node.key, report(ctx, node, &observed), now) {
+        // The status of the Network aggregates its nodes.
         ctx.triggers.network(&node.spec.network);
     }
 
@@ -63,11 +63,11 @@ async fn reconcile_node<N: Node>(node: &NodeObject, ctx: &Context) -> Result<Dur
 
     let outcome = apply::apply(ctx, node, &observed, plan).await?;
     if !outcome.waits {
-        ctx.interruptions.withdraw(&node.key);
+        ctx.disruptions.withdraw(&node.key);
     }
-    if outcome.look_again {
+    if outcome.requeue_now {
         // The observation is out of date now, so the next reconcile writes the status.
-        events::publish(&ctx.recorder, &node.reference, &outcome.notes).await;
+        events::publish(&ctx.recorder, &node.reference, &outcome.messages).await;
         return Ok(Duration::ZERO);
     }
 
@@ -76,32 +76,35 @@ async fn reconcile_node<N: Node>(node: &NodeObject, ctx: &Context) -> Result<Dur
     if status::worth_writing(&node.status, &status, tempo) {
         write_status::<N>(ctx, node, &status).await?;
     }
-    let mut notes = outcome.notes.clone();
-    notes.extend(events::of_conditions(&node.status.conditions, &status.conditions));
-    notes.extend(status::wallet::note(&node.status, &status));
-    events::publish(&ctx.recorder, &node.reference, &notes).await;
+    let mut messages = outcome.messages.clone();
+    messages.extend(events::of_conditions(&node.status.conditions, &status.conditions));
+    messages.extend(status::wallet::refusal_event(&node.status, &status));
+    events::publish(&ctx.recorder, &node.reference, &messages).await;
 
-    let hold = hold(node, &observed);
-    if matches!(hold, Some(Hold::Invalid { .. })) {
+    let blocked = blocked_reason(node, &observed);
+    if matches!(blocked, Some(BlockedReason::Invalid { .. })) {
         ctx.hotkeys.forget(&node.key);
     }
-    Ok(requeue_delay(ctx, hold.as_ref(), &outcome, &status, now))
+    Ok(requeue_delay(ctx, blocked.as_ref(), &outcome, &status, now))
 }
 
 /// The shortest of the delays that the node waits for, or else the time until its resync.
 fn requeue_delay(
     ctx: &Context,
-    hold: Option<&Hold>,
+    blocked: Option<&BlockedReason>,
     outcome: &Outcome,
     status: &NodeStatus,
     now: Timestamp,
 ) -> Duration {
-    let waits_for_unwatched = matches!(hold, Some(Hold::Invalid { .. } | Hold::Taken(_) | Hold::WaitingForChain));
+    let waits_for_unwatched = matches!(
+        blocked,
+        Some(BlockedReason::Invalid { .. } | BlockedReason::Taken(_) | BlockedReason::WaitingForChain)
+    );
     let recheck = (waits_for_unwatched || outcome.rejected.is_some()).then(|| recheck(status, now));
-    let rollout = outcome.waits.then(|| ctx.interruptions.recheck());
+    let rollout = outcome.waits.then(|| ctx.disruptions.recheck());
     let wallet = status::wallet::recheck(status);
     let resync = RESYNC.mul_f64(rand::random_range(1.0 - RESYNC_JITTER..=1.0 + RESYNC_JITTER));
-    [recheck, rollout, wallet, outcome.look_in].into_iter().flatten().fold(resync, Duration::min)
+    [recheck, rollout, wallet, outcome.requeue_after].into_iter().flatten().fold(resync, Duration::min)
 }
 
 /// A quarter of the time for which the node has not been ready.
@@ -121,7 +124,7 @@ fn report(ctx: &Context, node: &NodeObject, observed: &Observed) -> Report {
         ready_since: ready.and_then(pod_health::since),
         pod: match &observed.pod {
             Some(_) if ready.is_some() => PodState::Ready,
-            None if hold(node, observed).is_some() => PodState::Unwanted,
+            None if blocked_reason(node, observed).is_some() => PodState::Unwanted,
             _ => PodState::Down,
         },
         cordoned: observed.pod.as_ref().is_some_and(|pod| machines::is_on_cordoned(ctx, pod)),
@@ -139,7 +142,7 @@ pub(crate) async fn write_status<N: Node>(ctx: &Context, node: &NodeObject, stat
     let params = apply::params(labels::FIELD_MANAGER);
     let answer = api.patch_status(&node.key.name, &params, &Patch::Apply(&patch)).await;
     let answer = answer.map(|node| N::watched(&ctx.stores).put(node));
-    // The Network sums up its nodes.
+    // The status of the Network aggregates its nodes.
     ctx.triggers.network(&node.spec.network);
     apply::ignore_missing(answer).during(|| format!("write status of {}", node.key))
 }

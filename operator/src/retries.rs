@@ -1,4 +1,4 @@
-//! When something may be done again: pods that end, and looks at Networks.
+//! Backoff for pods that end again and again, and a throttle for Networks.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -48,15 +48,14 @@ impl EndedPods {
     }
 }
 
-/// Shortest time between two looks at the same Network. It sums up many nodes, so a burst of their changes is two looks: one at
-/// once, and one for what came later.
-pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// Shortest time between two reconciles of a Network. A burst of changes of its nodes causes two: one at once, and one later.
+pub(crate) const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// When something was last done for each Network.
 #[derive(Default)]
-pub(crate) struct Pace(Mutex<HashMap<String, Instant>>);
+pub(crate) struct Throttle(Mutex<HashMap<String, Instant>>);
 
-impl Pace {
+impl Throttle {
     /// Begins, or returns when it may begin.
     pub(crate) fn begin(&self, network: &str, interval: Duration, now: Instant) -> Result<(), Duration> {
         let mut begun = self.0.lock();
@@ -74,10 +73,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_whose_nodes_change_all_the_time_is_looked_at() {
-        let (pace, start) = (Pace::default(), Instant::now());
+    fn constant_changes_do_not_starve_a_network() {
+        let (reconcile_throttle, start) = (Throttle::default(), Instant::now());
         let changes = (0..40_u32).map(|count| start + Duration::from_millis(50) * count);
-        let looks = changes.filter(|now| pace.begin("a", LOOK_INTERVAL, *now).is_ok()).count();
-        assert_eq!(looks, 4, "two a second");
+        let reconciles = changes.filter(|now| reconcile_throttle.begin("a", RECONCILE_INTERVAL, *now).is_ok()).count();
+        assert_eq!(reconciles, 4, "two a second");
     }
 }

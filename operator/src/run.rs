@@ -1,4 +1,4 @@
-//! Builds every part and owns the order of their end.
+//! Starts the watches, the leader election and the controllers, and shuts them down in order.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -24,25 +24,25 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::Args;
 use crate::axons::Axons;
-use crate::caches::{Kept, News};
+use crate::caches::{CacheEvent, Cached};
 use crate::chains::{ChainState, Chains, Problem};
 use crate::context::{Context, DefaultImage, Guarded, Stores, Triggers};
 use crate::controller::{self, Trigger};
 use crate::dry_run::DryRuns;
 use crate::events::Recorder;
 use crate::hotkeys::Hotkeys;
-use crate::interruptions::Interruptions;
+use crate::interruptions::Disruptions;
 use crate::leader::Leadership;
 use crate::machines::Cordoned;
 use crate::metrics::{Fleet, Metrics};
 use crate::node::{Kind, Node, NodeKey};
-use crate::retries::{EndedPods, Pace};
-use crate::sidecars::{Ask, Sidecars, ask};
-use crate::watches::{WATCH_TIME, Watches};
+use crate::retries::{EndedPods, Throttle};
+use crate::sidecars::{PollFn, Sidecars, poll};
+use crate::watches::{WATCH_TIMEOUT, Watches};
 use crate::{admin, finalize, labels, machines, network, reconcile, status};
 
-/// An API server that says nothing for this long does not answer.
-const REQUEST_TIME: Duration = Duration::from_secs(10);
+/// Read timeout of a request to the API server.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long reconciles may go on after the signal to stop: well below a pod's 30 s, so that the Lease is given back.
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -53,37 +53,37 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let watches = Arc::new(Watches::default());
     let endpoints = tokio::spawn(admin::serve(args.listen, metrics.clone(), Arc::clone(&watches), stop.clone()));
     let (client, watching) = clients().await?;
-    let outside = Outside { client, watching, connect: Arc::new(SubxtConnect), ask: Arc::new(ask) };
-    let result = operate(&args, outside, metrics, watches, &stop).await;
+    let clients = Clients { client, watching, connect: Arc::new(SubxtConnect), poll: Arc::new(poll) };
+    let result = operate(&args, clients, metrics, watches, &stop).await;
     stop.cancel();
     endpoints.await.context("the HTTP server panicked")??;
     result
 }
 
-/// Everything that the operator talks to.
-pub(crate) struct Outside {
+/// The clients for everything outside the process. The simulation replaces them.
+pub(crate) struct Clients {
     /// For requests, which have a deadline.
     pub(crate) client: Client,
     /// For watches, which stay open.
     pub(crate) watching: Client,
-    /// The way to the chains.
+    /// Connects to a chain.
     pub(crate) connect: Arc<dyn Connect>,
-    /// The way to the sidecars.
-    pub(crate) ask: Ask,
+    /// Requests the status of a sidecar.
+    pub(crate) poll: PollFn,
 }
 
-/// Waits for the Lease, and runs the controllers until told to stop or until the Lease is lost.
+/// Waits for the Lease, and runs the controllers until `stop` or until the Lease is lost.
 pub(crate) async fn operate(
     args: &Args,
-    outside: Outside,
+    clients: Clients,
     metrics: Metrics,
     watches: Arc<Watches>,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
-    let (client, watching) = (outside.client.clone(), outside.watching.clone());
-    let ctx = Arc::new(context(args, outside, metrics));
-    // A replica that waits for the Lease listens, too, so that it can take over at once.
-    let _listening = Listener::start(&ctx, watching.clone(), watches, args.namespaces());
+    let (client, watching) = (clients.client.clone(), clients.watching.clone());
+    let ctx = Arc::new(context(args, clients, metrics));
+    // A standby replica fills its caches, too, so that it can take over at once.
+    let _dispatcher = Dispatcher::start(&ctx, watching.clone(), watches, args.namespaces());
     tracing::info!(lease = args.lease_name, identity = args.identity, "waiting for the Lease");
     lead(Leadership::seek(client, watching, args), &ctx, stop).await
 }
@@ -98,7 +98,7 @@ async fn clients() -> anyhow::Result<(Client, Client)> {
         config.read_timeout = Some(silence);
         Client::try_from(config.clone()).context("cannot create a client for the API server")
     };
-    Ok((client(REQUEST_TIME)?, client(WATCH_TIME + REQUEST_TIME)?))
+    Ok((client(REQUEST_TIMEOUT)?, client(WATCH_TIMEOUT + REQUEST_TIMEOUT)?))
 }
 
 fn stop_on_signal() -> anyhow::Result<CancellationToken> {
@@ -117,17 +117,17 @@ fn stop_on_signal() -> anyhow::Result<CancellationToken> {
     Ok(stop)
 }
 
-/// Waits for the Lease, acts while it is held, and gives it back.
+/// Acquires the Lease, runs the controllers while it is held, and releases it.
 async fn lead(mut leadership: Leadership, ctx: &Arc<Context>, stop: &CancellationToken) -> anyhow::Result<()> {
     if let Some(gained) = stop.run_until_cancelled(leadership.gained()).await {
         gained?;
         tracing::info!("Lease acquired, starting the controllers");
-        let acting = stop.child_token();
-        let mut controllers = tokio::spawn(act(Arc::clone(ctx), acting));
+        let leading = stop.child_token();
+        let mut controllers = tokio::spawn(run_controllers(Arc::clone(ctx), leading));
         tokio::select! {
             ended = &mut controllers => ended.context("the controllers panicked")??,
             () = leadership.lost() => {
-                // Another replica may act already, so nothing is brought to its end.
+                // Another replica may lead already, so running reconciles are cancelled.
                 controllers.abort();
                 anyhow::bail!("the Lease was lost");
             }
@@ -137,8 +137,8 @@ async fn lead(mut leadership: Leadership, ctx: &Arc<Context>, stop: &Cancellatio
     Ok(())
 }
 
-/// Runs the controllers until told to stop.
-async fn act(ctx: Arc<Context>, stop: CancellationToken) -> anyhow::Result<()> {
+/// Runs the controllers until `stop`.
+async fn run_controllers(ctx: Arc<Context>, stop: CancellationToken) -> anyhow::Result<()> {
     let axons = Arc::new(Axons::default());
     ctx.metrics.follow(Fleet {
         stores: ctx.stores.clone(),
@@ -150,7 +150,7 @@ async fn act(ctx: Arc<Context>, stop: CancellationToken) -> anyhow::Result<()> {
     let (stores, until) = (ctx.stores.clone(), stop.clone());
     let axons = tokio::spawn(async move { axons.run(stores, until).await });
     let controllers = async {
-        // Before everything that exists has been read once, what is missing is only not read yet.
+        // Before the initial lists are complete, a reconcile would take existing objects for missing.
         if stop.run_until_cancelled(ctx.ready()).await.is_some() {
             tokio::join!(
                 run_networks(&ctx, &stop),
@@ -160,14 +160,14 @@ async fn act(ctx: Arc<Context>, stop: CancellationToken) -> anyhow::Result<()> {
         }
     };
     let abandoned = finalize::release_abandoned(&ctx);
-    let patience = async {
+    let grace_period = async {
         stop.cancelled().await;
         tokio::time::sleep(GRACE).await;
     };
     tokio::select! {
         () = controllers => {}
         () = abandoned => {}
-        () = patience => tracing::warn!(grace = ?GRACE, "stopping before all reconciles have finished"),
+        () = grace_period => tracing::warn!(grace = ?GRACE, "stopping before all reconciles have finished"),
     }
     sidecars.await.context("the task that polls the sidecars panicked")?;
     axons.await.context("the task that connects to the axons panicked")?;
@@ -175,8 +175,8 @@ async fn act(ctx: Arc<Context>, stop: CancellationToken) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The tasks that hear of everything. They end when this is dropped.
-struct Listener {
+/// Starts one watch task per kind. Each updates its store or cache, and triggers the affected reconciles.
+struct Dispatcher {
     ctx: Arc<Context>,
     client: Client,
     watches: Arc<Watches>,
@@ -185,31 +185,31 @@ struct Listener {
     tasks: JoinSet<()>,
 }
 
-impl Listener {
+impl Dispatcher {
     fn start(ctx: &Arc<Context>, client: Client, watches: Arc<Watches>, namespaces: Vec<String>) -> JoinSet<()> {
-        let mut listener = Self { ctx: Arc::clone(ctx), client, watches, namespaces, tasks: JoinSet::new() };
-        listener.hear_networks();
-        listener.hear_nodes::<Validator>();
-        listener.hear_nodes::<Miner>();
-        listener.hear_reservations();
-        listener.hear_machines();
-        listener.hear_made::<Pod>();
-        listener.hear_made::<PersistentVolumeClaim>();
-        listener.hear_made::<ConfigMap>();
-        listener.hear_made::<Service>();
-        listener.hear_made::<ServiceAccount>();
-        listener.hear_made::<Role>();
-        listener.hear_made::<RoleBinding>();
-        listener.hear_made::<PodDisruptionBudget>();
-        listener.tasks
+        let mut dispatcher = Self { ctx: Arc::clone(ctx), client, watches, namespaces, tasks: JoinSet::new() };
+        dispatcher.watch_networks();
+        dispatcher.watch_nodes::<Validator>();
+        dispatcher.watch_nodes::<Miner>();
+        dispatcher.watch_reservations();
+        dispatcher.watch_machines();
+        dispatcher.watch_owned::<Pod>();
+        dispatcher.watch_owned::<PersistentVolumeClaim>();
+        dispatcher.watch_owned::<ConfigMap>();
+        dispatcher.watch_owned::<Service>();
+        dispatcher.watch_owned::<ServiceAccount>();
+        dispatcher.watch_owned::<Role>();
+        dispatcher.watch_owned::<RoleBinding>();
+        dispatcher.watch_owned::<PodDisruptionBudget>();
+        dispatcher.tasks
     }
 
-    fn hear<K>(&mut self, places: Vec<Api<K>>, config: watcher::Config, hear: fn(&Context, Event<K>))
+    fn watch<K>(&mut self, places: Vec<Api<K>>, config: watcher::Config, handle: fn(&Context, Event<K>))
     where
         K: kube::Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
     {
         let ctx = Arc::clone(&self.ctx);
-        self.tasks.spawn(Arc::clone(&self.watches).follow(places, config, move |event| hear(&ctx, event)));
+        self.tasks.spawn(Arc::clone(&self.watches).follow(places, config, move |event| handle(&ctx, event)));
     }
 
     fn everywhere<K: kube::Resource<DynamicType = ()>>(&self) -> Vec<Api<K>> {
@@ -226,56 +226,56 @@ impl Listener {
         self.namespaces.iter().map(|namespace| Api::namespaced(self.client.clone(), namespace)).collect()
     }
 
-    fn hear_networks(&mut self) {
-        self.hear(self.everywhere(), watcher::Config::default(), |ctx, event: Event<Guarded<Network>>| {
-            ctx.stores.networks.hear(&event, |network| {
+    fn watch_networks(&mut self) {
+        self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<Guarded<Network>>| {
+            ctx.stores.networks.handle(&event, |network| {
                 ctx.triggers.network(&network.name_any());
                 if network.0.is_err() {
-                    ctx.tell_nodes_of(&network.name_any());
+                    ctx.trigger_nodes_of(&network.name_any());
                 }
             });
         });
     }
 
-    fn hear_nodes<N: Node>(&mut self) {
-        self.hear(self.in_namespaces(), watcher::Config::default(), |ctx, event: Event<Guarded<N>>| {
-            N::watched(&ctx.stores).hear(&event, |node| {
+    fn watch_nodes<N: Node>(&mut self) {
+        self.watch(self.in_namespaces(), watcher::Config::default(), |ctx, event: Event<Guarded<N>>| {
+            N::watched(&ctx.stores).handle(&event, |node| {
                 let (namespace, name) = (node.namespace().unwrap_or_default(), node.name_any());
                 ctx.triggers.node(&NodeKey { kind: N::KIND, namespace, name });
-                // The Network sums up its nodes.
+                // The status of the Network aggregates its nodes.
                 node.0.iter().for_each(|node| ctx.triggers.network(node.network()));
             });
         });
     }
 
-    /// A hotkey that is free again is news for the nodes that wait for it.
-    fn hear_reservations(&mut self) {
-        self.hear(self.everywhere(), watcher::Config::default(), |ctx, event: Event<HotkeyReservation>| {
-            ctx.caches.reservations.hear(&event, |news| match news {
-                News::Put(_) => {}
-                News::Gone(reservation) => {
+    /// A released hotkey triggers the nodes that wait for it.
+    fn watch_reservations(&mut self) {
+        self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<HotkeyReservation>| {
+            ctx.caches.reservations.handle(&event, |changed| match changed {
+                CacheEvent::Changed(_) => {}
+                CacheEvent::Deleted(reservation) => {
                     let wants = |status: &NodeStatus| status.hotkey.as_ref() == Some(&reservation.spec.hotkey);
                     ctx.stores.keys_with(wants).iter().for_each(|key| ctx.triggers.node(key));
                 }
-                News::Lost => ctx.tell_all(),
+                CacheEvent::DeletedUnknown => ctx.trigger_all(),
             });
         });
     }
 
-    fn hear_machines(&mut self) {
+    fn watch_machines(&mut self) {
         let cordoned = watcher::Config::default().fields(Cordoned::SELECTOR);
-        self.hear(self.everywhere(), cordoned, |ctx, event: Event<Machine>| {
-            machines::tell(&ctx.stores, &ctx.triggers, &ctx.cordoned.hear(&event));
+        self.watch(self.everywhere(), cordoned, |ctx, event: Event<Machine>| {
+            machines::tell(&ctx.stores, &ctx.triggers, &ctx.cordoned.handle(&event));
         });
     }
 
-    /// What the operator makes, and somebody else may change.
-    fn hear_made<K: Kept + kube::Resource<Scope = NamespaceResourceScope>>(&mut self) {
+    /// A kind that the operator creates. A change triggers the owner.
+    fn watch_owned<K: Cached + kube::Resource<Scope = NamespaceResourceScope>>(&mut self) {
         let managed = watcher::Config::default().labels(labels::MANAGED);
-        self.hear(self.in_namespaces(), managed, |ctx, event: Event<K>| {
-            K::cache(&ctx.caches).hear(&event, |news| match news {
-                News::Put(object) | News::Gone(object) => ctx.tell_owner(object.meta()),
-                News::Lost => ctx.tell_all(),
+        self.watch(self.in_namespaces(), managed, |ctx, event: Event<K>| {
+            K::cache(&ctx.caches).handle(&event, |changed| match changed {
+                CacheEvent::Changed(object) | CacheEvent::Deleted(object) => ctx.trigger_owner(object.meta()),
+                CacheEvent::DeletedUnknown => ctx.trigger_all(),
             });
         });
     }
@@ -298,11 +298,11 @@ async fn run_nodes<N: Node>(ctx: &Arc<Context>, trigger: &Trigger<Guarded<N>>, s
     controller::run(N::watched(&ctx.stores).store(), trigger, stop, reconcile, |_| {}).await;
 }
 
-fn context(args: &Args, outside: Outside, metrics: Metrics) -> Context {
-    let Outside { client, connect, ask, .. } = outside;
+fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
+    let Clients { client, connect, poll, .. } = clients;
     let (stores, triggers) = (Stores::default(), Arc::new(Triggers::default()));
     let (queues, known) = (Arc::clone(&triggers), stores.clone());
-    let on_answer = move |key: &NodeKey| {
+    let on_change = move |key: &NodeKey| {
         queues.node(key);
         let network = (key.kind == Kind::Validator).then(|| known.node(key)).flatten();
         if let Some((_, network)) = network {
@@ -311,8 +311,8 @@ fn context(args: &Args, outside: Outside, metrics: Metrics) -> Context {
     };
     let reporter = Reporter { controller: labels::FIELD_MANAGER.into(), instance: Some(args.identity.clone()) };
     Context {
-        chains: Arc::new(Chains::new(connect, chain_teller(stores.clone(), Arc::clone(&triggers)))),
-        sidecars: Arc::new(Sidecars::new(ask, Arc::new(on_answer))),
+        chains: Arc::new(Chains::new(connect, on_chain_change(stores.clone(), Arc::clone(&triggers)))),
+        sidecars: Arc::new(Sidecars::new(poll, Arc::new(on_change))),
         recorder: Recorder::new(client.clone(), reporter),
         client,
         stores,
@@ -321,10 +321,10 @@ fn context(args: &Args, outside: Outside, metrics: Metrics) -> Context {
         triggers,
         metrics,
         ended_pods: EndedPods::default(),
-        pace: Pace::default(),
-        spread: Pace::default(),
+        reconcile_throttle: Throttle::default(),
+        file_throttle: Throttle::default(),
         dry_runs: DryRuns::default(),
-        interruptions: Interruptions::default(),
+        disruptions: Disruptions::default(),
         cordoned: Arc::new(Cordoned::default()),
         default_image: DefaultImage {
             name: args.sidecar_image.clone(),
@@ -334,33 +334,32 @@ fn context(args: &Args, outside: Outside, metrics: Metrics) -> Context {
     }
 }
 
-/// Tells the controllers what a new view of a chain is news for: everything when a problem came or went, else the nodes
-/// whose own values changed in a way that counts.
-fn chain_teller(stores: Stores, triggers: Arc<Triggers>) -> crate::chains::OnChange {
-    let told: Mutex<HashMap<String, (Option<Problem>, bool)>> = Mutex::default();
+/// Triggers the Network and all its nodes when a chain problem starts or ends, and otherwise the nodes whose values changed.
+fn on_chain_change(stores: Stores, triggers: Arc<Triggers>) -> crate::chains::OnChange {
+    let previous: Mutex<HashMap<String, (Option<Problem>, bool)>> = Mutex::default();
     Arc::new(move |network, state| {
         let now = (state.problem.clone(), state.metagraph.is_some());
-        let turned = told.lock().insert(network.to_owned(), now.clone()) != Some(now);
-        if turned {
+        let health_changed = previous.lock().insert(network.to_owned(), now.clone()) != Some(now);
+        if health_changed {
             triggers.network(network);
             stores.keys_of(network).iter().for_each(|key| triggers.node(key));
         } else {
-            tell_of_block(&stores, &triggers, network, state);
+            trigger_for_block(&stores, &triggers, network, state);
         }
     })
 }
 
-fn tell_of_block(stores: &Stores, triggers: &Triggers, network: &str, state: &ChainState) {
+fn trigger_for_block(stores: &Stores, triggers: &Triggers, network: &str, state: &ChainState) {
     let (Some(metagraph), Some(object)) = (&state.metagraph, stores.network(network)) else { return };
     let minimum_stake = object.spec.minimum_stake.0;
     let by_hotkey: HashMap<Hotkey, &Neuron> = metagraph.neurons.iter().map(|neuron| (neuron.hotkey, neuron)).collect();
-    let news = |status: &NodeStatus| {
+    let changed = |status: &NodeStatus| {
         let hotkey = status.hotkey.as_ref().and_then(|hotkey| hotkey.parse::<Hotkey>().ok());
         let neuron = hotkey.and_then(|hotkey| by_hotkey.get(&hotkey).copied());
-        hotkey.is_some() && status::chain_news(status, neuron, metagraph, minimum_stake)
+        hotkey.is_some() && status::chain_changed(status, neuron, metagraph, minimum_stake)
     };
     stores.visit_nodes(|key, of, status| {
-        if of == network && news(status) {
+        if of == network && changed(status) {
             triggers.node(key);
         }
     });

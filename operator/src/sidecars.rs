@@ -1,4 +1,4 @@
-//! What the sidecars say of themselves: asked in turn by one task, remembered while they answer.
+//! Polls and caches the status of each sidecar.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -16,57 +16,57 @@ use crate::node::NodeKey;
 
 /// A change of role is seen this much later at the most.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
-/// A sidecar answers from memory; one that takes longer is as good as silent.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
-/// Sidecars asked at the same time.
+/// A sidecar responds from memory, so a slower one counts as unreachable.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Concurrent polls.
 const CONCURRENCY: usize = 32;
-/// A sidecar whose answers failed this often in a row counts as silent: one lost answer says nothing.
+/// A sidecar is unreachable after this many failed polls in a row.
 const FAILURES_MAX: u32 = 2;
 
-struct Known {
+struct Sidecar {
     address: SocketAddr,
-    answer: Answer,
+    answer: PollResult,
     failures: u32,
 }
 
-/// What a sidecar said last.
+/// The result of the last poll of a sidecar.
 #[derive(Debug, Clone, Default)]
-pub(crate) enum Answer {
-    /// It was not asked yet: the operator or the pod has just started.
+pub(crate) enum PollResult {
+    /// The operator or the pod has just started.
     #[default]
-    NotAsked,
-    /// It does not answer, or there is none.
-    Silent,
-    /// This.
-    Said(Arc<StatusBody>),
+    NotPolled,
+    /// The sidecar does not respond, or there is none.
+    Unreachable,
+    /// The sidecar's response.
+    Status(Arc<StatusBody>),
 }
 
-impl Answer {
-    /// What it said, if it answers.
+impl PollResult {
+    /// The status, if the sidecar responds.
     pub(crate) fn body(&self) -> Option<&StatusBody> {
         match self {
-            Self::Said(body) => Some(body),
-            Self::NotAsked | Self::Silent => None,
+            Self::Status(body) => Some(body),
+            Self::NotPolled | Self::Unreachable => None,
         }
     }
 }
 
-/// Asks the sidecar at an address for its status; `None` if it does not respond.
-pub(crate) type Ask = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, Option<StatusBody>> + Send + Sync>;
+/// Requests the status of the sidecar at an address; `None` if it does not respond.
+pub(crate) type PollFn = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, Option<StatusBody>> + Send + Sync>;
 
-/// Called when what a sidecar says has changed.
-pub(crate) type OnAnswer = Arc<dyn Fn(&NodeKey) + Send + Sync>;
+/// Called when the status of a sidecar has changed.
+pub(crate) type OnStatusChange = Arc<dyn Fn(&NodeKey) + Send + Sync>;
 
 /// The sidecars of all running pods.
 pub(crate) struct Sidecars {
-    known: Mutex<HashMap<NodeKey, Known>>,
-    ask: Ask,
-    on_answer: OnAnswer,
+    known: Mutex<HashMap<NodeKey, Sidecar>>,
+    poll: PollFn,
+    on_change: OnStatusChange,
 }
 
 impl Sidecars {
-    pub(crate) fn new(ask: Ask, on_answer: OnAnswer) -> Self {
-        Self { known: Mutex::default(), ask, on_answer }
+    pub(crate) fn new(poll: PollFn, on_change: OnStatusChange) -> Self {
+        Self { known: Mutex::default(), poll, on_change }
     }
 
     /// Where a node's sidecar is from now on; `None` when its pod has no address.
@@ -75,16 +75,18 @@ impl Sidecars {
         match address {
             None => drop(known.remove(key)),
             Some(address) if known.get(key).is_some_and(|sidecar| sidecar.address == address) => {}
-            Some(address) => drop(known.insert(key.clone(), Known { address, answer: Answer::NotAsked, failures: 0 })),
+            Some(address) => {
+                drop(known.insert(key.clone(), Sidecar { address, answer: PollResult::NotPolled, failures: 0 }))
+            }
         }
     }
 
-    /// The last answer of a node's sidecar.
-    pub(crate) fn answer(&self, key: &NodeKey) -> Answer {
-        self.known.lock().get(key).map_or(Answer::Silent, |sidecar| sidecar.answer.clone())
+    /// The result of the last poll of a node's sidecar.
+    pub(crate) fn last_poll(&self, key: &NodeKey) -> PollResult {
+        self.known.lock().get(key).map_or(PollResult::Unreachable, |sidecar| sidecar.answer.clone())
     }
 
-    /// Asks every sidecar in turn until told to stop.
+    /// Polls all sidecars until `stop`.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut rounds = tokio::time::interval(ROUND_INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -92,51 +94,51 @@ impl Sidecars {
             let targets: Vec<(NodeKey, SocketAddr)> =
                 self.known.lock().iter().map(|(key, known)| (key.clone(), known.address)).collect();
             futures::stream::iter(targets)
-                .for_each_concurrent(CONCURRENCY, |(key, address)| self.ask(key, address))
+                .for_each_concurrent(CONCURRENCY, |(key, address)| self.poll(key, address))
                 .await;
         }
     }
 
-    async fn ask(&self, key: NodeKey, address: SocketAddr) {
-        let answer = (self.ask)(address).await;
+    async fn poll(&self, key: NodeKey, address: SocketAddr) {
+        let answer = (self.poll)(address).await;
         if self.remember(&key, address, answer) {
-            (self.on_answer)(&key);
+            (self.on_change)(&key);
         }
     }
 
-    /// Keeps an answer, or forgets the last one after too many failures; tells whether what is known changed in a way that counts.
+    /// Stores a response, or drops the last one after too many failures. Returns whether the node must be reconciled.
     fn remember(&self, key: &NodeKey, address: SocketAddr, answer: Option<StatusBody>) -> bool {
         let mut known = self.known.lock();
         let Some(sidecar) = known.get_mut(key).filter(|sidecar| sidecar.address == address) else { return false };
         sidecar.failures = if answer.is_some() { 0 } else { sidecar.failures.saturating_add(1) };
         let after = match answer {
-            Some(answer) => Answer::Said(Arc::new(answer)),
+            Some(answer) => PollResult::Status(Arc::new(answer)),
             None if sidecar.failures < FAILURES_MAX => return false,
-            None => Answer::Silent,
+            None => PollResult::Unreachable,
         };
         let before = std::mem::replace(&mut sidecar.answer, after);
         match (&before, &sidecar.answer) {
-            (Answer::Silent, Answer::Silent) => false,
-            (Answer::Said(before), Answer::Said(after)) => digest(before) != digest(after),
+            (PollResult::Unreachable, PollResult::Unreachable) => false,
+            (PollResult::Status(before), PollResult::Status(after)) => digest(before) != digest(after),
             _ => true,
         }
     }
 }
 
-/// Asks over HTTP.
-pub(crate) fn ask(address: SocketAddr) -> BoxFuture<'static, Option<StatusBody>> {
+/// Polls over HTTP.
+pub(crate) fn poll(address: SocketAddr) -> BoxFuture<'static, Option<StatusBody>> {
     let address = Address::from(address);
-    Box::pin(async move { Client::new(address, ANSWER_DEADLINE).status().await.ok() })
+    Box::pin(async move { Client::new(address, POLL_TIMEOUT).status().await.ok() })
 }
 
-/// The part of an answer that conditions and columns are made of.
+/// The part of a status that conditions and columns are made of.
 fn digest(body: &StatusBody) -> impl PartialEq + use<> {
     let group = body.group.as_ref().map(
         |GroupStatus { cluster_id, problem, node_id, role, term, leader, restored_index, .. }| {
             (cluster_id.clone(), problem.clone(), *node_id, *role, *term, *leader, *restored_index)
         },
     );
-    // Without its words, which count blocks and seconds.
+    // Without the detail, which counts blocks and seconds.
     let signer = body.signer.as_ref().map(|signer| (signer.state, signer.reason.clone()));
     let snapshots = body.snapshots.as_ref().map(|all| (all.last_file.is_some(), all.problem.is_some()));
     // A program can be refused all the time. While refusals are recent, the node is reconciled periodically.
@@ -155,20 +157,20 @@ mod tests {
     use crate::fixtures::{key, status_body};
 
     #[test]
-    fn one_lost_answer_is_forgiven_and_the_second_counts_as_silence() {
-        let sidecars = Sidecars::new(Arc::new(ask), Arc::new(|_| {}));
+    fn a_sidecar_is_unreachable_after_two_failed_polls() {
+        let sidecars = Sidecars::new(Arc::new(poll), Arc::new(|_| {}));
         let (key, address) = (key(), SocketAddr::from(([10, 0, 0, 1], 9100)));
         sidecars.locate(&key, Some(address));
         assert!(sidecars.remember(&key, address, Some(status_body())));
-        assert!(!sidecars.remember(&key, address, None), "one lost answer is no news");
-        assert!(sidecars.answer(&key).body().is_some());
+        assert!(!sidecars.remember(&key, address, None), "one failed poll changes nothing");
+        assert!(sidecars.last_poll(&key).body().is_some());
         assert!(sidecars.remember(&key, address, None));
-        assert!(matches!(sidecars.answer(&key), Answer::Silent));
+        assert!(matches!(sidecars.last_poll(&key), PollResult::Unreachable));
     }
 
     #[test]
-    fn a_signer_that_stops_is_news_and_what_it_counts_is_not() {
-        let sidecars = Sidecars::new(Arc::new(ask), Arc::new(|_| {}));
+    fn the_state_of_the_signer_triggers_a_reconcile_and_its_detail_does_not() {
+        let sidecars = Sidecars::new(Arc::new(poll), Arc::new(|_| {}));
         let (key, address) = (key(), SocketAddr::from(([10, 0, 0, 1], 9100)));
         sidecars.locate(&key, Some(address));
         let say = |state: SignerState, reason: &str, detail: &str| {
@@ -184,12 +186,12 @@ mod tests {
 
     #[test]
     fn a_new_address_forgets_the_answers_of_the_old_one() {
-        let sidecars = Sidecars::new(Arc::new(ask), Arc::new(|_| {}));
+        let sidecars = Sidecars::new(Arc::new(poll), Arc::new(|_| {}));
         let (key, old, new) = (key(), SocketAddr::from(([10, 0, 0, 1], 9100)), SocketAddr::from(([10, 0, 0, 2], 9100)));
         sidecars.locate(&key, Some(old));
         sidecars.remember(&key, old, Some(status_body()));
         sidecars.locate(&key, Some(new));
-        assert!(matches!(sidecars.answer(&key), Answer::NotAsked));
+        assert!(matches!(sidecars.last_poll(&key), PollResult::NotPolled));
         assert!(!sidecars.remember(&key, old, Some(status_body())), "an answer that came late is of the old pod");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The operator is the real one, from its watches to its Lease. Around it, operators end between any two requests, the API server
 //! refuses requests and loses responses, machines disappear, the chain stops, and users edit everything. A seed is a schedule:
-//! `SEED=n` repeats one, `make simulate SEEDS=n` plays n of them.
+//! `SEED=n` repeats one, `make simulate SEEDS=n` plays n of them, starting at `TEST_SEED`.
 //!
 //! # What must hold
 //! 1. No two pods sign with the same hotkey.
@@ -42,7 +42,7 @@ use crate::fixtures::api_server::{ApiServer, ResponseBody, failure, now, respond
 use crate::fixtures::{GENESIS, hotkey};
 use crate::metrics::Metrics;
 use crate::resources::claim;
-use crate::run::{Outside, operate};
+use crate::run::{Clients, operate};
 use crate::watches::Watches;
 use cluster::{BROKEN, Cluster, change};
 
@@ -54,7 +54,7 @@ const FORBIDDEN: &str = "example/forbidden";
 const BLOCK_TIME: Duration = Duration::from_secs(30);
 /// Time in which everything is as it should be after the last event. A pod that does not start is given up after 15 minutes.
 const CONVERGED_AFTER: Duration = Duration::from_mins(40);
-/// Each node is looked at in this time.
+/// Each node is reconciled in this time.
 const IDLE: Duration = Duration::from_mins(12);
 
 /// Names, numbers of the hotkeys, and kinds.
@@ -150,21 +150,21 @@ impl World {
             let args = Args::parse_from(args);
             let (killed, stop) = (CancellationToken::new(), CancellationToken::new());
             self.operators.lock().insert(replica.into(), killed.clone());
-            let outside = Outside {
+            let clients = Clients {
                 client: self.client(replica, &killed),
                 watching: self.client(replica, &killed),
                 connect: Arc::new(self.chain.clone()),
-                ask: {
+                poll: {
                     let world = Arc::clone(&self);
                     Arc::new(move |address| {
-                        let answer = world.cluster.lock().ask(address.ip());
+                        let answer = world.cluster.lock().poll(address.ip());
                         Box::pin(async move { answer })
                     })
                 },
             };
             self.note(format!("operator {replica} starts as {identity}"));
             let watches = Arc::new(Watches::default());
-            let ended = killed.run_until_cancelled(operate(&args, outside, Metrics::new(), watches, &stop)).await;
+            let ended = killed.run_until_cancelled(operate(&args, clients, Metrics::new(), watches, &stop)).await;
             self.note(format!("operator {replica} has ended: {ended:?}"));
             // What it has left behind cannot reach the API server.
             killed.cancel();
@@ -690,7 +690,7 @@ async fn play(world: Arc<World>) -> Result<(), String> {
     *world.sidecar_image.lock() = "example/sidecar:2";
     world.kill_operators();
     world.converge(calm_fleet()).await?;
-    // The last words of the operator.
+    // Time for the operator's last writes.
     sleep(Duration::from_mins(2)).await;
     world.idle(IDLE).await?;
     world.note("the operators start again");
@@ -705,14 +705,17 @@ fn number(name: &str) -> Option<u64> {
 
 #[test]
 fn fleets_converge_to_the_same_state_whatever_happens() {
-    let seeds = number("SEED").map_or(0..number("SEEDS").unwrap_or(10), |seed| seed..seed + 1);
-    let count = seeds.end - seeds.start;
+    let (first, count) = match number("SEED") {
+        Some(seed) => (seed, 1),
+        None => (number("TEST_SEED").unwrap_or(0), number("SEEDS").unwrap_or(10)),
+    };
     calm_fleet();
-    let (next, failed) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
+    let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::new()));
     let play_all = || {
-        while let seed = next.fetch_add(1, Ordering::Relaxed)
-            && seeds.contains(&seed)
+        while let index = next.fetch_add(1, Ordering::Relaxed)
+            && index < count
         {
+            let seed = first.wrapping_add(index);
             let (world, played) = on_paused_clock(seed, play);
             if let Err(problem) = played {
                 let mut failed = failed.lock();

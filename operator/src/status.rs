@@ -20,8 +20,8 @@ use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron, Score, Tao};
 use crate::apply::Outcome;
 use crate::node::{Kind, NodeObject};
 use crate::observe::{Observed, Reservation};
-use crate::plan::{Hold, hold};
-use crate::sidecars::Answer;
+use crate::plan::{BlockedReason, blocked_reason};
+use crate::sidecars::PollResult;
 
 mod ready;
 pub(crate) mod wallet;
@@ -100,11 +100,11 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             None => node.status.neuron.clone(),
         },
         sidecar: match &observed.sidecar {
-            Answer::NotAsked => node.status.sidecar.clone(),
+            PollResult::NotPolled => node.status.sidecar.clone(),
             answer => answer.body().map(sidecar_status),
         },
         group: match &observed.sidecar {
-            Answer::NotAsked => node.status.group.clone(),
+            PollResult::NotPolled => node.status.group.clone(),
             answer => answer.body().and_then(group_status),
         },
         pod: observed.pod.as_ref().map(|pod| PodStatus {
@@ -171,7 +171,7 @@ fn sidecar_status(sidecar: &StatusBody) -> SidecarStatus {
 fn group_status(sidecar: &StatusBody) -> Option<GroupMemberStatus> {
     let group = sidecar.group.as_ref()?;
     Some(GroupMemberStatus {
-        role: role_word(group.role).into(),
+        role: role_name(group.role).into(),
         leader: group.leader.map(|leader| leader.to_string()),
         node_id: group.node_id.to_string(),
         term: group.term,
@@ -180,7 +180,7 @@ fn group_status(sidecar: &StatusBody) -> Option<GroupMemberStatus> {
     })
 }
 
-fn role_word(role: GroupRole) -> &'static str {
+fn role_name(role: GroupRole) -> &'static str {
     match role {
         GroupRole::Leader => "leader",
         GroupRole::Follower => "follower",
@@ -198,11 +198,11 @@ fn verdicts(
     wallet: Option<&WalletStatus>,
     now: Timestamp,
 ) -> Vec<(&'static str, Verdict)> {
-    let hold = hold(node, observed);
+    let blocked = blocked_reason(node, observed);
     let validator = node.key.kind == Kind::Validator;
     let mut verdicts = vec![
-        (c::INVALID_SPEC, invalid(hold.as_ref())),
-        (c::HOTKEY_RESERVED, reserved(hold.as_ref(), observed)),
+        (c::INVALID_SPEC, invalid(blocked.as_ref())),
+        (c::HOTKEY_RESERVED, reserved(blocked.as_ref(), observed)),
         (c::SUSPENDED, paused(node)),
         (c::CHAIN_SYNCED, chain_synced(observed)),
         (c::REGISTERED, registered(node, observed, neuron)),
@@ -221,13 +221,13 @@ fn verdicts(
     verdicts.push((c::AXON_PUBLISHED, axon_published(node, observed, neuron)));
     verdicts.extend(wallet::verdicts(node, observed, wallet, now));
     keep_what_is_not_known_yet(&mut verdicts, node, observed);
-    verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, hold.as_ref())));
+    verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, blocked.as_ref())));
     let ready = ready::ready(&verdicts, node, observed, now);
     verdicts.insert(0, (c::READY, ready));
     verdicts
 }
 
-/// Right after the start of an operator the chain was not read and the sidecars were not asked: what is on record stands
+/// Right after the start of an operator the chain was not read and the sidecars were not polled: what is on record stands
 /// until they have been.
 fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], node: &NodeObject, observed: &Observed) {
     const OF_CHAIN: [&str; 6] = [
@@ -239,11 +239,11 @@ fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], node: &N
         c::AXON_PUBLISHED,
     ];
     for (type_, verdict) in verdicts {
-        let chain_unknown = OF_CHAIN.contains(type_) && !observed.chain.looked_at;
+        let chain_unknown = OF_CHAIN.contains(type_) && !observed.chain.attempted;
         let signs = observed.other_signer().is_none();
         let of_sidecar =
             [c::VOTER, c::SNAPSHOTS_WRITTEN, c::WALLET_HOOK].contains(type_) || (*type_ == c::SIGNING && signs);
-        let sidecar_unknown = of_sidecar && matches!(observed.sidecar, Answer::NotAsked);
+        let sidecar_unknown = of_sidecar && matches!(observed.sidecar, PollResult::NotPolled);
         if chain_unknown || sidecar_unknown {
             let on_record = node.status.conditions.iter().find(|condition| condition.type_ == *type_);
             *verdict = on_record.map_or_else(|| Verdict::unknown("not checked yet"), Verdict::on_record);
@@ -251,9 +251,9 @@ fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], node: &N
     }
 }
 
-fn invalid(hold: Option<&Hold>) -> Verdict {
-    match hold {
-        Some(Hold::Invalid { reason, message }) => {
+fn invalid(blocked: Option<&BlockedReason>) -> Verdict {
+    match blocked {
+        Some(BlockedReason::Invalid { reason, message }) => {
             Verdict { status: "True", reason: (*reason).into(), message: message.clone() }
         }
         _ => Verdict::no(reason::AS_EXPECTED, "the spec is valid"),
@@ -270,13 +270,13 @@ fn in_use(holder: &ReservationHolder) -> Verdict {
     Verdict::no(reason::HOTKEY_IN_USE, message)
 }
 
-fn reserved(hold: Option<&Hold>, observed: &Observed) -> Verdict {
+fn reserved(blocked: Option<&BlockedReason>, observed: &Observed) -> Verdict {
     // The hotkey of the pod stays reserved while the next one is.
     let is_held = observed.reservation == Reservation::Held || observed.old_hotkey.is_some();
-    match (hold, &observed.reservation) {
+    match (blocked, &observed.reservation) {
         _ if is_held => Verdict::yes("the hotkey is reserved for this resource"),
         (_, Reservation::Taken(holder)) => in_use(holder),
-        (Some(Hold::WaitingForChain), _) => {
+        (Some(BlockedReason::WaitingForChain), _) => {
             let message = "the hotkey cannot be reserved until the chain has been read: see the condition ChainSynced";
             Verdict { status: "Unknown", reason: reason::WAITING_FOR_CHAIN.into(), message: message.into() }
         }
@@ -459,7 +459,7 @@ fn snapshots_written(observed: &Observed) -> Option<Verdict> {
     })
 }
 
-/// What the sidecar says of its signer, in its words. What passes by itself at every start and end is no verdict yet.
+/// The signer's state as the sidecar reports it. The transient states of startup and shutdown are `Unknown`.
 fn signer_held(observed: &Observed) -> Verdict {
     if let Some(holder) = observed.other_signer() {
         let message = format!(
@@ -489,24 +489,24 @@ fn silent() -> Verdict {
     Verdict { reason: reason::SIDECAR_UNREACHABLE.into(), ..Verdict::unknown("the sidecar does not respond") }
 }
 
-fn up_to_date(observed: &Observed, outcome: &Outcome, hold: Option<&Hold>) -> Verdict {
-    match (&observed.pod, hold, &outcome.rejected) {
-        (_, Some(Hold::Paused), _) => Verdict {
+fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedReason>) -> Verdict {
+    match (&observed.pod, blocked, &outcome.rejected) {
+        (_, Some(BlockedReason::Paused), _) => Verdict {
             reason: reason::PAUSED.into(),
             ..Verdict::unknown("the operator changes nothing: set spec.paused to false to apply the spec")
         },
-        (_, Some(Hold::Invalid { reason, message }), _) => Verdict::no(reason, message.clone()),
-        (_, Some(Hold::Taken(holder)), _) => in_use(holder),
-        (_, Some(Hold::WaitingForChain), _) => {
+        (_, Some(BlockedReason::Invalid { reason, message }), _) => Verdict::no(reason, message.clone()),
+        (_, Some(BlockedReason::Taken(holder)), _) => in_use(holder),
+        (_, Some(BlockedReason::WaitingForChain), _) => {
             Verdict::unknown("the operator waits for the chain: see the condition ChainSynced")
         }
-        (_, _, Some(words)) => Verdict::no(reason::REJECTED, words.clone()),
-        (None, Some(Hold::Suspended), _) => Verdict::yes("the node is suspended and has no pod"),
+        (_, _, Some(message)) => Verdict::no(reason::REJECTED, message.clone()),
+        (None, Some(BlockedReason::Suspended), _) => Verdict::yes("the node is suspended and has no pod"),
         (None, None, _) => Verdict::no(reason::POD_STARTING, "the pod is being created"),
         (Some(pod), _, _) if pod.metadata.deletion_timestamp.is_some() => {
             Verdict::no(reason::REPLACING, "the old pod is terminating")
         }
-        (Some(_), _, _) if outcome.notes.iter().any(crate::events::Note::is_pod_deletion) => {
+        (Some(_), _, _) if outcome.messages.iter().any(crate::events::EventMessage::is_pod_deletion) => {
             Verdict::no(reason::REPLACING, "the old pod is terminating")
         }
         (Some(_), _, _) => match &outcome.behind {
@@ -535,8 +535,8 @@ pub(crate) fn worth_writing(old: &NodeStatus, new: &NodeStatus, tempo: Option<u1
     due && old != new
 }
 
-/// Whether a metagraph is news for a node, so that its status should be looked at again.
-pub(crate) fn chain_news(
+/// Whether a metagraph changes the status of a node enough to reconcile it.
+pub(crate) fn chain_changed(
     node: &NodeStatus,
     neuron: Option<&Neuron>,
     metagraph: &Metagraph,

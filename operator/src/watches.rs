@@ -19,19 +19,19 @@ use serde::de::DeserializeOwned;
 use crate::error::chain;
 
 /// The API server ends a watch after this time. One that stays silent for longer has lost its connection.
-pub(crate) const WATCH_TIME: Duration = Duration::from_mins(1);
-/// Pauses between attempts. Short, because all changes during an outage are heard after the next attempt.
+pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_mins(1);
+/// Backoff between attempts. Short, because changes during an outage arrive only after the next attempt.
 const RETRY_FIRST: Duration = Duration::from_millis(250);
 const RETRY_LAST: Duration = Duration::from_secs(4);
-/// Objects in one answer. The operator holds one answer of each kind in memory while it starts.
+/// Page size of lists. The operator holds one page of each kind in memory while it starts.
 const PAGE: u32 = 100;
 
-/// The kinds that the operator watches, and why it does not hear of some.
+/// The health of each watch, by kind.
 #[derive(Debug, Default)]
 pub(crate) struct Watches(Mutex<BTreeMap<String, Option<String>>>);
 
 impl Watches {
-    /// The kinds that are not heard of, one a line; `None` if there are none.
+    /// The failing watches, one per line; `None` if there are none.
     pub(crate) fn problems(&self) -> Option<String> {
         let kinds = self.0.lock();
         let mut text = String::new();
@@ -45,18 +45,18 @@ impl Watches {
         self.0.lock().insert(kind.to_owned(), problem.clone()) != Some(problem)
     }
 
-    /// Hears of all objects of a kind. A kind that does not exist has no objects: its CRD may come later.
+    /// Passes all events of a kind to `handle`. A kind that does not exist has no objects: its CRD may come later.
     pub(crate) async fn follow<K>(
         self: Arc<Self>,
         places: Vec<Api<K>>,
         config: watcher::Config,
-        hear: impl Fn(Event<K>),
+        handle: impl Fn(Event<K>),
     ) where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
     {
         let kind = K::kind(&());
         self.set(&kind, Some("not read yet".into()));
-        let config = config.timeout(u32::try_from(WATCH_TIME.as_secs()).unwrap_or(u32::MAX)).page_size(PAGE);
+        let config = config.timeout(u32::try_from(WATCH_TIMEOUT.as_secs()).unwrap_or(u32::MAX)).page_size(PAGE);
         let mut events = std::pin::pin!(watch(places, config));
         let mut read = false;
         while let Some(event) = events.next().await {
@@ -68,7 +68,7 @@ impl Watches {
                             tracing::debug!(%kind, "watching");
                         }
                     }
-                    hear(event.modify(|object| strip(object.meta_mut())));
+                    handle(event.modify(|object| strip(object.meta_mut())));
                 }
                 Err(error) => {
                     let missing = is_missing(&error);
@@ -82,8 +82,8 @@ impl Watches {
                     }
                     if missing && !read {
                         read = true;
-                        hear(Event::Init);
-                        hear(Event::InitDone);
+                        handle(Event::Init);
+                        handle(Event::InitDone);
                     }
                 }
             }
@@ -95,7 +95,7 @@ fn is_missing(error: &watcher::Error) -> bool {
     refused_with(error) == Some(404)
 }
 
-/// Status of the answer to the request that starts a watch.
+/// HTTP status of the request that starts a watch.
 fn refused_with(error: &watcher::Error) -> Option<u16> {
     match error {
         watcher::Error::InitialListFailed(kube::Error::Api(status))
@@ -133,13 +133,13 @@ where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
 {
     // Each attempt begins with an event, so only time tells that the watch works again.
-    watcher(place, config).backoff(ResetTimerBackoff::new(Pauses(RETRY_FIRST), WATCH_TIME)).boxed()
+    watcher(place, config).backoff(ResetTimerBackoff::new(WatchBackoff(RETRY_FIRST), WATCH_TIMEOUT)).boxed()
 }
 
-/// Pauses after failures in a row. Each is twice as long as the one before, and different for each watch.
-struct Pauses(Duration);
+/// Exponential backoff with jitter.
+struct WatchBackoff(Duration);
 
-impl Iterator for Pauses {
+impl Iterator for WatchBackoff {
     type Item = Duration;
 
     fn next(&mut self) -> Option<Duration> {
@@ -149,7 +149,7 @@ impl Iterator for Pauses {
     }
 }
 
-impl Backoff for Pauses {
+impl Backoff for WatchBackoff {
     fn reset(&mut self) {
         self.0 = RETRY_FIRST;
     }
@@ -227,12 +227,13 @@ mod tests {
         let (server, client) = ApiServer::start();
         server.refuse("GET /apis/mycelium.network/v1alpha1/miners", 404, "404 page not found");
         let watches = Arc::new(Watches::default());
-        let (events, mut heard) = mpsc::unbounded_channel();
-        let hear = move |event: Event<Miner>| {
+        let (events, mut received) = mpsc::unbounded_channel();
+        let handle = move |event: Event<Miner>| {
             let _ = events.send(matches!(event, Event::InitDone));
         };
-        let task = tokio::spawn(Arc::clone(&watches).follow(vec![Api::all(client)], watcher::Config::default(), hear));
-        while heard.recv().await == Some(false) {}
+        let task =
+            tokio::spawn(Arc::clone(&watches).follow(vec![Api::all(client)], watcher::Config::default(), handle));
+        while received.recv().await == Some(false) {}
         let problems = watches.problems().unwrap();
         assert!(problems.contains("Miner: the API server does not know miners: install the chart"), "{problems}");
         task.abort();

@@ -217,7 +217,7 @@ impl Fleet {
     fn node(&self, key: &NodeKey, network: &str, status: &NodeStatus, chain: Option<&Chain>) -> Sample<NodeLabels, 18> {
         let hotkey = status.hotkey.as_ref().and_then(|hotkey| hotkey.parse::<Hotkey>().ok());
         let neuron = |chain: &Chain, hotkey: &Hotkey| chain.places.get(hotkey).copied();
-        let answer = self.sidecars.answer(key);
+        let answer = self.sidecars.last_poll(key);
         let facts = NodeFacts {
             kind: key.kind,
             status,
@@ -229,7 +229,7 @@ impl Fleet {
         };
         let labels = NodeLabels {
             network: network.to_owned(),
-            kind: key.kind.word(),
+            kind: key.kind.as_str(),
             namespace: key.namespace.clone(),
             name: key.name.clone(),
         };
@@ -283,7 +283,7 @@ mod tests {
     use super::*;
     use crate::fixtures::{condition, hotkey, metagraph, network, watched};
     use crate::metrics::Metrics;
-    use crate::sidecars::ask;
+    use crate::sidecars::poll;
 
     /// The series of the Validator `v1`, without name and labels.
     fn series(validators: Vec<Validator>) -> Vec<String> {
@@ -293,7 +293,7 @@ mod tests {
         metrics.follow(Fleet {
             stores,
             chains: Arc::new(Chains::new(Arc::new(SubxtConnect), Arc::new(|_, _| {}))),
-            sidecars: Arc::new(Sidecars::new(Arc::new(ask), Arc::new(|_| {}))),
+            sidecars: Arc::new(Sidecars::new(Arc::new(poll), Arc::new(|_| {}))),
             axons: Arc::default(),
         });
         let text = metrics.text().unwrap();

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use super::group::{NO_LEADER, problem};
-use super::{Seen, store_problem};
+use super::{ObservedNetwork, store_problem};
 use crate::chains::ChainState;
 use crate::status::{Verdict, conditions};
 
@@ -18,7 +18,7 @@ const NO_VALIDATORS: &str = "NoValidators";
 /// The status of a Network.
 pub(super) fn network_status(
     network: &Network,
-    seen: &Seen,
+    observed: &ObservedNetwork,
     group: Option<NetworkGroupStatus>,
     now: Timestamp,
 ) -> NetworkStatus {
@@ -26,10 +26,10 @@ pub(super) fn network_status(
     // Right after the start of an operator the chain was not read: what is on record stands until it has been.
     let on_record = before.conditions.iter().find(|condition| condition.type_ == c::CHAIN_SYNCED);
     let synced = match on_record {
-        Some(condition) if !seen.chain.looked_at => Verdict::on_record(condition),
-        _ => chain_synced(&seen.chain),
+        Some(condition) if !observed.chain.attempted => Verdict::on_record(condition),
+        _ => chain_synced(&observed.chain),
     };
-    let led = group_led(&network.name_any(), seen, group.as_ref());
+    let led = group_led(&network.name_any(), observed, group.as_ref());
     let store = store_problem(&network.spec.store).map_or_else(
         || Verdict::yes("the rules for the store are valid"),
         |problem| Verdict::no(c::reason::INVALID_FIELD, format!("store.{problem}. The rule has no effect")),
@@ -43,33 +43,33 @@ pub(super) fn network_status(
     NetworkStatus {
         observed_generation: generation,
         conditions: conditions(&before.conditions, verdicts, generation, now),
-        chain: Some(chain_status(&seen.chain, before.chain.as_ref(), network.spec.chain.genesis_hash.is_some())),
-        validators: seen.validators,
-        miners: seen.miners,
+        chain: Some(chain_status(&observed.chain, before.chain.as_ref(), network.spec.chain.genesis_hash.is_some())),
+        validators: observed.validators,
+        miners: observed.miners,
         group,
     }
 }
 
 fn chain_synced(chain: &ChainState) -> Verdict {
     match (&chain.problem, &chain.metagraph) {
-        _ if !chain.looked_at => Verdict::unknown("the chain has not been read yet"),
+        _ if !chain.attempted => Verdict::unknown("the chain has not been read yet"),
         (Some(problem), _) => Verdict::no(problem.reason, problem.message.clone()),
         (None, Some(_)) => Verdict::yes("the chain data is up to date"),
         (None, None) => Verdict::unknown("the chain has not been read yet"),
     }
 }
 
-fn group_led(network: &str, seen: &Seen, group: Option<&NetworkGroupStatus>) -> Verdict {
+fn group_led(network: &str, observed: &ObservedNetwork, group: Option<&NetworkGroupStatus>) -> Verdict {
     match group {
         Some(group) if group.leader.is_some() => Verdict::yes("the group of validators has a leader"),
-        _ if seen.validators == 0 => {
+        _ if observed.validators == 0 => {
             Verdict { reason: NO_VALIDATORS.into(), ..Verdict::yes("the Network has no validators") }
         }
         Some(group) => {
-            let (reason, message) = problem(network, group, &seen.group);
+            let (reason, message) = problem(network, group, &observed.group);
             Verdict::no(reason, message)
         }
-        None if seen.group.led().len() > 1 => Verdict::no(
+        None if observed.group.led().len() > 1 => Verdict::no(
             TWO_GROUPS,
             "the validators belong to two groups, and both have a leader: delete the Validators and volumes of one group",
         ),
@@ -88,7 +88,7 @@ fn chain_status(chain: &ChainState, before: Option<&NetworkChainStatus>, pinned:
         endpoint: match &chain.endpoint {
             Some(endpoint) => Some(endpoint.to_string()),
             // Right after the start of an operator the chain was not read.
-            None => before.endpoint.clone().filter(|_| !chain.looked_at),
+            None => before.endpoint.clone().filter(|_| !chain.attempted),
         },
         // A Network never moves to another chain by itself. A hash in the spec moves it, once that chain serves the subnet.
         genesis_hash: if pinned { served.or(before.genesis_hash) } else { before.genesis_hash.or(served) },

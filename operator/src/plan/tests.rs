@@ -6,12 +6,12 @@ use serde_json::json;
 use sidecar_util::http::StatusBody;
 
 use super::*;
-use crate::caches::Kept as _;
+use crate::caches::Cached as _;
 use crate::context::DefaultImage;
 use crate::fixtures::{GENESIS, bad_hotkey_file, hotkey, observed, status_body, validator};
 use crate::node::Node as _;
 use crate::observe::FileCause;
-use crate::sidecars::Answer;
+use crate::sidecars::PollResult;
 
 mod programs;
 
@@ -36,10 +36,10 @@ fn kinds(steps: &[Step]) -> Vec<&'static str> {
         Step::CreatePod(_) => "create pod",
         Step::PatchPod(_) => "patch pod",
         Step::DeletePod(_) => "delete pod",
-        Step::Interrupt(interruption) => match interruption.how {
-            How::ReplacePod { .. } => "replace pod",
-            How::RestartSidecar(_) => "restart sidecar",
-            How::StopPod => "stop pod",
+        Step::Disrupt(disruption) => match disruption.method {
+            DisruptionMethod::ReplacePod { .. } => "replace pod",
+            DisruptionMethod::RestartSidecar(_) => "restart sidecar",
+            DisruptionMethod::StopPod => "stop pod",
         },
         Step::Remember(_) => "remember",
         Step::DeleteAxonService => "delete axon service",
@@ -72,8 +72,8 @@ fn running(node: &NodeObject, observed: &Observed) -> Pod {
 }
 
 fn invalid(node: &NodeObject, observed: &Observed) -> (&'static str, String) {
-    match hold(node, observed) {
-        Some(Hold::Invalid { reason, message }) => (reason, message),
+    match blocked_reason(node, observed) {
+        Some(BlockedReason::Invalid { reason, message }) => (reason, message),
         other => panic!("{other:?}"),
     }
 }
@@ -229,12 +229,15 @@ fn a_changed_sidecar_image_patches_the_sidecar_in_place() {
     let node = validator(|_| {});
     let observed = Observed { pod: Some(running(&node, &observed())), ..observed() };
     let steps = plan(&node, &observed, &image("example/sidecar:2"), now()).steps;
-    let Some(Step::Interrupt(interruption)) = steps.last() else { panic!("{steps:?}") };
+    let Some(Step::Disrupt(disruption)) = steps.last() else { panic!("{steps:?}") };
     let patch = json!({
         "metadata": { "annotations": { "mycelium.network/sidecar-image": "example/sidecar:2" } },
         "spec": { "initContainers": [{ "name": "sidecar", "image": "example/sidecar:2" }] },
     });
-    assert_eq!((interruption.why, &interruption.how), (Why::Upgrade, &How::RestartSidecar(patch)));
+    assert_eq!(
+        (disruption.reason, &disruption.method),
+        (DisruptionReason::Upgrade, &DisruptionMethod::RestartSidecar(patch))
+    );
 }
 
 #[test]
@@ -242,18 +245,18 @@ fn an_edit_is_told_from_a_change_that_concerns_many_nodes() {
     let why = |node: &NodeObject, changed: Observed| {
         let pod = Some(running(&validator(|_| {}), &observed()));
         let all = steps(node, &Observed { pod, ..changed });
-        let Some(Step::Interrupt(interruption)) = all.last() else { panic!("{all:?}") };
-        (interruption.why, matches!(interruption.how, How::ReplacePod { .. }))
+        let Some(Step::Disrupt(disruption)) = all.last() else { panic!("{all:?}") };
+        (disruption.reason, matches!(disruption.method, DisruptionMethod::ReplacePod { .. }))
     };
     let resources = json!({ "limits": { "memory": "1Gi" } });
     let edited = validator(|value| value["spec"]["sidecar"]["resources"] = resources.clone());
-    assert_eq!(why(&edited, observed()), (Why::Edit, true));
+    assert_eq!(why(&edited, observed()), (DisruptionReason::Edit, true));
     let mut network = crate::fixtures::network();
     network.spec.sidecar.resources = serde_json::from_value(resources).unwrap();
     let changed = Observed { network: Some(std::sync::Arc::new(network)), ..observed() };
-    assert_eq!(why(&validator(|_| {}), changed), (Why::Upgrade, true));
+    assert_eq!(why(&validator(|_| {}), changed), (DisruptionReason::Upgrade, true));
     let image = validator(|value| value["spec"]["sidecar"]["image"] = json!("mine:2"));
-    assert_eq!(why(&image, observed()), (Why::Edit, false));
+    assert_eq!(why(&image, observed()), (DisruptionReason::Edit, false));
 }
 
 #[test]
@@ -261,7 +264,7 @@ fn a_pod_that_waits_for_its_replacement_still_gets_the_network_file() {
     let pod = Some(running(&validator(|_| {}), &observed()));
     let node = validator(|value| value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("a:2"));
     let all = steps(&node, &Observed { pod, config_version: Some("c2".into()), ..observed() });
-    let [.., Step::PatchPod(patch), Step::Interrupt(_)] = all.as_slice() else { panic!("{all:?}") };
+    let [.., Step::PatchPod(patch), Step::Disrupt(_)] = all.as_slice() else { panic!("{all:?}") };
     assert_eq!(*patch, json!({ "metadata": { "annotations": { labels::CONFIG_VERSION: "c2" } } }));
 }
 
@@ -345,9 +348,9 @@ fn a_pod_on_a_cordoned_machine_is_replaced_as_it_is() {
     let node = validator(|_| {});
     let pod = running(&node, &observed());
     let all = steps(&node, &Observed { pod: Some(pod.clone()), must_move: true, ..observed() });
-    let Some(Step::Interrupt(interruption)) = all.last() else { panic!("{all:?}") };
-    let How::ReplacePod { pod: next, .. } = &interruption.how else { panic!("{interruption:?}") };
-    assert_eq!((interruption.why, &next.spec), (Why::Move, &pod.spec));
+    let Some(Step::Disrupt(disruption)) = all.last() else { panic!("{all:?}") };
+    let DisruptionMethod::ReplacePod { pod: next, .. } = &disruption.method else { panic!("{disruption:?}") };
+    assert_eq!((disruption.reason, &next.spec), (DisruptionReason::Move, &pod.spec));
 }
 
 #[test]
@@ -360,12 +363,12 @@ fn a_pod_whose_token_the_api_server_rejects_is_replaced() {
         let observed = Observed { pod: Some(pod), account_created: Some(at(account_at)), ..observed() };
         let now = Timestamp::from_second(account_at + minutes * 60).unwrap();
         match plan(&node, &observed, &image(IMAGE), now).steps.pop() {
-            Some(Step::Interrupt(interruption)) => Some(interruption.why),
+            Some(Step::Disrupt(disruption)) => Some(disruption.reason),
             _ => None,
         }
     };
     assert_eq!(why(99, 1), None);
-    assert_eq!(why(101, 1), Some(Why::Repair), "the ServiceAccount was deleted and created again");
+    assert_eq!(why(101, 1), Some(DisruptionReason::Repair), "the ServiceAccount was deleted and created again");
     assert_eq!(why(101, 61), None, "the kubelet has replaced the token");
 }
 
@@ -373,27 +376,28 @@ fn a_pod_whose_token_the_api_server_rejects_is_replaced() {
 fn a_pod_whose_sidecar_started_with_another_hotkey_is_replaced_when_the_secret_is_back() {
     let node = validator(|_| {});
     let why = |number: u8| {
-        let sidecar = Answer::Said(Arc::new(StatusBody { hotkey: hotkey(number), ..status_body() }));
+        let sidecar = PollResult::Status(Arc::new(StatusBody { hotkey: hotkey(number), ..status_body() }));
         let observed = Observed { pod: Some(running(&node, &observed())), sidecar, ..observed() };
         match steps(&node, &observed).pop() {
-            Some(Step::Interrupt(interruption)) => Some(interruption.why),
+            Some(Step::Disrupt(disruption)) => Some(disruption.reason),
             _ => None,
         }
     };
-    assert_eq!((why(1), why(2)), (None, Some(Why::Repair)));
+    assert_eq!((why(1), why(2)), (None, Some(DisruptionReason::Repair)));
 }
 
 #[test]
 fn validators_of_a_network_spread_over_machines_unless_their_template_says_otherwise() {
-    let spread = |node: NodeObject| running(&node, &observed()).spec.unwrap().topology_spread_constraints.unwrap();
-    let over = spread(validator(|_| {}));
+    let file_throttle =
+        |node: NodeObject| running(&node, &observed()).spec.unwrap().topology_spread_constraints.unwrap();
+    let over = file_throttle(validator(|_| {}));
     assert!(over.iter().all(|constraint| constraint.when_unsatisfiable == "ScheduleAnyway"));
     assert_eq!(over[0].topology_key, "kubernetes.io/hostname");
     let labels = over[0].label_selector.as_ref().unwrap().match_labels.clone().unwrap();
     let pod = running(&validator(|_| {}), &observed());
     assert!(labels.iter().all(|(label, value)| pod.labels().get(label) == Some(value)), "{labels:?}");
     let own = validator(|value| value["spec"]["template"]["spec"]["topologySpreadConstraints"] = json!([]));
-    assert_eq!(spread(own), []);
+    assert_eq!(file_throttle(own), []);
 }
 
 #[test]
@@ -475,7 +479,7 @@ fn whatever_is_wrong_with_a_spec_the_running_pod_stays() {
     let pod = Some(running(&node, &observed()));
     let check = |wrong: Observed| {
         let observed = Observed { pod: pod.clone(), ..wrong };
-        assert!(steps(&node, &observed).is_empty(), "{:?}", hold(&node, &observed));
+        assert!(steps(&node, &observed).is_empty(), "{:?}", blocked_reason(&node, &observed));
     };
     check(Observed { network: None, ..observed() });
     check(Observed { hotkey: Some(Err(bad_hotkey_file(FileCause::Missing))), ..observed() });
@@ -605,7 +609,7 @@ fn no_container_of_the_user_gets_at_the_hotkey() {
         assert!(message.contains(part), "{message}");
     }
     let harmless = validator(|value| value["spec"]["template"]["spec"]["shareProcessNamespace"] = json!(false));
-    assert_eq!(hold(&harmless, &observed()), None);
+    assert_eq!(blocked_reason(&harmless, &observed()), None);
 }
 
 #[test]
@@ -638,8 +642,8 @@ fn a_pod_can_sign_until_the_pod_with_the_next_hotkey_replaces_it() {
     };
     let all = steps(&node, &changing);
     assert_eq!(kinds(&all), ["service account", "role binding", "service", "replace pod"]);
-    let Some(Step::Interrupt(interruption)) = all.last() else { panic!("{all:?}") };
-    assert_eq!(interruption.why, Why::Hotkey);
+    let Some(Step::Disrupt(disruption)) = all.last() else { panic!("{all:?}") };
+    assert_eq!(disruption.reason, DisruptionReason::Hotkey);
     let status = crate::status::node_status(&node, &changing, &crate::apply::Outcome::default(), now());
     assert_eq!(status.hotkey, Some(hotkey(1).to_string()));
 }
@@ -659,7 +663,7 @@ fn a_suspended_node_releases_a_hotkey_that_it_does_not_ask_for_any_more() {
 fn a_wrong_secret_can_be_corrected() {
     let mut node = validator(|_| {});
     node.status.hotkey = Some(hotkey(7).to_string());
-    assert_eq!(hold(&node, &observed()), None);
+    assert_eq!(blocked_reason(&node, &observed()), None);
     let status = crate::status::node_status(&node, &observed(), &crate::apply::Outcome::default(), now());
     assert_eq!(status.hotkey, Some(hotkey(1).to_string()));
 }
@@ -670,7 +674,7 @@ fn the_second_of_two_with_one_hotkey_gets_nothing() {
         ReservationHolder { kind: "Validator".into(), namespace: "a".into(), name: "b".into(), uid: "c".into() };
     let observed = Observed { reservation: Reservation::Taken(holder.clone()), ..observed() };
     let node = validator(|_| {});
-    assert_eq!(hold(&node, &observed), Some(Hold::Taken(holder)));
+    assert_eq!(blocked_reason(&node, &observed), Some(BlockedReason::Taken(holder)));
     assert!(steps(&node, &observed).is_empty());
 }
 
@@ -794,7 +798,7 @@ fn a_sidecar_that_decrypts_its_hotkey_has_the_memory_for_it() {
         message.contains("sidecar.resources.limits.memory: `256Mi`") && message.contains("at least 640Mi"),
         "{message}"
     );
-    assert_eq!(hold(&node(Some("1Gi")), &observed()), None);
+    assert_eq!(blocked_reason(&node(Some("1Gi")), &observed()), None);
 }
 
 #[test]
@@ -931,7 +935,7 @@ fn templates_that_reach_the_hotkey_or_take_the_ports_of_the_sidecar_are_refused(
         spec["containers"][0]["securityContext"] = json!({ "capabilities": { "add": ["NET_ADMIN", "IPC_LOCK"] } });
         spec["containers"][0]["ports"] = json!([{ "containerPort": 8091 }]);
     });
-    assert_eq!(hold(&harmless, &observed()), None);
+    assert_eq!(blocked_reason(&harmless, &observed()), None);
 }
 
 #[test]
@@ -966,7 +970,7 @@ fn a_pod_on_a_silent_machine_starts_elsewhere_if_the_user_asked_for_it() {
     assert!(kinds(&silent(300, &failing_over).steps).contains(&"fail over"));
     let early = silent(200, &failing_over);
     assert!(!kinds(&early.steps).contains(&"fail over"));
-    assert_eq!(early.look_in, Some(Duration::from_secs(100)));
+    assert_eq!(early.requeue_after, Some(Duration::from_secs(100)));
     assert!(!kinds(&silent(3000, &validator(|_| {})).steps).contains(&"fail over"));
 }
 
@@ -979,5 +983,5 @@ fn a_paused_node_is_left_alone() {
         value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("example/validator:2");
     });
     assert!(steps(&paused, &Observed { pod: Some(pod), ..observed() }).is_empty());
-    assert_eq!(hold(&paused, &observed()), Some(Hold::Paused));
+    assert_eq!(blocked_reason(&paused, &observed()), Some(BlockedReason::Paused));
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use sidecar_metagraph::SubxtConnect;
 
 use super::*;
-use crate::caches::Kept;
+use crate::caches::Cached;
 use crate::chains::Chains;
 use crate::context::{DefaultImage, NetworkVersion, Stores, Triggers};
 use crate::dry_run::DryRuns;
@@ -18,18 +18,18 @@ use crate::events::Recorder;
 use crate::fixtures::api_server::ApiServer;
 use crate::fixtures::{GENESIS, hotkey, key, network, validator, watched};
 use crate::hotkeys::Hotkeys;
-use crate::interruptions::Interruptions;
+use crate::interruptions::Disruptions;
 use crate::metrics::Metrics;
 use crate::node::NodeKey;
-use crate::retries::{EndedPods, LOOK_INTERVAL, Pace};
-use crate::sidecars::{Sidecars, ask};
+use crate::retries::{EndedPods, RECONCILE_INTERVAL, Throttle};
+use crate::sidecars::{Sidecars, poll};
 
 const VALIDATOR: &str = "/apis/mycelium.network/v1alpha1/namespaces/default/validators/v1";
 const OTHER: &str = "/apis/mycelium.network/v1alpha1/namespaces/default/validators/other";
 const POD: &str = "/api/v1/namespaces/default/pods/validator-v1";
 const SECRET: &str = "/api/v1/namespaces/default/secrets/v1-hotkey";
 
-/// A cluster with the Network `default`, and an operator that has not looked at anything yet.
+/// A cluster with the Network `default`, and an operator that has not reconciled anything yet.
 struct World {
     server: Arc<ApiServer>,
     ctx: Arc<Context>,
@@ -43,19 +43,19 @@ impl World {
         let reporter = Reporter { controller: "test".into(), instance: None };
         let ctx = Context {
             chains: Arc::new(Chains::new(Arc::new(SubxtConnect), Arc::new(|_, _| {}))),
-            sidecars: Arc::new(Sidecars::new(Arc::new(ask), Arc::new(|_| {}))),
+            sidecars: Arc::new(Sidecars::new(Arc::new(poll), Arc::new(|_| {}))),
             recorder: Recorder::new(client.clone(), reporter),
             client,
             stores,
             caches: Arc::default(),
             hotkeys: Hotkeys::default(),
             ended_pods: EndedPods::default(),
-            pace: Pace::default(),
-            spread: Pace::default(),
+            reconcile_throttle: Throttle::default(),
+            file_throttle: Throttle::default(),
             triggers: Arc::new(Triggers::default()),
             metrics: Metrics::new(),
             dry_runs: DryRuns::default(),
-            interruptions: Interruptions::default(),
+            disruptions: Disruptions::default(),
             cordoned: Arc::default(),
             default_image: DefaultImage { name: "example/sidecar:1".into(), pull_secrets: Vec::new() },
             versions: parking_lot::Mutex::default(),
@@ -66,7 +66,7 @@ impl World {
             namespaces: [("default".to_owned(), Ok(()))].into(),
             generation: None,
         };
-        ctx.network_seen("default", version);
+        ctx.set_network_version("default", version);
         Self { server, ctx: Arc::new(ctx) }
     }
 
@@ -88,30 +88,30 @@ impl World {
         self.ctx.hotkeys.forget(&key());
     }
 
-    /// Lets a watch tell what is on the server.
-    fn hear<K: Kept>(&self, plural: &str) {
+    /// Fills a cache from the server, as a watch does.
+    fn sync_cache<K: Cached>(&self, plural: &str) {
         let objects = self.server.all(&format!("/{plural}/")).into_iter();
         let ours = |object: &Value| object["metadata"]["labels"]["app.kubernetes.io/managed-by"] == "mycelium";
         let objects = objects.filter(ours).map(|object| Event::InitApply(serde_json::from_value(object).unwrap()));
         let events = [Event::Init].into_iter().chain(objects).chain([Event::InitDone]);
-        events.for_each(|event| K::cache(&self.ctx.caches).hear(&event, |_| {}));
+        events.for_each(|event| K::cache(&self.ctx.caches).handle(&event, |_| {}));
     }
 
-    fn hear_all(&self) {
-        self.hear::<Pod>("pods");
-        self.hear::<PersistentVolumeClaim>("persistentvolumeclaims");
-        self.hear::<ConfigMap>("configmaps");
-        self.hear::<Service>("services");
-        self.hear::<ServiceAccount>("serviceaccounts");
-        self.hear::<Role>("roles");
-        self.hear::<RoleBinding>("rolebindings");
-        self.hear::<PodDisruptionBudget>("poddisruptionbudgets");
-        self.hear::<HotkeyReservation>("hotkeyreservations");
+    fn sync_caches(&self) {
+        self.sync_cache::<Pod>("pods");
+        self.sync_cache::<PersistentVolumeClaim>("persistentvolumeclaims");
+        self.sync_cache::<ConfigMap>("configmaps");
+        self.sync_cache::<Service>("services");
+        self.sync_cache::<ServiceAccount>("serviceaccounts");
+        self.sync_cache::<Role>("roles");
+        self.sync_cache::<RoleBinding>("rolebindings");
+        self.sync_cache::<PodDisruptionBudget>("poddisruptionbudgets");
+        self.sync_cache::<HotkeyReservation>("hotkeyreservations");
     }
 
-    /// Looks at the node once, as it stands on the server; gives the writes, without those of events.
-    async fn look(&self, node: &Value) -> Vec<String> {
-        self.hear_all();
+    /// Reconciles the node once, and returns the writes, without those of events.
+    async fn reconcile(&self, node: &Value) -> Vec<String> {
+        self.sync_caches();
         let node: Guarded<Validator> = serde_json::from_value(node.clone()).unwrap();
         reconcile(&node, &self.ctx).await.unwrap();
         let mut writes = self.server.take_writes();
@@ -154,9 +154,9 @@ async fn a_validator_is_reserved_then_made_and_then_left_alone() {
     );
 
     let (finalizer, reserve) = (format!("PATCH {VALIDATOR}"), format!("POST {RESERVATIONS}"));
-    assert_eq!(world.look(&world.stored()).await, [finalizer, reserve.clone()]);
-    assert_eq!(world.look(&world.stored()).await, [reserve], "the right to sign");
-    let mut made = world.look(&world.stored()).await;
+    assert_eq!(world.reconcile(&world.stored()).await, [finalizer, reserve.clone()]);
+    assert_eq!(world.reconcile(&world.stored()).await, [reserve], "the right to sign");
+    let mut made = world.reconcile(&world.stored()).await;
     // These are written concurrently.
     made[..5].sort();
     assert_eq!(
@@ -173,11 +173,11 @@ async fn a_validator_is_reserved_then_made_and_then_left_alone() {
     );
     assert!(world.server.get(&reservation).is_some());
 
-    assert_eq!(world.look(&world.stored()).await, [format!("PATCH {VALIDATOR}/status")]);
+    assert_eq!(world.reconcile(&world.stored()).await, [format!("PATCH {VALIDATOR}/status")]);
     assert_eq!(
-        world.look(&world.stored()).await,
+        world.reconcile(&world.stored()).await,
         Vec::<String>::new(),
-        "a look that finds all as wanted writes nothing"
+        "a reconcile that finds no difference writes nothing"
     );
 }
 
@@ -196,7 +196,7 @@ async fn role_binding_and_pod_wait_for_the_role() {
     world.server.refuse("POST /apis/rbac.authorization.k8s.io/v1/namespaces/default/roles", 503, "busy");
     // The two reservations.
     for _ in 0..2 {
-        world.look(&world.stored()).await;
+        world.reconcile(&world.stored()).await;
     }
     let node: Guarded<Validator> = serde_json::from_value(world.stored()).unwrap();
     reconcile(&node, &world.ctx).await.unwrap_err();
@@ -215,7 +215,7 @@ async fn a_service_that_somebody_changed_or_deleted_is_put_back() {
     let mut changed = made.clone();
     changed["spec"]["ports"][0]["port"] = json!(1);
     world.server.put(service, changed);
-    assert_eq!(world.look(&world.stored()).await, [format!("PATCH {service}")]);
+    assert_eq!(world.reconcile(&world.stored()).await, [format!("PATCH {service}")]);
     assert_eq!(world.server.get(service).unwrap()["spec"]["ports"], made["spec"]["ports"]);
 }
 
@@ -223,10 +223,10 @@ async fn a_service_that_somebody_changed_or_deleted_is_put_back() {
 async fn without_its_secret_a_validator_gets_no_pod_but_a_condition() {
     let world = World::new();
     world.server.put(VALIDATOR, written(|_| {}));
-    let made = world.look(&world.stored()).await;
+    let made = world.reconcile(&world.stored()).await;
     assert_eq!(made, [format!("PATCH {VALIDATOR}"), format!("PATCH {VALIDATOR}/status")]);
     assert_eq!(world.condition("InvalidSpec"), ("True".into(), "SecretNotFound".into()));
-    assert_eq!(world.look(&world.stored()).await, Vec::<String>::new());
+    assert_eq!(world.reconcile(&world.stored()).await, Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -239,8 +239,8 @@ async fn a_hotkey_that_another_runs_is_refused_by_name() {
     });
     other["metadata"]["finalizers"] = json!([labels::FINALIZER]);
     world.server.put(OTHER, other.clone());
-    world.look(&other).await;
-    world.look(&world.stored()).await;
+    world.reconcile(&other).await;
+    world.reconcile(&world.stored()).await;
     assert_eq!(world.condition("HotkeyReserved"), ("False".into(), "HotkeyInUse".into()));
     let message = world.stored()["status"]["conditions"].to_string();
     assert!(message.contains("in use by Validator default/other"), "{message}");
@@ -254,9 +254,9 @@ async fn a_deleted_validator_frees_its_hotkey_after_its_pod_is_gone() {
     world.settle().await;
     let mut deleted = world.stored();
     deleted["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-    assert_eq!(world.look(&deleted).await, [format!("PATCH {VALIDATOR}/status"), format!("DELETE {POD}")]);
+    assert_eq!(world.reconcile(&deleted).await, [format!("PATCH {VALIDATOR}/status"), format!("DELETE {POD}")]);
     assert_eq!(world.condition("Ready"), ("False".into(), "Deleting".into()));
-    let last = world.look(&deleted).await;
+    let last = world.reconcile(&deleted).await;
     let is_release = |write: &String| write.starts_with("DELETE /apis/mycelium.network/v1alpha1/hotkeyreservations/");
     assert!(last[..2].iter().all(is_release), "{last:?}");
     assert_eq!(last[2..], [format!("PATCH {VALIDATOR}")]);
@@ -277,18 +277,22 @@ async fn an_edit_that_the_api_server_refuses_leaves_the_running_pod_up() {
     let message = "Pod \"validator-v1-check\" is invalid: spec.containers[0].volumeMounts[0].name: Not found: \"dta\"";
     world.server.refuse(&format!("{PODS}?dryRun"), 422, message);
     edit("example/validator:2");
-    let writes = world.look(&world.stored()).await;
+    let writes = world.reconcile(&world.stored()).await;
     assert_eq!(writes, [format!("{PODS}?dryRun"), format!("PATCH {VALIDATOR}/status")]);
     assert!(world.server.get(POD).is_some());
     assert_eq!(world.condition("UpToDate"), ("False".into(), "RejectedByApiServer".into()));
     assert!(world.stored()["status"].to_string().contains("Not found"));
-    assert_eq!(world.look(&world.stored()).await, Vec::<String>::new(), "the same pod is not checked at every look");
+    assert_eq!(
+        world.reconcile(&world.stored()).await,
+        Vec::<String>::new(),
+        "the same pod is not checked in every reconcile"
+    );
 
     world.server.refuse(&format!("{PODS}?dryRun"), 200, "");
     edit("example/validator:3");
-    let writes = world.look(&world.stored()).await;
+    let writes = world.reconcile(&world.stored()).await;
     assert_eq!(writes[..2], [format!("{PODS}?dryRun"), format!("DELETE {POD}")]);
-    assert!(world.look(&world.stored()).await.contains(&PODS.to_owned()));
+    assert!(world.reconcile(&world.stored()).await.contains(&PODS.to_owned()));
 }
 
 #[tokio::test]
@@ -298,7 +302,7 @@ async fn a_webhook_that_is_down_reaches_the_status_and_an_event() {
     world.server.refuse(PODS, 500, "Internal error occurred: failed calling webhook \"pods.example\": no endpoints");
     // Each reconcile tries to create the pod again.
     for _ in 0..5 {
-        world.look(&world.stored()).await;
+        world.reconcile(&world.stored()).await;
     }
     assert_eq!(world.condition("Ready"), ("False".into(), "RejectedByApiServer".into()));
     assert!(json!(world.server.all("/events/")).to_string().contains("failed calling webhook"));
@@ -322,7 +326,7 @@ async fn the_objects_for_wallet_and_state_are_made_once() {
         assert!(world.server.get(&format!("/api/v1/namespaces/default/{object}")).is_some(), "{object}");
     }
     assert_eq!(world.stored()["status"]["wallet"], json!({ "mode": "Sidecar" }));
-    assert_eq!(world.look(&world.stored()).await, Vec::<String>::new());
+    assert_eq!(world.reconcile(&world.stored()).await, Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -340,7 +344,7 @@ async fn a_full_quota_refuses_only_pods_that_need_more_than_the_running_one() {
         let edited = written(with(memory, "a:2"));
         let mut node = world.stored();
         node["spec"] = edited["spec"].clone();
-        world.look(&node).await.contains(&format!("DELETE {POD}"))
+        world.reconcile(&node).await.contains(&format!("DELETE {POD}"))
     };
     assert!(check("1024Mi").await);
     assert!(!check("1025Mi").await);
@@ -365,14 +369,14 @@ impl World {
         self.server.put(pod, object);
     }
 
-    /// Looks at a node until nothing is left to do.
+    /// Reconciles a node until nothing is left to do.
     async fn settle_at(&self, path: &str) {
         for _ in 0..10 {
-            if self.look(&self.server.get(path).unwrap()).await.is_empty() {
+            if self.reconcile(&self.server.get(path).unwrap()).await.is_empty() {
                 return;
             }
         }
-        panic!("the operator writes at every look");
+        panic!("the operator writes in every reconcile");
     }
 }
 
@@ -389,8 +393,8 @@ async fn two_validators_that_are_edited_together_restart_one_after_the_other() {
         edited["spec"]["template"]["spec"]["containers"][0]["image"] = json!("example/validator:2");
         world.server.put(path, edited);
     }
-    assert!(world.look(&world.stored()).await.contains(&format!("DELETE {POD}")));
-    let writes = world.look(&world.server.get(OTHER).unwrap()).await;
+    assert!(world.reconcile(&world.stored()).await.contains(&format!("DELETE {POD}")));
+    let writes = world.reconcile(&world.server.get(OTHER).unwrap()).await;
     assert_eq!(writes, [format!("{PODS}?dryRun"), format!("PATCH {OTHER}/status")]);
     let waits = world.server.get(OTHER).unwrap()["status"].clone();
     assert_eq!(waits["pod"]["pending"], "OneAtATime");
@@ -399,7 +403,7 @@ async fn two_validators_that_are_edited_together_restart_one_after_the_other() {
     world.settle_at(VALIDATOR).await;
     world.set_ready(POD);
     world.settle_at(VALIDATOR).await;
-    assert!(world.look(&world.server.get(OTHER).unwrap()).await.contains(&format!("DELETE {OTHER_POD}")));
+    assert!(world.reconcile(&world.server.get(OTHER).unwrap()).await.contains(&format!("DELETE {OTHER_POD}")));
 }
 
 const RESERVATIONS: &str = "/apis/mycelium.network/v1alpha1/hotkeyreservations";
@@ -427,8 +431,8 @@ async fn a_validator_goes_whoever_set_its_finalizer_and_whatever_its_spec_says()
         world.server.put(VALIDATOR, written(|_| {}));
         world.settle().await;
         let node = deleted(&world, change);
-        world.look(&node).await;
-        world.look(&node).await;
+        world.reconcile(&node).await;
+        world.reconcile(&node).await;
         assert!(world.server.get(POD).is_none());
         assert!(world.server.get(&reservation()).is_none());
         assert!(
@@ -449,8 +453,8 @@ async fn a_validator_goes_after_the_crd_of_reservations_is_gone() {
     world.settle().await;
     world.server.refuse(&format!("GET {RESERVATIONS}"), 404, "404 page not found");
     let node = deleted(&world, |_| {});
-    world.look(&node).await;
-    world.look(&node).await;
+    world.reconcile(&node).await;
+    world.reconcile(&node).await;
     assert_eq!(world.stored()["metadata"]["finalizers"], json!([]));
 }
 
@@ -461,7 +465,7 @@ async fn a_restored_validator_takes_its_hotkey_back_from_the_one_it_replaces() {
     world.settle().await;
     let restored = || written(|value| value["metadata"]["uid"] = json!("restored-uid"));
     world.server.put(VALIDATOR, restored());
-    world.look(&world.stored()).await;
+    world.reconcile(&world.stored()).await;
     assert_eq!(world.condition("HotkeyReserved").0, "False", "the old pod still runs");
 
     world.server.remove(POD);
@@ -470,16 +474,16 @@ async fn a_restored_validator_takes_its_hotkey_back_from_the_one_it_replaces() {
     assert_eq!(world.server.get(&reservation()).unwrap()["spec"]["holder"]["uid"], "restored-uid");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn hotkey_of_a_validator_without_finalizer_is_free_after_its_pod_is_gone() {
     let world = World::new().with_secret();
     world.server.put(VALIDATOR, written(|_| {}));
     world.settle().await;
     let gone = serde_json::from_value(world.stored()).unwrap();
-    world.ctx.stores.validators.hear(&Event::Delete(gone), |_| {});
+    world.ctx.stores.validators.handle(&Event::Delete(gone), |_| {});
     world.server.remove(VALIDATOR);
     let search = || async {
-        world.hear_all();
+        world.sync_caches();
         // The first search comes immediately, the next one minutes later.
         let _ = tokio::time::timeout(Duration::from_millis(200), finalize::release_abandoned(&world.ctx)).await;
         world.server.get(&reservation())
@@ -532,8 +536,8 @@ async fn a_volume_that_cannot_grow_does_not_cost_the_pod() {
     node["spec"]["storage"]["size"] = json!("2Gi");
     world.server.put(VALIDATOR, node);
     world.server.remove(POD);
-    assert!(world.look(&world.stored()).await.contains(&PODS.to_owned()));
-    world.look(&world.stored()).await;
+    assert!(world.reconcile(&world.stored()).await.contains(&PODS.to_owned()));
+    world.reconcile(&world.stored()).await;
     assert_eq!(world.condition("UpToDate"), ("False".into(), "RejectedByApiServer".into()));
 }
 
@@ -563,7 +567,7 @@ async fn a_namespace_that_refuses_the_file_stops_only_its_own_nodes_and_they_say
     let validators = watched(vec![node("a"), node("default")]);
     let stores = Stores { validators, ..world.ctx.stores.clone() };
     let world = World { ctx: Arc::new(Context { stores, ..Arc::into_inner(world.ctx).unwrap() }), ..world };
-    world.hear_all();
+    world.sync_caches();
     world.server.refuse("PATCH /api/v1/namespaces/a/configmaps", 403, "exceeded quota: count/configmaps=0");
     let guarded = serde_json::from_value(world.server.get(networks).unwrap()).unwrap();
     assert!(crate::network::reconcile(&guarded, &world.ctx).await.is_err(), "it is tried again");
@@ -589,13 +593,13 @@ async fn the_file_of_a_network_leaves_a_namespace_with_the_last_node() {
     let left = crate::resources::config_map::config_map(&network(), "left", String::new());
     let path = "/api/v1/namespaces/left/configmaps/mycelium-default";
     world.server.put(path, serde_json::to_value(left).unwrap());
-    world.hear_all();
+    world.sync_caches();
     let guarded = serde_json::from_value(world.server.get(networks).unwrap()).unwrap();
     crate::network::reconcile(&guarded, &world.ctx).await.unwrap();
     assert!(world.server.get(path).is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_change_of_the_group_is_written_at_once_only_where_validators_are() {
     let world = World::new().with_secret();
     world.server.put(VALIDATOR, written(|_| {}));
@@ -606,14 +610,14 @@ async fn a_change_of_the_group_is_written_at_once_only_where_validators_are() {
     let (validators, miners) = (watched(vec![validator]), watched(vec![miner]));
     let stores = Stores { validators, miners, ..world.ctx.stores.clone() };
     let world = World { ctx: Arc::new(Context { stores, ..Arc::into_inner(world.ctx).unwrap() }), ..world };
-    world.hear_all();
-    let look = async |voters: u32| {
+    world.sync_caches();
+    let reconcile = async |voters: u32| {
         let mut network = serde_json::to_value(network()).unwrap();
         network["spec"]["group"]["voters"] = json!(voters);
         network["status"] =
             json!({ "group": { "clusterId": "g", "bootstrapMember": hotkey(1).to_string(), "bootstrapped": true } });
-        tokio::time::sleep(LOOK_INTERVAL).await;
-        world.hear_all();
+        tokio::time::sleep(RECONCILE_INTERVAL).await;
+        world.sync_caches();
         world.server.take_writes();
         crate::network::reconcile(&serde_json::from_value(network).unwrap(), &world.ctx).await.unwrap();
         let mut writes = world.server.take_writes();
@@ -621,10 +625,10 @@ async fn a_change_of_the_group_is_written_at_once_only_where_validators_are() {
         writes
     };
     let of = |namespace: &str| format!("PATCH /api/v1/namespaces/{namespace}/configmaps/mycelium-default");
-    assert_eq!(look(3).await, [of("default"), of("miners")]);
-    assert_eq!(look(5).await, [of("default")]);
+    assert_eq!(reconcile(3).await, [of("default"), of("miners")]);
+    assert_eq!(reconcile(5).await, [of("default")]);
     world.server.remove("/api/v1/namespaces/miners/configmaps/mycelium-default");
-    assert_eq!(look(5).await, [of("miners")], "a deleted file is put back");
+    assert_eq!(reconcile(5).await, [of("miners")], "a deleted file is put back");
 }
 
 #[tokio::test]
@@ -645,7 +649,7 @@ async fn a_new_operator_changes_nothing() {
     drop(server);
     let client = world.ctx.client.clone();
     let world = World { ctx: Arc::new(Context { client, ..Arc::into_inner(ctx).unwrap() }), ..world };
-    assert_eq!(world.look(&world.stored()).await, Vec::<String>::new());
+    assert_eq!(world.reconcile(&world.stored()).await, Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -659,10 +663,13 @@ async fn a_pod_that_ends_again_and_again_is_replaced_less_often() {
         world.server.put(POD, pod);
     };
     end();
-    assert!(world.look(&world.stored()).await.contains(&format!("DELETE {POD}")), "an evicted pod is replaced at once");
+    assert!(
+        world.reconcile(&world.stored()).await.contains(&format!("DELETE {POD}")),
+        "an evicted pod is replaced at once"
+    );
     world.settle().await;
     end();
-    assert!(!world.look(&world.stored()).await.contains(&format!("DELETE {POD}")));
+    assert!(!world.reconcile(&world.stored()).await.contains(&format!("DELETE {POD}")));
 }
 
 const CLAIM: &str = "/api/v1/namespaces/default/persistentvolumeclaims/state-validator-v1";
@@ -713,11 +720,11 @@ async fn another_hotkey_has_a_volume_of_its_own_and_the_old_one_finds_its_volume
     assert_eq!(world.hotkey_of("state-validator-v1"), hotkey(1).to_string());
     world.ask_for(2);
     let reserve = format!("POST {RESERVATIONS}");
-    let writes = world.look(&world.stored()).await;
+    let writes = world.reconcile(&world.stored()).await;
     assert_eq!(writes[..2], [format!("{PODS}?dryRun"), reserve.clone()], "the new hotkey is reserved first");
-    assert_eq!(world.look(&world.stored()).await[0], reserve, "the right to sign");
+    assert_eq!(world.reconcile(&world.stored()).await[0], reserve, "the right to sign");
     assert_eq!(world.condition("HotkeyReserved").0, "True");
-    let writes = world.look(&world.stored()).await;
+    let writes = world.reconcile(&world.stored()).await;
     assert_eq!(writes[0], format!("DELETE {POD}"), "{writes:?}");
     assert_eq!(world.reserved("validator-uid").len(), 2, "the old hotkey is not free before its pod is gone");
     assert_eq!(world.stored()["status"]["hotkey"], hotkey(1).to_string());
@@ -741,7 +748,7 @@ async fn a_new_validator_of_the_same_name_gets_no_volume_of_another_hotkey() {
     let world = World::new().with_secret().with_running_validator().await;
     let node = deleted(&world, |_| {});
     for _ in 0..2 {
-        world.look(&node).await;
+        world.reconcile(&node).await;
     }
     world.server.put(VALIDATOR, written(|value| value["metadata"]["uid"] = json!("second-uid")));
     world.ask_for(2);
@@ -779,7 +786,7 @@ async fn a_validator_leaves_its_group_with_the_old_hotkey_unless_the_edit_is_tak
         json!({ "group": { "clusterId": "g", "bootstrapMember": hotkey(1).to_string(), "bootstrapped": true } });
     world.server.put(path, with_group);
     let member = async || {
-        // A Network is not looked at more often.
+        // Reconciles of a Network are throttled.
         tokio::time::advance(Duration::from_secs(1)).await;
         let guarded = serde_json::from_value(world.server.get(path).unwrap()).unwrap();
         crate::network::reconcile(&guarded, &world.ctx).await.unwrap();
@@ -849,7 +856,7 @@ async fn volumes_of_all_hotkeys_are_kept_if_the_validator_says_so_in_the_end() {
     assert_eq!(all(), [1, 1]);
     let node = deleted(&world, |node| node["spec"]["storage"]["retention"] = json!("Retain"));
     for _ in 0..2 {
-        world.look(&node).await;
+        world.reconcile(&node).await;
     }
     assert_eq!(all(), [0, 0]);
 }

@@ -18,7 +18,7 @@ pub(crate) fn name(network: &str) -> String {
 
 pub(crate) fn disruption_budget(network: &Network, namespace: &str, validators: u32) -> PodDisruptionBudget {
     let network_name = network.name_any();
-    let selector = [(labels::NETWORK, network_name.as_str()), (labels::KIND, Kind::Validator.word())];
+    let selector = [(labels::NETWORK, network_name.as_str()), (labels::KIND, Kind::Validator.as_str())];
     let selector: BTreeMap<_, _> = selector.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
     PodDisruptionBudget {
         metadata: ObjectMeta {

@@ -1,4 +1,7 @@
-//! The pod of a node: the user's pod with the sidecar in it, and the hashes that tell one pod from the next.
+//! The pod of a node: the user's pod with the sidecar in it, and the hashes that identify its revision.
+//!
+//! The hashes cover what users write, not what the operator makes of it. So a new version of the operator replaces no pod, unless
+//! `FORM` was raised.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -206,7 +209,7 @@ fn add_defaults(node: &NodeObject, spec: &mut PodSpec) {
 /// Asks the scheduler to put the nodes of a Network on different machines and zones, if there are enough. A template with
 /// constraints of its own keeps them.
 fn add_spread(node: &NodeObject, spec: &mut PodSpec) {
-    let same = [(labels::NETWORK, node.spec.network.as_str()), (labels::KIND, node.key.kind.word())];
+    let same = [(labels::NETWORK, node.spec.network.as_str()), (labels::KIND, node.key.kind.as_str())];
     let same = same.map(|(label, value)| (label.to_owned(), value.to_owned()));
     spec.topology_spread_constraints.get_or_insert_with(|| {
         let over = |topology: &str| TopologySpreadConstraint {
@@ -272,7 +275,7 @@ fn add_axon_port(node: &NodeObject, spec: &mut PodSpec) {
     }
 }
 
-/// The version of the Network's file that a pod was told of last.
+/// The version of the Network's file in the annotation of a pod.
 pub(crate) fn config_version_of(pod: &Pod) -> Option<&str> {
     pod.annotations().get(labels::CONFIG_VERSION).map(String::as_str)
 }

@@ -51,7 +51,7 @@ fn data(node: &NodeObject, axon: Option<SocketAddr>) -> BTreeMap<String, String>
     settings.into_iter().chain(policy).map(|(file, content)| (file.to_owned(), format!("{content:#}"))).collect()
 }
 
-/// The policy in the words of the sidecar's file. What the spec leaves out has the sidecar's defaults.
+/// The policy in the format of the sidecar's file. What the spec leaves out has the sidecar's defaults.
 fn policy_file(policy: &SignerPolicy) -> Value {
     let SignerPolicy { calls, domains, message_bytes_max, message_patterns, other_calls, rates, weights } = policy;
     let call = |call: &SignedCall| match call {

@@ -301,7 +301,7 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
     let probe = |path| probe(path, own_ports.http);
     let mut args = vec![
         "run".to_owned(),
-        format!("--kind={}", node.key.kind.word()),
+        format!("--kind={}", node.key.kind.as_str()),
         format!("--config={CONFIG_DIR}/{}", config_map::FILE),
         format!("--socket={SOCKET_DIR}/sidecar.sock"),
         format!("--listen=[::]:{}", own_ports.http),

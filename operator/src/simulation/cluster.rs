@@ -245,7 +245,7 @@ impl Cluster {
     }
 
     /// What the sidecar at an address says.
-    pub(super) fn ask(&self, ip: IpAddr) -> Option<StatusBody> {
+    pub(super) fn poll(&self, ip: IpAddr) -> Option<StatusBody> {
         let sidecar = self.pods.values().find(|pod| pod.ip == ip)?.sidecar.as_ref()?;
         let (state, reason) =
             if sidecar.has_lease { (SignerState::Held, "Held") } else { (SignerState::Unreachable, "Unreachable") };

@@ -30,7 +30,8 @@ fn check(status: &NodeStatus, type_: &str, expected: (&str, &str)) {
 
 #[test]
 fn a_running_registered_staked_validator_is_ready() {
-    let observed = Observed { pod: Some(ready_pod()), sidecar: Answer::Said(Arc::new(status_body())), ..observed() };
+    let observed =
+        Observed { pod: Some(ready_pod()), sidecar: PollResult::Status(Arc::new(status_body())), ..observed() };
     let status = status_of(&validator(|_| {}), &observed);
     check(&status, c::READY, ("True", "AsExpected"));
     assert_eq!(status.observed_generation, Some(3));
@@ -109,7 +110,8 @@ fn a_validator_is_ready_while_its_weights_count_and_it_has_the_permit_that_the_s
 fn a_validator_that_does_not_sign_is_not_ready() {
     let ready = |state: SignerState, reason: &str, minutes: i64| {
         let signer = SignerStatus { state, held_since: None, epoch: None, reason: reason.into(), detail: None };
-        let sidecar = Answer::Said(Arc::new(sidecar_util::http::StatusBody { signer: Some(signer), ..status_body() }));
+        let sidecar =
+            PollResult::Status(Arc::new(sidecar_util::http::StatusBody { signer: Some(signer), ..status_body() }));
         let observed = Observed { pod: Some(ready_pod()), sidecar, ..observed() };
         let mut node = validator(|_| {});
         node.status = status_of(&node, &observed);
@@ -129,7 +131,7 @@ fn a_validator_that_does_not_sign_is_not_ready() {
 #[test]
 fn failed_snapshot_has_a_condition_while_the_network_has_a_schedule() {
     let written = |snapshots: Option<SnapshotsStatus>, schedule: serde_json::Value| {
-        let sidecar = Answer::Said(Arc::new(sidecar_util::http::StatusBody { snapshots, ..status_body() }));
+        let sidecar = PollResult::Status(Arc::new(sidecar_util::http::StatusBody { snapshots, ..status_body() }));
         let mut observed = Observed { pod: Some(ready_pod()), sidecar, ..observed() };
         let mut network = network();
         network.spec.store.snapshots = serde_json::from_value(schedule).unwrap();
@@ -176,7 +178,7 @@ fn the_chains_last_words_stay_while_it_is_silent() {
     let mut silent = observed();
     silent.chain = crate::chains::ChainState {
         problem: Some(Problem { reason: "EndpointDown", message: "down".into() }),
-        looked_at: true,
+        attempted: true,
         ..crate::chains::ChainState::default()
     };
     let status = status_of(&node, &silent);
@@ -189,12 +191,12 @@ fn an_operator_that_has_just_started_takes_nothing_back() {
     let mut node = validator(|_| {});
     let mut body = status_body();
     body.group = Some(crate::fixtures::group_report("g", GroupRole::Leader, Some(1), 3));
-    let known = Observed { pod: Some(ready_pod()), sidecar: Answer::Said(Arc::new(body)), ..observed() };
+    let known = Observed { pod: Some(ready_pod()), sidecar: PollResult::Status(Arc::new(body)), ..observed() };
     node.status = status_of(&node, &known);
     check(&node.status, c::VOTER, ("True", "AsExpected"));
     let just_started = Observed {
         chain: crate::chains::ChainState::default(),
-        sidecar: Answer::NotAsked,
+        sidecar: PollResult::NotPolled,
         pod: Some(ready_pod()),
         ..observed()
     };
@@ -210,15 +212,15 @@ fn what_keeps_a_sidecar_from_signing_is_told_in_its_words() {
         reason: reason.into(),
         detail: detail.map(Into::into),
     };
-    let told = |signer: Option<SignerStatus>| {
-        let sidecar = Answer::Said(Arc::new(sidecar_util::http::StatusBody { signer, ..status_body() }));
+    let reported = |signer: Option<SignerStatus>| {
+        let sidecar = PollResult::Status(Arc::new(sidecar_util::http::StatusBody { signer, ..status_body() }));
         let status = status_of(&validator(|_| {}), &Observed { sidecar, ..observed() });
         let condition = status.conditions.iter().find(|condition| condition.type_ == c::SIGNING).unwrap().clone();
         (condition.status, condition.reason, condition.message)
     };
     let expect = |status: &str, reason: &str, message: &str| (status.to_owned(), reason.to_owned(), message.to_owned());
     let held = expect("True", "AsExpected", "the sidecar holds the signing lease of the hotkey");
-    assert_eq!(told(Some(signer(SignerState::Held, "Held", None))), held);
+    assert_eq!(reported(Some(signer(SignerState::Held, "Held", None))), held);
     for (state, status) in [
         (SignerState::Starting, "Unknown"),
         (SignerState::Released, "Unknown"),
@@ -228,11 +230,11 @@ fn what_keeps_a_sidecar_from_signing_is_told_in_its_words() {
         (SignerState::ForeignSigner, "False"),
     ] {
         let said = expect(status, "StorageUnavailable", "`/x` cannot be written: make it writable");
-        assert_eq!(told(Some(signer(state, &said.1, Some(&said.2)))), said, "{state:?}");
+        assert_eq!(reported(Some(signer(state, &said.1, Some(&said.2)))), said, "{state:?}");
     }
-    assert_eq!(told(None), expect("Unknown", "Unknown", "the sidecar is starting"));
+    assert_eq!(reported(None), expect("Unknown", "Unknown", "the sidecar is starting"));
     check(&status_of(&validator(|_| {}), &observed()), c::SIGNING, ("Unknown", "Unknown"));
-    let silent = Observed { sidecar: Answer::Silent, ..observed() };
+    let silent = Observed { sidecar: PollResult::Unreachable, ..observed() };
     check(&status_of(&validator(|_| {}), &silent), c::SIGNING, ("Unknown", "SidecarUnreachable"));
 }
 
@@ -285,7 +287,8 @@ fn a_validator_without_a_pod_reports_what_the_api_server_rejected() {
 
 #[test]
 fn a_refused_edit_leaves_a_running_validator_ready() {
-    let observed = Observed { pod: Some(ready_pod()), sidecar: Answer::Said(Arc::new(status_body())), ..observed() };
+    let observed =
+        Observed { pod: Some(ready_pod()), sidecar: PollResult::Status(Arc::new(status_body())), ..observed() };
     let outcome = Outcome { rejected: Some("cannot replace Pod: no such volume".into()), ..Outcome::default() };
     let status = node_status(&validator(|_| {}), &observed, &outcome, Timestamp::UNIX_EPOCH);
     check(&status, c::UP_TO_DATE, ("False", "RejectedByApiServer"));
@@ -315,19 +318,19 @@ fn blocks_alone_are_written_once_a_tempo() {
     assert!(!worth_writing(&old, &old, Some(40)));
     assert!(!worth_writing(&old, &at(120, 1001, false), Some(40)), "stake that stays sufficient can wait");
     assert!(worth_writing(&old, &at(140, 1001, false), Some(40)));
-    assert!(worth_writing(&old, &at(101, 1000, true), Some(40)), "an axon is news at once");
-    assert!(worth_writing(&old, &at(101, 99, false), Some(40)), "stake that no longer suffices is news at once");
+    assert!(worth_writing(&old, &at(101, 1000, true), Some(40)), "an axon is written at once");
+    assert!(worth_writing(&old, &at(101, 99, false), Some(40)), "stake that no longer suffices is written at once");
 }
 
 #[test]
-fn only_news_wakes_a_node() {
+fn only_relevant_chain_changes_trigger_a_node() {
     let mut node = validator(|_| {});
     node.status = status_of(&node, &observed());
     let minimum = network().spec.minimum_stake.0;
     let wakes = |block: u64, stakes: &[(u8, u64)]| {
         let mut metagraph = metagraph(stakes);
         metagraph.block = block;
-        chain_news(&node.status, metagraph.by_hotkey(&hotkey(1)), &metagraph, minimum)
+        chain_changed(&node.status, metagraph.by_hotkey(&hotkey(1)), &metagraph, minimum)
     };
     assert!(!wakes(101, &[(1, 1000)]));
     assert!(wakes(101, &[(1, 99)]), "below the minimum");

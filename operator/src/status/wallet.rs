@@ -11,11 +11,11 @@ use kube::ResourceExt as _;
 use sidecar_util::wallet as reported;
 
 use super::{Verdict, silent};
-use crate::events::Note;
+use crate::events::EventMessage;
 use crate::node::NodeObject;
 use crate::observe::Observed;
 use crate::resources::wallet::{HOOK_DIR, mode_of};
-use crate::sidecars::Answer;
+use crate::sidecars::PollResult;
 
 /// Time that a program has from its start to import its library.
 const HOOK_GRACE: SignedDuration = SignedDuration::from_mins(2);
@@ -94,7 +94,7 @@ pub(super) fn verdicts(
         wallet.last_refusal.as_ref().filter(|refusal| now.duration_since(refusal.reported_at.0) < REFUSAL_RECENT);
     let requests = match recent {
         Some(refusal) => Verdict::no(reason::SIGNATURE_REFUSED, describe(refusal)),
-        None if matches!(observed.sidecar, Answer::Silent) => silent(),
+        None if matches!(observed.sidecar, PollResult::Unreachable) => silent(),
         None => Verdict::yes("no message or call of the program was refused recently"),
     };
     vec![(c::WALLET_HOOK, hook(node, observed, now)), (c::WALLET_REQUESTS, requests)]
@@ -139,10 +139,10 @@ fn describe(refusal: &WalletRefusal) -> String {
 }
 
 /// The Event for a refusal that is new in the status.
-pub(crate) fn note(before: &NodeStatus, after: &NodeStatus) -> Option<Note> {
+pub(crate) fn refusal_event(before: &NodeStatus, after: &NodeStatus) -> Option<EventMessage> {
     let old = before.wallet.as_ref().and_then(|wallet| wallet.last_refusal.as_ref());
     let new = after.wallet.as_ref()?.last_refusal.as_ref().filter(|new| old != Some(new))?;
-    Some(Note::warning(reason::SIGNATURE_REFUSED, describe(new)))
+    Some(EventMessage::warning(reason::SIGNATURE_REFUSED, describe(new)))
 }
 
 /// The requeue delay, if the status can change with time alone.

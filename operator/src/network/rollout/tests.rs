@@ -8,15 +8,15 @@ fn at(second: i64) -> Timestamp {
     Timestamp::from_second(10_000 + second).unwrap()
 }
 
-fn want(why: Why) -> Want {
-    Want { why, revision: "r2".into(), since: at(0) }
+fn request(reason: DisruptionReason) -> DisruptionRequest {
+    DisruptionRequest { reason, revision: "r2".into(), since: at(0) }
 }
 
 /// A validator that is well. Its number is its stake.
-fn validator(number: u64, vote: Vote) -> View {
-    View {
+fn validator(number: u64, vote: Vote) -> NodeView {
+    NodeView {
         key: NodeKey { kind: Kind::Validator, namespace: "default".into(), name: format!("v{number}") },
-        want: None,
+        request: None,
         pod: PodState::Ready,
         since: at(-1000),
         vote,
@@ -27,20 +27,20 @@ fn validator(number: u64, vote: Vote) -> View {
     }
 }
 
-fn miner(number: u64) -> View {
+fn miner(number: u64) -> NodeView {
     let key = NodeKey { kind: Kind::Miner, namespace: "default".into(), name: format!("m{number}") };
-    View { key, ..validator(number, Vote::Outside) }
+    NodeView { key, ..validator(number, Vote::Outside) }
 }
 
 const GROUP: Group = Group { known: true, led: true, voters: 3 };
 
 /// Three voters, of which the heaviest leads.
-fn three() -> Vec<View> {
+fn three() -> Vec<NodeView> {
     vec![validator(1, Vote::Voter), validator(2, Vote::Voter), validator(3, Vote::Leader)]
 }
 
 /// The answer to each node with a wish, in the order of names: `Go`, or the reason to wait.
-fn answers_at(now: Timestamp, group: Group, nodes: &[View]) -> Vec<&'static str> {
+fn answers_at(now: Timestamp, group: Group, nodes: &[NodeView]) -> Vec<&'static str> {
     let word = |decision| match decision {
         Decision::Go => "Go",
         Decision::Wait { reason, .. } => reason,
@@ -48,15 +48,15 @@ fn answers_at(now: Timestamp, group: Group, nodes: &[View]) -> Vec<&'static str>
     decide(&POLICY, group, nodes, now).into_values().map(word).collect()
 }
 
-fn answers(nodes: &[View]) -> Vec<&'static str> {
+fn answers(nodes: &[NodeView]) -> Vec<&'static str> {
     answers_at(at(0), GROUP, nodes)
 }
 
 /// Three voters that all want the same, changed by `change`.
-fn all_want(why: Why, change: impl FnOnce(&mut Vec<View>)) -> Vec<View> {
+fn all_want(reason: DisruptionReason, change: impl FnOnce(&mut Vec<NodeView>)) -> Vec<NodeView> {
     let mut nodes = three();
     for node in &mut nodes {
-        node.want = Some(want(why));
+        node.request = Some(request(reason));
     }
     change(&mut nodes);
     nodes
@@ -64,15 +64,15 @@ fn all_want(why: Why, change: impl FnOnce(&mut Vec<View>)) -> Vec<View> {
 
 #[test]
 fn validators_restart_one_at_a_time_from_the_lightest() {
-    assert_eq!(answers(&all_want(Why::Upgrade, |_| {})), ["Go", "OneAtATime", "OneAtATime"]);
-    assert_eq!(answers(&all_want(Why::Move, |_| {})), ["Go", "OneAtATime", "OneAtATime"]);
+    assert_eq!(answers(&all_want(DisruptionReason::Upgrade, |_| {})), ["Go", "OneAtATime", "OneAtATime"]);
+    assert_eq!(answers(&all_want(DisruptionReason::Move, |_| {})), ["Go", "OneAtATime", "OneAtATime"]);
 }
 
 #[test]
 fn the_next_validator_waits_until_the_last_one_is_back_and_has_caught_up() {
-    let after = |change: fn(&mut View)| {
-        let nodes = all_want(Why::Upgrade, |nodes| {
-            nodes[0].want = None;
+    let after = |change: fn(&mut NodeView)| {
+        let nodes = all_want(DisruptionReason::Upgrade, |nodes| {
+            nodes[0].request = None;
             change(&mut nodes[0]);
         });
         answers(&nodes)[0]
@@ -85,46 +85,47 @@ fn the_next_validator_waits_until_the_last_one_is_back_and_has_caught_up() {
 
 #[test]
 fn a_validator_that_stays_down_delays_the_others_for_five_minutes_only() {
-    let outside = |down_for: i64| {
+    let clients = |down_for: i64| {
         let mut broken = validator(1, Vote::Outside);
         (broken.pod, broken.since, broken.caught_up) = (PodState::Down, at(-down_for), false);
         let mut healthy = validator(2, Vote::Outside);
-        healthy.want = Some(want(Why::Upgrade));
+        healthy.request = Some(request(DisruptionReason::Upgrade));
         answers(&[broken, healthy])[0]
     };
-    assert_eq!(outside(299), "OneAtATime");
-    assert_eq!(outside(300), "Go");
+    assert_eq!(clients(299), "OneAtATime");
+    assert_eq!(clients(300), "Go");
 }
 
 #[test]
 fn the_majority_outlasts_every_upgrade() {
-    let nodes = all_want(Why::Upgrade, |nodes| {
+    let nodes = all_want(DisruptionReason::Upgrade, |nodes| {
         (nodes[0].pod, nodes[0].since, nodes[0].caught_up) = (PodState::Down, at(-100_000), false);
     });
     assert_eq!(answers(&nodes), ["Go", "OneAtATime", "OneAtATime"], "what is down goes first");
-    let without_wish = all_want(Why::Upgrade, |nodes| {
-        (nodes[0].pod, nodes[0].since, nodes[0].caught_up, nodes[0].want) = (PodState::Down, at(-100_000), false, None);
+    let without_wish = all_want(DisruptionReason::Upgrade, |nodes| {
+        (nodes[0].pod, nodes[0].since, nodes[0].caught_up, nodes[0].request) =
+            (PodState::Down, at(-100_000), false, None);
     });
     assert_eq!(answers(&without_wish), ["QuorumAtRisk", "OneAtATime"]);
     let leaderless = Group { led: false, ..GROUP };
     assert_eq!(answers_at(at(0), leaderless, &without_wish)[0], "Go", "without a leader there is nothing to lose");
-    let alone = [View { want: Some(want(Why::Upgrade)), ..validator(1, Vote::Leader) }];
+    let alone = [NodeView { request: Some(request(DisruptionReason::Upgrade)), ..validator(1, Vote::Leader) }];
     assert_eq!(answers_at(at(0), Group { voters: 1, ..GROUP }, &alone), ["Go"]);
 }
 
 #[test]
 fn a_sidecar_that_votes_beside_a_failing_container_keeps_its_vote_while_it_is_needed() {
-    let nodes = all_want(Why::Upgrade, |nodes| {
+    let nodes = all_want(DisruptionReason::Upgrade, |nodes| {
         nodes[0].pod = PodState::Down;
-        (nodes[1].caught_up, nodes[1].want) = (false, None);
+        (nodes[1].caught_up, nodes[1].request) = (false, None);
     });
     assert_eq!(answers(&nodes)[0], "QuorumAtRisk");
 }
 
 #[test]
 fn the_leader_goes_last() {
-    let nodes = all_want(Why::Upgrade, |nodes| {
-        nodes[0].want = None;
+    let nodes = all_want(DisruptionReason::Upgrade, |nodes| {
+        nodes[0].request = None;
         nodes[1].weights_due_in = Some(5);
     });
     assert_eq!(answers(&nodes), ["WeightsDue", "OneAtATime"]);
@@ -132,7 +133,7 @@ fn the_leader_goes_last() {
 
 #[test]
 fn validators_are_left_alone_before_their_weights_are_due() {
-    let due_in = |blocks| answers(&all_want(Why::Upgrade, |nodes| nodes[0].weights_due_in = blocks));
+    let due_in = |blocks| answers(&all_want(DisruptionReason::Upgrade, |nodes| nodes[0].weights_due_in = blocks));
     assert_eq!(due_in(Some(20)), ["WeightsDue", "Go", "OneAtATime"]);
     assert_eq!(due_in(Some(21)), ["Go", "OneAtATime", "OneAtATime"]);
 }
@@ -140,7 +141,7 @@ fn validators_are_left_alone_before_their_weights_are_due() {
 #[test]
 fn what_failed_on_one_node_is_not_tried_on_the_next() {
     let failed = |revision: &str| {
-        all_want(Why::Upgrade, |nodes| {
+        all_want(DisruptionReason::Upgrade, |nodes| {
             let mut miner = miner(1);
             miner.failed = Some(revision.into());
             nodes.push(miner);
@@ -152,20 +153,20 @@ fn what_failed_on_one_node_is_not_tried_on_the_next() {
 
 #[test]
 fn users_wait_for_a_change_of_their_own_node_for_a_minute_at_most() {
-    let at_second = |why: Why, second: i64| {
-        let nodes = all_want(why, |nodes| nodes.iter_mut().for_each(|node| node.weights_due_in = Some(1)));
+    let at_second = |reason: DisruptionReason, second: i64| {
+        let nodes = all_want(reason, |nodes| nodes.iter_mut().for_each(|node| node.weights_due_in = Some(1)));
         answers_at(at(second), GROUP, &nodes)
     };
-    assert_eq!(at_second(Why::Edit, 59), ["WeightsDue"; 3]);
-    assert_eq!(at_second(Why::Edit, 60), ["Go"; 3]);
-    assert_eq!(at_second(Why::Upgrade, 1000), ["WeightsDue", "WeightsDue", "OneAtATime"]);
+    assert_eq!(at_second(DisruptionReason::Edit, 59), ["WeightsDue"; 3]);
+    assert_eq!(at_second(DisruptionReason::Edit, 60), ["Go"; 3]);
+    assert_eq!(at_second(DisruptionReason::Upgrade, 1000), ["WeightsDue", "WeightsDue", "OneAtATime"]);
 }
 
 #[test]
 fn deleted_validators_leave_the_group_first_unless_all_are_deleted() {
-    let two_of_three = |change: fn(&mut Vec<View>)| {
-        all_want(Why::Delete, |nodes| {
-            nodes[0].want = None;
+    let two_of_three = |change: fn(&mut Vec<NodeView>)| {
+        all_want(DisruptionReason::Delete, |nodes| {
+            nodes[0].request = None;
             change(nodes);
         })
     };
@@ -174,14 +175,14 @@ fn deleted_validators_leave_the_group_first_unless_all_are_deleted() {
     assert_eq!(answers(&two_of_three(|nodes| nodes[1].vote = Vote::Outside)), ["Go", "LeavingGroup"]);
     assert_eq!(answers_at(at(60), GROUP, &two_of_three(|_| {})), ["Go", "Go"]);
     assert_eq!(answers_at(at(0), Group { led: false, ..GROUP }, &two_of_three(|_| {})), ["Go", "Go"]);
-    assert_eq!(answers(&all_want(Why::Delete, |_| {})), ["Go"; 3]);
+    assert_eq!(answers(&all_want(DisruptionReason::Delete, |_| {})), ["Go"; 3]);
 }
 
 #[test]
 fn validator_that_gets_another_hotkey_leaves_the_group_first_unless_it_is_alone() {
     let leader = |vote: Vote| {
         let mut nodes = three();
-        (nodes[2].want, nodes[2].vote) = (Some(want(Why::Hotkey)), vote);
+        (nodes[2].request, nodes[2].vote) = (Some(request(DisruptionReason::Hotkey)), vote);
         nodes
     };
     assert_eq!(answers(&leader(Vote::Leader)), ["LeavingGroup"]);
@@ -192,18 +193,18 @@ fn validator_that_gets_another_hotkey_leaves_the_group_first_unless_it_is_alone(
 #[test]
 fn nobody_goes_before_the_operator_knows_the_group() {
     let unknown = Group::default();
-    assert_eq!(answers_at(at(0), unknown, &all_want(Why::Upgrade, |_| {}))[0], "QuorumAtRisk");
+    assert_eq!(answers_at(at(0), unknown, &all_want(DisruptionReason::Upgrade, |_| {}))[0], "QuorumAtRisk");
 }
 
 #[test]
 fn a_tenth_of_the_miners_restarts_at_the_same_time() {
     let going = |miners: u64, down: usize| {
-        let mut nodes: Vec<View> = (0..miners).map(miner).collect();
+        let mut nodes: Vec<NodeView> = (0..miners).map(miner).collect();
         for node in &mut nodes {
-            node.want = Some(want(Why::Upgrade));
+            node.request = Some(request(DisruptionReason::Upgrade));
         }
         for node in nodes.iter_mut().take(down) {
-            (node.pod, node.since, node.want) = (PodState::Down, at(0), None);
+            (node.pod, node.since, node.request) = (PodState::Down, at(0), None);
         }
         answers(&nodes).into_iter().filter(|answer| *answer == "Go").count()
     };
@@ -215,13 +216,13 @@ fn a_tenth_of_the_miners_restarts_at_the_same_time() {
 
 #[test]
 fn an_upgrade_reaches_every_validator_and_the_leader_last() {
-    let mut nodes = all_want(Why::Upgrade, |_| {});
+    let mut nodes = all_want(DisruptionReason::Upgrade, |_| {});
     let mut order = Vec::new();
     for second in 0..200 {
         for (key, decision) in decide(&POLICY, GROUP, &nodes, at(second)) {
             if decision == Decision::Go {
                 let node = nodes.iter_mut().find(|node| node.key == key).unwrap();
-                (node.want, node.pod, node.since, node.caught_up) = (None, PodState::Down, at(second), false);
+                (node.request, node.pod, node.since, node.caught_up) = (None, PodState::Down, at(second), false);
                 order.push(key.name);
             }
         }
@@ -249,21 +250,29 @@ fn one_validator_of_the_whole_network_can_be_evicted() {
     check(&[a.clone(), validator("a", true, true), validator("b", false, false)], &[("a", 2), ("b", 0)]);
 }
 
-fn any_why() -> impl Strategy<Value = Why> {
-    prop::sample::select(vec![Why::Delete, Why::Suspend, Why::Repair, Why::Hotkey, Why::Edit, Why::Move, Why::Upgrade])
+fn any_why() -> impl Strategy<Value = DisruptionReason> {
+    prop::sample::select(vec![
+        DisruptionReason::Delete,
+        DisruptionReason::Suspend,
+        DisruptionReason::Repair,
+        DisruptionReason::Hotkey,
+        DisruptionReason::Edit,
+        DisruptionReason::Move,
+        DisruptionReason::Upgrade,
+    ])
 }
 
 prop_compose! {
     fn any_voter()(
-        why in prop::option::of(any_why()),
+        reason in prop::option::of(any_why()),
         ready in prop::bool::weighted(0.8),
         since in -400_i64..0,
         caught_up in prop::bool::weighted(0.8),
         due in prop::option::of(0_u64..100),
         failed in prop::bool::weighted(0.1),
-    ) -> View {
-        View {
-            want: why.map(want),
+    ) -> NodeView {
+        NodeView {
+            request: reason.map(request),
             pod: if ready { PodState::Ready } else { PodState::Down },
             since: at(since),
             caught_up,
@@ -278,7 +287,7 @@ prop_compose! {
     /// A group of three, five or seven voters in any state.
     fn any_group()(size in prop::sample::select(vec![3_usize, 5, 7]))(
         nodes in prop::collection::vec(any_voter(), size),
-    ) -> Vec<View> {
+    ) -> Vec<NodeView> {
         let mut nodes = nodes;
         for (index, node) in nodes.iter_mut().enumerate() {
             node.key.name = format!("v{index}");
@@ -293,15 +302,15 @@ proptest! {
     fn no_majority_is_lost_before_the_users_patience_ends(nodes in any_group(), second in 0_i64..59) {
         let group = Group { voters: nodes.len(), ..GROUP };
         let decisions = decide(&POLICY, group, &nodes, at(second));
-        let goes = |node: &&View| decisions.get(&node.key) == Some(&Decision::Go);
-        let stays = |node: &&View| node.caught_up && !goes(node);
+        let goes = |node: &&NodeView| decisions.get(&node.key) == Some(&Decision::Go);
+        let stays = |node: &&NodeView| node.caught_up && !goes(node);
         let takes_a_vote = nodes.iter().filter(goes).any(|node| node.caught_up);
-        let farewell = |node: &View| node.want.as_ref().is_some_and(|want| want.why.is_farewell());
-        let leaves = |node: &View| farewell(node) || node.want.as_ref().is_some_and(|want| want.why.leaves_group());
+        let farewell = |node: &NodeView| node.request.as_ref().is_some_and(|request| request.reason.stops_node());
+        let leaves = |node: &NodeView| farewell(node) || node.request.as_ref().is_some_and(|request| request.reason.leaves_group());
         if takes_a_vote && !nodes.iter().all(leaves) {
             prop_assert!(nodes.iter().filter(stays).count() * 2 > nodes.len(), "{decisions:?}");
         }
-        let ready = |node: &&View| node.pod == PodState::Ready && !farewell(node);
+        let ready = |node: &&NodeView| node.pod == PodState::Ready && !farewell(node);
         prop_assert!(nodes.iter().filter(goes).filter(ready).count() <= 1, "{decisions:?}");
     }
 
@@ -311,9 +320,9 @@ proptest! {
             (node.pod, node.since, node.caught_up) = (PodState::Ready, at(-1000), true);
             (node.weights_due_in, node.failed) = (None, None);
         }
-        nodes[first].want = Some(want(wish));
+        nodes[first].request = Some(request(wish));
         // The leader has removed the validators that leave, which needs no interruption.
-        for node in nodes.iter_mut().filter(|node| node.want.as_ref().is_some_and(|want| want.why.leaves_group())) {
+        for node in nodes.iter_mut().filter(|node| node.request.as_ref().is_some_and(|request| request.reason.leaves_group())) {
             node.vote = Vote::Outside;
         }
         let group = Group { voters: nodes.len(), ..GROUP };

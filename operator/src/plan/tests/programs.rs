@@ -229,7 +229,7 @@ fn bad_paths_and_collisions_name_field_and_value() {
     check(json!({ "state": { "path": "/app/data" } }), read_only, "state.path: `/app/data` collides");
 
     let beside = json!({ "volumeMounts": [own("/root"), own("/root/.bittensor/miners")] });
-    assert_eq!(hold(&program(&json!({ "wallet": {} }), &beside), &observed()), None);
+    assert_eq!(blocked_reason(&program(&json!({ "wallet": {} }), &beside), &observed()), None);
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn service_probes_and_status_requests_follow_the_ports_of_the_running_pod() {
 #[test]
 fn a_program_with_a_wallet_can_use_port_9100_but_not_those_of_its_sidecar() {
     let on_port = |port: u16| program(&json!({ "wallet": {} }), &json!({ "ports": [{ "containerPort": port }] }));
-    assert_eq!(hold(&on_port(9100), &observed()), None);
+    assert_eq!(blocked_reason(&on_port(9100), &observed()), None);
     assert!(invalid(&on_port(28471), &observed()).1.ends_with("or change sidecar.httpPort and sidecar.peerPort"));
     assert!(invalid(&with(&json!({ "sidecar": { "httpPort": 9101 } })), &observed()).1.contains("are both `9101`"));
 }
@@ -314,7 +314,7 @@ fn access_to_the_host_needs_the_field_that_the_refusal_names() {
         let container = json!({ "securityContext": security });
         let node = |allow: bool| program(&json!({ "allowHostAccess": allow, "template": { "spec": pod } }), &container);
         assert!(invalid(&node(false), &observed()).1.ends_with("`allowHostAccess: true`"));
-        assert_eq!(hold(&node(true), &observed()), None);
+        assert_eq!(blocked_reason(&node(true), &observed()), None);
     }
 }
 

@@ -46,12 +46,12 @@ impl World {
     fn reconcile(&mut self, seconds: i64) -> usize {
         let body = StatusBody { wallet: serde_json::from_value(self.wallet.clone()).unwrap(), ..status_body() };
         let pod = serde_json::from_value(self.pod.clone()).unwrap();
-        let observed = Observed { pod: Some(pod), sidecar: Answer::Said(Arc::new(body)), ..observed() };
+        let observed = Observed { pod: Some(pod), sidecar: PollResult::Status(Arc::new(body)), ..observed() };
         let status = node_status(&self.node, &observed, &Outcome::default(), at(seconds));
         let mut conditions = status.conditions.clone();
         conditions.retain(|condition| condition.type_.starts_with("Wallet"));
-        let notes = events::of_conditions(&self.node.status.conditions, &conditions);
-        let count = notes.len() + usize::from(note(&self.node.status, &status).is_some());
+        let messages = events::of_conditions(&self.node.status.conditions, &conditions);
+        let count = messages.len() + usize::from(refusal_event(&self.node.status, &status).is_some());
         self.node.status = status;
         count
     }
