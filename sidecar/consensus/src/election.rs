@@ -5,6 +5,7 @@
 
 pub(crate) mod campaign;
 pub(crate) mod explain;
+pub(crate) mod hand_over;
 pub(crate) mod heartbeat;
 pub(crate) mod ranking;
 pub(crate) mod watchdog;

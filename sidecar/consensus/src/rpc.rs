@@ -5,6 +5,7 @@
 pub(crate) mod external;
 pub(crate) mod guard;
 pub(crate) mod network;
+pub(crate) mod progress;
 pub(crate) mod snapshot_receiver;
 pub(crate) mod transport;
 pub(crate) mod wire;

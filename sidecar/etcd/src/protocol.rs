@@ -1,6 +1,8 @@
 //! etcd's protocol, for both servers and clients: messages, errors, paths of calls, and the HTTP/2 listener.
 
+pub(crate) mod calls;
 pub(crate) mod change;
 pub(crate) mod convert;
+pub(crate) mod errors;
 pub(crate) mod listener;
 pub(crate) mod raw;

@@ -11,8 +11,8 @@ use sidecar_store::{Command, keyspace};
 use tokio::time::sleep;
 
 use crate::state::replica::Replica;
+use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
-use crate::types::type_config::Raft;
 
 pub(crate) struct LeaseTask {
     pub(crate) raft: Raft,

@@ -2,6 +2,8 @@
 //!
 //! One envelope is on its way at a time, and contains everything that has arrived while the previous one was. So the signature costs
 //! little under load, and the commands of a caller take effect in their order.
+//!
+//! After a timeout, an empty envelope with the same number closes the gap.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use sidecar_util::{Hotkey, Sign};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::client::requests::RequestError;
+use crate::types::error::RequestError;
 
 /// Maximum number of commands in an envelope, and size after which an envelope gets no more of them.
 pub(crate) const COMMANDS_MAX: usize = 256;

@@ -22,8 +22,9 @@ use tokio_util::task::TaskTracker;
 use crate::election::ranking::{campaign_order, rank};
 use crate::rpc::network::Link;
 use crate::state::replica::Replica;
+use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
-use crate::types::type_config::{Membership, NodeId, PeerNode, Raft, TypeConfig, Vote};
+use crate::types::type_config::{Membership, NodeId, PeerNode, TypeConfig, Vote};
 
 /// Time between two attempts of one campaign.
 const RETRY: Duration = Duration::from_millis(30);

@@ -5,75 +5,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::async_runtime::WatchReceiver;
 use sidecar_store::WeightTable;
 use sidecar_util::Hotkey;
-use sidecar_util::consensus::{ConsensusBody, MemberHealth, RankedMember};
+use sidecar_util::consensus::{MemberHealth, RankedMember};
 use sidecar_util::http::{GroupRole, WeightBody};
-use tokio::time::Instant;
 
 use crate::election::ranking::place;
-use crate::membership::leader::Progress;
-use crate::node::Inner;
-use crate::rpc::wire::{ReplyBody, RequestBody};
+use crate::rpc::progress::Progress;
 use crate::types::timing::Timing;
 use crate::types::type_config::{Membership, NodeId, PeerNode};
 
-impl Inner {
-    /// What this member observes of the others, if it leads.
-    pub(crate) fn progress(&self) -> Vec<(NodeId, Progress)> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let replicated = metrics.replication.iter().flat_map(BTreeMap::keys);
-        replicated.map(|id| (*id, Progress::of(*id, &metrics))).collect()
-    }
-
-    pub(crate) async fn ranking(&self) -> ConsensusBody {
-        let leader = self.leader().and_then(|_| self.followed()).map(|leader| leader.node_id);
-        let progress = match leader {
-            None => Vec::new(),
-            Some(leader) if leader == self.node_id => self.progress(),
-            Some(leader) => {
-                let deadline = Instant::now() + self.timing.lease;
-                let request =
-                    async { self.link().ok()?.call_node(&self.raft, leader, RequestBody::Progress, deadline).await };
-                if let Some(ReplyBody::Progress(progress)) = request.await { progress } else { Vec::new() }
-            }
-        };
-        let live = self.replica.live();
-        let standings = Standings {
-            membership: &self.membership(),
-            weights: live.state.weights(),
-            leader,
-            progress: &progress.into_iter().collect(),
-            voters_wanted: usize::from(self.group.borrow().voters),
-            timing: self.timing,
-        };
-        ConsensusBody {
-            cluster_id: self.raft.config().cluster_name.clone(),
-            term: self.term(),
-            leader: leader.and_then(|leader| standings.hotkey(leader)),
-            successor: standings.successor().and_then(|id| standings.hotkey(id)),
-            block: live.state.weights().map(|table| table.block),
-            members: standings.members(),
-            elections: live.state.elections().iter().rev().copied().collect(),
-        }
-    }
-}
-
 /// Everything that the explanations depend on.
-struct Standings<'a> {
-    membership: &'a Membership,
-    weights: Option<&'a WeightTable>,
-    leader: Option<NodeId>,
+pub(crate) struct Standings<'a> {
+    pub(crate) membership: &'a Membership,
+    pub(crate) weights: Option<&'a WeightTable>,
+    pub(crate) leader: Option<NodeId>,
     /// What the leader observes of the other members. Empty if the leader has not replied.
-    progress: &'a BTreeMap<NodeId, Progress>,
-    voters_wanted: usize,
-    timing: Timing,
+    pub(crate) progress: &'a BTreeMap<NodeId, Progress>,
+    pub(crate) voters_wanted: usize,
+    pub(crate) timing: Timing,
 }
 
 impl Standings<'_> {
-    fn members(&self) -> Vec<RankedMember> {
+    pub(crate) fn members(&self) -> Vec<RankedMember> {
         let member = |(id, node): (NodeId, &PeerNode)| RankedMember {
             weight: self.weight(&node.hotkey),
             role: match self.leader {
@@ -88,7 +42,7 @@ impl Standings<'_> {
     }
 
     /// The voter that campaigns first if the leader fails.
-    fn successor(&self) -> Option<NodeId> {
+    pub(crate) fn successor(&self) -> Option<NodeId> {
         self.campaigners().find(|id| self.health(*id) == MemberHealth::Ready)
     }
 
@@ -110,7 +64,7 @@ impl Standings<'_> {
         ids.filter(move |id| voters.contains(id) && Some(*id) != self.leader)
     }
 
-    fn hotkey(&self, id: NodeId) -> Option<Hotkey> {
+    pub(crate) fn hotkey(&self, id: NodeId) -> Option<Hotkey> {
         self.membership.get_node(&id).map(|node| node.hotkey)
     }
 

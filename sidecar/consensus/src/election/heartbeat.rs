@@ -10,8 +10,9 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use tokio::time::MissedTickBehavior;
 
+use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
-use crate::types::type_config::{Raft, TypeConfig};
+use crate::types::type_config::TypeConfig;
 
 pub(crate) struct Heartbeat {
     pub(crate) raft: Raft,

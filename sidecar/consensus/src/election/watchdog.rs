@@ -8,8 +8,8 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::election::campaign::Sample;
+use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
-use crate::types::type_config::Raft;
 
 /// Pause between two attempts, in leases. If elections were always on, a voter without a quorum would send pre-votes at
 /// every tick.

@@ -23,7 +23,8 @@ use tokio::time::Instant;
 use crate::rpc::network::Link;
 use crate::rpc::wire::Hello;
 use crate::storage::disk::random_id;
-use crate::types::type_config::{PeerNode, Raft};
+use crate::storage::state_machine::Raft;
+use crate::types::type_config::PeerNode;
 
 /// Bootstraps the group, or waits until the leader adds this member.
 pub(crate) struct BootstrapTask {

@@ -1,5 +1,6 @@
 //! Decides the next change of the membership. [`crate::membership::leader`] carries it out.
 //!
+//! - Membership changes before pods disappear: a deleted validator runs until the leader has removed it.
 //! - The number of voters is odd. Two voters cannot commit if one of them is offline, so two are worse than one. A
 //!   group of two members has one voter and one learner until a third member joins.
 //! - A silent voter keeps its vote for ten minutes. Then a learner that has the log replaces it, if all other voters are

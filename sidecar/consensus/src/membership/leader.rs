@@ -9,13 +9,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::join_all;
-use openraft::async_runtime::{Instant as _, WatchReceiver};
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::metrics::RaftMetrics;
 use openraft::raft::ClientWriteResponse;
 use openraft::{ChangeMembers, Precondition, ServerState};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use sidecar_store::weights::{Observation, next};
 use sidecar_store::{Command, Reply, access};
 use sidecar_util::config::{GroupConfig, Member, Tier};
@@ -24,16 +22,17 @@ use sidecar_util::{Hotkey, Tao};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::election::hand_over::hand_over;
 use crate::membership::changes::{MembershipChange, Peer, Phase, View};
 use crate::rpc::guard::Transfers;
 use crate::rpc::network::Link;
+use crate::rpc::progress::Progress;
 use crate::rpc::wire::Hello;
 use crate::state::replica::Replica;
+use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
-use crate::types::type_config::{NodeId, PeerNode, Raft, TypeConfig};
+use crate::types::type_config::{NodeId, PeerNode, TypeConfig};
 
-/// Maximum number of log entries that a new voter may lack. The leader sends them within one round trip.
-pub(crate) const LAG_MAX: u64 = 64;
 /// Maximum number of changes without a pause. A group of seven needs fewer, so more changes mean an endless loop.
 const CHANGES_MAX: usize = 32;
 
@@ -75,36 +74,6 @@ pub(crate) struct Won {
     /// Term of the last one.
     term: u64,
     pub(crate) by_reason: BTreeMap<ElectionReason, u64>,
-}
-
-/// What the leader observes of another member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Progress {
-    /// Time since the last reply, in milliseconds.
-    pub(crate) silence_ms: Option<u64>,
-    /// Number of log entries that the member lacks.
-    pub(crate) missing: Option<u64>,
-}
-
-impl Progress {
-    pub(crate) fn of(id: NodeId, metrics: &RaftMetrics<TypeConfig>) -> Self {
-        let acked = metrics.heartbeat.as_ref().and_then(|all| all.get(&id).copied().flatten());
-        let matched = metrics.replication.as_ref().and_then(|all| all.get(&id).copied().flatten());
-        let last = metrics.last_log_index.unwrap_or(0);
-        Self {
-            silence_ms: acked.map(|acked| u64::try_from(acked.elapsed().as_millis()).unwrap_or(u64::MAX)),
-            missing: matched.map(|matched| last.saturating_sub(matched.index())),
-        }
-    }
-
-    /// Whether the last reply is at most `time` old.
-    pub(crate) fn is_heard_within(&self, time: Duration) -> bool {
-        self.silence_ms.is_some_and(|silence_ms| Duration::from_millis(silence_ms) <= time)
-    }
-
-    pub(crate) fn is_caught_up(&self) -> bool {
-        self.missing.is_some_and(|missing| missing <= LAG_MAX)
-    }
 }
 
 /// The state of each node, and the time since which the node has been in this state.
@@ -397,28 +366,6 @@ impl LeaderTask {
     }
 }
 
-/// Transfers the leadership to another voter. openraft accepts no writes until there is a new leader, so the caller
-/// must choose a voter that is online and has the log. If that voter fails, the other members elect a leader after one
-/// lease.
-pub(crate) async fn hand_over(raft: &Raft, link: &Link, to: NodeId, reason: ElectionReason) {
-    let me = *raft.node_id();
-    *link.hand_over_reason.lock() = reason;
-    let mut server = raft.server_metrics();
-    if raft.trigger().transfer_leader(to).await.is_err() {
-        return;
-    }
-    let new_leader = async {
-        while server.borrow_watched().current_leader.is_none_or(|leader| leader == me) {
-            if server.changed().await.is_err() {
-                return;
-            }
-        }
-    };
-    if tokio::time::timeout(link.timing.lease, new_leader).await.is_err() {
-        tracing::warn!(to, "the hand-over took longer than a lease: the other members will elect a leader");
-    }
-}
-
 /// Selects the stakes of the group's members.
 fn observe(seen: &StakeObservation, group: &GroupConfig) -> Observation {
     let stakes: BTreeMap<Hotkey, Tao> = seen.stakes.iter().copied().collect();
@@ -429,23 +376,4 @@ fn observe(seen: &StakeObservation, group: &GroupConfig) -> Observation {
         tiers: seen.tiers.clone(),
         stakes: group.members.iter().map(stake).collect(),
     }
-}
-
-/// Number of leases that a leader waits for its successor during a shutdown.
-pub(crate) const HAND_OVER_LEASES: u32 = 2;
-
-/// The highest-ranked other voter that is online and has the log.
-pub(crate) fn successor(order: &[NodeId], me: NodeId, raft: &Raft, timing: Timing) -> Option<NodeId> {
-    let metrics = raft.metrics();
-    let metrics = metrics.borrow_watched();
-    let ready = |id: &NodeId| {
-        let progress = Progress::of(*id, &metrics);
-        progress.is_heard_within(heartbeat_age_max(timing)) && progress.is_caught_up()
-    };
-    order.iter().copied().find(|id| *id != me && ready(id))
-}
-
-/// Maximum age of the last heartbeat that the successor acknowledged.
-fn heartbeat_age_max(timing: Timing) -> Duration {
-    timing.heartbeat * 2 + timing.heartbeat / 2
 }

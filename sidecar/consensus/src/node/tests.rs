@@ -5,10 +5,12 @@ use std::time::Instant;
 
 use openraft::{ChangeMembers, EntryPayload};
 use sidecar_util::config::{Member, TimingProfile};
+use sidecar_util::http::GroupRole;
 use tempfile::TempDir;
 
 use super::*;
 use crate::fake::{FakeNetwork, put};
+use crate::rpc::wire::{PeerRefusal, ReplyBody, RequestBody};
 use crate::types::type_config::{AppendRequest, Entry, LogId, Vote, VoteRequest, VoteResponse};
 
 struct Group {

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::RPCOption;
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
@@ -12,15 +13,17 @@ use sidecar_util::Hotkey;
 use sidecar_util::config::{GroupConfig, Member};
 use sidecar_util::consensus::ElectionReason;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::rpc::transport::{PeerTransport, TransportError};
 use crate::rpc::wire::{CHUNK_BYTES, Hello, PeerRequest, ReplyBody, RequestBody, SnapshotChunk};
 use crate::storage::disk::Disk;
-use crate::storage::snapshot::StoredSnapshot;
+use crate::storage::snapshot::{Snapshot, StoredSnapshot};
+use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
 use crate::types::type_config::{
-    AppendRequest, AppendResponse, NodeId, PeerNode, Snapshot, SnapshotResponse, TransferRequest, TransferResponse,
-    TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResponse, NodeId, PeerNode, SnapshotResponse, TransferRequest, TransferResponse, TypeConfig,
+    Vote, VoteRequest, VoteResponse,
 };
 
 /// Number of times that a receiver can request an earlier part of a snapshot. After that, openraft starts the transfer
@@ -98,6 +101,23 @@ impl Link {
             }
             body => Ok(body),
         }
+    }
+
+    /// Calls a node of the current membership.
+    pub(crate) async fn call_node(
+        &self,
+        raft: &Raft,
+        to: NodeId,
+        body: RequestBody,
+        deadline: Instant,
+    ) -> Option<ReplyBody> {
+        let peer = {
+            let server = raft.server_metrics();
+            let server = server.borrow_watched();
+            self.directory.resolve(server.membership_config.membership().get_node(&to)?)
+        };
+        // `call` logs the reason of a failure.
+        self.call(&peer, to, body, deadline.saturating_duration_since(Instant::now())).await.ok()
     }
 
     /// Requests the identity of a member. Returns `None` if another hotkey replies.

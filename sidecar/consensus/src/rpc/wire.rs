@@ -14,9 +14,9 @@ use sidecar_util::Hotkey;
 use sidecar_util::config::TimingProfile;
 use sidecar_util::consensus::ElectionReason;
 
-use crate::client::requests::NotLeading;
-use crate::membership::leader::Progress;
-use crate::state::proposals::Proposal;
+use crate::rpc::progress::Progress;
+use crate::storage::segment::SEGMENT_BYTES;
+use crate::types::proposal::Proposal;
 use crate::types::type_config::{
     AppendRequest, AppendResponse, LeaderId, NodeId, SnapshotMeta, SnapshotResponse, TransferRequest, TransferResponse,
     Vote, VoteRequest, VoteResponse,
@@ -25,6 +25,7 @@ use crate::types::type_config::{
 /// Maximum size of a message, in bytes. Log entries are sent in messages of up to 1
 /// MiB or one entry, snapshots in chunks of 512 KiB.
 pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
+const _: () = assert!(2 * FRAME_BYTES_MAX <= SEGMENT_BYTES, "a message must fit into one log segment");
 /// Size of a snapshot chunk, in bytes. A heartbeat on the same connection waits only milliseconds for such a chunk.
 pub(crate) const CHUNK_BYTES: usize = 512 * 1024;
 /// Maximum size of an accepted snapshot, in bytes. The store refuses new values long before.
@@ -127,6 +128,10 @@ pub(crate) enum ReplyBody {
     /// Empty if the member does not lead.
     Progress(Vec<(NodeId, Progress)>),
 }
+
+/// The member cannot confirm that it leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NotLeading;
 
 /// Identity of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

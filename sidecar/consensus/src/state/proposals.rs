@@ -9,38 +9,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::{fmt, io};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::Rng as _;
-use serde::{Deserialize, Serialize};
 use sidecar_store::{Command, Reply};
 use tokio::sync::oneshot;
 
+use crate::types::proposal::Proposal;
 use crate::types::type_config::LeaderId;
-
-/// A command in the log. It is encoded once, and decoded when it is applied.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Proposal {
-    /// Random number of a proposal for a client, else 0.
-    id: u64,
-    command: Bytes,
-}
-
-impl From<&Command> for Proposal {
-    fn from(command: &Command) -> Self {
-        let command = postcard::to_stdvec(command).expect("postcard supports all commands, and a Vec can grow");
-        // The log counts the length of a command, and the vector can have twice that capacity.
-        Self { id: 0, command: command.into_boxed_slice().into() }
-    }
-}
-
-impl fmt::Display for Proposal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "command of {} bytes", self.command.len())
-    }
-}
 
 /// What became of a proposal.
 #[derive(Debug, PartialEq, Eq)]
@@ -75,7 +51,7 @@ impl Proposals {
         if open.leader.is_none_or(|last| last <= leader) {
             open.callers.insert(id, (leader, caller));
         }
-        (Proposal { id, ..command.into() }, Pending { id, fate, proposals: self.clone() })
+        (Proposal::new(id, command), Pending { id, fate, proposals: self.clone() })
     }
 
     /// Number of proposals since the start.
@@ -119,29 +95,6 @@ impl Proposals {
         for (_, caller) in std::mem::take(&mut open.callers).into_values() {
             let _ = caller.send(Fate::Unknown);
         }
-    }
-}
-
-impl Proposal {
-    pub(crate) fn id(&self) -> u64 {
-        self.id
-    }
-
-    /// The command.
-    ///
-    /// # Errors
-    /// A newer version has proposed it.
-    pub(crate) fn command(&self) -> io::Result<Command> {
-        postcard::from_bytes(&self.command).map_err(|error| {
-            let text =
-                format!("the log contains a command that this version does not know ({error}): update the sidecar");
-            io::Error::new(io::ErrorKind::InvalidData, text)
-        })
-    }
-
-    /// Size of the command, in bytes.
-    pub(crate) fn size(&self) -> usize {
-        self.command.len()
     }
 }
 

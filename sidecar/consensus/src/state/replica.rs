@@ -1,4 +1,9 @@
 //! The replicated state on this member, with everything that follows its changes: watchers, and the deadlines of leases.
+//!
+//! The store is in memory once. Snapshots and large reads take their keys from the history, part by part, while the store changes
+//! ([`Replica::hold`]). One lock protects the keyspace and the watchers, so no event is missing or repeated.
+//!
+//! The replica keeps the last reply of each external client, which sends its envelope to the next member after a failure.
 
 use std::collections::BTreeMap;
 use std::iter;

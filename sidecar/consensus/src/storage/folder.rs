@@ -14,10 +14,10 @@ use sidecar_util::config::GroupConfig;
 use sidecar_util::group::{DiskPlan, disk_plan};
 use sidecar_util::rename_durably;
 
-use crate::node::ConsensusConfig;
 use crate::storage::disk::{Disk, Identity, random_id};
 use crate::storage::log::Log;
 use crate::storage::state_machine::StateMachine;
+use crate::types::config::ConsensusConfig;
 use crate::types::error::ConsensusError;
 use crate::types::type_config::{Membership, PeerNode, SnapshotMeta, StoredMembership};
 

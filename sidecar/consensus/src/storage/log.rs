@@ -1,5 +1,7 @@
 //! The log of a member. [`crate::storage::segment`] has the format of its files.
 //!
+//! An entry counts after `fdatasync` on a majority. Only messages that confirm something wait for the disk.
+//!
 //! New entries are in memory at once, so openraft never waits for the disk before it sends a heartbeat. One thread writes entries
 //! and votes, and calls `fdatasync` once for everything that arrived during the previous call. openraft requires that a vote is on disk
 //! after all earlier entries, and before all later ones.
@@ -19,16 +21,16 @@
 //! `hiqlite-wal` needs an old version of openraft. `raft-engine` is made for thousands of groups, and brings protobuf and its
 //! own metrics. `okaywal` and `commitlog` are not maintained.
 
+mod recovery;
+mod writer;
+
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::{File, OpenOptions};
 use std::io;
-use std::mem::take;
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
@@ -37,8 +39,8 @@ use openraft::type_config::TypeConfigExt as _;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, watch};
 
-use crate::storage::segment::{self, HEAD_BYTES, Kind, Mark, SEGMENT_BYTES, Segment, Span};
-use crate::storage::space::{FULL_PAUSE, free_space, is_full};
+use crate::storage::segment::{SEGMENT_BYTES, Segment, Span};
+use crate::storage::space::free_space;
 use crate::types::error::ConsensusError;
 use crate::types::format;
 use crate::types::type_config::{Entry, LogId, TypeConfig, Vote};
@@ -47,9 +49,6 @@ use crate::types::type_config::{Entry, LogId, TypeConfig, Vote};
 const LOG_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Size of the latest entries that stay in memory. The largest entry fits, and followers that keep up need no others.
 const CACHE_BYTES: usize = 2 * 1024 * 1024;
-/// Size of a record of the kind [`Kind::End`], and maximum size of one of the kind [`Kind::Mark`].
-const END_BYTES: usize = 16;
-const MARK_BYTES_MAX: usize = 128;
 /// Memory of an entry in addition to its command, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
@@ -136,9 +135,9 @@ impl Log {
     /// # Errors
     /// Entries are missing that were on disk.
     pub(crate) fn open(folder: &Path) -> Result<Self, ConsensusError> {
-        let (state, writer) = open(folder)?;
+        let (state, writer) = recovery::open(folder)?;
         let shared = Arc::new(Shared { state: Mutex::new(state), ..Shared::default() });
-        let writer = Writer { shared: shared.clone(), ..writer };
+        let writer = writer::Writer { shared: shared.clone(), ..writer };
         let failed = |source| ConsensusError::Disk { path: folder.to_owned(), source };
         let run = move || writer.run();
         let writer = std::thread::Builder::new().name("raft-log".into()).spawn(run).map_err(failed)?;
@@ -408,297 +407,6 @@ fn size(entry: &Entry) -> usize {
         }
 }
 
-/// The writer thread.
-struct Writer {
-    shared: Arc<Shared>,
-    folder: PathBuf,
-    /// Earlier files that still have entries.
-    old: VecDeque<Arc<Segment>>,
-    segment: Arc<Segment>,
-    /// Offset of the next record.
-    end: usize,
-    synced: Synced,
-    /// The next file, which another thread creates while this one has space.
-    next: Option<JoinHandle<io::Result<Segment>>>,
-}
-
-impl Writer {
-    fn run(mut self) {
-        while let Some((work, mark, entries)) = self.next_work() {
-            let written = self.write(&work, mark, &entries);
-            if let Err(error) = &written {
-                tracing::error!(%error, "writing to disk failed: this member stops");
-                self.shared.state.lock().error.get_or_insert(error.to_string());
-            }
-            for callback in work.callbacks {
-                // `io::Error` cannot be cloned.
-                callback.io_completed(written.as_ref().copied().map_err(|e| io::Error::new(e.kind(), e.to_string())));
-            }
-            // Nobody waits for this.
-            self.shared.check_space(&self.folder);
-        }
-        if let Some(next) = self.next.take() {
-            // The next start must not create the same file at the same time.
-            let _ = next.join();
-        }
-        // A power failure would otherwise lose the last mark, and the end of what is on disk.
-        if let Err(error) = self.sync().and_then(|()| self.synced.0.sync_data()) {
-            tracing::warn!(%error, "closing the log failed");
-        }
-    }
-
-    /// Waits for work. Returns the state of the log before the new entries, and the new entries. `None` if the log is closed.
-    fn next_work(&self) -> Option<(Work, Mark, Vec<Entry>)> {
-        let mut state = self.shared.state.lock();
-        while !state.work.is_urgent() {
-            if state.is_closed {
-                if state.work.marks {
-                    break;
-                }
-                return None;
-            }
-            self.shared.wake.wait(&mut state);
-        }
-        let mut work = take(&mut state.work);
-        let first = state.entries.first_key_value().and_then(|(_, slot)| slot.place.as_ref());
-        work.first_file = first.map(|place| place.segment.number);
-        let State { unwritten: next, committed, purged, vote, .. } = *state;
-        let mark = Mark { next, committed, purged, vote };
-        let entries = state.entries.range(mark.next..).filter_map(|(_, slot)| slot.entry.clone()).collect();
-        state.unwritten = state.next();
-        Some((work, mark, entries))
-    }
-
-    fn write(&mut self, work: &Work, mark: Mark, entries: &[Entry]) -> io::Result<()> {
-        self.shared.state.lock().check()?;
-        let first_file = work.first_file.unwrap_or(self.segment.number);
-        let mut batch = Batch { start: self.end, bytes: Vec::new() };
-        if batch.end() + MARK_BYTES_MAX + END_BYTES > SEGMENT_BYTES {
-            self.start_next(&mut batch, mark)?;
-        } else {
-            self.segment.encode(&mut batch.bytes, batch.start, Kind::Mark, &mark);
-        }
-        let mut places = Vec::with_capacity(entries.len());
-        for entry in entries {
-            let before = batch.bytes.len();
-            let mut span = self.segment.encode(&mut batch.bytes, batch.start, Kind::Entry, entry);
-            if batch.end() + END_BYTES > SEGMENT_BYTES {
-                batch.bytes.truncate(before);
-                self.start_next(&mut batch, Mark { next: entry.index(), ..mark })?;
-                span = self.segment.encode(&mut batch.bytes, batch.start, Kind::Entry, entry);
-            }
-            places.push((entry.log_id(), Place { segment: self.segment.clone(), span }));
-        }
-        self.flush(&mut batch)?;
-        if work.callbacks.is_empty() && !work.purges {
-            return Ok(());
-        }
-        self.sync()?;
-        {
-            let mut state = self.shared.state.lock();
-            for (log_id, place) in places {
-                state.written(log_id, place);
-            }
-        }
-        if work.purges {
-            self.delete_before(first_file)?;
-        }
-        if self.next.is_none() && self.end > SEGMENT_BYTES / 2 {
-            let (folder, number) = (self.folder.clone(), self.segment.number + 1);
-            let create = move || Segment::create(&folder, number);
-            self.next = std::thread::Builder::new().name("raft-log-next".into()).spawn(create).ok();
-        }
-        Ok(())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        #[cfg(test)]
-        while self.shared.hangs.load(Ordering::Relaxed) {
-            std::thread::sleep(std::time::Duration::from_millis(1));
-        }
-        let start = Instant::now();
-        self.segment.sync()?;
-        let time_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
-        self.shared.flushes.fetch_add(1, Ordering::Relaxed);
-        self.shared.flush_us.fetch_add(time_us, Ordering::Relaxed);
-        self.synced.write(self.segment.number, self.end)
-    }
-
-    fn flush(&mut self, batch: &mut Batch) -> io::Result<()> {
-        self.segment.write(&batch.bytes, batch.start)?;
-        self.end = batch.end();
-        Ok(())
-    }
-
-    /// Writes the batch, and continues it in the next file.
-    fn start_next(&mut self, batch: &mut Batch, mark: Mark) -> io::Result<()> {
-        let prepared = self.next.take().and_then(|next| next.join().ok()?.ok());
-        let next = prepared.map_or_else(|| self.create_next(), Ok)?;
-        self.segment.encode(&mut batch.bytes, batch.start, Kind::End, &());
-        self.flush(batch)?;
-        self.segment.sync()?;
-        self.old.push_back(std::mem::replace(&mut self.segment, Arc::new(next)));
-        self.end = HEAD_BYTES;
-        *batch = Batch { start: self.end, bytes: Vec::new() };
-        self.segment.encode(&mut batch.bytes, batch.start, Kind::Mark, &mark);
-        Ok(())
-    }
-
-    /// Creates the next file. Waits while the volume is full: this member then confirms no entries, and can still be read.
-    fn create_next(&self) -> io::Result<Segment> {
-        loop {
-            match Segment::create(&self.folder, self.segment.number + 1) {
-                Err(error) if is_full(&error) && !self.shared.state.lock().is_closed => {
-                    tracing::warn!(folder = %self.folder.display(), "the volume is full: the log waits for space");
-                    std::thread::sleep(FULL_PAUSE);
-                }
-                created => return created,
-            }
-        }
-    }
-
-    /// Deletes the files before this one.
-    fn delete_before(&mut self, number: u64) -> io::Result<()> {
-        while let Some(segment) = self.old.pop_front_if(|segment| segment.number < number) {
-            std::fs::remove_file(&segment.path)?;
-        }
-        Ok(())
-    }
-}
-
-/// The file with the end of what is on disk: the number of a segment, an offset, and a CRC-32 of both.
-///
-/// The kernel writes it to disk later. If the machine crashes before, damage of the last records can look like the crash.
-struct Synced(File);
-
-impl Synced {
-    /// Opens the file, and returns its content. Without a valid one, everything that can be read counts.
-    fn open(folder: &Path) -> io::Result<(Self, (u64, usize))> {
-        let file =
-            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(folder.join("synced"))?;
-        let mut bytes = [0; 20];
-        let read = file.read_exact_at(&mut bytes, 0);
-        let [number, offset] =
-            [0, 8].map(|start| bytes[start..start + 8].iter().fold(0, |n, b| (n << 8) | u64::from(*b)));
-        let is_valid = read.is_ok() && bytes[16..] == crc32fast::hash(&bytes[..16]).to_be_bytes();
-        let end = (number, usize::try_from(offset).unwrap_or(usize::MAX));
-        Ok((Self(file), if is_valid { end } else { (0, 0) }))
-    }
-
-    fn write(&self, number: u64, offset: usize) -> io::Result<()> {
-        let offset = u64::try_from(offset).map_err(io::Error::other)?;
-        let mut bytes = [number.to_be_bytes(), offset.to_be_bytes()].concat();
-        bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
-        self.0.write_all_at(&bytes, 0)
-    }
-}
-
-/// Records that are written together.
-struct Batch {
-    /// Offset of the first one.
-    start: usize,
-    bytes: Vec<u8>,
-}
-
-impl Batch {
-    fn end(&self) -> usize {
-        self.start + self.bytes.len()
-    }
-}
-
-/// Reads all files. Returns the state of the log, and the writer for its end.
-fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
-    let failed = |source| ConsensusError::Disk { path: folder.to_owned(), source };
-    std::fs::create_dir_all(folder).map_err(failed)?;
-    let mut paths = VecDeque::from(paths(folder).map_err(failed)?);
-    if paths.is_empty() {
-        paths.push_back(Segment::create(folder, 1).map_err(failed)?.path);
-    }
-    let (file, synced) = Synced::open(folder).map_err(failed)?;
-    let (mut state, mut old) = (State::default(), VecDeque::<Arc<Segment>>::new());
-    loop {
-        let expected = old.back().map(|segment| segment.number + 1);
-        let Some(path) = paths.pop_front() else {
-            let missing = segment::path(folder, expected.unwrap_or_default());
-            return Err(ConsensusError::Damaged { file: missing, offset: 0 });
-        };
-        let (segment, bytes) = Segment::open(path)?;
-        let segment = Arc::new(segment);
-        let damaged = |offset| ConsensusError::Damaged { file: segment.path.clone(), offset };
-        if expected.is_some_and(|expected| expected != segment.number) {
-            return Err(damaged(0));
-        }
-        let (end, is_full) = state.replay(&segment, &bytes).map_err(failed)?;
-        if is_full {
-            old.push_back(segment);
-            continue;
-        }
-        // Only a file that is full has a successor with records.
-        if (segment.number, end) < synced {
-            return Err(damaged(end));
-        }
-        for unused in paths {
-            std::fs::remove_file(unused).map_err(failed)?;
-        }
-        let first = state.purged.map_or(0, |purged| purged.index + 1);
-        if !state.entries.keys().copied().eq((first..).take(state.entries.len())) {
-            return Err(damaged(0));
-        }
-        if bytes[end..].iter().any(|byte| *byte != 0) {
-            tracing::warn!(file = %segment.path.display(), end, "removing records that a crash has left incomplete");
-            segment.write(&vec![0; bytes.len() - end], end).and_then(|()| segment.sync()).map_err(failed)?;
-        }
-        state.unwritten = state.next();
-        state.appended_bytes = state.entries.values().map(|slot| slot.bytes).sum();
-        // The crash may have removed this entry.
-        state.committed = state.committed.filter(|committed| state.log_id(committed.index) == Some(*committed));
-        file.write(segment.number, end).and_then(|()| file.0.sync_data()).map_err(failed)?;
-        let (folder, shared) = (folder.to_owned(), Arc::default());
-        return Ok((state, Writer { shared, folder, old, segment, end, synced: file, next: None }));
-    }
-}
-
-impl State {
-    /// Adds the records of a file. Returns their end, and whether the log continues in the next file.
-    fn replay(&mut self, segment: &Arc<Segment>, bytes: &[u8]) -> io::Result<(usize, bool)> {
-        let mut offset = HEAD_BYTES;
-        while let Some(record) = segment.record(bytes, offset) {
-            match record.kind {
-                Kind::Mark => {
-                    let (mark, _): (Mark, _) = format::take(record.content)?;
-                    self.truncate(mark.next);
-                    if let Some(purged) = mark.purged {
-                        self.purge(purged);
-                    }
-                    (self.committed, self.vote) = (mark.committed, mark.vote);
-                }
-                Kind::Entry => {
-                    // The id is at the start of the entry.
-                    let (log_id, _): (LogId, _) = format::take(record.content)?;
-                    let place = Some(Place { segment: segment.clone(), span: record.span });
-                    self.put(Slot { log_id, bytes: record.span.length, entry: None, place });
-                }
-                Kind::End => return Ok((record.next, true)),
-            }
-            offset = record.next;
-        }
-        Ok((offset, false))
-    }
-}
-
-/// The files of the log, in their order.
-fn paths(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "log") {
-            paths.push(path);
-        }
-    }
-    paths.sort();
-    Ok(paths)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::LazyLock;
@@ -708,6 +416,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
+    use crate::storage::segment::HEAD_BYTES;
     use crate::storage::segment::PREFIX_BYTES;
 
     fn log_id(term: u64, index: u64) -> LogId {
@@ -732,11 +441,11 @@ mod tests {
 
     /// End of the records that were on disk in the first file.
     fn end(dir: &TempDir) -> usize {
-        Synced::open(dir.path()).unwrap().1.1
+        writer::Synced::open(dir.path()).unwrap().1.1
     }
 
     fn files(dir: &TempDir) -> Vec<PathBuf> {
-        paths(dir.path()).unwrap()
+        recovery::paths(dir.path()).unwrap()
     }
 
     #[test]

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
-use crate::rpc::network::Link;
-use crate::types::type_config::Raft;
+use crate::storage::disk::Disk;
+use crate::storage::state_machine::Raft;
+use crate::types::timing::Timing;
 
 pub(crate) struct PurgeTask {
     pub(crate) raft: Raft,
-    pub(crate) link: Arc<Link>,
+    pub(crate) disk: Arc<Disk>,
+    pub(crate) timing: Timing,
 }
 
 impl PurgeTask {
@@ -20,7 +22,7 @@ impl PurgeTask {
     pub(crate) async fn run(self) {
         let mut data = self.raft.data_metrics();
         loop {
-            self.link.disk.log.until_long().await;
+            self.disk.log.until_long().await;
             let Some(applied) = data.borrow_watched().last_applied else { continue };
             // openraft ignores the request while it builds another snapshot.
             loop {
@@ -28,7 +30,7 @@ impl PurgeTask {
                     return;
                 }
                 let built = data.wait_until(|data| data.snapshot >= Some(applied));
-                if timeout(self.link.timing.lease * 5, built).await.is_ok() {
+                if timeout(self.timing.lease * 5, built).await.is_ok() {
                     break;
                 }
             }

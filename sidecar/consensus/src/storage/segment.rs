@@ -15,14 +15,12 @@ use std::path::{Path, PathBuf};
 
 use sidecar_util::rename_durably;
 
-use crate::rpc::wire::FRAME_BYTES_MAX;
 use crate::types::error::ConsensusError;
 use crate::types::format::{self, Format};
 use crate::types::type_config::{LogId, Vote};
 
 /// Size of a file, in bytes. The largest record fits: it comes from a message.
 pub(crate) const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
-const _: () = assert!(2 * FRAME_BYTES_MAX <= SEGMENT_BYTES, "a record needs more than one file");
 
 const MAGIC: &[u8; 4] = b"MYCL";
 const FORMAT: u16 = 1;

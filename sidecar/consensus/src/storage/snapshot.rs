@@ -9,12 +9,13 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
 use sidecar_store::ReplicatedState;
 use tempfile::{NamedTempFile, TempPath};
 
 use crate::types::format;
-use crate::types::type_config::{LogId, SnapshotMeta};
+use crate::types::type_config::{LogId, SnapshotMeta, TypeConfig};
 
 const MAGIC: &[u8; 4] = b"MYCR";
 /// Version of the file format. The encoded state in the file has its own version.
@@ -23,6 +24,9 @@ const FORMAT: u8 = 1;
 const HEAD_BYTES: usize = 13;
 /// Start of the names of new files.
 const NEW: &str = "snapshot-";
+
+/// A snapshot with its metadata, as openraft passes it.
+pub(crate) type Snapshot = SnapshotOf<TypeConfig, StoredSnapshot>;
 
 /// A complete snapshot. It can be read until this value is dropped, also after a newer one has replaced it.
 #[derive(Debug)]

@@ -15,9 +15,12 @@ use sidecar_store::ReplicatedState;
 use crate::state::proposals::Proposals;
 use crate::state::replica::{Replica, StateFile};
 use crate::storage::log::Log;
-use crate::storage::snapshot::{NewSnapshot, SnapshotFile, StoredSnapshot};
+use crate::storage::snapshot::{NewSnapshot, Snapshot, SnapshotFile, StoredSnapshot};
 use crate::storage::space::{FULL_PAUSE, is_full};
-use crate::types::type_config::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::type_config::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
+
+/// The handle to openraft.
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// The state machine of openraft.
 pub(crate) struct StateMachine {

@@ -49,3 +49,21 @@ pub enum ConsensusError {
     #[error("this member has stopped ({cause}): restart the sidecar")]
     Stopped { cause: String },
 }
+
+/// The reason why a request has no result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum RequestError {
+    #[error("the group has no leader: nothing has changed")]
+    NoLeader,
+    #[error("no result in time: a command may still take effect")]
+    TimedOut,
+    #[error("this member has stopped: a command may still take effect")]
+    Stopped,
+    #[error("the hotkey cannot sign for the store: check the signer, and stop other processes with this hotkey")]
+    NotSigned,
+    #[error("the group refuses the command of this caller")]
+    Denied,
+    #[error("the caller sends too many requests")]
+    TooManyRequests,
+}

@@ -14,7 +14,7 @@ use openraft::raft::TransferLeaderError;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::state::proposals::Proposal;
+use crate::types::proposal::Proposal;
 use crate::types::type_config::{
     AppendRequest, AppendResponse, Entry, LeaderId, LogId, Membership, NodeId, PeerNode, SnapshotMeta,
     SnapshotResponse, StoredMembership, TransferRequest, TransferResponse, Vote, VoteRequest, VoteResponse,

@@ -1,16 +1,12 @@
 //! Type parameters for openraft.
 
 use openraft::RaftTypeConfig;
-use openraft::type_config::alias::{
-    CommittedLeaderIdOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
-};
+use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use serde::{Deserialize, Serialize};
 use sidecar_store::Reply;
 use sidecar_util::Hotkey;
 
-use crate::state::proposals::Proposal;
-use crate::storage::snapshot::StoredSnapshot;
-use crate::storage::state_machine::StateMachine;
+use crate::types::proposal::Proposal;
 
 openraft::declare_raft_types!(
     /// Node ids are random and never reused. A hotkey gets a new node id if its disk is wiped (see [`crate::storage::disk`]).
@@ -38,7 +34,6 @@ impl Default for PeerNode {
 }
 
 pub(crate) type NodeId = <TypeConfig as RaftTypeConfig>::NodeId;
-pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub(crate) type Entry = <TypeConfig as RaftTypeConfig>::Entry;
 /// The term of a leader and its node. Later leaders have higher ids.
 pub(crate) type LeaderId = CommittedLeaderIdOf<TypeConfig>;
@@ -47,7 +42,6 @@ pub(crate) type Vote = VoteOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<NodeId, PeerNode>;
 pub(crate) type StoredMembership = StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
-pub(crate) type Snapshot = SnapshotOf<TypeConfig, StoredSnapshot>;
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 pub(crate) type AppendResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
 pub(crate) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;

@@ -34,13 +34,12 @@ use tonic::body::Body;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming, client, server};
 
+use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, SUBMIT, WATCH, needs_leader};
 use crate::protocol::change::{Change, check_size};
-use crate::protocol::convert::rejection;
+use crate::protocol::convert::{cluster_id, rejection};
+use crate::protocol::errors::failure;
 use crate::protocol::listener::listen;
 use crate::protocol::raw::RawCodec;
-use crate::server::router::{KEEP_ALIVE, MESSAGE_BYTES_MAX, WATCH, needs_leader};
-use crate::services::external::SUBMIT;
-use crate::store::member::{cluster_id, failure};
 
 /// Time for a request with all members together. They may have to elect a leader first.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

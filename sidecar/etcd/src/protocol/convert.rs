@@ -1,5 +1,6 @@
 //! Translates between etcd's messages and the types of the keyspace.
 
+use sha2::{Digest as _, Sha256};
 use sidecar_etcd_api::etcdserverpb::{
     self as pb, compare, compare::TargetUnion, range_request, request_op::Request, response_op::Response,
 };
@@ -156,4 +157,10 @@ fn response(output: OperationOutput) -> Response {
             responses: responses(output),
         }),
     }
+}
+
+/// Id of a group in etcd's messages.
+pub(crate) fn cluster_id(group: &str) -> u64 {
+    let hash = Sha256::digest(group);
+    hash.iter().take(8).fold(0, |id, byte| (id << 8) | u64::from(*byte)).max(1)
 }

@@ -1,7 +1,7 @@
 //! Connections whose clients have a [`Token`] and no certificate. They can read and watch.
 //!
 //! Clients of etcd send the hotkey as the user, and the token as the password. The first valid token decides whose connection it is.
-//! From then on, the connection has the services and limits of this hotkey (`outside`).
+//! From then on, the connection has the services and limits of this hotkey (`services::external`).
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -24,9 +24,10 @@ use tonic::body::Body;
 use tonic::{Request, Response, Status};
 use tower::Service;
 
-use crate::server::router::{Services, WATCH};
-use crate::services::auth::{invalid_token, no_token, with_data, wrong_password};
-use crate::store::member::{Member, not_signed};
+use crate::protocol::calls::WATCH;
+use crate::protocol::errors::{invalid_token, no_token, not_signed, with_data, wrong_password};
+use crate::server::router::Services;
+use crate::store::member::Member;
 
 /// Number of calls after which a connection without a valid token is closed. Each open call needs memory.
 const ATTEMPTS_MAX: u32 = 16;

@@ -15,32 +15,29 @@ use sidecar_etcd_api::etcdserverpb::kv_server::KvServer;
 use sidecar_etcd_api::etcdserverpb::lease_server::LeaseServer;
 use sidecar_etcd_api::etcdserverpb::maintenance_server::MaintenanceServer;
 use sidecar_etcd_api::etcdserverpb::watch_server::WatchServer;
+use sidecar_util::Hotkey;
 use sidecar_util::access::StoreRole;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::metadata::MetadataMap;
 use tonic::server::Grpc;
 use tower::Service;
 
 use crate::limits::local_memory::Place;
+use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, ROLE, SUBMIT, WATCH};
 use crate::protocol::listener::listen;
 use crate::protocol::raw::RawCodec;
-use crate::services::external::{Outsider, SUBMIT};
+use crate::services::api::Api;
+use crate::services::external::Outsider;
 use crate::services::parts::LargeMessage;
 use crate::store::member::Member;
-
-/// Maximum size of a message. A valid request has at most 1.5 MiB, and the store rejects larger ones with etcd's error.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Maximum size of a message about watches or leases. Clients can have many streams of them.
 const STREAM_MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
 /// Time after which a request appears in the log.
 const SLOW: Duration = Duration::from_secs(1);
-
-/// Metadata of a denied request: the role of the caller.
-pub(crate) const ROLE: &str = "role";
 
 /// Serves the store to the clients of a listener until [`Member::stop`], and finishes open calls.
 pub async fn serve<S>(incoming: impl Stream<Item = io::Result<S>>, member: Arc<Member>)
@@ -53,21 +50,8 @@ where
     }
 }
 
-/// Paths of the calls with a stream of requests.
-pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
-pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-
-/// Whether a client wants an error while there is no leader.
-pub(crate) fn needs_leader(metadata: &MetadataMap) -> bool {
-    metadata.get("hasleader").is_some_and(|value| value == "true")
-}
-
 /// The response to calls of etcd that the store does not have.
 const UNKNOWN: &str = "the store does not offer this call: docs/store.md has the list of calls";
-
-/// Implements the services. Connections from outside the group have a client of their own.
-#[derive(Debug, Clone)]
-pub(crate) struct Api(pub(crate) Arc<Member>, pub(crate) Option<Arc<Outsider>>);
 
 /// All services. The path of a call starts with the name of its service.
 #[derive(Debug, Clone)]
@@ -82,7 +66,12 @@ pub struct Services {
 }
 
 impl Services {
-    pub(crate) fn new(api: Api) -> Self {
+    /// The services for one connection of a hotkey outside the group. The caller closes the connection when `close` is cancelled.
+    pub fn for_hotkey(member: Arc<Member>, hotkey: Hotkey, close: CancellationToken) -> Self {
+        Self::new(Api(member, Some(Arc::new(Outsider::new(hotkey, close)))))
+    }
+
+    fn new(api: Api) -> Self {
         Self {
             api: api.clone(),
             kv: KvServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),

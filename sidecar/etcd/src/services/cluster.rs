@@ -15,7 +15,7 @@ use sidecar_store::keyspace::{Hash, KeyRange, Keyspace, KeyspaceError, Restore};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::protocol::convert::rejection;
-use crate::server::router::Api;
+use crate::services::api::Api;
 use crate::store::member::{Member, Position};
 
 /// The version of etcd whose behaviour the store has. kube-apiserver uses some calls only from certain versions on.

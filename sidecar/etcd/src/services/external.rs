@@ -1,7 +1,8 @@
 //! Clients outside the group: miners, and validators of other owners. Each connection belongs to a hotkey, which its certificate
 //! or its token proves. They use the API of etcd, and send their changes with a call of its own, because only they can sign these.
 //!
-//! Everybody can connect, so each caller has limits for requests, watches, and the size of responses.
+//! Everybody can connect, so each caller has limits for requests, watches, and the size of responses. All of them share a fixed amount
+//! of memory (`limits::remote_memory`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +18,8 @@ use tonic::{Request, Response, Status};
 
 use crate::limits::local_memory::{self, Place};
 use crate::limits::remote_memory::Counted;
-use crate::server::router::{Api, Services};
-use crate::services::auth::Caller;
-use crate::store::member::Member;
-
-/// Path of the call that executes an [`OutsideRequest`].
-pub(crate) const SUBMIT: &str = "/mycelium.store.v1.Store/Submit";
+use crate::services::api::Api;
+use crate::store::clients::Caller;
 
 /// Maximum number of watches of a connection.
 const WATCHES_MAX: usize = 100;
@@ -41,12 +38,9 @@ pub(crate) struct Outsider {
     close: CancellationToken,
 }
 
-impl Services {
-    /// The services for one connection of a hotkey outside the group. The caller closes the connection when `close` is cancelled.
-    pub fn for_hotkey(member: Arc<Member>, hotkey: Hotkey, close: CancellationToken) -> Self {
-        let watches = Arc::new(Semaphore::new(WATCHES_MAX));
-        let outsider = Outsider { hotkey, name: hotkey.to_string().into(), watches, close };
-        Self::new(Api(member, Some(Arc::new(outsider))))
+impl Outsider {
+    pub(crate) fn new(hotkey: Hotkey, close: CancellationToken) -> Self {
+        Self { hotkey, name: hotkey.to_string().into(), watches: Arc::new(Semaphore::new(WATCHES_MAX)), close }
     }
 }
 

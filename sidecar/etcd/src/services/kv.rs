@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use crate::limits::local_memory::{self, Place};
 use crate::protocol::change::{Change, check_size};
 use crate::protocol::convert::{self, rejection};
-use crate::server::router::Api;
+use crate::services::api::Api;
 use crate::services::parts::{PART_BYTES, RangeParts};
 
 #[tonic::async_trait]

@@ -12,8 +12,8 @@ use sidecar_store::access::Use;
 use sidecar_store::keyspace::{Keyspace, LeaseInfo};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::server::router::Api;
-use crate::services::auth::Caller;
+use crate::services::api::Api;
+use crate::store::clients::Caller;
 
 #[tonic::async_trait]
 impl Lease for Api {

@@ -6,8 +6,8 @@
 use sidecar_store::access::Use;
 use tonic::Status;
 
-use crate::server::router::Api;
-use crate::services::auth::Caller;
+use crate::services::api::Api;
+use crate::store::clients::Caller;
 
 /// Number of keys from which on a request is a scan. For a caller outside the group, these keys count as another request.
 const SCAN_KEYS: usize = 1000;

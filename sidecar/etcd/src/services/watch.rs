@@ -22,9 +22,10 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use crate::protocol::calls::needs_leader;
 use crate::protocol::convert::key_value;
-use crate::server::router::Api;
-use crate::services::auth::Caller;
+use crate::services::api::Api;
+use crate::store::clients::Caller;
 use crate::store::member::Member;
 
 /// Responses that wait for a slow client. Everything else waits in the history.
@@ -51,7 +52,7 @@ impl Watch for Api {
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
         let (responses, receiver) = mpsc::channel(if self.1.is_some() { 1 } else { RESPONSES_MAX });
-        let needs_leader = crate::server::router::needs_leader(request.metadata());
+        let needs_leader = needs_leader(request.metadata());
         let stream = WatchStream {
             api: self.clone(),
             member: self.0.clone(),

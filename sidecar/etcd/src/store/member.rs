@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rand::Rng as _;
-use sha2::{Digest as _, Sha256};
 use sidecar_consensus::{Consensus, Hold, OutsideReply, OutsideRequest, Replica, RequestError, StateFile, Watchers};
 use sidecar_etcd_api::etcdserverpb::{self as pb, ResponseHeader};
 use sidecar_store::access::AccessTable;
@@ -20,8 +19,9 @@ use tonic::Status;
 use crate::limits::local_memory::Room;
 use crate::limits::rates::Rates;
 use crate::limits::remote_memory::Memory;
-use crate::protocol::convert::rejection;
-use crate::services::auth::{Caller, Clients};
+use crate::protocol::convert::{cluster_id, rejection};
+use crate::protocol::errors::{failure, not_signed};
+use crate::store::clients::{Caller, Clients};
 
 /// Time that a request waits for the first block of the chain, from which the roles follow.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -321,29 +321,4 @@ impl Member {
         }
         std::future::pending::<()>().await;
     }
-}
-
-/// The responses of etcd. Clients send a request again if nothing can have changed.
-pub(crate) fn failure(error: RequestError) -> Status {
-    match error {
-        RequestError::NoLeader => Status::unavailable("etcdserver: no leader"),
-        RequestError::TimedOut => Status::unavailable("etcdserver: request timed out"),
-        RequestError::Stopped => Status::unavailable("etcdserver: server stopped"),
-        RequestError::NotSigned => {
-            Status::unavailable("the hotkey cannot sign for the store: the log of the sidecar has the reason")
-        }
-        RequestError::Denied => Status::permission_denied("etcdserver: permission denied"),
-        RequestError::TooManyRequests => Status::resource_exhausted("etcdserver: too many requests"),
-    }
-}
-
-/// The response to a change from outside the group that has no envelope.
-pub(crate) fn not_signed() -> Status {
-    Status::failed_precondition("the change is not signed: connect with `mycelium-sidecar store connect`")
-}
-
-/// Id of a group in etcd's messages.
-pub(crate) fn cluster_id(group: &str) -> u64 {
-    let hash = Sha256::digest(group);
-    hash.iter().take(8).fold(0, |id, byte| (id << 8) | u64::from(*byte)).max(1)
 }

@@ -23,10 +23,9 @@ use tonic::transport::Server;
 use tower::Service;
 
 use super::*;
+use crate::protocol::calls::{KEEP_ALIVE, SUBMIT};
+use crate::protocol::errors::failure;
 use crate::protocol::listener::listen;
-use crate::server::router::KEEP_ALIVE;
-use crate::services::external::SUBMIT;
-use crate::store::member::failure;
 use crate::{Login, Remote, Services, forward};
 
 struct Group {

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::{Forwarder, is_temporary, with_leader};
-use crate::server::router::needs_leader;
+use crate::protocol::calls::needs_leader;
 
 /// Messages that wait for the client, and for the member.
 const MESSAGES_MAX: usize = 8;

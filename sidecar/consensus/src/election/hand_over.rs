@@ -1,0 +1,53 @@
+//! Transfers the leadership to another voter, so that the group does not wait for the end of a lease.
+
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use sidecar_util::consensus::ElectionReason;
+
+use crate::rpc::network::Link;
+use crate::rpc::progress::Progress;
+use crate::storage::state_machine::Raft;
+use crate::types::timing::Timing;
+use crate::types::type_config::NodeId;
+
+/// Number of leases that a leader waits for its successor during a shutdown.
+pub(crate) const HAND_OVER_LEASES: u32 = 2;
+
+/// Transfers the leadership to another voter. openraft accepts no writes until there is a new leader, so the caller
+/// must choose a voter that is online and has the log. If that voter fails, the other members elect a leader after one
+/// lease.
+pub(crate) async fn hand_over(raft: &Raft, link: &Link, to: NodeId, reason: ElectionReason) {
+    let me = *raft.node_id();
+    *link.hand_over_reason.lock() = reason;
+    let mut server = raft.server_metrics();
+    if raft.trigger().transfer_leader(to).await.is_err() {
+        return;
+    }
+    let new_leader = async {
+        while server.borrow_watched().current_leader.is_none_or(|leader| leader == me) {
+            if server.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    if tokio::time::timeout(link.timing.lease, new_leader).await.is_err() {
+        tracing::warn!(to, "the hand-over took longer than a lease: the other members will elect a leader");
+    }
+}
+
+/// The highest-ranked other voter that is online and has the log.
+pub(crate) fn successor(order: &[NodeId], me: NodeId, raft: &Raft, timing: Timing) -> Option<NodeId> {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let ready = |id: &NodeId| {
+        let progress = Progress::of(*id, &metrics);
+        progress.is_heard_within(heartbeat_age_max(timing)) && progress.is_caught_up()
+    };
+    order.iter().copied().find(|id| *id != me && ready(id))
+}
+
+/// Maximum age of the last heartbeat that the successor acknowledged.
+fn heartbeat_age_max(timing: Timing) -> Duration {
+    timing.heartbeat * 2 + timing.heartbeat / 2
+}

@@ -1,0 +1,198 @@
+//! Handles the requests of store clients. Every member accepts them, and passes writes, read confirmations and lease renewals to the leader.
+//!
+//! A command takes effect at most once: it is proposed again only if the first proposal is certainly lost. Every other doubt is a timeout.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
+use sidecar_store::{Command, Reply};
+use sidecar_util::Hotkey;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use crate::client::requests::{followed, pause};
+use crate::client::writer::Group;
+use crate::node::inner::Inner;
+use crate::rpc::wire::{NotLeading, ReplyBody, RequestBody};
+use crate::state::proposals::Fate;
+use crate::storage::disk::Disk;
+use crate::storage::space::FULL_PAUSE;
+use crate::types::error::RequestError;
+use crate::types::proposal::Proposal;
+use crate::types::type_config::LeaderId;
+
+impl Inner {
+    pub(super) fn followed(&self) -> Option<LeaderId> {
+        followed(&self.raft.server_metrics().borrow_watched())
+    }
+
+    /// Waits until this member follows a leader.
+    async fn until_led(&self, deadline: Instant) -> Result<LeaderId, RequestError> {
+        let mut server = self.raft.server_metrics();
+        while Instant::now() < deadline {
+            if let Some(leader) = followed(&server.borrow_watched()) {
+                return Ok(leader);
+            }
+            if let Ok(Err(_)) = timeout_at(deadline, server.changed()).await {
+                return Err(RequestError::Stopped);
+            }
+        }
+        Err(RequestError::NoLeader)
+    }
+
+    /// Executes a command exactly once, also if the leader changes meanwhile.
+    pub(super) async fn execute(&self, command: Command) -> Result<Reply, RequestError> {
+        let deadline = Instant::now() + self.timing.request_timeout();
+        loop {
+            let leader = self.until_led(deadline).await?;
+            let (proposal, mut pending) = self.proposals.create(leader, &command);
+            let fate = tokio::select! {
+                biased;
+                fate = pending.fate() => fate,
+                () = self.refused(leader, proposal) => Fate::Lost,
+                () = sleep_until(deadline) => Fate::Unknown,
+            };
+            match fate {
+                Fate::Applied(reply) => return Ok(reply),
+                Fate::Unknown => return Err(RequestError::TimedOut),
+                // For example during a hand-over.
+                Fate::Lost => pause(&self.raft, Some(leader), self.timing).await,
+            }
+        }
+    }
+
+    /// Proposes a command to a leader. Returns only if this member is the leader and refuses the command. [`ProposalTask`] records the
+    /// refusals of other members.
+    async fn refused(&self, leader: LeaderId, proposal: Proposal) {
+        if leader.node_id != self.node_id {
+            // Without the task, this member is stopping.
+            let _ = self.outbox.send((leader, proposal));
+        } else if !self.append(leader, proposal).await {
+            return;
+        }
+        std::future::pending::<()>().await;
+    }
+
+    /// Writes the commands of another member to the log. Returns the ids of those that are certainly not in the log.
+    pub(super) async fn append_all(&self, leader: LeaderId, proposals: Vec<Proposal>) -> Vec<u64> {
+        let append = async |proposal: Proposal| {
+            let id = proposal.id();
+            if self.append(leader, proposal).await { None } else { Some(id) }
+        };
+        join_all(proposals.into_iter().map(append)).await.into_iter().flatten().collect()
+    }
+
+    /// Writes a command to the log, if this member is this leader. Returns `false` if the command is certainly not in the log.
+    async fn append(&self, leader: LeaderId, proposal: Proposal) -> bool {
+        let (responder, completed) = ProgressResponder::complete_only();
+        let written = self.raft.write(proposal).with_leader(leader).responder(responder).await;
+        written.is_err() || !matches!(completed.await, Ok(Err(ClientWriteError::ForwardToLeader(_))))
+    }
+
+    /// Returns when this member has every change that was confirmed before the call.
+    pub(super) async fn confirm_read(&self) -> Result<(), RequestError> {
+        let confirmed = async {
+            let index = self.reads.index().await?;
+            self.replica.until_applied(index).await;
+            Ok(())
+        };
+        timeout(self.timing.request_timeout(), confirmed).await.unwrap_or_else(|_| Err(self.no_answer()))
+    }
+
+    /// The reason why a request without an effect was not answered in time.
+    pub(super) fn no_answer(&self) -> RequestError {
+        if self.leader().is_none() { RequestError::NoLeader } else { RequestError::TimedOut }
+    }
+
+    /// Renews a lease, or only returns its remaining time. The leader has the deadlines.
+    pub(super) async fn lease(&self, id: i64, renew: bool) -> Result<Option<i64>, RequestError> {
+        let deadline = Instant::now() + self.timing.request_timeout();
+        loop {
+            let leader = self.until_led(deadline).await.map_err(|_| self.no_answer())?;
+            let time = if leader.node_id == self.node_id {
+                self.lease_of_leader(id, renew).await
+            } else {
+                let limit = deadline.min(Instant::now() + self.timing.lease);
+                let request = RequestBody::Lease { id, renew };
+                let reply = async { self.link().ok()?.call_node(&self.raft, leader.node_id, request, limit).await };
+                if let Some(ReplyBody::Lease(time)) = reply.await { time } else { Err(NotLeading) }
+            };
+            match time {
+                Ok(time) => return Ok(time),
+                Err(NotLeading) => pause(&self.raft, Some(leader), self.timing).await,
+            }
+        }
+    }
+
+    pub(super) async fn lease_of_leader(&self, id: i64, renew: bool) -> Result<Option<i64>, NotLeading> {
+        let index = self.read_index().await?;
+        self.replica.until_applied(index).await;
+        let time = if renew { self.replica.renew_lease(id) } else { self.replica.lease_remaining(id) };
+        if self.leads() { Ok(time) } else { Err(NotLeading) }
+    }
+
+    /// The log index for a read of another member.
+    pub(super) async fn read_index(&self) -> Result<u64, NotLeading> {
+        if !self.leads() {
+            return Err(NotLeading);
+        }
+        let index = timeout(self.timing.lease, self.reads.index()).await.map_err(|_| NotLeading)?;
+        index.map_err(|_| NotLeading)
+    }
+
+    fn leads(&self) -> bool {
+        self.followed().is_some_and(|leader| leader.node_id == self.node_id)
+    }
+
+    /// Raises and ends the alarm of this member. Never returns.
+    pub(super) async fn report_space(self: Arc<Self>, disk: Arc<Disk>) {
+        // Before, this member may not know its own alarm.
+        while self.confirm_read().await.is_err() {
+            sleep(FULL_PAUSE).await;
+        }
+        let mut full = disk.log.full();
+        loop {
+            let is_full = *full.borrow_and_update();
+            if self.replica.alarms().contains(&self.node_id) != is_full {
+                tracing::warn!(
+                    is_full,
+                    "the free space of the volume has changed: while it is full, the store refuses new data"
+                );
+                let alarm = Command::SetAlarm { node_id: self.node_id, is_full };
+                if self.execute(alarm).await.is_err() {
+                    sleep(FULL_PAUSE).await;
+                }
+            } else if is_full {
+                // The log is not written while the store refuses new data.
+                sleep(FULL_PAUSE).await;
+                disk.log.check_space();
+            } else if full.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Group for Inner {
+    fn id(&self) -> &str {
+        &self.raft.config().cluster_name
+    }
+
+    fn timeout(&self) -> Duration {
+        self.timing.request_timeout()
+    }
+
+    async fn generation(&self, hotkey: &Hotkey) -> Result<u64, RequestError> {
+        self.confirm_read().await?;
+        Ok(self.replica.read_state(|state| state.generation(hotkey)))
+    }
+
+    async fn submit(&self, command: Command) -> Result<Reply, RequestError> {
+        self.execute(command).await
+    }
+}

@@ -1,0 +1,97 @@
+//! Handles the requests of other members.
+
+use std::io;
+
+use openraft::async_runtime::WatchReceiver;
+use sidecar_util::Hotkey;
+
+use crate::node::inner::Inner;
+use crate::rpc::guard;
+use crate::rpc::wire::{Hello, PeerRefusal, PeerRequest, ReplyBody, RequestBody, SNAPSHOT_BYTES_MAX, SnapshotChunk};
+use crate::storage::snapshot::Snapshot;
+
+impl Inner {
+    pub(super) async fn handle(&self, request: PeerRequest, from: Option<Hotkey>) -> Result<ReplyBody, PeerRefusal> {
+        let link = self.link()?;
+        let me = link.disk.identity();
+        {
+            let server = self.raft.server_metrics();
+            let server = server.borrow_watched();
+            guard::check(&request, from, &me, server.membership_config.membership(), &link.directory)?;
+        }
+        if matches!(request.body, RequestBody::Append(_) | RequestBody::Snapshot(_)) {
+            let bound = link.disk.bind(request.incarnation, false).await.map_err(|error| stopped(&error))?;
+            if !bound {
+                return Err(PeerRefusal::OtherIncarnation);
+            }
+        }
+        match request.body {
+            RequestBody::Hello => {
+                let initialized = self.raft.is_initialized().await.map_err(|error| stopped(&error))?;
+                Ok(ReplyBody::Hello(Hello {
+                    hotkey: me.hotkey,
+                    node_id: me.node_id,
+                    incarnation: me.incarnation,
+                    initialized,
+                    timing: self.timing.profile,
+                }))
+            }
+            RequestBody::Ping => Ok(ReplyBody::Pong),
+            RequestBody::Append(append) => {
+                guard::check_entries(&append, &link.disk.log)?;
+                self.raft.append_entries(append).await.map(ReplyBody::Append).map_err(|error| stopped(&error))
+            }
+            RequestBody::Vote(vote) => {
+                guard::check_term(&vote, self.term())?;
+                let vote = self.transfers.authorise(vote, self.timing.heartbeat).await;
+                self.raft.vote(vote).await.map(ReplyBody::Vote).map_err(|error| stopped(&error))
+            }
+            RequestBody::PreVote(mut vote) => {
+                guard::check_term(&vote, self.term())?;
+                vote.leadership_transfer = false;
+                self.raft.pre_vote(vote).await.map(ReplyBody::Vote).map_err(|error| stopped(&error))
+            }
+            RequestBody::Snapshot(chunk) => self.take_chunk(chunk).await,
+            RequestBody::TransferLeader(transfer, reason) => {
+                let followed = self.raft.server_metrics().borrow_watched().vote;
+                self.transfers.announce(&transfer, reason, &followed)?;
+                let handled = self.raft.handle_transfer_leader(transfer).await;
+                handled.map(ReplyBody::TransferLeader).map_err(|error| stopped(&error))
+            }
+            RequestBody::Propose { leader, proposals } => {
+                Ok(ReplyBody::Proposed { refused: self.append_all(leader, proposals).await })
+            }
+            RequestBody::ReadIndex => Ok(ReplyBody::ReadIndex(self.read_index().await)),
+            RequestBody::Lease { id, renew } => Ok(ReplyBody::Lease(self.lease_of_leader(id, renew).await)),
+            RequestBody::Progress => Ok(ReplyBody::Progress(self.progress())),
+        }
+    }
+
+    async fn take_chunk(&self, chunk: SnapshotChunk) -> Result<ReplyBody, PeerRefusal> {
+        if chunk.total > SNAPSHOT_BYTES_MAX {
+            return Err(PeerRefusal::SnapshotSize(chunk.total));
+        }
+        let (inbox, vote, meta) = (self.inbox.clone(), chunk.vote, chunk.meta.clone());
+        // openraft would treat an invalid snapshot as a disk error and stop.
+        let receive = move || match inbox.put(&chunk)? {
+            Ok(mut snapshot) => snapshot.check().map(|()| Ok(snapshot)),
+            Err(next) => Ok(Err(next)),
+        };
+        let received = tokio::task::spawn_blocking(receive).await.map_err(io::Error::other).flatten();
+        match received {
+            Ok(Ok(snapshot)) => {
+                let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
+                installed.map(ReplyBody::SnapshotDone).map_err(|error| stopped(&error))
+            }
+            Ok(Err(next)) => Ok(ReplyBody::SnapshotMore(next)),
+            Err(error) => {
+                tracing::warn!(%error, "cannot receive a snapshot");
+                Ok(ReplyBody::SnapshotMore(0))
+            }
+        }
+    }
+}
+
+fn stopped(error: &impl std::error::Error) -> PeerRefusal {
+    PeerRefusal::Stopped(error.to_string())
+}

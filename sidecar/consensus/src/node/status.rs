@@ -1,0 +1,144 @@
+//! The role of this member, and its reports about the group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use openraft::ServerState;
+use openraft::async_runtime::{Instant as _, WatchReceiver};
+use sidecar_util::Hotkey;
+use sidecar_util::consensus::ConsensusBody;
+use sidecar_util::http::{GroupRole, GroupStatus, WeightBody};
+use tokio::time::Instant;
+
+use crate::election::explain::Standings;
+use crate::node::inner::Inner;
+use crate::rpc::progress::Progress;
+use crate::rpc::wire::{ReplyBody, RequestBody};
+use crate::types::type_config::NodeId;
+
+impl Inner {
+    pub(super) fn role(&self) -> GroupRole {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = metrics.membership_config.membership();
+        // A removed member does not learn of its removal, because the leader stops calling it.
+        let listed = self.group.borrow().members.iter().any(|member| member.hotkey == self.hotkey);
+        let in_contact = metrics.state == ServerState::Leader || self.contact.is_within(self.timing.lease * 2);
+        let is_removed = !listed && !in_contact;
+        if is_removed || membership.get_node(&self.node_id).is_none() {
+            return GroupRole::None;
+        }
+        match metrics.state {
+            ServerState::Leader => {
+                let alone = membership.voter_ids().count() == 1;
+                let acked = metrics.last_quorum_acked.map(|acked| acked.elapsed());
+                // openraft remains leader until another member contradicts it. Without a lease it cannot commit
+                // entries, and there may be a newer leader.
+                if alone || acked.is_some_and(|acked| acked <= self.timing.lease) {
+                    GroupRole::Leader
+                } else {
+                    GroupRole::Candidate
+                }
+            }
+            ServerState::Candidate => GroupRole::Candidate,
+            ServerState::Follower => GroupRole::Follower,
+            ServerState::Learner | ServerState::Shutdown => GroupRole::Learner,
+        }
+    }
+
+    pub(super) fn leader(&self) -> Option<Hotkey> {
+        match self.role() {
+            GroupRole::Leader => return Some(self.hotkey),
+            GroupRole::Candidate | GroupRole::None => return None,
+            GroupRole::Follower | GroupRole::Learner => {}
+        }
+        let server = self.raft.server_metrics();
+        let server = server.borrow_watched();
+        let leader = server.current_leader.filter(|_| self.contact.is_within(self.timing.lease * 2))?;
+        server.membership_config.get_node(&leader).map(|node| node.hotkey)
+    }
+
+    pub(super) fn status(&self) -> GroupStatus {
+        let (role, leader) = (self.role(), self.leader());
+        let (applied_index, state_hash, keys) = {
+            let live = self.replica.live();
+            (live.index, live.state.hash(), live.state.keyspace().count())
+        };
+        let weights = self.replica.live().state.weights().map_or_else(Vec::new, |table| {
+            let body = |(hotkey, weight): (&Hotkey, &sidecar_store::Weight)| WeightBody {
+                hotkey: *hotkey,
+                tier: weight.tier.clone(),
+                band: weight.band,
+                stake: weight.stake,
+            };
+            table.campaign_order().into_iter().map(body).collect()
+        });
+        let last_log = self.raft.data_metrics().borrow_watched().last_log;
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = metrics.committed_membership_config.membership();
+        // Until a membership change is complete, report the previous voters, because their majority is still needed.
+        let voters = membership.get_joint_config().first().cloned().unwrap_or_default();
+        let hotkeys = |votes: bool| {
+            let chosen = membership.nodes().filter(|(id, _)| voters.contains(id) == votes);
+            let hotkeys: BTreeSet<Hotkey> = chosen.map(|(_, node)| node.hotkey).collect();
+            hotkeys.into_iter().collect()
+        };
+        GroupStatus {
+            cluster_id: self.raft.config().cluster_name.clone(),
+            node_id: self.node_id,
+            role,
+            term: metrics.current_term,
+            leader,
+            problem: None,
+            last_log_index: last_log.map_or(0, |last| last.index()),
+            last_log_term: last_log.map_or(0, |last| last.committed_leader_id().term),
+            applied_index,
+            restored_index: self.restored_index,
+            state_hash,
+            keys,
+            voters: hotkeys(true),
+            learners: hotkeys(false),
+            weights,
+        }
+    }
+
+    /// What this member observes of the others, if it leads.
+    pub(super) fn progress(&self) -> Vec<(NodeId, Progress)> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let replicated = metrics.replication.iter().flat_map(BTreeMap::keys);
+        replicated.map(|id| (*id, Progress::of(*id, &metrics))).collect()
+    }
+
+    pub(super) async fn ranking(&self) -> ConsensusBody {
+        let leader = self.leader().and_then(|_| self.followed()).map(|leader| leader.node_id);
+        let progress = match leader {
+            None => Vec::new(),
+            Some(leader) if leader == self.node_id => self.progress(),
+            Some(leader) => {
+                let deadline = Instant::now() + self.timing.lease;
+                let request =
+                    async { self.link().ok()?.call_node(&self.raft, leader, RequestBody::Progress, deadline).await };
+                if let Some(ReplyBody::Progress(progress)) = request.await { progress } else { Vec::new() }
+            }
+        };
+        let live = self.replica.live();
+        let standings = Standings {
+            membership: &self.membership(),
+            weights: live.state.weights(),
+            leader,
+            progress: &progress.into_iter().collect(),
+            voters_wanted: usize::from(self.group.borrow().voters),
+            timing: self.timing,
+        };
+        ConsensusBody {
+            cluster_id: self.raft.config().cluster_name.clone(),
+            term: self.term(),
+            leader: leader.and_then(|leader| standings.hotkey(leader)),
+            successor: standings.successor().and_then(|id| standings.hotkey(id)),
+            block: live.state.weights().map(|table| table.block),
+            members: standings.members(),
+            elections: live.state.elections().iter().rev().copied().collect(),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads the log at the start, and removes the records that a crash has left incomplete.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::writer::{Synced, Writer};
+use super::{Place, Slot, State};
+use crate::storage::segment::{self, HEAD_BYTES, Kind, Mark, Segment};
+use crate::types::error::ConsensusError;
+use crate::types::format;
+use crate::types::type_config::LogId;
+
+/// Reads all files. Returns the state of the log, and the writer for its end.
+pub(super) fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
+    let failed = |source| ConsensusError::Disk { path: folder.to_owned(), source };
+    std::fs::create_dir_all(folder).map_err(failed)?;
+    let mut paths = VecDeque::from(paths(folder).map_err(failed)?);
+    if paths.is_empty() {
+        paths.push_back(Segment::create(folder, 1).map_err(failed)?.path);
+    }
+    let (file, synced) = Synced::open(folder).map_err(failed)?;
+    let (mut state, mut old) = (State::default(), VecDeque::<Arc<Segment>>::new());
+    loop {
+        let expected = old.back().map(|segment| segment.number + 1);
+        let Some(path) = paths.pop_front() else {
+            let missing = segment::path(folder, expected.unwrap_or_default());
+            return Err(ConsensusError::Damaged { file: missing, offset: 0 });
+        };
+        let (segment, bytes) = Segment::open(path)?;
+        let segment = Arc::new(segment);
+        let damaged = |offset| ConsensusError::Damaged { file: segment.path.clone(), offset };
+        if expected.is_some_and(|expected| expected != segment.number) {
+            return Err(damaged(0));
+        }
+        let (end, is_full) = state.replay(&segment, &bytes).map_err(failed)?;
+        if is_full {
+            old.push_back(segment);
+            continue;
+        }
+        // Only a file that is full has a successor with records.
+        if (segment.number, end) < synced {
+            return Err(damaged(end));
+        }
+        for unused in paths {
+            std::fs::remove_file(unused).map_err(failed)?;
+        }
+        let first = state.purged.map_or(0, |purged| purged.index + 1);
+        if !state.entries.keys().copied().eq((first..).take(state.entries.len())) {
+            return Err(damaged(0));
+        }
+        if bytes[end..].iter().any(|byte| *byte != 0) {
+            tracing::warn!(file = %segment.path.display(), end, "removing records that a crash has left incomplete");
+            segment.write(&vec![0; bytes.len() - end], end).and_then(|()| segment.sync()).map_err(failed)?;
+        }
+        state.unwritten = state.next();
+        state.appended_bytes = state.entries.values().map(|slot| slot.bytes).sum();
+        // The crash may have removed this entry.
+        state.committed = state.committed.filter(|committed| state.log_id(committed.index) == Some(*committed));
+        file.write(segment.number, end).and_then(|()| file.0.sync_data()).map_err(failed)?;
+        let (folder, shared) = (folder.to_owned(), Arc::default());
+        return Ok((state, Writer { shared, folder, old, segment, end, synced: file, next: None }));
+    }
+}
+
+impl State {
+    /// Adds the records of a file. Returns their end, and whether the log continues in the next file.
+    pub(super) fn replay(&mut self, segment: &Arc<Segment>, bytes: &[u8]) -> io::Result<(usize, bool)> {
+        let mut offset = HEAD_BYTES;
+        while let Some(record) = segment.record(bytes, offset) {
+            match record.kind {
+                Kind::Mark => {
+                    let (mark, _): (Mark, _) = format::take(record.content)?;
+                    self.truncate(mark.next);
+                    if let Some(purged) = mark.purged {
+                        self.purge(purged);
+                    }
+                    (self.committed, self.vote) = (mark.committed, mark.vote);
+                }
+                Kind::Entry => {
+                    // The id is at the start of the entry.
+                    let (log_id, _): (LogId, _) = format::take(record.content)?;
+                    let place = Some(Place { segment: segment.clone(), span: record.span });
+                    self.put(Slot { log_id, bytes: record.span.length, entry: None, place });
+                }
+                Kind::End => return Ok((record.next, true)),
+            }
+            offset = record.next;
+        }
+        Ok((offset, false))
+    }
+}
+
+/// The files of the log, in their order.
+pub(super) fn paths(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            paths.push(path);
+        }
+    }
+    paths.sort();
+    Ok(paths)
+}

@@ -1,0 +1,30 @@
+//! The configuration of a member, and the checks of its group's configuration.
+
+use std::path::PathBuf;
+
+use sidecar_util::Hotkey;
+use sidecar_util::config::GroupConfig;
+
+use crate::types::error::ConsensusError;
+
+/// Configuration of one member. [`GroupConfig`] describes the group.
+#[derive(Debug, Clone)]
+pub struct ConsensusConfig {
+    /// Folder for the log and the state. It contains no other data. Each validator needs its own.
+    pub folder: PathBuf,
+    /// Hotkey of the validator.
+    pub hotkey: Hotkey,
+    /// Free space of the volume, in bytes, below which the group refuses new data.
+    pub reserve_bytes: u64,
+}
+
+pub(crate) fn check_group(group: &GroupConfig) -> Result<(), ConsensusError> {
+    let wrong = |field, value: String, expected| Err(ConsensusError::Group { field, value, expected });
+    if group.cluster_id.is_empty() {
+        return wrong("cluster_id", String::new(), "is empty: use a unique id for the group");
+    }
+    if ![3, 5, 7].contains(&group.voters) {
+        return wrong("voters", group.voters.to_string(), "is not 3, 5 or 7");
+    }
+    Ok(())
+}

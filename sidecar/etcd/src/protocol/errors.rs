@@ -1,0 +1,44 @@
+//! etcd's errors. Clients compare their codes and texts.
+
+use sidecar_consensus::RequestError;
+use tonic::Status;
+
+/// Adds data to an error of etcd. Clients compare the text, so the data is in the metadata.
+pub(crate) fn with_data(mut status: Status, name: &'static str, value: &str) -> Status {
+    if let Ok(value) = value.parse() {
+        status.metadata_mut().insert(name, value);
+    }
+    status
+}
+
+pub(crate) fn no_token() -> Status {
+    Status::invalid_argument("etcdserver: user name is empty")
+}
+
+/// Clients authenticate again after this error, for example after a restart of the store.
+pub(crate) fn invalid_token() -> Status {
+    Status::unauthenticated("etcdserver: invalid auth token")
+}
+
+pub(crate) fn wrong_password() -> Status {
+    Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password")
+}
+
+/// The responses of etcd. Clients send a request again if nothing can have changed.
+pub(crate) fn failure(error: RequestError) -> Status {
+    match error {
+        RequestError::NoLeader => Status::unavailable("etcdserver: no leader"),
+        RequestError::TimedOut => Status::unavailable("etcdserver: request timed out"),
+        RequestError::Stopped => Status::unavailable("etcdserver: server stopped"),
+        RequestError::NotSigned => {
+            Status::unavailable("the hotkey cannot sign for the store: the log of the sidecar has the reason")
+        }
+        RequestError::Denied => Status::permission_denied("etcdserver: permission denied"),
+        RequestError::TooManyRequests => Status::resource_exhausted("etcdserver: too many requests"),
+    }
+}
+
+/// The response to a change from outside the group that has no envelope.
+pub(crate) fn not_signed() -> Status {
+    Status::failed_precondition("the change is not signed: connect with `mycelium-sidecar store connect`")
+}
