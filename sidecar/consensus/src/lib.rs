@@ -32,7 +32,7 @@ pub mod fake;
 pub use client::writer::{Group, Writer};
 pub use membership::leader::StakeObservation;
 pub use node::{Consensus, GroupMember};
-pub use rpc::external::{OutsideReply, OutsideRequest};
+pub use rpc::external::{ExternalReply, ExternalRequest};
 pub use rpc::transport::{PeerTransport, TransportError};
 pub use rpc::wire::{FRAME_BYTES_MAX, Lane, PeerReply, PeerRequest, WireError};
 pub use state::replica::{Replica, StateFile};

@@ -27,10 +27,10 @@ use crate::client::writer::Group as _;
 use crate::client::writer::{COMMANDS_MAX, Writer};
 use crate::membership::leader::StakeObservation;
 use crate::node::inner::Inner;
-use crate::rpc::external::{OutsideReply, OutsideRequest};
+use crate::rpc::external::{ExternalReply, ExternalRequest};
 use crate::rpc::guard::Transfers;
 use crate::rpc::network::{Directory, Link, Network};
-use crate::rpc::snapshot_receiver::Inbox;
+use crate::rpc::snapshot_receiver::SnapshotReceiver;
 use crate::rpc::transport::PeerTransport;
 use crate::rpc::wire::{PeerReply, PeerRequest};
 use crate::state::replica::Replica;
@@ -112,7 +112,7 @@ impl Consensus {
             contact: Arc::default(),
             transfers: Arc::new(Transfers::new()),
             won: Arc::default(),
-            inbox: Arc::new(Inbox::new(config.folder)),
+            snapshot_receiver: Arc::new(SnapshotReceiver::new(config.folder)),
             stakes: watch::Sender::new(None),
             access: watch::Sender::new(None),
             tasks: TaskTracker::new(),
@@ -217,13 +217,13 @@ impl Consensus {
     ///
     /// # Errors
     /// There was no result in time, or the command is not signed by this hotkey.
-    pub async fn handle_outside(&self, request: OutsideRequest, from: Hotkey) -> Result<OutsideReply, RequestError> {
+    pub async fn handle_external(&self, request: ExternalRequest, from: Hotkey) -> Result<ExternalReply, RequestError> {
         let command = match request {
-            OutsideRequest::Generation => {
+            ExternalRequest::Generation => {
                 let generation = self.until_stopped(self.inner.generation(&from)).await?;
-                return Ok(OutsideReply::Generation(generation));
+                return Ok(ExternalReply::Generation(generation));
             }
-            OutsideRequest::Submit(command) => command,
+            ExternalRequest::Submit(command) => command,
         };
         let signer = match &command {
             Command::Certify(certificate) => Some(certificate.hotkey),
@@ -239,11 +239,11 @@ impl Consensus {
                 // The previous envelope may have gone to another member.
                 self.confirm_read().await?;
                 if let Err(gap) = check() {
-                    return Ok(OutsideReply::Executed(Reply::Envelope(Err(gap))));
+                    return Ok(ExternalReply::Executed(Reply::Envelope(Err(gap))));
                 }
             }
         }
-        Ok(OutsideReply::Executed(self.until_stopped(self.inner.execute(command)).await?))
+        Ok(ExternalReply::Executed(self.until_stopped(self.inner.execute(command)).await?))
     }
 
     /// Waits until this member has every change that was confirmed before the call.

@@ -10,7 +10,7 @@ use e2e_fuzz::Fuzz;
 use ed25519_dalek::{Signer as _, SigningKey};
 use http_body_util::{BodyExt as _, Full};
 use prost::Message as _;
-use sidecar_consensus::{OutsideRequest, PeerReply, PeerRequest};
+use sidecar_consensus::{ExternalRequest, PeerReply, PeerRequest};
 use sidecar_etcd::{Clients, Member, Services, Settings};
 use sidecar_etcd_api::etcdserverpb::request_op::Request;
 use sidecar_etcd_api::etcdserverpb::{
@@ -78,8 +78,8 @@ fn requests(input: &[u8]) {
 
 /// An envelope that was changed has no effect.
 fn envelopes(input: &[u8]) {
-    let command = |input: &[u8]| match OutsideRequest::decode(input) {
-        Ok(OutsideRequest::Submit(command)) => Some(command),
+    let command = |input: &[u8]| match ExternalRequest::decode(input) {
+        Ok(ExternalRequest::Submit(command)) => Some(command),
         _ => None,
     };
     let Some(changed) = command(input) else { return };
@@ -140,7 +140,7 @@ fn corpus_is_current() {
         state.apply(command.clone());
     }
     assert_eq!(state.keyspace().count(), 2);
-    let commands = commands.map(|command| OutsideRequest::Submit(command).encode());
+    let commands = commands.map(|command| ExternalRequest::Submit(command).encode());
 
     // `Ping` and `ReadIndex` of node 1 to node 2, in the format of `sidecar-consensus`.
     let members = [vec![1, 1, b'a', 7, 1, 2, 1], vec![1, 1, b'a', 7, 1, 2, 8]];

@@ -129,7 +129,11 @@ impl Campaigner {
         // A stopped openraft ends the loop at the next sample.
         let _ = self.raft.trigger().elect(true).await;
         // After the turn of the last rank there is probably no quorum, so retry less often.
-        if idle < self.timing.fallback(campaign_order(&membership, None).len()) { RETRY } else { self.timing.slot }
+        if idle < self.timing.watchdog_timeout(campaign_order(&membership, None).len()) {
+            RETRY
+        } else {
+            self.timing.slot
+        }
     }
 
     /// Time without a message of the leader after which this voter campaigns.

@@ -15,12 +15,12 @@ use crate::types::timing::Timing;
 /// every tick.
 const PAUSE_LEASES: u32 = 2;
 
-pub(crate) struct Fallback {
+pub(crate) struct Watchdog {
     pub(crate) raft: Raft,
     pub(crate) timing: Timing,
 }
 
-impl Fallback {
+impl Watchdog {
     /// Runs until openraft stops.
     pub(crate) async fn run(self) {
         let started = Instant::now();
@@ -31,8 +31,8 @@ impl Fallback {
                 continue;
             }
             let idle = sample.idle.unwrap_or_else(|| started.elapsed());
-            let patience = self.timing.fallback(self.voters());
-            if idle > patience {
+            let timeout = self.timing.watchdog_timeout(self.voters());
+            if idle > timeout {
                 tracing::warn!(
                     idle_ms = idle.as_millis(),
                     "no leader for too long: turning on openraft's own elections"
@@ -42,7 +42,7 @@ impl Fallback {
                 self.native_elections(false);
                 tokio::time::sleep(self.timing.lease * PAUSE_LEASES).await;
             } else {
-                tokio::time::sleep(patience.saturating_sub(idle).max(self.timing.lease / 4)).await;
+                tokio::time::sleep(timeout.saturating_sub(idle).max(self.timing.lease / 4)).await;
             }
         }
     }

@@ -79,7 +79,7 @@ impl BootstrapTask {
                 tracing::info!("the group already exists: waiting for the leader to add this member");
             }
             GroupLookup::Absent => self.bootstrap(group).await,
-            GroupLookup::Unknown(silent) if started.elapsed() >= self.link.timing.bootstrap_patience() => {
+            GroupLookup::Unknown(silent) if started.elapsed() >= self.link.timing.bootstrap_timeout() => {
                 tracing::warn!(silent, "bootstrapping the group although some members do not reply");
                 self.bootstrap(group).await;
             }

@@ -65,12 +65,12 @@ pub(crate) struct LeaderTask {
     pub(crate) handed_over_in: Option<u64>,
     pub(crate) history: History,
     pub(crate) transfers: Arc<Transfers>,
-    pub(crate) won: Arc<Mutex<Won>>,
+    pub(crate) won: Arc<Mutex<ElectionsWon>>,
 }
 
 /// Elections that this member has won since its start.
 #[derive(Debug, Default)]
-pub(crate) struct Won {
+pub(crate) struct ElectionsWon {
     /// Term of the last one.
     term: u64,
     pub(crate) by_reason: BTreeMap<ElectionReason, u64>,

@@ -18,7 +18,7 @@ use crate::client::requests::{followed, pause};
 use crate::client::writer::Group;
 use crate::node::inner::Inner;
 use crate::rpc::wire::{NotLeading, ReplyBody, RequestBody};
-use crate::state::proposals::Fate;
+use crate::state::proposals::ProposalOutcome;
 use crate::storage::disk::Disk;
 use crate::storage::space::FULL_PAUSE;
 use crate::types::error::RequestError;
@@ -50,17 +50,17 @@ impl Inner {
         loop {
             let leader = self.until_led(deadline).await?;
             let (proposal, mut pending) = self.proposals.create(leader, &command);
-            let fate = tokio::select! {
+            let outcome = tokio::select! {
                 biased;
-                fate = pending.fate() => fate,
-                () = self.refused(leader, proposal) => Fate::Lost,
-                () = sleep_until(deadline) => Fate::Unknown,
+                outcome = pending.outcome() => outcome,
+                () = self.refused(leader, proposal) => ProposalOutcome::Lost,
+                () = sleep_until(deadline) => ProposalOutcome::Unknown,
             };
-            match fate {
-                Fate::Applied(reply) => return Ok(reply),
-                Fate::Unknown => return Err(RequestError::TimedOut),
+            match outcome {
+                ProposalOutcome::Applied(reply) => return Ok(reply),
+                ProposalOutcome::Unknown => return Err(RequestError::TimedOut),
                 // For example during a hand-over.
-                Fate::Lost => pause(&self.raft, Some(leader), self.timing).await,
+                ProposalOutcome::Lost => pause(&self.raft, Some(leader), self.timing).await,
             }
         }
     }

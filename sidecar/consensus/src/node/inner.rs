@@ -21,12 +21,12 @@ use crate::election::campaign::{Campaigner, Contact};
 use crate::election::hand_over::{HAND_OVER_LEASES, hand_over, successor};
 use crate::election::heartbeat::Heartbeat;
 use crate::election::ranking::campaign_order;
-use crate::election::watchdog::Fallback;
+use crate::election::watchdog::Watchdog;
 use crate::membership::bootstrap::BootstrapTask;
-use crate::membership::leader::{History, LeaderTask, StakeObservation, Won};
+use crate::membership::leader::{ElectionsWon, History, LeaderTask, StakeObservation};
 use crate::rpc::guard::Transfers;
 use crate::rpc::network::Link;
-use crate::rpc::snapshot_receiver::Inbox;
+use crate::rpc::snapshot_receiver::SnapshotReceiver;
 use crate::rpc::wire::PeerRefusal;
 use crate::state::proposals::Proposals;
 use crate::state::replica::Replica;
@@ -55,8 +55,8 @@ pub(super) struct Inner {
     /// Last applied index after reading the disk.
     pub(super) restored_index: u64,
     pub(super) transfers: Arc<Transfers>,
-    pub(super) won: Arc<Mutex<Won>>,
-    pub(super) inbox: Arc<Inbox>,
+    pub(super) won: Arc<Mutex<ElectionsWon>>,
+    pub(super) snapshot_receiver: Arc<SnapshotReceiver>,
     pub(super) stakes: watch::Sender<Option<Arc<StakeObservation>>>,
     pub(super) access: watch::Sender<Option<Arc<access::Observation>>>,
     pub(super) tasks: TaskTracker,
@@ -97,7 +97,7 @@ impl Inner {
             contact: self.contact.clone(),
             tasks: self.tasks.clone(),
         };
-        let fallback = Fallback { raft: self.raft.clone(), timing: self.timing };
+        let watchdog = Watchdog { raft: self.raft.clone(), timing: self.timing };
         let heartbeat = Heartbeat { raft: self.raft.clone(), timing: self.timing };
         let leases = LeaseTask { raft: self.raft.clone(), replica: self.replica.clone(), timing: self.timing };
         self.spawn(bootstrap.run());
@@ -106,7 +106,7 @@ impl Inner {
         self.campaigner.lock().replace(campaign);
         #[cfg(not(test))]
         drop(campaign);
-        self.spawn(fallback.run());
+        self.spawn(watchdog.run());
         self.spawn(heartbeat.run());
         self.spawn(self.leader_task(link).run());
         self.spawn(leases.run());

@@ -71,9 +71,9 @@ impl Inner {
         if chunk.total > SNAPSHOT_BYTES_MAX {
             return Err(PeerRefusal::SnapshotSize(chunk.total));
         }
-        let (inbox, vote, meta) = (self.inbox.clone(), chunk.vote, chunk.meta.clone());
+        let (snapshot_receiver, vote, meta) = (self.snapshot_receiver.clone(), chunk.vote, chunk.meta.clone());
         // openraft would treat an invalid snapshot as a disk error and stop.
-        let receive = move || match inbox.put(&chunk)? {
+        let receive = move || match snapshot_receiver.put(&chunk)? {
             Ok(mut snapshot) => snapshot.check().map(|()| Ok(snapshot)),
             Err(next) => Ok(Err(next)),
         };

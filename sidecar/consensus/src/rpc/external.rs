@@ -7,7 +7,7 @@ use crate::rpc::wire::{WireError, decode, encode};
 
 /// A request of a client that is no member.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum OutsideRequest {
+pub enum ExternalRequest {
     /// Requests the generation of the client's last certificate.
     Generation,
     /// Executes a [`Command::Certify`] or [`Command::Envelope`] of the client.
@@ -17,12 +17,12 @@ pub enum OutsideRequest {
 /// The reply of a member.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the names are clear")]
-pub enum OutsideReply {
+pub enum ExternalReply {
     Generation(u64),
     Executed(Reply),
 }
 
-impl OutsideRequest {
+impl ExternalRequest {
     /// Encodes the message with its version.
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
@@ -34,7 +34,7 @@ impl OutsideRequest {
     }
 }
 
-impl OutsideReply {
+impl ExternalReply {
     /// Encodes the message with its version.
     pub fn encode(&self) -> Vec<u8> {
         encode(self)

@@ -165,14 +165,14 @@ impl Transfers {
     /// Clears the flag `leadership_transfer` if no announcement permits the campaign.
     ///
     /// The announcement and the campaign arrive on different connections. If the campaign arrives first, this function
-    /// waits up to `patience` for the announcement.
-    pub(crate) async fn authorise(&self, mut request: VoteRequest, patience: Duration) -> VoteRequest {
+    /// waits up to `timeout` for the announcement.
+    pub(crate) async fn authorise(&self, mut request: VoteRequest, timeout: Duration) -> VoteRequest {
         if request.leadership_transfer {
             let mut announced = self.announced.subscribe();
             let permitted =
                 announced.wait_for(|announced| announced.is_some_and(|hand_over| hand_over.permits(&request.vote)));
             request.leadership_transfer =
-                tokio::time::timeout(patience, permitted).await.is_ok_and(|found| found.is_ok());
+                tokio::time::timeout(timeout, permitted).await.is_ok_and(|found| found.is_ok());
             if !request.leadership_transfer {
                 tracing::warn!(
                     candidate = request.vote.leader_id.node_id,
@@ -305,8 +305,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn transfer_flag_needs_an_announcement_by_the_leader() {
         let transfers = Transfers::new();
-        let patience = Duration::from_millis(50);
-        assert!(!transfers.authorise(campaign(6, 2), patience).await.leadership_transfer, "nothing announced");
+        let timeout = Duration::from_millis(50);
+        assert!(!transfers.authorise(campaign(6, 2), timeout).await.leadership_transfer, "nothing announced");
         let leader = Vote::new_committed(5, 1);
         let forged = TransferRequest::new(Vote::new_committed(5, 2), 2, None);
         let announce = |request: &TransferRequest, followed: &Vote| {
@@ -318,11 +318,11 @@ mod tests {
         announce(&real, &leader).unwrap();
         let reason = |term, node_id| transfers.reason(LeaderId { term, node_id });
         assert_eq!([reason(6, 2), reason(7, 2), reason(6, 3)], [Some(ElectionReason::HigherRank), None, None]);
-        assert!(!transfers.authorise(campaign(6, 3), patience).await.leadership_transfer, "another candidate");
-        assert!(!transfers.authorise(campaign(9, 2), patience).await.leadership_transfer, "another term");
-        assert!(transfers.authorise(campaign(6, 2), patience).await.leadership_transfer);
+        assert!(!transfers.authorise(campaign(6, 3), timeout).await.leadership_transfer, "another candidate");
+        assert!(!transfers.authorise(campaign(9, 2), timeout).await.leadership_transfer, "another term");
+        assert!(transfers.authorise(campaign(6, 2), timeout).await.leadership_transfer);
         tokio::time::advance(ANNOUNCEMENT_LIFE).await;
-        assert!(!transfers.authorise(campaign(6, 2), patience).await.leadership_transfer, "too late");
+        assert!(!transfers.authorise(campaign(6, 2), timeout).await.leadership_transfer, "too late");
     }
 
     #[tokio::test(start_paused = true)]

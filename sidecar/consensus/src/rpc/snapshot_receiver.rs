@@ -13,7 +13,7 @@ use crate::storage::snapshot::{NewSnapshot, StoredSnapshot};
 use crate::types::type_config::{SnapshotMeta, Vote};
 
 /// The incoming snapshot, if there is one.
-pub(crate) struct Inbox {
+pub(crate) struct SnapshotReceiver {
     /// Folder for the file of the snapshot.
     folder: PathBuf,
     incoming: Mutex<Option<Incoming>>,
@@ -30,7 +30,7 @@ struct Incoming {
     file: NewSnapshot,
 }
 
-impl Inbox {
+impl SnapshotReceiver {
     pub(crate) fn new(folder: PathBuf) -> Self {
         Self { folder, incoming: Mutex::default() }
     }
@@ -71,36 +71,36 @@ mod tests {
         SnapshotChunk { vote, meta: SnapshotMeta::default(), total: 6, offset, bytes: bytes.to_vec() }
     }
 
-    fn inbox() -> (tempfile::TempDir, impl Fn(&SnapshotChunk) -> Result<Vec<u8>, u64>) {
+    fn snapshot_receiver() -> (tempfile::TempDir, impl Fn(&SnapshotChunk) -> Result<Vec<u8>, u64>) {
         let folder = tempfile::tempdir().unwrap();
-        let inbox = Inbox::new(folder.path().to_owned());
-        (folder, move |chunk| inbox.put(chunk).unwrap().map(|snapshot| snapshot.read(0, 100).unwrap()))
+        let snapshot_receiver = SnapshotReceiver::new(folder.path().to_owned());
+        (folder, move |chunk| snapshot_receiver.put(chunk).unwrap().map(|snapshot| snapshot.read(0, 100).unwrap()))
     }
 
     #[test]
     fn chunks_in_order_give_the_snapshot() {
-        let (_folder, inbox) = inbox();
-        assert_eq!(inbox(&chunk(1, 0, b"abc")), Err(3));
-        assert_eq!(inbox(&chunk(1, 3, b"def")).unwrap(), b"abcdef");
-        assert_eq!(inbox(&chunk(1, 3, b"def")), Err(0), "the next snapshot starts at 0");
+        let (_folder, snapshot_receiver) = snapshot_receiver();
+        assert_eq!(snapshot_receiver(&chunk(1, 0, b"abc")), Err(3));
+        assert_eq!(snapshot_receiver(&chunk(1, 3, b"def")).unwrap(), b"abcdef");
+        assert_eq!(snapshot_receiver(&chunk(1, 3, b"def")), Err(0), "the next snapshot starts at 0");
     }
 
     #[test]
     fn reply_to_a_wrong_chunk_contains_the_next_offset() {
-        let (_folder, inbox) = inbox();
-        assert_eq!(inbox(&chunk(1, 3, b"def")), Err(0));
-        assert_eq!(inbox(&chunk(1, 0, b"abc")), Err(3));
-        assert_eq!(inbox(&chunk(1, 0, b"abc")), Err(3), "a restarted sender continues at the next offset");
-        assert_eq!(inbox(&chunk(1, 3, b"defg")), Err(3), "more bytes than announced");
-        assert_eq!(inbox(&chunk(1, 3, b"def")).unwrap(), b"abcdef");
+        let (_folder, snapshot_receiver) = snapshot_receiver();
+        assert_eq!(snapshot_receiver(&chunk(1, 3, b"def")), Err(0));
+        assert_eq!(snapshot_receiver(&chunk(1, 0, b"abc")), Err(3));
+        assert_eq!(snapshot_receiver(&chunk(1, 0, b"abc")), Err(3), "a restarted sender continues at the next offset");
+        assert_eq!(snapshot_receiver(&chunk(1, 3, b"defg")), Err(3), "more bytes than announced");
+        assert_eq!(snapshot_receiver(&chunk(1, 3, b"def")).unwrap(), b"abcdef");
     }
 
     #[test]
     fn snapshot_of_a_new_leader_starts_at_zero() {
-        let (_folder, inbox) = inbox();
-        assert_eq!(inbox(&chunk(1, 0, b"abc")), Err(3));
-        assert_eq!(inbox(&chunk(2, 3, b"def")), Err(0));
-        assert_eq!(inbox(&chunk(2, 0, b"uvw")), Err(3));
-        assert_eq!(inbox(&chunk(2, 3, b"xyz")).unwrap(), b"uvwxyz");
+        let (_folder, snapshot_receiver) = snapshot_receiver();
+        assert_eq!(snapshot_receiver(&chunk(1, 0, b"abc")), Err(3));
+        assert_eq!(snapshot_receiver(&chunk(2, 3, b"def")), Err(0));
+        assert_eq!(snapshot_receiver(&chunk(2, 0, b"uvw")), Err(3));
+        assert_eq!(snapshot_receiver(&chunk(2, 3, b"xyz")).unwrap(), b"uvwxyz");
     }
 }

@@ -18,9 +18,9 @@ use tokio::sync::oneshot;
 use crate::types::proposal::Proposal;
 use crate::types::type_config::LeaderId;
 
-/// What became of a proposal.
+/// The result of a proposal, as far as this member knows it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum ProposalOutcome {
     Applied(Reply),
     /// It has not taken effect, and never will.
     Lost,
@@ -38,20 +38,20 @@ struct Open {
     /// Leader that wrote the last applied entry.
     leader: Option<LeaderId>,
     /// If the sender is dropped, the proposal is lost.
-    callers: BTreeMap<u64, (LeaderId, oneshot::Sender<Fate>)>,
+    callers: BTreeMap<u64, (LeaderId, oneshot::Sender<ProposalOutcome>)>,
 }
 
 impl Proposals {
     /// Creates a proposal for one leader.
     pub(crate) fn create(self: &Arc<Self>, leader: LeaderId, command: &Command) -> (Proposal, Pending) {
         let id = rand::rng().random_range(1..=u64::MAX);
-        let (caller, fate) = oneshot::channel();
+        let (caller, outcome) = oneshot::channel();
         let mut open = self.0.lock();
         open.count += 1;
         if open.leader.is_none_or(|last| last <= leader) {
             open.callers.insert(id, (leader, caller));
         }
-        (Proposal::new(id, command), Pending { id, fate, proposals: self.clone() })
+        (Proposal::new(id, command), Pending { id, outcome, proposals: self.clone() })
     }
 
     /// Number of proposals since the start.
@@ -75,7 +75,7 @@ impl Proposals {
         }
         if let Some((_, caller)) = self.0.lock().callers.remove(&id) {
             // The caller may have disconnected.
-            let _ = caller.send(Fate::Applied(reply));
+            let _ = caller.send(ProposalOutcome::Applied(reply));
         }
         Reply::Nothing
     }
@@ -93,7 +93,7 @@ impl Proposals {
         let mut open = self.0.lock();
         open.leader = leader;
         for (_, caller) in std::mem::take(&mut open.callers).into_values() {
-            let _ = caller.send(Fate::Unknown);
+            let _ = caller.send(ProposalOutcome::Unknown);
         }
     }
 }
@@ -101,13 +101,13 @@ impl Proposals {
 /// A proposal whose caller waits. Dropping this value ends the wait, and the command may still take effect.
 pub(crate) struct Pending {
     id: u64,
-    fate: oneshot::Receiver<Fate>,
+    outcome: oneshot::Receiver<ProposalOutcome>,
     proposals: Arc<Proposals>,
 }
 
 impl Pending {
-    pub(crate) async fn fate(&mut self) -> Fate {
-        (&mut self.fate).await.unwrap_or(Fate::Lost)
+    pub(crate) async fn outcome(&mut self) -> ProposalOutcome {
+        (&mut self.outcome).await.unwrap_or(ProposalOutcome::Lost)
     }
 }
 
@@ -142,15 +142,19 @@ mod tests {
         let (_, mut next) = proposals.create(leader(2), &command());
         proposals.follow(leader(1));
         assert_eq!(proposals.reply(first.id(), reply()), Reply::Nothing);
-        assert_eq!(replied.fate().now_or_never(), Some(Fate::Applied(reply())));
-        assert_eq!(lost.fate().now_or_never(), None);
+        assert_eq!(replied.outcome().now_or_never(), Some(ProposalOutcome::Applied(reply())));
+        assert_eq!(lost.outcome().now_or_never(), None);
         proposals.follow(leader(2));
-        assert_eq!((lost.fate().now_or_never(), next.fate().now_or_never()), (Some(Fate::Lost), None));
+        assert_eq!((lost.outcome().now_or_never(), next.outcome().now_or_never()), (Some(ProposalOutcome::Lost), None));
         assert_eq!(proposals.reply(second.id(), reply()), Reply::Nothing, "its caller is gone");
         let (_, mut late) = proposals.create(leader(1), &command());
-        assert_eq!(late.fate().now_or_never(), Some(Fate::Lost), "this leader cannot write to the log any more");
+        assert_eq!(
+            late.outcome().now_or_never(),
+            Some(ProposalOutcome::Lost),
+            "this leader cannot write to the log any more"
+        );
         proposals.skip(Some(leader(3)));
-        assert_eq!(next.fate().now_or_never(), Some(Fate::Unknown));
+        assert_eq!(next.outcome().now_or_never(), Some(ProposalOutcome::Unknown));
         drop((replied, lost, next, late));
         assert!(proposals.0.lock().callers.is_empty());
     }

@@ -69,7 +69,7 @@ impl Timing {
     }
 
     /// Time without a message of the leader after which openraft's own elections are turned on.
-    pub(crate) fn fallback(self, voters: usize) -> Duration {
+    pub(crate) fn watchdog_timeout(self, voters: usize) -> Duration {
         self.lease + self.wait_of_rank(voters) + self.lease
     }
 
@@ -85,7 +85,7 @@ impl Timing {
 
     /// Time for which the bootstrap member retries members that do not answer, before it creates the group without
     /// them.
-    pub(crate) fn bootstrap_patience(self) -> Duration {
+    pub(crate) fn bootstrap_timeout(self) -> Duration {
         self.lease * 5
     }
 
@@ -116,7 +116,7 @@ impl Timing {
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: millis(self.election_min),
             election_timeout_max: millis(self.lease),
-            // `campaign` and `heartbeat` replace elections and ticks. `fallback` turns both on if no voter campaigns.
+            // `campaign` and `heartbeat` replace elections and ticks. `watchdog` turns both on if no voter campaigns.
             enable_elect: false,
             enable_tick: false,
             enable_pre_vote: Some(true),
@@ -154,7 +154,7 @@ mod tests {
             let timing = Timing::of(profile);
             assert_eq!(timing.config("a").heartbeat_interval, millis(timing.heartbeat));
             assert!(timing.wait_of_rank(7) <= timing.lease, "{profile:?}");
-            assert!(timing.fallback(7) <= timing.lease * 3, "{profile:?}");
+            assert!(timing.watchdog_timeout(7) <= timing.lease * 3, "{profile:?}");
             assert!(timing.slot >= timing.heartbeat, "{profile:?}");
             assert!(timing.suspicion() + timing.silent_after() <= timing.lease, "{profile:?}");
         }

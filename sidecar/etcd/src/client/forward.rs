@@ -18,7 +18,7 @@ use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use http::uri::PathAndQuery;
 use prost::Message as _;
-use sidecar_consensus::{Group, OutsideReply, OutsideRequest, RequestError, Writer};
+use sidecar_consensus::{ExternalReply, ExternalRequest, Group, RequestError, Writer};
 use sidecar_etcd_api::etcdserverpb::watch_server::WatchServer;
 use sidecar_etcd_api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, ResponseHeader,
@@ -165,11 +165,11 @@ struct RemoteGroup {
 }
 
 impl RemoteGroup {
-    async fn send(&self, request: OutsideRequest) -> Result<OutsideReply, RequestError> {
+    async fn send(&self, request: ExternalRequest) -> Result<ExternalReply, RequestError> {
         let (path, message) = (PathAndQuery::from_static(SUBMIT), request.encode().into());
         let reply = async { self.members.call(&path, &message, false).await?.try_next().await };
         match reply.await {
-            Ok(Some(reply)) => OutsideReply::decode(&reply).map_err(|error| {
+            Ok(Some(reply)) => ExternalReply::decode(&reply).map_err(|error| {
                 tracing::warn!(%error, "cannot read the reply of a validator");
                 RequestError::Stopped
             }),
@@ -198,24 +198,24 @@ impl Group for RemoteGroup {
     }
 
     async fn generation(&self, _: &Hotkey) -> Result<u64, RequestError> {
-        match self.send(OutsideRequest::Generation).await? {
-            OutsideReply::Generation(generation) => Ok(generation),
-            OutsideReply::Executed(_) => Err(RequestError::Stopped),
+        match self.send(ExternalRequest::Generation).await? {
+            ExternalReply::Generation(generation) => Ok(generation),
+            ExternalReply::Executed(_) => Err(RequestError::Stopped),
         }
     }
 
     async fn submit(&self, command: LogCommand) -> Result<Reply, RequestError> {
         let turn = || self.members.turn.load(Ordering::Relaxed);
         let (first, is_envelope) = (turn(), matches!(command, LogCommand::Envelope(_)));
-        let reply = self.send(OutsideRequest::Submit(command)).await;
-        let is_executed = matches!(reply, Ok(OutsideReply::Executed(Reply::Envelope(Ok(_)))));
+        let reply = self.send(ExternalRequest::Submit(command)).await;
+        let is_executed = matches!(reply, Ok(ExternalReply::Executed(Reply::Envelope(Ok(_)))));
         if is_envelope && !is_executed && turn() != first {
             // The refusal of the last member proves nothing, because an earlier one may have accepted the envelope.
             return Err(RequestError::TimedOut);
         }
         match reply? {
-            OutsideReply::Executed(reply) => Ok(reply),
-            OutsideReply::Generation(_) => Err(RequestError::Stopped),
+            ExternalReply::Executed(reply) => Ok(reply),
+            ExternalReply::Generation(_) => Err(RequestError::Stopped),
         }
     }
 }

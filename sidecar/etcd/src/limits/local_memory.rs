@@ -25,13 +25,13 @@ const UNITS: u32 = 128;
 pub(crate) const OUTPUT_BYTES_MAX: u64 = UNITS as u64 * UNIT_BYTES;
 
 /// Time that a response waits for memory. Clients have a time limit of their own.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The memory of all calls.
 #[derive(Debug)]
-pub(crate) struct Room(Arc<Semaphore>);
+pub(crate) struct MemoryBudget(Arc<Semaphore>);
 
-impl Default for Room {
+impl Default for MemoryBudget {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(UNITS as usize)))
     }
@@ -39,9 +39,9 @@ impl Default for Room {
 
 /// The memory of one call. Clones belong to the same call.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Place(Arc<Mutex<Option<OwnedSemaphorePermit>>>);
+pub(crate) struct Reservation(Arc<Mutex<Option<OwnedSemaphorePermit>>>);
 
-/// Whether a message needs memory of the [`Room`].
+/// Whether a message needs memory of the [`MemoryBudget`].
 pub(crate) fn is_large(bytes: u64) -> bool {
     bytes >= UNIT_BYTES
 }
@@ -57,16 +57,16 @@ fn message_bytes<E>(first: &Result<Frame<bytes::Bytes>, E>) -> u64 {
     length.map_or(0, |length| u32::from_be_bytes(*length).into())
 }
 
-impl Room {
+impl MemoryBudget {
     /// Lets a large request wait for memory before its message is read.
-    pub(crate) fn request(&self, body: Body, place: Place) -> Body {
-        let room = Some((self.0.clone(), place));
-        Body::new(StreamBody::new(stream::unfold((body, room), |(mut body, room)| async {
+    pub(crate) fn request(&self, body: Body, reservation: Reservation) -> Body {
+        let budget = Some((self.0.clone(), reservation));
+        Body::new(StreamBody::new(stream::unfold((body, budget), |(mut body, budget)| async {
             let frame = body.frame().await?;
-            if let Some((room, place)) = room
+            if let Some((budget, reservation)) = budget
                 && let units @ 1.. = units(message_bytes(&frame))
             {
-                *place.0.lock() = room.acquire_many_owned(units).await.ok();
+                *reservation.0.lock() = budget.acquire_many_owned(units).await.ok();
             }
             Some((frame, (body, None)))
         })))
@@ -74,18 +74,19 @@ impl Room {
 
     /// Waits for the memory of a response. The memory of the request is free then, because a call that waits while it has some could
     /// wait for another one that does the same.
-    pub(crate) async fn response(&self, place: &Place, bytes: u64) -> Result<(), Status> {
+    pub(crate) async fn response(&self, reservation: &Reservation, bytes: u64) -> Result<(), Status> {
         if let units @ 1.. = units(bytes) {
-            place.0.lock().take();
-            let permit = timeout(PATIENCE, self.0.clone().acquire_many_owned(units)).await;
+            reservation.0.lock().take();
+            let permit = timeout(WAIT_TIMEOUT, self.0.clone().acquire_many_owned(units)).await;
             let permit = permit.ok().and_then(Result::ok);
-            *place.0.lock() = Some(permit.ok_or_else(|| Status::resource_exhausted("etcdserver: too many requests"))?);
+            *reservation.0.lock() =
+                Some(permit.ok_or_else(|| Status::resource_exhausted("etcdserver: too many requests"))?);
         }
         Ok(())
     }
 }
 
-impl Place {
+impl Reservation {
     /// The memory of the call with this request.
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         request.extensions().get().cloned().unwrap_or_default()
@@ -113,22 +114,29 @@ mod tests {
 
     #[tokio::test]
     async fn large_messages_wait_for_each_other_and_small_ones_never_wait() {
-        let (room, places) = (Room::default(), [(); 3].map(|()| Place::default()));
+        let (budget, reservations) = (MemoryBudget::default(), [(); 3].map(|()| Reservation::default()));
         let message = |length: u32| Bytes::from([&[0], &length.to_be_bytes()[..], &[7; 9]].concat());
-        let read = |length, place: &Place| {
-            room.request(Body::new(Full::new(message(length))), place.clone()).collect().now_or_never().is_some()
+        let read = |length, reservation: &Reservation| {
+            budget
+                .request(Body::new(Full::new(message(length))), reservation.clone())
+                .collect()
+                .now_or_never()
+                .is_some()
         };
         let half = UNITS / 2 * 64 * 1024;
-        assert_eq!([read(half, &places[0]), read(half, &places[1]), read(half, &places[2])], [true, true, false]);
-        assert!(read(1000, &places[2]));
-        let [one, other, last] = places;
+        assert_eq!(
+            [read(half, &reservations[0]), read(half, &reservations[1]), read(half, &reservations[2])],
+            [true, true, false]
+        );
+        assert!(read(1000, &reservations[2]));
+        let [one, other, last] = reservations;
         let response = one.keep(Body::new(Full::new(message(0))));
         assert!(!read(half, &last));
         drop(response);
         assert!(read(half, &last));
-        let whole = room.response(&last, u64::MAX);
+        let whole = budget.response(&last, u64::MAX);
         assert!(whole.now_or_never().is_none(), "the other request has memory");
         drop(other);
-        room.response(&last, u64::MAX).await.unwrap();
+        budget.response(&last, u64::MAX).await.unwrap();
     }
 }

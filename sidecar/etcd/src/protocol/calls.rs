@@ -2,7 +2,7 @@
 
 use tonic::metadata::MetadataMap;
 
-/// Path of the call that executes an [`sidecar_consensus::OutsideRequest`].
+/// Path of the call that executes an [`sidecar_consensus::ExternalRequest`].
 pub(crate) const SUBMIT: &str = "/mycelium.store.v1.Store/Submit";
 
 /// Paths of the calls with a stream of requests.

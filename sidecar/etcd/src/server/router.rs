@@ -24,12 +24,12 @@ use tonic::body::Body;
 use tonic::server::Grpc;
 use tower::Service;
 
-use crate::limits::local_memory::Place;
+use crate::limits::local_memory::Reservation;
 use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, ROLE, SUBMIT, WATCH};
 use crate::protocol::listener::listen;
 use crate::protocol::raw::RawCodec;
 use crate::services::api::Api;
-use crate::services::external::Outsider;
+use crate::services::external::ExternalClient;
 use crate::services::parts::LargeMessage;
 use crate::store::member::Member;
 
@@ -68,7 +68,7 @@ pub struct Services {
 impl Services {
     /// The services for one connection of a hotkey outside the group. The caller closes the connection when `close` is cancelled.
     pub fn for_hotkey(member: Arc<Member>, hotkey: Hotkey, close: CancellationToken) -> Self {
-        Self::new(Api(member, Some(Arc::new(Outsider::new(hotkey, close)))))
+        Self::new(Api(member, Some(Arc::new(ExternalClient::new(hotkey, close)))))
     }
 
     fn new(api: Api) -> Self {
@@ -96,12 +96,12 @@ impl Service<Request<Body>> for Services {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let (uri, api, start) = (request.uri().clone(), self.api.clone(), Instant::now());
         let is_stream = [WATCH, KEEP_ALIVE].contains(&uri.path());
-        let place = Place::default();
+        let reservation = Reservation::default();
         let mut request = request.map(|body| match &api.1 {
-            None if !is_stream => api.0.room.request(body, place.clone()),
+            None if !is_stream => api.0.budget.request(body, reservation.clone()),
             _ => api.counted(body, !is_stream),
         });
-        request.extensions_mut().insert(place.clone());
+        request.extensions_mut().insert(reservation.clone());
         let answer = match uri.path().split('/').nth(1) {
             Some("etcdserverpb.KV") => self.kv.call(request),
             Some("etcdserverpb.Watch") => self.watch.call(request),
@@ -134,7 +134,7 @@ impl Service<Request<Body>> for Services {
                 api.0.count_denial(role);
             }
             LargeMessage::put_into(&mut response);
-            let response = response.map(|body| place.keep(api.counted(body, false)));
+            let response = response.map(|body| reservation.keep(api.counted(body, false)));
             // The generated services give no reason for an unknown call.
             let is_unknown = response.headers().get(Status::GRPC_STATUS).is_some_and(|status| status == "12")
                 && response.headers().get(Status::GRPC_MESSAGE).is_none_or(http::HeaderValue::is_empty);

@@ -32,7 +32,7 @@ impl Api {
                 writer.caller().clone()
             }
             Clients::Outside => {
-                let name = self.1.as_ref().map(|outsider| outsider.name.clone());
+                let name = self.1.as_ref().map(|client| client.name.clone());
                 let name = name.ok_or_else(|| Status::unauthenticated("the connection has no hotkey"))?;
                 self.0.until_role_is_known(&name).await;
                 if !self.0.read_state(|state| state.access().is_some_and(|table| table.has_rights(&name))) {

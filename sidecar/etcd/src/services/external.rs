@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sidecar_consensus::OutsideRequest;
+use sidecar_consensus::ExternalRequest;
 use sidecar_store::{Command, keyspace};
 use sidecar_util::Hotkey;
 use tokio::sync::Semaphore;
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::{Request, Response, Status};
 
-use crate::limits::local_memory::{self, Place};
+use crate::limits::local_memory::{self, Reservation};
 use crate::limits::remote_memory::Counted;
 use crate::services::api::Api;
 use crate::store::clients::Caller;
@@ -29,7 +29,7 @@ const OUTPUT_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// The client of a connection.
 #[derive(Debug)]
-pub(crate) struct Outsider {
+pub(crate) struct ExternalClient {
     hotkey: Hotkey,
     /// SS58 address of the hotkey.
     pub(crate) name: Arc<str>,
@@ -38,7 +38,7 @@ pub(crate) struct Outsider {
     close: CancellationToken,
 }
 
-impl Outsider {
+impl ExternalClient {
     pub(crate) fn new(hotkey: Hotkey, close: CancellationToken) -> Self {
         Self { hotkey, name: hotkey.to_string().into(), watches: Arc::new(Semaphore::new(WATCHES_MAX)), close }
     }
@@ -48,9 +48,7 @@ impl Api {
     /// Counts the memory of a body from outside. `is_collected` says whether the store reads the whole body first.
     pub(crate) fn counted(&self, body: Body, is_collected: bool) -> Body {
         match &self.1 {
-            Some(outsider) => {
-                Body::new(Counted::new(body, is_collected, self.0.memory.clone(), outsider.close.clone()))
-            }
+            Some(client) => Body::new(Counted::new(body, is_collected, self.0.memory.clone(), client.close.clone())),
             None => body,
         }
     }
@@ -67,25 +65,25 @@ impl Api {
     }
 
     /// Refuses a response that is too large, and waits for the memory of other large ones. `part` is the size that is in memory at once.
-    pub(crate) async fn reserve(&self, place: &Place, bytes: u64, part: u64) -> Result<(), Status> {
-        let is_outside = self.1.is_some();
-        let max = if is_outside { OUTPUT_BYTES_MAX } else { local_memory::OUTPUT_BYTES_MAX };
-        if bytes > max && (is_outside || part > max) {
+    pub(crate) async fn reserve(&self, reservation: &Reservation, bytes: u64, part: u64) -> Result<(), Status> {
+        let is_external = self.1.is_some();
+        let max = if is_external { OUTPUT_BYTES_MAX } else { local_memory::OUTPUT_BYTES_MAX };
+        if bytes > max && (is_external || part > max) {
             return Err(Status::resource_exhausted(format!(
                 "the response has {bytes} bytes, and the maximum is {max}: read fewer keys at once, with `limit`"
             )));
         }
-        if is_outside { Ok(()) } else { self.0.room.response(place, part).await }
+        if is_external { Ok(()) } else { self.0.budget.response(reservation, part).await }
     }
 
     /// Executes commands that the client has signed.
     pub(crate) async fn submit(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
-        let outsider =
+        let client =
             self.1.as_ref().ok_or_else(|| Status::unimplemented("this call is for clients outside the group"))?;
         let caller = self.caller(request.metadata()).await?;
         let signed =
-            OutsideRequest::decode(request.get_ref()).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if let OutsideRequest::Submit(Command::Envelope(envelope)) = &signed {
+            ExternalRequest::decode(request.get_ref()).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        if let ExternalRequest::Submit(Command::Envelope(envelope)) = &signed {
             let uses: Vec<_> = envelope.commands.iter().flat_map(keyspace::Command::uses).collect();
             self.count_steps(&caller, uses.len());
             self.admit_scan(&caller, &uses).await?;
@@ -97,9 +95,9 @@ impl Api {
                 _ => 0,
             };
             let bytes = envelope.commands.iter().map(output).sum();
-            self.reserve(&Place::default(), bytes, bytes).await?;
+            self.reserve(&Reservation::default(), bytes, bytes).await?;
         }
-        let reply = self.0.execute_signed(signed, outsider.hotkey).await?;
+        let reply = self.0.execute_signed(signed, client.hotkey).await?;
         Ok(Response::new(reply.encode().into()))
     }
 }

@@ -11,7 +11,7 @@ use sidecar_store::access::{Access, Use};
 use sidecar_store::keyspace::{Command, Keyspace, Output, Reply};
 use tonic::{Request, Response, Status};
 
-use crate::limits::local_memory::{self, Place};
+use crate::limits::local_memory::{self, Reservation};
 use crate::protocol::change::{Change, check_size};
 use crate::protocol::convert::{self, rejection};
 use crate::services::api::Api;
@@ -70,7 +70,7 @@ enum Read {
 
 impl Api {
     async fn read(&self, request: Request<RangeRequest>) -> Result<Read, Status> {
-        let (caller, place) = (self.caller(request.metadata()).await?, Place::of(&request));
+        let (caller, reservation) = (self.caller(request.metadata()).await?, Reservation::of(&request));
         let request = request.into_inner();
         let is_serializable = request.serializable;
         let range = convert::range(request)?;
@@ -87,7 +87,7 @@ impl Api {
         let output = match small {
             Ok(output) => output,
             Err(bytes) => {
-                self.reserve(&place, bytes, bytes.min(PART_BYTES)).await?;
+                self.reserve(&reservation, bytes, bytes.min(PART_BYTES)).await?;
                 if bytes > PART_BYTES {
                     return RangeParts::new(&self.0, &range).map(Read::Parts);
                 }
@@ -100,7 +100,7 @@ impl Api {
 
     /// Executes a command if the caller has the rights.
     pub(crate) async fn change<C: Change>(&self, request: Request<C>) -> Result<Response<C::Response>, Status> {
-        let (caller, place) = (self.caller(request.metadata()).await?, Place::of(&request));
+        let (caller, reservation) = (self.caller(request.metadata()).await?, Reservation::of(&request));
         let mut request = request.into_inner();
         check_size(&request)?;
         let command = request.take_command()?;
@@ -112,7 +112,7 @@ impl Api {
                 self.0.confirm_read().await?;
                 self.admit_scan(&caller, &uses).await?;
                 let bytes = self.0.read(|keyspace| keyspace.output_bytes(&transaction));
-                self.reserve(&place, bytes, bytes).await?;
+                self.reserve(&reservation, bytes, bytes).await?;
                 self.read_as(&caller, &uses, |keyspace| {
                     let output = keyspace.execute_read_only(&transaction).map_err(rejection)?;
                     Ok::<_, Status>(Reply { revision: keyspace.revision(), output: Output::Transaction(output) })
@@ -126,7 +126,7 @@ impl Api {
                 if let Command::Execute(transaction) = &command {
                     self.admit_scan(&caller, &uses).await?;
                     let bytes = self.0.read(|keyspace| keyspace.output_bytes(transaction));
-                    self.reserve(&place, bytes, bytes).await?;
+                    self.reserve(&reservation, bytes, bytes).await?;
                 }
                 if caller.is_some() {
                     self.authorise(&caller, &uses).await?;

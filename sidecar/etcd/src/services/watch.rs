@@ -154,7 +154,7 @@ impl WatchStream {
         let (key, end) = (std::mem::take(&mut request.key), std::mem::take(&mut request.range_end));
         let range = KeyRange::new(if key.is_empty() { vec![0] } else { key }, end);
         let refused = self.api.authorise(&self.caller, &reads(&range)).await.err();
-        let place = self.api.1.as_ref().map(|outsider| outsider.watches.clone().try_acquire_owned());
+        let place = self.api.1.as_ref().map(|client| client.watches.clone().try_acquire_owned());
         let reason = if request.start_revision < 0 {
             Some("etcdserver: mvcc: required revision has been compacted")
         } else if refused.as_ref().is_some_and(|status| status.code() == Code::PermissionDenied) {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rand::Rng as _;
-use sidecar_consensus::{Consensus, Hold, OutsideReply, OutsideRequest, Replica, RequestError, StateFile, Watchers};
+use sidecar_consensus::{Consensus, ExternalReply, ExternalRequest, Hold, Replica, RequestError, StateFile, Watchers};
 use sidecar_etcd_api::etcdserverpb::{self as pb, ResponseHeader};
 use sidecar_store::access::AccessTable;
 use sidecar_store::keyspace::{Command, Keyspace, KeyspaceError, Range, RangeReader, Reply};
@@ -16,7 +16,7 @@ use sidecar_util::access::StoreRole;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::limits::local_memory::Room;
+use crate::limits::local_memory::MemoryBudget;
 use crate::limits::rates::Rates;
 use crate::limits::remote_memory::Memory;
 use crate::protocol::convert::{cluster_id, rejection};
@@ -54,7 +54,7 @@ pub struct Member {
     /// Memory for the bodies of clients outside the group.
     pub(crate) memory: Arc<Memory>,
     /// Memory for the large messages of all other clients.
-    pub(crate) room: Room,
+    pub(crate) budget: MemoryBudget,
     /// The queue of requests that visit many keys.
     pub(crate) scans: tokio::sync::Mutex<()>,
     /// Ends the watches and keep-alives, which would otherwise never end.
@@ -64,13 +64,13 @@ pub struct Member {
 /// What decides the order of all commands.
 enum Log {
     /// The lock of the replica. Contains the number of commands so far.
-    Alone(AtomicU64),
+    Standalone(AtomicU64),
     Group(Consensus),
 }
 
 impl fmt::Debug for Log {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if let Self::Alone(_) = self { "Alone" } else { "Group" })
+        f.write_str(if let Self::Standalone(_) = self { "Standalone" } else { "Group" })
     }
 }
 
@@ -93,7 +93,7 @@ impl Member {
         if let Clients::Users(users) = &settings.clients {
             replica.apply(0, Some(sidecar_store::Command::ReplaceAccess(users.table.clone())));
         }
-        Self::with(settings, (cluster_id, id), replica, Log::Alone(AtomicU64::new(0)))
+        Self::with(settings, (cluster_id, id), replica, Log::Standalone(AtomicU64::new(0)))
     }
 
     /// A member of a group. All members have the same keys.
@@ -111,7 +111,7 @@ impl Member {
             log,
             rates: Rates::default(),
             memory: Arc::default(),
-            room: Room::default(),
+            budget: MemoryBudget::default(),
             scans: tokio::sync::Mutex::default(),
             stopping: CancellationToken::new(),
         }
@@ -135,9 +135,9 @@ impl Member {
     }
 
     /// Executes a request of a hotkey outside the group.
-    pub(crate) async fn execute_signed(&self, request: OutsideRequest, from: Hotkey) -> Result<OutsideReply, Status> {
+    pub(crate) async fn execute_signed(&self, request: ExternalRequest, from: Hotkey) -> Result<ExternalReply, Status> {
         let Log::Group(consensus) = &self.log else { return Err(Status::unimplemented("the store has no group")) };
-        let reply = consensus.handle_outside(request, from).await.map_err(failure)?;
+        let reply = consensus.handle_external(request, from).await.map_err(failure)?;
         self.forget_old_history().await;
         Ok(reply)
     }
@@ -155,7 +155,7 @@ impl Member {
     /// Adds the next block of a snapshot to an empty store.
     pub(crate) async fn restore(&self, block: Vec<u8>) -> Result<(), Status> {
         let reply = match &self.log {
-            Log::Alone(index) => self.apply(index, sidecar_store::Command::Restore { block })?,
+            Log::Standalone(index) => self.apply(index, sidecar_store::Command::Restore { block })?,
             Log::Group(consensus) => consensus.restore(block).await.map_err(failure)?,
         };
         reply.map(drop).map_err(rejection)
@@ -173,7 +173,7 @@ impl Member {
     async fn execute(&self, caller: &Caller, command: Command) -> Result<Reply, Status> {
         let caller = caller.as_deref().map(str::to_owned);
         let reply = match &self.log {
-            Log::Alone(index) => {
+            Log::Standalone(index) => {
                 let command = match caller {
                     Some(caller) => sidecar_store::Command::Request { caller, command },
                     None => sidecar_store::Command::Keys(command),
@@ -193,7 +193,7 @@ impl Member {
     /// Returns when this member has every change that was answered before the call. A single member always has.
     pub(crate) async fn confirm_read(&self) -> Result<(), Status> {
         match &self.log {
-            Log::Alone(_) => Ok(()),
+            Log::Standalone(_) => Ok(()),
             Log::Group(consensus) => consensus.confirm_read().await.map_err(failure),
         }
     }
@@ -257,7 +257,7 @@ impl Member {
         let applied_index = self.replica.applied_index();
         match &self.log {
             // A single member leads in one term forever.
-            Log::Alone(_) => Position { term: 1, leader: self.id, last_index: applied_index, applied_index },
+            Log::Standalone(_) => Position { term: 1, leader: self.id, last_index: applied_index, applied_index },
             Log::Group(consensus) => Position {
                 term: consensus.term(),
                 leader: consensus.leader_id().unwrap_or(0),
@@ -298,7 +298,7 @@ impl Member {
     /// Renews a lease. Returns its time to live, or `None` if the lease is unknown or has expired.
     pub(crate) async fn renew_lease(&self, id: i64) -> Result<Option<i64>, Status> {
         match &self.log {
-            Log::Alone(_) => Ok(self.replica.renew_lease(id)),
+            Log::Standalone(_) => Ok(self.replica.renew_lease(id)),
             Log::Group(consensus) => consensus.renew_lease(id).await.map_err(failure),
         }
     }
@@ -306,14 +306,14 @@ impl Member {
     /// Remaining time of a lease in seconds.
     pub(crate) async fn lease_remaining(&self, id: i64) -> Result<Option<i64>, Status> {
         match &self.log {
-            Log::Alone(_) => Ok(self.replica.lease_remaining(id)),
+            Log::Standalone(_) => Ok(self.replica.lease_remaining(id)),
             Log::Group(consensus) => consensus.lease_remaining(id).await.map_err(failure),
         }
     }
 
     /// Revokes leases when they expire. In a group, the leader does this. Never returns.
     pub(crate) async fn expire_leases(&self) {
-        while let Log::Alone(_) = &self.log {
+        while let Log::Standalone(_) = &self.log {
             for id in self.replica.expired_leases().await {
                 // A client may have revoked the lease in the meantime.
                 let _ = self.propose(&None, Command::RevokeLease { id }).await;

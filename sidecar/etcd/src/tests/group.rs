@@ -6,7 +6,7 @@ use std::time::{Instant, UNIX_EPOCH};
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use sidecar_consensus::fake::{self, FakeKey, FakeNetwork};
-use sidecar_consensus::{Consensus, ConsensusConfig, OutsideReply, OutsideRequest, RequestError, Writer};
+use sidecar_consensus::{Consensus, ConsensusConfig, ExternalReply, ExternalRequest, RequestError, Writer};
 use sidecar_etcd_api::etcdserverpb::{MemberListRequest, MemberListResponse, RequestOp, TxnRequest, request_op};
 use sidecar_store::access::{Observation, ObservedNeuron};
 use sidecar_store::envelope::{Certificate, Envelope, EnvelopeError};
@@ -306,7 +306,7 @@ impl Outside {
 }
 
 /// The group knows a validator of another owner and a miner.
-fn observe_outsiders(group: &Group, validator: Hotkey, miner: Hotkey) {
+fn observe_external_clients(group: &Group, validator: Hotkey, miner: Hotkey) {
     let neuron = |(uid, hotkey)| ObservedNeuron {
         hotkey,
         uid: Uid(uid),
@@ -326,7 +326,7 @@ fn observe_outsiders(group: &Group, validator: Hotkey, miner: Hotkey) {
 async fn client_outside_the_group_writes_once_and_misses_nothing_while_connections_break() {
     let group = Group::formed().await;
     let (key, miner) = (FakeKey::new(8), FakeKey::new(9));
-    observe_outsiders(&group, key.hotkey(), miner.hotkey());
+    observe_external_clients(&group, key.hotkey(), miner.hotkey());
     let outside = Outside::new(&group, key.hotkey());
     let client = outside.client(&group, key.clone());
     let mut watch = client.watch().await;
@@ -375,7 +375,7 @@ async fn client_outside_the_group_writes_once_and_misses_nothing_while_connectio
 async fn rights_and_limits_outside_the_group_are_those_of_the_hotkey() {
     let group = Group::formed().await;
     let [validator, miner, unknown] = [7, 8, 9].map(FakeKey::new);
-    observe_outsiders(&group, validator.hotkey(), miner.hotkey());
+    observe_external_clients(&group, validator.hotkey(), miner.hotkey());
     let connect = |key: &Arc<FakeKey>| {
         let outside = Outside::new(&group, key.hotkey());
         (outside.client(&group, key.clone()), outside)
@@ -441,16 +441,16 @@ struct Lossy {
 
 impl Lossy {
     async fn new(group: &Group, key: &FakeKey) -> Arc<Self> {
-        observe_outsiders(group, key.hotkey(), hotkey(9));
+        observe_external_clients(group, key.hotkey(), hotkey(9));
         let member = group.members[0].0.clone();
         member.replica().until_chain_is_read().await;
         Arc::new(Self { member, hotkey: key.hotkey(), fault: Mutex::default(), delayed: Mutex::default() })
     }
 
     async fn send(&self, command: Command) -> Reply {
-        match self.member.handle_outside(OutsideRequest::Submit(command), self.hotkey).await.unwrap() {
-            OutsideReply::Executed(reply) => reply,
-            OutsideReply::Generation(_) => panic!("the reply to another request"),
+        match self.member.handle_external(ExternalRequest::Submit(command), self.hotkey).await.unwrap() {
+            ExternalReply::Executed(reply) => reply,
+            ExternalReply::Generation(_) => panic!("the reply to another request"),
         }
     }
 }
@@ -552,7 +552,7 @@ fn for_outside(group: &Group) -> Arc<Member> {
 #[tokio::test(flavor = "multi_thread")]
 async fn write_that_took_effect_is_never_reported_as_refused() {
     let (group, key) = (Group::formed().await, FakeKey::new(8));
-    observe_outsiders(&group, key.hotkey(), hotkey(9));
+    observe_external_clients(&group, key.hotkey(), hotkey(9));
     let services = Services::for_hotkey(for_outside(&group), key.hotkey(), CancellationToken::new());
     let errors = Arc::new(Mutex::new(Vec::<Status>::new()));
     let next_errors = errors.clone();
@@ -581,7 +581,7 @@ fn token(key: &FakeKey, group: &str, seconds: i64) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn token_reads_with_the_rights_of_its_hotkey_and_changes_nothing() {
     let (group, [validator, miner]) = (Group::formed().await, [7, 8].map(FakeKey::new));
-    observe_outsiders(&group, validator.hotkey(), miner.hotkey());
+    observe_external_clients(&group, validator.hotkey(), miner.hotkey());
     let outside = Outside::new(&group, validator.hotkey());
     outside.client(&group, validator.clone()).put("shared/a", "1").await.unwrap();
     let member = for_outside(&group);

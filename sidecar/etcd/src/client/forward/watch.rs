@@ -23,7 +23,7 @@ use crate::protocol::calls::needs_leader;
 const MESSAGES_MAX: usize = 8;
 
 /// Time after which a client that takes no events gets a new connection for the next ones. The member would have to keep them.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tonic::async_trait]
 impl Watch for Forwarder {
@@ -195,7 +195,7 @@ impl WatchStream {
     /// Passes on a response of the member.
     async fn respond(&mut self, response: WatchResponse) -> Next {
         let Some(response) = self.receive(response) else { return Next::Continue };
-        match timeout(PATIENCE, self.responses.reserve()).await {
+        match timeout(WAIT_TIMEOUT, self.responses.reserve()).await {
             Ok(Ok(place)) => {
                 place.send(Ok(response));
                 Next::Continue
