@@ -427,6 +427,14 @@ async fn snapshot_is_restored_into_an_empty_store_only() {
     let address = format!("unix://{}", socket.display());
     let damaged = restore(&address, Cursor::new(file[1..].to_vec())).await.unwrap_err();
     assert!(damaged.code() == Code::InvalidArgument && damaged.message().contains("damaged"), "{damaged}");
+    let mut newer = file.clone();
+    assert_eq!(&newer[5..11], b"MYCK\0\x01");
+    newer[10] = 2;
+    let refused = restore(&address, Cursor::new(newer)).await.unwrap_err();
+    assert_eq!(
+        refused.message(),
+        "the snapshot has format 2, and this version reads formats up to 1: upgrade the sidecar"
+    );
     assert_eq!(restore(&address, Cursor::new(file.clone())).await.unwrap(), 51);
     assert_eq!(new.get("k").await.unwrap().unwrap(), [49; 10_000]);
     assert_eq!(new.member.read(|keyspace| *keyspace.digest()), old.member.read(|keyspace| *keyspace.digest()));

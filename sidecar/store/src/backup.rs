@@ -2,6 +2,8 @@
 //!
 //! A file has the blocks of [`Keyspace::snapshot`], each with its length in four bytes. Zeros fill the file up to a multiple of 512 bytes,
 //! and the SHA-256 of everything before follows. `etcdctl` accepts only this size.
+//!
+//! The format in the first block is that of the whole file.
 
 use sha2::{Digest as _, Sha256};
 

@@ -28,7 +28,7 @@ pub enum ApplyError {
 pub enum SnapshotError {
     #[error("not a snapshot: the first bytes are not `MYCS`")]
     NotASnapshot,
-    #[error("snapshot format `{found}` is newer than {known}: update this sidecar")]
+    #[error("the snapshot has format {found}, and this version reads formats up to {known}: upgrade the sidecar")]
     TooNew { found: u16, known: u16 },
     #[error("snapshot is damaged: wrong checksum")]
     Damaged,

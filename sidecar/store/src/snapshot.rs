@@ -85,21 +85,22 @@ impl ReplicatedState {
         bytes
     }
 
+    /// Checks the formats of an encoded state and of its keys, without decoding the keys.
+    ///
+    /// # Errors
+    /// Those of [`Self::decode`].
+    pub fn check_format(mut bytes: impl Read) -> Result<(), SnapshotError> {
+        read_format(&mut bytes)?;
+        let _group = read_block(&mut bytes)?;
+        Restore::default().add(&read_block(&mut bytes)?.ok_or(SnapshotError::Damaged)?)
+    }
+
     /// Decodes a state that this version or an earlier one encoded.
     ///
     /// # Errors
     /// The bytes are damaged, or a newer version encoded them.
     pub fn decode(mut bytes: impl Read) -> Result<Self, SnapshotError> {
-        let mut start = [0; 6];
-        bytes.read_exact(&mut start).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => SnapshotError::NotASnapshot,
-            _ => failed(&error),
-        })?;
-        let format = start.strip_prefix(MAGIC).ok_or(SnapshotError::NotASnapshot)?;
-        let found = u16::from_be_bytes([format[0], format[1]]);
-        if found > FORMAT {
-            return Err(SnapshotError::TooNew { found, known: FORMAT });
-        }
+        read_format(&mut bytes)?;
         let group = read_block(&mut bytes)?.ok_or(SnapshotError::Damaged)?;
         let (checksum, group) = group.split_first_chunk::<32>().ok_or(SnapshotError::Damaged)?;
         if Sha256::digest(group)[..] != checksum[..] {
@@ -115,6 +116,21 @@ impl ReplicatedState {
         let (access, keyspace) = (access.map(Arc::new), restore.finish()?);
         Ok(Self { weights, members, node_ids, alarms, elections, restored, access, writers, keyspace })
     }
+}
+
+/// Reads the first bytes of an encoded state.
+fn read_format(bytes: &mut impl Read) -> Result<(), SnapshotError> {
+    let mut start = [0; 6];
+    bytes.read_exact(&mut start).map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => SnapshotError::NotASnapshot,
+        _ => failed(&error),
+    })?;
+    let format = start.strip_prefix(MAGIC).ok_or(SnapshotError::NotASnapshot)?;
+    let found = u16::from_be_bytes([format[0], format[1]]);
+    if found > FORMAT {
+        return Err(SnapshotError::TooNew { found, known: FORMAT });
+    }
+    Ok(())
 }
 
 fn length(block: &[u8]) -> [u8; 4] {

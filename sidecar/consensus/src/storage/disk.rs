@@ -12,8 +12,9 @@ use sidecar_util::{Hotkey, write_durably};
 use crate::storage::log::Log;
 use crate::types::error::ConsensusError;
 
-const MAGIC: &[u8; 4] = b"MYCM";
-const FORMAT: u16 = 1;
+pub(super) const MAGIC: &[u8; 4] = b"MYCM";
+/// Format of the file `member`, and of all files in the folder that have none of their own.
+pub(super) const FORMAT: u16 = 1;
 
 /// Identity of the member that owns this disk. Written at the first start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,11 +130,8 @@ fn read(path: &Path) -> Result<Option<Identity>, ConsensusError> {
         Err(source) => return Err(ConsensusError::Disk { path: path.to_owned(), source }),
     };
     let damaged = || ConsensusError::Damaged { file: path.to_owned(), offset: 0 };
-    let (format, rest) = bytes.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk).ok_or_else(damaged)?;
-    let found = u16::from_be_bytes(*format);
-    if found != FORMAT {
-        return Err(ConsensusError::DiskFormat { path: path.to_owned(), found, known: FORMAT });
-    }
+    let rest =
+        bytes.strip_prefix(MAGIC).and_then(|rest| rest.strip_prefix(&FORMAT.to_be_bytes())).ok_or_else(damaged)?;
     let (checksum, content) = rest.split_first_chunk::<4>().ok_or_else(damaged)?;
     if crc32fast::hash(content).to_be_bytes() != *checksum {
         return Err(damaged());

@@ -17,6 +17,7 @@ use sidecar_util::rename_durably;
 use crate::storage::disk::{Disk, Identity, random_id};
 use crate::storage::log::Log;
 use crate::storage::state_machine::StateMachine;
+use crate::storage::versions;
 use crate::types::config::ConsensusConfig;
 use crate::types::error::ConsensusError;
 use crate::types::type_config::{Membership, PeerNode, SnapshotMeta, StoredMembership};
@@ -25,6 +26,8 @@ use crate::types::type_config::{Membership, PeerNode, SnapshotMeta, StoredMember
 pub(crate) fn open(config: &ConsensusConfig, group: &GroupConfig) -> Result<(Disk, StateMachine), ConsensusError> {
     let folder = &config.folder;
     let failed = |source| ConsensusError::Disk { path: folder.clone(), source };
+    versions::check(folder)?;
+    versions::check(&beside(folder, "new"))?;
     finish_restore(folder).map_err(failed)?;
     let create = || Disk::open(folder, &group.cluster_id, config.hotkey);
     let disk = create()?;

@@ -445,7 +445,7 @@ mod tests {
     }
 
     fn files(dir: &TempDir) -> Vec<PathBuf> {
-        recovery::paths(dir.path()).unwrap()
+        crate::storage::segment::paths(dir.path()).unwrap()
     }
 
     #[test]
@@ -470,7 +470,7 @@ mod tests {
                         opened += 1;
                     }
                     Err(error) => {
-                        assert!(matches!(error, ConsensusError::Damaged { .. } | ConsensusError::DiskFormat { .. }));
+                        assert!(matches!(error, ConsensusError::Damaged { .. }));
                         refused += 1;
                     }
                 }

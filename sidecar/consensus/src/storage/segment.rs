@@ -22,8 +22,9 @@ use crate::types::type_config::{LogId, Vote};
 /// Size of a file, in bytes. The largest record fits: it comes from a message.
 pub(crate) const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 
-const MAGIC: &[u8; 4] = b"MYCL";
-const FORMAT: u16 = 1;
+pub(super) const MAGIC: &[u8; 4] = b"MYCL";
+/// A new [`Kind`] needs a new format, because an unknown record looks like an incomplete one.
+pub(super) const FORMAT: u16 = 1;
 /// Size of the pieces in which zeros are written. The kernel remembers them, and later needs more time for each record in a larger one.
 const PIECE_BYTES: usize = 4096;
 /// Offset of the first record.
@@ -125,16 +126,13 @@ impl Segment {
         let is_whole = |head: &&[u8]| {
             bytes.len() == SEGMENT_BYTES
                 && head.starts_with(MAGIC)
+                && head[4..6] == FORMAT.to_be_bytes()
                 && number(&head[20..]) == crc32fast::hash(&head[..20])
         };
         let head = bytes
             .get(..HEAD_BYTES)
             .filter(is_whole)
             .ok_or_else(|| ConsensusError::Damaged { file: path.clone(), offset: 0 })?;
-        let found = u16::from_be_bytes([head[4], head[5]]);
-        if found != FORMAT {
-            return Err(ConsensusError::DiskFormat { path, found, known: FORMAT });
-        }
         let (number, tag) =
             ((u64::from(number(&head[8..12])) << 32) | u64::from(number(&head[12..16])), number(&head[16..20]));
         let file = options().open(&path).map_err(failed)?;
@@ -238,6 +236,19 @@ fn number(bytes: &[u8]) -> u32 {
 
 fn wide(offset: usize) -> u64 {
     u64::try_from(offset).expect("no supported machine has lengths above 64 bits")
+}
+
+/// The files of the log, in their order.
+pub(crate) fn paths(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            paths.push(path);
+        }
+    }
+    paths.sort();
+    Ok(paths)
 }
 
 #[cfg(test)]

@@ -11,15 +11,15 @@ use std::path::{Path, PathBuf};
 
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
-use sidecar_store::ReplicatedState;
+use sidecar_store::{ReplicatedState, SnapshotError};
 use tempfile::{NamedTempFile, TempPath};
 
 use crate::types::format;
 use crate::types::type_config::{LogId, SnapshotMeta, TypeConfig};
 
-const MAGIC: &[u8; 4] = b"MYCR";
+pub(super) const MAGIC: &[u8; 4] = b"MYCR";
 /// Version of the file format. The encoded state in the file has its own version.
-const FORMAT: u8 = 1;
+pub(super) const FORMAT: u8 = 1;
 /// Size of everything before the [`SnapshotMeta`].
 const HEAD_BYTES: usize = 13;
 /// Start of the names of new files.
@@ -178,4 +178,12 @@ impl SnapshotFile {
 
 fn wide(length: usize) -> u64 {
     u64::try_from(length).expect("no supported machine has lengths above 64 bits")
+}
+
+/// Checks the formats of the encoded state in a snapshot file. Other problems appear when the snapshot is opened.
+pub(super) fn check_state(folder: &Path) -> Result<(), SnapshotError> {
+    let file = SnapshotFile { folder: folder.to_owned(), last: Mutex::default() };
+    // After the metadata, the file is at the start of the state.
+    let Ok(Some((_, snapshot))) = file.open() else { return Ok(()) };
+    ReplicatedState::check_format(BufReader::new(snapshot.file))
 }

@@ -18,7 +18,11 @@ pub enum ConsensusError {
     },
     #[error("`{}` is in use by another process: stop the other sidecar of this validator first", path.display())]
     DiskInUse { path: PathBuf },
-    #[error("`{}` has format {found}, and this version reads format {known}: run the version that wrote it", path.display())]
+    /// A newer version has written the file. Nothing in the folder has changed.
+    #[error(
+        "`{}` has format {found}, and this version reads formats up to {known}: upgrade the sidecar to the version that wrote it",
+        path.display()
+    )]
     DiskFormat { path: PathBuf, found: u16, known: u16 },
     /// The disk has lost data that the member had confirmed. Without this data the member could vote against it.
     #[error(

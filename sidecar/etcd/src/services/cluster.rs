@@ -10,8 +10,8 @@ use sidecar_etcd_api::etcdserverpb::{
     StatusResponse,
 };
 use sidecar_store::access::{Access, Use};
-use sidecar_store::backup;
 use sidecar_store::keyspace::{Hash, KeyRange, Keyspace, KeyspaceError, Restore};
+use sidecar_store::{SnapshotError, backup};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::protocol::convert::rejection;
@@ -135,6 +135,12 @@ impl Member {
             while let Some(block) =
                 backup::take_block(&mut bytes).map_err(|error| Status::invalid_argument(error.to_string()))?
             {
+                // The keyspace reports every unreadable snapshot as damaged.
+                if Restore::is_first(&block)
+                    && let Err(newer @ SnapshotError::TooNew { .. }) = Restore::default().add(&block)
+                {
+                    return Err(Status::failed_precondition(newer.to_string()));
+                }
                 let is_last = Restore::is_last(&block);
                 self.restore(block).await?;
                 if is_last {

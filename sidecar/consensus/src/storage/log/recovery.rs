@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use super::writer::{Synced, Writer};
@@ -16,7 +16,7 @@ use crate::types::type_config::LogId;
 pub(super) fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
     let failed = |source| ConsensusError::Disk { path: folder.to_owned(), source };
     std::fs::create_dir_all(folder).map_err(failed)?;
-    let mut paths = VecDeque::from(paths(folder).map_err(failed)?);
+    let mut paths = VecDeque::from(segment::paths(folder).map_err(failed)?);
     if paths.is_empty() {
         paths.push_back(Segment::create(folder, 1).map_err(failed)?.path);
     }
@@ -90,17 +90,4 @@ impl State {
         }
         Ok((offset, false))
     }
-}
-
-/// The files of the log, in their order.
-pub(super) fn paths(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "log") {
-            paths.push(path);
-        }
-    }
-    paths.sort();
-    Ok(paths)
 }
