@@ -70,6 +70,25 @@ impl FakeNetwork {
         Self::default()
     }
 
+    /// Creates a network for a test with tokio's paused clock, in which no timeout depends on the speed of the machine.
+    ///
+    /// The paused clock jumps to the next timer when all tasks wait, also while they wait for the thread that writes a log. This
+    /// network advances the clock in steps of a millisecond, and lets all disks finish between two steps.
+    pub fn with_paused_clock() -> Self {
+        let network = Self::new();
+        let state = Arc::downgrade(&network.state);
+        tokio::spawn(async move {
+            while let Some(state) = state.upgrade() {
+                let members: Vec<Consensus> = state.lock().members.values().map(|(_, member)| member.clone()).collect();
+                while members.iter().any(Consensus::is_flushing) {
+                    std::thread::sleep(Duration::from_micros(100));
+                }
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        });
+        network
+    }
+
     /// The transport for one member.
     pub fn transport(&self, hotkey: Hotkey) -> Arc<dyn PeerTransport> {
         Arc::new(FakeTransport { network: self.clone(), hotkey })

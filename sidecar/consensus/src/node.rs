@@ -162,6 +162,12 @@ impl Consensus {
         Some(self.inner.link().ok()?.disk.log.flushes())
     }
 
+    /// Whether the log is being written.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn is_flushing(&self) -> bool {
+        self.inner.link().is_ok_and(|link| link.disk.log.is_flushing())
+    }
+
     /// The current leader. `None` if this member knows no leader, or has not received a message of the leader for too
     /// long.
     pub fn leader(&self) -> Option<Hotkey> {

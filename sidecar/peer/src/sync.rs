@@ -12,16 +12,21 @@ mod explored {
     use std::cell::Cell;
 
     use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
+    use shuttle::scheduler::RandomScheduler;
+    use shuttle::{Config, Runner};
 
     thread_local! {
         /// True while shuttle runs a test. All of shuttle's threads see this value, because they share one real thread.
         static EXPLORING: Cell<bool> = const { Cell::new(false) };
     }
 
-    /// Runs a test under shuttle with this number of random schedules.
+    /// Runs a test under shuttle with this number of random schedules, which follow from `TEST_SEED`.
     pub(crate) fn under_shuttle(schedules: usize, test: impl Fn() + Send + Sync + 'static) {
+        let seed = std::env::var("TEST_SEED").map_or(0, |seed| seed.parse().expect("TEST_SEED is a number"));
+        // The output appears only if the test fails.
+        println!("TEST_SEED={seed}");
         EXPLORING.set(true);
-        shuttle::check_random(test, schedules);
+        Runner::new(RandomScheduler::new_from_seed(seed, schedules), Config::default()).run(test);
         EXPLORING.set(false);
     }
 

@@ -1,12 +1,12 @@
 //! Tests that need private parts of a member. `tests/cluster` tests whole groups.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use openraft::{ChangeMembers, EntryPayload};
 use sidecar_util::config::{Member, TimingProfile};
 use sidecar_util::http::GroupRole;
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 use super::*;
 use crate::fake::{FakeNetwork, put};
@@ -39,7 +39,7 @@ async fn formed_with(timing: TimingProfile) -> Group {
         members: (1..=3).map(member).collect(),
     };
     let list = watch::Sender::new(list);
-    let network = FakeNetwork::new();
+    let network = FakeNetwork::with_paused_clock();
     let mut members = BTreeMap::new();
     for seed in 1..=3 {
         let dir = tempfile::tempdir().unwrap();
@@ -108,7 +108,7 @@ async fn request_vote(voter: &Inner, from: &Inner, vote: VoteRequest) -> VoteRes
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn forged_hand_over_does_not_depose_the_leader() {
     let group = formed().await;
     let (leader, [attacker, voter]) = group.leader_and_followers().await;
@@ -131,7 +131,7 @@ async fn forged_hand_over_does_not_depose_the_leader() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn entries_of_a_member_that_was_not_elected_replace_no_committed_ones() {
     let group = formed().await;
     let (leader, [attacker, victim]) = group.leader_and_followers().await;
@@ -157,7 +157,7 @@ async fn entries_of_a_member_that_was_not_elected_replace_no_committed_ones() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn change_of_an_outdated_membership_is_refused() {
     let group = formed().await;
     let (leader, [follower, _]) = group.leader_and_followers().await;
@@ -174,7 +174,7 @@ async fn change_of_an_outdated_membership_is_refused() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn group_elects_a_leader_without_the_campaign_tasks() {
     let group = formed().await;
     let (leader, [one, other]) = group.leader_and_followers().await;
@@ -187,7 +187,7 @@ async fn group_elects_a_leader_without_the_campaign_tasks() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn snapshot_replaces_a_log_with_large_entries() {
     let group = formed_with(TimingProfile::Lan).await;
     let (_, [writer, _]) = group.leader_and_followers().await;
@@ -200,7 +200,7 @@ async fn snapshot_replaces_a_log_with_large_entries() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn full_volume_gets_a_shorter_log() {
     let group = formed_with(TimingProfile::Lan).await;
     let (leader, [full, other]) = group.leader_and_followers().await;
@@ -214,7 +214,7 @@ async fn full_volume_gets_a_shorter_log() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn hanging_disk_does_not_separate_a_member_from_its_leader() {
     let group = formed().await;
     let (leader, [slow, _]) = group.leader_and_followers().await;
@@ -233,7 +233,7 @@ async fn hanging_disk_does_not_separate_a_member_from_its_leader() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn member_with_a_disk_error_stops_and_reports_the_cause() {
     let group = formed().await;
     let (leader, [one, other]) = group.leader_and_followers().await;

@@ -92,6 +92,9 @@ struct State {
     /// What the writer has not taken yet.
     work: Work,
     is_closed: bool,
+    /// Whether the writer has taken work and not finished it.
+    #[cfg(feature = "test-util")]
+    is_writing: bool,
     /// The first write error.
     error: Option<String>,
 }
@@ -277,6 +280,17 @@ impl Log {
             slots.take_while(fits).filter_map(Slot::get).collect()
         };
         found.into_iter().map(|found| found.or_else(|place| place.read())).collect()
+    }
+
+    /// Whether the writer has work that it will finish.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn is_flushing(&self) -> bool {
+        #[cfg(test)]
+        if self.shared.hangs.load(Ordering::Relaxed) {
+            return false;
+        }
+        let state = self.shared.state.lock();
+        state.is_writing || state.work.is_urgent()
     }
 
     /// Simulates a disk that does not finish a flush.

@@ -36,7 +36,7 @@ fn may_write(cluster: &Cluster, member: u8, caller: u8) -> bool {
     cluster.get(member).replica().read_state(|state| state.judge(&hotkey(caller).to_string(), &uses).is_ok())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn validator_without_stake_loses_its_rights_on_every_member_and_after_a_restart() {
     let mut cluster = Cluster::formed(&ALL, 3).await;
     let write = async |cluster: &Cluster, member: u8, caller: u8| {
@@ -70,7 +70,7 @@ async fn validator_without_stake_loses_its_rights_on_every_member_and_after_a_re
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn signed_commands_take_effect_once_and_in_order_while_leaders_fail() {
     let mut cluster = Cluster::formed(&ALL, 3).await;
     observe(&cluster, &ALL, 100, [1000; 3]);
@@ -88,7 +88,8 @@ async fn signed_commands_take_effect_once_and_in_order_while_leaders_fail() {
         }
     };
     let crash = async {
-        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        let start = cluster.status(leader).applied_index;
+        cluster.until("some rounds are written", |cluster| cluster.status(leader).applied_index > start + 5).await;
         cluster.crash(leader).await;
     };
     tokio::join!(rounds, crash);

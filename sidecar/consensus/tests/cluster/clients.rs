@@ -1,17 +1,18 @@
 //! Requests of the store's clients, which every member accepts.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
 use sidecar_consensus::Consensus;
 use sidecar_consensus::fake::put;
 use sidecar_store::keyspace::{Command, KeyRange, Range};
+use tokio::time::Instant;
 
 use crate::harness::Cluster;
 
 const ALL: [u8; 3] = [1, 2, 3];
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn every_member_reads_what_any_member_has_written() {
     let cluster = Cluster::formed(&ALL, 3).await;
     for (round, writer) in ALL.into_iter().cycle().take(30).enumerate() {
@@ -26,7 +27,7 @@ async fn every_member_reads_what_any_member_has_written() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn one_confirmation_serves_many_reads() {
     let cluster = Cluster::formed(&ALL, 3).await;
     let leader = cluster.elected(&ALL).await;
@@ -55,7 +56,7 @@ async fn write(member: &Consensus, prefix: char, until: Instant) -> (usize, Dura
     unreachable!("the numbers do not end")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn crash_of_the_leader_loses_and_repeats_no_command_of_the_other_members() {
     let mut cluster = Cluster::formed(&ALL, 3).await;
     let leader = cluster.elected(&ALL).await;
@@ -84,7 +85,7 @@ async fn crash_of_the_leader_loses_and_repeats_no_command_of_the_other_members()
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn lease_lives_across_a_change_of_the_leader_and_then_expires() {
     let mut cluster = Cluster::formed(&ALL, 3).await;
     let leader = cluster.elected(&ALL).await;

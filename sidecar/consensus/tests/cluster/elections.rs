@@ -1,12 +1,13 @@
 //! Elections after failures, and groups without a quorum.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sidecar_consensus::RequestError;
 use sidecar_consensus::fake::put;
 use sidecar_util::config::TimingProfile;
 use sidecar_util::consensus::{ElectionReason, MemberHealth};
 use sidecar_util::http::GroupRole;
+use tokio::time::Instant;
 
 use crate::harness::{Cluster, hotkey};
 
@@ -14,7 +15,7 @@ const FIVE: [u8; 5] = [1, 2, 3, 4, 5];
 /// Higher numbers have a higher rank. The bootstrap member has the lowest.
 const STAKES: [(u8, u64); 5] = [(1, 100), (2, 1_000), (3, 10_000), (4, 100_000), (5, 1_000_000)];
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn highest_ranked_live_voter_wins_each_election() {
     let mut cluster = Cluster::formed_with_default_timing(&FIVE, 5).await;
     cluster.set_stakes(&STAKES).await;
@@ -48,12 +49,11 @@ async fn highest_ranked_live_voter_wins_each_election() {
         gaps[gaps.len() / 2],
         gaps[gaps.len() - 1]
     );
-    // If the machine pauses for longer than a slot, the next rank can win. This is safe, so one exception is allowed.
-    assert!(expected_wins >= usize::from(rounds) - 1, "the highest-ranked live voter won {expected_wins} of {rounds}");
+    assert_eq!(expected_wins, usize::from(rounds), "rounds that the highest-ranked live voter has won");
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn group_without_a_quorum_has_no_leader_and_keeps_its_term() {
     let mut cluster = Cluster::formed(&FIVE, 5).await;
     cluster.set_stakes(&STAKES).await;
@@ -79,7 +79,7 @@ async fn group_without_a_quorum_has_no_leader_and_keeps_its_term() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn returning_voter_does_not_depose_the_leader() {
     let mut cluster = Cluster::formed_with_default_timing(&[1, 2, 3], 3).await;
     cluster.set_stakes(&[(1, 1), (2, 10), (3, 100)]).await;
@@ -99,7 +99,7 @@ async fn returning_voter_does_not_depose_the_leader() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn leader_hands_over_to_the_highest_ranked_voter_at_shutdown() {
     let mut cluster = Cluster::formed_with_default_timing(&FIVE, 5).await;
     cluster.set_stakes(&STAKES).await;
@@ -115,7 +115,7 @@ async fn leader_hands_over_to_the_highest_ranked_voter_at_shutdown() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn highest_ranked_voter_gets_leadership_back() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.set_stakes(&[(1, 1), (2, 100), (3, 10_000)]).await;
@@ -124,7 +124,7 @@ async fn highest_ranked_voter_gets_leadership_back() {
     cluster.elected(&[1, 2]).await;
     assert_eq!(cluster.reason_of_leader(1).await, ElectionReason::LeaderSilent);
     cluster.start(3).await;
-    // On a busy machine, member 1 can have won. It hands over once per epoch only.
+    // A leader hands over once per epoch only.
     cluster.observe(&[(1, 1), (2, 100), (3, 10_000)]);
     cluster.until("the highest-ranked voter leads again", |cluster| cluster.leader_of(&[1, 2, 3]) == Some(3)).await;
     assert_eq!(cluster.reason_of_leader(2).await, ElectionReason::HigherRank);
@@ -140,7 +140,7 @@ async fn highest_ranked_voter_gets_leadership_back() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn validators_in_distant_regions_keep_their_leader() {
     let cluster = Cluster::formed_with(&[1, 2, 3], 3, TimingProfile::Wan).await;
     cluster.network.set_latency(Duration::from_millis(130));
@@ -152,7 +152,7 @@ async fn validators_in_distant_regions_keep_their_leader() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn group_elects_a_leader_in_a_slow_network() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.network.set_latency(Duration::from_millis(10));

@@ -8,7 +8,7 @@ use sidecar_util::http::GroupRole;
 
 use crate::harness::{Cluster, hotkey, member};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn three_members_become_voters_with_the_same_state() {
     let cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.put("a", "1", &[1, 2, 3]).await;
@@ -18,7 +18,7 @@ async fn three_members_become_voters_with_the_same_state() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn highest_ranked_members_vote_and_the_others_learn() {
     let mut cluster = Cluster::new(&[1, 2, 3, 4, 5], 3);
     for seed in 1..=5 {
@@ -50,7 +50,7 @@ async fn highest_ranked_members_vote_and_the_others_learn() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn two_members_are_one_voter_and_one_learner() {
     let cluster = Cluster::new(&[1, 2], 3);
     let mut cluster = cluster;
@@ -64,7 +64,7 @@ async fn two_members_are_one_voter_and_one_learner() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_the_bootstrap_member_bootstraps_the_group() {
     let mut cluster = Cluster::new(&[1, 2, 3], 3);
     cluster.start(2).await;
@@ -76,7 +76,7 @@ async fn only_the_bootstrap_member_bootstraps_the_group() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn bootstrap_member_rejoins_its_group_after_losing_its_disk() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.put("a", "1", &[1, 2, 3]).await;
@@ -90,7 +90,7 @@ async fn bootstrap_member_rejoins_its_group_after_losing_its_disk() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn known_group_is_never_bootstrapped_again() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.edit(|group| group.bootstrapped = true);
@@ -105,7 +105,7 @@ async fn known_group_is_never_bootstrapped_again() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn two_incarnations_of_a_group_never_mix() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.put("a", "of the first group", &[1, 2, 3]).await;
@@ -128,7 +128,7 @@ async fn two_incarnations_of_a_group_never_mix() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn new_member_replaces_a_removed_voter() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.start(4).await;
@@ -148,7 +148,7 @@ async fn new_member_replaces_a_removed_voter() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn removed_leader_hands_over_first() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.set_stakes(&[(1, 10), (2, 100), (3, 1_000)]).await;
@@ -182,7 +182,7 @@ async fn remove(cluster: &Cluster, gone: &[u8], left: &[u8]) {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn leader_of_two_members_can_be_deleted() {
     let mut cluster = Cluster::new(&[1, 2], 3);
     cluster.start(1).await;
@@ -196,7 +196,7 @@ async fn leader_of_two_members_can_be_deleted() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn two_of_three_members_can_be_deleted_together() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     let leader = cluster.elected(&[1, 2, 3]).await;
@@ -210,7 +210,7 @@ async fn two_of_three_members_can_be_deleted_together() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn member_is_reachable_at_its_new_address() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     let leader = cluster.elected(&[1, 2, 3]).await;

@@ -1,10 +1,12 @@
 //! A group whose members tests can start, isolate, crash and wipe.
+//!
+//! All tests have a paused clock, so their sleeps and time limits do not depend on the machine.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a failed helper ends the test")]
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sidecar_consensus::fake::{self, FakeNetwork};
 use sidecar_consensus::{Consensus, ConsensusConfig, ConsensusError, RequestError, StakeObservation};
@@ -15,8 +17,9 @@ use sidecar_util::http::GroupStatus;
 use sidecar_util::{Hotkey, RAO_PER_TAO, Tao};
 use tempfile::TempDir;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
-/// Time limit of each wait. A healthy group needs much less, even on a busy machine.
+/// Time limit of each wait. A healthy group needs much less.
 const DEADLINE: Duration = Duration::from_mins(1);
 /// Time between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -53,7 +56,7 @@ impl Cluster {
             timing: TimingProfile::Test,
             members: seeds.iter().map(|seed| member(*seed)).collect(),
         };
-        let network = FakeNetwork::new();
+        let network = FakeNetwork::with_paused_clock();
         let (group, disks, running) = (watch::Sender::new(group), BTreeMap::new(), BTreeMap::new());
         Self { network, group, disks, running, block: 0, reserve_bytes: 0 }
     }
@@ -63,7 +66,7 @@ impl Cluster {
         Self::new(seeds, voters).form().await
     }
 
-    /// Like [`Self::formed`], with the slower default timing. Elections are then predictable on a busy machine.
+    /// Like [`Self::formed`], with the timing that users have.
     pub(crate) async fn formed_with_default_timing(seeds: &[u8], voters: u8) -> Self {
         Self::formed_with(seeds, voters, TimingProfile::Lan).await
     }

@@ -7,7 +7,7 @@ use sidecar_util::http::GroupRole;
 
 use crate::harness::{Cluster, hotkey};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn restarted_member_continues_from_its_disk() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.put("a", "before", &[1, 2, 3]).await;
@@ -26,7 +26,7 @@ async fn restarted_member_continues_from_its_disk() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn group_keeps_its_state_after_a_restart_of_all_members() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.set_stakes(&[(1, 1), (2, 10), (3, 100)]).await;
@@ -40,7 +40,7 @@ async fn group_keeps_its_state_after_a_restart_of_all_members() {
     for seed in [1, 2, 3] {
         cluster.crash(seed).await;
     }
-    // Start the highest-ranked member first. Otherwise, on a busy machine, the others could elect a leader without it.
+    // Start the highest-ranked member first. Otherwise, the others could elect a leader without it.
     for seed in [3, 2, 1] {
         cluster.start(seed).await;
     }
@@ -53,7 +53,7 @@ async fn group_keeps_its_state_after_a_restart_of_all_members() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn wiped_member_joins_again_with_a_new_node_id() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.put("a", "1", &[1, 2, 3]).await;
@@ -70,7 +70,7 @@ async fn wiped_member_joins_again_with_a_new_node_id() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn member_far_behind_receives_a_snapshot() {
     let mut cluster = Cluster::formed_with_default_timing(&[1, 2, 3], 3).await;
     let leader = cluster.elected(&[1, 2, 3]).await;
@@ -102,7 +102,7 @@ async fn member_far_behind_receives_a_snapshot() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn learner_replaces_a_lost_voter_before_the_next_one_fails() {
     let mut cluster = Cluster::formed(&[1, 2, 3, 4], 3).await;
     let leader = cluster.elected(&[1, 2, 3, 4]).await;
@@ -116,7 +116,7 @@ async fn learner_replaces_a_lost_voter_before_the_next_one_fails() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn survivor_of_an_abandoned_group_keeps_its_data_and_the_others_join_again() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.edit(|group| group.bootstrapped = true);
@@ -145,7 +145,7 @@ async fn survivor_of_an_abandoned_group_keeps_its_data_and_the_others_join_again
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn member_that_never_joined_enters_any_group() {
     let mut cluster = Cluster::new(&[1, 2], 3);
     cluster.start(2).await;
@@ -156,7 +156,7 @@ async fn member_that_never_joined_enters_any_group() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn disk_of_another_group_is_refused() {
     let mut cluster = Cluster::formed(&[1], 3).await;
     cluster.stop(1).await;
@@ -174,7 +174,7 @@ async fn disk_of_another_group_is_refused() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn full_volume_of_one_member_refuses_new_data_until_it_has_space() {
     let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
     cluster.put("a", "1", &[1, 2, 3]).await;

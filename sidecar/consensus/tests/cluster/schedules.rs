@@ -1,7 +1,7 @@
 //! Random schedules of faults, while each member writes signed commands and reads the latest state.
 //!
-//! A seed decides the size of the group, the stakes, the faults and their times. Disks and clocks are real, so the order of messages
-//! differs between two runs. `SEEDS=200` sets the number of schedules, and `SEED=7` repeats one.
+//! A seed decides the size of the group, the stakes, the faults and their times. The clock is paused, but disks are real, so the order of
+//! messages can differ between two runs. The seeds start at `TEST_SEED`. `SEEDS=200` sets their number, and `SEED=7` repeats one.
 
 #![expect(clippy::unwrap_used, reason = "a failed helper ends the test")]
 
@@ -33,18 +33,22 @@ const FAULT_MS_MAX: u64 = 900;
 /// Pause of a client between two requests.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Number of schedules that run at the same time. They mostly wait.
+/// Number of schedules that run at the same time. They share the waits for the disk.
 const CONCURRENCY: usize = 4;
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn random_faults_lose_no_write_and_the_heaviest_voter_leads_afterwards() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let seeds = number("SEED").map_or(0..number("SEEDS").unwrap_or(2), |seed| seed..seed + 1);
+    let (first, count) = match number("SEED") {
+        Some(seed) => (seed, 1),
+        None => (number("TEST_SEED").unwrap_or(0), number("SEEDS").unwrap_or(2)),
+    };
+    let seeds = (0..count).map(|offset| first.wrapping_add(offset));
     let run = async |seed| tokio::spawn(play(seed)).await.unwrap_or_else(|_| panic!("repeat with SEED={seed}"));
     let played: Vec<_> = stream::iter(seeds).map(run).buffer_unordered(CONCURRENCY).collect().await;
     let [writes, terms] = [0, 1].map(|at| played.iter().map(|counts| counts[at]).sum::<usize>());
     println!("{} schedules: {writes} writes, {terms} terms", played.len());
-    assert!(writes > 0 && terms > played.len(), "the schedules have tested nothing");
+    assert!(writes > 0 && terms > played.len(), "the schedules have tested nothing: TEST_SEED={first}");
 }
 
 /// What the clients have seen.

@@ -1,7 +1,7 @@
 //! A store with three members, whose network the tests can cut.
 
 use std::convert::Infallible;
-use std::time::{Instant, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
@@ -17,6 +17,7 @@ use sidecar_util::config::{GroupConfig, Member as Listed, TimingProfile};
 use sidecar_util::{Hotkey, Sign, Tao, Uid};
 use tempfile::TempDir;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::transport::Server;
@@ -54,7 +55,7 @@ impl Group {
             timing: TimingProfile::Test,
             members: (0..3).map(listed).collect(),
         });
-        let (network, mut members) = (FakeNetwork::new(), vec![]);
+        let (network, mut members) = (FakeNetwork::with_paused_clock(), vec![]);
         for seed in 0..3 {
             let folder = tempfile::tempdir().unwrap();
             let config =
@@ -104,7 +105,7 @@ impl Group {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn watch_misses_nothing_while_the_leader_changes() {
     let group = Group::formed().await;
     let (leader, [writer, other]) = group.leader();
@@ -135,7 +136,7 @@ async fn watch_misses_nothing_while_the_leader_changes() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn all_members_show_the_same_group_and_the_same_keys() {
     let group = Group::formed().await;
     let (leader, _) = group.leader();
@@ -158,7 +159,7 @@ async fn all_members_show_the_same_group_and_the_same_keys() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn member_without_a_leader_answers_only_serializable_reads() {
     let group = Group::formed().await;
     let (_, [alone, _]) = group.leader();
@@ -192,7 +193,7 @@ async fn member_without_a_leader_answers_only_serializable_reads() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn watches_requests_and_leases_end_when_the_validator_falls_below_the_minimum_stake() {
     let group = Group::formed_with(|seed, consensus| Clients::Hotkey(consensus.writer(FakeKey::new(seed)))).await;
     let observe = |block, stake| {
@@ -322,7 +323,7 @@ fn observe_external_clients(group: &Group, validator: Hotkey, miner: Hotkey) {
     group.members.iter().for_each(|(consensus, ..)| consensus.observe_access(observation.clone()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn client_outside_the_group_writes_once_and_misses_nothing_while_connections_break() {
     let group = Group::formed().await;
     let (key, miner) = (FakeKey::new(8), FakeKey::new(9));
@@ -371,7 +372,7 @@ async fn client_outside_the_group_writes_once_and_misses_nothing_while_connectio
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn rights_and_limits_outside_the_group_are_those_of_the_hotkey() {
     let group = Group::formed().await;
     let [validator, miner, unknown] = [7, 8, 9].map(FakeKey::new);
@@ -481,7 +482,7 @@ impl sidecar_consensus::Group for Lossy {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn envelope_that_skips_a_number_changes_nothing() {
     let (group, key) = (Group::formed().await, FakeKey::new(8));
     let (member, process) = (Lossy::new(&group, &key).await, ed25519_dalek::SigningKey::from_bytes(&[3; 32]));
@@ -501,7 +502,7 @@ async fn envelope_that_skips_a_number_changes_nothing() {
     group.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn write_after_an_error_leaves_no_gap_and_is_not_overwritten_by_the_failed_one() {
     let (group, key) = (Group::formed().await, FakeKey::new(8));
     let member = Lossy::new(&group, &key).await;
@@ -549,7 +550,7 @@ fn for_outside(group: &Group) -> Arc<Member> {
     Arc::new(Member::of_group(Settings { clients: Clients::Outside, ..settings() }, group.members[0].0.clone()))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn write_that_took_effect_is_never_reported_as_refused() {
     let (group, key) = (Group::formed().await, FakeKey::new(8));
     observe_external_clients(&group, key.hotkey(), hotkey(9));
@@ -578,7 +579,7 @@ fn token(key: &FakeKey, group: &str, seconds: i64) -> String {
     Token { hotkey: key.hotkey(), expires_s }.encode(group, |text| key.sign(text).now_or_never().unwrap().unwrap())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn token_reads_with_the_rights_of_its_hotkey_and_changes_nothing() {
     let (group, [validator, miner]) = (Group::formed().await, [7, 8].map(FakeKey::new));
     observe_external_clients(&group, validator.hotkey(), miner.hotkey());
