@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::context::Stores;
 use crate::node::NodeKey;
+use crate::stores::Stores;
 
 /// Time between two connections to an axon.
 const INTERVAL: Duration = Duration::from_mins(1);

@@ -8,14 +8,9 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use crds::Json;
-use crds::v1alpha1::{HotkeyReservation, HotkeyReservationSpec};
-use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{
-    ConfigMap, Container, ContainerStatus, PersistentVolumeClaim, Pod, Service, ServiceAccount,
-};
+use crds::v1alpha1::HotkeyReservation;
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::{Resource, ResourceExt as _};
@@ -23,13 +18,13 @@ use kube_runtime::watcher::Event;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tokio::sync::SetOnce;
 
-use crate::labels;
-use crate::resources::sidecar::{SETTINGS_VOLUME, STATE_VOLUME};
-use crate::resources::wallet::{HOOK_VOLUME, WALLET_VOLUME};
-use crate::resources::{last_good, service};
+mod facts;
+mod fields;
+
+pub(crate) use facts::Reserved;
+pub(crate) use fields::{Live, controller};
 
 /// A kind with a cache.
 pub(crate) trait Cached:
@@ -244,213 +239,6 @@ pub(crate) fn version(object: &impl Resource) -> u64 {
     object.meta().resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or_default()
 }
 
-/// Fields of a live object.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Live {
-    /// Kind and name of the object's controller.
-    pub(crate) controller: Option<Box<str>>,
-    /// Hash of all fields.
-    hash: u64,
-    /// Sorted. Empty when the object is known to be as it should be.
-    fields: Box<[u64]>,
-}
-
-impl PartialEq for Live {
-    fn eq(&self, other: &Self) -> bool {
-        (&self.controller, self.hash) == (&other.controller, other.hash)
-    }
-}
-
-impl Live {
-    pub(crate) fn of<K: Resource + Serialize>(object: &K) -> Self {
-        let (fields, mut hasher) = (fields(object), DefaultHasher::new());
-        fields.hash(&mut hasher);
-        Self { controller: controller(object), hash: hasher.finish(), fields }
-    }
-
-    /// Whether the live object has all fields of `wanted`. What the API server added does not count.
-    pub(crate) fn covers<K: Serialize>(&self, wanted: &K) -> bool {
-        fields(wanted).iter().all(|field| self.fields.binary_search(field).is_ok())
-    }
-}
-
-pub(crate) fn controller(object: &impl Resource) -> Option<Box<str>> {
-    let owner = object.owner_references().iter().find(|owner| owner.controller == Some(true))?;
-    Some(format!("{} {}", owner.kind, owner.name).into())
-}
-
-/// A hash for each field of an object, with its path and its value.
-fn fields<K: Serialize>(object: &K) -> Box<[u64]> {
-    fn add(value: &Value, path: &DefaultHasher, fields: &mut Vec<u64>) {
-        let mut add_leaf = |value: &str| {
-            let mut hash = path.clone();
-            value.hash(&mut hash);
-            fields.push(hash.finish());
-        };
-        match value {
-            Value::Object(entries) => {
-                for (name, value) in entries {
-                    let mut path = path.clone();
-                    name.hash(&mut path);
-                    add(value, &path, fields);
-                }
-            }
-            Value::Array(items) => {
-                add_leaf(&format!("length {}", items.len()));
-                for (index, value) in items.iter().enumerate() {
-                    let mut path = path.clone();
-                    index.hash(&mut path);
-                    add(value, &path, fields);
-                }
-            }
-            leaf => add_leaf(&leaf.to_string()),
-        }
-    }
-    let mut value = serde_json::to_value(object).unwrap_or_default();
-    if let Some(entries) = value.as_object_mut() {
-        // Nobody applies these.
-        entries.remove("status");
-        if let Some(meta) = entries.get_mut("metadata").and_then(Value::as_object_mut) {
-            let own = ["managedFields", "resourceVersion", "uid", "creationTimestamp", "generation"];
-            meta.retain(|name, _| !own.contains(&name.as_str()));
-        }
-    }
-    let mut fields = Vec::new();
-    add(&value, &DefaultHasher::new(), &mut fields);
-    fields.sort_unstable();
-    fields.into()
-}
-
-/// An object as text, without what changes with each write.
-fn text<K: Resource + Serialize + DeserializeOwned>(mut object: K) -> Json<K> {
-    (object.meta_mut().managed_fields, object.meta_mut().resource_version) = (None, None);
-    Json::new(&object)
-}
-
-impl Cached for Pod {
-    type Facts = Json<Self>;
-
-    const IS_APPLIED: bool = false;
-
-    /// Without most of the spec, which nothing can change in a running pod.
-    fn facts(&self) -> Self::Facts {
-        let mut pod = self.clone();
-        if let Some(spec) = &mut pod.spec {
-            (spec.affinity, spec.tolerations, spec.topology_spread_constraints) = (None, None, None);
-            let read = |name: &str| [SETTINGS_VOLUME, STATE_VOLUME, WALLET_VOLUME, HOOK_VOLUME].contains(&name);
-            spec.volumes.iter_mut().for_each(|volumes| volumes.retain(|volume| read(&volume.name)));
-            for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
-                let Container { name, image, resources, ports, .. } = std::mem::take(container);
-                let ports = ports.filter(|_| name == labels::SIDECAR);
-                *container = Container { name, image, resources, ports, ..Container::default() };
-            }
-        }
-        if let Some(status) = &mut pod.status {
-            let statuses = [&mut status.init_container_statuses, &mut status.container_statuses];
-            for container in statuses.into_iter().flatten().flatten() {
-                let ContainerStatus { name, image, ready, started, restart_count, state, last_state, .. } =
-                    std::mem::take(container);
-                let rest = ContainerStatus::default();
-                *container = ContainerStatus { name, image, ready, started, restart_count, state, last_state, ..rest };
-            }
-        }
-        text(pod)
-    }
-
-    fn cache(caches: &Caches) -> &Cache<Self> {
-        &caches.pods
-    }
-}
-
-impl Cached for PersistentVolumeClaim {
-    type Facts = Json<Self>;
-
-    fn facts(&self) -> Self::Facts {
-        text(self.clone())
-    }
-
-    fn cache(caches: &Caches) -> &Cache<Self> {
-        &caches.claims
-    }
-}
-
-impl Cached for ConfigMap {
-    /// Of the record of a working pod: which pod that is, if no later one has failed.
-    type Facts = Option<String>;
-
-    fn facts(&self) -> Self::Facts {
-        last_good::proven(self)
-    }
-
-    fn cache(caches: &Caches) -> &Cache<Self> {
-        &caches.config_maps
-    }
-}
-
-impl Cached for Service {
-    /// Of an axon's Service, which has the address that others see.
-    type Facts = Option<Json<Self>>;
-
-    fn facts(&self) -> Self::Facts {
-        service::is_of_axon(&self.name_any()).then(|| text(self.clone()))
-    }
-
-    fn cache(caches: &Caches) -> &Cache<Self> {
-        &caches.services
-    }
-}
-
-/// A reservation without its metadata, which is several times as large.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Reserved {
-    pub(crate) name: String,
-    pub(crate) uid: Option<String>,
-    pub(crate) spec: HotkeyReservationSpec,
-}
-
-impl Cached for HotkeyReservation {
-    type Facts = Reserved;
-
-    const IS_APPLIED: bool = false;
-
-    fn facts(&self) -> Self::Facts {
-        Reserved { name: self.name_any(), uid: self.uid(), spec: self.spec.clone() }
-    }
-
-    fn cache(caches: &Caches) -> &Cache<Self> {
-        &caches.reservations
-    }
-}
-
-impl Cached for ServiceAccount {
-    /// When it was created.
-    type Facts = Option<Timestamp>;
-
-    fn facts(&self) -> Self::Facts {
-        self.creation_timestamp().map(|time| time.0)
-    }
-
-    fn cache(caches: &Caches) -> &Cache<Self> {
-        &caches.service_accounts
-    }
-}
-
-macro_rules! cached_without_facts {
-    ($($kind:ty: $field:ident),*) => {$(
-        impl Cached for $kind {
-            type Facts = ();
-
-            fn facts(&self) {}
-
-            fn cache(caches: &Caches) -> &Cache<Self> {
-                &caches.$field
-            }
-        }
-    )*};
-}
-
-cached_without_facts!(Role: roles, RoleBinding: role_bindings, PodDisruptionBudget: budgets);
-
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
@@ -458,16 +246,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn what_the_server_added_is_no_difference_but_what_it_lost_is() {
-        let live = json!({ "spec": { "type": "ClusterIP", "clusterIP": "10.0.0.1", "ports": [{ "port": 1, "protocol": "TCP" }] } });
-        let live = Live { fields: fields(&live), ..Live::default() };
-        assert!(live.covers(&json!({ "spec": { "type": "ClusterIP", "ports": [{ "port": 1 }] } })));
-        assert!(!live.covers(&json!({ "spec": { "type": "NodePort" } })));
-        assert!(!live.covers(&json!({ "spec": { "ports": [{ "port": 1 }, { "port": 2 }] } })));
-        assert!(!live.covers(&json!({ "metadata": { "labels": { "a": "b" } } })));
-    }
 
     fn service(name: &str, version: u32, port: u16) -> Service {
         let version = version.to_string();
@@ -502,30 +280,5 @@ mod tests {
         assert_eq!(handle(Event::InitDone), ["lost"]);
         assert!(cache.get("default", "axon-a").is_none());
         assert_eq!(handle(Event::Delete(service("axon-b", 9, 1))), ["gone axon-b"]);
-    }
-
-    #[test]
-    fn a_pod_is_kept_with_all_that_a_reconcile_reads() {
-        let pod: Pod = serde_json::from_value(json!({
-            "metadata": { "name": "a", "resourceVersion": "1", "managedFields": [{ "manager": "x" }], "annotations": { "a": "b" } },
-            "spec": {
-                "nodeName": "m", "nodeSelector": { "disk": "fast" },
-                "containers": [{ "name": "main", "image": "i:1", "args": ["x"], "resources": { "limits": { "cpu": "1" } } }],
-            },
-            "status": {
-                "podIP": "10.0.0.1",
-                "containerStatuses": [{ "name": "main", "image": "i:1", "imageID": "long", "ready": true, "restartCount": 0 }],
-            },
-        }))
-        .unwrap();
-        let kept = serde_json::to_value(pod.facts().read()).unwrap();
-        assert_eq!(
-            kept["spec"]["containers"],
-            json!([{ "name": "main", "image": "i:1", "resources": { "limits": { "cpu": "1" } } }])
-        );
-        assert_eq!(kept["spec"]["nodeSelector"]["disk"], "fast");
-        assert_eq!(kept["status"]["podIP"], "10.0.0.1");
-        assert_eq!(kept["status"]["containerStatuses"][0]["ready"], true);
-        assert_eq!(kept["metadata"], json!({ "name": "a", "annotations": { "a": "b" } }));
     }
 }

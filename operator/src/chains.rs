@@ -15,7 +15,7 @@ use sidecar_util::{BlockHash, Endpoint, Metagraph, NetUid};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::observe::expected_genesis;
+use crate::genesis::expected_genesis;
 
 /// Status is written once a tempo at the most often, so reading each block of a fast chain would be waste.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,236 +3,26 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crds::v1alpha1::{Miner, Network, NodeStatus, ReservationHolder, Validator};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::core::DeserializeGuard;
-use kube::{Client, ResourceExt as _};
-use kube_runtime::reflector::store::Writer;
-use kube_runtime::reflector::{self, ObjectRef, Store};
-use kube_runtime::watcher;
+use crds::v1alpha1::Network;
+use kube::Client;
 use parking_lot::Mutex;
-use tokio::sync::SetOnce;
 
-use crate::caches::{Caches, version};
+use crate::caches::Caches;
 use crate::chains::Chains;
-use crate::controller::Trigger;
 use crate::dry_run::DryRuns;
 use crate::events::Recorder;
 use crate::hotkeys::Hotkeys;
-use crate::interruptions::Disruptions;
-use crate::labels;
+use crate::interruptions::{Disruptions, Rollout};
 use crate::machines::Cordoned;
 use crate::metrics::Metrics;
-use crate::node::{Kind, Node, NodeKey};
-use crate::retries::{EndedPods, Throttle};
+use crate::node::{Kind, NodeKey};
+use crate::resources::pod::DefaultImage;
+use crate::retries::EndedPods;
 use crate::sidecars::Sidecars;
-use crate::watches::strip;
-
-/// An object whose spec may not be readable, as after a downgrade; one such object must not stop the watch of all others.
-pub(crate) type Guarded<K> = DeserializeGuard<K>;
-
-/// The reflector store of one kind, and whether its initial list is complete.
-#[derive(Clone)]
-pub(crate) struct Watched<K: kube::Resource<DynamicType = ()> + Clone + 'static> {
-    store: Store<Guarded<K>>,
-    writer: Arc<Mutex<Writer<Guarded<K>>>>,
-    // `Store::wait_until_ready` wakes the latest of its waiters only.
-    read: Arc<SetOnce<()>>,
-}
-
-impl<K> Default for Watched<K>
-where
-    K: kube::Resource<DynamicType = ()> + Clone + 'static,
-{
-    fn default() -> Self {
-        let (store, writer) = reflector::store();
-        Self { store, writer: Arc::new(Mutex::new(writer)), read: Arc::new(SetOnce::new()) }
-    }
-}
-
-impl<K> Watched<K>
-where
-    K: kube::Resource<DynamicType = ()> + Clone + 'static,
-{
-    /// Applies a watch event, and calls `notify` for each changed object.
-    pub(crate) fn handle(&self, event: &watcher::Event<Guarded<K>>, notify: impl Fn(&Guarded<K>)) {
-        let known = |object: &Guarded<K>| {
-            self.store.get(&ObjectRef::from_obj(object)).map(|known| version(&*known)).filter(|version| *version != 0)
-        };
-        match event {
-            // The operator's own writes arrive twice: as a response and as an event.
-            watcher::Event::Apply(object) if known(object).is_some_and(|known| known >= version(object)) => return,
-            watcher::Event::Delete(object) if known(object).is_some_and(|known| known > version(object)) => return,
-            event => self.writer.lock().apply_watcher_event(event),
-        }
-        match event {
-            watcher::Event::Apply(object) | watcher::Event::Delete(object) => notify(object),
-            watcher::Event::InitDone => {
-                // After a relist, this is set already.
-                let _ = self.read.set(());
-                self.store.state().iter().for_each(|object| notify(object));
-            }
-            watcher::Event::Init | watcher::Event::InitApply(_) => {}
-        }
-    }
-
-    /// Stores the response to a write, so that the next reconcile starts from it.
-    pub(crate) fn put(&self, mut object: K) {
-        strip(object.meta_mut());
-        self.handle(&watcher::Event::Apply(DeserializeGuard(Ok(object))), |_| {});
-    }
-
-    /// The store that a controller reads.
-    pub(crate) fn store(&self) -> Store<Guarded<K>> {
-        self.store.clone()
-    }
-
-    /// Number of objects that `wanted` selects.
-    pub(crate) fn count(&self, wanted: impl Fn(&K) -> bool) -> usize {
-        self.store.state().iter().filter(|guarded| guarded.0.as_ref().is_ok_and(&wanted)).count()
-    }
-
-    fn keys(&self, wanted: impl Fn(&K) -> bool) -> Vec<NodeKey>
-    where
-        K: Node,
-    {
-        let all = self.store.state();
-        let readable = all.iter().filter_map(|guarded| guarded.0.as_ref().ok());
-        readable.filter(|node| wanted(node)).map(Node::key).collect()
-    }
-}
-
-/// Readers of the watched resources.
-#[derive(Clone, Default)]
-pub(crate) struct Stores {
-    pub(crate) networks: Watched<Network>,
-    pub(crate) validators: Watched<Validator>,
-    pub(crate) miners: Watched<Miner>,
-}
-
-impl Stores {
-    /// Waits until the initial lists are complete.
-    pub(crate) async fn ready(&self) {
-        tokio::join!(self.networks.read.wait(), self.validators.read.wait(), self.miners.read.wait());
-    }
-
-    /// A Network by name.
-    pub(crate) fn network(&self, name: &str) -> Option<Arc<Network>> {
-        let found = self.networks.store.get(&ObjectRef::new(name))?;
-        found
-            .0
-            .as_ref()
-            .ok()
-            .filter(|network| network.metadata.deletion_timestamp.is_none())
-            .map(|network| Arc::new(network.clone()))
-    }
-
-    /// Why a Network cannot be read although it exists.
-    pub(crate) fn network_problem(&self, name: &str) -> Option<String> {
-        let found = self.networks.store.get(&ObjectRef::new(name))?;
-        found.0.as_ref().err().map(|invalid| invalid.error.clone())
-    }
-
-    /// Validators of a Network.
-    pub(crate) fn validators_of(&self, network: &str) -> Vec<Validator> {
-        readable(&self.validators, |validator| validator.network() == network)
-    }
-
-    /// All Networks that can be read.
-    pub(crate) fn all_networks(&self) -> Vec<Network> {
-        readable(&self.networks, |_| true)
-    }
-
-    /// Calls `visit` with key, Network and status of each node that has a status.
-    pub(crate) fn visit_nodes(&self, mut visit: impl FnMut(&NodeKey, &str, &NodeStatus)) {
-        fn each<N: Node>(watched: &Watched<N>, visit: &mut impl FnMut(&NodeKey, &str, &NodeStatus)) {
-            for node in watched.store.state().iter().filter_map(|guarded| guarded.0.as_ref().ok()) {
-                if let Some(status) = node.node_status() {
-                    visit(&node.key(), node.network(), status);
-                }
-            }
-        }
-        each(&self.validators, &mut visit);
-        each(&self.miners, &mut visit);
-    }
-
-    /// Keys of all nodes with such a status.
-    pub(crate) fn keys_with(&self, wanted: impl Fn(&NodeStatus) -> bool) -> Vec<NodeKey> {
-        let mut keys = self.validators.keys(|validator| validator.status.as_ref().is_some_and(&wanted));
-        keys.extend(self.miners.keys(|miner| miner.status.as_ref().is_some_and(&wanted)));
-        keys
-    }
-
-    /// Keys of all nodes of a Network.
-    pub(crate) fn keys_of(&self, network: &str) -> Vec<NodeKey> {
-        let mut keys = self.validators.keys(|validator| validator.network() == network);
-        keys.extend(self.miners.keys(|miner| miner.network() == network));
-        keys
-    }
-
-    /// Uid and Network of a node.
-    pub(crate) fn node(&self, key: &NodeKey) -> Option<(String, String)> {
-        fn find<N: Node>(watched: &Watched<N>, key: &NodeKey) -> Option<(String, String)> {
-            let found = watched.store.get(&ObjectRef::new(&key.name).within(&key.namespace))?;
-            let node = found.0.as_ref().ok()?;
-            Some((node.uid()?, node.network().to_owned()))
-        }
-        match key.kind {
-            Kind::Validator => find(&self.validators, key),
-            Kind::Miner => find(&self.miners, key),
-        }
-    }
-
-    /// Whether the holder of a reservation is known to exist.
-    pub(crate) fn has_holder(&self, holder: &ReservationHolder) -> bool {
-        self.node(&NodeKey::of_holder(holder)).is_some_and(|(uid, _)| uid == holder.uid)
-    }
-}
-
-fn readable<K>(watched: &Watched<K>, belongs: impl Fn(&K) -> bool) -> Vec<K>
-where
-    K: kube::Resource<DynamicType = ()> + Clone + 'static,
-{
-    watched
-        .store
-        .state()
-        .iter()
-        .filter_map(|guarded| guarded.0.as_ref().ok())
-        .filter(|object| belongs(object))
-        .cloned()
-        .collect()
-}
-
-/// The triggers of the three controllers.
-#[derive(Default)]
-pub(crate) struct Triggers {
-    pub(crate) networks: Trigger<Guarded<Network>>,
-    pub(crate) validators: Trigger<Guarded<Validator>>,
-    pub(crate) miners: Trigger<Guarded<Miner>>,
-}
-
-impl Triggers {
-    /// Triggers a reconcile of a node.
-    pub(crate) fn node(&self, key: &NodeKey) {
-        match key.kind {
-            Kind::Validator => self.validators.send(ObjectRef::new(&key.name).within(&key.namespace)),
-            Kind::Miner => self.miners.send(ObjectRef::new(&key.name).within(&key.namespace)),
-        }
-    }
-
-    /// Triggers a reconcile of a Network.
-    pub(crate) fn network(&self, name: &str) {
-        self.networks.send(ObjectRef::new(name));
-    }
-}
-
-/// The sidecar's image, where neither node nor Network name another one.
-#[derive(Debug, Clone)]
-pub(crate) struct DefaultImage {
-    pub(crate) name: String,
-    /// Secrets with credentials for its registry, in the namespace of each node.
-    pub(crate) pull_secrets: Vec<String>,
-}
+use crate::stores::Stores;
+use crate::throttle::Throttle;
+use crate::triggers::Triggers;
+use crate::writes::ObjectWriter;
 
 /// What all reconciles share.
 pub(crate) struct Context {
@@ -278,6 +68,15 @@ impl Context {
         tokio::join!(self.stores.ready(), self.caches.ready());
     }
 
+    pub(crate) fn writer(&self) -> ObjectWriter<'_> {
+        ObjectWriter { client: &self.client, caches: &self.caches }
+    }
+
+    pub(crate) fn rollout(&self) -> Rollout<'_> {
+        let Self { disruptions, stores, sidecars, chains, triggers, .. } = self;
+        Rollout { disruptions, stores, sidecars, chains, triggers }
+    }
+
     /// A Network by name.
     pub(crate) fn network(&self, name: &str) -> Option<Arc<Network>> {
         self.stores.network(name)
@@ -309,50 +108,10 @@ impl Context {
         nodes.filter(|key| !of_group || key.kind == Kind::Validator).for_each(|key| self.triggers.node(&key));
     }
 
-    /// Triggers a reconcile of the node, or else the Network, that an object was made for.
-    pub(crate) fn trigger_owner(&self, object: &ObjectMeta) {
-        let label = |name: &str| object.labels.as_ref()?.get(name);
-        match (label(labels::KIND).and_then(|word| Kind::parse(word)), label(labels::NODE), &object.namespace) {
-            (Some(kind), Some(name), Some(namespace)) => {
-                self.triggers.node(&NodeKey { kind, namespace: namespace.clone(), name: name.clone() });
-            }
-            _ => label(labels::NETWORK).into_iter().for_each(|network| self.triggers.network(network)),
-        }
-    }
-
-    /// Triggers a reconcile of every node.
-    pub(crate) fn trigger_all(&self) {
-        self.stores.keys_with(|_| true).iter().for_each(|key| self.triggers.node(key));
-    }
-
     /// Triggers a reconcile of every node of a Network.
     pub(crate) fn trigger_nodes_of(&self, network: &str) {
         for key in self.stores.keys_of(network) {
             self.triggers.node(&key);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn all_who_wait_for_the_first_reading_are_woken() {
-        let networks = Watched::<Network>::default();
-        let waiters: Vec<_> = (0..3)
-            .map(|_| {
-                let networks = networks.clone();
-                tokio::spawn(async move { *networks.read.wait().await })
-            })
-            .collect();
-        // All of them wait before the first event.
-        tokio::task::yield_now().await;
-        networks.handle(&watcher::Event::Init, |_| {});
-        networks.handle(&watcher::Event::InitDone, |_| {});
-        let all = tokio::time::timeout(Duration::from_secs(30), futures::future::join_all(waiters)).await;
-        assert!(all.expect("a waiter still waits").iter().all(Result::is_ok));
     }
 }

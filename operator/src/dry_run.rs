@@ -8,13 +8,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
-use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use kube::core::Status;
+use kube::{Client, ResourceExt as _};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::context::Context;
 use crate::error::{ApiContext as _, Error, is_lasting};
 use crate::node::NodeKey;
 use crate::{labels, quantity};
@@ -28,6 +27,33 @@ const RESULT_TTL: Duration = Duration::from_mins(1);
 pub(crate) struct DryRuns(Mutex<HashMap<String, DryRun>>);
 
 impl DryRuns {
+    /// Returns why the API server refuses a pod that is to replace a running one, or `None` if it accepts the pod.
+    pub(crate) async fn refusal(&self, client: &Client, running: &Pod, wanted: &Pod) -> Result<Option<String>, Error> {
+        let namespace = wanted.namespace().unwrap_or_default();
+        let name = wanted.name_any();
+        let key = format!("{namespace}/{name}");
+        if let Some(result) = self.0.lock().get(&key)
+            && result.pod == *wanted
+            && result.at.elapsed() < RESULT_TTL
+        {
+            return Ok(result.refusal.clone());
+        }
+        let api: Api<Pod> = Api::namespaced(client.clone(), &namespace);
+        let mut trial = wanted.clone();
+        // The name of the running pod is taken.
+        trial.metadata.name = Some(format!("{name}-check"));
+        let params = PostParams { dry_run: true, field_manager: Some(labels::FIELD_MANAGER.into()) };
+        let refusal = match api.create(&params, &trial).await {
+            Err(kube::Error::Api(status)) if is_lasting(&status) => {
+                is_final(&status, running, wanted).then(|| format!("cannot replace Pod {key}: {}", status.message))
+            }
+            other => other.map(|_| None).during(|| format!("check the new Pod {key}"))?,
+        };
+        let result = DryRun { pod: wanted.clone(), at: Instant::now(), refusal: refusal.clone() };
+        self.0.lock().insert(key, result);
+        Ok(refusal)
+    }
+
     /// Removes the result for a node that is gone.
     pub(crate) fn forget(&self, node: &NodeKey) {
         self.0.lock().remove(&format!("{}/{}", node.namespace, node.object_name()));
@@ -39,33 +65,6 @@ struct DryRun {
     pod: Pod,
     at: Instant,
     refusal: Option<String>,
-}
-
-/// Returns why the API server refuses a pod that is to replace a running one, or `None` if it accepts the pod.
-pub(crate) async fn refusal(ctx: &Context, running: &Pod, wanted: &Pod) -> Result<Option<String>, Error> {
-    let namespace = wanted.namespace().unwrap_or_default();
-    let name = wanted.name_any();
-    let key = format!("{namespace}/{name}");
-    if let Some(result) = ctx.dry_runs.0.lock().get(&key)
-        && result.pod == *wanted
-        && result.at.elapsed() < RESULT_TTL
-    {
-        return Ok(result.refusal.clone());
-    }
-    let api: Api<Pod> = Api::namespaced(ctx.client.clone(), &namespace);
-    let mut trial = wanted.clone();
-    // The name of the running pod is taken.
-    trial.metadata.name = Some(format!("{name}-check"));
-    let params = PostParams { dry_run: true, field_manager: Some(labels::FIELD_MANAGER.into()) };
-    let refusal = match api.create(&params, &trial).await {
-        Err(kube::Error::Api(status)) if is_lasting(&status) => {
-            is_final(&status, running, wanted).then(|| format!("cannot replace Pod {key}: {}", status.message))
-        }
-        other => other.map(|_| None).during(|| format!("check the new Pod {key}"))?,
-    };
-    let result = DryRun { pod: wanted.clone(), at: Instant::now(), refusal: refusal.clone() };
-    ctx.dry_runs.0.lock().insert(key, result);
-    Ok(refusal)
 }
 
 /// Whether the real request would be refused, too.

@@ -4,22 +4,23 @@ use std::time::Duration;
 
 use crds::v1alpha1::{HotkeyReservation, StorageRetention};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
+use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::json;
 use sidecar_util::Hotkey;
 
-use crate::apply::{self, delete_pod, ignore_missing, patch_pod};
-use crate::context::{Context, Guarded};
+use crate::apply::write_status;
+use crate::context::Context;
 use crate::error::{ApiContext as _, Error, chain};
-use crate::events::EventMessage;
-use crate::interruptions::{Report, ask};
+use crate::events::{self, EventMessage};
+use crate::interruptions::Report;
 use crate::network::rollout::{Decision, DisruptionReason, PodState};
 use crate::node::{Node, NodeKey, NodeObject};
 use crate::observe::{is_gone, sidecar_address};
-use crate::reconcile::write_status;
 use crate::resources::pod::config_version_of;
-use crate::{clock, events, labels, machines, pod_health, status};
+use crate::stores::{Guarded, StoredNode};
+use crate::writes::{self, ignore_missing};
+use crate::{clock, labels, pod_health, status};
 
 /// Requeue delay while the pod terminates, in case the watch misses its deletion.
 const POD_GONE_RECHECK: Duration = Duration::from_secs(5);
@@ -29,7 +30,7 @@ const ABANDONED_INTERVAL: Duration = Duration::from_mins(10);
 const LEAVE_RECHECK: Duration = Duration::from_secs(2);
 
 /// Holds the node back from deletion until [`finalize`] is through.
-pub(crate) async fn add_finalizer<N: Node>(ctx: &Context, node: &NodeObject) -> Result<(), Error> {
+pub(crate) async fn add_finalizer<N: StoredNode>(ctx: &Context, node: &NodeObject) -> Result<(), Error> {
     let api: Api<N> = Api::namespaced(ctx.client.clone(), &node.key.namespace);
     let patch = json!({
         "apiVersion": N::api_version(&()),
@@ -38,7 +39,7 @@ pub(crate) async fn add_finalizer<N: Node>(ctx: &Context, node: &NodeObject) -> 
         "metadata": { "uid": node.uid, "finalizers": [labels::FINALIZER] },
     });
     // A manager of its own, so that the other patches of the operator do not take the finalizer back.
-    let params = apply::params(&format!("{}-finalizer", labels::FIELD_MANAGER));
+    let params = writes::params(&format!("{}-finalizer", labels::FIELD_MANAGER));
     let answer = api.patch(&node.key.name, &params, &Patch::Apply(&patch)).await;
     // A node that is gone is an error here, so that it gets no pod.
     answer.map(|node| N::watched(&ctx.stores).put(node)).during(|| format!("add the finalizer of {}", node.key))
@@ -48,7 +49,7 @@ pub(crate) async fn add_finalizer<N: Node>(ctx: &Context, node: &NodeObject) -> 
 ///
 /// All of this works from metadata, because a node whose spec cannot be read must still be deletable.
 #[tracing::instrument(skip_all, fields(node = node.name_any()))]
-pub(crate) async fn finalize<N: Node>(ctx: &Context, node: &Guarded<N>) -> Result<Option<Duration>, Error> {
+pub(crate) async fn finalize<N: StoredNode>(ctx: &Context, node: &Guarded<N>) -> Result<Option<Duration>, Error> {
     let Some(position) = node.finalizers().iter().position(|finalizer| finalizer == labels::FINALIZER) else {
         return Ok(None);
     };
@@ -70,7 +71,7 @@ pub(crate) async fn finalize<N: Node>(ctx: &Context, node: &Guarded<N>) -> Resul
         let file = node.0.as_ref().ok().and_then(|node| ctx.config_version(node.network(), &key)?.ok());
         if file.is_some() && file.as_deref() != config_version_of(&pod) {
             let annotations = json!({ labels::CONFIG_VERSION: file });
-            patch_pod(ctx, &key, &json!({ "metadata": { "annotations": annotations } })).await?;
+            ctx.writer().patch_pod(&key, &json!({ "metadata": { "annotations": annotations } })).await?;
         }
         if let Decision::Wait { reason, message } = ask_to_leave(ctx, &key, node.0.as_ref().ok(), &pod) {
             report(ctx, node, &format!("the pod still runs: {message}")).await?;
@@ -78,7 +79,7 @@ pub(crate) async fn finalize<N: Node>(ctx: &Context, node: &Guarded<N>) -> Resul
             return Ok(Some(LEAVE_RECHECK));
         }
         report(ctx, node, TERMINATING).await?;
-        delete_pod(ctx, &pod).await?;
+        ctx.writer().delete_pod(&pod).await?;
         ctx.sidecars.locate(&key, None);
         return Ok(Some(POD_GONE_RECHECK));
     }
@@ -99,7 +100,7 @@ pub(crate) async fn finalize<N: Node>(ctx: &Context, node: &Guarded<N>) -> Resul
 }
 
 /// Writes into the status how far the deletion is.
-async fn report<N: Node>(ctx: &Context, node: &Guarded<N>, progress: &str) -> Result<(), Error> {
+async fn report<N: StoredNode>(ctx: &Context, node: &Guarded<N>, progress: &str) -> Result<(), Error> {
     let Ok(node) = &node.0 else { return Ok(()) };
     let node = node.to_object();
     let status = status::deleting(&node, progress, clock::now());
@@ -116,11 +117,11 @@ fn ask_to_leave<N: Node>(ctx: &Context, key: &NodeKey, node: Option<&N>, pod: &P
         hotkey,
         pod: if ready { PodState::Ready } else { PodState::Down },
         ready_since: pod_health::since(pod).filter(|_| ready),
-        cordoned: machines::is_on_cordoned(ctx, pod),
+        cordoned: ctx.cordoned.has_machine_of(pod),
         failed: None,
     };
     ctx.disruptions.report(key, report, now);
-    ask(ctx, key, DisruptionReason::Delete, String::new(), now)
+    ctx.rollout().request(key, DisruptionReason::Delete, String::new(), now)
 }
 
 /// Keeps the volumes of earlier hotkeys, too. They still belong to the node if it had another `storage.retention` then.
@@ -150,7 +151,7 @@ async fn release(ctx: &Context, key: &NodeKey, uid: &str) -> Result<(), Error> {
         other => other.during(|| "list HotkeyReservations".into())?,
     };
     for reservation in reservations.into_iter().filter(|reservation| reservation.spec.holder.uid == uid) {
-        delete_reservation(ctx, &reservation.name_any(), reservation.uid()).await?;
+        ctx.writer().delete_reservation(&reservation.name_any(), reservation.uid()).await?;
     }
     Ok(())
 }
@@ -164,7 +165,7 @@ pub(crate) async fn release_abandoned(ctx: &Context) {
         for held in ctx.caches.reservations.select(|held| !ctx.stores.has_holder(&held.spec.holder)) {
             let released = async {
                 if is_gone(ctx, &held.spec.holder).await? {
-                    delete_reservation(ctx, &held.name, held.uid).await
+                    ctx.writer().delete_reservation(&held.name, held.uid).await
                 } else {
                     Ok(())
                 }
@@ -180,17 +181,9 @@ pub(crate) async fn release_abandoned(ctx: &Context) {
     }
 }
 
-/// Deletes this reservation and no later one of the same name.
-pub(crate) async fn delete_reservation(ctx: &Context, name: &str, uid: Option<String>) -> Result<(), Error> {
-    let api: Api<HotkeyReservation> = Api::all(ctx.client.clone());
-    let preconditions = Some(Preconditions { uid, resource_version: None });
-    let params = DeleteParams { preconditions, ..DeleteParams::default() };
-    ignore_missing(api.delete(name, &params).await).during(|| format!("delete HotkeyReservation {name}"))
-}
-
 /// Removes the finalizer by its position. Server-side apply removes only the operator's own fields, and the finalizer of a
 /// restored node belongs to another field manager.
-async fn remove_finalizer<N: Node>(ctx: &Context, node: &Guarded<N>, position: usize) -> Result<(), Error> {
+async fn remove_finalizer<N: StoredNode>(ctx: &Context, node: &Guarded<N>, position: usize) -> Result<(), Error> {
     let api: Api<N> = Api::namespaced(ctx.client.clone(), &node.namespace().unwrap_or_default());
     let entry = format!("/metadata/finalizers/{position}");
     let patch = json!([

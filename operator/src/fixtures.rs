@@ -13,9 +13,9 @@ use sidecar_util::http::{ChainStatus, GroupRole, GroupStatus, NodeKind, Registry
 use sidecar_util::{Alpha, BlockHash, Hotkey, Metagraph, NetUid, Neuron, RAO_PER_TAO, Score, Tao, Uid};
 
 use crate::chains::ChainState;
-use crate::context::Watched;
 use crate::node::{Kind, Node as _, NodeKey, NodeObject};
 use crate::observe::{FileCause, FileProblem, Observed, Reservation};
+use crate::stores::Watched;
 
 pub(crate) fn hotkey(number: u8) -> Hotkey {
     [number; 32].into()

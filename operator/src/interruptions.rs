@@ -11,13 +11,15 @@ use parking_lot::Mutex;
 use sidecar_util::http::{GroupRole, GroupStatus};
 use sidecar_util::{Hotkey, Metagraph, Neuron, Tao};
 
-use crate::context::Context;
+use crate::chains::Chains;
 use crate::network::rollout::{
     Decision, DisruptionReason, DisruptionRequest, Evictable, Group, NodeView, PodState, Policy, Vote, budgets, decide,
 };
+use crate::neuron::has_set_weights;
 use crate::node::{Kind, NodeKey};
-use crate::sidecars::PollResult;
-use crate::status::has_set_weights;
+use crate::sidecars::{PollResult, Sidecars};
+use crate::stores::Stores;
+use crate::triggers::Triggers;
 
 /// A member whose log is behind by fewer entries has caught up: sidecars are polled one after the other.
 const LAG_MAX: u64 = 1000;
@@ -109,84 +111,98 @@ impl Disruptions {
     }
 }
 
-/// Asks whether a node that has reported may be disrupted now. After [`Decision::Go`] the node counts as down.
-pub(crate) fn ask(
-    ctx: &Context,
-    key: &NodeKey,
-    reason: DisruptionReason,
-    revision: String,
-    now: Timestamp,
-) -> Decision {
-    let mut nodes = ctx.disruptions.0.lock();
-    let Some(node) = nodes.get_mut(key) else { return Decision::Go };
-    let same = node.request.take().filter(|request| request.reason == reason && request.revision == revision);
-    node.request = Some(same.unwrap_or(DisruptionRequest { reason, revision, since: now }));
-    let network = node.report.network.clone();
-    let (group, views) = views(ctx, &nodes, &network);
-    let mut decisions = decide(&Policy::of(ctx.network(&network).as_deref()), group, &views, now);
-    let decision = decisions.remove(key).unwrap_or(Decision::Go);
-    if decision == Decision::Go
-        && let Some(node) = nodes.get_mut(key)
-    {
-        node.allow(now);
-    } else {
-        let others = decisions.iter().filter(|(_, decision)| **decision == Decision::Go);
-        others.for_each(|(other, _)| ctx.triggers.node(other));
-    }
-    decision
+/// The requests of all nodes, with the sources that a decision reads.
+pub(crate) struct Rollout<'a> {
+    pub(crate) disruptions: &'a Disruptions,
+    pub(crate) stores: &'a Stores,
+    pub(crate) sidecars: &'a Sidecars,
+    pub(crate) chains: &'a Chains,
+    pub(crate) triggers: &'a Triggers,
 }
 
-/// How many validators evictions must leave running, by namespace; `None` while the operator does not know all of them.
-pub(crate) fn eviction_budgets(ctx: &Context, network: &str, now: Timestamp) -> Option<BTreeMap<String, u32>> {
-    let nodes = ctx.disruptions.0.lock();
-    let (group, views) = views(ctx, &nodes, network);
-    let given_up = |view: &NodeView| {
-        let down_for = Duration::try_from(now.duration_since(view.since)).unwrap_or_default();
-        view.pod == PodState::Down && view.vote < Vote::Voter && down_for >= Policy::DEFAULT.stuck
-    };
-    let counts =
-        |view: &&NodeView| view.key.kind == Kind::Validator && view.pod != PodState::Unwanted && !given_up(view);
-    let evictable = |view: &NodeView| Evictable {
-        namespace: view.key.namespace.clone(),
-        up: view.pod == PodState::Ready,
-        leaving: nodes.get(&view.key).is_some_and(|node| node.report.cordoned),
-    };
-    group.known.then(|| budgets(&views.iter().filter(counts).map(evictable).collect::<Vec<_>>()))
-}
-
-/// A Network as [`decide`] sees it.
-fn views(ctx: &Context, nodes: &HashMap<NodeKey, NodeState>, network: &str) -> (Group, Vec<NodeView>) {
-    let nodes: HashMap<_, _> = nodes.iter().filter(|(_, node)| node.report.network == network).collect();
-    let validators = || nodes.iter().filter(|(key, _)| key.kind == Kind::Validator);
-    let answers: HashMap<&NodeKey, PollResult> =
-        validators().map(|(key, _)| (*key, ctx.sidecars.last_poll(key))).collect();
-    let reports = answers.values().filter_map(|answer| answer.body()?.group.as_ref());
-    let led = reports.filter(|group| group.leader.is_some());
-    let newest = led.max_by_key(|group| (group.term, group.role == GroupRole::Leader));
-    let all_reported = ctx.stores.keys_of(network).iter().all(|key| nodes.contains_key(key));
-    let group = Group {
-        known: all_reported && !answers.values().any(|answer| matches!(answer, PollResult::NotPolled)),
-        led: newest.is_some(),
-        voters: newest.map_or(0, |group| group.voters.len()),
-    };
-    let metagraph = ctx.network(network).and_then(|network| ctx.chains.state(&network).metagraph);
-    let view = |(key, node): (&&NodeKey, &&NodeState)| {
-        let hotkey = node.report.hotkey;
-        let neuron = hotkey.and_then(|hotkey| metagraph.as_ref()?.by_hotkey(&hotkey));
-        let own = answers.get(*key).and_then(|answer| answer.body()?.group.as_ref());
-        NodeView {
-            key: (*key).clone(),
-            request: node.request.clone(),
-            pod: node.report.pod,
-            since: node.since,
-            vote: newest.zip(hotkey).map_or(Vote::Outside, |(group, hotkey)| vote(group, &hotkey)),
-            caught_up: newest.zip(own).is_some_and(|(newest, own)| has_caught_up(newest, own)),
-            stake: neuron.map_or(Tao::ZERO, |neuron| neuron.total_stake),
-            weights_due_in: metagraph.as_ref().zip(neuron).and_then(|(metagraph, neuron)| due_in(metagraph, neuron)),
-            failed: node.report.failed.clone(),
+impl Rollout<'_> {
+    /// Asks whether a node that has reported may be disrupted now. After [`Decision::Go`] the node counts as down.
+    pub(crate) fn request(
+        &self,
+        key: &NodeKey,
+        reason: DisruptionReason,
+        revision: String,
+        now: Timestamp,
+    ) -> Decision {
+        let mut nodes = self.disruptions.0.lock();
+        let Some(node) = nodes.get_mut(key) else { return Decision::Go };
+        let same = node.request.take().filter(|request| request.reason == reason && request.revision == revision);
+        node.request = Some(same.unwrap_or(DisruptionRequest { reason, revision, since: now }));
+        let network = node.report.network.clone();
+        let (group, views) = self.views(&nodes, &network);
+        let mut decisions = decide(&Policy::of(self.stores.network(&network).as_deref()), group, &views, now);
+        let decision = decisions.remove(key).unwrap_or(Decision::Go);
+        if decision == Decision::Go
+            && let Some(node) = nodes.get_mut(key)
+        {
+            node.allow(now);
+        } else {
+            let others = decisions.iter().filter(|(_, decision)| **decision == Decision::Go);
+            others.for_each(|(other, _)| self.triggers.node(other));
         }
-    };
-    (group, nodes.iter().map(view).collect())
+        decision
+    }
+
+    /// How many validators evictions must leave running, by namespace; `None` while the operator does not know all of them.
+    pub(crate) fn eviction_budgets(&self, network: &str, now: Timestamp) -> Option<BTreeMap<String, u32>> {
+        let nodes = self.disruptions.0.lock();
+        let (group, views) = self.views(&nodes, network);
+        let given_up = |view: &NodeView| {
+            let down_for = Duration::try_from(now.duration_since(view.since)).unwrap_or_default();
+            view.pod == PodState::Down && view.vote < Vote::Voter && down_for >= Policy::DEFAULT.stuck
+        };
+        let counts =
+            |view: &&NodeView| view.key.kind == Kind::Validator && view.pod != PodState::Unwanted && !given_up(view);
+        let evictable = |view: &NodeView| Evictable {
+            namespace: view.key.namespace.clone(),
+            up: view.pod == PodState::Ready,
+            leaving: nodes.get(&view.key).is_some_and(|node| node.report.cordoned),
+        };
+        group.known.then(|| budgets(&views.iter().filter(counts).map(evictable).collect::<Vec<_>>()))
+    }
+
+    /// A Network as [`decide`] sees it.
+    fn views(&self, nodes: &HashMap<NodeKey, NodeState>, network: &str) -> (Group, Vec<NodeView>) {
+        let nodes: HashMap<_, _> = nodes.iter().filter(|(_, node)| node.report.network == network).collect();
+        let validators = || nodes.iter().filter(|(key, _)| key.kind == Kind::Validator);
+        let answers: HashMap<&NodeKey, PollResult> =
+            validators().map(|(key, _)| (*key, self.sidecars.last_poll(key))).collect();
+        let reports = answers.values().filter_map(|answer| answer.body()?.group.as_ref());
+        let led = reports.filter(|group| group.leader.is_some());
+        let newest = led.max_by_key(|group| (group.term, group.role == GroupRole::Leader));
+        let all_reported = self.stores.keys_of(network).iter().all(|key| nodes.contains_key(key));
+        let group = Group {
+            known: all_reported && !answers.values().any(|answer| matches!(answer, PollResult::NotPolled)),
+            led: newest.is_some(),
+            voters: newest.map_or(0, |group| group.voters.len()),
+        };
+        let metagraph = self.stores.network(network).and_then(|network| self.chains.state(&network).metagraph);
+        let view = |(key, node): (&&NodeKey, &&NodeState)| {
+            let hotkey = node.report.hotkey;
+            let neuron = hotkey.and_then(|hotkey| metagraph.as_ref()?.by_hotkey(&hotkey));
+            let own = answers.get(*key).and_then(|answer| answer.body()?.group.as_ref());
+            NodeView {
+                key: (*key).clone(),
+                request: node.request.clone(),
+                pod: node.report.pod,
+                since: node.since,
+                vote: newest.zip(hotkey).map_or(Vote::Outside, |(group, hotkey)| vote(group, &hotkey)),
+                caught_up: newest.zip(own).is_some_and(|(newest, own)| has_caught_up(newest, own)),
+                stake: neuron.map_or(Tao::ZERO, |neuron| neuron.total_stake),
+                weights_due_in: metagraph
+                    .as_ref()
+                    .zip(neuron)
+                    .and_then(|(metagraph, neuron)| due_in(metagraph, neuron)),
+                failed: node.report.failed.clone(),
+            }
+        };
+        (group, nodes.iter().map(view).collect())
+    }
 }
 
 fn vote(group: &GroupStatus, hotkey: &Hotkey) -> Vote {

@@ -5,17 +5,15 @@
 
 use std::collections::BTreeSet;
 
-use crds::v1alpha1::NodeStatus;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     Node as Machine, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim, Pod,
 };
-use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
+use kube::{Client, ResourceExt as _};
 use kube_runtime::watcher::Event;
 use parking_lot::Mutex;
 
-use crate::context::{Context, Stores, Triggers};
 use crate::error::{ApiContext as _, Error};
 
 /// The machines that take no new pods.
@@ -33,8 +31,10 @@ impl Cordoned {
     /// Selects these machines.
     pub(crate) const SELECTOR: &str = "spec.unschedulable=true";
 
-    pub(crate) fn contains(&self, machine: &str) -> bool {
-        self.0.lock().names.contains(machine)
+    /// Whether the pod's machine is cordoned.
+    pub(crate) fn has_machine_of(&self, pod: &Pod) -> bool {
+        let machine = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref());
+        machine.is_some_and(|machine| self.0.lock().names.contains(machine))
     }
 
     /// Applies an event of the watch on [`Self::SELECTOR`]. Returns the machines that were cordoned or uncordoned.
@@ -66,26 +66,15 @@ impl Cordoned {
     }
 }
 
-/// Triggers a reconcile of every Validator and Miner with a pod on one of the machines.
-pub(crate) fn tell(stores: &Stores, triggers: &Triggers, machines: &[String]) {
-    if machines.is_empty() {
-        return;
-    }
-    tracing::info!(?machines, "Kubernetes nodes were cordoned or uncordoned");
-    let on_one = |status: &NodeStatus| {
-        status.pod.as_ref().and_then(|pod| pod.node.as_ref()).is_some_and(|machine| machines.contains(machine))
-    };
-    stores.keys_with(on_one).iter().for_each(|key| triggers.node(key));
-}
-
 /// Whether a pod is on a machine that is being emptied, and can run on another one.
 pub(crate) async fn must_move(
-    ctx: &Context,
+    client: &Client,
+    cordoned: &Cordoned,
     pod: Option<&Pod>,
     claims: [Option<&PersistentVolumeClaim>; 2],
 ) -> Result<bool, Error> {
-    let Some(pod) = pod.filter(|pod| is_on_cordoned(ctx, pod)) else { return Ok(false) };
-    let api: Api<PersistentVolume> = Api::all(ctx.client.clone());
+    let Some(pod) = pod.filter(|pod| cordoned.has_machine_of(pod)) else { return Ok(false) };
+    let api: Api<PersistentVolume> = Api::all(client.clone());
     let mut volumes = Vec::new();
     for claim in claims {
         volumes.push(match claim.and_then(|claim| claim.spec.as_ref()?.volume_name.as_ref()) {
@@ -93,7 +82,7 @@ pub(crate) async fn must_move(
             None => None,
         });
     }
-    let machines = Api::<Machine>::all(ctx.client.clone()).list(&ListParams::default()).await;
+    let machines = Api::<Machine>::all(client.clone()).list(&ListParams::default()).await;
     let machines = machines.during(|| "list Nodes".into())?;
     let has_all = |machine| volumes.iter().all(|volume| can_run(machine, pod, volume.as_ref()));
     Ok(machines.iter().any(has_all))
@@ -104,10 +93,6 @@ pub(crate) fn silent_since(machine: &Machine) -> Option<Timestamp> {
     let mut conditions = machine.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let silent = conditions.find(|condition| condition.type_ == "Ready" && condition.status != "True")?;
     silent.last_transition_time.as_ref().map(|time| time.0)
-}
-
-pub(crate) fn is_on_cordoned(ctx: &Context, pod: &Pod) -> bool {
-    pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()).is_some_and(|machine| ctx.cordoned.contains(machine))
 }
 
 /// Whether a machine is up, takes pods, and has the labels that the pod and its volume ask for. The scheduler knows more, but

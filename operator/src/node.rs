@@ -15,7 +15,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sidecar_util::Hotkey;
 
-use crate::context::{Stores, Watched};
 use crate::labels;
 
 /// Which of the two kinds a node is.
@@ -228,9 +227,6 @@ pub(crate) trait Node:
     /// Name of the Network.
     fn network(&self) -> &str;
 
-    /// What is known of all objects of this type.
-    fn watched(stores: &Stores) -> &Watched<Self>;
-
     /// Identity in the cluster.
     fn key(&self) -> NodeKey {
         NodeKey { kind: Self::KIND, namespace: self.namespace().unwrap_or_default(), name: self.name_any() }
@@ -282,10 +278,6 @@ impl Node for Validator {
     fn network(&self) -> &str {
         &self.spec.network_ref.name
     }
-
-    fn watched(stores: &Stores) -> &Watched<Self> {
-        &stores.validators
-    }
 }
 
 impl Node for Miner {
@@ -318,9 +310,5 @@ impl Node for Miner {
 
     fn network(&self) -> &str {
         &self.spec.network_ref.name
-    }
-
-    fn watched(stores: &Stores) -> &Watched<Self> {
-        &stores.miners
     }
 }

@@ -17,12 +17,12 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use sidecar_util::{Hotkey, NetUid};
 
-use crate::context::DefaultImage;
+use crate::genesis::genesis;
 use crate::network::rollout::DisruptionReason;
 use crate::node::NodeObject;
-use crate::observe::{Observed, Reservation, genesis, pod_ip};
+use crate::observe::{Observed, Reservation, pod_ip};
 use crate::resources::last_good::{self, Failure, LastGood};
-use crate::resources::pod::{PodContext, Revision, config_version_of, pod};
+use crate::resources::pod::{DefaultImage, PodContext, Revision, config_version_of, pod};
 use crate::resources::ports::SidecarPorts;
 use crate::resources::sidecar::{TOKEN_LIFETIME, has_settings};
 use crate::resources::{

@@ -7,19 +7,18 @@ use std::time::Duration;
 use crds::v1alpha1::{NodeStatus, conditions};
 use jiff::Timestamp;
 use kube::Resource as _;
-use kube::api::{Api, Patch};
-use serde_json::json;
 
-use crate::apply::Outcome;
-use crate::context::{Context, Guarded};
-use crate::error::{ApiContext as _, Error};
+use crate::apply::{self, Outcome, write_status};
+use crate::context::Context;
+use crate::error::Error;
 use crate::interruptions::Report;
 use crate::network::rollout::PodState;
-use crate::node::{Node, NodeObject};
+use crate::node::NodeObject;
 use crate::observe::{Observed, observe};
 use crate::plan::{BlockedReason, blocked_reason, plan};
 use crate::resources::last_good::LastGood;
-use crate::{apply, clock, events, finalize, labels, machines, pod_health, status};
+use crate::stores::{Guarded, StoredNode};
+use crate::{clock, events, finalize, pod_health, status};
 
 /// Every node is reconciled this often even without a trigger, to read its Secret: Secrets are not watched.
 const RESYNC: Duration = Duration::from_mins(10);
@@ -30,7 +29,7 @@ const RECHECK_MIN: Duration = Duration::from_secs(5);
 const RECHECK_MAX: Duration = Duration::from_mins(1);
 
 /// Reconciles one node and returns the requeue delay.
-pub(crate) async fn reconcile<N: Node>(guarded: &Guarded<N>, ctx: &Context) -> Result<Option<Duration>, Error> {
+pub(crate) async fn reconcile<N: StoredNode>(guarded: &Guarded<N>, ctx: &Context) -> Result<Option<Duration>, Error> {
     let started = tokio::time::Instant::now();
     let result = match &guarded.0 {
         // A node that cannot be read can still be deleted.
@@ -46,7 +45,7 @@ pub(crate) async fn reconcile<N: Node>(guarded: &Guarded<N>, ctx: &Context) -> R
 }
 
 #[tracing::instrument(skip_all, fields(node = %node.key))]
-async fn reconcile_node<N: Node>(node: &NodeObject, ctx: &Context) -> Result<Duration, Error> {
+async fn reconcile_node<N: StoredNode>(node: &NodeObject, ctx: &Context) -> Result<Duration, Error> {
     // Without the finalizer, a deleted node could lose its hotkey to another node while its pod still runs.
     if !node.has_finalizer {
         finalize::add_finalizer::<N>(ctx, node).await?;
@@ -127,24 +126,9 @@ fn report(ctx: &Context, node: &NodeObject, observed: &Observed) -> Report {
             None if blocked_reason(node, observed).is_some() => PodState::Unwanted,
             _ => PodState::Down,
         },
-        cordoned: observed.pod.as_ref().is_some_and(|pod| machines::is_on_cordoned(ctx, pod)),
+        cordoned: observed.pod.as_ref().is_some_and(|pod| ctx.cordoned.has_machine_of(pod)),
         failed: observed.last_good.as_ref().and_then(LastGood::shared_failure),
     }
-}
-
-pub(crate) async fn write_status<N: Node>(ctx: &Context, node: &NodeObject, status: &NodeStatus) -> Result<(), Error> {
-    let api: Api<N> = Api::namespaced(ctx.client.clone(), &node.key.namespace);
-    let patch = json!({
-        "apiVersion": N::api_version(&()),
-        "kind": N::kind(&()),
-        "status": status,
-    });
-    let params = apply::params(labels::FIELD_MANAGER);
-    let answer = api.patch_status(&node.key.name, &params, &Patch::Apply(&patch)).await;
-    let answer = answer.map(|node| N::watched(&ctx.stores).put(node));
-    // The status of the Network aggregates its nodes.
-    ctx.triggers.network(&node.spec.network);
-    apply::ignore_missing(answer).during(|| format!("write status of {}", node.key))
 }
 
 #[cfg(test)]

@@ -1,33 +1,23 @@
 //! Starts the watches, the leader election and the controllers, and shuts them down in order.
 
-use std::collections::HashMap;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use crds::v1alpha1::{HotkeyReservation, Miner, Network, NodeStatus, Validator};
-use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::{ConfigMap, Node as Machine, PersistentVolumeClaim, Pod, Service, ServiceAccount};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
-use kube::{Api, Client, ResourceExt as _};
+use crds::v1alpha1::Network;
+use kube::Client;
 use kube_runtime::events::Reporter;
-use kube_runtime::watcher::{self, Event};
 use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
 use sidecar_metagraph::{Connect, SubxtConnect};
-use sidecar_util::{Hotkey, Neuron};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::Args;
 use crate::axons::Axons;
-use crate::caches::{CacheEvent, Cached};
-use crate::chains::{ChainState, Chains, Problem};
-use crate::context::{Context, DefaultImage, Guarded, Stores, Triggers};
+use crate::chains::Chains;
+use crate::context::Context;
 use crate::controller::{self, Trigger};
+use crate::dispatch::{self, Dispatcher};
 use crate::dry_run::DryRuns;
 use crate::events::Recorder;
 use crate::hotkeys::Hotkeys;
@@ -35,11 +25,14 @@ use crate::interruptions::Disruptions;
 use crate::leader::Leadership;
 use crate::machines::Cordoned;
 use crate::metrics::{Fleet, Metrics};
-use crate::node::{Kind, Node, NodeKey};
-use crate::retries::{EndedPods, Throttle};
+use crate::resources::pod::DefaultImage;
+use crate::retries::EndedPods;
 use crate::sidecars::{PollFn, Sidecars, poll};
+use crate::stores::{Guarded, StoredNode, Stores};
+use crate::throttle::Throttle;
+use crate::triggers::Triggers;
 use crate::watches::{WATCH_TIMEOUT, Watches};
-use crate::{admin, finalize, labels, machines, network, reconcile, status};
+use crate::{admin, finalize, labels, network, reconcile};
 
 /// Read timeout of a request to the API server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,7 +45,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let metrics = Metrics::new();
     let watches = Arc::new(Watches::default());
     let endpoints = tokio::spawn(admin::serve(args.listen, metrics.clone(), Arc::clone(&watches), stop.clone()));
-    let (client, watching) = clients().await?;
+    let (client, watching) = kube_clients().await?;
     let clients = Clients { client, watching, connect: Arc::new(SubxtConnect), poll: Arc::new(poll) };
     let result = operate(&args, clients, metrics, watches, &stop).await;
     stop.cancel();
@@ -89,7 +82,7 @@ pub(crate) async fn operate(
 }
 
 /// The client for requests, and the one for watches.
-async fn clients() -> anyhow::Result<(Client, Client)> {
+async fn kube_clients() -> anyhow::Result<(Client, Client)> {
     let mut config = kube::Config::infer()
         .await
         .context("cannot configure the Kubernetes client: run the operator in a cluster, or provide a kubeconfig")?;
@@ -175,112 +168,6 @@ async fn run_controllers(ctx: Arc<Context>, stop: CancellationToken) -> anyhow::
     Ok(())
 }
 
-/// Starts one watch task per kind. Each updates its store or cache, and triggers the affected reconciles.
-struct Dispatcher {
-    ctx: Arc<Context>,
-    client: Client,
-    watches: Arc<Watches>,
-    /// All, if there are none.
-    namespaces: Vec<String>,
-    tasks: JoinSet<()>,
-}
-
-impl Dispatcher {
-    fn start(ctx: &Arc<Context>, client: Client, watches: Arc<Watches>, namespaces: Vec<String>) -> JoinSet<()> {
-        let mut dispatcher = Self { ctx: Arc::clone(ctx), client, watches, namespaces, tasks: JoinSet::new() };
-        dispatcher.watch_networks();
-        dispatcher.watch_nodes::<Validator>();
-        dispatcher.watch_nodes::<Miner>();
-        dispatcher.watch_reservations();
-        dispatcher.watch_machines();
-        dispatcher.watch_owned::<Pod>();
-        dispatcher.watch_owned::<PersistentVolumeClaim>();
-        dispatcher.watch_owned::<ConfigMap>();
-        dispatcher.watch_owned::<Service>();
-        dispatcher.watch_owned::<ServiceAccount>();
-        dispatcher.watch_owned::<Role>();
-        dispatcher.watch_owned::<RoleBinding>();
-        dispatcher.watch_owned::<PodDisruptionBudget>();
-        dispatcher.tasks
-    }
-
-    fn watch<K>(&mut self, places: Vec<Api<K>>, config: watcher::Config, handle: fn(&Context, Event<K>))
-    where
-        K: kube::Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
-    {
-        let ctx = Arc::clone(&self.ctx);
-        self.tasks.spawn(Arc::clone(&self.watches).follow(places, config, move |event| handle(&ctx, event)));
-    }
-
-    fn everywhere<K: kube::Resource<DynamicType = ()>>(&self) -> Vec<Api<K>> {
-        vec![Api::all(self.client.clone())]
-    }
-
-    fn in_namespaces<K>(&self) -> Vec<Api<K>>
-    where
-        K: kube::Resource<DynamicType = (), Scope = NamespaceResourceScope>,
-    {
-        if self.namespaces.is_empty() {
-            return self.everywhere();
-        }
-        self.namespaces.iter().map(|namespace| Api::namespaced(self.client.clone(), namespace)).collect()
-    }
-
-    fn watch_networks(&mut self) {
-        self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<Guarded<Network>>| {
-            ctx.stores.networks.handle(&event, |network| {
-                ctx.triggers.network(&network.name_any());
-                if network.0.is_err() {
-                    ctx.trigger_nodes_of(&network.name_any());
-                }
-            });
-        });
-    }
-
-    fn watch_nodes<N: Node>(&mut self) {
-        self.watch(self.in_namespaces(), watcher::Config::default(), |ctx, event: Event<Guarded<N>>| {
-            N::watched(&ctx.stores).handle(&event, |node| {
-                let (namespace, name) = (node.namespace().unwrap_or_default(), node.name_any());
-                ctx.triggers.node(&NodeKey { kind: N::KIND, namespace, name });
-                // The status of the Network aggregates its nodes.
-                node.0.iter().for_each(|node| ctx.triggers.network(node.network()));
-            });
-        });
-    }
-
-    /// A released hotkey triggers the nodes that wait for it.
-    fn watch_reservations(&mut self) {
-        self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<HotkeyReservation>| {
-            ctx.caches.reservations.handle(&event, |changed| match changed {
-                CacheEvent::Changed(_) => {}
-                CacheEvent::Deleted(reservation) => {
-                    let wants = |status: &NodeStatus| status.hotkey.as_ref() == Some(&reservation.spec.hotkey);
-                    ctx.stores.keys_with(wants).iter().for_each(|key| ctx.triggers.node(key));
-                }
-                CacheEvent::DeletedUnknown => ctx.trigger_all(),
-            });
-        });
-    }
-
-    fn watch_machines(&mut self) {
-        let cordoned = watcher::Config::default().fields(Cordoned::SELECTOR);
-        self.watch(self.everywhere(), cordoned, |ctx, event: Event<Machine>| {
-            machines::tell(&ctx.stores, &ctx.triggers, &ctx.cordoned.handle(&event));
-        });
-    }
-
-    /// A kind that the operator creates. A change triggers the owner.
-    fn watch_owned<K: Cached + kube::Resource<Scope = NamespaceResourceScope>>(&mut self) {
-        let managed = watcher::Config::default().labels(labels::MANAGED);
-        self.watch(self.in_namespaces(), managed, |ctx, event: Event<K>| {
-            K::cache(&ctx.caches).handle(&event, |changed| match changed {
-                CacheEvent::Changed(object) | CacheEvent::Deleted(object) => ctx.trigger_owner(object.meta()),
-                CacheEvent::DeletedUnknown => ctx.trigger_all(),
-            });
-        });
-    }
-}
-
 async fn run_networks(ctx: &Arc<Context>, stop: &CancellationToken) {
     let reconcile = |network: Arc<Guarded<Network>>| {
         let ctx = Arc::clone(ctx);
@@ -290,7 +177,7 @@ async fn run_networks(ctx: &Arc<Context>, stop: &CancellationToken) {
     controller::run(ctx.stores.networks.store(), &ctx.triggers.networks, stop, reconcile, forget).await;
 }
 
-async fn run_nodes<N: Node>(ctx: &Arc<Context>, trigger: &Trigger<Guarded<N>>, stop: &CancellationToken) {
+async fn run_nodes<N: StoredNode>(ctx: &Arc<Context>, trigger: &Trigger<Guarded<N>>, stop: &CancellationToken) {
     let reconcile = |node: Arc<Guarded<N>>| {
         let ctx = Arc::clone(ctx);
         async move { reconcile::reconcile(&node, &ctx).await }
@@ -301,18 +188,12 @@ async fn run_nodes<N: Node>(ctx: &Arc<Context>, trigger: &Trigger<Guarded<N>>, s
 fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
     let Clients { client, connect, poll, .. } = clients;
     let (stores, triggers) = (Stores::default(), Arc::new(Triggers::default()));
-    let (queues, known) = (Arc::clone(&triggers), stores.clone());
-    let on_change = move |key: &NodeKey| {
-        queues.node(key);
-        let network = (key.kind == Kind::Validator).then(|| known.node(key)).flatten();
-        if let Some((_, network)) = network {
-            queues.network(&network);
-        }
-    };
+    let on_chain_change = dispatch::on_chain_change(stores.clone(), Arc::clone(&triggers));
+    let on_sidecar_change = dispatch::on_sidecar_change(stores.clone(), Arc::clone(&triggers));
     let reporter = Reporter { controller: labels::FIELD_MANAGER.into(), instance: Some(args.identity.clone()) };
     Context {
-        chains: Arc::new(Chains::new(connect, on_chain_change(stores.clone(), Arc::clone(&triggers)))),
-        sidecars: Arc::new(Sidecars::new(poll, Arc::new(on_change))),
+        chains: Arc::new(Chains::new(connect, on_chain_change)),
+        sidecars: Arc::new(Sidecars::new(poll, on_sidecar_change)),
         recorder: Recorder::new(client.clone(), reporter),
         client,
         stores,
@@ -331,40 +212,5 @@ fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
             pull_secrets: args.image_pull_secrets.iter().filter(|name| !name.is_empty()).cloned().collect(),
         },
         versions: Mutex::default(),
-    }
-}
-
-/// Triggers the Network and all its nodes when a chain problem starts or ends, and otherwise the nodes whose values changed.
-fn on_chain_change(stores: Stores, triggers: Arc<Triggers>) -> crate::chains::OnChange {
-    let previous: Mutex<HashMap<String, (Option<Problem>, bool)>> = Mutex::default();
-    Arc::new(move |network, state| {
-        let now = (state.problem.clone(), state.metagraph.is_some());
-        let health_changed = previous.lock().insert(network.to_owned(), now.clone()) != Some(now);
-        if health_changed {
-            triggers.network(network);
-            stores.keys_of(network).iter().for_each(|key| triggers.node(key));
-        } else {
-            trigger_for_block(&stores, &triggers, network, state);
-        }
-    })
-}
-
-fn trigger_for_block(stores: &Stores, triggers: &Triggers, network: &str, state: &ChainState) {
-    let (Some(metagraph), Some(object)) = (&state.metagraph, stores.network(network)) else { return };
-    let minimum_stake = object.spec.minimum_stake.0;
-    let by_hotkey: HashMap<Hotkey, &Neuron> = metagraph.neurons.iter().map(|neuron| (neuron.hotkey, neuron)).collect();
-    let changed = |status: &NodeStatus| {
-        let hotkey = status.hotkey.as_ref().and_then(|hotkey| hotkey.parse::<Hotkey>().ok());
-        let neuron = hotkey.and_then(|hotkey| by_hotkey.get(&hotkey).copied());
-        hotkey.is_some() && status::chain_changed(status, neuron, metagraph, minimum_stake)
-    };
-    stores.visit_nodes(|key, of, status| {
-        if of == network && changed(status) {
-            triggers.node(key);
-        }
-    });
-    let written = object.status.as_ref().and_then(|status| status.chain.as_ref()?.block).unwrap_or(0);
-    if metagraph.block.abs_diff(written) >= u64::from(metagraph.tempo) {
-        triggers.network(network);
     }
 }

@@ -76,7 +76,7 @@ impl Sidecars {
             None => drop(known.remove(key)),
             Some(address) if known.get(key).is_some_and(|sidecar| sidecar.address == address) => {}
             Some(address) => {
-                drop(known.insert(key.clone(), Sidecar { address, answer: PollResult::NotPolled, failures: 0 }))
+                drop(known.insert(key.clone(), Sidecar { address, answer: PollResult::NotPolled, failures: 0 }));
             }
         }
     }

@@ -7,17 +7,19 @@ use std::net::SocketAddr;
 
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::{
-    AxonExposure, AxonStatus, GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, ReservationHolder, SidecarStatus,
+    AxonExposure, GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, ReservationHolder, SidecarStatus,
     WalletStatus,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 use sidecar_util::http::{GroupRole, SignerState, StatusBody};
-use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron, Score, Tao};
+use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron, Tao};
 
 use crate::apply::Outcome;
+use crate::conditions::{Verdict, conditions};
+use crate::neuron::{has_set_weights, neuron_status};
 use crate::node::{Kind, NodeObject};
 use crate::observe::{Observed, Reservation};
 use crate::plan::{BlockedReason, blocked_reason};
@@ -25,63 +27,6 @@ use crate::sidecars::PollResult;
 
 mod ready;
 pub(crate) mod wallet;
-
-/// A condition before it has a time.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Verdict {
-    pub(crate) status: &'static str,
-    pub(crate) reason: String,
-    pub(crate) message: String,
-}
-
-impl Verdict {
-    pub(crate) fn yes(message: impl Into<String>) -> Self {
-        Self { status: "True", reason: reason::AS_EXPECTED.into(), message: message.into() }
-    }
-
-    pub(crate) fn no(reason: &str, message: impl Into<String>) -> Self {
-        Self { status: "False", reason: reason.into(), message: message.into() }
-    }
-
-    pub(crate) fn unknown(message: impl Into<String>) -> Self {
-        Self { status: "Unknown", reason: reason::UNKNOWN.into(), message: message.into() }
-    }
-
-    /// What a condition said.
-    pub(crate) fn on_record(condition: &Condition) -> Self {
-        let status = match condition.status.as_str() {
-            "True" => "True",
-            "False" => "False",
-            _ => "Unknown",
-        };
-        Self { status, reason: condition.reason.clone(), message: condition.message.clone() }
-    }
-
-    fn holds(&self) -> bool {
-        self.status == "True"
-    }
-}
-
-/// Gives verdicts their times: a status that stays keeps the time of its last change.
-pub(crate) fn conditions(
-    before: &[Condition],
-    verdicts: impl IntoIterator<Item = (&'static str, Verdict)>,
-    generation: Option<i64>,
-    now: Timestamp,
-) -> Vec<Condition> {
-    let turn = |(type_, verdict): (&'static str, Verdict)| {
-        let old = before.iter().find(|old| old.type_ == type_ && old.status == verdict.status);
-        Condition {
-            type_: type_.into(),
-            status: verdict.status.into(),
-            reason: verdict.reason,
-            message: verdict.message,
-            observed_generation: generation,
-            last_transition_time: old.map_or(Time(now), |old| old.last_transition_time.clone()),
-        }
-    };
-    verdicts.into_iter().map(turn).collect()
-}
 
 /// The status of a node.
 pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outcome, now: Timestamp) -> NodeStatus {
@@ -126,38 +71,6 @@ fn hotkey(node: &NodeObject, observed: &Observed) -> Option<Hotkey> {
 /// The node's own neuron in the metagraph.
 fn neuron<'a>(node: &NodeObject, observed: &'a Observed) -> Option<&'a Neuron> {
     observed.chain.metagraph.as_ref()?.by_hotkey(&hotkey(node, observed)?)
-}
-
-/// The chain's values as people read them.
-pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronStatus {
-    let share = |score: Score| format!("{:.4}", score.as_f64());
-    NeuronStatus {
-        uid: neuron.uid.0,
-        coldkey: neuron.coldkey.to_string(),
-        registered_at_block: neuron.registered_at,
-        stake: neuron.total_stake.to_string(),
-        alpha_stake: neuron.alpha_stake.to_string(),
-        tao_stake: neuron.tao_stake.to_string(),
-        validator_permit: neuron.validator_permit,
-        active: neuron.active,
-        vtrust: share(neuron.vtrust),
-        consensus: share(neuron.consensus),
-        incentive: share(neuron.incentive),
-        dividends: share(neuron.dividends),
-        emission: neuron.emission.to_string(),
-        last_weights_block: if has_set_weights(neuron) { neuron.last_update } else { 0 },
-        weights_age_blocks: has_set_weights(neuron).then(|| metagraph.block.saturating_sub(neuron.last_update)),
-        axon: neuron.axon.as_ref().map(|axon| AxonStatus {
-            endpoint: SocketAddr::new(axon.ip, axon.port).to_string(),
-            published_at_block: axon.block,
-        }),
-        block: metagraph.block,
-    }
-}
-
-/// Registration counts as an update on chain; weights come after it.
-pub(crate) fn has_set_weights(neuron: &Neuron) -> bool {
-    neuron.last_update > neuron.registered_at
 }
 
 fn sidecar_status(sidecar: &StatusBody) -> SidecarStatus {

@@ -16,9 +16,9 @@ use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron};
 
 use crate::axons::Axons;
 use crate::chains::{ChainState, Chains};
-use crate::context::Stores;
 use crate::node::{Kind, NodeKey};
 use crate::sidecars::Sidecars;
+use crate::stores::Stores;
 
 /// Sources of the values.
 pub(crate) struct Fleet {

@@ -1,14 +1,14 @@
 //! What a Network reports: pure.
 
-use crds::v1alpha1::conditions::{self as c};
-use crds::v1alpha1::{Network, NetworkChainStatus, NetworkGroupStatus, NetworkStatus};
+use crds::v1alpha1::{Network, NetworkChainStatus, NetworkGroupStatus, NetworkStatus, conditions as c};
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
+use super::file::store_problem;
 use super::group::{NO_LEADER, problem};
-use super::{ObservedNetwork, store_problem};
+use super::observe::ObservedNetwork;
 use crate::chains::ChainState;
-use crate::status::{Verdict, conditions};
+use crate::conditions::{Verdict, conditions};
 
 /// Reason: the Network has no record of its group, and its validators report two.
 const TWO_GROUPS: &str = "TwoGroups";

@@ -7,10 +7,10 @@ use sidecar_util::http::StatusBody;
 
 use super::*;
 use crate::caches::Cached as _;
-use crate::context::DefaultImage;
 use crate::fixtures::{GENESIS, bad_hotkey_file, hotkey, observed, status_body, validator};
 use crate::node::Node as _;
 use crate::observe::FileCause;
+use crate::resources::pod::DefaultImage;
 use crate::sidecars::PollResult;
 
 mod programs;

@@ -20,12 +20,19 @@ use super::sidecar::{
     volumes,
 };
 use super::{mounts, owned_meta, service_account, settings, variables};
-use crate::context::DefaultImage;
 use crate::labels;
 use crate::node::{NodeObject, NodeSpec};
 
 /// Where the user's code finds the socket.
 const SOCKET_ENV: &str = "MYCELIUM_SOCKET";
+
+/// The sidecar's image, where neither node nor Network name another one.
+#[derive(Debug, Clone)]
+pub(crate) struct DefaultImage {
+    pub(crate) name: String,
+    /// Secrets with credentials for its registry, in the namespace of each node.
+    pub(crate) pull_secrets: Vec<String>,
+}
 
 /// What a pod depends on besides its node.
 #[derive(Debug, Clone, Copy)]

@@ -1,0 +1,217 @@
+//! Decides which reconciles a watch event, a new block or a change of a sidecar triggers.
+
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use crds::v1alpha1::{HotkeyReservation, Miner, Network, NodeStatus, Validator};
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::core::v1::{ConfigMap, Node as Machine, PersistentVolumeClaim, Pod, Service, ServiceAccount};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::{Api, Client, ResourceExt as _};
+use kube_runtime::watcher::{self, Event};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use sidecar_util::{Hotkey, Neuron};
+use tokio::task::JoinSet;
+
+use crate::caches::{CacheEvent, Cached};
+use crate::chains::{ChainState, OnChange, Problem};
+use crate::context::Context;
+use crate::machines::Cordoned;
+use crate::node::{Kind, NodeKey};
+use crate::sidecars::OnStatusChange;
+use crate::stores::{Guarded, StoredNode, Stores};
+use crate::triggers::Triggers;
+use crate::watches::Watches;
+use crate::{labels, status};
+
+/// Starts one watch task per kind. Each updates its store or cache, and triggers the affected reconciles.
+pub(crate) struct Dispatcher {
+    ctx: Arc<Context>,
+    client: Client,
+    watches: Arc<Watches>,
+    /// All, if there are none.
+    namespaces: Vec<String>,
+    tasks: JoinSet<()>,
+}
+
+impl Dispatcher {
+    /// The tasks end when the set is dropped.
+    pub(crate) fn start(
+        ctx: &Arc<Context>,
+        client: Client,
+        watches: Arc<Watches>,
+        namespaces: Vec<String>,
+    ) -> JoinSet<()> {
+        let mut dispatcher = Self { ctx: Arc::clone(ctx), client, watches, namespaces, tasks: JoinSet::new() };
+        dispatcher.watch_networks();
+        dispatcher.watch_nodes::<Validator>();
+        dispatcher.watch_nodes::<Miner>();
+        dispatcher.watch_reservations();
+        dispatcher.watch_machines();
+        dispatcher.watch_owned::<Pod>();
+        dispatcher.watch_owned::<PersistentVolumeClaim>();
+        dispatcher.watch_owned::<ConfigMap>();
+        dispatcher.watch_owned::<Service>();
+        dispatcher.watch_owned::<ServiceAccount>();
+        dispatcher.watch_owned::<Role>();
+        dispatcher.watch_owned::<RoleBinding>();
+        dispatcher.watch_owned::<PodDisruptionBudget>();
+        dispatcher.tasks
+    }
+
+    fn watch<K>(&mut self, places: Vec<Api<K>>, config: watcher::Config, handle: fn(&Context, Event<K>))
+    where
+        K: kube::Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
+    {
+        let ctx = Arc::clone(&self.ctx);
+        self.tasks.spawn(Arc::clone(&self.watches).follow(places, config, move |event| handle(&ctx, event)));
+    }
+
+    fn everywhere<K: kube::Resource<DynamicType = ()>>(&self) -> Vec<Api<K>> {
+        vec![Api::all(self.client.clone())]
+    }
+
+    fn in_namespaces<K>(&self) -> Vec<Api<K>>
+    where
+        K: kube::Resource<DynamicType = (), Scope = NamespaceResourceScope>,
+    {
+        if self.namespaces.is_empty() {
+            return self.everywhere();
+        }
+        self.namespaces.iter().map(|namespace| Api::namespaced(self.client.clone(), namespace)).collect()
+    }
+
+    fn watch_networks(&mut self) {
+        self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<Guarded<Network>>| {
+            ctx.stores.networks.handle(&event, |network| {
+                ctx.triggers.network(&network.name_any());
+                if network.0.is_err() {
+                    ctx.trigger_nodes_of(&network.name_any());
+                }
+            });
+        });
+    }
+
+    fn watch_nodes<N: StoredNode>(&mut self) {
+        self.watch(self.in_namespaces(), watcher::Config::default(), |ctx, event: Event<Guarded<N>>| {
+            N::watched(&ctx.stores).handle(&event, |node| {
+                let (namespace, name) = (node.namespace().unwrap_or_default(), node.name_any());
+                ctx.triggers.node(&NodeKey { kind: N::KIND, namespace, name });
+                // The status of the Network aggregates its nodes.
+                node.0.iter().for_each(|node| ctx.triggers.network(node.network()));
+            });
+        });
+    }
+
+    /// A released hotkey triggers the nodes that wait for it.
+    fn watch_reservations(&mut self) {
+        self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<HotkeyReservation>| {
+            ctx.caches.reservations.handle(&event, |change| match change {
+                CacheEvent::Changed(_) => {}
+                CacheEvent::Deleted(reservation) => {
+                    let wants = |status: &NodeStatus| status.hotkey.as_ref() == Some(&reservation.spec.hotkey);
+                    ctx.stores.keys_with(wants).iter().for_each(|key| ctx.triggers.node(key));
+                }
+                CacheEvent::DeletedUnknown => trigger_all(ctx),
+            });
+        });
+    }
+
+    fn watch_machines(&mut self) {
+        let cordoned = watcher::Config::default().fields(Cordoned::SELECTOR);
+        self.watch(self.everywhere(), cordoned, |ctx, event: Event<Machine>| {
+            trigger_nodes_on(&ctx.stores, &ctx.triggers, &ctx.cordoned.handle(&event));
+        });
+    }
+
+    /// A kind that the operator creates. A change triggers the owner.
+    fn watch_owned<K: Cached + kube::Resource<Scope = NamespaceResourceScope>>(&mut self) {
+        let managed = watcher::Config::default().labels(labels::MANAGED);
+        self.watch(self.in_namespaces(), managed, |ctx, event: Event<K>| {
+            K::cache(&ctx.caches).handle(&event, |change| match change {
+                CacheEvent::Changed(object) | CacheEvent::Deleted(object) => {
+                    trigger_owner(&ctx.triggers, object.meta());
+                }
+                CacheEvent::DeletedUnknown => trigger_all(ctx),
+            });
+        });
+    }
+}
+
+/// Triggers the node, or else the Network, that an object was created for.
+fn trigger_owner(triggers: &Triggers, object: &ObjectMeta) {
+    let label = |name: &str| object.labels.as_ref()?.get(name);
+    match (label(labels::KIND).and_then(|kind| Kind::parse(kind)), label(labels::NODE), &object.namespace) {
+        (Some(kind), Some(name), Some(namespace)) => {
+            triggers.node(&NodeKey { kind, namespace: namespace.clone(), name: name.clone() });
+        }
+        _ => label(labels::NETWORK).into_iter().for_each(|network| triggers.network(network)),
+    }
+}
+
+fn trigger_all(ctx: &Context) {
+    ctx.stores.keys_with(|_| true).iter().for_each(|key| ctx.triggers.node(key));
+}
+
+/// Triggers a reconcile of every Validator and Miner with a pod on one of the machines.
+fn trigger_nodes_on(stores: &Stores, triggers: &Triggers, machines: &[String]) {
+    if machines.is_empty() {
+        return;
+    }
+    tracing::info!(?machines, "Kubernetes nodes were cordoned or uncordoned");
+    let on_one = |status: &NodeStatus| {
+        status.pod.as_ref().and_then(|pod| pod.node.as_ref()).is_some_and(|machine| machines.contains(machine))
+    };
+    stores.keys_with(on_one).iter().for_each(|key| triggers.node(key));
+}
+
+/// Triggers the node whose sidecar has changed, and for a validator also its Network.
+pub(crate) fn on_sidecar_change(stores: Stores, triggers: Arc<Triggers>) -> OnStatusChange {
+    Arc::new(move |key| {
+        triggers.node(key);
+        if key.kind == Kind::Validator
+            && let Some((_, network)) = stores.node(key)
+        {
+            triggers.network(&network);
+        }
+    })
+}
+
+/// Triggers the Network and all its nodes when a chain problem starts or ends, and otherwise the nodes whose values changed.
+pub(crate) fn on_chain_change(stores: Stores, triggers: Arc<Triggers>) -> OnChange {
+    let previous: Mutex<HashMap<String, (Option<Problem>, bool)>> = Mutex::default();
+    Arc::new(move |network, state| {
+        let now = (state.problem.clone(), state.metagraph.is_some());
+        let health_changed = previous.lock().insert(network.to_owned(), now.clone()) != Some(now);
+        if health_changed {
+            triggers.network(network);
+            stores.keys_of(network).iter().for_each(|key| triggers.node(key));
+        } else {
+            trigger_for_block(&stores, &triggers, network, state);
+        }
+    })
+}
+
+fn trigger_for_block(stores: &Stores, triggers: &Triggers, network: &str, state: &ChainState) {
+    let (Some(metagraph), Some(object)) = (&state.metagraph, stores.network(network)) else { return };
+    let minimum_stake = object.spec.minimum_stake.0;
+    let by_hotkey: HashMap<Hotkey, &Neuron> = metagraph.neurons.iter().map(|neuron| (neuron.hotkey, neuron)).collect();
+    let changed = |status: &NodeStatus| {
+        let hotkey = status.hotkey.as_ref().and_then(|hotkey| hotkey.parse::<Hotkey>().ok());
+        let neuron = hotkey.and_then(|hotkey| by_hotkey.get(&hotkey).copied());
+        hotkey.is_some() && status::chain_changed(status, neuron, metagraph, minimum_stake)
+    };
+    stores.visit_nodes(|key, of, status| {
+        if of == network && changed(status) {
+            triggers.node(key);
+        }
+    });
+    let written = object.status.as_ref().and_then(|status| status.chain.as_ref()?.block).unwrap_or(0);
+    if metagraph.block.abs_diff(written) >= u64::from(metagraph.tempo) {
+        triggers.network(network);
+    }
+}

@@ -1,0 +1,19 @@
+//! Which chain a Network uses: the genesis hash in its spec, or the one that its status has recorded.
+
+use crds::v1alpha1::Network;
+
+/// The genesis of the chain that the Network uses. A hash in the spec counts when a chain has confirmed it: names of
+/// reservations and Leases contain the genesis, so a mistyped one would stop all signing.
+pub(crate) fn genesis(network: &Network) -> Option<&str> {
+    confirmed_genesis(network).or(network.spec.chain.genesis_hash.as_deref())
+}
+
+/// The genesis that an endpoint has reported.
+pub(crate) fn confirmed_genesis(network: &Network) -> Option<&str> {
+    network.status.as_ref()?.chain.as_ref()?.genesis_hash.as_deref()
+}
+
+/// The genesis that an endpoint must have.
+pub(crate) fn expected_genesis(network: &Network) -> Option<&str> {
+    network.spec.chain.genesis_hash.as_deref().or_else(|| confirmed_genesis(network))
+}

@@ -1,0 +1,147 @@
+//! Builds `network.json`, the file that the Network's sidecars read. Pure.
+
+use crds::v1alpha1::{
+    BindingSpec, DenialSpec, GroupTiming, LimitSpec, Network, NetworkGroupStatus, RemoteStoreSpec, RemoteValidatorSpec,
+    StoreSpec,
+};
+use kube::ResourceExt as _;
+use sidecar_util::access::{Binding, Denial, Grantee, LimitRule, StoreAccess};
+use sidecar_util::config::{GroupConfig, Member, NetworkConfig, RemoteStore, SnapshotSchedule, Tier, TimingProfile};
+use sidecar_util::{Hotkey, NetUid, ValueError};
+
+use crate::genesis::genesis;
+
+/// The file that the Network's sidecars read.
+pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> NetworkConfig {
+    let spec = &network.spec;
+    NetworkConfig {
+        network: network.name_any(),
+        endpoints: spec.chain.endpoints.iter().map(|url| url.as_str().into()).collect(),
+        archive_endpoints: spec.chain.archive_endpoints.iter().map(|url| url.as_str().into()).collect(),
+        netuid: NetUid(spec.netuid),
+        genesis_hash: genesis(network).and_then(|genesis| genesis.parse().ok()),
+        allow_private_addresses: spec.allow_private_addresses,
+        minimum_stake: spec.minimum_stake.0,
+        verification_ttl_s: spec.verification_ttl_seconds.into(),
+        tiers: spec
+            .tiers
+            .iter()
+            .map(|tier| Tier { name: tier.name.clone(), minimum_stake: tier.minimum_stake.0, weight: tier.weight })
+            .collect(),
+        group: group.and_then(|group| group_config(network, group)),
+        store: store_access(&spec.store),
+        remote_store: spec.store.remote.as_ref().map(remote_store),
+        snapshots: spec
+            .store
+            .snapshots
+            .as_ref()
+            .map(|schedule| SnapshotSchedule { interval_s: schedule.interval_seconds.into(), keep: schedule.keep }),
+    }
+}
+
+/// The store of other validators, without those with an invalid hotkey. [`store_problem`] reports these.
+fn remote_store(spec: &RemoteStoreSpec) -> RemoteStore {
+    let validator = |validator: &RemoteValidatorSpec| {
+        Some(Member { hotkey: validator.hotkey.parse().ok()?, address: validator.address.clone() })
+    };
+    RemoteStore { group: spec.group.clone(), validators: spec.validators.iter().filter_map(validator).collect() }
+}
+
+/// The rules for the store, without those for an invalid hotkey. [`store_problem`] reports these.
+fn store_access(spec: &StoreSpec) -> StoreAccess {
+    let prefixes = |prefixes: &[String]| prefixes.iter().filter_map(|prefix| prefix.parse().ok()).collect();
+    let binding = |BindingSpec { to, read, write }: &BindingSpec| {
+        Some(Binding { to: grantee(to).ok()?, read: prefixes(read), write: prefixes(write) })
+    };
+    let limit = |LimitSpec { to, keys, kibibytes, requests_per_second }: &LimitSpec| {
+        let (keys, kibibytes) = (keys.map(u64::from), kibibytes.map(u64::from));
+        Some(LimitRule { to: grantee(to).ok()?, keys, kibibytes, requests_per_second: *requests_per_second })
+    };
+    let denial = |DenialSpec { to, keys }: &DenialSpec| Some(Denial { to: grantee(to).ok()?, keys: prefixes(keys) });
+    StoreAccess {
+        owners: spec.owners.iter().filter_map(|owner| owner.parse().ok()).collect(),
+        bindings: spec.bindings.iter().filter_map(binding).collect(),
+        deny: spec.deny.iter().filter_map(denial).collect(),
+        limits: spec.limits.iter().filter_map(limit).collect(),
+    }
+}
+
+/// The first invalid hotkey in the rules for the store. The schema of the resource finds all other mistakes.
+pub(super) fn store_problem(spec: &StoreSpec) -> Option<ValueError> {
+    let owners =
+        spec.owners.iter().map(|owner| owner.parse::<Hotkey>().map(drop).map_err(|error| error.of_field("owners")));
+    let remote = spec.remote.iter().flat_map(|remote| &remote.validators).map(|validator| {
+        validator.hotkey.parse::<Hotkey>().map(drop).map_err(|error| error.of_field("remote.validators.hotkey"))
+    });
+    let (bindings, denials) = (spec.bindings.iter().map(|rule| &rule.to), spec.deny.iter().map(|rule| &rule.to));
+    let grantees = bindings.chain(denials).chain(spec.limits.iter().map(|rule| &rule.to));
+    owners.chain(remote).chain(grantees.map(|to| grantee(to).map(drop))).find_map(Result::err)
+}
+
+fn grantee(text: &str) -> Result<Grantee, ValueError> {
+    let grantee: Grantee = text.parse()?;
+    grantee.check_hotkey().map(|()| grantee)
+}
+
+fn group_config(network: &Network, group: &NetworkGroupStatus) -> Option<GroupConfig> {
+    let hotkey = |text: &str| text.parse::<Hotkey>().ok();
+    Some(GroupConfig {
+        cluster_id: group.cluster_id.clone(),
+        bootstrap_member: hotkey(&group.bootstrap_member)?,
+        bootstrapped: group.bootstrapped,
+        previous: group.previous.clone(),
+        voters: network.spec.group.voters,
+        timing: match network.spec.group.timing {
+            GroupTiming::Lan => TimingProfile::Lan,
+            GroupTiming::Wan => TimingProfile::Wan,
+        },
+        members: group
+            .members
+            .iter()
+            .filter_map(|member| Some(Member { hotkey: hotkey(&member.hotkey)?, address: member.address.clone() }))
+            .collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixtures::{GENESIS, hotkey, network};
+
+    #[test]
+    fn the_file_hands_on_how_the_chain_is_reached() {
+        let mut network = network();
+        let config = file(&network, None);
+        assert_eq!(config.endpoints, ["ws://chain:9944".into()]);
+        assert_eq!(config.genesis_hash.map(|hash| hash.to_string()).as_deref(), Some(GENESIS));
+        assert!(config.archive_endpoints.is_empty());
+        network.spec.chain.archive_endpoints = vec!["wss://old:443".into()];
+        assert_eq!(file(&network, None).archive_endpoints, ["wss://old:443".into()]);
+    }
+
+    #[test]
+    fn rule_for_an_invalid_hotkey_is_reported_and_left_out() {
+        let mut network = network();
+        let (valid, invalid) = (hotkey(1).to_string(), hotkey(1).to_string().replace("5C", "5D"));
+        let rules = |other: &str| {
+            let binding = |to: &str| json!({"to": to, "read": ["jobs/{uid}/"]});
+            let limit = json!({"to": valid, "keys": 7, "kibibytes": 8, "requestsPerSecond": 9});
+            json!({"owners": [valid], "bindings": [binding("miner"), binding(other)], "limits": [limit]})
+        };
+        network.spec.store = serde_json::from_value(rules(&valid)).unwrap();
+        assert_eq!(store_problem(&network.spec.store), None);
+        let written = file(&network, None).store;
+        assert_eq!((written.owners.len(), written.bindings.len(), written.limits[0].keys), (1, 2, Some(7)));
+        assert_eq!(written.check(), Ok(()));
+        network.spec.store = serde_json::from_value(rules(&invalid)).unwrap();
+        assert!(store_problem(&network.spec.store).unwrap().to_string().starts_with(&format!("to: `{invalid}` is")));
+        assert_eq!(file(&network, None).store.bindings.len(), 1);
+        let validators = [&valid, &invalid].map(|hotkey| json!({"hotkey": hotkey, "address": "store.example:9101"}));
+        network.spec.store =
+            serde_json::from_value(json!({"remote": {"group": "a", "validators": validators}})).unwrap();
+        assert!(store_problem(&network.spec.store).unwrap().to_string().starts_with("remote.validators.hotkey: "));
+        assert_eq!(file(&network, None).store_of_miners().unwrap().validators.len(), 1);
+    }
+}
