@@ -7,22 +7,22 @@ use crds::v1alpha1::Network;
 use kube::Client;
 use parking_lot::Mutex;
 
-use crate::caches::Caches;
-use crate::chains::Chains;
-use crate::dry_run::DryRuns;
-use crate::events::Recorder;
-use crate::hotkeys::Hotkeys;
-use crate::interruptions::{Disruptions, Rollout};
-use crate::machines::Cordoned;
-use crate::metrics::Metrics;
-use crate::node::{Kind, NodeKey};
+use crate::cluster::caches::Caches;
+use crate::cluster::dry_run::DryRuns;
+use crate::cluster::events::Recorder;
+use crate::cluster::hotkeys::Hotkeys;
+use crate::cluster::stores::Stores;
+use crate::cluster::throttle::Throttle;
+use crate::cluster::triggers::Triggers;
+use crate::cluster::writes::ObjectWriter;
+use crate::model::node::{Kind, NodeKey};
+use crate::probes::chains::Chains;
+use crate::probes::sidecars::Sidecars;
 use crate::resources::pod::DefaultImage;
-use crate::retries::EndedPods;
-use crate::sidecars::Sidecars;
-use crate::stores::Stores;
-use crate::throttle::Throttle;
-use crate::triggers::Triggers;
-use crate::writes::ObjectWriter;
+use crate::rollout::disruptions::{Disruptions, Rollout};
+use crate::rollout::drains::Cordoned;
+use crate::rollout::ended_pods::EndedPods;
+use crate::telemetry::metrics::Metrics;
 
 /// What all reconciles share.
 pub(crate) struct Context {

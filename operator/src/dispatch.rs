@@ -17,16 +17,17 @@ use serde::de::DeserializeOwned;
 use sidecar_util::{Hotkey, Neuron};
 use tokio::task::JoinSet;
 
-use crate::caches::{CacheEvent, Cached};
-use crate::chains::{ChainState, OnChange, Problem};
+use crate::cluster::caches::{CacheEvent, Cached};
+use crate::cluster::stores::{Guarded, StoredNode, Stores};
+use crate::cluster::triggers::Triggers;
+use crate::cluster::watches::Watches;
 use crate::context::Context;
-use crate::machines::Cordoned;
-use crate::node::{Kind, NodeKey};
-use crate::sidecars::OnStatusChange;
-use crate::stores::{Guarded, StoredNode, Stores};
-use crate::triggers::Triggers;
-use crate::watches::Watches;
-use crate::{labels, status};
+use crate::model::labels;
+use crate::model::node::{Kind, NodeKey};
+use crate::node::status;
+use crate::probes::chains::{ChainState, OnChange, Problem};
+use crate::probes::sidecars::OnStatusChange;
+use crate::rollout::drains::Cordoned;
 
 /// Starts one watch task per kind. Each updates its store or cache, and triggers the affected reconciles.
 pub(crate) struct Dispatcher {

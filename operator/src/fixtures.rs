@@ -12,10 +12,10 @@ use serde_json::json;
 use sidecar_util::http::{ChainStatus, GroupRole, GroupStatus, NodeKind, RegistryStatus, StatusBody};
 use sidecar_util::{Alpha, BlockHash, Hotkey, Metagraph, NetUid, Neuron, RAO_PER_TAO, Score, Tao, Uid};
 
-use crate::chains::ChainState;
-use crate::node::{Kind, Node as _, NodeKey, NodeObject};
-use crate::observe::{FileCause, FileProblem, Observed, Reservation};
-use crate::stores::Watched;
+use crate::cluster::stores::Watched;
+use crate::model::node::{Kind, Node as _, NodeKey, NodeObject};
+use crate::node::observe::{FileCause, FileProblem, Observed, Reservation};
+use crate::probes::chains::ChainState;
 
 pub(crate) fn hotkey(number: u8) -> Hotkey {
     [number; 32].into()

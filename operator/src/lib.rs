@@ -1,55 +1,34 @@
 //! The operator: creates a pod for each Validator and Miner, and reports the state of chain and sidecar in their status.
 //!
-//! A reconcile adds the finalizer, and then runs [`observe`], [`plan`] (pure), [`apply`] and [`status`] (pure). It does not depend
-//! on what triggered it.
+//! Each module imports only those below it in this list:
+//!
+//! - `run` starts everything, and `dispatch` turns changes into triggers.
+//! - `node` and `network` are the reconciles. They do not depend on what triggered them.
+//! - `context` holds what they share.
+//! - `rollout` decides about disruptions, and `telemetry` serves health and metrics.
+//! - `probes` reads chains, sidecars and axons.
+//! - `cluster` reads from and writes to the API server.
+//! - `resources` builds the Kubernetes objects.
+//! - `model` has the shared types.
 
 use std::process::ExitCode;
 
 use clap::Parser as _;
 
-mod admin;
-mod apply;
 mod args;
-mod axon_address;
-mod axons;
-mod caches;
-mod chains;
 mod clock;
-mod conditions;
+mod cluster;
 mod context;
-mod controller;
 mod dispatch;
-mod dry_run;
 mod error;
-mod events;
-mod finalize;
-mod genesis;
-mod hotkeys;
-mod interruptions;
-mod labels;
-mod leader;
-mod machines;
-mod metrics;
+mod model;
 mod network;
-mod neuron;
 mod node;
-mod observe;
-mod plan;
-mod pod_health;
-mod quantity;
-mod reconcile;
+mod probes;
 mod resources;
-mod retries;
+mod rollout;
 mod run;
-mod sidecars;
-mod spec_check;
-mod status;
-mod stores;
 mod telemetry;
-mod throttle;
-mod triggers;
-mod watches;
-mod writes;
 
 #[cfg(test)]
 mod fixtures;

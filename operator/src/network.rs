@@ -4,7 +4,6 @@
 mod file;
 mod group;
 mod observe;
-pub(crate) mod rollout;
 mod status;
 
 use std::collections::BTreeMap;
@@ -19,14 +18,16 @@ use sha2::{Digest as _, Sha256};
 use sidecar_util::config::NetworkConfig;
 use tokio::time::Instant;
 
+use crate::clock;
+use crate::cluster::events;
+use crate::cluster::stores::Guarded;
+use crate::cluster::throttle::RECONCILE_INTERVAL;
+use crate::cluster::writes::{self, ignore_missing, refusal};
 use crate::context::{Context, NetworkVersion};
 use crate::error::{ApiContext as _, Error};
-use crate::node::Kind;
+use crate::model::labels;
+use crate::model::node::Kind;
 use crate::resources::{config_map, disruption_budget};
-use crate::stores::Guarded;
-use crate::throttle::RECONCILE_INTERVAL;
-use crate::writes::{self, ignore_missing, refusal};
-use crate::{clock, events, labels};
 
 /// A Network is reconciled this often even without a trigger.
 const RESYNC: Duration = Duration::from_mins(1);

@@ -20,8 +20,8 @@ pub(crate) mod wallet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::labels;
-use crate::node::NodeObject;
+use crate::model::labels;
+use crate::model::node::NodeObject;
 
 /// Metadata of an object that goes when its node goes.
 fn owned_meta(node: &NodeObject, name: String) -> ObjectMeta {

@@ -38,12 +38,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::Args;
 use crate::clock::{self, SIMULATED_SINCE};
+use crate::cluster::watches::Watches;
 use crate::fixtures::api_server::{ApiServer, ResponseBody, failure, now, respond};
 use crate::fixtures::{GENESIS, hotkey};
-use crate::metrics::Metrics;
 use crate::resources::claim;
 use crate::run::{Clients, operate};
-use crate::watches::Watches;
+use crate::telemetry::metrics::Metrics;
 use cluster::{BROKEN, Cluster, change};
 
 const NODES: &str = "/apis/mycelium.network/v1alpha1/namespaces/default";
@@ -275,11 +275,11 @@ impl World {
         let pod: Pod = serde_json::from_value(pod.clone()).unwrap();
         let claim =
             claim::mounted(&pod).and_then(|name| self.server.get(&format!("{CORE}/persistentvolumeclaims/{name}")));
-        let secret = self.server.get(&format!("{CORE}/secrets/{}-hotkey", pod.labels()[crate::labels::NODE]));
+        let secret = self.server.get(&format!("{CORE}/secrets/{}-hotkey", pod.labels()[crate::model::labels::NODE]));
         let secret: Option<Secret> = secret.map(|secret| serde_json::from_value(secret).unwrap());
         let file = secret.and_then(|secret| secret.data?.remove("hotkey"));
         claim.zip(file).is_some_and(|(claim, file)| {
-            claim["metadata"]["labels"][crate::labels::HOTKEY] == public_hotkey(&file.0).unwrap().to_string()
+            claim["metadata"]["labels"][crate::model::labels::HOTKEY] == public_hotkey(&file.0).unwrap().to_string()
         })
     }
 
@@ -570,7 +570,7 @@ fn visible(mut object: Value) -> Value {
     let annotation = |name: &str| metadata["annotations"][name].clone();
     let mut labels = metadata["labels"].clone();
     if let Some(labels) = labels.as_object_mut() {
-        labels.remove(crate::labels::GROUP);
+        labels.remove(crate::model::labels::GROUP);
     }
     if let Some(spec) = object["spec"].as_object_mut() {
         spec.remove("nodeName");
@@ -598,7 +598,7 @@ fn visible(mut object: Value) -> Value {
     });
     json!({
         "labels": labels,
-        "revision": [annotation(crate::labels::ASKED), annotation(crate::labels::MADE)],
+        "revision": [annotation(crate::model::labels::ASKED), annotation(crate::model::labels::MADE)],
         "owners": metadata["ownerReferences"],
         "finalizers": metadata["finalizers"],
         "deleted": !metadata["deletionTimestamp"].is_null(),

@@ -1,4 +1,7 @@
-//! The log.
+//! The log, the metrics, and the HTTP endpoints for health and metrics.
+
+pub(crate) mod admin;
+pub(crate) mod metrics;
 
 use tracing_subscriber::EnvFilter;
 

@@ -9,7 +9,7 @@ use sidecar_util::access::{Binding, Denial, Grantee, LimitRule, StoreAccess};
 use sidecar_util::config::{GroupConfig, Member, NetworkConfig, RemoteStore, SnapshotSchedule, Tier, TimingProfile};
 use sidecar_util::{Hotkey, NetUid, ValueError};
 
-use crate::genesis::genesis;
+use crate::model::genesis::genesis;
 
 /// The file that the Network's sidecars read.
 pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> NetworkConfig {

@@ -11,13 +11,13 @@ use sidecar_util::Hotkey;
 use sidecar_util::group::Observation;
 
 use super::group;
-use crate::chains::ChainState;
 use crate::context::Context;
-use crate::genesis::genesis;
-use crate::labels;
-use crate::node::{Kind, Node as _, NodeKey};
+use crate::model::genesis::genesis;
+use crate::model::labels;
+use crate::model::node::{Kind, Node as _, NodeKey};
+use crate::probes::chains::ChainState;
+use crate::probes::sidecars::PollResult;
 use crate::resources::{claim, service};
-use crate::sidecars::PollResult;
 
 /// The current state of a Network.
 pub(super) struct ObservedNetwork {

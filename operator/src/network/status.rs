@@ -7,8 +7,8 @@ use kube::ResourceExt as _;
 use super::file::store_problem;
 use super::group::{NO_LEADER, problem};
 use super::observe::ObservedNetwork;
-use crate::chains::ChainState;
-use crate::conditions::{Verdict, conditions};
+use crate::model::conditions::{Verdict, conditions};
+use crate::probes::chains::ChainState;
 
 /// Reason: the Network has no record of its group, and its validators report two.
 const TWO_GROUPS: &str = "TwoGroups";

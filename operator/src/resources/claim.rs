@@ -20,8 +20,8 @@ use sidecar_util::Hotkey;
 
 use super::owned_meta;
 use super::sidecar::STATE_VOLUME;
-use crate::node::{Kind, NodeKey, NodeObject};
-use crate::{labels, quantity};
+use crate::model::node::{Kind, NodeKey, NodeObject};
+use crate::model::{labels, quantity};
 
 /// Name of the claim of a hotkey that is not the node's first one.
 pub(crate) fn later_name(key: &NodeKey, hotkey: &Hotkey) -> String {

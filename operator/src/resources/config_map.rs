@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource as _, ResourceExt as _};
 
-use crate::labels;
+use crate::model::labels;
 
 /// Name of the file in the ConfigMap and in the pod.
 pub(crate) const FILE: &str = "network.json";

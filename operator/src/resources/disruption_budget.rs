@@ -8,8 +8,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{Resource as _, ResourceExt as _};
 
-use crate::labels;
-use crate::node::Kind;
+use crate::model::labels;
+use crate::model::node::Kind;
 
 /// Name of a Network's budget.
 pub(crate) fn name(network: &str) -> String {

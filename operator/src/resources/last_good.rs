@@ -12,8 +12,8 @@ use serde_json::json;
 
 use super::owned_meta;
 use super::pod::Revision;
-use crate::labels;
-use crate::node::{NodeKey, NodeObject};
+use crate::model::labels;
+use crate::model::node::{NodeKey, NodeObject};
 
 const POD: &str = "pod.json";
 const FAILED: &str = "failed";

@@ -8,8 +8,8 @@ use sha2::{Digest as _, Sha256};
 use sidecar_util::Hotkey;
 
 use super::owned_meta;
-use crate::labels;
-use crate::node::NodeObject;
+use crate::model::labels;
+use crate::model::node::NodeObject;
 
 /// Name of a hotkey's Lease. Nonces and blocks are of a chain, so each chain has its own; subnets of one chain share it.
 pub(crate) fn name(genesis: &str, hotkey: &Hotkey) -> String {

@@ -18,7 +18,7 @@ use super::claim;
 use super::pod::{hash, named};
 use super::sidecar::{SOCKET_DIR, SOCKET_VOLUME, mount};
 use super::wallet::{self, HOOK_DIR, HOOK_VOLUME, WALLET_VOLUME, has_hook};
-use crate::node::{NodeObject, NodeSpec};
+use crate::model::node::{NodeObject, NodeSpec};
 
 /// A directory that can serve as the home directory of any user.
 pub(super) const HOME_DIR: &str = "/var/run/mycelium-home";

@@ -20,8 +20,8 @@ use super::sidecar::{
     volumes,
 };
 use super::{mounts, owned_meta, service_account, settings, variables};
-use crate::labels;
-use crate::node::{NodeObject, NodeSpec};
+use crate::model::labels;
+use crate::model::node::{NodeObject, NodeSpec};
 
 /// Where the user's code finds the socket.
 const SOCKET_ENV: &str = "MYCELIUM_SOCKET";

@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 
-use crate::labels;
-use crate::node::NodeSpec;
+use crate::model::labels;
+use crate::model::node::NodeSpec;
 
 /// Names of the ports, by which Prometheus and network policies find them.
 const HTTP_NAME: &str = "mycelium-http";

@@ -5,8 +5,8 @@ use crds::v1alpha1::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder
 use sha2::{Digest as _, Sha256};
 use sidecar_util::{Hotkey, NetUid};
 
-use crate::labels;
-use crate::node::NodeObject;
+use crate::model::labels;
+use crate::model::node::NodeObject;
 
 /// Name of the reservation of a hotkey on a subnet of a chain, or without a subnet, of the right to sign with it.
 pub(crate) fn name(genesis: &str, netuid: Option<NetUid>, hotkey: &Hotkey) -> String {

@@ -3,7 +3,7 @@
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role};
 
 use super::owned_meta;
-use crate::node::NodeObject;
+use crate::model::node::NodeObject;
 
 /// A node whose hotkey signs for another node can only see who holds the Lease.
 pub(crate) fn role(node: &NodeObject, lease: &str, signs: bool) -> Role {

@@ -3,7 +3,7 @@
 use k8s_openapi::api::rbac::v1::{RoleBinding, RoleRef, Subject};
 
 use super::{owned_meta, service_account};
-use crate::node::NodeObject;
+use crate::model::node::NodeObject;
 
 pub(crate) fn role_binding(node: &NodeObject) -> RoleBinding {
     RoleBinding {

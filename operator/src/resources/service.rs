@@ -6,8 +6,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::owned_meta;
 use super::ports::SidecarPorts;
-use crate::labels;
-use crate::node::{Kind, NodeObject};
+use crate::model::labels;
+use crate::model::node::{Kind, NodeObject};
 
 /// The Service of a validator's sidecar: a steady address for the other members of the group. It leads to the pod before the pod
 /// is ready, too, because members of a group that is being founded wait for each other.
@@ -31,14 +31,14 @@ pub(crate) fn sidecar_service(node: &NodeObject, target: SidecarPorts) -> Option
 }
 
 /// `host:port` of the peer service behind [`sidecar_service`].
-pub(crate) fn peer_address(key: &crate::node::NodeKey) -> String {
+pub(crate) fn peer_address(key: &crate::model::node::NodeKey) -> String {
     format!("{}.{}.svc:{}", key.object_name(), key.namespace, SidecarPorts::STANDARD.peer)
 }
 
 const AXON_PREFIX: &str = "axon-";
 
 /// Name of the axon's Service. It begins with a word that is no kind of node, so no node's own Service can have it.
-pub(crate) fn axon_service_name(key: &crate::node::NodeKey) -> String {
+pub(crate) fn axon_service_name(key: &crate::model::node::NodeKey) -> String {
     format!("{AXON_PREFIX}{}", key.object_name())
 }
 

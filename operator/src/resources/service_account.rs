@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::ServiceAccount;
 
 use super::owned_meta;
-use crate::node::NodeObject;
+use crate::model::node::NodeObject;
 
 /// Name of the ServiceAccount that the pod runs under: the user's, if the template names one.
 pub(crate) fn of_pod(node: &NodeObject) -> String {

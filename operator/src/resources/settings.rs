@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use sidecar_util::config::NodeSettings;
 
 use super::owned_meta;
-use crate::node::{NodeKey, NodeObject, POLICY_FILE};
+use crate::model::node::{NodeKey, NodeObject, POLICY_FILE};
 
 /// Name of the file with [`NodeSettings`] in the ConfigMap and in the pod.
 pub(crate) const SETTINGS_FILE: &str = "settings.json";

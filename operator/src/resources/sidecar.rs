@@ -17,8 +17,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::pod::PodContext;
 use super::ports::SidecarPorts;
 use super::{config_map, settings, wallet};
-use crate::labels;
-use crate::node::{
+use crate::model::labels;
+use crate::model::node::{
     AUTHORITIES_FILE, DELEGATE_FILE, File, HOTKEY_FILE, IDENTITY_FILE, Kind, NodeObject, PASSWORD_FILE, POLICY_FILE,
 };
 

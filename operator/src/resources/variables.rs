@@ -16,7 +16,7 @@ use super::mounts::{HOME_DIR, WALLETS};
 use super::owned_meta;
 use super::pod::{hash, named};
 use super::wallet::{HOOK_DIR, has_hook};
-use crate::node::NodeObject;
+use crate::model::node::NodeObject;
 
 /// The hook gives this address to the SDK, which would ask services on the internet for it.
 const EXTERNAL_IP: &str = "MYCELIUM_EXTERNAL_IP";

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod, Volume, VolumeMount}
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::sidecar::mount;
-use crate::node::NodeSpec;
+use crate::model::node::NodeSpec;
 
 pub(crate) const WALLET_VOLUME: &str = "mycelium-wallet";
 pub(crate) const HOOK_VOLUME: &str = "mycelium-hook";

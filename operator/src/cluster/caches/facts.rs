@@ -1,0 +1,183 @@
+//! What the cache of each kind keeps of an object.
+
+use std::fmt::Debug;
+
+use crds::Json;
+use crds::v1alpha1::{HotkeyReservation, HotkeyReservationSpec};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Container, ContainerStatus, PersistentVolumeClaim, Pod, Service, ServiceAccount,
+};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
+use kube::{Resource, ResourceExt as _};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Cache, Cached, Caches};
+use crate::model::labels;
+use crate::resources::sidecar::{SETTINGS_VOLUME, STATE_VOLUME};
+use crate::resources::wallet::{HOOK_VOLUME, WALLET_VOLUME};
+use crate::resources::{last_good, service};
+
+/// An object as text, without what changes with each write.
+fn text<K: Resource + Serialize + DeserializeOwned>(mut object: K) -> Json<K> {
+    (object.meta_mut().managed_fields, object.meta_mut().resource_version) = (None, None);
+    Json::new(&object)
+}
+
+impl Cached for Pod {
+    type Facts = Json<Self>;
+
+    const IS_APPLIED: bool = false;
+
+    /// Without most of the spec, which nothing can change in a running pod.
+    fn facts(&self) -> Self::Facts {
+        let mut pod = self.clone();
+        if let Some(spec) = &mut pod.spec {
+            (spec.affinity, spec.tolerations, spec.topology_spread_constraints) = (None, None, None);
+            let read = |name: &str| [SETTINGS_VOLUME, STATE_VOLUME, WALLET_VOLUME, HOOK_VOLUME].contains(&name);
+            spec.volumes.iter_mut().for_each(|volumes| volumes.retain(|volume| read(&volume.name)));
+            for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+                let Container { name, image, resources, ports, .. } = std::mem::take(container);
+                let ports = ports.filter(|_| name == labels::SIDECAR);
+                *container = Container { name, image, resources, ports, ..Container::default() };
+            }
+        }
+        if let Some(status) = &mut pod.status {
+            let statuses = [&mut status.init_container_statuses, &mut status.container_statuses];
+            for container in statuses.into_iter().flatten().flatten() {
+                let ContainerStatus { name, image, ready, started, restart_count, state, last_state, .. } =
+                    std::mem::take(container);
+                let rest = ContainerStatus::default();
+                *container = ContainerStatus { name, image, ready, started, restart_count, state, last_state, ..rest };
+            }
+        }
+        text(pod)
+    }
+
+    fn cache(caches: &Caches) -> &Cache<Self> {
+        &caches.pods
+    }
+}
+
+impl Cached for PersistentVolumeClaim {
+    type Facts = Json<Self>;
+
+    fn facts(&self) -> Self::Facts {
+        text(self.clone())
+    }
+
+    fn cache(caches: &Caches) -> &Cache<Self> {
+        &caches.claims
+    }
+}
+
+impl Cached for ConfigMap {
+    /// Of the record of a working pod: which pod that is, if no later one has failed.
+    type Facts = Option<String>;
+
+    fn facts(&self) -> Self::Facts {
+        last_good::proven(self)
+    }
+
+    fn cache(caches: &Caches) -> &Cache<Self> {
+        &caches.config_maps
+    }
+}
+
+impl Cached for Service {
+    /// Of an axon's Service, which has the address that others see.
+    type Facts = Option<Json<Self>>;
+
+    fn facts(&self) -> Self::Facts {
+        service::is_of_axon(&self.name_any()).then(|| text(self.clone()))
+    }
+
+    fn cache(caches: &Caches) -> &Cache<Self> {
+        &caches.services
+    }
+}
+
+/// A reservation without its metadata, which is several times as large.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Reserved {
+    pub(crate) name: String,
+    pub(crate) uid: Option<String>,
+    pub(crate) spec: HotkeyReservationSpec,
+}
+
+impl Cached for HotkeyReservation {
+    type Facts = Reserved;
+
+    const IS_APPLIED: bool = false;
+
+    fn facts(&self) -> Self::Facts {
+        Reserved { name: self.name_any(), uid: self.uid(), spec: self.spec.clone() }
+    }
+
+    fn cache(caches: &Caches) -> &Cache<Self> {
+        &caches.reservations
+    }
+}
+
+impl Cached for ServiceAccount {
+    /// When it was created.
+    type Facts = Option<Timestamp>;
+
+    fn facts(&self) -> Self::Facts {
+        self.creation_timestamp().map(|time| time.0)
+    }
+
+    fn cache(caches: &Caches) -> &Cache<Self> {
+        &caches.service_accounts
+    }
+}
+
+macro_rules! cached_without_facts {
+    ($($kind:ty: $field:ident),*) => {$(
+        impl Cached for $kind {
+            type Facts = ();
+
+            fn facts(&self) {}
+
+            fn cache(caches: &Caches) -> &Cache<Self> {
+                &caches.$field
+            }
+        }
+    )*};
+}
+
+cached_without_facts!(Role: roles, RoleBinding: role_bindings, PodDisruptionBudget: budgets);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_is_kept_with_all_that_a_reconcile_reads() {
+        let pod: Pod = serde_json::from_value(json!({
+            "metadata": { "name": "a", "resourceVersion": "1", "managedFields": [{ "manager": "x" }], "annotations": { "a": "b" } },
+            "spec": {
+                "nodeName": "m", "nodeSelector": { "disk": "fast" },
+                "containers": [{ "name": "main", "image": "i:1", "args": ["x"], "resources": { "limits": { "cpu": "1" } } }],
+            },
+            "status": {
+                "podIP": "10.0.0.1",
+                "containerStatuses": [{ "name": "main", "image": "i:1", "imageID": "long", "ready": true, "restartCount": 0 }],
+            },
+        }))
+        .unwrap();
+        let kept = serde_json::to_value(pod.facts().read()).unwrap();
+        assert_eq!(
+            kept["spec"]["containers"],
+            json!([{ "name": "main", "image": "i:1", "resources": { "limits": { "cpu": "1" } } }])
+        );
+        assert_eq!(kept["spec"]["nodeSelector"]["disk"], "fast");
+        assert_eq!(kept["status"]["podIP"], "10.0.0.1");
+        assert_eq!(kept["status"]["containerStatuses"][0]["ready"], true);
+        assert_eq!(kept["metadata"], json!({ "name": "a", "annotations": { "a": "b" } }));
+    }
+}

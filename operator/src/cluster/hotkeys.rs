@@ -1,0 +1,50 @@
+//! Caches the hotkey address of each node. The operator never lists or watches Secrets: it reads each one by name from time to time,
+//! and keeps only the public key.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sidecar_util::Hotkey;
+use tokio::time::Instant;
+
+use crate::model::node::{NodeKey, NodeObject};
+
+/// Shorter than the time between two resyncs, so that each resync reads the Secret.
+const AGE_MAX: Duration = Duration::from_mins(8);
+
+struct Entry {
+    /// Another spec can name another Secret.
+    spec: (String, Option<i64>),
+    hotkey: Hotkey,
+    at: Instant,
+}
+
+/// By node.
+#[derive(Default)]
+pub(crate) struct Hotkeys(Mutex<HashMap<NodeKey, Entry>>);
+
+impl Hotkeys {
+    /// The hotkey of a node, if its Secret need not be read now.
+    pub(crate) fn get(&self, node: &NodeObject) -> Option<Hotkey> {
+        let known = self.0.lock();
+        let known = known.get(&node.key)?;
+        let fresh = known.spec == spec(node) && known.at.elapsed() < AGE_MAX;
+        fresh.then_some(known.hotkey)
+    }
+
+    /// Stores the hotkey that was read.
+    pub(crate) fn put(&self, node: &NodeObject, hotkey: Hotkey) {
+        let known = Entry { spec: spec(node), hotkey, at: Instant::now() };
+        self.0.lock().insert(node.key.clone(), known);
+    }
+
+    /// The next reconcile reads the Secret.
+    pub(crate) fn forget(&self, node: &NodeKey) {
+        self.0.lock().remove(node);
+    }
+}
+
+fn spec(node: &NodeObject) -> (String, Option<i64>) {
+    (node.uid.clone(), node.generation)
+}

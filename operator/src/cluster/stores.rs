@@ -1,0 +1,233 @@
+//! The Networks, Validators and Miners in reflector stores. Like the caches, they also contain the responses to the operator's own
+//! writes.
+
+use std::sync::Arc;
+
+use crds::v1alpha1::{Miner, Network, NodeStatus, ReservationHolder, Validator};
+use kube::ResourceExt as _;
+use kube::core::DeserializeGuard;
+use kube_runtime::reflector::store::Writer;
+use kube_runtime::reflector::{self, ObjectRef, Store};
+use kube_runtime::watcher;
+use parking_lot::Mutex;
+use tokio::sync::SetOnce;
+
+use crate::cluster::caches::version;
+use crate::cluster::watches::strip;
+use crate::model::node::{Kind, Node, NodeKey};
+
+/// An object whose spec may not be readable, as after a downgrade; one such object must not stop the watch of all others.
+pub(crate) type Guarded<K> = DeserializeGuard<K>;
+
+/// The reflector store of one kind, and whether its initial list is complete.
+#[derive(Clone)]
+pub(crate) struct Watched<K: kube::Resource<DynamicType = ()> + Clone + 'static> {
+    store: Store<Guarded<K>>,
+    writer: Arc<Mutex<Writer<Guarded<K>>>>,
+    // `Store::wait_until_ready` wakes the latest of its waiters only.
+    read: Arc<SetOnce<()>>,
+}
+
+impl<K> Default for Watched<K>
+where
+    K: kube::Resource<DynamicType = ()> + Clone + 'static,
+{
+    fn default() -> Self {
+        let (store, writer) = reflector::store();
+        Self { store, writer: Arc::new(Mutex::new(writer)), read: Arc::new(SetOnce::new()) }
+    }
+}
+
+impl<K> Watched<K>
+where
+    K: kube::Resource<DynamicType = ()> + Clone + 'static,
+{
+    /// Applies a watch event, and calls `notify` for each changed object.
+    pub(crate) fn handle(&self, event: &watcher::Event<Guarded<K>>, notify: impl Fn(&Guarded<K>)) {
+        let known = |object: &Guarded<K>| {
+            self.store.get(&ObjectRef::from_obj(object)).map(|known| version(&*known)).filter(|version| *version != 0)
+        };
+        match event {
+            // The operator's own writes arrive twice: as a response and as an event.
+            watcher::Event::Apply(object) if known(object).is_some_and(|known| known >= version(object)) => return,
+            watcher::Event::Delete(object) if known(object).is_some_and(|known| known > version(object)) => return,
+            event => self.writer.lock().apply_watcher_event(event),
+        }
+        match event {
+            watcher::Event::Apply(object) | watcher::Event::Delete(object) => notify(object),
+            watcher::Event::InitDone => {
+                // After a relist, this is set already.
+                let _ = self.read.set(());
+                self.store.state().iter().for_each(|object| notify(object));
+            }
+            watcher::Event::Init | watcher::Event::InitApply(_) => {}
+        }
+    }
+
+    /// Stores the response to a write, so that the next reconcile starts from it.
+    pub(crate) fn put(&self, mut object: K) {
+        strip(object.meta_mut());
+        self.handle(&watcher::Event::Apply(DeserializeGuard(Ok(object))), |_| {});
+    }
+
+    /// The store that a controller reads.
+    pub(crate) fn store(&self) -> Store<Guarded<K>> {
+        self.store.clone()
+    }
+
+    /// Number of objects that `wanted` selects.
+    pub(crate) fn count(&self, wanted: impl Fn(&K) -> bool) -> usize {
+        self.store.state().iter().filter(|guarded| guarded.0.as_ref().is_ok_and(&wanted)).count()
+    }
+
+    fn keys(&self, wanted: impl Fn(&K) -> bool) -> Vec<NodeKey>
+    where
+        K: Node,
+    {
+        let all = self.store.state();
+        let readable = all.iter().filter_map(|guarded| guarded.0.as_ref().ok());
+        readable.filter(|node| wanted(node)).map(Node::key).collect()
+    }
+}
+
+/// Readers of the watched resources.
+#[derive(Clone, Default)]
+pub(crate) struct Stores {
+    pub(crate) networks: Watched<Network>,
+    pub(crate) validators: Watched<Validator>,
+    pub(crate) miners: Watched<Miner>,
+}
+
+impl Stores {
+    /// Waits until the initial lists are complete.
+    pub(crate) async fn ready(&self) {
+        tokio::join!(self.networks.read.wait(), self.validators.read.wait(), self.miners.read.wait());
+    }
+
+    /// A Network by name.
+    pub(crate) fn network(&self, name: &str) -> Option<Arc<Network>> {
+        let found = self.networks.store.get(&ObjectRef::new(name))?;
+        found
+            .0
+            .as_ref()
+            .ok()
+            .filter(|network| network.metadata.deletion_timestamp.is_none())
+            .map(|network| Arc::new(network.clone()))
+    }
+
+    /// Why a Network cannot be read although it exists.
+    pub(crate) fn network_problem(&self, name: &str) -> Option<String> {
+        let found = self.networks.store.get(&ObjectRef::new(name))?;
+        found.0.as_ref().err().map(|invalid| invalid.error.clone())
+    }
+
+    /// Validators of a Network.
+    pub(crate) fn validators_of(&self, network: &str) -> Vec<Validator> {
+        readable(&self.validators, |validator| validator.network() == network)
+    }
+
+    /// All Networks that can be read.
+    pub(crate) fn all_networks(&self) -> Vec<Network> {
+        readable(&self.networks, |_| true)
+    }
+
+    /// Calls `visit` with key, Network and status of each node that has a status.
+    pub(crate) fn visit_nodes(&self, mut visit: impl FnMut(&NodeKey, &str, &NodeStatus)) {
+        fn each<N: Node>(watched: &Watched<N>, visit: &mut impl FnMut(&NodeKey, &str, &NodeStatus)) {
+            for node in watched.store.state().iter().filter_map(|guarded| guarded.0.as_ref().ok()) {
+                if let Some(status) = node.node_status() {
+                    visit(&node.key(), node.network(), status);
+                }
+            }
+        }
+        each(&self.validators, &mut visit);
+        each(&self.miners, &mut visit);
+    }
+
+    /// Keys of all nodes with such a status.
+    pub(crate) fn keys_with(&self, wanted: impl Fn(&NodeStatus) -> bool) -> Vec<NodeKey> {
+        let mut keys = self.validators.keys(|validator| validator.status.as_ref().is_some_and(&wanted));
+        keys.extend(self.miners.keys(|miner| miner.status.as_ref().is_some_and(&wanted)));
+        keys
+    }
+
+    /// Keys of all nodes of a Network.
+    pub(crate) fn keys_of(&self, network: &str) -> Vec<NodeKey> {
+        let mut keys = self.validators.keys(|validator| validator.network() == network);
+        keys.extend(self.miners.keys(|miner| miner.network() == network));
+        keys
+    }
+
+    /// Uid and Network of a node.
+    pub(crate) fn node(&self, key: &NodeKey) -> Option<(String, String)> {
+        fn find<N: Node>(watched: &Watched<N>, key: &NodeKey) -> Option<(String, String)> {
+            let found = watched.store.get(&ObjectRef::new(&key.name).within(&key.namespace))?;
+            let node = found.0.as_ref().ok()?;
+            Some((node.uid()?, node.network().to_owned()))
+        }
+        match key.kind {
+            Kind::Validator => find(&self.validators, key),
+            Kind::Miner => find(&self.miners, key),
+        }
+    }
+
+    /// Whether the holder of a reservation is known to exist.
+    pub(crate) fn has_holder(&self, holder: &ReservationHolder) -> bool {
+        self.node(&NodeKey::of_holder(holder)).is_some_and(|(uid, _)| uid == holder.uid)
+    }
+}
+
+fn readable<K>(watched: &Watched<K>, belongs: impl Fn(&K) -> bool) -> Vec<K>
+where
+    K: kube::Resource<DynamicType = ()> + Clone + 'static,
+{
+    watched
+        .store
+        .state()
+        .iter()
+        .filter_map(|guarded| guarded.0.as_ref().ok())
+        .filter(|object| belongs(object))
+        .cloned()
+        .collect()
+}
+
+/// A kind of node that has a store.
+pub(crate) trait StoredNode: Node {
+    fn watched(stores: &Stores) -> &Watched<Self>;
+}
+
+impl StoredNode for Validator {
+    fn watched(stores: &Stores) -> &Watched<Self> {
+        &stores.validators
+    }
+}
+
+impl StoredNode for Miner {
+    fn watched(stores: &Stores) -> &Watched<Self> {
+        &stores.miners
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn all_who_wait_for_the_first_reading_are_woken() {
+        let networks = Watched::<Network>::default();
+        let waiters: Vec<_> = (0..3)
+            .map(|_| {
+                let networks = networks.clone();
+                tokio::spawn(async move { *networks.read.wait().await })
+            })
+            .collect();
+        // All of them wait before the first event.
+        tokio::task::yield_now().await;
+        networks.handle(&watcher::Event::Init, |_| {});
+        networks.handle(&watcher::Event::InitDone, |_| {});
+        let all = tokio::time::timeout(Duration::from_secs(30), futures::future::join_all(waiters)).await;
+        assert!(all.expect("a waiter still waits").iter().all(Result::is_ok));
+    }
+}

@@ -1,0 +1,11 @@
+//! The types and pure functions that all other modules share: nodes, labels, conditions, and facts about pods and neurons.
+//!
+//! A node is a Validator or a Miner. A Kubernetes node is called a machine.
+
+pub(crate) mod conditions;
+pub(crate) mod genesis;
+pub(crate) mod labels;
+pub(crate) mod neuron;
+pub(crate) mod node;
+pub(crate) mod pod_health;
+pub(crate) mod quantity;

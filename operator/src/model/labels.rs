@@ -1,0 +1,69 @@
+//! Names, labels and annotations of what the operator makes.
+
+use std::collections::BTreeMap;
+
+use crate::model::node::NodeKey;
+
+/// Field manager of everything the operator applies.
+pub(crate) const FIELD_MANAGER: &str = "mycelium-operator";
+
+/// Holds a node back from deletion until its pod is gone and its hotkey is free.
+pub(crate) const FINALIZER: &str = "mycelium.network/release";
+
+/// Label: name of the Network.
+pub(crate) const NETWORK: &str = "mycelium.network/network";
+/// Label: `validator` or `miner`.
+pub(crate) const KIND: &str = "mycelium.network/kind";
+/// Label: name of the Validator or Miner.
+pub(crate) const NODE: &str = "mycelium.network/node";
+
+/// Label of a signing Lease and of a volume: SS58 address of its hotkey.
+pub(crate) const HOTKEY: &str = "mycelium.network/hotkey";
+
+/// Label of a validator's volume: id of the group whose log it has.
+pub(crate) const GROUP: &str = "mycelium.network/group";
+
+/// Annotation: hash of what was applied last; a field taken back from the desired state shows in nothing else.
+pub(crate) const APPLIED: &str = "mycelium.network/applied";
+/// Annotation: hash of what the Validator or Miner itself asks of its pod.
+pub(crate) const ASKED: &str = "mycelium.network/spec-hash";
+/// Annotation: hash of what the pod has from the Network and the operator, without the sidecar's image.
+pub(crate) const MADE: &str = "mycelium.network/settings-hash";
+/// Annotation: image of the sidecar as the operator asked for it. An admission webhook may have changed the one in the pod.
+pub(crate) const SIDECAR_IMAGE: &str = "mycelium.network/sidecar-image";
+/// Annotation: hash of the Network's configuration file. Changing it makes the kubelet bring the pod's copy up to date at once
+/// instead of within a minute.
+pub(crate) const CONFIG_VERSION: &str = "mycelium.network/config-version";
+
+/// Annotation: hash of the node's own settings that apply while the pod runs. Works like [`CONFIG_VERSION`].
+pub(crate) const SETTINGS_VERSION: &str = "mycelium.network/node-settings-version";
+
+/// Selects everything of the operator's.
+pub(crate) const MANAGED: &str = "app.kubernetes.io/managed-by=mycelium";
+
+/// Name of the native sidecar in every pod.
+pub(crate) const SIDECAR: &str = "sidecar";
+
+/// Labels of everything made for a node.
+pub(crate) fn of_node(key: &NodeKey, network: &str) -> BTreeMap<String, String> {
+    let mut labels = of_network(network);
+    labels.insert("app.kubernetes.io/component".into(), key.kind.as_str().into());
+    labels.insert("app.kubernetes.io/instance".into(), key.name.clone());
+    labels.insert(KIND.into(), key.kind.as_str().into());
+    labels.insert(NODE.into(), key.name.clone());
+    labels
+}
+
+/// Labels of everything made for a Network.
+pub(crate) fn of_network(network: &str) -> BTreeMap<String, String> {
+    BTreeMap::from([
+        ("app.kubernetes.io/name".into(), "mycelium".into()),
+        ("app.kubernetes.io/managed-by".into(), "mycelium".into()),
+        (NETWORK.into(), network.into()),
+    ])
+}
+
+/// Labels that select a node's pod and nothing else.
+pub(crate) fn selector(key: &NodeKey) -> BTreeMap<String, String> {
+    BTreeMap::from([(KIND.into(), key.kind.as_str().into()), (NODE.into(), key.name.clone())])
+}

@@ -1,0 +1,245 @@
+//! Applies a plan, and writes the status.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use crds::v1alpha1::NodeStatus;
+use crds::v1alpha1::conditions::reason;
+use futures::future::join_all;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, Patch};
+use serde_json::json;
+use sidecar_util::http::SignerState;
+use tokio::time::Instant;
+
+use crate::clock;
+use crate::cluster::caches::Live;
+use crate::cluster::events::{EventMessage, POD_DELETED};
+use crate::cluster::stores::StoredNode;
+use crate::cluster::writes::{self, ignore_missing, refusal};
+use crate::context::Context;
+use crate::error::{ApiContext as _, Error};
+use crate::model::labels;
+use crate::model::node::NodeObject;
+use crate::node::observe::Observed;
+use crate::node::plan::{ApplyPhase, Disruption, DisruptionMethod, Plan, Step};
+use crate::probes::sidecars::PollResult;
+use crate::resources::service;
+use crate::rollout::decide::{Decision, DisruptionReason};
+
+/// The result of applying a plan.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Outcome {
+    /// The API server's message for an object that it refused as the spec asks for it.
+    pub(crate) rejected: Option<String>,
+    /// Reason and message of why the running pod is not the one that the spec asks for.
+    pub(crate) behind: Option<(&'static str, String)>,
+    /// Whether the node waits for other nodes.
+    pub(crate) waits: bool,
+    /// Whether a write has outdated the observation, so that the node must be requeued at once.
+    pub(crate) requeue_now: bool,
+    /// Requeue delay for a step that has to wait.
+    pub(crate) requeue_after: Option<Duration>,
+    /// Events to publish.
+    pub(crate) messages: Vec<EventMessage>,
+}
+
+/// Applies the steps. A refused step does not stop the others: a volume that cannot grow must not cost the pod.
+pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed, plan: Plan) -> Result<Outcome, Error> {
+    let behind = plan.rolled_back.map(|message| (reason::ROLLED_BACK, message));
+    let rejected = observed.config_problem.clone();
+    let mut outcome = Outcome { behind, rejected, requeue_after: plan.requeue_after, ..Outcome::default() };
+    if let Some((claim, hotkey)) = &plan.label_claim {
+        ctx.writer().label_claim(&node.key.namespace, claim, hotkey).await?;
+    }
+
+    let mut steps = plan.steps;
+    for phase in [ApplyPhase::Objects, ApplyPhase::RoleBinding] {
+        let objects = steps.extract_if(.., |step| step.phase() == phase);
+        for written in join_all(objects.map(|step| apply_object(ctx, node, observed, step))).await {
+            outcome.requeue_now |= unless_refused(written, &mut outcome)?.unwrap_or_default();
+        }
+    }
+    for step in steps {
+        let done = apply_step(ctx, node, observed, step, &mut outcome).await;
+        unless_refused(done, &mut outcome)?;
+    }
+    Ok(outcome)
+}
+
+fn unless_refused<T>(result: Result<T, Error>, outcome: &mut Outcome) -> Result<Option<T>, Error> {
+    result.map(Some).or_else(|error| match refusal(&error) {
+        Some(message) => {
+            outcome.rejected.get_or_insert(message);
+            Ok(None)
+        }
+        None => Err(error),
+    })
+}
+
+/// Applies the object of a step, and returns whether that needed a write.
+async fn apply_object(ctx: &Context, node: &NodeObject, observed: &Observed, step: Step) -> Result<bool, Error> {
+    let namespace = node.key.namespace.as_str();
+    match step {
+        Step::ServiceAccount(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::Role(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::Service(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::Claim(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::Settings(desired) | Step::Variables(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::RoleBinding(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        // Sidecars write into their Leases all the time, so Leases are not watched. One that is missing stops its sidecar.
+        Step::Lease(desired) if observed.pod.is_none() || misses_lease(&observed.sidecar) => {
+            // The hotkey may have been another node's. The reservation says whose it is now.
+            let adopt = |live: &mut Live| live.controller = None;
+            Ok(ctx.writer().apply_unseen(namespace, *desired, adopt).await?.is_some())
+        }
+        _ => Ok(false),
+    }
+}
+
+fn misses_lease(sidecar: &PollResult) -> bool {
+    let signer = sidecar.body().and_then(|body| body.signer.as_ref());
+    signer.is_some_and(|signer| signer.state == SignerState::Unreachable)
+}
+
+async fn apply_step(
+    ctx: &Context,
+    node: &NodeObject,
+    observed: &Observed,
+    step: Step,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let namespace = node.key.namespace.as_str();
+    match step {
+        Step::Release { name, uid } => ctx.writer().delete_reservation(&name, uid).await?,
+        Step::Reserve(reservation) => {
+            ctx.writer().reserve(&reservation).await?;
+            outcome.requeue_now = true;
+        }
+        Step::CreatePod(desired) => {
+            ctx.writer().create_pod(namespace, &desired).await?;
+            outcome.requeue_now = true;
+            outcome.messages.push(EventMessage::normal("PodCreated", format!("created pod {}", desired.name_any())));
+        }
+        Step::PatchPod(patch) => ctx.writer().patch_pod(&node.key, &patch).await?,
+        Step::FailOver => {
+            if let Some(live) = &observed.pod {
+                ctx.writer().delete_pod_with(live, Some(0)).await?;
+                let machine = live.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
+                let text = format!("removed pod {}: its Kubernetes node `{machine}` does not respond", live.name_any());
+                outcome.messages.push(EventMessage::warning("FailedOver", text));
+                outcome.requeue_now = true;
+            }
+        }
+        Step::DeletePod(why) => {
+            if let Some(live) = &observed.pod {
+                let life =
+                    clock::now().duration_since(live.creation_timestamp().map_or(Timestamp::UNIX_EPOCH, |time| time.0));
+                let life = Duration::try_from(life).unwrap_or_default();
+                let wait = ctx.ended_pods.wait(&node.key, live.uid(), life, Instant::now());
+                if !wait.is_zero() {
+                    outcome.requeue_after = Some(wait);
+                    return Ok(());
+                }
+                ctx.writer().delete_pod(live).await?;
+                outcome
+                    .messages
+                    .push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
+            }
+        }
+        Step::Disrupt(disruption) => disrupt(ctx, node, observed, *disruption, outcome).await?,
+        Step::Remember(record) => {
+            ctx.writer().apply_if_needed(namespace, record.config_map(node)).await?;
+            if let Some(failure) = &record.failure {
+                let text =
+                    format!("the last working pod returns, because the new pod did not become ready: {}", failure.why);
+                outcome.messages.push(EventMessage::warning(reason::ROLLED_BACK, text));
+                outcome.requeue_now = true;
+            }
+        }
+        Step::DeleteAxonService => {
+            let api: Api<Service> = Api::namespaced(ctx.client.clone(), namespace);
+            let name = service::axon_service_name(&node.key);
+            ignore_missing(api.delete(&name, &DeleteParams::default()).await)
+                .during(|| format!("delete Service {namespace}/{name}"))?;
+        }
+        // Applied before.
+        Step::ServiceAccount(_)
+        | Step::Role(_)
+        | Step::RoleBinding(_)
+        | Step::Service(_)
+        | Step::Claim(_)
+        | Step::Settings(_)
+        | Step::Variables(_)
+        | Step::Lease(_) => {}
+    }
+    Ok(())
+}
+
+/// Takes a pod down, or its sidecar, when the API server accepts what follows and the other nodes can do without this one.
+async fn disrupt(
+    ctx: &Context,
+    node: &NodeObject,
+    observed: &Observed,
+    disruption: Disruption,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let Some(live) = &observed.pod else { return Ok(()) };
+    let Disruption { reason: cause, revision, method } = disruption;
+    if let DisruptionMethod::ReplacePod { pod, reserve } = &method {
+        if let Some(message) = ctx.dry_runs.refusal(&ctx.client, live, pod).await? {
+            outcome.rejected.get_or_insert(message);
+            return Ok(());
+        }
+        // With the next hotkey reserved, the validator starts to leave the group. A refused pod must not cost it its vote.
+        if !reserve.is_empty() {
+            for step in reserve {
+                Box::pin(apply_step(ctx, node, observed, step.clone(), outcome)).await?;
+            }
+            outcome.behind = Some((reason::LEAVING_GROUP, "the pod runs until its next hotkey is reserved".into()));
+            return Ok(());
+        }
+    }
+    if let Decision::Wait { reason, message } = ctx.rollout().request(&node.key, cause, revision, clock::now()) {
+        outcome.behind = Some((reason, message));
+        outcome.waits = true;
+        return Ok(());
+    }
+    if let DisruptionMethod::RestartSidecar(patch) = &method {
+        outcome.messages.push(EventMessage::normal("SidecarUpdated", "the sidecar restarts with another image".into()));
+        return ctx.writer().patch_pod(&node.key, patch).await;
+    }
+    ctx.writer().delete_pod(live).await?;
+    let why = match cause {
+        DisruptionReason::Suspend => "the node is suspended",
+        DisruptionReason::Delete => "the node is deleted",
+        DisruptionReason::Repair => "the sidecar cannot sign, because its token or its hotkey is out of date",
+        DisruptionReason::Hotkey => "the node gets another hotkey",
+        DisruptionReason::Edit => "the spec has changed",
+        DisruptionReason::Move => "its Kubernetes node is being emptied",
+        DisruptionReason::Upgrade => "the Network's settings have changed",
+    };
+    outcome.messages.push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
+    Ok(())
+}
+
+pub(crate) async fn write_status<N: StoredNode>(
+    ctx: &Context,
+    node: &NodeObject,
+    status: &NodeStatus,
+) -> Result<(), Error> {
+    let api: Api<N> = Api::namespaced(ctx.client.clone(), &node.key.namespace);
+    let patch = json!({
+        "apiVersion": N::api_version(&()),
+        "kind": N::kind(&()),
+        "status": status,
+    });
+    let params = writes::params(labels::FIELD_MANAGER);
+    let answer = api.patch_status(&node.key.name, &params, &Patch::Apply(&patch)).await;
+    let answer = answer.map(|node| N::watched(&ctx.stores).put(node));
+    // The status of the Network aggregates its nodes.
+    ctx.triggers.network(&node.spec.network);
+    ignore_missing(answer).during(|| format!("write status of {}", node.key))
+}

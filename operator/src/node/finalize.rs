@@ -1,0 +1,200 @@
+//! The finalizer of a node: the pod is gone before the hotkey is released.
+
+use std::time::Duration;
+
+use crds::v1alpha1::{HotkeyReservation, StorageRetention};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::api::{Api, ListParams, Patch, PatchParams};
+use kube::{Resource as _, ResourceExt as _};
+use serde_json::json;
+use sidecar_util::Hotkey;
+
+use crate::clock;
+use crate::cluster::events::{self, EventMessage};
+use crate::cluster::stores::{Guarded, StoredNode};
+use crate::cluster::writes::{self, ignore_missing};
+use crate::context::Context;
+use crate::error::{ApiContext as _, Error, chain};
+use crate::model::node::{Node, NodeKey, NodeObject};
+use crate::model::{labels, pod_health};
+use crate::node::apply::write_status;
+use crate::node::observe::{is_gone, sidecar_address};
+use crate::node::status;
+use crate::resources::pod::config_version_of;
+use crate::rollout::decide::{Decision, DisruptionReason, PodState};
+use crate::rollout::disruptions::Report;
+
+/// Requeue delay while the pod terminates, in case the watch misses its deletion.
+const POD_GONE_RECHECK: Duration = Duration::from_secs(5);
+/// Interval of the search for reservations whose nodes are gone.
+const ABANDONED_INTERVAL: Duration = Duration::from_mins(10);
+/// Requeue delay while the group still needs the node.
+const LEAVE_RECHECK: Duration = Duration::from_secs(2);
+
+/// Holds the node back from deletion until [`finalize`] is through.
+pub(crate) async fn add_finalizer<N: StoredNode>(ctx: &Context, node: &NodeObject) -> Result<(), Error> {
+    let api: Api<N> = Api::namespaced(ctx.client.clone(), &node.key.namespace);
+    let patch = json!({
+        "apiVersion": N::api_version(&()),
+        "kind": N::kind(&()),
+        // With its uid the patch only matches this object, never a later one of the same name.
+        "metadata": { "uid": node.uid, "finalizers": [labels::FINALIZER] },
+    });
+    // A manager of its own, so that the other patches of the operator do not take the finalizer back.
+    let params = writes::params(&format!("{}-finalizer", labels::FIELD_MANAGER));
+    let answer = api.patch(&node.key.name, &params, &Patch::Apply(&patch)).await;
+    // A node that is gone is an error here, so that it gets no pod.
+    answer.map(|node| N::watched(&ctx.stores).put(node)).during(|| format!("add the finalizer of {}", node.key))
+}
+
+/// Removes the pod, sees it gone, frees the hotkey, and lets the node go. The volume stays unless it is owned by the node.
+///
+/// All of this works from metadata, because a node whose spec cannot be read must still be deletable.
+#[tracing::instrument(skip_all, fields(node = node.name_any()))]
+pub(crate) async fn finalize<N: StoredNode>(ctx: &Context, node: &Guarded<N>) -> Result<Option<Duration>, Error> {
+    let Some(position) = node.finalizers().iter().position(|finalizer| finalizer == labels::FINALIZER) else {
+        return Ok(None);
+    };
+    if let Ok(node) = &node.0 {
+        // The status of the Network aggregates its nodes.
+        ctx.triggers.network(node.network());
+    }
+    let key = NodeKey { kind: N::KIND, namespace: node.namespace().unwrap_or_default(), name: node.name_any() };
+    let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &key.namespace);
+    let name = key.object_name();
+    if let Some(pod) = pods.get_opt(&name).await.during(|| format!("get Pod {}/{name}", key.namespace))? {
+        const TERMINATING: &str = "the pod is terminating";
+        if pod.metadata.deletion_timestamp.is_some() {
+            report(ctx, node, TERMINATING).await?;
+            return Ok(Some(POD_GONE_RECHECK));
+        }
+        // The sidecar hands over and leaves the group as soon as it reads that it is no member any more.
+        ctx.sidecars.locate(&key, sidecar_address(&pod));
+        let file = node.0.as_ref().ok().and_then(|node| ctx.config_version(node.network(), &key)?.ok());
+        if file.is_some() && file.as_deref() != config_version_of(&pod) {
+            let annotations = json!({ labels::CONFIG_VERSION: file });
+            ctx.writer().patch_pod(&key, &json!({ "metadata": { "annotations": annotations } })).await?;
+        }
+        if let Decision::Wait { reason, message } = ask_to_leave(ctx, &key, node.0.as_ref().ok(), &pod) {
+            report(ctx, node, &format!("the pod still runs: {message}")).await?;
+            events::publish(&ctx.recorder, &node.object_ref(&()), &[EventMessage::normal(reason, message)]).await;
+            return Ok(Some(LEAVE_RECHECK));
+        }
+        report(ctx, node, TERMINATING).await?;
+        ctx.writer().delete_pod(&pod).await?;
+        ctx.sidecars.locate(&key, None);
+        return Ok(Some(POD_GONE_RECHECK));
+    }
+    ctx.sidecars.locate(&key, None);
+    ctx.disruptions.forget(&key);
+    ctx.dry_runs.forget(&key);
+    ctx.hotkeys.forget(&key);
+    ctx.ended_pods.forget(&key);
+    if let Ok(node) = &node.0
+        && node.node_spec().storage.retention == StorageRetention::Retain
+    {
+        keep_claims(ctx, &key).await?;
+    }
+    release(ctx, &key, &node.uid().unwrap_or_default()).await?;
+    remove_finalizer(ctx, node, position).await?;
+    tracing::info!("hotkey released, node deleted");
+    Ok(None)
+}
+
+/// Writes into the status how far the deletion is.
+async fn report<N: StoredNode>(ctx: &Context, node: &Guarded<N>, progress: &str) -> Result<(), Error> {
+    let Ok(node) = &node.0 else { return Ok(()) };
+    let node = node.to_object();
+    let status = status::deleting(&node, progress, clock::now());
+    if status == node.status { Ok(()) } else { write_status::<N>(ctx, &node, &status).await }
+}
+
+/// A group may need the validator until another one has its vote.
+fn ask_to_leave<N: Node>(ctx: &Context, key: &NodeKey, node: Option<&N>, pod: &Pod) -> Decision {
+    let now = clock::now();
+    let ready = pod_health::is_ready(pod);
+    let hotkey = node.and_then(|node| node.node_status()?.hotkey.as_ref()?.parse::<Hotkey>().ok());
+    let report = Report {
+        network: node.map(Node::network).unwrap_or_default().to_owned(),
+        hotkey,
+        pod: if ready { PodState::Ready } else { PodState::Down },
+        ready_since: pod_health::since(pod).filter(|_| ready),
+        cordoned: ctx.cordoned.has_machine_of(pod),
+        failed: None,
+    };
+    ctx.disruptions.report(key, report, now);
+    ctx.rollout().request(key, DisruptionReason::Delete, String::new(), now)
+}
+
+/// Keeps the volumes of earlier hotkeys, too. They still belong to the node if it had another `storage.retention` then.
+async fn keep_claims(ctx: &Context, key: &NodeKey) -> Result<(), Error> {
+    let api: Api<PersistentVolumeClaim> = Api::namespaced(ctx.client.clone(), &key.namespace);
+    let claims = api.list(&ListParams::default().labels(&selector(key))).await;
+    let claims = claims.during(|| format!("list the volumes of {key}"))?;
+    for claim in claims.iter().filter(|claim| !claim.owner_references().is_empty()) {
+        let patch = Patch::Merge(json!({ "metadata": { "ownerReferences": null } }));
+        let kept = api.patch(&claim.name_any(), &PatchParams::default(), &patch).await;
+        ignore_missing(kept).during(|| format!("keep the claim {}", claim.name_any()))?;
+    }
+    Ok(())
+}
+
+/// Selects what was made for a node.
+fn selector(key: &NodeKey) -> String {
+    format!("{}={},{}={}", labels::KIND, key.kind.as_str(), labels::NODE, key.name)
+}
+
+/// Frees every hotkey that a node holds, and none that another node holds.
+async fn release(ctx: &Context, key: &NodeKey, uid: &str) -> Result<(), Error> {
+    let api: Api<HotkeyReservation> = Api::all(ctx.client.clone());
+    let reservations = match api.list(&ListParams::default().labels(&selector(key))).await {
+        // Somebody deleted the CRD first, and with it all reservations.
+        Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
+        other => other.during(|| "list HotkeyReservations".into())?,
+    };
+    for reservation in reservations.into_iter().filter(|reservation| reservation.spec.holder.uid == uid) {
+        ctx.writer().delete_reservation(&reservation.name_any(), reservation.uid()).await?;
+    }
+    Ok(())
+}
+
+/// Frees the hotkeys of nodes that are gone: of one that was deleted before it had its finalizer, and of one whose finalizer
+/// somebody removed by hand.
+pub(crate) async fn release_abandoned(ctx: &Context) {
+    let mut rounds = tokio::time::interval(ABANDONED_INTERVAL);
+    loop {
+        rounds.tick().await;
+        for held in ctx.caches.reservations.select(|held| !ctx.stores.has_holder(&held.spec.holder)) {
+            let released = async {
+                if is_gone(ctx, &held.spec.holder).await? {
+                    ctx.writer().delete_reservation(&held.name, held.uid).await
+                } else {
+                    Ok(())
+                }
+            };
+            if let Err(error) = released.await {
+                tracing::warn!(
+                    reservation = held.name,
+                    error = chain(&error),
+                    "cannot release the hotkey of a deleted node"
+                );
+            }
+        }
+    }
+}
+
+/// Removes the finalizer by its position. Server-side apply removes only the operator's own fields, and the finalizer of a
+/// restored node belongs to another field manager.
+async fn remove_finalizer<N: StoredNode>(ctx: &Context, node: &Guarded<N>, position: usize) -> Result<(), Error> {
+    let api: Api<N> = Api::namespaced(ctx.client.clone(), &node.namespace().unwrap_or_default());
+    let entry = format!("/metadata/finalizers/{position}");
+    let patch = json!([
+        { "op": "test", "path": "/metadata/uid", "value": node.uid() },
+        { "op": "test", "path": entry, "value": labels::FINALIZER },
+        { "op": "remove", "path": entry },
+    ]);
+    let patch = Patch::Json::<()>(serde_json::from_value(patch).expect("the operations have their fields"));
+    let name = node.name_any();
+    ignore_missing(api.patch_metadata(&name, &PatchParams::default(), &patch).await)
+        .during(|| format!("remove the finalizer of {} {name}", N::KIND.name()))
+}

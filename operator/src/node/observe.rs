@@ -1,0 +1,221 @@
+//! Collects the current state of a node: its objects, hotkey, reservations, chain and sidecar. It writes nothing to the cluster.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use crds::v1alpha1::{Network, ReservationHolder};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ConfigMap, Node as Machine, PersistentVolumeClaim, Pod, Service};
+use kube::api::{Api, ListParams};
+use sidecar_util::{Hotkey, NetUid};
+
+use crate::cluster::caches::Reserved;
+use crate::context::Context;
+use crate::error::{ApiContext as _, Error};
+use crate::model::node::NodeObject;
+use crate::model::pod_health;
+use crate::node::axon_address;
+use crate::probes::chains::ChainState;
+use crate::probes::sidecars::PollResult;
+use crate::resources::last_good::{self, LastGood};
+use crate::resources::pod::Revision;
+use crate::resources::ports::SidecarPorts;
+use crate::resources::{claim, service, settings};
+use crate::rollout::drains;
+
+mod key_files;
+mod reservations;
+mod volumes;
+
+#[cfg(test)]
+pub(crate) use key_files::FileCause;
+pub(crate) use key_files::FileProblem;
+pub(crate) use reservations::{Reservation, is_gone};
+
+/// Everything a plan is made from.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Observed {
+    pub(crate) network: Option<Arc<Network>>,
+    /// Why the Network cannot be read although it exists.
+    pub(crate) network_problem: Option<String>,
+    pub(crate) chain: ChainState,
+    /// The hotkey that the spec asks for.
+    pub(crate) hotkey: Option<Result<Hotkey, FileProblem>>,
+    /// The hotkey of the pod, if the spec asks for another one.
+    pub(crate) old_hotkey: Option<Hotkey>,
+    /// The node that may run the hotkey on the subnet.
+    pub(crate) reservation: Reservation,
+    /// The node that may sign with the hotkey, on all subnets of the chain.
+    pub(crate) signing: Reservation,
+    /// Reservations of other hotkeys, which neither the spec nor the pod needs any more.
+    pub(crate) outdated: Vec<Reserved>,
+    /// When the node's ServiceAccount was created.
+    pub(crate) account_created: Option<Timestamp>,
+    pub(crate) axon_service: Option<Service>,
+    /// The claim that the pod mounts, or without a pod, the one that the next pod will mount.
+    pub(crate) claim: Option<PersistentVolumeClaim>,
+    /// Name of the claim for the hotkey that the spec asks for.
+    pub(crate) claim_name: String,
+    /// Name and hotkey of a claim that lacks the hotkey label, if the spec asks for another hotkey now.
+    pub(crate) unlabelled_claim: Option<(String, Hotkey)>,
+    /// The claim for `spec.state`.
+    pub(crate) program_claim: Option<PersistentVolumeClaim>,
+    /// Whether there is a ConfigMap with settings that the sidecar applies while it runs.
+    pub(crate) has_settings: bool,
+    pub(crate) pod: Option<Pod>,
+    /// Whether the pod's machine is being emptied, and another one can run the pod.
+    pub(crate) must_move: bool,
+    /// Time since which the pod's machine has been silent, if the node fails over.
+    pub(crate) machine_silent_since: Option<Timestamp>,
+    /// The address of the axon that the sidecar publishes, or why there is none yet; `None` if it publishes none.
+    pub(crate) axon: Option<Result<SocketAddr, String>>,
+    /// The pod to go back to if this one does not work.
+    pub(crate) last_good: Option<LastGood>,
+    pub(crate) sidecar: PollResult,
+    /// Hash of the Network's file as it stands in the node's namespace; `None` while it is not known to stand there.
+    pub(crate) config_version: Option<String>,
+    /// Why that file could not be written.
+    pub(crate) config_problem: Option<String>,
+}
+
+impl Observed {
+    /// The node that signs with the hotkey of this node's pod.
+    pub(crate) fn other_signer(&self) -> Option<&ReservationHolder> {
+        match &self.signing {
+            Reservation::Taken(holder) if self.old_hotkey.is_none() => Some(holder),
+            _ => None,
+        }
+    }
+}
+
+/// Reads everything that belongs to a node.
+pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed, Error> {
+    let namespace = &node.key.namespace;
+    let name = node.key.object_name();
+    let network = ctx.network(&node.spec.network);
+    let sidecar = ctx.sidecars.last_poll(&node.key);
+    // A sidecar that has restarted runs the hotkey that the Secret has now.
+    let is_confirmed = |known: &Hotkey| sidecar.body().is_none_or(|body| body.hotkey == *known);
+    let known = ctx.hotkeys.get(node).filter(is_confirmed);
+    let hotkey = match known {
+        Some(known) => Ok(known),
+        None => key_files::read_hotkey(ctx, node, network.as_deref())
+            .await?
+            .inspect(|hotkey| ctx.hotkeys.put(node, *hotkey)),
+    };
+    let axon_service = ctx.caches.services.get(namespace, &service::axon_service_name(&node.key)).flatten();
+    let axon_service = axon_service.map(|service| service.read());
+    let pod = ctx.caches.pods.get(namespace, &name).map(|pod| pod.read());
+    // First of all: a sidecar that was not polled yet is not unreachable.
+    ctx.sidecars.locate(&node.key, pod.as_ref().and_then(sidecar_address));
+    // A missing Secret takes nothing from a node.
+    let wanted = hotkey.as_ref().ok().copied().or_else(|| node.recorded_hotkey());
+    // Only an edit, after which the Secret is read again, and the end of a pod can leave a reservation behind.
+    let outdated = match &wanted {
+        Some(hotkey) if known.is_none() || pod.is_none() => {
+            reservations::outdated(ctx, node, hotkey, pod.as_ref()).await?
+        }
+        _ => Vec::new(),
+    };
+    let volumes::Volume { claim_name, claim, old_hotkey } = volumes::volume(ctx, node, wanted.as_ref(), pod.as_ref());
+    let program_claim =
+        node.spec.state.as_ref().and_then(|_| ctx.caches.claims.get(namespace, &claim::program_name(&node.key)));
+    let program_claim = program_claim.map(|claim| claim.read());
+    let machine = machine_of(ctx, node, pod.as_ref()).await?;
+    let axon = network.as_deref().filter(|_| node.spec.axon.publish).map(|network| {
+        axon_address::find(&node.spec.axon, network, axon_service.as_ref(), pod.as_ref(), machine.as_ref())
+    });
+    let config = ctx.config_version(&node.spec.network, &node.key);
+    let (reservation, signing) = match network.as_deref().zip(wanted) {
+        Some((network, hotkey)) => (
+            reservations::reservation_of(ctx, node, network, Some(NetUid(network.spec.netuid)), &hotkey).await?,
+            reservations::reservation_of(ctx, node, network, None, &hotkey).await?,
+        ),
+        None => Default::default(),
+    };
+    Ok(Observed {
+        unlabelled_claim: volumes::unlabelled_claim(ctx, node, wanted.as_ref()),
+        chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
+        hotkey: Some(hotkey),
+        old_hotkey,
+        reservation,
+        signing,
+        outdated,
+        account_created: ctx.caches.service_accounts.get(namespace, &name).flatten(),
+        axon,
+        machine_silent_since: machine
+            .as_ref()
+            .filter(|_| node.spec.failover_after.is_some())
+            .and_then(drains::silent_since),
+        has_settings: ctx.caches.config_maps.get(namespace, &settings::name(&node.key)).is_some(),
+        axon_service,
+        network_problem: ctx.stores.network_problem(&node.spec.network),
+        must_move: drains::must_move(
+            &ctx.client,
+            &ctx.cordoned,
+            pod.as_ref(),
+            [claim.as_ref(), program_claim.as_ref()],
+        )
+        .await?,
+        // The last working pod of another hotkey must not return: that hotkey may have leaked.
+        last_good: last_good(ctx, node, pod.as_ref())
+            .await?
+            .filter(|record| claim::mounted(&record.pod) == Some(claim_name.as_str())),
+        sidecar: ctx.sidecars.last_poll(&node.key),
+        config_version: config.as_ref().and_then(|config| config.clone().ok()),
+        config_problem: config.and_then(Result::err),
+        claim,
+        claim_name,
+        program_claim,
+        pod,
+        network,
+    })
+}
+
+/// Address of a pod's sidecar while the pod is there to stay.
+pub(crate) fn pod_ip(pod: &Pod) -> Option<IpAddr> {
+    if pod.metadata.deletion_timestamp.is_some() {
+        return None;
+    }
+    pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
+}
+
+/// Address of the HTTP API of a pod's sidecar.
+pub(crate) fn sidecar_address(pod: &Pod) -> Option<SocketAddr> {
+    Some(SocketAddr::new(pod_ip(pod)?, SidecarPorts::of_pod(pod).http))
+}
+
+/// The pod to go back to. Most of the time that is the running one, and the record need not be read.
+async fn last_good(ctx: &Context, node: &NodeObject, pod: Option<&Pod>) -> Result<Option<LastGood>, Error> {
+    let name = last_good::name(&node.key);
+    let Some(proven) = ctx.caches.config_maps.get(&node.key.namespace, &name) else { return Ok(None) };
+    if let Some(pod) = pod.filter(|pod| proven == Some(Revision::of(pod).to_string())) {
+        return Ok(Some(LastGood { pod: pod.clone(), failure: None }));
+    }
+    let record = get::<ConfigMap>(ctx, &node.key.namespace, &name).await?;
+    Ok(record.and_then(|record| LastGood::read(node, &record)))
+}
+
+async fn get<K>(ctx: &Context, namespace: &str, name: &str) -> Result<Option<K>, Error>
+where
+    K: kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
+        + Clone
+        + std::fmt::Debug
+        + serde::de::DeserializeOwned,
+{
+    let api: Api<K> = Api::namespaced(ctx.client.clone(), namespace);
+    api.get_opt(name).await.during(|| format!("get {} {namespace}/{name}", K::kind(&())))
+}
+
+/// The machine that runs the pod, if its address or its health matters.
+async fn machine_of(ctx: &Context, node: &NodeObject, pod: Option<&Pod>) -> Result<Option<Machine>, Error> {
+    let Some(name) = pod.and_then(|pod| pod.spec.as_ref()?.node_name.as_ref()) else { return Ok(None) };
+    let fails_over = node.spec.failover_after.is_some() && !pod.is_some_and(pod_health::is_ready);
+    if !fails_over && !axon_address::is_of_machine(&node.spec.axon) {
+        return Ok(None);
+    }
+    // A list with one entry needs no other right than the watch of machines.
+    let params = ListParams::default().fields(&format!("metadata.name={name}"));
+    let found = Api::<Machine>::all(ctx.client.clone()).list(&params).await;
+    Ok(found.during(|| format!("get Node {name}"))?.items.pop())
+}

@@ -1,0 +1,102 @@
+//! Finds out which node holds a hotkey.
+
+use crds::v1alpha1::{Miner, Network, ReservationHolder, Validator};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::Api;
+use sidecar_util::{Hotkey, NetUid};
+
+use super::volumes::claim_of;
+use crate::cluster::caches::Reserved;
+use crate::context::Context;
+use crate::error::{ApiContext as _, Error};
+use crate::model::genesis::{confirmed_genesis, genesis};
+use crate::model::node::{Kind, Node, NodeKey, NodeObject};
+use crate::resources::{claim, reservation};
+
+/// The node that may run the hotkey.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Reservation {
+    /// Hotkey or chain are not known, so the name of the reservation is not known.
+    #[default]
+    Unknown,
+    /// Nobody yet.
+    Free,
+    /// This node.
+    Held,
+    /// A node that is gone, as after a restore of manifests.
+    Abandoned { name: String, uid: Option<String> },
+    /// Another one.
+    Taken(ReservationHolder),
+}
+
+/// Reason of a chain problem: the endpoints serve another chain than the spec names.
+const GENESIS_MISMATCH: &str = "GenesisMismatch";
+
+/// The reservations of other hotkeys that a node does not need any more. The one of its pod stays until the pod is gone.
+pub(super) async fn outdated(
+    ctx: &Context,
+    node: &NodeObject,
+    wanted: &Hotkey,
+    pod: Option<&Pod>,
+) -> Result<Vec<Reserved>, Error> {
+    let wanted = wanted.to_string();
+    let is_other = |held: &Reserved| held.spec.holder.uid == node.uid && held.spec.hotkey != wanted;
+    let mut others = ctx.caches.reservations.select(is_other);
+    let mounted = pod.and_then(claim::mounted);
+    let runs = |hotkey: Hotkey| mounted == Some(claim_of(ctx, node, &hotkey).0.as_str());
+    others.retain(|held| !held.spec.hotkey.parse().is_ok_and(runs));
+    // A hotkey must not change hands because a watch is late.
+    let is_hidden = !others.is_empty()
+        && pod.is_none()
+        && super::get::<Pod>(ctx, &node.key.namespace, &node.key.object_name()).await?.is_some();
+    Ok(if is_hidden { Vec::new() } else { others })
+}
+
+/// Whether the holder of a reservation does not exist, and neither does its pod. A hotkey must not change hands because a watch
+/// is late, so the API server confirms both.
+pub(crate) async fn is_gone(ctx: &Context, holder: &ReservationHolder) -> Result<bool, Error> {
+    async fn uid<N: Node>(ctx: &Context, holder: &ReservationHolder) -> Result<Option<String>, Error> {
+        let api: Api<N> = Api::namespaced(ctx.client.clone(), &holder.namespace);
+        let found = api.get_metadata_opt(&holder.name).await;
+        let found = found.during(|| format!("get {} {}/{}", holder.kind, holder.namespace, holder.name))?;
+        Ok(found.and_then(|found| found.metadata.uid))
+    }
+    let key = NodeKey::of_holder(holder);
+    if ctx.stores.has_holder(holder) {
+        return Ok(false);
+    }
+    let uid = match key.kind {
+        Kind::Miner => uid::<Miner>(ctx, holder).await,
+        Kind::Validator => uid::<Validator>(ctx, holder).await,
+    };
+    let uid = match uid {
+        // A namespace of another operator.
+        Err(Error::Api { source: kube::Error::Api(status), .. }) if status.code == 403 => return Ok(false),
+        uid => uid?,
+    };
+    if uid.as_ref() == Some(&holder.uid) {
+        return Ok(false);
+    }
+    let pod = super::get::<Pod>(ctx, &key.namespace, &key.object_name()).await?;
+    Ok(!pod.is_some_and(|pod| pod.owner_references().iter().any(|owner| owner.uid == holder.uid)))
+}
+
+pub(super) async fn reservation_of(
+    ctx: &Context,
+    node: &NodeObject,
+    network: &Network,
+    netuid: Option<NetUid>,
+    hotkey: &Hotkey,
+) -> Result<Reservation, Error> {
+    let wrong = ctx.chains.state(network).problem.is_some_and(|problem| problem.reason == GENESIS_MISMATCH);
+    let known = genesis(network).filter(|_| !wrong || confirmed_genesis(network).is_some());
+    let Some(genesis) = known else { return Ok(Reservation::Unknown) };
+    let name = reservation::name(genesis, netuid, hotkey);
+    Ok(match ctx.caches.reservations.get("", &name) {
+        None => Reservation::Free,
+        Some(found) if found.spec.holder.uid == node.uid => Reservation::Held,
+        Some(found) if is_gone(ctx, &found.spec.holder).await? => Reservation::Abandoned { name, uid: found.uid },
+        Some(found) => Reservation::Taken(found.spec.holder),
+    })
+}

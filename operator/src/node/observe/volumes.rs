@@ -1,0 +1,51 @@
+//! Finds the claim of a hotkey. One hotkey, one volume: a node that gets another hotkey gets another claim.
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt as _;
+use sidecar_util::Hotkey;
+
+use crate::context::Context;
+use crate::model::labels;
+use crate::model::node::NodeObject;
+use crate::resources::claim;
+
+/// Name of the claim with the volume of a node's hotkey, and the claim if it exists.
+pub(super) fn claim_of(ctx: &Context, node: &NodeObject, hotkey: &Hotkey) -> (String, Option<PersistentVolumeClaim>) {
+    let get = |name: &str| ctx.caches.claims.get(&node.key.namespace, name).map(|claim| claim.read());
+    let (first, later) = (node.key.claim_name(), claim::later_name(&node.key, hotkey));
+    if let Some(claim) = get(&later) {
+        return (later, Some(claim));
+    }
+    let is_of_another = |claim: &PersistentVolumeClaim| {
+        claim::hotkey(claim).or_else(|| node.recorded_hotkey()).is_some_and(|of| of != *hotkey)
+    };
+    match get(&first) {
+        Some(claim) if is_of_another(&claim) => (later, None),
+        claim => (first, claim),
+    }
+}
+
+/// Earlier versions of the operator created claims without the hotkey label. Only the status names their hotkey.
+pub(super) fn unlabelled_claim(ctx: &Context, node: &NodeObject, wanted: Option<&Hotkey>) -> Option<(String, Hotkey)> {
+    let recorded = node.recorded_hotkey().filter(|recorded| Some(recorded) != wanted)?;
+    let (name, claim) = claim_of(ctx, node, &recorded);
+    (!claim?.labels().contains_key(labels::HOTKEY)).then_some((name, recorded))
+}
+
+/// The claim for the wanted hotkey, and the claim and hotkey of a pod that has another one.
+pub(super) struct Volume {
+    pub(super) claim_name: String,
+    pub(super) claim: Option<PersistentVolumeClaim>,
+    pub(super) old_hotkey: Option<Hotkey>,
+}
+
+pub(super) fn volume(ctx: &Context, node: &NodeObject, wanted: Option<&Hotkey>, pod: Option<&Pod>) -> Volume {
+    let (claim_name, claim) =
+        wanted.map_or_else(|| (node.key.claim_name(), None), |hotkey| claim_of(ctx, node, hotkey));
+    let Some(mounted) = pod.and_then(claim::mounted).filter(|mounted| *mounted != claim_name) else {
+        return Volume { claim_name, claim, old_hotkey: None };
+    };
+    let claim = ctx.caches.claims.get(&node.key.namespace, mounted).map(|claim| claim.read());
+    let old_hotkey = claim.as_ref().and_then(claim::hotkey).or_else(|| node.recorded_hotkey());
+    Volume { claim_name, claim, old_hotkey }
+}

@@ -1,0 +1,449 @@
+//! Computes the steps that bring a node to its spec. Pure.
+//!
+//! A pod is replaced by deleting it, seeing it gone, and making the new one: two pods with one hotkey would be two signers.
+//! A node that gets another hotkey first reserves it, then replaces its pod, and then releases the old hotkey.
+//! Whatever is wrong with a spec, a pod that runs is left alone until the spec is corrected.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::{HotkeyReservation, ReservationHolder, WalletMode};
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
+use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+use sidecar_util::{Hotkey, NetUid};
+
+use crate::model::genesis::genesis;
+use crate::model::node::NodeObject;
+use crate::model::{labels, pod_health};
+use crate::node::observe::{Observed, Reservation, pod_ip};
+use crate::node::spec_check::spec_problem;
+use crate::resources::last_good::{self, Failure, LastGood};
+use crate::resources::pod::{DefaultImage, PodContext, Revision, config_version_of, pod};
+use crate::resources::ports::SidecarPorts;
+use crate::resources::sidecar::{TOKEN_LIFETIME, has_settings};
+use crate::resources::{
+    claim, lease, reservation, role, role_binding, service, service_account, settings, variables, wallet,
+};
+use crate::rollout::decide::DisruptionReason;
+
+/// One change in the cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Step {
+    /// Remove a reservation: of a node that is gone, or of a hotkey that this node does not need any more.
+    Release {
+        name: String,
+        uid: Option<String>,
+    },
+    /// Take the hotkey for this node.
+    Reserve(Box<HotkeyReservation>),
+    /// Bring an object to its desired state.
+    ServiceAccount(Box<ServiceAccount>),
+    Role(Box<Role>),
+    RoleBinding(Box<RoleBinding>),
+    /// The signing Lease. What a sidecar wrote into it stays.
+    Lease(Box<Lease>),
+    Service(Box<Service>),
+    Claim(Box<PersistentVolumeClaim>),
+    /// Settings that the sidecar applies while it runs.
+    Settings(Box<ConfigMap>),
+    /// Environment variables of the program.
+    Variables(Box<ConfigMap>),
+    /// Make the pod; there is none.
+    CreatePod(Box<Pod>),
+    /// Change what may be changed in a running pod.
+    PatchPod(Value),
+    /// Remove the pod; the reason goes into the event.
+    DeletePod(&'static str),
+    /// Remove the pod although its machine does not answer, so that another machine can run the next one.
+    FailOver,
+    /// Disrupt the pod as soon as the Network's other nodes allow it.
+    Disrupt(Box<Disruption>),
+    /// Record which pod works.
+    Remember(Box<LastGood>),
+    /// Remove the axon's Service, which the exposure no longer asks for.
+    DeleteAxonService,
+}
+
+/// When a step is applied. A phase begins after the previous one has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ApplyPhase {
+    /// The objects that the pod needs and that do not depend on each other. They are written concurrently.
+    Objects,
+    /// The API server refuses a `RoleBinding` before its Role exists.
+    RoleBinding,
+    /// Reservations and the pod, in the order of the plan.
+    Pod,
+}
+
+impl Step {
+    pub(crate) fn phase(&self) -> ApplyPhase {
+        match self {
+            Self::ServiceAccount(_)
+            | Self::Role(_)
+            | Self::Lease(_)
+            | Self::Service(_)
+            | Self::Claim(_)
+            | Self::Settings(_)
+            | Self::Variables(_) => ApplyPhase::Objects,
+            Self::RoleBinding(_) => ApplyPhase::RoleBinding,
+            _ => ApplyPhase::Pod,
+        }
+    }
+}
+
+/// A planned disruption of a pod.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Disruption {
+    pub(crate) reason: DisruptionReason,
+    /// What the pod will have in common with pods of other nodes.
+    pub(crate) revision: String,
+    pub(crate) method: DisruptionMethod,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum DisruptionMethod {
+    /// Remove the pod to make room for `pod`, if the API server accepts `pod`.
+    ReplacePod {
+        pod: Box<Pod>,
+        /// Steps that reserve the hotkey of `pod`. If there are any, the old pod stays until the next reconcile.
+        reserve: Vec<Step>,
+    },
+    /// Change the sidecar's image in the running pod. The user's containers are not restarted.
+    RestartSidecar(Value),
+    /// Remove the pod.
+    StopPod,
+}
+
+/// Why a node gets no pod, or keeps the one it has as it is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum BlockedReason {
+    /// The spec, or what it refers to, must be corrected.
+    Invalid { reason: &'static str, message: String },
+    /// The chain is not known yet, so the hotkey cannot be reserved on it.
+    WaitingForChain,
+    /// Another resource runs the hotkey.
+    Taken(ReservationHolder),
+    /// Asked for by `spec.suspend`.
+    Suspended,
+    /// Asked for by `spec.paused`.
+    Paused,
+}
+
+/// What stands in the way of a node, if anything does. The first reason found is the one to correct first.
+pub(crate) fn blocked_reason(node: &NodeObject, observed: &Observed) -> Option<BlockedReason> {
+    let Some(network) = observed.network.as_deref() else {
+        let name = &node.spec.network;
+        if let Some(problem) = &observed.network_problem {
+            let message = format!("networkRef.name: Network `{name}` cannot be read: {problem}: correct the Network");
+            return Some(BlockedReason::Invalid { reason: reason::NETWORK_UNREADABLE, message });
+        }
+        let message =
+            format!("networkRef.name: Network `{name}` does not exist: create the Network, or name an existing one");
+        return Some(BlockedReason::Invalid { reason: reason::NETWORK_NOT_FOUND, message });
+    };
+    if let Some(message) = spec_problem(node, network) {
+        return Some(BlockedReason::Invalid { reason: reason::INVALID_FIELD, message });
+    }
+    if let Some(Err(problem)) = &observed.hotkey {
+        let (reason, message) = problem.explain(&node.key.namespace);
+        return Some(BlockedReason::Invalid { reason, message });
+    }
+    match &observed.reservation {
+        Reservation::Unknown => Some(BlockedReason::WaitingForChain),
+        _ if node.spec.paused => Some(BlockedReason::Paused),
+        // Two nodes can exchange their hotkeys: a suspended one releases its own.
+        _ if node.spec.suspend => Some(BlockedReason::Suspended),
+        Reservation::Taken(holder) => Some(BlockedReason::Taken(holder.clone())),
+        Reservation::Free | Reservation::Abandoned { .. } | Reservation::Held => None,
+    }
+}
+
+/// What to do about a node.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Plan {
+    /// A claim and the hotkey to label it with, before all steps. The status is about to name another hotkey, and then nothing
+    /// else records whose journal the volume contains.
+    pub(crate) label_claim: Option<(String, Hotkey)>,
+    /// Changes that bring the node nearer to its spec. Nothing is to be done if there are none.
+    pub(crate) steps: Vec<Step>,
+    /// Why the node runs its last working pod and not the one that the spec asks for.
+    pub(crate) rolled_back: Option<String>,
+    /// Requeue delay, for decisions that depend on time.
+    pub(crate) requeue_after: Option<Duration>,
+}
+
+impl From<Vec<Step>> for Plan {
+    fn from(steps: Vec<Step>) -> Self {
+        Self { steps, ..Self::default() }
+    }
+}
+
+/// A pod that has been ready for this long works. One that crashes again and again is ready for moments.
+const PROVEN_AFTER: Duration = Duration::from_mins(1);
+/// The last working pod returns after this time if a container fails, if no machine can run the pod, and if the pod is just not
+/// ready. A machine may have to be started first, and some validators load large models.
+const FAILING_MAX: Duration = Duration::from_mins(1);
+const UNSCHEDULABLE_MAX: Duration = Duration::from_mins(5);
+const STARTING_MAX: Duration = Duration::from_mins(15);
+
+/// The steps that bring a node nearer to its spec.
+pub(crate) fn plan(node: &NodeObject, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
+    Plan { label_claim: observed.unlabelled_claim.clone(), ..plan_steps(node, observed, default_image, now) }
+}
+
+fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
+    let Some(network) = observed.network.as_deref() else { return Plan::default() };
+    match blocked_reason(node, observed) {
+        None => {}
+        Some(BlockedReason::Suspended) => return without_pod(observed).into(),
+        Some(_) => return Plan::default(),
+    }
+    let (Some(genesis), Some(Ok(hotkey))) = (genesis(network), observed.hotkey.as_ref()) else {
+        return Plan::default();
+    };
+    let reserve = reservations(node, observed);
+    // A pod with another hotkey runs until the API server has accepted the next one.
+    if !reserve.is_empty() && observed.old_hotkey.is_none() {
+        return reserve.into();
+    }
+    let lease = lease::name(genesis, hotkey);
+    // Without the right to write to the Lease, the sidecar signs nothing.
+    let signs = observed.signing == Reservation::Held;
+    let mut steps = vec![
+        Step::ServiceAccount(Box::new(service_account::service_account(node))),
+        Step::Role(Box::new(role::role(node, &lease, signs))),
+        Step::RoleBinding(Box::new(role_binding::role_binding(node))),
+    ];
+    if signs {
+        steps.push(Step::Lease(Box::new(lease::lease(node, &lease, hotkey))));
+    }
+    // The pod that runs can have other ports than the spec.
+    let ports = observed.pod.as_ref().map_or_else(|| SidecarPorts::of_spec(&node.spec), SidecarPorts::of_pod);
+    steps.extend(service::sidecar_service(node, ports).map(|service| Step::Service(Box::new(service))));
+    match service::axon_service(node) {
+        Some(axon) => steps.push(Step::Service(Box::new(axon))),
+        None if observed.axon_service.is_some() => steps.push(Step::DeleteAxonService),
+        None => {}
+    }
+    let claim = claim::claim(node, network, observed.claim.as_ref(), &observed.claim_name, hotkey);
+    steps.push(Step::Claim(Box::new(claim)));
+    if observed.old_hotkey.is_some() {
+        // The running pod signs with the Lease of its own hotkey until it is gone.
+        steps.retain(|step| !matches!(step, Step::Role(_) | Step::Lease(_) | Step::Claim(_)));
+    }
+    steps.extend(claim::program_claim(node, observed.program_claim.as_ref()).map(|claim| Step::Claim(Box::new(claim))));
+    steps.extend(variables::config_maps(node, network).into_iter().map(|map| Step::Variables(Box::new(map))));
+    let axon = observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied());
+    let settings = settings::config_map(node, axon);
+    // Settings that were removed from the spec must not stay in force.
+    let settings = settings.or_else(|| observed.has_settings.then(|| settings::empty(node)));
+    steps.extend(settings.map(|settings| Step::Settings(Box::new(settings))));
+    steps.extend(release(observed));
+    let version = observed.config_version.as_deref().or_else(|| observed.pod.as_ref().and_then(config_version_of));
+    let mut plan = Plan::from(steps);
+    let claim = &observed.claim_name;
+    let context = PodContext { network, default_image, lease: &lease, claim, config_version: version, axon };
+    plan_pod(&mut plan, node, observed, &pod(node, context), now);
+    plan
+}
+
+/// Takes the next reservation that the node lacks: the hotkey on the subnet, then the right to sign with it on all subnets.
+///
+/// One per reconcile, because a node that loses the race for the first one must not take the second one from the winner.
+fn reservations(node: &NodeObject, observed: &Observed) -> Vec<Step> {
+    let Some(network) = observed.network.as_deref() else { return Vec::new() };
+    let (Some(genesis), Some(Ok(hotkey))) = (genesis(network), &observed.hotkey) else { return Vec::new() };
+    for (found, netuid) in [(&observed.reservation, Some(NetUid(network.spec.netuid))), (&observed.signing, None)] {
+        let reserve = || Step::Reserve(Box::new(reservation::reservation(node, genesis, netuid, hotkey)));
+        match found {
+            Reservation::Free => return vec![reserve()],
+            Reservation::Abandoned { name, uid } => {
+                return vec![Step::Release { name: name.clone(), uid: uid.clone() }, reserve()];
+            }
+            Reservation::Unknown | Reservation::Held | Reservation::Taken(_) => {}
+        }
+    }
+    Vec::new()
+}
+
+/// Frees the hotkeys that the node had before.
+fn release(observed: &Observed) -> impl Iterator<Item = Step> {
+    observed.outdated.iter().map(|held| Step::Release { name: held.name.clone(), uid: held.uid.clone() })
+}
+
+/// A suspended node keeps everything but its pod.
+fn without_pod(observed: &Observed) -> Vec<Step> {
+    let running = observed.pod.as_ref().is_some_and(|pod| pod.metadata.deletion_timestamp.is_none());
+    let stop =
+        Disruption { reason: DisruptionReason::Suspend, revision: String::new(), method: DisruptionMethod::StopPod };
+    release(observed).chain(running.then(|| Step::Disrupt(Box::new(stop)))).collect()
+}
+
+fn plan_pod(plan: &mut Plan, node: &NodeObject, observed: &Observed, asked_for: &Pod, now: Timestamp) {
+    let mut wanted = asked_for.clone();
+    if let Some(record) = &observed.last_good
+        && let Some(failure) = record.failure_of(asked_for)
+    {
+        wanted = record.pod_again(asked_for);
+        plan.rolled_back = Some(rolled_back(node, failure));
+        // The failure can be taken off the record, and that is not watched.
+        plan.requeue_after = Some(PROVEN_AFTER);
+    }
+    let Some(live) = &observed.pod else {
+        // A pod that is made before the file it mounts waits for the kubelet's next try.
+        if observed.config_version.is_some() {
+            plan.steps.push(Step::CreatePod(Box::new(wanted)));
+        }
+        return;
+    };
+    // A program with the hotkey goes on signing on a silent machine, whatever the spec says by now.
+    let failover_after = node.spec.failover_after.filter(|_| wallet::mode_of(live) != Some(WalletMode::Mounted));
+    if let (Some(after), Some(since)) = (failover_after, observed.machine_silent_since) {
+        let left = after.saturating_sub(Duration::try_from(now.duration_since(since)).unwrap_or_default());
+        if left.is_zero() {
+            plan.steps.push(Step::FailOver);
+        } else {
+            plan.requeue_after = Some(left);
+        }
+        return;
+    }
+    if live.metadata.deletion_timestamp.is_some() {
+        return;
+    }
+    let phase = live.status.as_ref().and_then(|status| status.phase.as_deref());
+    if matches!(phase, Some("Failed" | "Succeeded")) {
+        plan.steps.push(Step::DeletePod("the pod has ended"));
+        return;
+    }
+    let (is, should) = (Revision::of(live), Revision::of(&wanted));
+    // Pods of an earlier version of the operator do not mount the settings.
+    let lacks_settings =
+        settings::config_map(node, None).is_some() || observed.axon.as_ref().is_some_and(Result::is_ok);
+    let lacks_settings = lacks_settings && !has_settings(live) && has_settings(&wanted);
+    let replace = is.asked != should.asked || is.made != should.made || lacks_settings;
+    plan.steps.extend(pod_patch(live, &wanted, replace).map(Step::PatchPod));
+    let repair = has_rejected_token(node, observed, live, now) || has_outdated_hotkey(observed);
+    if is == should && !observed.must_move && !lacks_settings && !repair {
+        try_out(plan, observed, (live, asked_for), now);
+        return;
+    }
+    let moves = is == should && !lacks_settings;
+    let edited = (is.asked != should.asked && !is.asked.is_empty()) || lacks_settings;
+    let own = edited || (!replace && node.spec.sidecar.image.is_some());
+    let restart = json!({
+        "metadata": { "annotations": { labels::SIDECAR_IMAGE: should.image } },
+        "spec": { "initContainers": [{ "name": labels::SIDECAR, "image": should.image }] },
+    });
+    plan.steps.push(Step::Disrupt(Box::new(Disruption {
+        reason: match (moves, own) {
+            _ if observed.old_hotkey.is_some() => DisruptionReason::Hotkey,
+            _ if repair => DisruptionReason::Repair,
+            (true, _) => DisruptionReason::Move,
+            (false, true) => DisruptionReason::Edit,
+            (false, false) => DisruptionReason::Upgrade,
+        },
+        revision: should.shared(),
+        method: if replace || moves {
+            DisruptionMethod::ReplacePod { pod: Box::new(wanted), reserve: reservations(node, observed) }
+        } else {
+            DisruptionMethod::RestartSidecar(restart)
+        },
+    })));
+}
+
+/// Whether the API server rejects the token of the pod, because its ServiceAccount was deleted and created again. The sidecar cannot
+/// renew its signing lease then, and the kubelet keeps the token for most of its lifetime, also if the sidecar restarts.
+fn has_rejected_token(node: &NodeObject, observed: &Observed, live: &Pod, now: Timestamp) -> bool {
+    let own = observed.account_created.filter(|_| service_account::of_pod(node) == node.key.object_name());
+    let times = own.zip(live.creation_timestamp().map(|time| time.0));
+    times.is_some_and(|(account, pod)| {
+        account > pod && Duration::try_from(now.duration_since(account)).is_ok_and(|age| age < TOKEN_LIFETIME)
+    })
+}
+
+/// Whether the sidecar started while the Secret had another hotkey. It reads the file only once, and cannot sign with the Lease of
+/// the pod.
+fn has_outdated_hotkey(observed: &Observed) -> bool {
+    let wanted = observed.hotkey.as_ref().and_then(|hotkey| hotkey.as_ref().ok());
+    observed.sidecar.body().zip(wanted).is_some_and(|(sidecar, wanted)| sidecar.hotkey != *wanted)
+}
+
+/// Records a new pod that works, and gives up one that does not if there was one that did.
+fn try_out(plan: &mut Plan, observed: &Observed, (live, made): (&Pod, &Pod), now: Timestamp) {
+    let (revision, record) = (Revision::of(made), observed.last_good.as_ref());
+    // Sidecars are not ready without the chain, and that is not the new pod's fault.
+    if Revision::of(live) != revision
+        || record.is_some_and(|record| Revision::of(&record.pod) == revision)
+        || observed.chain.problem.is_some()
+    {
+        return;
+    }
+    let fault = pod_health::fault(live);
+    let wait = match &fault {
+        None => PROVEN_AFTER,
+        Some(_) if record.is_none() => return,
+        Some((reason::POD_FAILING, _)) => FAILING_MAX,
+        Some((reason::POD_UNSCHEDULABLE, _)) => UNSCHEDULABLE_MAX,
+        Some(_) => STARTING_MAX,
+    };
+    let age = now.duration_since(pod_health::since(live).unwrap_or(now));
+    let left = wait.saturating_sub(Duration::try_from(age).unwrap_or_default());
+    plan.requeue_after = Some(left);
+    if !left.is_zero() {
+        return;
+    }
+    let record = match (fault, record) {
+        (Some((_, why)), Some(record)) => {
+            let failure = Failure { revision: revision.to_string(), why };
+            LastGood { pod: record.pod.clone(), failure: Some(failure) }
+        }
+        _ => LastGood { pod: made.clone(), failure: None },
+    };
+    plan.steps.push(Step::Remember(Box::new(record)));
+}
+
+fn rolled_back(node: &NodeObject, failure: &Failure) -> String {
+    format!(
+        "the last working pod runs again, because the new pod did not become ready: {}: correct the spec, or try the same pod \
+         again with `kubectl -n {} patch configmap {} --type=merge --patch='{{\"data\":{{\"failed\":null}}}}'`",
+        failure.why,
+        node.key.namespace,
+        last_good::name(&node.key)
+    )
+}
+
+/// What is to be put right in a running pod: labels and annotations. Those that say how the pod was made change with the pod.
+fn pod_patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
+    let mut annotations = desired.annotations().clone();
+    annotations.remove(labels::SIDECAR_IMAGE);
+    if pod_ip(live).is_none() {
+        // The kubelet reads the files when it starts the pod, and only later needs the annotations to refresh them.
+        annotations.retain(|name, _| ![labels::CONFIG_VERSION, labels::SETTINGS_VERSION].contains(&name.as_str()));
+    }
+    if replace {
+        annotations.retain(|name, _| ![labels::ASKED, labels::MADE].contains(&name.as_str()));
+    }
+    let mut patch = json!({});
+    let lacks = [("labels", live.labels(), desired.labels()), ("annotations", live.annotations(), &annotations)];
+    for (name, live, wanted) in lacks {
+        let entries = missing(live, wanted);
+        if entries != json!({}) {
+            patch["metadata"][name] = entries;
+        }
+    }
+    (patch != json!({})).then_some(patch)
+}
+
+/// The wanted entries that a live map lacks or has otherwise.
+fn missing(live: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> Value {
+    let entries = wanted.iter().filter(|(key, value)| live.get(*key) != Some(value));
+    entries.map(|(key, value)| (key.clone(), json!(value))).collect()
+}
+
+#[cfg(test)]
+mod tests;

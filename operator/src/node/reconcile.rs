@@ -1,0 +1,138 @@
+//! A reconcile of a Validator or Miner: finalizer, observe, plan, apply, status.
+//!
+//! Each step runs once. A node that needs more, such as a reservation and then a pod, is requeued at once.
+
+use std::time::Duration;
+
+use crds::v1alpha1::{NodeStatus, conditions};
+use jiff::Timestamp;
+use kube::Resource as _;
+
+use crate::clock;
+use crate::cluster::events;
+use crate::cluster::stores::{Guarded, StoredNode};
+use crate::context::Context;
+use crate::error::Error;
+use crate::model::node::NodeObject;
+use crate::model::pod_health;
+use crate::node::apply::{self, Outcome, write_status};
+use crate::node::observe::{Observed, observe};
+use crate::node::plan::{BlockedReason, blocked_reason, plan};
+use crate::node::{finalize, status};
+use crate::resources::last_good::LastGood;
+use crate::rollout::decide::PodState;
+use crate::rollout::disruptions::Report;
+
+/// Every node is reconciled this often even without a trigger, to read its Secret: Secrets are not watched.
+const RESYNC: Duration = Duration::from_mins(10);
+/// Random share of that time, which spreads the resyncs of different nodes.
+const RESYNC_JITTER: f64 = 0.1;
+/// Shortest and longest requeue delay of a node that waits for an object that is not watched, such as a Secret.
+const RECHECK_MIN: Duration = Duration::from_secs(5);
+const RECHECK_MAX: Duration = Duration::from_mins(1);
+
+/// Reconciles one node and returns the requeue delay.
+pub(crate) async fn reconcile<N: StoredNode>(guarded: &Guarded<N>, ctx: &Context) -> Result<Option<Duration>, Error> {
+    let started = tokio::time::Instant::now();
+    let result = match &guarded.0 {
+        // A node that cannot be read can still be deleted.
+        _ if guarded.meta().deletion_timestamp.is_some() => Box::pin(finalize::finalize::<N>(ctx, guarded)).await,
+        Ok(node) => Box::pin(reconcile_node::<N>(&node.to_object(), ctx)).await.map(Some),
+        Err(invalid) => {
+            tracing::error!(object = ?invalid.metadata.name, error = %invalid.error, "cannot parse the resource");
+            Ok(None)
+        }
+    };
+    ctx.metrics.reconciled(N::KIND.as_str(), started.elapsed(), result.as_ref().err().map(Error::label));
+    result
+}
+
+#[tracing::instrument(skip_all, fields(node = %node.key))]
+async fn reconcile_node<N: StoredNode>(node: &NodeObject, ctx: &Context) -> Result<Duration, Error> {
+    // Without the finalizer, a deleted node could lose its hotkey to another node while its pod still runs.
+    if !node.has_finalizer {
+        finalize::add_finalizer::<N>(ctx, node).await?;
+    }
+
+    let observed = Box::pin(observe(ctx, node)).await?;
+    let now = clock::now();
+    if ctx.disruptions.report(&node.key, report(ctx, node, &observed), now) {
+        // The status of the Network aggregates its nodes.
+        ctx.triggers.network(&node.spec.network);
+    }
+
+    let plan = plan(node, &observed, &ctx.default_image, now);
+
+    let outcome = apply::apply(ctx, node, &observed, plan).await?;
+    if !outcome.waits {
+        ctx.disruptions.withdraw(&node.key);
+    }
+    if outcome.requeue_now {
+        // The observation is out of date now, so the next reconcile writes the status.
+        events::publish(&ctx.recorder, &node.reference, &outcome.messages).await;
+        return Ok(Duration::ZERO);
+    }
+
+    let status = status::node_status(node, &observed, &outcome, now);
+    let tempo = observed.chain.metagraph.as_ref().map(|metagraph| metagraph.tempo);
+    if status::worth_writing(&node.status, &status, tempo) {
+        write_status::<N>(ctx, node, &status).await?;
+    }
+    let mut messages = outcome.messages.clone();
+    messages.extend(events::of_conditions(&node.status.conditions, &status.conditions));
+    messages.extend(status::wallet::refusal_event(&node.status, &status));
+    events::publish(&ctx.recorder, &node.reference, &messages).await;
+
+    let blocked = blocked_reason(node, &observed);
+    if matches!(blocked, Some(BlockedReason::Invalid { .. })) {
+        ctx.hotkeys.forget(&node.key);
+    }
+    Ok(requeue_delay(ctx, blocked.as_ref(), &outcome, &status, now))
+}
+
+/// The shortest of the delays that the node waits for, or else the time until its resync.
+fn requeue_delay(
+    ctx: &Context,
+    blocked: Option<&BlockedReason>,
+    outcome: &Outcome,
+    status: &NodeStatus,
+    now: Timestamp,
+) -> Duration {
+    let waits_for_unwatched = matches!(
+        blocked,
+        Some(BlockedReason::Invalid { .. } | BlockedReason::Taken(_) | BlockedReason::WaitingForChain)
+    );
+    let recheck = (waits_for_unwatched || outcome.rejected.is_some()).then(|| recheck(status, now));
+    let rollout = outcome.waits.then(|| ctx.disruptions.recheck());
+    let wallet = status::wallet::recheck(status);
+    let resync = RESYNC.mul_f64(rand::random_range(1.0 - RESYNC_JITTER..=1.0 + RESYNC_JITTER));
+    [recheck, rollout, wallet, outcome.requeue_after].into_iter().flatten().fold(resync, Duration::min)
+}
+
+/// A quarter of the time for which the node has not been ready.
+fn recheck(status: &NodeStatus, now: Timestamp) -> Duration {
+    let ready = status.conditions.iter().find(|condition| condition.type_ == conditions::READY);
+    let waits = ready.map(|ready| now.duration_since(ready.last_transition_time.0));
+    let waits = waits.and_then(|waits| Duration::try_from(waits).ok()).unwrap_or_default();
+    (waits / 4).clamp(RECHECK_MIN, RECHECK_MAX)
+}
+
+/// What the other nodes of the Network need to know of this one.
+fn report(ctx: &Context, node: &NodeObject, observed: &Observed) -> Report {
+    let ready = observed.pod.as_ref().filter(|pod| pod_health::is_ready(pod));
+    Report {
+        network: node.spec.network.clone(),
+        hotkey: node.recorded_hotkey().or_else(|| observed.hotkey.as_ref()?.as_ref().ok().copied()),
+        ready_since: ready.and_then(pod_health::since),
+        pod: match &observed.pod {
+            Some(_) if ready.is_some() => PodState::Ready,
+            None if blocked_reason(node, observed).is_some() => PodState::Unwanted,
+            _ => PodState::Down,
+        },
+        cordoned: observed.pod.as_ref().is_some_and(|pod| ctx.cordoned.has_machine_of(pod)),
+        failed: observed.last_good.as_ref().and_then(LastGood::shared_failure),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,489 @@
+//! What a node reports: pure, from what was observed and what came of the plan.
+//!
+//! Values of the chain change with every block, so a status is written when something that people wait for changes
+//! ([`worth_writing`]), and otherwise once a tempo.
+
+use std::net::SocketAddr;
+
+use crds::v1alpha1::conditions::{self as c, reason};
+use crds::v1alpha1::{
+    AxonExposure, GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, ReservationHolder, SidecarStatus,
+    WalletStatus,
+};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::ResourceExt as _;
+use sidecar_util::http::{GroupRole, SignerState, StatusBody};
+use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron, Tao};
+
+use crate::model::conditions::{Verdict, conditions};
+use crate::model::neuron::{has_set_weights, neuron_status};
+use crate::model::node::{Kind, NodeObject};
+use crate::node::apply::Outcome;
+use crate::node::observe::{Observed, Reservation};
+use crate::node::plan::{BlockedReason, blocked_reason};
+use crate::probes::sidecars::PollResult;
+
+mod ready;
+pub(crate) mod wallet;
+
+/// The status of a node.
+pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outcome, now: Timestamp) -> NodeStatus {
+    let neuron = neuron(node, observed);
+    let wallet = wallet::status(node, observed, now);
+    let verdicts = verdicts(node, observed, outcome, neuron, wallet.as_ref(), now);
+    let up_to_date = verdicts.iter().find(|(type_, _)| *type_ == c::UP_TO_DATE).map(|(_, verdict)| verdict.clone());
+    NodeStatus {
+        observed_generation: node.generation,
+        conditions: conditions(&node.status.conditions, verdicts, node.generation, now),
+        hotkey: hotkey(node, observed).map(|hotkey| hotkey.to_string()),
+        netuid: observed.network.as_ref().map(|network| network.spec.netuid),
+        // What the chain said last stays while the chain cannot be read.
+        neuron: match &observed.chain.metagraph {
+            Some(metagraph) => neuron.map(|neuron| neuron_status(neuron, metagraph)),
+            None => node.status.neuron.clone(),
+        },
+        sidecar: match &observed.sidecar {
+            PollResult::NotPolled => node.status.sidecar.clone(),
+            answer => answer.body().map(sidecar_status),
+        },
+        group: match &observed.sidecar {
+            PollResult::NotPolled => node.status.group.clone(),
+            answer => answer.body().and_then(group_status),
+        },
+        pod: observed.pod.as_ref().map(|pod| PodStatus {
+            name: pod.name_any(),
+            phase: pod.status.as_ref().and_then(|status| status.phase.clone()),
+            node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+            pending: up_to_date.filter(|verdict| verdict.status == "False").map(|verdict| verdict.reason),
+        }),
+        wallet,
+    }
+}
+
+/// The hotkey of the pod, or without a pod, of the next one.
+fn hotkey(node: &NodeObject, observed: &Observed) -> Option<Hotkey> {
+    let asked_for = || observed.hotkey.as_ref()?.as_ref().ok().copied();
+    observed.old_hotkey.or_else(asked_for).or_else(|| node.recorded_hotkey())
+}
+
+/// The node's own neuron in the metagraph.
+fn neuron<'a>(node: &NodeObject, observed: &'a Observed) -> Option<&'a Neuron> {
+    observed.chain.metagraph.as_ref()?.by_hotkey(&hotkey(node, observed)?)
+}
+
+fn sidecar_status(sidecar: &StatusBody) -> SidecarStatus {
+    SidecarStatus {
+        version: sidecar.version.clone(),
+        synced: sidecar.chain.synced,
+        registry_size: u32::try_from(sidecar.registry.total).unwrap_or(u32::MAX),
+    }
+}
+
+fn group_status(sidecar: &StatusBody) -> Option<GroupMemberStatus> {
+    let group = sidecar.group.as_ref()?;
+    Some(GroupMemberStatus {
+        role: role_name(group.role).into(),
+        leader: group.leader.map(|leader| leader.to_string()),
+        node_id: group.node_id.to_string(),
+        term: group.term,
+        applied_index: group.applied_index,
+        restored_index: group.restored_index,
+    })
+}
+
+fn role_name(role: GroupRole) -> &'static str {
+    match role {
+        GroupRole::Leader => "leader",
+        GroupRole::Follower => "follower",
+        GroupRole::Candidate => "candidate",
+        GroupRole::Learner => "learner",
+        GroupRole::None => "none",
+    }
+}
+
+fn verdicts(
+    node: &NodeObject,
+    observed: &Observed,
+    outcome: &Outcome,
+    neuron: Option<&Neuron>,
+    wallet: Option<&WalletStatus>,
+    now: Timestamp,
+) -> Vec<(&'static str, Verdict)> {
+    let blocked = blocked_reason(node, observed);
+    let validator = node.key.kind == Kind::Validator;
+    let mut verdicts = vec![
+        (c::INVALID_SPEC, invalid(blocked.as_ref())),
+        (c::HOTKEY_RESERVED, reserved(blocked.as_ref(), observed)),
+        (c::SUSPENDED, paused(node)),
+        (c::CHAIN_SYNCED, chain_synced(observed)),
+        (c::REGISTERED, registered(node, observed, neuron)),
+    ];
+    if validator {
+        verdicts.push((c::STAKE_SUFFICIENT, stake_sufficient(observed, neuron)));
+        let consensus = observed.chain.metagraph.as_ref().map(|metagraph| metagraph.epoch_consensus);
+        let consensus = consensus.unwrap_or_default();
+        verdicts.push((c::VALIDATOR_PERMIT, permit(neuron, consensus)));
+        verdicts.push((c::WEIGHTS_CURRENT, weights_current(neuron, consensus)));
+        verdicts.push((c::VOTER, voter(observed)));
+        verdicts.extend(snapshots_written(observed).map(|verdict| (c::SNAPSHOTS_WRITTEN, verdict)));
+    }
+    verdicts.push((c::VOLUME_BOUND, durable(observed)));
+    verdicts.push((c::SIGNING, wallet::signing(observed).unwrap_or_else(|| signer_held(observed))));
+    verdicts.push((c::AXON_PUBLISHED, axon_published(node, observed, neuron)));
+    verdicts.extend(wallet::verdicts(node, observed, wallet, now));
+    keep_what_is_not_known_yet(&mut verdicts, node, observed);
+    verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, blocked.as_ref())));
+    let ready = ready::ready(&verdicts, node, observed, now);
+    verdicts.insert(0, (c::READY, ready));
+    verdicts
+}
+
+/// Right after the start of an operator the chain was not read and the sidecars were not polled: what is on record stands
+/// until they have been.
+fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], node: &NodeObject, observed: &Observed) {
+    const OF_CHAIN: [&str; 6] = [
+        c::CHAIN_SYNCED,
+        c::REGISTERED,
+        c::STAKE_SUFFICIENT,
+        c::VALIDATOR_PERMIT,
+        c::WEIGHTS_CURRENT,
+        c::AXON_PUBLISHED,
+    ];
+    for (type_, verdict) in verdicts {
+        let chain_unknown = OF_CHAIN.contains(type_) && !observed.chain.attempted;
+        let signs = observed.other_signer().is_none();
+        let of_sidecar =
+            [c::VOTER, c::SNAPSHOTS_WRITTEN, c::WALLET_HOOK].contains(type_) || (*type_ == c::SIGNING && signs);
+        let sidecar_unknown = of_sidecar && matches!(observed.sidecar, PollResult::NotPolled);
+        if chain_unknown || sidecar_unknown {
+            let on_record = node.status.conditions.iter().find(|condition| condition.type_ == *type_);
+            *verdict = on_record.map_or_else(|| Verdict::unknown("not checked yet"), Verdict::on_record);
+        }
+    }
+}
+
+fn invalid(blocked: Option<&BlockedReason>) -> Verdict {
+    match blocked {
+        Some(BlockedReason::Invalid { reason, message }) => {
+            Verdict { status: "True", reason: (*reason).into(), message: message.clone() }
+        }
+        _ => Verdict::no(reason::AS_EXPECTED, "the spec is valid"),
+    }
+}
+
+fn in_use(holder: &ReservationHolder) -> Verdict {
+    let message = format!(
+        "the hotkey is in use by {kind} {}/{}: use another hotkey, or delete that {kind} first",
+        holder.namespace,
+        holder.name,
+        kind = holder.kind
+    );
+    Verdict::no(reason::HOTKEY_IN_USE, message)
+}
+
+fn reserved(blocked: Option<&BlockedReason>, observed: &Observed) -> Verdict {
+    // The hotkey of the pod stays reserved while the next one is.
+    let is_held = observed.reservation == Reservation::Held || observed.old_hotkey.is_some();
+    match (blocked, &observed.reservation) {
+        _ if is_held => Verdict::yes("the hotkey is reserved for this resource"),
+        (_, Reservation::Taken(holder)) => in_use(holder),
+        (Some(BlockedReason::WaitingForChain), _) => {
+            let message = "the hotkey cannot be reserved until the chain has been read: see the condition ChainSynced";
+            Verdict { status: "Unknown", reason: reason::WAITING_FOR_CHAIN.into(), message: message.into() }
+        }
+        _ => Verdict::unknown("the hotkey is not reserved yet"),
+    }
+}
+
+fn paused(node: &NodeObject) -> Verdict {
+    if node.spec.suspend {
+        Verdict {
+            status: "True",
+            reason: reason::SUSPENDED.into(),
+            message: "the node is suspended: set spec.suspend to false to start the pod".into(),
+        }
+    } else {
+        Verdict::no(reason::AS_EXPECTED, "the node is not suspended")
+    }
+}
+
+fn chain_synced(observed: &Observed) -> Verdict {
+    match (&observed.chain.problem, &observed.chain.metagraph) {
+        (Some(problem), _) => Verdict::no(problem.reason, problem.message.clone()),
+        (None, Some(_)) => Verdict::yes("the chain data is up to date"),
+        (None, None) => Verdict::unknown("the chain has not been read yet"),
+    }
+}
+
+fn registered(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
+    let Some(metagraph) = &observed.chain.metagraph else { return Verdict::unknown("the chain has not been read yet") };
+    let netuid = metagraph.netuid;
+    let Some(neuron) = neuron else {
+        let hotkey = hotkey(node, observed).map_or_else(|| "the hotkey".into(), |hotkey| hotkey.to_string());
+        let message = format!("{hotkey} is not registered on subnet {netuid}: register the hotkey with its coldkey");
+        return Verdict::no(reason::NOT_REGISTERED, message);
+    };
+    match &node.spec.coldkey {
+        Some(coldkey) if *coldkey != neuron.coldkey.to_string() => {
+            let message = format!(
+                "coldkey {} owns the hotkey, but spec.coldkey is {coldkey}: \
+                 correct spec.coldkey, or use another hotkey",
+                neuron.coldkey
+            );
+            Verdict::no(reason::COLDKEY_MISMATCH, message)
+        }
+        _ => Verdict::yes(format!("the hotkey has uid {} on subnet {netuid}", neuron.uid)),
+    }
+}
+
+fn stake_sufficient(observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
+    let (Some(network), Some(neuron)) = (&observed.network, neuron) else {
+        return Verdict::unknown("the hotkey is not registered, or the chain has not been read yet");
+    };
+    let minimum = network.spec.minimum_stake.0;
+    if neuron.total_stake >= minimum {
+        Verdict::yes(format!("the stake weight reaches the Network's minimum of {minimum} alpha"))
+    } else {
+        let message = format!(
+            "stake weight is {} alpha, the Network's minimum is {minimum} alpha: \
+             add stake to the hotkey, or lower spec.minimumStake of the Network",
+            neuron.total_stake
+        );
+        Verdict::no(reason::BELOW_MINIMUM_STAKE, message)
+    }
+}
+
+/// Message for a validator that needs no permit and sets no weights. With Null consensus only one validator does.
+fn stands_by(neuron: &Neuron, consensus: EpochConsensus) -> Option<Verdict> {
+    let message = "the subnet has Null consensus: only the validator with the most stake has a permit and sets weights";
+    (consensus == EpochConsensus::Null && !neuron.validator_permit)
+        .then(|| Verdict::no(reason::NULL_CONSENSUS, message))
+}
+
+fn permit(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
+    let Some(neuron) = neuron else {
+        return Verdict::unknown("the hotkey is not registered, or the chain has not been read yet");
+    };
+    if neuron.validator_permit {
+        return Verdict::yes("the hotkey has a validator permit");
+    }
+    stands_by(neuron, consensus).unwrap_or_else(|| {
+        let message = "the hotkey got no validator permit in the last epoch: \
+                       add stake, because the hotkeys with the most stake get the permits";
+        Verdict::no(reason::NO_VALIDATOR_PERMIT, message)
+    })
+}
+
+fn weights_current(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
+    let Some(neuron) = neuron else {
+        return Verdict::unknown("the hotkey is not registered, or the chain has not been read yet");
+    };
+    if let Some(verdict) = stands_by(neuron, consensus) {
+        return verdict;
+    }
+    if !neuron.active {
+        let message =
+            format!("the last weights were set at block {} and are too old: set weights again", neuron.last_update);
+        return Verdict::no(reason::WEIGHTS_STALE, message);
+    }
+    if has_set_weights(neuron) {
+        Verdict::yes("the last weights are recent enough")
+    } else {
+        Verdict::no(reason::WEIGHTS_NEVER_SET, "the hotkey has not set weights since its registration: set weights")
+    }
+}
+
+fn axon_published(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
+    let on_chain = neuron.and_then(|neuron| neuron.axon.as_ref()).map(|axon| SocketAddr::new(axon.ip, axon.port));
+    match (neuron, &observed.axon) {
+        (Some(_), Some(Err(problem))) => return Verdict::no(reason::AXON_NOT_PUBLISHED, problem.clone()),
+        (Some(_), Some(Ok(wanted))) if on_chain != Some(*wanted) => {
+            let message = format!(
+                "the sidecar publishes the axon {wanted} as soon as it can sign: \
+                 `mycelium-sidecar submissions` in the container `sidecar` shows the progress"
+            );
+            return Verdict::no(reason::AXON_NOT_PUBLISHED, message);
+        }
+        _ => {}
+    }
+    match neuron {
+        None => Verdict::unknown("the hotkey is not registered, or the chain has not been read yet"),
+        Some(neuron) if neuron.axon.is_some() => Verdict::yes("the axon is published on the chain"),
+        Some(_) if node.spec.axon.exposure == AxonExposure::None => {
+            Verdict::no(reason::NOT_EXPOSED, "the axon is not exposed: spec.axon.exposure is None")
+        }
+        Some(_) if node.spec.wallet.is_some() => Verdict::no(
+            reason::AXON_NOT_PUBLISHED,
+            "the axon is not published on the chain: your program publishes it with serve_axon, so see its log",
+        ),
+        Some(_) => Verdict::no(
+            reason::AXON_NOT_PUBLISHED,
+            "the axon is not published on the chain: set spec.axon.publish to true",
+        ),
+    }
+}
+
+fn durable(observed: &Observed) -> Verdict {
+    let phase = |claim: &Option<PersistentVolumeClaim>| claim.as_ref()?.status.as_ref()?.phase.clone();
+    let of_program = phase(&observed.program_claim).filter(|phase| phase != "Bound");
+    match of_program.or_else(|| phase(&observed.claim)).as_deref() {
+        Some("Bound") => Verdict::yes("the volume is bound"),
+        Some(phase) => Verdict::no(
+            reason::VOLUME_PENDING,
+            format!("the PersistentVolumeClaim is {phase}: `kubectl describe pvc` shows the reason"),
+        ),
+        None => Verdict::unknown("the PersistentVolumeClaim does not exist yet"),
+    }
+}
+
+fn voter(observed: &Observed) -> Verdict {
+    let Some(sidecar) = observed.sidecar.body() else { return silent() };
+    if let Some(problem) = sidecar.group.as_ref().and_then(|group| group.problem.as_ref()) {
+        return Verdict::no(
+            reason::GROUP_FAULT,
+            format!("the validator works, but not as part of the group: {problem}"),
+        );
+    }
+    match sidecar.group.as_ref().map(|group| group.role) {
+        Some(GroupRole::Leader | GroupRole::Follower | GroupRole::Candidate) => {
+            Verdict::yes("the validator is a voter of the group")
+        }
+        Some(GroupRole::Learner) => Verdict::no(reason::LEARNER, "the validator is a learner of the group"),
+        Some(GroupRole::None) | None => Verdict::no(
+            reason::NOT_IN_GROUP,
+            "the validator is not in the group yet: the leader adds the validator when its sidecar is reachable",
+        ),
+    }
+}
+
+/// `None` if the Network has no schedule.
+fn snapshots_written(observed: &Observed) -> Option<Verdict> {
+    observed.network.as_ref()?.spec.store.snapshots.as_ref()?;
+    let Some(sidecar) = observed.sidecar.body() else { return Some(silent()) };
+    let snapshots = sidecar.snapshots.clone().unwrap_or_default();
+    Some(match (snapshots.problem, snapshots.last_file) {
+        (Some(problem), _) => Verdict::no(reason::SNAPSHOT_FAILED, problem),
+        (None, Some(_)) => Verdict::yes("the last scheduled snapshot of the store succeeded"),
+        (None, None) => {
+            Verdict::unknown("there is no snapshot yet: the store has no keys, or the validator has just started")
+        }
+    })
+}
+
+/// The signer's state as the sidecar reports it. The transient states of startup and shutdown are `Unknown`.
+fn signer_held(observed: &Observed) -> Verdict {
+    if let Some(holder) = observed.other_signer() {
+        let message = format!(
+            "the hotkey already signs for {} {}/{}, and two signers would use the same nonces: \
+             use another hotkey, or let a delegate sign for this node",
+            holder.kind, holder.namespace, holder.name
+        );
+        return Verdict::no(reason::HOTKEY_SHARED, message);
+    }
+    let Some(sidecar) = observed.sidecar.body() else { return silent() };
+    let Some(signer) = &sidecar.signer else { return Verdict::unknown("the sidecar is starting") };
+    let message = signer.detail.clone().unwrap_or_default();
+    match signer.state {
+        // The detail is about a signer policy that is not in force.
+        SignerState::Held if !message.is_empty() => Verdict::yes(message),
+        SignerState::Held => Verdict::yes("the sidecar holds the signing lease of the hotkey"),
+        SignerState::Starting | SignerState::Released => {
+            Verdict { reason: signer.reason.clone(), ..Verdict::unknown(message) }
+        }
+        SignerState::Waiting | SignerState::Unreachable | SignerState::MessagesOnly | SignerState::ForeignSigner => {
+            Verdict::no(&signer.reason, message)
+        }
+    }
+}
+
+fn silent() -> Verdict {
+    Verdict { reason: reason::SIDECAR_UNREACHABLE.into(), ..Verdict::unknown("the sidecar does not respond") }
+}
+
+fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedReason>) -> Verdict {
+    match (&observed.pod, blocked, &outcome.rejected) {
+        (_, Some(BlockedReason::Paused), _) => Verdict {
+            reason: reason::PAUSED.into(),
+            ..Verdict::unknown("the operator changes nothing: set spec.paused to false to apply the spec")
+        },
+        (_, Some(BlockedReason::Invalid { reason, message }), _) => Verdict::no(reason, message.clone()),
+        (_, Some(BlockedReason::Taken(holder)), _) => in_use(holder),
+        (_, Some(BlockedReason::WaitingForChain), _) => {
+            Verdict::unknown("the operator waits for the chain: see the condition ChainSynced")
+        }
+        (_, _, Some(message)) => Verdict::no(reason::REJECTED, message.clone()),
+        (None, Some(BlockedReason::Suspended), _) => Verdict::yes("the node is suspended and has no pod"),
+        (None, None, _) => Verdict::no(reason::POD_STARTING, "the pod is being created"),
+        (Some(pod), _, _) if pod.metadata.deletion_timestamp.is_some() => {
+            Verdict::no(reason::REPLACING, "the old pod is terminating")
+        }
+        (Some(_), _, _) if outcome.messages.iter().any(crate::cluster::events::EventMessage::is_pod_deletion) => {
+            Verdict::no(reason::REPLACING, "the old pod is terminating")
+        }
+        (Some(_), _, _) => match &outcome.behind {
+            Some((reason, message)) => Verdict::no(reason, message.clone()),
+            None => Verdict::yes("the pod matches the spec"),
+        },
+    }
+}
+
+/// The status of a node that is being deleted. Only the condition `Ready` changes.
+pub(crate) fn deleting(node: &NodeObject, progress: &str, now: Timestamp) -> NodeStatus {
+    let before = &node.status.conditions;
+    let ready = Verdict::no(reason::DELETING, format!("the {} is being deleted: {progress}", node.key.kind.name()));
+    let mut all = conditions(before, [(c::READY, ready)], node.generation, now);
+    all.extend(before.iter().filter(|condition| condition.type_ != c::READY).cloned());
+    NodeStatus { conditions: all, ..node.status.clone() }
+}
+
+/// Whether a new status should be written over an old one.
+pub(crate) fn worth_writing(old: &NodeStatus, new: &NodeStatus, tempo: Option<u16>) -> bool {
+    if without_chain_drift(old) != without_chain_drift(new) {
+        return true;
+    }
+    let block = |status: &NodeStatus| status.neuron.as_ref().map_or(0, |neuron| neuron.block);
+    let due = block(new).abs_diff(block(old)) >= u64::from(tempo.unwrap_or(u16::MAX));
+    due && old != new
+}
+
+/// Whether a metagraph changes the status of a node enough to reconcile it.
+pub(crate) fn chain_changed(
+    node: &NodeStatus,
+    neuron: Option<&Neuron>,
+    metagraph: &Metagraph,
+    minimum_stake: Tao,
+) -> bool {
+    let after = NodeStatus { neuron: neuron.map(|neuron| neuron_status(neuron, metagraph)), ..node.clone() };
+    let sufficient = |condition: &&Condition| condition.type_ == c::STAKE_SUFFICIENT;
+    let stake_turned = node.conditions.iter().find(sufficient).is_some_and(|condition| {
+        neuron.is_some_and(|neuron| (neuron.total_stake >= minimum_stake) != (condition.status == "True"))
+    });
+    stake_turned || worth_writing(node, &after, Some(metagraph.tempo))
+}
+
+/// A status without the values that move by themselves from block to block.
+fn without_chain_drift(status: &NodeStatus) -> NodeStatus {
+    let mut status = status.clone();
+    if let Some(neuron) = &mut status.neuron {
+        // What stays counts at once: uid, owner, permit, activity, axon, and that weights were set.
+        *neuron = NeuronStatus {
+            uid: neuron.uid,
+            coldkey: std::mem::take(&mut neuron.coldkey),
+            registered_at_block: neuron.registered_at_block,
+            validator_permit: neuron.validator_permit,
+            active: neuron.active,
+            last_weights_block: neuron.last_weights_block,
+            axon: neuron.axon.take(),
+            ..NeuronStatus::default()
+        };
+    }
+    if let Some(group) = &mut status.group {
+        group.applied_index = 0;
+    }
+    status
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,96 @@
+//! Connects to the published axons of all nodes, as their peers do, to find out whether peers can reach them.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use parking_lot::Mutex;
+use sidecar_util::check_public_ip;
+use tokio::net::TcpStream;
+use tokio::time::{interval, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::stores::Stores;
+use crate::model::node::NodeKey;
+
+/// Time between two connections to an axon.
+const INTERVAL: Duration = Duration::from_mins(1);
+/// Peers give up after a similar time.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// Connections at the same time.
+const CONCURRENCY: usize = 32;
+
+/// Whether each published axon accepts connections.
+#[derive(Default)]
+pub(crate) struct Axons(Mutex<HashMap<NodeKey, bool>>);
+
+impl Axons {
+    /// Result of the last connection; `None` if the node has no axon on the chain, or before the first connection.
+    pub(crate) fn is_reachable(&self, key: &NodeKey) -> Option<bool> {
+        self.0.lock().get(key).copied()
+    }
+
+    /// Connects to all axons in turn until `stop`.
+    pub(crate) async fn run(&self, stores: Stores, stop: CancellationToken) {
+        let rounds = async {
+            stores.ready().await;
+            let mut rounds = interval(INTERVAL);
+            loop {
+                rounds.tick().await;
+                self.connect_to_all(published(&stores)).await;
+            }
+        };
+        stop.run_until_cancelled(rounds).await;
+    }
+
+    async fn connect_to_all(&self, axons: Vec<(NodeKey, SocketAddr, bool)>) {
+        let connect = async |(key, address, allow_private): (NodeKey, SocketAddr, bool)| {
+            // Every neuron chooses its own address, so the address can be one of another machine in this network.
+            let allowed = check_public_ip("axon", address.ip(), allow_private).is_ok();
+            let connected = allowed && matches!(timeout(DEADLINE, TcpStream::connect(address)).await, Ok(Ok(_)));
+            (key, connected)
+        };
+        let results = futures::stream::iter(axons).map(connect).buffer_unordered(CONCURRENCY).collect().await;
+        *self.0.lock() = results;
+    }
+}
+
+/// The published axons, and whether their Networks allow private addresses.
+fn published(stores: &Stores) -> Vec<(NodeKey, SocketAddr, bool)> {
+    let networks = stores.all_networks();
+    let allows = |name: &str| {
+        let network = networks.iter().find(|network| network.metadata.name.as_deref() == Some(name));
+        network.is_some_and(|network| network.spec.allow_private_addresses)
+    };
+    let mut axons = Vec::new();
+    stores.visit_nodes(|key, network, status| {
+        let axon = status.neuron.as_ref().and_then(|neuron| neuron.axon.as_ref()?.endpoint.parse().ok());
+        axons.extend(axon.map(|address| (key.clone(), address, allows(network))));
+    });
+    axons
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::fixtures::key;
+
+    #[tokio::test]
+    async fn an_axon_is_reachable_while_it_accepts_connections_at_an_allowed_address() {
+        let (axons, listener) = (Axons::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let address = listener.local_addr().unwrap();
+        assert_eq!(axons.is_reachable(&key()), None);
+        axons.connect_to_all(vec![(key(), address, true)]).await;
+        assert_eq!(axons.is_reachable(&key()), Some(true));
+        axons.connect_to_all(vec![(key(), address, false)]).await;
+        assert_eq!(axons.is_reachable(&key()), Some(false), "peers on the internet cannot use a private address");
+        drop(listener);
+        axons.connect_to_all(vec![(key(), address, true)]).await;
+        assert_eq!(axons.is_reachable(&key()), Some(false));
+        axons.connect_to_all(Vec::new()).await;
+        assert_eq!(axons.is_reachable(&key()), None);
+    }
+}

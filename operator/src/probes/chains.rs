@@ -1,0 +1,152 @@
+//! One view of the chain per Network, shared by all reconciles.
+//!
+//! A querier keeps the view; a task beside it triggers only the nodes that the newest block changes,
+//! so that a block costs a comparison per node and not a reconcile.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crds::v1alpha1::Network;
+use kube::ResourceExt as _;
+use parking_lot::Mutex;
+use sidecar_metagraph::{ChainConfig, ChainProblem, ChainView, Connect, Querier};
+use sidecar_util::{BlockHash, Endpoint, Metagraph, NetUid};
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::model::genesis::expected_genesis;
+
+/// Status is written once a tempo at the most often, so reading each block of a fast chain would be waste.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the operator knows of a chain at one moment.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ChainState {
+    pub(crate) endpoint: Option<Endpoint>,
+    pub(crate) genesis_hash: Option<BlockHash>,
+    pub(crate) spec_version: Option<u32>,
+    /// The last one read; it stays while there is a problem.
+    pub(crate) metagraph: Option<Arc<Metagraph>>,
+    pub(crate) problem: Option<Problem>,
+    /// Time since the metagraph was read.
+    pub(crate) age: Option<Duration>,
+    /// Whether the first attempt to read the chain has ended, with or without success. Until then, the status keeps its values.
+    pub(crate) attempted: bool,
+}
+
+/// Why the chain is not being read, as a condition says it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Problem {
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
+}
+
+impl From<&ChainView> for ChainState {
+    fn from(view: &ChainView) -> Self {
+        Self {
+            endpoint: view.endpoint.clone(),
+            genesis_hash: view.genesis_hash,
+            spec_version: view.spec_version,
+            metagraph: view.metagraph.clone(),
+            age: view.age(),
+            attempted: view.problem != Some(ChainProblem::Connecting),
+            problem: view
+                .problem
+                .as_ref()
+                .map(|problem| Problem { reason: problem.reason(), message: problem.to_string() }),
+        }
+    }
+}
+
+/// What a querier was started with; another one is started when this changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Source {
+    endpoints: Vec<Endpoint>,
+    netuid: NetUid,
+    genesis_hash: Option<BlockHash>,
+}
+
+impl Source {
+    fn of(network: &Network) -> Self {
+        Self {
+            endpoints: network.spec.chain.endpoints.iter().map(|url| url.as_str().into()).collect(),
+            netuid: NetUid(network.spec.netuid),
+            genesis_hash: expected_genesis(network).and_then(|genesis| genesis.parse().ok()),
+        }
+    }
+}
+
+struct Chain {
+    source: Source,
+    view: watch::Receiver<Arc<ChainView>>,
+    querier: Querier,
+    /// Calls [`OnChange`] until the chain is dropped.
+    _notifier: AbortOnDropHandle<()>,
+}
+
+/// Called after every change of a Network's view.
+pub(crate) type OnChange = Arc<dyn Fn(&str, &ChainState) + Send + Sync>;
+
+/// The chains of all Networks.
+pub(crate) struct Chains {
+    by_network: Mutex<HashMap<String, Chain>>,
+    connect: Arc<dyn Connect>,
+    on_change: OnChange,
+}
+
+impl Chains {
+    pub(crate) fn new(connect: Arc<dyn Connect>, on_change: OnChange) -> Self {
+        Self { by_network: Mutex::default(), connect, on_change }
+    }
+
+    /// Reads the chain that the Network names from now on.
+    pub(crate) fn follow(&self, network: &Network) {
+        let name = network.name_any();
+        let source = Source::of(network);
+        let mut chains = self.by_network.lock();
+        if chains.get(&name).is_some_and(|chain| chain.source == source) {
+            return;
+        }
+        tracing::info!(network = name, endpoints = ?source.endpoints, netuid = %source.netuid, "watching the chain");
+        let config = ChainConfig {
+            endpoints: source.endpoints.clone(),
+            // Only the newest block is read here.
+            archive_endpoints: Vec::new(),
+            netuid: source.netuid,
+            genesis_hash: source.genesis_hash,
+            min_interval: REFRESH_INTERVAL,
+        };
+        let querier = Querier::spawn_with(config, Arc::clone(&self.connect));
+        let view = querier.watch();
+        let notifier =
+            AbortOnDropHandle::new(tokio::spawn(notify(name.clone(), view.clone(), Arc::clone(&self.on_change))));
+        chains.insert(name, Chain { source, view, querier, _notifier: notifier });
+    }
+
+    /// Stops reading chains of Networks that are gone.
+    pub(crate) fn retain(&self, exists: impl Fn(&str) -> bool) {
+        self.by_network.lock().retain(|name, _| exists(name));
+    }
+
+    /// The view of a Network's chain, empty before the first read.
+    pub(crate) fn state(&self, network: &Network) -> ChainState {
+        let chains = self.by_network.lock();
+        chains.get(&network.name_any()).map(|chain| ChainState::from(&**chain.view.borrow())).unwrap_or_default()
+    }
+
+    /// Closes every connection.
+    pub(crate) async fn shutdown(&self) {
+        let chains: Vec<Chain> = self.by_network.lock().drain().map(|(_, chain)| chain).collect();
+        for chain in chains {
+            chain.querier.shutdown().await;
+        }
+    }
+}
+
+async fn notify(network: String, mut view: watch::Receiver<Arc<ChainView>>, on_change: OnChange) {
+    while view.changed().await.is_ok() {
+        let state = ChainState::from(&**view.borrow_and_update());
+        on_change(&network, &state);
+    }
+}

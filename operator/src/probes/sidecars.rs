@@ -1,0 +1,197 @@
+//! Polls and caches the status of each sidecar.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use sidecar_client::{Address, Client};
+use sidecar_util::http::{GroupStatus, StatusBody};
+use tokio_util::sync::CancellationToken;
+
+use crate::model::node::NodeKey;
+
+/// A change of role is seen this much later at the most.
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// A sidecar responds from memory, so a slower one counts as unreachable.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Concurrent polls.
+const CONCURRENCY: usize = 32;
+/// A sidecar is unreachable after this many failed polls in a row.
+const FAILURES_MAX: u32 = 2;
+
+struct Sidecar {
+    address: SocketAddr,
+    answer: PollResult,
+    failures: u32,
+}
+
+/// The result of the last poll of a sidecar.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum PollResult {
+    /// The operator or the pod has just started.
+    #[default]
+    NotPolled,
+    /// The sidecar does not respond, or there is none.
+    Unreachable,
+    /// The sidecar's response.
+    Status(Arc<StatusBody>),
+}
+
+impl PollResult {
+    /// The status, if the sidecar responds.
+    pub(crate) fn body(&self) -> Option<&StatusBody> {
+        match self {
+            Self::Status(body) => Some(body),
+            Self::NotPolled | Self::Unreachable => None,
+        }
+    }
+}
+
+/// Requests the status of the sidecar at an address; `None` if it does not respond.
+pub(crate) type PollFn = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, Option<StatusBody>> + Send + Sync>;
+
+/// Called when the status of a sidecar has changed.
+pub(crate) type OnStatusChange = Arc<dyn Fn(&NodeKey) + Send + Sync>;
+
+/// The sidecars of all running pods.
+pub(crate) struct Sidecars {
+    known: Mutex<HashMap<NodeKey, Sidecar>>,
+    poll: PollFn,
+    on_change: OnStatusChange,
+}
+
+impl Sidecars {
+    pub(crate) fn new(poll: PollFn, on_change: OnStatusChange) -> Self {
+        Self { known: Mutex::default(), poll, on_change }
+    }
+
+    /// Where a node's sidecar is from now on; `None` when its pod has no address.
+    pub(crate) fn locate(&self, key: &NodeKey, address: Option<SocketAddr>) {
+        let mut known = self.known.lock();
+        match address {
+            None => drop(known.remove(key)),
+            Some(address) if known.get(key).is_some_and(|sidecar| sidecar.address == address) => {}
+            Some(address) => {
+                drop(known.insert(key.clone(), Sidecar { address, answer: PollResult::NotPolled, failures: 0 }));
+            }
+        }
+    }
+
+    /// The result of the last poll of a node's sidecar.
+    pub(crate) fn last_poll(&self, key: &NodeKey) -> PollResult {
+        self.known.lock().get(key).map_or(PollResult::Unreachable, |sidecar| sidecar.answer.clone())
+    }
+
+    /// Polls all sidecars until `stop`.
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut rounds = tokio::time::interval(ROUND_INTERVAL);
+        rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        while stop.run_until_cancelled(rounds.tick()).await.is_some() {
+            let targets: Vec<(NodeKey, SocketAddr)> =
+                self.known.lock().iter().map(|(key, known)| (key.clone(), known.address)).collect();
+            futures::stream::iter(targets)
+                .for_each_concurrent(CONCURRENCY, |(key, address)| self.poll(key, address))
+                .await;
+        }
+    }
+
+    async fn poll(&self, key: NodeKey, address: SocketAddr) {
+        let answer = (self.poll)(address).await;
+        if self.remember(&key, address, answer) {
+            (self.on_change)(&key);
+        }
+    }
+
+    /// Stores a response, or drops the last one after too many failures. Returns whether the node must be reconciled.
+    fn remember(&self, key: &NodeKey, address: SocketAddr, answer: Option<StatusBody>) -> bool {
+        let mut known = self.known.lock();
+        let Some(sidecar) = known.get_mut(key).filter(|sidecar| sidecar.address == address) else { return false };
+        sidecar.failures = if answer.is_some() { 0 } else { sidecar.failures.saturating_add(1) };
+        let after = match answer {
+            Some(answer) => PollResult::Status(Arc::new(answer)),
+            None if sidecar.failures < FAILURES_MAX => return false,
+            None => PollResult::Unreachable,
+        };
+        let before = std::mem::replace(&mut sidecar.answer, after);
+        match (&before, &sidecar.answer) {
+            (PollResult::Unreachable, PollResult::Unreachable) => false,
+            (PollResult::Status(before), PollResult::Status(after)) => digest(before) != digest(after),
+            _ => true,
+        }
+    }
+}
+
+/// Polls over HTTP.
+pub(crate) fn poll(address: SocketAddr) -> BoxFuture<'static, Option<StatusBody>> {
+    let address = Address::from(address);
+    Box::pin(async move { Client::new(address, POLL_TIMEOUT).status().await.ok() })
+}
+
+/// The part of a status that conditions and columns are made of.
+fn digest(body: &StatusBody) -> impl PartialEq + use<> {
+    let group = body.group.as_ref().map(
+        |GroupStatus { cluster_id, problem, node_id, role, term, leader, restored_index, .. }| {
+            (cluster_id.clone(), problem.clone(), *node_id, *role, *term, *leader, *restored_index)
+        },
+    );
+    // Without the detail, which counts blocks and seconds.
+    let signer = body.signer.as_ref().map(|signer| (signer.state, signer.reason.clone()));
+    let snapshots = body.snapshots.as_ref().map(|all| (all.last_file.is_some(), all.problem.is_some()));
+    // A program can be refused all the time. While refusals are recent, the node is reconciled periodically.
+    let wallet = body.wallet.as_ref().map(|wallet| {
+        let minute = wallet.last_refusal.as_ref().map(|refusal| refusal.time_s / 60);
+        (wallet.python.is_some(), wallet.libraries.clone(), minute)
+    });
+    (body.version.clone(), body.chain.synced, body.registry.total, group, signer, snapshots, wallet)
+}
+
+#[cfg(test)]
+mod tests {
+    use sidecar_util::http::{SignerState, SignerStatus};
+
+    use super::*;
+    use crate::fixtures::{key, status_body};
+
+    #[test]
+    fn a_sidecar_is_unreachable_after_two_failed_polls() {
+        let sidecars = Sidecars::new(Arc::new(poll), Arc::new(|_| {}));
+        let (key, address) = (key(), SocketAddr::from(([10, 0, 0, 1], 9100)));
+        sidecars.locate(&key, Some(address));
+        assert!(sidecars.remember(&key, address, Some(status_body())));
+        assert!(!sidecars.remember(&key, address, None), "one failed poll changes nothing");
+        assert!(sidecars.last_poll(&key).body().is_some());
+        assert!(sidecars.remember(&key, address, None));
+        assert!(matches!(sidecars.last_poll(&key), PollResult::Unreachable));
+    }
+
+    #[test]
+    fn the_state_of_the_signer_triggers_a_reconcile_and_its_detail_does_not() {
+        let sidecars = Sidecars::new(Arc::new(poll), Arc::new(|_| {}));
+        let (key, address) = (key(), SocketAddr::from(([10, 0, 0, 1], 9100)));
+        sidecars.locate(&key, Some(address));
+        let say = |state: SignerState, reason: &str, detail: &str| {
+            let (reason, detail) = (reason.to_owned(), Some(detail.to_owned()));
+            let signer = Some(SignerStatus { state, held_since: None, epoch: None, reason, detail });
+            sidecars.remember(&key, address, Some(StatusBody { signer, ..status_body() }))
+        };
+        assert!(say(SignerState::Waiting, "Settling", "try again in 7 s"));
+        assert!(!say(SignerState::Waiting, "Settling", "try again in 5 s"));
+        assert!(say(SignerState::Waiting, "HeldByAnother", "by b"));
+        assert!(say(SignerState::Held, "Held", ""));
+    }
+
+    #[test]
+    fn a_new_address_forgets_the_answers_of_the_old_one() {
+        let sidecars = Sidecars::new(Arc::new(poll), Arc::new(|_| {}));
+        let (key, old, new) = (key(), SocketAddr::from(([10, 0, 0, 1], 9100)), SocketAddr::from(([10, 0, 0, 2], 9100)));
+        sidecars.locate(&key, Some(old));
+        sidecars.remember(&key, old, Some(status_body()));
+        sidecars.locate(&key, Some(new));
+        assert!(matches!(sidecars.last_poll(&key), PollResult::NotPolled));
+        assert!(!sidecars.remember(&key, old, Some(status_body())), "an answer that came late is of the old pod");
+    }
+}

@@ -1,0 +1,354 @@
+//! Decides which nodes of a Network can be disrupted now. This module has no I/O.
+//!
+//! All planned disruptions need a decision: edits, changes of the Network, new sidecar images, suspensions, deletions and
+//! drains of machines. Validators restart one at a time, from the least to the most important, and the group keeps its
+//! majority. Other nodes can delay a user's change of a single node for [`Policy::max_delay`] at most. Crashes and evictions
+//! need no decision, but the other nodes wait until they are over.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crds::v1alpha1::Network;
+use crds::v1alpha1::conditions::reason;
+use jiff::Timestamp;
+use sidecar_util::Tao;
+
+use crate::model::node::{Kind, NodeKey};
+
+/// The limits of [`decide`].
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Policy {
+    /// Part of the miners that may be down at the same time, in percent. One is always allowed.
+    pub(crate) miners_at_once: usize,
+    /// Number of miners that may be down at the same time, instead of `miners_at_once`.
+    pub(crate) miners_max: Option<usize>,
+    /// Whether [`DisruptionReason::Upgrade`] waits for the user.
+    pub(crate) paused: bool,
+    /// A validator must have been ready for this long before the next one follows.
+    pub(crate) settle: Duration,
+    /// A change that a user made to a node itself waits for other nodes for this long at most.
+    pub(crate) max_delay: Duration,
+    /// A validator that is down, or behind, delays the others for this long at most.
+    pub(crate) stuck: Duration,
+    /// Number of blocks before the end of an epoch in which a validator that has yet to set weights is left alone.
+    pub(crate) weights_window: u64,
+}
+
+impl Policy {
+    pub(crate) const DEFAULT: Self = Self {
+        miners_at_once: 10,
+        miners_max: None,
+        paused: false,
+        settle: Duration::from_secs(10),
+        max_delay: Duration::from_mins(1),
+        stuck: Duration::from_mins(5),
+        // Four minutes of a live chain: a pod is back by then.
+        weights_window: 20,
+    };
+}
+
+impl Policy {
+    pub(crate) fn of(network: Option<&Network>) -> Self {
+        let rollout = network.and_then(|network| network.spec.rollout.clone()).unwrap_or_default();
+        let miners_max = rollout.miners_at_once.and_then(|miners| usize::try_from(miners).ok());
+        Self { miners_max, paused: rollout.paused, ..Self::DEFAULT }
+    }
+}
+
+/// Why a node is to be disrupted. Within a rank, the first of these go first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum DisruptionReason {
+    /// The node is deleted.
+    Delete,
+    /// `spec.suspend` is true.
+    Suspend,
+    /// The sidecar cannot sign until the node has another pod.
+    Repair,
+    /// The node gets another hotkey. In the group, one member leaves and another one joins.
+    Hotkey,
+    /// The spec of the node itself has changed.
+    Edit,
+    /// The machine takes no new pods and is being emptied.
+    Move,
+    /// Settings that the node shares with others have changed, or the operator has another sidecar for it.
+    Upgrade,
+}
+
+impl DisruptionReason {
+    /// Whether the other nodes can only delay it for [`Policy::max_delay`]: the user of this very node asked for it, or the node does
+    /// not do its job.
+    fn has_max_delay(self) -> bool {
+        matches!(self, Self::Delete | Self::Suspend | Self::Repair | Self::Hotkey | Self::Edit)
+    }
+
+    /// Whether the node is not meant to come back.
+    fn stops_node(self) -> bool {
+        matches!(self, Self::Delete | Self::Suspend)
+    }
+
+    /// Whether the validator gives up its vote for good.
+    fn leaves_group(self) -> bool {
+        matches!(self, Self::Delete | Self::Hotkey)
+    }
+}
+
+/// A node's request to be disrupted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DisruptionRequest {
+    pub(crate) reason: DisruptionReason,
+    /// What the node will share with others after an [`DisruptionReason::Upgrade`].
+    pub(crate) revision: String,
+    pub(crate) since: Timestamp,
+}
+
+/// The pod of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PodState {
+    Ready,
+    /// Starting, failing, terminating or absent, although the node should have a pod.
+    Down,
+    /// There is no pod, and none is expected.
+    Unwanted,
+}
+
+/// The node in the Raft group. Within an order, the first of these go first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Vote {
+    Outside,
+    Learner,
+    Voter,
+    Leader,
+}
+
+/// The state of a node that rollout decisions use.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct NodeView {
+    pub(crate) key: NodeKey,
+    pub(crate) request: Option<DisruptionRequest>,
+    pub(crate) pod: PodState,
+    /// Time since which `pod` is as it is.
+    pub(crate) since: Timestamp,
+    pub(crate) vote: Vote,
+    /// Whether the sidecar responds, follows the leader and has the log.
+    pub(crate) caught_up: bool,
+    pub(crate) stake: Tao,
+    /// Number of blocks until weights are due; `None` if the node has set them in this epoch, or never does.
+    pub(crate) weights_due_in: Option<u64>,
+    /// The last [`DisruptionRequest::revision`] that the node could not run.
+    pub(crate) failed: Option<String>,
+}
+
+impl NodeView {
+    fn votes(&self) -> bool {
+        self.vote >= Vote::Voter
+    }
+}
+
+/// The Raft group of the Network's validators.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Group {
+    /// Whether every validator's sidecar was polled: right after a start of the operator they were not.
+    pub(crate) known: bool,
+    /// Whether there is a leader.
+    pub(crate) led: bool,
+    /// Number of all voters, including those whose Validator is gone.
+    pub(crate) voters: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Decision {
+    /// The node may be disrupted now.
+    Go,
+    /// Another time, for a reason that a condition shows.
+    Wait { reason: &'static str, message: String },
+}
+
+/// Decides about every node that has a [`DisruptionRequest`]. The answers hold together: all nodes with [`Decision::Go`] can be disrupted
+/// at the same time.
+pub(crate) fn decide(policy: &Policy, group: Group, nodes: &[NodeView], now: Timestamp) -> BTreeMap<NodeKey, Decision> {
+    let mut waiting: Vec<(&NodeView, &DisruptionRequest)> =
+        nodes.iter().filter_map(|node| Some((node, node.request.as_ref()?))).collect();
+    waiting
+        .sort_by_key(|(node, request)| (node.pod == PodState::Ready, node.vote, request.reason, node.stake, &node.key));
+    let mut round = Round { policy, group, nodes, now, going: Vec::new() };
+    let mut decisions = BTreeMap::new();
+    for (node, request) in waiting {
+        let decision = if let Some((reason, message)) = round.objection(node, request) {
+            Decision::Wait { reason, message }
+        } else {
+            round.going.push(node);
+            Decision::Go
+        };
+        decisions.insert(node.key.clone(), decision);
+    }
+    decisions
+}
+
+/// One call of [`decide`], with the nodes that may go so far.
+struct Round<'a> {
+    policy: &'a Policy,
+    group: Group,
+    nodes: &'a [NodeView],
+    now: Timestamp,
+    going: Vec<&'a NodeView>,
+}
+
+type Objection = (&'static str, String);
+
+impl Round<'_> {
+    /// What speaks against disrupting a node now.
+    fn objection(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+        if self.policy.paused && request.reason == DisruptionReason::Upgrade {
+            let message = "the Network has spec.rollout.paused: set it to false to continue the rollout";
+            return Some((reason::ROLLOUT_PAUSED, message.into()));
+        }
+        if request.reason.has_max_delay() && self.age(request.since) >= self.policy.max_delay {
+            return None;
+        }
+        if node.key.kind == Kind::Miner {
+            return self.held_back(node, request).or_else(|| self.too_many_miners(node, request));
+        }
+        let majority = || self.quorum_at_risk(node, request);
+        if node.pod != PodState::Ready || request.reason.stops_node() {
+            // There is nothing to disrupt but a vote: a sidecar can vote while the user's container fails.
+            return majority();
+        }
+        self.held_back(node, request)
+            .or_else(|| self.other_disrupted(node))
+            .or_else(|| self.leader_too_early(node, request))
+            .or_else(majority)
+            .or_else(|| self.settling(node))
+            .or_else(|| self.weights_due(node))
+    }
+
+    fn age(&self, since: Timestamp) -> Duration {
+        Duration::try_from(self.now.duration_since(since)).unwrap_or_default()
+    }
+
+    fn others<'b>(&'b self, node: &'b NodeView) -> impl Iterator<Item = &'b NodeView> {
+        self.nodes.iter().filter(|other| other.key != node.key && other.key.kind == node.key.kind)
+    }
+
+    fn is_going(&self, node: &NodeView) -> bool {
+        self.going.iter().any(|going| going.key == node.key)
+    }
+
+    /// A revision that failed on one node is not tried on the next.
+    fn held_back(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+        let failed = |other: &&NodeView| other.key != node.key && other.failed.as_ref() == Some(&request.revision);
+        let failed = self.nodes.iter().filter(|_| request.reason == DisruptionReason::Upgrade).find(failed)?;
+        let message = format!("the same change failed on {}: correct the Network or the sidecar's image", failed.key);
+        Some((reason::HELD_BACK, message))
+    }
+
+    fn too_many_miners(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+        if node.pod != PodState::Ready || request.reason.stops_node() {
+            return None;
+        }
+        let miners = self.others(node).filter(|other| other.pod != PodState::Unwanted).count() + 1;
+        let down = |other: &&NodeView| {
+            self.is_going(other) || (other.pod == PodState::Down && self.age(other.since) < self.policy.stuck)
+        };
+        let down = self.others(node).filter(down).count();
+        let allowed = self.policy.miners_max.unwrap_or(miners * self.policy.miners_at_once / 100).max(1);
+        let message = || format!("other miners are restarting, and only {allowed} of {miners} do so at the same time");
+        (down >= allowed).then(|| (reason::ONE_AT_A_TIME, message()))
+    }
+
+    fn other_disrupted(&self, node: &NodeView) -> Option<Objection> {
+        let interrupted = |other: &&NodeView| {
+            self.is_going(other) || (other.pod == PodState::Down && self.age(other.since) < self.policy.stuck)
+        };
+        let other = self.others(node).find(interrupted)?;
+        Some((reason::ONE_AT_A_TIME, format!("the pod of {} is restarting, and this pod follows", other.key)))
+    }
+
+    /// Each hand-over costs the group a moment, so the leader goes when no other one is left to go.
+    fn leader_too_early(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+        if node.vote != Vote::Leader || request.reason.has_max_delay() {
+            return None;
+        }
+        let goes_first = |other: &&NodeView| {
+            other.pod == PodState::Ready
+                && other.votes()
+                && other.request.as_ref().is_some_and(|request| self.held_back(other, request).is_none())
+        };
+        let other = self.others(node).find(goes_first)?;
+        Some((reason::ONE_AT_A_TIME, format!("{} restarts first, because this validator leads the group", other.key)))
+    }
+
+    fn quorum_at_risk(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+        let needs_group = |other: &NodeView| {
+            other.pod != PodState::Unwanted
+                && !other.request.as_ref().is_some_and(|request| request.reason.stops_node())
+        };
+        if (request.reason.stops_node() || request.reason.leaves_group()) && !self.others(node).any(needs_group) {
+            return None;
+        }
+        if !self.group.known {
+            let message = "the operator has not reached every sidecar of the group yet";
+            return (self.age(request.since) < self.policy.stuck).then(|| (reason::QUORUM_AT_RISK, message.to_owned()));
+        }
+        if request.reason.leaves_group() {
+            // The others may need its vote until the leader has removed it, and a leader has to hand over first.
+            let message = "the pod runs until the other validators have taken the validator out of their group";
+            let is_member = self.group.led && node.vote != Vote::Outside;
+            return is_member.then(|| (reason::LEAVING_GROUP, message.to_owned()));
+        }
+        // Without a leader there is nothing to lose, and with one or two voters each disruption stops the group.
+        if !node.votes() || !node.caught_up || !self.group.led || self.group.voters < 3 {
+            return None;
+        }
+        let stays = |other: &&NodeView| other.votes() && other.caught_up && !self.is_going(other);
+        let (staying, voters) = (self.others(node).filter(stays).count(), self.group.voters);
+        (staying * 2 <= voters).then(|| {
+            let message =
+                format!("without this validator only {staying} of {voters} voters of the group would be left");
+            (reason::QUORUM_AT_RISK, message)
+        })
+    }
+
+    fn settling(&self, node: &NodeView) -> Option<Objection> {
+        let settling = |other: &&NodeView| {
+            let ready_for = self.age(other.since);
+            let behind = other.votes() && !other.caught_up && ready_for < self.policy.stuck;
+            other.pod == PodState::Ready && (ready_for < self.policy.settle || behind)
+        };
+        let other = self.others(node).find(settling)?;
+        Some((reason::SETTLING, format!("{} has just restarted, and this pod follows", other.key)))
+    }
+
+    fn weights_due(&self, node: &NodeView) -> Option<Objection> {
+        node.weights_due_in.filter(|blocks| *blocks <= self.policy.weights_window)?;
+        let message =
+            "the validator has yet to set weights in this epoch, which ends soon: the pod restarts after that";
+        Some((reason::WEIGHTS_DUE, message.to_owned()))
+    }
+}
+
+/// What evictions need to know of a validator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Evictable {
+    pub(crate) namespace: String,
+    /// Whether the sidecar responds.
+    pub(crate) up: bool,
+    /// Whether the machine is being emptied.
+    pub(crate) leaving: bool,
+}
+
+/// Number of validators that evictions must leave running, by namespace. One validator of the whole Network can be evicted: a
+/// budget covers one namespace, so the others allow none. A validator that is down is the one.
+pub(crate) fn budgets(validators: &[Evictable]) -> BTreeMap<String, u32> {
+    let mut budgets = BTreeMap::new();
+    for validator in validators {
+        *budgets.entry(validator.namespace.clone()).or_default() += 1;
+    }
+    let one = validators.iter().min_by_key(|validator| (validator.up, !validator.leaving, &validator.namespace));
+    if let Some(budget) = one.and_then(|one| budgets.get_mut(&one.namespace)) {
+        *budget -= 1;
+    }
+    budgets
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,257 @@
+//! Collects the state and the disruption request of every node. [`decide`] sees all nodes of a Network together, under one lock, so
+//! that two reconciles never take down two pods that need each other.
+//!
+//! Nothing is stored. After a start of the operator every node reports again, and until then no working validator is disrupted.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use sidecar_util::http::{GroupRole, GroupStatus};
+use sidecar_util::{Hotkey, Metagraph, Neuron, Tao};
+
+use crate::cluster::stores::Stores;
+use crate::cluster::triggers::Triggers;
+use crate::model::neuron::has_set_weights;
+use crate::model::node::{Kind, NodeKey};
+use crate::probes::chains::Chains;
+use crate::probes::sidecars::{PollResult, Sidecars};
+use crate::rollout::decide::{
+    Decision, DisruptionReason, DisruptionRequest, Evictable, Group, NodeView, PodState, Policy, Vote, budgets, decide,
+};
+
+/// A member whose log is behind by fewer entries has caught up: sidecars are polled one after the other.
+const LAG_MAX: u64 = 1000;
+/// Time after which a waiting node asks again. It is longer if many nodes wait. A permission wakes the node immediately.
+const RECHECK: Duration = Duration::from_secs(5);
+const RECHECK_PER_NODE: Duration = Duration::from_millis(20);
+
+/// A disruption shows in the pod after this time at the latest.
+const EFFECT_MAX: Duration = Duration::from_secs(30);
+
+/// What a node reports in each reconcile.
+#[derive(Debug, Clone)]
+pub(crate) struct Report {
+    pub(crate) network: String,
+    pub(crate) hotkey: Option<Hotkey>,
+    pub(crate) pod: PodState,
+    /// Time since which the pod has been ready. Without it, the time of the first such report counts.
+    pub(crate) ready_since: Option<Timestamp>,
+    /// Whether the pod's machine takes no new pods.
+    pub(crate) cordoned: bool,
+    /// The last shared revision that the node could not run.
+    pub(crate) failed: Option<String>,
+}
+
+struct NodeState {
+    report: Report,
+    since: Timestamp,
+    request: Option<DisruptionRequest>,
+    /// Time of the last [`Decision::Go`], until the pod shows its effect.
+    allowed_at: Option<Timestamp>,
+}
+
+impl NodeState {
+    fn allow(&mut self, now: Timestamp) {
+        (self.request, self.report.pod, self.since, self.allowed_at) = (None, PodState::Down, now, Some(now));
+    }
+}
+
+/// The nodes of all Networks.
+#[derive(Default)]
+pub(crate) struct Disruptions(Mutex<HashMap<NodeKey, NodeState>>);
+
+impl Disruptions {
+    /// Takes a node's report. Returns whether the Network must be reconciled.
+    pub(crate) fn report(&self, key: &NodeKey, mut report: Report, now: Timestamp) -> bool {
+        let mut nodes = self.0.lock();
+        let before = nodes.remove(key);
+        // The kubelet takes a moment to restart a sidecar. Until then the pod looks as if nothing had happened.
+        let allowed_at = before.as_ref().and_then(|before| before.allowed_at).filter(|allowed_at| {
+            let unchanged = report.ready_since.is_some_and(|since| since <= *allowed_at);
+            unchanged && Duration::try_from(now.duration_since(*allowed_at)).is_ok_and(|age| age < EFFECT_MAX)
+        });
+        if allowed_at.is_some() {
+            (report.pod, report.ready_since) = (PodState::Down, None);
+        }
+        let same = before.as_ref().filter(|before| before.report.pod == report.pod);
+        let since = report.ready_since.or(same.map(|before| before.since)).unwrap_or(now);
+        let seen = |report: &Report| (report.pod, report.hotkey, report.cordoned, report.network.clone());
+        let changed = before.as_ref().is_none_or(|before| seen(&before.report) != seen(&report));
+        nodes.insert(
+            key.clone(),
+            NodeState { report, since, request: before.and_then(|before| before.request), allowed_at },
+        );
+        changed
+    }
+
+    /// Whether all these nodes have reported since the operator started.
+    pub(crate) fn know(&self, keys: &[NodeKey]) -> bool {
+        let nodes = self.0.lock();
+        keys.iter().all(|key| nodes.contains_key(key))
+    }
+
+    /// Withdraws the node's request.
+    pub(crate) fn withdraw(&self, key: &NodeKey) {
+        if let Some(node) = self.0.lock().get_mut(key) {
+            node.request = None;
+        }
+    }
+
+    /// The node is gone.
+    pub(crate) fn forget(&self, key: &NodeKey) {
+        self.0.lock().remove(key);
+    }
+
+    /// When a node that waits should ask again.
+    pub(crate) fn recheck(&self) -> Duration {
+        let waiting = self.0.lock().values().filter(|node| node.request.is_some()).count();
+        RECHECK + RECHECK_PER_NODE * u32::try_from(waiting).unwrap_or(u32::MAX)
+    }
+}
+
+/// The requests of all nodes, with the sources that a decision reads.
+pub(crate) struct Rollout<'a> {
+    pub(crate) disruptions: &'a Disruptions,
+    pub(crate) stores: &'a Stores,
+    pub(crate) sidecars: &'a Sidecars,
+    pub(crate) chains: &'a Chains,
+    pub(crate) triggers: &'a Triggers,
+}
+
+impl Rollout<'_> {
+    /// Asks whether a node that has reported may be disrupted now. After [`Decision::Go`] the node counts as down.
+    pub(crate) fn request(
+        &self,
+        key: &NodeKey,
+        reason: DisruptionReason,
+        revision: String,
+        now: Timestamp,
+    ) -> Decision {
+        let mut nodes = self.disruptions.0.lock();
+        let Some(node) = nodes.get_mut(key) else { return Decision::Go };
+        let same = node.request.take().filter(|request| request.reason == reason && request.revision == revision);
+        node.request = Some(same.unwrap_or(DisruptionRequest { reason, revision, since: now }));
+        let network = node.report.network.clone();
+        let (group, views) = self.views(&nodes, &network);
+        let mut decisions = decide(&Policy::of(self.stores.network(&network).as_deref()), group, &views, now);
+        let decision = decisions.remove(key).unwrap_or(Decision::Go);
+        if decision == Decision::Go
+            && let Some(node) = nodes.get_mut(key)
+        {
+            node.allow(now);
+        } else {
+            let others = decisions.iter().filter(|(_, decision)| **decision == Decision::Go);
+            others.for_each(|(other, _)| self.triggers.node(other));
+        }
+        decision
+    }
+
+    /// How many validators evictions must leave running, by namespace; `None` while the operator does not know all of them.
+    pub(crate) fn eviction_budgets(&self, network: &str, now: Timestamp) -> Option<BTreeMap<String, u32>> {
+        let nodes = self.disruptions.0.lock();
+        let (group, views) = self.views(&nodes, network);
+        let given_up = |view: &NodeView| {
+            let down_for = Duration::try_from(now.duration_since(view.since)).unwrap_or_default();
+            view.pod == PodState::Down && view.vote < Vote::Voter && down_for >= Policy::DEFAULT.stuck
+        };
+        let counts =
+            |view: &&NodeView| view.key.kind == Kind::Validator && view.pod != PodState::Unwanted && !given_up(view);
+        let evictable = |view: &NodeView| Evictable {
+            namespace: view.key.namespace.clone(),
+            up: view.pod == PodState::Ready,
+            leaving: nodes.get(&view.key).is_some_and(|node| node.report.cordoned),
+        };
+        group.known.then(|| budgets(&views.iter().filter(counts).map(evictable).collect::<Vec<_>>()))
+    }
+
+    /// A Network as [`decide`] sees it.
+    fn views(&self, nodes: &HashMap<NodeKey, NodeState>, network: &str) -> (Group, Vec<NodeView>) {
+        let nodes: HashMap<_, _> = nodes.iter().filter(|(_, node)| node.report.network == network).collect();
+        let validators = || nodes.iter().filter(|(key, _)| key.kind == Kind::Validator);
+        let answers: HashMap<&NodeKey, PollResult> =
+            validators().map(|(key, _)| (*key, self.sidecars.last_poll(key))).collect();
+        let reports = answers.values().filter_map(|answer| answer.body()?.group.as_ref());
+        let led = reports.filter(|group| group.leader.is_some());
+        let newest = led.max_by_key(|group| (group.term, group.role == GroupRole::Leader));
+        let all_reported = self.stores.keys_of(network).iter().all(|key| nodes.contains_key(key));
+        let group = Group {
+            known: all_reported && !answers.values().any(|answer| matches!(answer, PollResult::NotPolled)),
+            led: newest.is_some(),
+            voters: newest.map_or(0, |group| group.voters.len()),
+        };
+        let metagraph = self.stores.network(network).and_then(|network| self.chains.state(&network).metagraph);
+        let view = |(key, node): (&&NodeKey, &&NodeState)| {
+            let hotkey = node.report.hotkey;
+            let neuron = hotkey.and_then(|hotkey| metagraph.as_ref()?.by_hotkey(&hotkey));
+            let own = answers.get(*key).and_then(|answer| answer.body()?.group.as_ref());
+            NodeView {
+                key: (*key).clone(),
+                request: node.request.clone(),
+                pod: node.report.pod,
+                since: node.since,
+                vote: newest.zip(hotkey).map_or(Vote::Outside, |(group, hotkey)| vote(group, &hotkey)),
+                caught_up: newest.zip(own).is_some_and(|(newest, own)| has_caught_up(newest, own)),
+                stake: neuron.map_or(Tao::ZERO, |neuron| neuron.total_stake),
+                weights_due_in: metagraph
+                    .as_ref()
+                    .zip(neuron)
+                    .and_then(|(metagraph, neuron)| due_in(metagraph, neuron)),
+                failed: node.report.failed.clone(),
+            }
+        };
+        (group, nodes.iter().map(view).collect())
+    }
+}
+
+fn vote(group: &GroupStatus, hotkey: &Hotkey) -> Vote {
+    if group.leader.as_ref() == Some(hotkey) {
+        Vote::Leader
+    } else if group.voters.contains(hotkey) {
+        Vote::Voter
+    } else if group.learners.contains(hotkey) {
+        Vote::Learner
+    } else {
+        Vote::Outside
+    }
+}
+
+fn has_caught_up(newest: &GroupStatus, own: &GroupStatus) -> bool {
+    own.leader == newest.leader && own.applied_index + LAG_MAX >= newest.applied_index
+}
+
+/// Number of blocks until the end of the epoch, for a neuron that sets weights but has not done so in this epoch.
+fn due_in(metagraph: &Metagraph, neuron: &Neuron) -> Option<u64> {
+    let due = neuron.active && has_set_weights(neuron) && neuron.last_update < metagraph.last_step;
+    due.then(|| u64::from(metagraph.tempo).saturating_sub(metagraph.blocks_since_last_step))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::key;
+
+    #[test]
+    fn a_node_counts_as_down_from_the_decision_until_its_pod_is_back() {
+        let at = |second: i64| Timestamp::from_second(1000 + second).unwrap();
+        let nodes = Disruptions::default();
+        let state = |ready_since: Option<i64>, now: i64| {
+            let pod = if ready_since.is_some() { PodState::Ready } else { PodState::Down };
+            let ready_since = ready_since.map(at);
+            let report =
+                Report { network: "default".into(), hotkey: None, pod, ready_since, cordoned: false, failed: None };
+            nodes.report(&key(), report, at(now));
+            nodes.0.lock()[&key()].report.pod
+        };
+        assert_eq!(state(Some(-100), 0), PodState::Ready);
+        nodes.0.lock().get_mut(&key()).unwrap().allow(at(1));
+        assert_eq!(state(Some(-100), 2), PodState::Down, "the kubelet has not restarted the sidecar yet");
+        assert_eq!(state(None, 3), PodState::Down);
+        assert_eq!(state(Some(6), 6), PodState::Ready);
+
+        nodes.0.lock().get_mut(&key()).unwrap().allow(at(10));
+        assert_eq!(state(Some(6), 39), PodState::Down);
+        assert_eq!(state(Some(6), 40), PodState::Ready, "the disruption did not happen");
+    }
+}

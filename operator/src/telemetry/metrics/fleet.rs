@@ -1,0 +1,339 @@
+//! Values of all Validators, Miners and Networks. They are computed for each scrape, so the series of a resource end with the
+//! resource, and exist also while its pod is down.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use crds::v1alpha1::{Network, NodeStatus, conditions as c};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::ResourceExt as _;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric as _};
+use prometheus_client::metrics::gauge::ConstGauge;
+use sidecar_util::http::StatusBody;
+use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron};
+
+use crate::cluster::stores::Stores;
+use crate::model::node::{Kind, NodeKey};
+use crate::probes::axons::Axons;
+use crate::probes::chains::{ChainState, Chains};
+use crate::probes::sidecars::Sidecars;
+
+/// Sources of the values.
+pub(crate) struct Fleet {
+    pub(crate) stores: Stores,
+    pub(crate) chains: Arc<Chains>,
+    pub(crate) sidecars: Arc<Sidecars>,
+    pub(crate) axons: Arc<Axons>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct NodeLabels {
+    network: String,
+    kind: &'static str,
+    namespace: String,
+    name: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct NetworkLabels {
+    network: String,
+}
+
+/// What is known of a node.
+struct NodeFacts<'a> {
+    kind: Kind,
+    status: &'a NodeStatus,
+    /// `None` until the chain was read. The neuron is `None` if the hotkey is not registered.
+    chain: Option<(&'a Metagraph, Option<&'a Neuron>)>,
+    /// The last response of the sidecar, if it responds.
+    sidecar: Option<&'a StatusBody>,
+    axon_reachable: Option<bool>,
+}
+
+impl NodeFacts<'_> {
+    fn neuron(&self) -> Option<&Neuron> {
+        self.chain?.1
+    }
+
+    /// The neuron of a validator.
+    fn validator(&self) -> Option<&Neuron> {
+        self.neuron().filter(|_| self.kind == Kind::Validator)
+    }
+
+    /// `None` if the node has no such condition.
+    fn is_false(&self, type_: &str) -> Option<f64> {
+        let condition = self.status.conditions.iter().find(|condition| condition.type_ == type_)?;
+        Some(flag(condition.status == "False"))
+    }
+
+    fn unless_suspended(&self, is_set: bool) -> Option<f64> {
+        (!is_true(&self.status.conditions, c::SUSPENDED)).then(|| flag(is_set))
+    }
+}
+
+/// Name, description and value of a metric. Without a value there is no series.
+type NodeGauge = (&'static str, &'static str, fn(&NodeFacts<'_>) -> Option<f64>);
+type NetworkGauge = (&'static str, &'static str, fn(&Network, &ChainState) -> Option<f64>);
+
+const OF_NODES: [NodeGauge; 18] = [
+    ("ready", "1 if the condition Ready is true, otherwise 0. Absent while the node is suspended", |node| {
+        node.unless_suspended(is_true(&node.status.conditions, c::READY))
+    }),
+    ("signing", "1 if the sidecar signs with the hotkey, otherwise 0. Absent while the node is suspended", |node| {
+        node.unless_suspended(is_true(&node.status.conditions, c::SIGNING))
+    }),
+    ("leader", "1 if the validator leads its group, otherwise 0", |node| {
+        let group = node.status.group.as_ref();
+        (node.kind == Kind::Validator).then(|| flag(group.is_some_and(|group| group.role == "leader")))
+    }),
+    ("registered", "1 if the hotkey is registered on the subnet, otherwise 0", |node| {
+        node.chain.map(|(_, neuron)| flag(neuron.is_some()))
+    }),
+    (
+        "validator_permit",
+        "1 if the validator has a validator permit, otherwise 0. Absent if another validator has the only permit of the subnet \
+         (Null consensus)",
+        |node| {
+            let permit = node.validator()?.validator_permit;
+            let is_expected = node.chain?.0.epoch_consensus == EpochConsensus::Yuma;
+            (permit || is_expected).then(|| flag(permit))
+        },
+    ),
+    ("weights_age_blocks", "Blocks since the validator last set weights. Absent without a validator permit", |node| {
+        let neuron = node.validator().filter(|neuron| neuron.validator_permit)?;
+        Some(number(node.chain?.0.block.saturating_sub(neuron.last_update)))
+    }),
+    (
+        "activity_cutoff_blocks",
+        "Blocks after which the weights of the validator no longer count without an update",
+        |node| node.validator().and(node.chain).map(|(metagraph, _)| number(metagraph.limits.activity_cutoff)),
+    ),
+    ("stake_weight", "Stake weight of the hotkey, in alpha: its alpha stake plus its weighted root stake", |node| {
+        Some(node.neuron()?.total_stake.as_f64())
+    }),
+    ("dividends", "Share of the validators' emission, from 0 to 1", |node| Some(node.neuron()?.dividends.as_f64())),
+    ("incentive", "Share of the miners' emission, from 0 to 1", |node| Some(node.neuron()?.incentive.as_f64())),
+    ("vtrust", "Validator trust, from 0 to 1. Always 0 on subnets with Null consensus", |node| {
+        Some(node.validator()?.vtrust.as_f64())
+    }),
+    (
+        "replaced_after_registrations",
+        "Registrations that replace other neurons of the subnet first. Absent while the neuron is immune or the subnet has a \
+         free UID",
+        |node| Some(number(node.chain?.0.replaced_after(node.neuron()?)? as u64)),
+    ),
+    (
+        "axon_reachable",
+        "1 if the operator can connect to the published axon, otherwise 0. Absent without an axon and while the node is suspended",
+        |node| node.unless_suspended(node.axon_reachable?),
+    ),
+    (
+        "reveal_overdue",
+        "1 if the chain has not revealed the last committed weights in time, otherwise 0. Absent while the sidecar does not \
+         respond",
+        |node| Some(flag(node.sidecar?.submissions.as_ref()?.overdue_reveal_block.is_some())),
+    ),
+    (
+        "fee_unpaid",
+        "1 if the last submission failed because the account cannot pay the fee, otherwise 0. Absent while the sidecar does not \
+         respond",
+        |node| Some(flag(node.sidecar?.submissions.as_ref()?.fee_unpaid)),
+    ),
+    (
+        "fee_balance",
+        "Free balance of the account that pays the fees, in TAO. Absent while the sidecar does not respond",
+        |node| Some(node.sidecar?.limits.as_ref()?.fee_balance?.as_f64()),
+    ),
+    (
+        "wallet_hook_missing",
+        "1 if the program runs without the hook of its wallet, otherwise 0. Only with a wallet in mode Sidecar",
+        |node| node.is_false(c::WALLET_HOOK),
+    ),
+    (
+        "wallet_refused",
+        "1 if a message or call of the program was refused in the last 90 minutes, otherwise 0. Only with a wallet in mode Sidecar",
+        |node| node.is_false(c::WALLET_REQUESTS),
+    ),
+];
+
+const OF_NETWORKS: [NetworkGauge; 4] = [
+    ("chain_synced", "1 if the operator reads the chain and the data is current, otherwise 0", |_, chain| {
+        Some(flag(chain.problem.is_none() && chain.metagraph.is_some()))
+    }),
+    ("chain_age_seconds", "Time since the operator last read the metagraph", |_, chain| Some(chain.age?.as_secs_f64())),
+    ("chain_block", "Block of the last metagraph", |_, chain| Some(number(chain.metagraph.as_ref()?.block))),
+    (
+        "has_leader",
+        "1 if the group of validators has a leader, or the Network has no validators, otherwise 0",
+        |network, _| Some(flag(is_true(&network.status.as_ref()?.conditions, c::LEADER_ELECTED))),
+    ),
+];
+
+fn flag(is_set: bool) -> f64 {
+    f64::from(u8::from(is_set))
+}
+
+#[expect(clippy::cast_precision_loss, reason = "block numbers and counts are below 2^53")]
+fn number(value: u64) -> f64 {
+    value as f64
+}
+
+fn is_true(conditions: &[Condition], type_: &str) -> bool {
+    conditions.iter().any(|condition| condition.type_ == type_ && condition.status == "True")
+}
+
+/// A metagraph with the position of each hotkey.
+struct Chain {
+    metagraph: Arc<Metagraph>,
+    places: HashMap<Hotkey, usize>,
+}
+
+/// Labels of a resource, and one value for each of its metrics.
+type Sample<L, const N: usize> = (L, [Option<f64>; N]);
+
+impl Fleet {
+    fn samples(&self) -> (Vec<Sample<NetworkLabels, 4>>, Vec<Sample<NodeLabels, 18>>) {
+        let (mut networks, mut chains) = (Vec::new(), HashMap::new());
+        for network in self.stores.all_networks() {
+            let (name, state) = (network.name_any(), self.chains.state(&network));
+            networks.push((
+                NetworkLabels { network: name.clone() },
+                OF_NETWORKS.map(|(.., value)| value(&network, &state)),
+            ));
+            if let Some(metagraph) = state.metagraph {
+                let places =
+                    metagraph.neurons.iter().enumerate().map(|(place, neuron)| (neuron.hotkey, place)).collect();
+                chains.insert(name, Chain { metagraph, places });
+            }
+        }
+        let mut nodes = Vec::new();
+        self.stores
+            .visit_nodes(|key, network, status| nodes.push(self.node(key, network, status, chains.get(network))));
+        (networks, nodes)
+    }
+
+    fn node(&self, key: &NodeKey, network: &str, status: &NodeStatus, chain: Option<&Chain>) -> Sample<NodeLabels, 18> {
+        let hotkey = status.hotkey.as_ref().and_then(|hotkey| hotkey.parse::<Hotkey>().ok());
+        let neuron = |chain: &Chain, hotkey: &Hotkey| chain.places.get(hotkey).copied();
+        let answer = self.sidecars.last_poll(key);
+        let facts = NodeFacts {
+            kind: key.kind,
+            status,
+            chain: chain.zip(hotkey).map(|(chain, hotkey)| {
+                (&*chain.metagraph, neuron(chain, &hotkey).and_then(|place| chain.metagraph.neurons.get(place)))
+            }),
+            sidecar: answer.body(),
+            axon_reachable: self.axons.is_reachable(key),
+        };
+        let labels = NodeLabels {
+            network: network.to_owned(),
+            kind: key.kind.as_str(),
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+        };
+        (labels, OF_NODES.map(|(.., value)| value(&facts)))
+    }
+}
+
+/// Exports the values of the fleet once the operator leads. A replica that waits for the Lease exports none.
+#[derive(Clone, Default)]
+pub(super) struct FleetCollector(pub(super) Arc<OnceLock<Fleet>>);
+
+impl fmt::Debug for FleetCollector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FleetCollector").finish_non_exhaustive()
+    }
+}
+
+impl Collector for FleetCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let (networks, nodes) = self.0.get().map(Fleet::samples).unwrap_or_default();
+        encode(&mut encoder, "network", OF_NETWORKS.map(|(name, help, _)| (name, help)), &networks)?;
+        encode(&mut encoder, "node", OF_NODES.map(|(name, help, _)| (name, help)), &nodes)
+    }
+}
+
+fn encode<L: EncodeLabelSet, const N: usize>(
+    encoder: &mut DescriptorEncoder<'_>,
+    prefix: &str,
+    metrics: [(&str, &str); N],
+    samples: &[Sample<L, N>],
+) -> fmt::Result {
+    for (place, (name, help)) in metrics.into_iter().enumerate() {
+        let name = format!("{prefix}_{name}");
+        let kind = ConstGauge::new(0_f64).metric_type();
+        let mut metric = encoder.encode_descriptor(&name, help, None, kind)?;
+        for (labels, values) in samples {
+            if let Some(value) = values[place] {
+                ConstGauge::new(value).encode(metric.encode_family(labels)?)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crds::v1alpha1::Validator;
+    use serde_json::json;
+    use sidecar_metagraph::SubxtConnect;
+
+    use super::*;
+    use crate::fixtures::{condition, hotkey, metagraph, network, watched};
+    use crate::probes::sidecars::poll;
+    use crate::telemetry::metrics::Metrics;
+
+    /// The series of the Validator `v1`, without name and labels.
+    fn series(validators: Vec<Validator>) -> Vec<String> {
+        let metrics = Metrics::new();
+        let stores =
+            Stores { networks: watched(vec![network()]), validators: watched(validators), miners: watched(Vec::new()) };
+        metrics.follow(Fleet {
+            stores,
+            chains: Arc::new(Chains::new(Arc::new(SubxtConnect), Arc::new(|_, _| {}))),
+            sidecars: Arc::new(Sidecars::new(Arc::new(poll), Arc::new(|_| {}))),
+            axons: Arc::default(),
+        });
+        let text = metrics.text().unwrap();
+        let labels = r#"{network="default",kind="validator",namespace="default",name="v1"}"#;
+        text.lines().filter(|line| line.contains(labels)).map(|line| line.replace(labels, "")).collect()
+    }
+
+    #[test]
+    fn a_validator_has_series_without_a_pod_and_none_after_its_deletion() {
+        let ready = [condition(c::READY, "True", "AsExpected"), condition(c::SIGNING, "False", "HeldByAnother")];
+        let validator: Validator = serde_json::from_value(json!({
+            "apiVersion": "mycelium.network/v1alpha1",
+            "kind": "Validator",
+            "metadata": { "name": "v1", "namespace": "default" },
+            "spec": { "hotkeySecretRef": { "name": "v1" }, "template": { "spec": { "containers": [] } } },
+            "status": { "conditions": ready },
+        }))
+        .unwrap();
+        assert_eq!(
+            series(vec![validator]),
+            ["mycelium_node_ready 1.0", "mycelium_node_signing 0.0", "mycelium_node_leader 0.0"]
+        );
+        assert_eq!(series(Vec::new()), Vec::<String>::new());
+    }
+
+    #[test]
+    fn weights_and_permit_are_measured_where_the_subnet_expects_them() {
+        let mut metagraph = metagraph(&[(1, 1000)]);
+        let status = NodeStatus::default();
+        let values = |metagraph: &Metagraph, kind: Kind| {
+            let chain = Some((metagraph, metagraph.by_hotkey(&hotkey(1))));
+            let facts = NodeFacts { kind, status: &status, chain, sidecar: None, axon_reachable: None };
+            ["validator_permit", "weights_age_blocks"]
+                .map(|name| OF_NODES.iter().find(|(found, ..)| *found == name).unwrap().2(&facts))
+        };
+        assert_eq!(values(&metagraph, Kind::Validator), [Some(1.0), Some(10.0)]);
+        assert_eq!(values(&metagraph, Kind::Miner), [None, None]);
+        metagraph.neurons[0].validator_permit = false;
+        assert_eq!(values(&metagraph, Kind::Validator), [Some(0.0), None]);
+        metagraph.epoch_consensus = EpochConsensus::Null;
+        assert_eq!(values(&metagraph, Kind::Validator), [None, None], "another validator sets the weights");
+    }
+}
