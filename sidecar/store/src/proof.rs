@@ -3,6 +3,8 @@
 //! An envelope signs one digest for the keys and values of all its puts. This is the root of a tree, so the proof of one value does not
 //! contain the other ones. The current version of a key refers to its first step, and the versions of one envelope share the further
 //! steps. A step is freed with the last version that needs it.
+//!
+//! Only current values have proofs, and their memory counts as that of the store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

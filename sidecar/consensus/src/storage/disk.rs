@@ -1,4 +1,6 @@
 //! The folder of a member: a small file with its identity, and the log.
+//!
+//! A member with a new disk gets a new node id.
 
 use std::fs::{File, TryLockError};
 use std::io;
