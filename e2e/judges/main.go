@@ -1,16 +1,20 @@
 // Command judges has etcd's own programs in one binary, so that what they share is compiled once:
 //
-//	judges etcd FLAGS            the server, to compare with
-//	judges etcdctl FLAGS         the client
-//	judges benchmark FLAGS       the load generator
-//	judges history SECONDS URLS  the checker of etcd's robustness tests with its traffic, on an empty store
-//	judges puts SECONDS URLS     the same with values that are all different, for a store whose servers fail
-//	judges faulty FAULT ADDRESS URLS  a server between the checker and a store that makes a mistake now and then
+//	judges etcd FLAGS         the server, to compare with
+//	judges etcdctl FLAGS      the client
+//	judges benchmark FLAGS    the load generator
+//	judges history SEED URLS  the checker of etcd's robustness tests, with its traffic on an empty store until the standard input ends
+//	judges puts SEED URLS     the same with values that are all different, for a store whose servers fail
+//	judges faulty SEED FAULT ADDRESS URLS  a server between the checker and a store that makes a mistake now and then
+//
+//go:debug randseednop=0
 package main
 
 import (
 	"context"
 	"fmt"
+	"io"
+	"math/rand"
 	"os"
 	"slices"
 	"strconv"
@@ -46,26 +50,33 @@ func main() {
 		if cmd.RootCmd.Execute() != nil {
 			os.Exit(1)
 		}
-	case "history", "puts":
-		seconds, err := strconv.Atoi(os.Args[1])
-		if err != nil {
-			fail(err)
-		}
-		requests := traffic.EtcdPutDeleteLease
-		if os.Args[0] == "puts" {
-			// The history shows what became of each put without a response. Deletes and leases can be in doubt, and many doubts
-			// keep the checker busy for hours.
-			requests = traffic.EtcdPut
-		}
-		history(time.Duration(seconds)*time.Second, strings.Split(os.Args[2], ","), requests)
+	case "history":
+		seed(os.Args[1])
+		// A delete or a lease without a response is in doubt, and many doubts keep the checker busy for hours.
+		traffic.RequestTimeout = 30 * time.Second
+		history(strings.Split(os.Args[2], ","), traffic.EtcdPutDeleteLease)
+	case "puts":
+		seed(os.Args[1])
+		// The history shows what became of each put without a response, so clients can give up early.
+		history(strings.Split(os.Args[2], ","), traffic.EtcdPut)
 	case "faulty":
-		faulty(os.Args[1], os.Args[2], strings.Split(os.Args[3], ","))
+		seed(os.Args[1])
+		faulty(os.Args[2], os.Args[3], strings.Split(os.Args[4], ","))
 	default:
 		fail("unknown judge", os.Args[0])
 	}
 }
 
-func history(duration time.Duration, endpoints []string, requests traffic.Traffic) {
+// Seeds the global generator, which etcd's traffic uses. The order of concurrent requests still differs between two runs.
+func seed(text string) {
+	number, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		fail(err)
+	}
+	rand.Seed(int64(number))
+}
+
+func history(endpoints []string, requests traffic.Traffic) {
 	ctx, log, finish := context.Background(), zap.NewNop(), make(chan struct{})
 	set := client.NewSet(identity.NewIDProvider(), time.Now())
 	if err := traffic.CheckEmptyDatabaseAtStart(ctx, log, endpoints, set); err != nil {
@@ -90,7 +101,9 @@ func history(duration time.Duration, endpoints []string, requests traffic.Traffi
 		Finish:     finish,
 		Logger:     log,
 	})
-	time.Sleep(duration)
+	if _, err := io.Copy(io.Discard, os.Stdin); err != nil {
+		fail(err)
+	}
 	close(finish)
 	running.Wait()
 	// The checker needs a last request that succeeds.
@@ -124,8 +137,12 @@ func history(duration time.Duration, endpoints []string, requests traffic.Traffi
 			}
 		}
 	}
-	result := validate.ValidateAndReturnVisualize(log, validate.Config{ExpectRevisionUnique: requests.ExpectUniqueRevision()}, reports, known, time.Minute)
+	result := validate.ValidateAndReturnVisualize(log, validate.Config{ExpectRevisionUnique: requests.ExpectUniqueRevision()}, reports, known, 3*time.Minute)
 	if err := result.Error(); err != nil {
+		// A check that has run out of time has not found a fault.
+		if !slices.Contains([]validate.ResultStatus{result.Linearization.Status, result.Watch.Status, result.Serializable.Status}, validate.Failure) {
+			fail("cannot check the history:", err)
+		}
 		fail("the history is wrong:", err)
 	}
 	fmt.Println("linearization, watches and old revisions are correct:", len(known), "requests were committed")

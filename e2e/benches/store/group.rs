@@ -187,7 +187,7 @@ fn spawn((program, args): &(PathBuf, Vec<OsString>)) -> anyhow::Result<Child> {
 pub(crate) fn judges() -> anyhow::Result<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("judges");
     let mut python = Command::new("python3");
-    let path = e2e::command::run(python.args(["-c", "import run; print(run.judges())"]).current_dir(folder))?;
+    let path = e2e::command::run(python.args(["-c", "import programs; print(programs.judges())"]).current_dir(folder))?;
     Ok(path.trim().into())
 }
 
