@@ -182,7 +182,8 @@ pub(crate) fn on_sidecar_change(stores: Stores, triggers: Arc<Triggers>) -> OnSt
     })
 }
 
-/// Triggers the Network and all its nodes when a chain problem starts or ends, and otherwise the nodes whose values changed.
+/// Triggers the Network and all its nodes when a chain problem starts or ends, and otherwise the nodes whose values
+/// changed.
 pub(crate) fn on_chain_change(stores: Stores, triggers: Arc<Triggers>) -> OnChange {
     let previous: Mutex<HashMap<String, (Option<Problem>, bool)>> = Mutex::default();
     Arc::new(move |network, state| {

@@ -1,4 +1,5 @@
-//! The operator: creates a pod for each Validator and Miner, and reports the state of chain and sidecar in their status.
+//! The operator: creates a pod for each Validator and Miner, and reports the state of chain and sidecar in their
+//! status.
 //!
 //! Each module imports only those below it in this list:
 //!

@@ -1,4 +1,5 @@
-//! The types and pure functions that all other modules share: nodes, labels, conditions, and facts about pods and neurons.
+//! The types and pure functions that all other modules share: nodes, labels, conditions, and facts about pods and
+//! neurons.
 //!
 //! A node is a Validator or a Miner. A Kubernetes node is called a machine.
 

@@ -1,5 +1,5 @@
-//! The reconcile of a Network. It follows the chain, records the identity of the validator group, and writes the status, the file
-//! `network.json` for the sidecars, and the disruption budgets.
+//! The reconcile of a Network. It follows the chain, records the identity of the validator group, and writes the
+//! status, the file `network.json` for the sidecars, and the disruption budgets.
 
 mod file;
 mod group;
@@ -34,8 +34,8 @@ const RESYNC: Duration = Duration::from_mins(1);
 /// The same for a Network whose group has no leader: the next step depends on the time since then.
 const LEADERLESS_RECHECK: Duration = Duration::from_secs(10);
 
-/// Namespaces without validators get the list of validators this often. To the kubelets, it makes no difference: they hand on a changed
-/// file within a minute or so.
+/// Namespaces without validators get the list of validators this often. To the kubelets, it makes no difference: they
+/// hand on a changed file within a minute or so.
 const SPREAD_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Reconciles one Network and returns the requeue delay.
@@ -84,8 +84,8 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
     Ok(if leaderless { LEADERLESS_RECHECK } else { RESYNC })
 }
 
-/// Writes the file into every namespace that has nodes of the Network, and triggers the nodes. A namespace that refuses the file stops
-/// only its own nodes, and they say why.
+/// Writes the file into every namespace that has nodes of the Network, and triggers the nodes. A namespace that refuses
+/// the file stops only its own nodes, and they say why.
 async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGroupStatus>) -> Result<(), Error> {
     let (name, object) = (network.name_any(), config_map::name(&network.name_any()));
     let text = |file: NetworkConfig| {
@@ -93,7 +93,8 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
     };
     let version = |text: &str| hex::encode(&Sha256::digest(text)[..8]);
     let whole = text(file::file(network, group))?;
-    // Miners need the group only for its store, and one validator is enough for that. So a new validator does not affect them.
+    // Miners need the group only for its store, and one validator is enough for that. So a new validator does not
+    // affect them.
     let of_miners = text(file::file(network, None))? + group.map_or("", |group| &group.cluster_id);
     let (version, version_of_miners) = (version(&whole), version(&of_miners));
     // By namespace: whether it has validators.
@@ -163,7 +164,7 @@ async fn write_status(ctx: &Context, network: &Network, status: &NetworkStatus) 
     });
     let params = writes::params(labels::FIELD_MANAGER);
     match api.patch_status(&name, &params, &Patch::Apply(&patch)).await {
-        Err(kube::Error::Api(answer)) if answer.is_not_found() => Ok(()),
+        Err(kube::Error::Api(response)) if response.is_not_found() => Ok(()),
         other => other.map(|network| ctx.stores.networks.put(network)),
     }
     .during(|| format!("write status of Network {name}"))

@@ -1,7 +1,8 @@
 //! The reconcile of a Validator or Miner.
 //!
-//! [`reconcile`] adds the finalizer, and then runs [`observe`], [`plan`] (pure), [`apply`] and [`status`] (pure). [`finalize`] handles
-//! a deleted node. An invalid spec changes nothing: the pod keeps running, and the condition `InvalidSpec` has the reason and the fix.
+//! [`reconcile`] adds the finalizer, and then runs [`observe`], [`plan`] (pure), [`apply`] and [`status`] (pure).
+//! [`finalize`] handles a deleted node. An invalid spec changes nothing: the pod keeps running, and the condition
+//! `InvalidSpec` has the reason and the fix.
 
 pub(crate) mod apply;
 mod axon_address;

@@ -1,4 +1,5 @@
-//! Background tasks that read what no watch reports: chains, sidecars and axons. Reconciles and metrics use their last results.
+//! Background tasks that read what no watch reports: chains, sidecars and axons. Reconciles and metrics use their last
+//! results.
 
 pub(crate) mod axons;
 pub(crate) mod chains;

@@ -1,6 +1,7 @@
 //! When a pod may be taken down or replaced.
 //!
-//! One function decides: [`decide::decide`] must agree before a working pod is disrupted. [`disruptions`] collects its input.
+//! One function decides: [`decide::decide`] must agree before a working pod is disrupted. [`disruptions`] collects its
+//! input.
 
 pub(crate) mod decide;
 pub(crate) mod disruptions;

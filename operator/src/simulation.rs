@@ -136,7 +136,7 @@ impl World {
         })
     }
 
-    fn note(&self, text: impl AsRef<str>) {
+    fn log(&self, text: impl AsRef<str>) {
         self.trace.lock().push(format!("{:9.3} {}", self.start.elapsed().as_secs_f64(), text.as_ref()));
     }
 
@@ -162,10 +162,10 @@ impl World {
                     })
                 },
             };
-            self.note(format!("operator {replica} starts as {identity}"));
+            self.log(format!("operator {replica} starts as {identity}"));
             let watches = Arc::new(Watches::default());
             let ended = killed.run_until_cancelled(operate(&args, clients, Metrics::new(), watches, &stop)).await;
-            self.note(format!("operator {replica} has ended: {ended:?}"));
+            self.log(format!("operator {replica} has ended: {ended:?}"));
             // What it has left behind cannot reach the API server.
             killed.cancel();
             stop.cancel();
@@ -193,7 +193,7 @@ impl World {
         sleep(Duration::from_millis(self.chance.draw(1..20))).await;
         let Faults { refused, lost, killed: kills } = *self.faults.lock();
         if writes && self.chance.happens(kills) {
-            self.note(format!("{text}: the operator is killed before"));
+            self.log(format!("{text}: the operator is killed before"));
             killed.cancel();
         }
         if killed.is_cancelled() {
@@ -202,16 +202,16 @@ impl World {
         if self.chance.happens(refused) {
             let conflicts = matches!(parts.method, Method::PATCH | Method::PUT);
             let code = self.chance.pick(if conflicts { &[409, 429, 500, 503] } else { &[429, 500, 503][..] });
-            self.note(format!("{text}: refused with {code}"));
+            self.log(format!("{text}: refused with {code}"));
             return Ok(respond(failure(code, "Refused", "try again")));
         }
         if self.chance.happens(lost) {
-            self.note(format!("{text}: the request is lost"));
+            self.log(format!("{text}: the request is lost"));
             return Err(std::io::ErrorKind::ConnectionReset.into());
         }
         let is_pod = parts.uri.path().starts_with(&format!("{CORE}/pods"));
         if is_pod && parts.method == Method::POST && String::from_utf8_lossy(&body).contains(FORBIDDEN) {
-            self.note(format!("{text}: forbidden"));
+            self.log(format!("{text}: forbidden"));
             return Ok(respond(failure(422, "Invalid", "the image is forbidden")));
         }
         if is_pod && parts.method == Method::DELETE {
@@ -224,15 +224,15 @@ impl World {
         }
         if writes {
             if !text.contains("/leases/mycelium-operator") {
-                self.note(format!("{text}: {}", response.status().as_u16()));
+                self.log(format!("{text}: {}", response.status().as_u16()));
             }
             if self.chance.happens(kills) {
-                self.note("the operator is killed after that");
+                self.log("the operator is killed after that");
                 killed.cancel();
                 return pending().await;
             }
             if self.chance.happens(lost) {
-                self.note("the response is lost");
+                self.log("the response is lost");
                 return Err(std::io::ErrorKind::ConnectionReset.into());
             }
         }
@@ -405,38 +405,38 @@ impl World {
         match self.events.draw(0..22) {
             0..4 => {
                 let image = self.events.pick(&["example/node:1", "example/node:3", BROKEN, FORBIDDEN]);
-                self.note(format!("user: image {image} for {name}"));
+                self.log(format!("user: image {image} for {name}"));
                 self.edit(&node, |spec| spec["template"]["spec"]["containers"][0]["image"] = json!(image));
             }
             4 | 5 => {
                 let (field, value) = (self.events.pick(&["suspend", "paused"]), self.events.happens(0.5));
-                self.note(format!("user: {field} is {value} for {name}"));
+                self.log(format!("user: {field} is {value} for {name}"));
                 self.edit(&node, |spec| spec[field] = json!(value));
             }
             6 => {
                 let other = self.events.pick(&[number, 1, 9]);
-                self.note(format!("user: the Secret of {name} has hotkey {other}"));
+                self.log(format!("user: the Secret of {name} has hotkey {other}"));
                 self.set_secret(name, other);
             }
             7 => {
-                self.note(format!("user: deletes the Secret of {name}"));
+                self.log(format!("user: deletes the Secret of {name}"));
                 self.server.remove(&format!("{CORE}/secrets/{name}-hotkey"));
             }
             8 | 9 => {
-                self.note(format!("user: deletes {name}"));
+                self.log(format!("user: deletes {name}"));
                 self.server.delete(&node);
             }
             10 | 11 => {
-                self.note(format!("user: applies {name}"));
+                self.log(format!("user: applies {name}"));
                 self.apply(&node, kind, &spec_of(name, "example/node:2"));
             }
             12 => {
-                self.note(format!("user: another Validator has the hotkey of {name}"));
+                self.log(format!("user: another Validator has the hotkey of {name}"));
                 self.apply(&path_of("copy", "Validator"), "Validator", &spec_of(name, "example/node:2"));
             }
             13 => {
                 let value = self.events.pick(&["1", "2"]);
-                self.note(format!("user: the Network's sidecars have the variable {value}"));
+                self.log(format!("user: the Network's sidecars have the variable {value}"));
                 self.edit(NETWORK, |spec| spec["sidecar"]["env"] = json!([{ "name": "A", "value": value }]));
             }
             14 => {
@@ -449,29 +449,29 @@ impl World {
                     .collect();
                 if !made.is_empty() {
                     let path = self.events.pick(&made);
-                    self.note(format!("user: deletes {path}"));
+                    self.log(format!("user: deletes {path}"));
                     self.server.delete(path);
                 }
             }
             15 => {
-                self.note(format!("machine {machine} disappears"));
+                self.log(format!("machine {machine} disappears"));
                 self.cluster.lock().lose(&self.server, machine);
             }
             16 => {
                 let closed = self.events.happens(0.5);
-                self.note(format!("user: machine {machine} takes no pods: {closed}"));
+                self.log(format!("user: machine {machine} takes no pods: {closed}"));
                 change(&self.server, &format!("/api/v1/nodes/{machine}"), |machine| {
                     machine["spec"] = if closed { json!({ "unschedulable": true }) } else { json!({}) };
                 });
             }
             17 => {
                 let stalled = self.events.happens(0.5);
-                self.note(format!("the chain stops: {stalled}"));
+                self.log(format!("the chain stops: {stalled}"));
                 self.cluster.lock().chain_stalled = stalled;
             }
             18 | 19 => {
                 let forgets = self.events.happens(0.5);
-                self.note(format!("all watches end, and the API server forgets old versions: {forgets}"));
+                self.log(format!("all watches end, and the API server forgets old versions: {forgets}"));
                 if forgets {
                     self.server.compact();
                 }
@@ -479,11 +479,11 @@ impl World {
             }
             20 => {
                 *self.sidecar_image.lock() = "example/sidecar:2";
-                self.note("a new version of the operator");
+                self.log("a new version of the operator");
                 self.kill_operators();
             }
             _ => {
-                self.note("all operators are killed");
+                self.log("all operators are killed");
                 self.kill_operators();
             }
         }
@@ -684,7 +684,7 @@ async fn play(world: Arc<World>) -> Result<(), String> {
         world.happen();
         world.check()?;
     }
-    world.note("nothing happens any more");
+    world.log("nothing happens any more");
     *world.faults.lock() = Faults::default();
     world.cluster.lock().chain_stalled = false;
     *world.sidecar_image.lock() = "example/sidecar:2";
@@ -693,7 +693,7 @@ async fn play(world: Arc<World>) -> Result<(), String> {
     // Time for the operator's last writes.
     sleep(Duration::from_mins(2)).await;
     world.idle(IDLE).await?;
-    world.note("the operators start again");
+    world.log("the operators start again");
     world.kill_operators();
     world.idle(Duration::from_mins(3)).await?;
     difference(calm_fleet(), &world.snapshot()).map_or(Ok(()), Err)

@@ -1,10 +1,12 @@
-//! Caches of the objects that the operator creates. A reconcile reads from them, so it costs no request if nothing has changed.
+//! Caches of the objects that the operator creates. A reconcile reads from them, so it costs no request if nothing has
+//! changed.
 //!
 //! A cluster can have ten thousand nodes with eight objects each. So a cache keeps no whole objects. It keeps hashes of their
 //! fields, which tell whether an object is as it should be, and of some kinds the facts that a reconcile needs.
 //!
-//! A cache receives watch events and the responses to the operator's own writes, and ignores older versions. So a reconcile always
-//! sees the writes of the previous one. Only decisions that cannot be undone, such as handing over a hotkey, read from the API server.
+//! A cache receives watch events and the responses to the operator's own writes, and ignores older versions. So a
+//! reconcile always sees the writes of the previous one. Only decisions that cannot be undone, such as handing over a
+//! hotkey, read from the API server.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;

@@ -1,7 +1,7 @@
 //! Runs the `Controller` of kube-runtime for one kind: concurrent reconciles, but never two of the same object.
 //!
-//! The controllers start no watches of their own. All three need the same kinds, so they share one watch per kind, and receive
-//! the names of changed objects through a [`Trigger`].
+//! The controllers start no watches of their own. All three need the same kinds, so they share one watch per kind, and
+//! receive the names of changed objects through a [`Trigger`].
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -27,7 +27,8 @@ const BACKOFF_MAX: Duration = Duration::from_mins(1);
 
 /// Requests reconciles from one controller.
 ///
-/// The channel needs no limit: the controller moves each request into its work queue at once, which holds each object once.
+/// The channel needs no limit: the controller moves each request into its work queue at once, which holds each object
+/// once.
 pub(crate) struct Trigger<K: Resource>(OnceLock<UnboundedSender<ObjectRef<K>>>);
 
 impl<K: Resource> Default for Trigger<K> {
@@ -45,8 +46,8 @@ impl<K: Resource> Trigger<K> {
     }
 }
 
-/// Reconciles all objects of the store, and then those that the trigger names. Returns after `stop`, when the running reconciles
-/// have finished.
+/// Reconciles all objects of the store, and then those that the trigger names. Returns after `stop`, when the running
+/// reconciles have finished.
 ///
 /// `reconcile` returns the requeue delay. `on_deleted` receives the name of a triggered object that no longer exists.
 pub(crate) async fn run<K, F>(
@@ -117,8 +118,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Runs a controller for the Network `default`, triggers it at the given seconds, and stops it at `stop_at`. Returns the seconds
-    /// at which reconciles began, and the second at which the controller ended.
+    /// Runs a controller for the Network `default`, triggers it at the given seconds, and stops it at `stop_at`.
+    /// Returns the seconds at which reconciles began, and the second at which the controller ended.
     async fn reconciles<F>(triggers: &[u32], stop_at: u32, reconcile: fn(usize) -> F) -> (Vec<u64>, u64)
     where
         F: Future<Output = Result<Option<Duration>, Error>> + Send + 'static,

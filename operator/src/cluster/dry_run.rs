@@ -18,7 +18,7 @@ use crate::error::{ApiContext as _, Error, is_lasting};
 use crate::model::node::NodeKey;
 use crate::model::{labels, quantity};
 
-/// A result is used for this long. Later the API server is asked again, because a quota, a policy or a service account can
+/// A result is used for this long. Later the dry run is repeated, because a quota, a policy or a service account can
 /// change without the spec.
 const RESULT_TTL: Duration = Duration::from_mins(1);
 

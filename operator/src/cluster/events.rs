@@ -67,7 +67,8 @@ impl Recorder {
     }
 }
 
-/// Publishes events about an object. An event that cannot be written is logged and forgotten: status has the same facts.
+/// Publishes events about an object. An event that cannot be written is logged and forgotten: status has the same
+/// facts.
 pub(crate) async fn publish(recorder: &Recorder, regarding: &ObjectReference, messages: &[EventMessage]) {
     for message in messages {
         let event = Event {
@@ -83,7 +84,8 @@ pub(crate) async fn publish(recorder: &Recorder, regarding: &ObjectReference, me
     }
 }
 
-/// Events for the conditions that changed: a warning for each that turned bad, and a normal event for each that recovered.
+/// Events for the conditions that changed: a warning for each that turned bad, and a normal event for each that
+/// recovered.
 pub(crate) fn of_conditions(before: &[Condition], after: &[Condition]) -> Vec<EventMessage> {
     let mut messages = Vec::new();
     for condition in after {

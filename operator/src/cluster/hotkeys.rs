@@ -1,5 +1,5 @@
-//! Caches the hotkey address of each node. The operator never lists or watches Secrets: it reads each one by name from time to time,
-//! and keeps only the public key.
+//! Caches the hotkey address of each node. The operator never lists or watches Secrets: it reads each one by name from
+//! time to time, and keeps only the public key.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -3,6 +3,9 @@
 //! All replicas watch the Lease. So the next one acts as soon as the holder gives the Lease back, and does not wait for its end.
 //! Replicas never compare clocks. The Lease ends for its holder counted from before the last renewal was sent, and for the others
 //! later, counted from when they saw that renewal. The times in the Lease are for people.
+//!
+//! kube-lease-manager 0.13 does not fit. It still reports leadership while it cannot renew. It also clears an expired
+//! Lease without a precondition, and so can take the Lease from a replica that has just acquired it.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The Networks, Validators and Miners in reflector stores. Like the caches, they also contain the responses to the operator's own
-//! writes.
+//! The Networks, Validators and Miners in reflector stores. Like the caches, they also contain the responses to the
+//! operator's own writes.
 
 use std::sync::Arc;
 
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_who_wait_for_the_first_reading_are_woken() {
+    async fn the_initial_list_wakes_all_waiters() {
         let networks = Watched::<Network>::default();
         let waiters: Vec<_> = (0..3)
             .map(|_| {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Shortest time between two reconciles of a Network. A burst of changes of its nodes causes two: one at once, and one later.
+/// Shortest time between two reconciles of a Network. A burst of changes of its nodes causes two: one at once, and one
+/// later.
 pub(crate) const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// When something was last done for each Network.

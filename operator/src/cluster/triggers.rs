@@ -1,4 +1,5 @@
-//! Requests for reconciles. A trigger carries only a name: watches, sidecars and the chain pass no state to a reconcile.
+//! Requests for reconciles. A trigger carries only a name: watches, sidecars and the chain pass no state to a
+//! reconcile.
 
 use crds::v1alpha1::{Miner, Network, Validator};
 use kube_runtime::reflector::ObjectRef;

@@ -29,7 +29,7 @@ pub(crate) struct ObjectWriter<'a> {
 }
 
 impl ObjectWriter<'_> {
-    /// Losing this race is no error: the next reconcile sees who won.
+    /// Creates a reservation. Losing the race for it is no error: the next reconcile sees who won.
     pub(crate) async fn reserve(&self, reservation: &HotkeyReservation) -> Result<(), Error> {
         let api: Api<HotkeyReservation> = Api::all(self.client.clone());
         match api.create(&PostParams::default(), reservation).await {
@@ -82,33 +82,34 @@ impl ObjectWriter<'_> {
             ..DeleteParams::default()
         };
         let deleted = api.delete(&name, &params).await;
-        if let Some(terminating) = deleted.as_ref().ok().and_then(|answer| answer.as_ref().left()) {
+        if let Some(terminating) = deleted.as_ref().ok().and_then(|response| response.as_ref().left()) {
             self.caches.pods.put(terminating);
         }
         ignore_missing(deleted).during(|| format!("delete Pod {namespace}/{name}"))
     }
 
-    /// Applies an object unless the live one already says all that the desired one says, and was last applied as it. Returns whether that needed a write.
+    /// Applies an object, unless the live one has all its fields and was last applied from the same object. Returns
+    /// whether that needed a write.
     pub(crate) async fn apply_if_needed<K>(&self, namespace: &str, desired: K) -> Result<bool, Error>
     where
         K: Cached + Resource<DynamicType = (), Scope = NamespaceResourceScope>,
     {
         let (cache, name, hash) = (K::cache(self.caches), desired.name_any(), hash(&desired)?);
-        let answer = match cache.live(namespace, &name) {
+        let response = match cache.live(namespace, &name) {
             Some((_, applied)) if applied == Some(hash) => return Ok(false),
             Some((live, _)) => {
-                let answer = self.apply_over(namespace, desired, Some(&live)).await?;
-                if answer.is_none() {
+                let response = self.apply_over(namespace, desired, Some(&live)).await?;
+                if response.is_none() {
                     cache.agrees(namespace, &name, &live, hash);
                 }
-                answer
+                response
             }
             None => self.apply_unseen(namespace, desired, |_| {}).await?,
         };
-        if let Some(answer) = &answer {
-            cache.applied(answer, hash);
+        if let Some(response) = &response {
+            cache.applied(response, hash);
         }
-        Ok(answer.is_some())
+        Ok(response.is_some())
     }
 
     /// Applies an object that no watch has seen. The watches select by label, so an object of somebody else may have this name. It is
@@ -161,7 +162,7 @@ impl ObjectWriter<'_> {
         }
         let params = params(labels::FIELD_MANAGER);
         let merge = PatchParams { force: false, ..params.clone() };
-        let answer = if is_merged {
+        let response = if is_merged {
             let mut patch = to_value(&desired)?;
             patch["metadata"]["ownerReferences"] = json!(desired.owner_references());
             api.patch(&name, &merge, &Patch::Merge(&patch)).await
@@ -171,10 +172,10 @@ impl ObjectWriter<'_> {
                 Err(kube::Error::Api(status)) if status.code == 422 && live.is_some() => {
                     api.patch(&name, &merge, &Patch::Merge(&desired)).await
                 }
-                answer => answer,
+                response => response,
             }
         };
-        answer.map(Some).during(|| format!("apply {} {namespace}/{name}", K::kind(&())))
+        response.map(Some).during(|| format!("apply {} {namespace}/{name}", K::kind(&())))
     }
 
     pub(crate) async fn label_claim(&self, namespace: &str, name: &str, hotkey: &Hotkey) -> Result<(), Error> {
@@ -206,8 +207,8 @@ pub(crate) fn refusal(error: &Error) -> Option<String> {
 }
 
 /// Treats "not found" and a failed precondition as success: the object that was meant is gone.
-pub(crate) fn ignore_missing<T>(answer: Result<T, kube::Error>) -> Result<(), kube::Error> {
-    match answer {
+pub(crate) fn ignore_missing<T>(response: Result<T, kube::Error>) -> Result<(), kube::Error> {
+    match response {
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
         other => other.map(drop),
     }

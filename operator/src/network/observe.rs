@@ -66,7 +66,8 @@ pub(super) fn observe(network: &Network, ctx: &Context, now: jiff::Timestamp) ->
     ObservedNetwork { chain, members, validators: count(validators.len()), miners: count(miners), group }
 }
 
-/// Whether it is not known yet whether a validator runs its hotkey. One that is suspended or must be corrected is not waited for.
+/// Whether it is not known yet whether a validator runs its hotkey. One that is suspended or must be corrected is not
+/// waited for.
 fn undecided(validator: &Validator) -> bool {
     let conditions = validator.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let status = |type_: &str| conditions.iter().find(|condition| condition.type_ == type_).map(|found| &*found.status);

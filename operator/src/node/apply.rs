@@ -237,9 +237,9 @@ pub(crate) async fn write_status<N: StoredNode>(
         "status": status,
     });
     let params = writes::params(labels::FIELD_MANAGER);
-    let answer = api.patch_status(&node.key.name, &params, &Patch::Apply(&patch)).await;
-    let answer = answer.map(|node| N::watched(&ctx.stores).put(node));
+    let response = api.patch_status(&node.key.name, &params, &Patch::Apply(&patch)).await;
+    let response = response.map(|node| N::watched(&ctx.stores).put(node));
     // The status of the Network aggregates its nodes.
     ctx.triggers.network(&node.spec.network);
-    ignore_missing(answer).during(|| format!("write status of {}", node.key))
+    ignore_missing(response).during(|| format!("write status of {}", node.key))
 }

@@ -42,9 +42,9 @@ pub(crate) async fn add_finalizer<N: StoredNode>(ctx: &Context, node: &NodeObjec
     });
     // A manager of its own, so that the other patches of the operator do not take the finalizer back.
     let params = writes::params(&format!("{}-finalizer", labels::FIELD_MANAGER));
-    let answer = api.patch(&node.key.name, &params, &Patch::Apply(&patch)).await;
+    let response = api.patch(&node.key.name, &params, &Patch::Apply(&patch)).await;
     // A node that is gone is an error here, so that it gets no pod.
-    answer.map(|node| N::watched(&ctx.stores).put(node)).during(|| format!("add the finalizer of {}", node.key))
+    response.map(|node| N::watched(&ctx.stores).put(node)).during(|| format!("add the finalizer of {}", node.key))
 }
 
 /// Removes the pod, sees it gone, frees the hotkey, and lets the node go. The volume stays unless it is owned by the node.
@@ -75,7 +75,7 @@ pub(crate) async fn finalize<N: StoredNode>(ctx: &Context, node: &Guarded<N>) ->
             let annotations = json!({ labels::CONFIG_VERSION: file });
             ctx.writer().patch_pod(&key, &json!({ "metadata": { "annotations": annotations } })).await?;
         }
-        if let Decision::Wait { reason, message } = ask_to_leave(ctx, &key, node.0.as_ref().ok(), &pod) {
+        if let Decision::Wait { reason, message } = request_deletion(ctx, &key, node.0.as_ref().ok(), &pod) {
             report(ctx, node, &format!("the pod still runs: {message}")).await?;
             events::publish(&ctx.recorder, &node.object_ref(&()), &[EventMessage::normal(reason, message)]).await;
             return Ok(Some(LEAVE_RECHECK));
@@ -110,7 +110,7 @@ async fn report<N: StoredNode>(ctx: &Context, node: &Guarded<N>, progress: &str)
 }
 
 /// A group may need the validator until another one has its vote.
-fn ask_to_leave<N: Node>(ctx: &Context, key: &NodeKey, node: Option<&N>, pod: &Pod) -> Decision {
+fn request_deletion<N: Node>(ctx: &Context, key: &NodeKey, node: Option<&N>, pod: &Pod) -> Decision {
     let now = clock::now();
     let ready = pod_health::is_ready(pod);
     let hotkey = node.and_then(|node| node.node_status()?.hotkey.as_ref()?.parse::<Hotkey>().ok());

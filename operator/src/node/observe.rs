@@ -1,4 +1,5 @@
-//! Collects the current state of a node: its objects, hotkey, reservations, chain and sidecar. It writes nothing to the cluster.
+//! Collects the current state of a node: its objects, hotkey, reservations, chain and sidecar. It writes nothing to the
+//! cluster.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -134,7 +134,7 @@ pub(crate) enum BlockedReason {
     Paused,
 }
 
-/// What stands in the way of a node, if anything does. The first reason found is the one to correct first.
+/// Why a node is blocked, if it is. The first reason found is the one to correct first.
 pub(crate) fn blocked_reason(node: &NodeObject, observed: &Observed) -> Option<BlockedReason> {
     let Some(network) = observed.network.as_deref() else {
         let name = &node.spec.network;
@@ -166,8 +166,8 @@ pub(crate) fn blocked_reason(node: &NodeObject, observed: &Observed) -> Option<B
 /// What to do about a node.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Plan {
-    /// A claim and the hotkey to label it with, before all steps. The status is about to name another hotkey, and then nothing
-    /// else records whose journal the volume contains.
+    /// A claim and the hotkey to label it with, before all steps. The status is about to name another hotkey, and then
+    /// nothing else records whose journal the volume contains.
     pub(crate) label_claim: Option<(String, Hotkey)>,
     /// Changes that bring the node nearer to its spec. Nothing is to be done if there are none.
     pub(crate) steps: Vec<Step>,
@@ -252,9 +252,11 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
     plan
 }
 
-/// Takes the next reservation that the node lacks: the hotkey on the subnet, then the right to sign with it on all subnets.
+/// Takes the next reservation that the node lacks: the hotkey on the subnet, then the right to sign with it on all
+/// subnets.
 ///
-/// One per reconcile, because a node that loses the race for the first one must not take the second one from the winner.
+/// One per reconcile, because a node that loses the race for the first one must not take the second one from the
+/// winner.
 fn reservations(node: &NodeObject, observed: &Observed) -> Vec<Step> {
     let Some(network) = observed.network.as_deref() else { return Vec::new() };
     let (Some(genesis), Some(Ok(hotkey))) = (genesis(network), &observed.hotkey) else { return Vec::new() };

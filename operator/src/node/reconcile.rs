@@ -117,7 +117,7 @@ fn recheck(status: &NodeStatus, now: Timestamp) -> Duration {
     (waits / 4).clamp(RECHECK_MIN, RECHECK_MAX)
 }
 
-/// What the other nodes of the Network need to know of this one.
+/// The state of the node for rollout decisions.
 fn report(ctx: &Context, node: &NodeObject, observed: &Observed) -> Report {
     let ready = observed.pod.as_ref().filter(|pod| pod_health::is_ready(pod));
     Report {

@@ -1,7 +1,8 @@
 //! What the API server's schema cannot check in a Validator or Miner. Pure.
 //!
-//! Only the sidecar mounts the hotkey file and the API server's token. Templates that give other containers access to the hotkey Secret,
-//! to the sidecar's volumes or to its process are rejected, unless the spec chooses a mounted wallet or access to the Kubernetes node.
+//! Only the sidecar mounts the hotkey file and the API server's token. Templates that give other containers access to
+//! the hotkey Secret, to the sidecar's volumes or to its process are rejected, unless the spec chooses a mounted wallet
+//! or access to the Kubernetes node.
 
 use std::path::Path;
 

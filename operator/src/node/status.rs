@@ -1,4 +1,4 @@
-//! What a node reports: pure, from what was observed and what came of the plan.
+//! Computes the status of a node from the observation and the outcome of the plan. Pure.
 //!
 //! Values of the chain change with every block, so a status is written when something that people wait for changes
 //! ([`worth_writing`]), and otherwise once a tempo.
@@ -140,8 +140,8 @@ fn verdicts(
     verdicts
 }
 
-/// Right after the start of an operator the chain was not read and the sidecars were not polled: what is on record stands
-/// until they have been.
+/// Right after the start of an operator the chain was not read and the sidecars were not polled: what is on record
+/// stands until they have been.
 fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], node: &NodeObject, observed: &Observed) {
     const OF_CHAIN: [&str; 6] = [
         c::CHAIN_SYNCED,

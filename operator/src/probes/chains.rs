@@ -26,12 +26,13 @@ pub(crate) struct ChainState {
     pub(crate) endpoint: Option<Endpoint>,
     pub(crate) genesis_hash: Option<BlockHash>,
     pub(crate) spec_version: Option<u32>,
-    /// The last one read; it stays while there is a problem.
+    /// The last one read. It stays while there is a problem, so the status keeps the last known values.
     pub(crate) metagraph: Option<Arc<Metagraph>>,
     pub(crate) problem: Option<Problem>,
     /// Time since the metagraph was read.
     pub(crate) age: Option<Duration>,
-    /// Whether the first attempt to read the chain has ended, with or without success. Until then, the status keeps its values.
+    /// Whether the first attempt to read the chain has ended, with or without success. Until then, the status keeps its
+    /// values.
     pub(crate) attempted: bool,
 }
 

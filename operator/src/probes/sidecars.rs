@@ -25,7 +25,7 @@ const FAILURES_MAX: u32 = 2;
 
 struct Sidecar {
     address: SocketAddr,
-    answer: PollResult,
+    result: PollResult,
     failures: u32,
 }
 
@@ -76,14 +76,14 @@ impl Sidecars {
             None => drop(known.remove(key)),
             Some(address) if known.get(key).is_some_and(|sidecar| sidecar.address == address) => {}
             Some(address) => {
-                drop(known.insert(key.clone(), Sidecar { address, answer: PollResult::NotPolled, failures: 0 }));
+                drop(known.insert(key.clone(), Sidecar { address, result: PollResult::NotPolled, failures: 0 }));
             }
         }
     }
 
     /// The result of the last poll of a node's sidecar.
     pub(crate) fn last_poll(&self, key: &NodeKey) -> PollResult {
-        self.known.lock().get(key).map_or(PollResult::Unreachable, |sidecar| sidecar.answer.clone())
+        self.known.lock().get(key).map_or(PollResult::Unreachable, |sidecar| sidecar.result.clone())
     }
 
     /// Polls all sidecars until `stop`.
@@ -100,24 +100,24 @@ impl Sidecars {
     }
 
     async fn poll(&self, key: NodeKey, address: SocketAddr) {
-        let answer = (self.poll)(address).await;
-        if self.remember(&key, address, answer) {
+        let result = (self.poll)(address).await;
+        if self.remember(&key, address, result) {
             (self.on_change)(&key);
         }
     }
 
     /// Stores a response, or drops the last one after too many failures. Returns whether the node must be reconciled.
-    fn remember(&self, key: &NodeKey, address: SocketAddr, answer: Option<StatusBody>) -> bool {
+    fn remember(&self, key: &NodeKey, address: SocketAddr, result: Option<StatusBody>) -> bool {
         let mut known = self.known.lock();
         let Some(sidecar) = known.get_mut(key).filter(|sidecar| sidecar.address == address) else { return false };
-        sidecar.failures = if answer.is_some() { 0 } else { sidecar.failures.saturating_add(1) };
-        let after = match answer {
-            Some(answer) => PollResult::Status(Arc::new(answer)),
+        sidecar.failures = if result.is_some() { 0 } else { sidecar.failures.saturating_add(1) };
+        let after = match result {
+            Some(result) => PollResult::Status(Arc::new(result)),
             None if sidecar.failures < FAILURES_MAX => return false,
             None => PollResult::Unreachable,
         };
-        let before = std::mem::replace(&mut sidecar.answer, after);
-        match (&before, &sidecar.answer) {
+        let before = std::mem::replace(&mut sidecar.result, after);
+        match (&before, &sidecar.result) {
             (PollResult::Unreachable, PollResult::Unreachable) => false,
             (PollResult::Status(before), PollResult::Status(after)) => digest(before) != digest(after),
             _ => true,
@@ -185,13 +185,13 @@ mod tests {
     }
 
     #[test]
-    fn a_new_address_forgets_the_answers_of_the_old_one() {
+    fn a_new_address_drops_the_status_of_the_old_one() {
         let sidecars = Sidecars::new(Arc::new(poll), Arc::new(|_| {}));
         let (key, old, new) = (key(), SocketAddr::from(([10, 0, 0, 1], 9100)), SocketAddr::from(([10, 0, 0, 2], 9100)));
         sidecars.locate(&key, Some(old));
         sidecars.remember(&key, old, Some(status_body()));
         sidecars.locate(&key, Some(new));
         assert!(matches!(sidecars.last_poll(&key), PollResult::NotPolled));
-        assert!(!sidecars.remember(&key, old, Some(status_body())), "an answer that came late is of the old pod");
+        assert!(!sidecars.remember(&key, old, Some(status_body())), "a late response is from the old pod");
     }
 }

@@ -1,7 +1,8 @@
 //! The Lease that the sidecar of a hotkey holds while it signs.
 //!
-//! The operator creates it and owns its labels. Only sidecars write its content. A pod may get and update its own Lease, but not create
-//! one, because RBAC cannot limit `create` to a name. A Lease that no sidecar wrote yet counts for them as one that is not there.
+//! The operator creates it and owns its labels. Only sidecars write its content. A pod may get and update its own
+//! Lease, but not create one, because RBAC cannot limit `create` to a name. A Lease that no sidecar wrote yet counts
+//! for them as one that is not there.
 
 use k8s_openapi::api::coordination::v1::Lease;
 use sha2::{Digest as _, Sha256};

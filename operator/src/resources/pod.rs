@@ -1,7 +1,7 @@
 //! The pod of a node: the user's pod with the sidecar in it, and the hashes that identify its revision.
 //!
-//! The hashes cover what users write, not what the operator makes of it. So a new version of the operator replaces no pod, unless
-//! `FORM` was raised.
+//! The hashes cover what users write, not what the operator makes of it. So a new version of the operator replaces no
+//! pod, unless `FORM` was raised.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,5 +1,6 @@
-//! One hotkey, one pod. The name of a `HotkeyReservation` is a hash of genesis, netuid and hotkey, so the node that creates it first
-//! may run the hotkey. A second reservation without the netuid gives the right to sign: only its holder may write to the signing Lease.
+//! One hotkey, one pod. The name of a `HotkeyReservation` is a hash of genesis, netuid and hotkey, so the node that
+//! creates it first may run the hotkey. A second reservation without the netuid gives the right to sign: only its
+//! holder may write to the signing Lease.
 
 use crds::v1alpha1::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder};
 use sha2::{Digest as _, Sha256};

@@ -1,9 +1,9 @@
 //! Decides which nodes of a Network can be disrupted now. This module has no I/O.
 //!
-//! All planned disruptions need a decision: edits, changes of the Network, new sidecar images, suspensions, deletions and
-//! drains of machines. Validators restart one at a time, from the least to the most important, and the group keeps its
-//! majority. Other nodes can delay a user's change of a single node for [`Policy::max_delay`] at most. Crashes and evictions
-//! need no decision, but the other nodes wait until they are over.
+//! All planned disruptions need a decision: edits, changes of the Network, new sidecar images, suspensions, deletions
+//! and drains of machines. Validators restart one at a time, from the least to the most important, and the group keeps
+//! its majority. Other nodes can delay a user's change of a single node for [`Policy::max_delay`] at most. Crashes and
+//! evictions need no decision, but the other nodes wait until they are over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -75,8 +75,8 @@ pub(crate) enum DisruptionReason {
 }
 
 impl DisruptionReason {
-    /// Whether the other nodes can only delay it for [`Policy::max_delay`]: the user of this very node asked for it, or the node does
-    /// not do its job.
+    /// Whether the other nodes can only delay it for [`Policy::max_delay`]: the user of this very node asked for it, or
+    /// the node does not do its job.
     fn has_max_delay(self) -> bool {
         matches!(self, Self::Delete | Self::Suspend | Self::Repair | Self::Hotkey | Self::Edit)
     }
@@ -163,8 +163,8 @@ pub(crate) enum Decision {
     Wait { reason: &'static str, message: String },
 }
 
-/// Decides about every node that has a [`DisruptionRequest`]. The answers hold together: all nodes with [`Decision::Go`] can be disrupted
-/// at the same time.
+/// Decides about every node that has a [`DisruptionRequest`]. The decisions are consistent: all nodes with
+/// [`Decision::Go`] can be disrupted at the same time.
 pub(crate) fn decide(policy: &Policy, group: Group, nodes: &[NodeView], now: Timestamp) -> BTreeMap<NodeKey, Decision> {
     let mut waiting: Vec<(&NodeView, &DisruptionRequest)> =
         nodes.iter().filter_map(|node| Some((node, node.request.as_ref()?))).collect();

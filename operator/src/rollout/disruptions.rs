@@ -1,7 +1,8 @@
-//! Collects the state and the disruption request of every node. [`decide`] sees all nodes of a Network together, under one lock, so
-//! that two reconciles never take down two pods that need each other.
+//! Collects the state and the disruption request of every node. [`decide`] sees all nodes of a Network together, under
+//! one lock, so that two reconciles never take down two pods that need each other.
 //!
-//! Nothing is stored. After a start of the operator every node reports again, and until then no working validator is disrupted.
+//! Nothing is stored. After a start of the operator every node reports again, and until then no working validator is
+//! disrupted.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -23,7 +24,7 @@ use crate::rollout::decide::{
 
 /// A member whose log is behind by fewer entries has caught up: sidecars are polled one after the other.
 const LAG_MAX: u64 = 1000;
-/// Time after which a waiting node asks again. It is longer if many nodes wait. A permission wakes the node immediately.
+/// Requeue delay of a waiting node. It is longer if many nodes wait. A permission wakes the node immediately.
 const RECHECK: Duration = Duration::from_secs(5);
 const RECHECK_PER_NODE: Duration = Duration::from_millis(20);
 
@@ -63,7 +64,7 @@ impl NodeState {
 pub(crate) struct Disruptions(Mutex<HashMap<NodeKey, NodeState>>);
 
 impl Disruptions {
-    /// Takes a node's report. Returns whether the Network must be reconciled.
+    /// Stores a node's report. Returns whether the Network must be reconciled.
     pub(crate) fn report(&self, key: &NodeKey, mut report: Report, now: Timestamp) -> bool {
         let mut nodes = self.0.lock();
         let before = nodes.remove(key);
@@ -104,7 +105,7 @@ impl Disruptions {
         self.0.lock().remove(key);
     }
 
-    /// When a node that waits should ask again.
+    /// The requeue delay of a waiting node.
     pub(crate) fn recheck(&self) -> Duration {
         let waiting = self.0.lock().values().filter(|node| node.request.is_some()).count();
         RECHECK + RECHECK_PER_NODE * u32::try_from(waiting).unwrap_or(u32::MAX)
@@ -121,7 +122,8 @@ pub(crate) struct Rollout<'a> {
 }
 
 impl Rollout<'_> {
-    /// Asks whether a node that has reported may be disrupted now. After [`Decision::Go`] the node counts as down.
+    /// Requests a decision whether a node that has reported may be disrupted now. After [`Decision::Go`] the node
+    /// counts as down.
     pub(crate) fn request(
         &self,
         key: &NodeKey,
@@ -170,14 +172,14 @@ impl Rollout<'_> {
     fn views(&self, nodes: &HashMap<NodeKey, NodeState>, network: &str) -> (Group, Vec<NodeView>) {
         let nodes: HashMap<_, _> = nodes.iter().filter(|(_, node)| node.report.network == network).collect();
         let validators = || nodes.iter().filter(|(key, _)| key.kind == Kind::Validator);
-        let answers: HashMap<&NodeKey, PollResult> =
+        let polls: HashMap<&NodeKey, PollResult> =
             validators().map(|(key, _)| (*key, self.sidecars.last_poll(key))).collect();
-        let reports = answers.values().filter_map(|answer| answer.body()?.group.as_ref());
+        let reports = polls.values().filter_map(|poll| poll.body()?.group.as_ref());
         let led = reports.filter(|group| group.leader.is_some());
         let newest = led.max_by_key(|group| (group.term, group.role == GroupRole::Leader));
         let all_reported = self.stores.keys_of(network).iter().all(|key| nodes.contains_key(key));
         let group = Group {
-            known: all_reported && !answers.values().any(|answer| matches!(answer, PollResult::NotPolled)),
+            known: all_reported && !polls.values().any(|poll| matches!(poll, PollResult::NotPolled)),
             led: newest.is_some(),
             voters: newest.map_or(0, |group| group.voters.len()),
         };
@@ -185,7 +187,7 @@ impl Rollout<'_> {
         let view = |(key, node): (&&NodeKey, &&NodeState)| {
             let hotkey = node.report.hotkey;
             let neuron = hotkey.and_then(|hotkey| metagraph.as_ref()?.by_hotkey(&hotkey));
-            let own = answers.get(*key).and_then(|answer| answer.body()?.group.as_ref());
+            let own = polls.get(*key).and_then(|poll| poll.body()?.group.as_ref());
             NodeView {
                 key: (*key).clone(),
                 request: node.request.clone(),

@@ -87,7 +87,7 @@ impl Cached for ConfigMap {
 }
 
 impl Cached for Service {
-    /// Of an axon's Service, which has the address that others see.
+    /// An axon's Service, which has the address that others see.
     type Facts = Option<Json<Self>>;
 
     fn facts(&self) -> Self::Facts {
