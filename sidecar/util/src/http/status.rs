@@ -1,0 +1,112 @@
+//! The status of a sidecar.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{GroupStatus, NodeKind, RegistryStatus, SignerStatus};
+use crate::wallet::WalletStatus;
+use crate::{BlockHash, EpochConsensus, Hotkey, NetUid, Neuron, Tao};
+
+/// `GET /v1/status`
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StatusBody {
+    /// Version of the sidecar.
+    pub version: String,
+    /// Name of the Network.
+    pub network: String,
+    /// Kind of node that this sidecar belongs to.
+    pub kind: NodeKind,
+    /// Hotkey of the node.
+    pub hotkey: Hotkey,
+    /// Signature scheme of the hotkey: `sr25519` or `ed25519`; absent while the sidecar starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hotkey_scheme: Option<String>,
+    /// Subnet of the Network.
+    pub netuid: NetUid,
+    /// Connection to the chain.
+    pub chain: ChainStatus,
+    /// Neuron of the hotkey; null if the hotkey is not registered.
+    pub neuron: Option<Neuron>,
+    /// Number of validators and miners in the registry.
+    pub registry: RegistryStatus,
+    /// Raft group of the validators; null for a miner, and until the Network has a group.
+    pub group: Option<GroupStatus>,
+    /// Signer of the hotkey; absent while the sidecar starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signer: Option<SignerStatus>,
+    /// Limits of the chain for this node; null until the sidecar has read the metagraph.
+    #[serde(default)]
+    pub limits: Option<LimitsStatus>,
+    /// Submissions of this node; null until the signer has started.
+    #[serde(default)]
+    pub submissions: Option<SubmissionsStatus>,
+    /// Scheduled snapshots of the store; null if the Network has no schedule, and for a miner.
+    #[serde(default)]
+    pub snapshots: Option<SnapshotsStatus>,
+    /// Wallet of the program; absent if the sidecar has no `--wallet-mode`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wallet: Option<WalletStatus>,
+}
+
+/// Connection of a sidecar to the chain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ChainStatus {
+    /// Endpoint in use; null if no endpoint is connected.
+    pub endpoint: Option<String>,
+    /// Whether the metagraph is current.
+    pub synced: bool,
+    /// Reason, if `synced` is false.
+    pub error: Option<String>,
+    /// Genesis hash of the chain.
+    pub genesis_hash: Option<BlockHash>,
+    /// Version of the chain's runtime.
+    pub spec_version: Option<u32>,
+    /// Block of the last metagraph.
+    pub block: Option<u64>,
+    /// Age of the last metagraph, in seconds.
+    pub age_s: Option<u64>,
+    /// Consensus of the subnet. With `null`, only one validator has a permit and sets weights, and no neuron has
+    /// validator trust.
+    #[serde(default)]
+    pub epoch_consensus: Option<EpochConsensus>,
+}
+
+/// Limits of the chain for a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LimitsStatus {
+    /// First block in which the chain accepts new weights of the hotkey; null if the hotkey is not registered.
+    pub next_weights_block: Option<u64>,
+    /// Number of blocks after which weights no longer count, if the validator sets no new ones.
+    pub activity_cutoff_blocks: u64,
+    /// Free balance of the account that pays the fees, in TAO; null if it is unknown. This is the coldkey, or the delegate that
+    /// signs for the hotkey. The sidecar reads the balance every 25 blocks, and after the neuron has set weights.
+    pub fee_balance: Option<Tao>,
+}
+
+/// Submissions of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct SubmissionsStatus {
+    /// Number of submissions without a final result.
+    pub open: usize,
+    /// Time of the oldest of them, in seconds since 1970; null if there are none.
+    pub open_since_s: Option<u64>,
+    /// First block of the epoch in which the chain reveals the next committed weights; null if there are none.
+    pub next_reveal_block: Option<u64>,
+    /// Block at which the chain should have revealed the last committed weights, if it has not revealed them; null otherwise.
+    #[serde(default)]
+    pub overdue_reveal_block: Option<u64>,
+    /// Whether the last submission failed because the account cannot pay the fee.
+    #[serde(default)]
+    pub fee_unpaid: bool,
+}
+
+/// Scheduled snapshots of the store.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct SnapshotsStatus {
+    /// Path of the last snapshot; null if there is none.
+    pub last_file: Option<String>,
+    /// Time of the last snapshot, in seconds since 1970; null if there is none.
+    pub last_time_s: Option<u64>,
+    /// Reason why the last attempt failed, and the fix; null if it succeeded.
+    pub problem: Option<String>,
+}
