@@ -14,7 +14,6 @@ use crate::axon::requests::Requests;
 use crate::group::GroupMember;
 use crate::http::body::MEMORY_BYTES_MAX;
 use crate::http::budget::Budget;
-use crate::http::{Recent, Watchers};
 use crate::metrics::{Gauges, Metrics};
 use crate::node_status::NodeStatus;
 use crate::reads::{ChainReads, QuerierReads};
@@ -34,8 +33,6 @@ pub(crate) struct App {
     /// Signs and verifies requests between peers. Set at startup.
     pub(crate) requests: OnceLock<Arc<Requests>>,
     pub(crate) reads: Arc<dyn ChainReads>,
-    pub(crate) watchers: Watchers,
-    pub(crate) recent: Recent,
     /// Memory for the bodies of all requests and responses.
     pub(crate) bodies: Arc<Budget>,
     /// Set at startup.
@@ -69,7 +66,6 @@ impl App {
         let metrics = Arc::new(Metrics::new(kind, gauges));
         let verifier = Verifier::new(Arc::new(ChainFacts(chain.clone())), verify_rules(&file.network.borrow()));
         let reads = Arc::new(QuerierReads { chain: chain.clone(), network: file.network.clone() });
-        let (watchers, recent) = (Watchers::default(), Recent::default());
         Self {
             kind,
             hotkey,
@@ -82,8 +78,6 @@ impl App {
             signer: OnceLock::new(),
             wallet: OnceLock::new(),
             reads,
-            watchers,
-            recent,
             node,
             bodies: Budget::new(MEMORY_BYTES_MAX),
             metrics,

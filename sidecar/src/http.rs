@@ -1,16 +1,24 @@
 //! The HTTP API, on TCP and on the unix socket.
 //!
-//! [`routes`] is the table of all routes, with the role that each of them requires. `read`, `nodes`, `watch` and `chain`
-//! return data of the subnet. `consensus` and `store` explain the group and its store. `sign`, `submissions`, `requests` and `wallet` use the hotkey. `admin` is for the kubelet and
-//! Prometheus. `openapi` describes the API, and `reject` defines the errors and their status codes. `connections` accepts
-//! the connections of all listeners.
+//! [`routes`] has the warp filters of all routes, with the role that each of them requires. `read`, `nodes`, `watch` and `chain`
+//! return data of the subnet. `consensus` and `store` explain the group and its store. `sign`, `submissions`, `requests` and
+//! `wallet` use the hotkey. `admin` is for the kubelet and Prometheus. `openapi` describes the API, and `reject` defines the errors
+//! and their status codes.
+//!
+//! Both listeners have the same API, over HTTP/1 and HTTP/2. Over TCP, requests that use the hotkey or read the chain must be signed
+//! with the hotkey.
+#![expect(
+    clippy::needless_pass_by_value,
+    clippy::unnecessary_wraps,
+    reason = "all handlers have the form that warp calls"
+)]
 
 mod admin;
 mod chain;
 mod consensus;
 mod nodes;
 mod openapi;
-mod query;
+mod parameters;
 mod read;
 mod recent;
 mod reject;
@@ -27,11 +35,11 @@ pub(crate) mod budget;
 pub(crate) mod connections;
 
 pub(crate) use connections::Refusal;
-pub(crate) use recent::Recent;
-pub(crate) use watch::Watchers;
 
+use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::future::ready;
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
@@ -48,9 +56,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 use tracing::Instrument as _;
-use warp::Filter;
 use warp::filters::BoxedFilter;
 use warp::reply::Response;
+use warp::{Filter, Rejection};
 
 use crate::app::App;
 use crate::metrics::RouteMetrics;
@@ -58,8 +66,10 @@ use crate::principal::{Client, Principal, Role, SignedClaim};
 use crate::telemetry;
 use body::BodyLimits;
 use connections::{ClientStream, Limits};
+use recent::Recent;
 use reject::Problem;
-use routes::{ROUTES, Route};
+use routes::{ROUTER, Route};
+use watch::Watchers;
 
 /// The description of the API.
 pub(crate) fn description() -> &'static str {
@@ -81,204 +91,201 @@ const HEADER_BYTES_MAX: usize = 8 * 1024;
 /// Bytes of each body that need no room in the memory for bodies: the status of a large group, and most other responses.
 const FREE_BYTES: usize = 8 * 1024;
 
+/// Route label of requests that match no route.
+const OTHER: &str = "other";
+
+/// State that all listeners of the API share.
+pub(crate) struct Api {
+    pub(crate) app: Arc<App>,
+    watchers: Watchers,
+    recent: Recent,
+    /// By route label.
+    metrics: HashMap<&'static str, RouteMetrics>,
+}
+
+impl Api {
+    pub(crate) fn new(app: Arc<App>) -> Arc<Self> {
+        let labels = ROUTER.routes.iter().map(|route| route.path).chain([OTHER]);
+        let metrics = labels.map(|label| (label, app.metrics.route(label))).collect();
+        Arc::new(Self { app, watchers: Watchers::default(), recent: Recent::default(), metrics })
+    }
+
+    /// Ends the streams of all watchers, which would delay the shutdown.
+    pub(crate) fn close_watchers(&self) {
+        self.watchers.close();
+    }
+}
+
 /// Serves the API on a listener until `stop`, and finishes open requests.
 pub(crate) async fn serve<S: ClientStream + AsyncRead + AsyncWrite + Unpin>(
     incoming: impl Stream<Item = std::io::Result<S>> + Send,
-    app: Arc<App>,
+    api: Arc<Api>,
     stop: CancellationToken,
 ) {
-    let api = filter(&app);
-    let refused = |refusal| app.metrics.connection_refused(refusal);
+    let refused = |refusal| api.app.metrics.connection_refused(refusal);
     let serve = |stream, client, place| {
         let api = api.clone();
         let server = if let Client::Socket(_) = client { &connections::SOCKET } else { &connections::NETWORK };
-        let answer = move |request| answer(&api, client, request);
+        let answer = move |request| answer(api.clone(), client, request);
         connections::serve_http(server, (stream, place), stop.clone(), answer).map(drop)
     };
     connections::accept(incoming, LIMITS, &stop, refused, serve).await;
 }
 
-/// Handles one request of a client.
-fn answer<B>(
-    api: &BoxedFilter<(Response,)>,
-    client: Client,
-    mut request: Request<B>,
-) -> impl Future<Output = Response> + Send + use<B>
+/// Handles one request of a client, with its metrics and its span.
+async fn answer<B>(api: Arc<Api>, client: Client, mut request: Request<B>) -> Response
 where
     B: hyper::body::Body + Send + Sync + 'static,
     B::Data: Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let uri = request.uri().clone();
-    request.extensions_mut().insert((client, uri));
-    let answer = warp::service(api.clone()).oneshot(request);
-    async move { answer.await.unwrap_or_else(|never: Infallible| match never {}) }
+    let started = Instant::now();
+    let span = telemetry::request_span(request.method(), request.headers());
+    let exchange = Arc::new(Exchange {
+        api,
+        client,
+        method: request.method().clone(),
+        uri: request.uri().clone(),
+        path: OnceLock::new(),
+        principal: OnceLock::new(),
+    });
+
+    let response = if let Err(problem) = check_head(&request) {
+        problem.into_response()
+    } else {
+        request.extensions_mut().insert(exchange.clone());
+        let response = warp::service(FILTER.clone()).oneshot(request).instrument(span.clone()).await;
+        response.unwrap_or_else(|never: Infallible| match never {})
+    };
+    let response = if exchange.method == Method::HEAD {
+        without_body(response)
+    } else {
+        exchange.counted(response).await.unwrap_or_else(Problem::into_response)
+    };
+
+    let label = exchange.path.get().copied().unwrap_or(OTHER);
+    telemetry::end_request_span(&span, &exchange.method, label, response.status());
+    exchange.api.metrics[label].answered(response.status().as_u16(), started.elapsed());
+    response
 }
 
-/// The head of a request.
-struct Head {
-    method: Method,
-    uri: Uri,
-    headers: HeaderMap,
-}
-
-/// The API as a filter. It passes every request to the table of routes.
-fn filter(app: &Arc<App>) -> BoxedFilter<(Response,)> {
-    let api = Arc::new(Api::new(app));
-    warp::method()
-        .and(warp::ext::get::<(Client, Uri)>())
-        .and(warp::header::headers_cloned())
-        .and(warp::body::stream())
-        .then(move |method, (client, uri), headers, body| {
-            let api = api.clone();
-            async move { api.answer(Head { method, uri, headers }, client, body).await }
-        })
-        .boxed()
-}
+/// All routes, with a response for each rejection.
+static FILTER: LazyLock<BoxedFilter<(Response,)>> = LazyLock::new(|| {
+    let routed = ROUTER.filter.clone().map(Ok).or_else(|rejection| ready(Ok::<_, Infallible>((Err(rejection),))));
+    let respond = |exchange: Arc<Exchange>, routed: Result<Response, Rejection>| {
+        routed.unwrap_or_else(|rejection| exchange.recover(&rejection))
+    };
+    Exchange::filter().and(routed).map(respond).boxed()
+});
 
 /// A request that has passed all checks of its route.
 pub(crate) struct Call {
-    pub(crate) app: Arc<App>,
-    pub(crate) principal: Principal,
-    /// The variable segment of the path, still percent-encoded.
-    pub(crate) parameter: String,
-    pub(crate) query: String,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
-}
-
-struct Api {
+    api: Arc<Api>,
     app: Arc<App>,
-    /// In the order of [`ROUTES`].
-    metrics: Vec<RouteMetrics>,
-    unknown: RouteMetrics,
+    principal: Principal,
+    headers: HeaderMap,
+    body: Bytes,
 }
 
-impl Api {
-    fn new(app: &Arc<App>) -> Self {
-        let metrics = ROUTES.iter().map(|route| app.metrics.route(route.path)).collect();
-        Self { app: app.clone(), metrics, unknown: app.metrics.route("other") }
+/// A request on its way through the filters.
+struct Exchange {
+    api: Arc<Api>,
+    client: Client,
+    method: Method,
+    uri: Uri,
+    /// [`Route::path`] of the route whose path has matched.
+    path: OnceLock<&'static str>,
+    /// The sender, if the route has admitted it.
+    principal: OnceLock<Principal>,
+}
+
+impl Exchange {
+    fn filter() -> impl Filter<Extract = (Arc<Self>,), Error = Rejection> + Copy {
+        warp::ext::get()
     }
 
-    async fn answer<D: Buf, E>(
-        &self,
-        head: Head,
-        client: Client,
-        body: impl Stream<Item = Result<D, E>> + Send,
-    ) -> Response {
-        let started = Instant::now();
-        let found = ROUTES.iter().position(|route| route.parameter(head.uri.path()).is_some());
-        let metrics = found.map_or(&self.unknown, |index| &self.metrics[index]);
-        let response = if telemetry::is_exporting() {
-            let path = found.map_or("other", |index| ROUTES[index].path);
-            let span = telemetry::request_span(&head.method, path, &head.headers);
-            let response = self.handle(head, client, body).instrument(span.clone()).await;
-            telemetry::end_request_span(&span, response.status());
-            response
-        } else {
-            self.handle(head, client, body).await
-        };
-        metrics.answered(response.status().as_u16(), started.elapsed());
-        response
-    }
-
-    async fn handle<D: Buf, E>(
-        &self,
-        head: Head,
-        client: Client,
-        body: impl Stream<Item = Result<D, E>> + Send,
-    ) -> Response {
-        let is_head = head.method == Method::HEAD;
-        let response = self.call(head, client, body).await.unwrap_or_else(Problem::into_response);
-        if is_head { without_body(response) } else { response }
-    }
-
-    async fn call<D: Buf, E>(
-        &self,
-        head: Head,
-        client: Client,
-        body: impl Stream<Item = Result<D, E>> + Send,
-    ) -> Result<Response, Problem> {
-        check_size(&head)?;
-        let (route, parameter) = match routes::find(&head.method, head.uri.path())? {
-            routes::Found::Route(route, parameter) => (route, parameter.to_owned()),
-            routes::Found::Options { allow } => return Ok(options(&allow)),
-        };
-        let admitted = self.admit(route, &head, client, body).await;
-        if let (Err(problem), Client::Socket(_)) = (&admitted, client) {
-            wallet::record_unread(&self.app, route.path, problem);
+    /// The response to a request that all routes have rejected.
+    fn recover(&self, rejection: &Rejection) -> Response {
+        match (rejection.find::<Problem>(), self.path.get()) {
+            (Some(problem), _) => problem.clone().into_response(),
+            (None, Some(path)) if self.method == Method::OPTIONS => options(&ROUTER.allow(path)),
+            (None, Some(path)) => Problem::MethodNotAllowed { allow: ROUTER.allow(path) }.into_response(),
+            (None, None) => Problem::NotFound.into_response(),
         }
-        let (principal, body) = admitted?;
-        let query = head.uri.query().unwrap_or_default().to_owned();
-        let call = Call { app: self.app.clone(), principal, parameter, query, headers: head.headers, body };
-        self.counted((route.handler)(call).await, &principal).await
     }
 
     /// Identifies the sender, checks its role, and reads the body. Clients without the required role cannot send a body.
     async fn admit<D: Buf, E>(
         &self,
         route: &Route,
-        head: &Head,
-        client: Client,
+        headers: HeaderMap,
         body: impl Stream<Item = Result<D, E>> + Send,
-    ) -> Result<(Principal, Bytes), Problem> {
+    ) -> Result<Call, Problem> {
+        let app = &self.api.app;
         let check_role = |role| if role >= route.role { Ok(()) } else { Err(Problem::Forbidden) };
         let read = async |origins| {
             if route.body_bytes_max == 0 {
                 return Ok(Bytes::new());
             }
             let limits = BodyLimits { bytes_max: route.body_bytes_max, free_bytes: FREE_BYTES };
-            let read = body::read(&self.app.bodies, (&head.headers, body), limits, origins).await;
+            let read = body::read(&app.bodies, (&headers, body), limits, origins).await;
             let body = read.map_err(|problem| Problem::of_body(problem, route.body_bytes_max))?;
             if !body.is_empty() {
-                check_type(&head.headers)?;
+                check_type(&headers)?;
             }
             Ok::<_, Problem>(body)
         };
-        let address = match client {
-            Client::Network(address) => address,
+
+        let (principal, body) = match self.client {
             Client::Socket(caller) => {
-                let principal = Principal::pod(self.app.hotkey, caller);
-                return Ok((principal, read(principal.origins()).await?));
+                let principal = Principal::pod(app.hotkey, caller);
+                let body = read(principal.origins()).await;
+                (principal, body.inspect_err(|problem| wallet::record_unread(app, route.path, problem))?)
+            }
+            Client::Network(address) => {
+                if let Some(claim) = SignedClaim::read(app, &headers, address)? {
+                    check_role(claim.role)?;
+                    // Until the signature is verified, the client is anonymous.
+                    let body = read(Principal::anonymous(address).origins()).await?;
+                    let target = self.uri.path_and_query().map_or("/", PathAndQuery::as_str);
+                    let hash = (!body.is_empty()).then(|| handshake::body_hash(&body));
+                    let request =
+                        handshake::Request { method: self.method.as_str(), target, body_hash: hash.as_deref() };
+                    (claim.prove(request).await?, body)
+                } else {
+                    check_role(Role::Anonymous)?;
+                    (Principal::anonymous(address), Bytes::new())
+                }
             }
         };
-        let requests = self.app.requests.get();
-        let claim =
-            requests.map(|requests| SignedClaim::read(&self.app, requests, &head.headers, address)).transpose()?;
-        let Some(claim) = claim.flatten() else {
-            check_role(Role::Anonymous)?;
-            return Ok((Principal::anonymous(address), Bytes::new()));
-        };
-        check_role(claim.role)?;
-        // Until the signature is verified, the client is anonymous.
-        let body = read(Principal::anonymous(address).origins()).await?;
-        let target = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
-        let hash = (!body.is_empty()).then(|| handshake::body_hash(&body));
-        let request = handshake::Request { method: head.method.as_str(), target, body_hash: hash.as_deref() };
-        Ok((claim.prove(request).await?, body))
+        self.principal.get_or_init(|| principal);
+        Ok(Call { api: self.api.clone(), app: app.clone(), principal, headers, body })
     }
 
     /// Counts a large response as memory of its client until the client has taken it.
-    async fn counted(&self, response: Response, principal: &Principal) -> Result<Response, Problem> {
-        if response.body().size_hint().exact().is_none_or(|length| length <= FREE_BYTES as u64) {
-            return Ok(response);
-        }
+    async fn counted(&self, response: Response) -> Result<Response, Problem> {
+        let is_large = response.body().size_hint().exact().is_some_and(|length| length > FREE_BYTES as u64);
+        let Some(principal) = self.principal.get().filter(|_| is_large) else { return Ok(response) };
         let (head, body) = response.into_parts();
         // A body with a known length is in memory.
         let bytes = body.collect().await.map_err(|error| Problem::Internal(error.to_string()))?.to_bytes();
-        let bytes = body::counted(&self.app.bodies, bytes, principal.origins()).ok_or(Problem::NoMemory)?;
+        let bytes = body::counted(&self.api.app.bodies, bytes, principal.origins()).ok_or(Problem::NoMemory)?;
         Ok(Response::from_parts(head, bytes.into()))
     }
 }
 
-fn check_size(head: &Head) -> Result<(), Problem> {
-    if head.uri.path_and_query().is_some_and(|target| target.as_str().len() > URI_BYTES_MAX) {
+fn check_head<B>(request: &Request<B>) -> Result<(), Problem> {
+    if request.uri().path_and_query().is_some_and(|target| target.as_str().len() > URI_BYTES_MAX) {
         return Err(Problem::UriTooLong { bytes_max: URI_BYTES_MAX });
     }
-    let headers = &head.headers;
+    let headers = request.headers();
     let bytes = || headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>();
     if headers.len() > HEADERS_MAX || bytes() > HEADER_BYTES_MAX {
         return Err(Problem::HeadersTooLarge { count_max: HEADERS_MAX, bytes_max: HEADER_BYTES_MAX });
+    }
+    // warp ignores a slash at the end. A route must have one spelling, or a wallet could sign a request for another one.
+    if request.uri().path().ends_with('/') {
+        return Err(Problem::NotFound);
     }
     Ok(())
 }
@@ -315,13 +322,6 @@ fn without_body(mut response: Response) -> Response {
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     }
     response.map(|_| Response::default().into_body())
-}
-
-fn outcome<T: Serialize>(outcome: Result<T, Problem>) -> Response {
-    match outcome {
-        Ok(body) => json(&body),
-        Err(problem) => problem.into_response(),
-    }
 }
 
 fn json<T: Serialize>(body: &T) -> Response {

@@ -134,15 +134,10 @@ pub(crate) struct SignedClaim<'a> {
 impl<'a> SignedClaim<'a> {
     /// Reads the headers of a request. Returns `None` if the request is not signed. All checks here are cheap, and none
     /// reads the chain.
-    pub(crate) fn read(
-        app: &App,
-        requests: &'a Requests,
-        headers: &HeaderMap,
-        address: IpAddr,
-    ) -> Result<Option<Self>, AuthError> {
-        if !headers.contains_key(btauth::VERSION) {
+    pub(crate) fn read(app: &'a App, headers: &HeaderMap, address: IpAddr) -> Result<Option<Self>, AuthError> {
+        let Some(requests) = app.requests.get().filter(|_| headers.contains_key(btauth::VERSION)) else {
             return Ok(None);
-        }
+        };
         requests.limits.ask_ip(address, UnixTime::now())?;
         let claim = Claim::read(headers).map_err(|(_, error)| error)?.with_address(address);
         requests.receiver.check(&claim, UnixTime::now())?;

@@ -53,7 +53,7 @@ struct Sidecar {
     core: [JoinHandle<()>; 3],
     querier: Querier,
     file_watches: Vec<JoinHandle<()>>,
-    app: Arc<App>,
+    api: Arc<http::Api>,
     networks: watch::Receiver<Arc<NetworkConfig>>,
     stop_serving: CancellationToken,
     stop_group: CancellationToken,
@@ -107,10 +107,11 @@ impl Sidecar {
         let reading = tokio::spawn(guarded(&ended_early, node_status::run(app.clone(), stop_core.clone())));
         let stop_signing = stop_core.clone();
         let signing = tokio::spawn(guarded(&ended_early, async move { signer.run(place, stop_signing).await }));
-        let tcp = http::serve(TcpListenerStream::new(listener), app.clone(), stop_serving.clone());
+        let api = http::Api::new(app.clone());
+        let tcp = http::serve(TcpListenerStream::new(listener), api.clone(), stop_serving.clone());
         let mut serving = vec![tokio::spawn(guarded(&ended_early, tcp))];
         serving.extend(sockets.into_iter().map(|socket| {
-            let socket = http::serve(UnixListenerStream::new(socket), app.clone(), stop_serving.clone());
+            let socket = http::serve(UnixListenerStream::new(socket), api.clone(), stop_serving.clone());
             tokio::spawn(guarded(&ended_early, socket))
         }));
         if let Some((config, listener)) = axon_listener {
@@ -150,7 +151,7 @@ impl Sidecar {
             core: [ingesting, reading, signing],
             querier,
             file_watches,
-            app,
+            api,
             networks,
             stop_serving,
             stop_group,
@@ -177,7 +178,7 @@ impl Sidecar {
         info!(failed = outcome.is_err(), "sidecar is stopping");
         // Every step runs, also after a panic of a task. Otherwise the signer would keep its lease.
         self.stop_serving.cancel();
-        self.app.watchers.close();
+        self.api.close_watchers();
         for task in self.serving {
             outcome = prefer_cause(outcome, task.await.context("a listener has stopped"));
         }
@@ -362,7 +363,7 @@ mod tests {
         let keys = Keys { signatory: Signatory::own(hotkey.clone()), hotkey };
         let mut sidecar = Sidecar::start(Config::try_from(&args.run).unwrap(), keys).await.unwrap();
 
-        let signer = sidecar.app.signer.get().unwrap().clone();
+        let signer = sidecar.api.app.signer.get().unwrap().clone();
         while signer.status().epoch.is_none() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

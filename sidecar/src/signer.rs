@@ -51,7 +51,7 @@ pub(crate) use metrics::{Kind, SignerMetrics};
 use policy::{Operation, Rates};
 pub(crate) use policy::{Policy, innermost};
 pub(crate) use remote::serve_signer;
-pub(crate) use remote::{RemoteConfig, RemoteSigner, create_identity};
+pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, create_identity};
 pub(crate) use submission::Wanted;
 use submission::{LeaseGate, Running};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use http::{HeaderMap, Method, StatusCode};
 use opentelemetry::propagation::{Extractor, TextMapPropagator};
-use opentelemetry::trace::{Status, TracerProvider as _};
+use opentelemetry::trace::{Status, TraceContextExt as _, TracerProvider as _};
 use opentelemetry::{KeyValue, Value};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig};
 use opentelemetry_sdk::Resource;
@@ -104,30 +104,29 @@ fn provider(traces: &Traces) -> anyhow::Result<SdkTracerProvider> {
     Ok(SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource.build()).build())
 }
 
-/// Whether a collector is configured.
-pub(crate) fn is_exporting() -> bool {
-    EXPORTING.load(Ordering::Relaxed)
-}
-
 /// Creates the span of a request. The span belongs to the caller's trace if the request has a `traceparent` header
 /// (W3C).
-pub(crate) fn request_span(method: &Method, route: &'static str, headers: &HeaderMap) -> Span {
-    let name = format!("{method} {route}");
+pub(crate) fn request_span(method: &Method, headers: &HeaderMap) -> Span {
+    if !EXPORTING.load(Ordering::Relaxed) {
+        return Span::none();
+    }
     let span = info_span!(
         "request",
-        otel.name = name,
         otel.kind = "server",
-        http.request.method = %method,
-        http.route = route,
-    );
+        http.request.method = %method);
     let parent = TraceContextPropagator::new().extract(&Headers(headers));
     // This fails only if spans are not exported.
     let _ = span.set_parent(parent);
     span
 }
 
-/// Adds the status of the response to the span of its request.
-pub(crate) fn end_request_span(span: &Span, status: StatusCode) {
+/// Adds the route and the status of the response to the span of its request.
+pub(crate) fn end_request_span(span: &Span, method: &Method, route: &'static str, status: StatusCode) {
+    if span.is_none() {
+        return;
+    }
+    span.context().span().update_name(format!("{method} {route}"));
+    span.set_attribute("http.route", route);
     span.set_attribute("http.response.status_code", Value::I64(i64::from(status.as_u16())));
     if status.is_server_error() {
         span.set_status(Status::error(status.as_str().to_owned()));

@@ -5,8 +5,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use warp::reply::Response;
 
-use super::{Problem, openapi, outcome, typed};
-use crate::app::App;
+use super::{Call, Problem, openapi, typed};
 
 /// Response of `/healthz` and `/readyz`.
 #[derive(Serialize, ToSchema)]
@@ -22,8 +21,8 @@ pub(crate) struct StateBody {
     tag = "process",
     responses((status = 200, description = "The process is alive", body = StateBody))
 )]
-pub(crate) fn healthz() -> Response {
-    outcome(Ok(StateBody { status: "alive" }))
+pub(crate) fn healthz() -> Result<StateBody, Problem> {
+    Ok(StateBody { status: "alive" })
 }
 
 /// Check that the sidecar is ready
@@ -39,11 +38,11 @@ pub(crate) fn healthz() -> Response {
         (status = 503, description = "`urn:mycelium:not-ready`: the chain has not been read yet, or the configuration is wrong"),
     )
 )]
-pub(crate) fn readyz(app: &App) -> Response {
-    outcome(match app.not_ready() {
+pub(crate) fn readyz(call: Call) -> Result<StateBody, Problem> {
+    match call.app.not_ready() {
         None => Ok(StateBody { status: "ready" }),
         Some(problem) => Err(Problem::NotReady(problem)),
-    })
+    }
 }
 
 /// Get the metrics in `OpenMetrics` format
@@ -53,11 +52,9 @@ pub(crate) fn readyz(app: &App) -> Response {
     tag = "process",
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
 )]
-pub(crate) fn metrics(app: &App) -> Response {
-    match app.metrics.render() {
-        Ok(text) => typed(StatusCode::OK, "application/openmetrics-text; version=1.0.0; charset=utf-8", text),
-        Err(error) => Problem::Internal(error.to_string()).into_response(),
-    }
+pub(crate) fn metrics(call: Call) -> Result<Response, Problem> {
+    let text = call.app.metrics.render().map_err(|error| Problem::Internal(error.to_string()))?;
+    Ok(typed(StatusCode::OK, "application/openmetrics-text; version=1.0.0; charset=utf-8", text))
 }
 
 /// Get this description
@@ -67,6 +64,6 @@ pub(crate) fn metrics(app: &App) -> Response {
     tag = "process",
     responses((status = 200, description = "OpenAPI description of this API", body = serde_json::Value))
 )]
-pub(crate) fn openapi() -> Response {
-    typed(StatusCode::OK, "application/json", openapi::DOCUMENT.as_bytes())
+pub(crate) fn openapi() -> Result<Response, Problem> {
+    Ok(typed(StatusCode::OK, "application/json", openapi::DOCUMENT.as_bytes()))
 }

@@ -1,9 +1,9 @@
 //! What is read from the chain for each request: weights, bonds, hyperparameters, identities, balances, now or at a block.
 
-use sidecar_util::{Coldkey, Uid, ValueError};
+use sidecar_util::{Coldkey, Uid};
 use utoipa::{IntoParams, IntoResponses};
 
-use super::query::{Pairs, Refusals, Take, decode_segment};
+use super::parameters::{Query, Segment, parse};
 use super::{Call, Problem};
 use crate::reads::{BalanceBody, HyperparametersBody, IdentitiesBody, Matrix, MatrixAsked, MatrixBody, ReadFailure};
 
@@ -13,7 +13,7 @@ const COLDKEYS_MAX: usize = 16;
 /// Parameters of `GET /v1/weights` and `/v1/bonds`.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "describes what `matrix_asked` reads, for OpenAPI")]
+#[expect(dead_code, reason = "describes what `matrix` reads, for OpenAPI")]
 struct MatrixParameters {
     /// Mechanism of the subnet
     #[param(default = 0, minimum = 0, maximum = 255)]
@@ -42,7 +42,7 @@ struct IdentityParameters {
 /// Parameters of what is read at a block.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "describes what `block_asked` reads, for OpenAPI")]
+#[expect(dead_code, reason = "describes what `block` reads, for OpenAPI")]
 struct BlockParameter {
     /// Block number. Default: the last final block
     #[param(minimum = 1)]
@@ -73,32 +73,23 @@ impl From<ReadFailure> for Problem {
     }
 }
 
-/// Reads a query of which every parameter is taken by `read`.
-pub(super) fn parsed<T>(call: &Call, read: impl FnOnce(&mut Take<'_>) -> T) -> Result<T, Problem> {
-    let mut refusals = Refusals::default();
-    let pairs = Pairs::parse(&call.query, &mut refusals);
-    let mut take = pairs.take(&mut refusals);
-    let value = read(&mut take);
-    take.end();
-    refusals.into_result().map_err(Problem::InvalidParameters)?;
-    Ok(value)
-}
-
-fn take_block(take: &mut Take<'_>) -> Option<u64> {
-    take.one("block", |value| {
+fn block(query: &mut Query) -> Option<u64> {
+    query.one("block", |value| {
         value.parse().ok().filter(|block| *block > 0).ok_or_else(|| "is not a block number (minimum 1)".to_owned())
     })
 }
 
-fn matrix_asked(call: &Call, matrix: Matrix) -> Result<MatrixAsked, Problem> {
-    parsed(call, |take| MatrixAsked {
+async fn matrix(call: Call, mut query: Query, matrix: Matrix) -> Result<MatrixBody, Problem> {
+    let mechanism =
+        query.one("mechanism", |value| value.parse().map_err(|_| "is not a whole number from 0 to 255".to_owned()));
+    let request = MatrixAsked {
         matrix,
-        mechanism: take
-            .one("mechanism", |value| value.parse().map_err(|_| "is not a whole number from 0 to 255".to_owned()))
-            .unwrap_or_default(),
-        uid: take.one("uid", |value| value.parse().map_err(|error: ValueError| error.expected)),
-        block: take_block(take),
-    })
+        mechanism: mechanism.unwrap_or_default(),
+        uid: query.one("uid", parse),
+        block: block(&mut query),
+    };
+    query.finish()?;
+    Ok(call.app.reads.matrix(request).await?)
 }
 
 /// Get the weights that validators set
@@ -112,8 +103,8 @@ fn matrix_asked(call: &Call, matrix: Matrix) -> Result<MatrixAsked, Problem> {
         ReadRefusals,
     )
 )]
-pub(crate) async fn weights(call: &Call) -> Result<MatrixBody, Problem> {
-    Ok(call.app.reads.matrix(matrix_asked(call, Matrix::Weights)?).await?)
+pub(crate) async fn weights(call: Call, query: Query) -> Result<MatrixBody, Problem> {
+    matrix(call, query, Matrix::Weights).await
 }
 
 /// Get the bonds between validators and miners
@@ -127,8 +118,8 @@ pub(crate) async fn weights(call: &Call) -> Result<MatrixBody, Problem> {
         ReadRefusals,
     )
 )]
-pub(crate) async fn bonds(call: &Call) -> Result<MatrixBody, Problem> {
-    Ok(call.app.reads.matrix(matrix_asked(call, Matrix::Bonds)?).await?)
+pub(crate) async fn bonds(call: Call, query: Query) -> Result<MatrixBody, Problem> {
+    matrix(call, query, Matrix::Bonds).await
 }
 
 /// Get the hyperparameters of the subnet
@@ -142,8 +133,10 @@ pub(crate) async fn bonds(call: &Call) -> Result<MatrixBody, Problem> {
         ReadRefusals,
     )
 )]
-pub(crate) async fn hyperparameters(call: &Call) -> Result<HyperparametersBody, Problem> {
-    Ok(call.app.reads.hyperparameters(parsed(call, take_block)?).await?)
+pub(crate) async fn hyperparameters(call: Call, mut query: Query) -> Result<HyperparametersBody, Problem> {
+    let block = block(&mut query);
+    query.finish()?;
+    Ok(call.app.reads.hyperparameters(block).await?)
 }
 
 /// Get the identities of the subnet and of coldkeys
@@ -157,11 +150,10 @@ pub(crate) async fn hyperparameters(call: &Call) -> Result<HyperparametersBody, 
         ReadRefusals,
     )
 )]
-pub(crate) async fn identities(call: &Call) -> Result<IdentitiesBody, Problem> {
-    let (coldkeys, block) = parsed(call, |take| {
-        let read = |value: &str| value.parse::<Coldkey>().map_err(|error| error.expected);
-        (take.list("coldkey", COLDKEYS_MAX, read).unwrap_or_default(), take_block(take))
-    })?;
+pub(crate) async fn identities(call: Call, mut query: Query) -> Result<IdentitiesBody, Problem> {
+    let coldkeys = query.list("coldkey", COLDKEYS_MAX).unwrap_or_default();
+    let block = block(&mut query);
+    query.finish()?;
     Ok(call.app.reads.identities(coldkeys, block).await?)
 }
 
@@ -176,8 +168,9 @@ pub(crate) async fn identities(call: &Call) -> Result<IdentitiesBody, Problem> {
         ReadRefusals,
     )
 )]
-pub(crate) async fn balance(call: &Call) -> Result<BalanceBody, Problem> {
-    let coldkey = decode_segment("coldkey", &call.parameter)?;
-    let coldkey: Coldkey = coldkey.parse().map_err(|error: ValueError| error.of_field("coldkey"))?;
-    Ok(call.app.reads.balance(coldkey, parsed(call, take_block)?).await?)
+pub(crate) async fn balance(coldkey: Segment<Coldkey>, call: Call, mut query: Query) -> Result<BalanceBody, Problem> {
+    let coldkey = coldkey.value("coldkey")?;
+    let block = block(&mut query);
+    query.finish()?;
+    Ok(call.app.reads.balance(coldkey, block).await?)
 }

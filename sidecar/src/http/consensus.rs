@@ -16,7 +16,7 @@ use super::{Call, Problem};
         (status = 503, description = "`urn:mycelium:no-group`: this sidecar is not part of a group"),
     )
 )]
-pub(crate) async fn ranking(call: &Call) -> Result<ConsensusBody, Problem> {
+pub(crate) async fn ranking(call: Call) -> Result<ConsensusBody, Problem> {
     let consensus = call.app.group.borrow().running().cloned().ok_or(Problem::NoGroup)?;
     Ok(consensus.ranking().await)
 }

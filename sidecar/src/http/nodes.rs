@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
 
 use serde::Deserialize;
 use sidecar_util::http::{EntryState, NodeBody, NodeKind, NodesBody};
@@ -9,7 +11,7 @@ use sidecar_util::{Coldkey, Hotkey, Neuron, Score, Tao, Uid, ValueError};
 use utoipa::{IntoParams, ToSchema};
 use warp::reply::Response;
 
-use super::query::{Pairs, Refusals};
+use super::parameters::{Query, Segment, parse};
 use super::recent::{Moment, Standing};
 use super::{Call, Problem, held, json};
 
@@ -40,7 +42,7 @@ pub(crate) enum Sort {
 /// Parameters of `GET /v1/nodes`. A node must match all of them.
 #[derive(Debug, Clone, Default, IntoParams)]
 #[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "describes what `Query` is read from, for OpenAPI")]
+#[expect(dead_code, reason = "describes what `Selection` is read from, for OpenAPI")]
 struct Parameters {
     /// Only nodes of this kind
     #[param(inline)]
@@ -95,9 +97,9 @@ struct Parameters {
     limit: Option<u16>,
 }
 
-/// What was asked for, checked.
+/// Checked parameters of `GET /v1/nodes`.
 #[derive(Debug, Default)]
-struct Query {
+struct Selection {
     filter: NodeFilter,
     sort: Sort,
     descending: bool,
@@ -120,7 +122,7 @@ struct NodeFilter {
     updated_within: Option<u64>,
 }
 
-/// From the one to the other, both included; `None` is no limit.
+/// Inclusive range. `None` is no limit.
 #[derive(Debug, Default)]
 struct Range<T> {
     min: Option<T>,
@@ -132,14 +134,12 @@ impl<T: Copy + Ord> Range<T> {
         self.min.is_none_or(|min| min <= value) && self.max.is_none_or(|max| value <= max)
     }
 
-    /// Refuses a range that holds nothing.
-    fn check(&self, name: &str, pairs: &Pairs, refusals: &mut Refusals) {
+    /// Rejects an empty range.
+    fn check(&self, name: &str, query: &mut Query) {
         if let (Some(min), Some(max)) = (self.min, self.max)
             && min > max
         {
-            let field = format!("min_{name}");
-            let value = pairs.get(&field).unwrap_or_default();
-            refusals.add(ValueError::new(&field, value, format!("is greater than max_{name}: swap the values")));
+            query.reject(&format!("min_{name}"), format!("is greater than max_{name}: swap the values"));
         }
     }
 }
@@ -163,19 +163,16 @@ impl NodeFilter {
     }
 }
 
-impl Query {
-    fn parse(text: &str) -> Result<Self, Vec<ValueError>> {
-        let mut refusals = Refusals::default();
-        let pairs = Pairs::parse(text, &mut refusals);
+impl Selection {
+    fn parse(mut query: Query) -> Result<Self, Problem> {
         let share = "is not a number from 0 to 1, such as 0.25";
         let amount = "is not an amount such as 1000 or 0.5";
         let score = |value: &str| parse_share(value).ok_or_else(|| share.to_owned());
         let tao = |value: &str| value.parse::<Tao>().map_err(|_| amount.to_owned());
         let flag = |value: &str| value.parse::<bool>().map_err(|_| "is neither true nor false".to_owned());
-        let mut take = pairs.take(&mut refusals);
         let filter = NodeFilter {
-            kind: take.word("kind", &[("validator", NodeKind::Validator), ("miner", NodeKind::Miner)]),
-            state: take.word(
+            kind: query.word("kind", &[("validator", NodeKind::Validator), ("miner", NodeKind::Miner)]),
+            state: query.word(
                 "state",
                 &[
                     ("discovered", EntryState::Discovered),
@@ -185,33 +182,32 @@ impl Query {
                     ("below_stake", EntryState::BelowStake),
                 ],
             ),
-            stake: Range { min: take.one("min_stake", tao), max: take.one("max_stake", tao) },
-            permit: take.one("permit", flag),
-            trust: Range { min: take.one("min_vtrust", score), max: take.one("max_vtrust", score) },
-            incentive: Range { min: take.one("min_incentive", score), max: take.one("max_incentive", score) },
-            active: take.one("active", flag),
-            reachable: take.one("reachable", flag),
-            coldkey: take.one("coldkey", |value| value.parse().map_err(|error: ValueError| error.expected)),
-            hotkey: take.list("hotkey", HOTKEYS_MAX, |value| value.parse().map_err(|error: ValueError| error.expected)),
-            uid: take.list("uid", UIDS_MAX, |value| value.parse().map_err(|error: ValueError| error.expected)),
-            updated_within: take.one("updated_within", |value| {
+            stake: Range { min: query.one("min_stake", tao), max: query.one("max_stake", tao) },
+            permit: query.one("permit", flag),
+            trust: Range { min: query.one("min_vtrust", score), max: query.one("max_vtrust", score) },
+            incentive: Range { min: query.one("min_incentive", score), max: query.one("max_incentive", score) },
+            active: query.one("active", flag),
+            reachable: query.one("reachable", flag),
+            coldkey: query.one("coldkey", parse),
+            hotkey: query.list("hotkey", HOTKEYS_MAX),
+            uid: query.list("uid", UIDS_MAX),
+            updated_within: query.one("updated_within", |value| {
                 let blocks = value.parse::<i32>().ok().and_then(|blocks| u64::try_from(blocks).ok());
                 blocks.ok_or_else(|| format!("is not a number of blocks from 0 to {}", i32::MAX))
             }),
         };
         let sorts =
             [("uid", Sort::Uid), ("stake", Sort::Stake), ("incentive", Sort::Incentive), ("vtrust", Sort::Vtrust)];
-        let sort = take.word("sort", &sorts).unwrap_or_default();
-        let descending = take.one("desc", flag).unwrap_or_default();
-        let limit = take.one("limit", |value| {
+        let sort = query.word("sort", &sorts).unwrap_or_default();
+        let descending = query.one("desc", flag).unwrap_or_default();
+        let limit = query.one("limit", |value| {
             let limit = value.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
             limit.ok_or_else(|| format!("is not a number from 1 to {LIMIT_MAX}"))
         });
-        take.end();
-        filter.stake.check("stake", &pairs, &mut refusals);
-        filter.trust.check("vtrust", &pairs, &mut refusals);
-        filter.incentive.check("incentive", &pairs, &mut refusals);
-        refusals.into_result()?;
+        filter.stake.check("stake", &mut query);
+        filter.trust.check("vtrust", &mut query);
+        filter.incentive.check("incentive", &mut query);
+        query.finish()?;
         Ok(Self { filter, sort, descending, limit: limit.unwrap_or(LIMIT_MAX) })
     }
 
@@ -250,27 +246,21 @@ fn parse_share(text: &str) -> Option<Score> {
         (status = 503, description = "`urn:mycelium:chain-unavailable`: the chain has not been read yet"),
     )
 )]
-pub(crate) fn list(call: &Call) -> Response {
-    let found = || {
-        let query = Query::parse(&call.query).map_err(Problem::InvalidParameters)?;
-        Ok((query, call.app.recent.moment(&call.app, &held(&call.app)?)))
-    };
-    let (query, moment) = match found() {
-        Ok(found) => found,
-        Err(problem) => return Problem::into_response(problem),
-    };
-    call.tagged(&moment.etag(), || {
+pub(crate) fn list(call: Call, query: Query) -> Result<Response, Problem> {
+    let selection = Selection::parse(query)?;
+    let moment = call.api.recent.moment(&call.app, &held(&call.app)?);
+    Ok(call.tagged(&moment.etag(), || {
         let block = moment.metagraph.block;
         let mut nodes: Vec<_> =
-            moment.nodes().filter(|(neuron, standing)| query.filter.has(neuron, standing, block)).collect();
-        nodes.sort_by(|(one, _), (other, _)| query.compare(one, other));
+            moment.nodes().filter(|(neuron, standing)| selection.filter.has(neuron, standing, block)).collect();
+        nodes.sort_by(|(one, _), (other, _)| selection.compare(one, other));
         json(&NodesBody {
             block,
             block_hash: moment.metagraph.block_hash,
             total: nodes.len(),
-            nodes: nodes.into_iter().take(query.limit).map(Moment::body).collect(),
+            nodes: nodes.into_iter().take(selection.limit).map(Moment::body).collect(),
         })
-    })
+    }))
 }
 
 /// Get a node
@@ -287,37 +277,20 @@ pub(crate) fn list(call: &Call) -> Response {
         (status = 503, description = "`urn:mycelium:chain-unavailable`: the chain has not been read yet"),
     )
 )]
-pub(crate) fn one(call: &Call) -> Response {
-    let found = || {
-        let id = super::query::decode_segment("id", &call.parameter)?;
-        let wanted = Id::parse(&id)?;
-        let moment = call.app.recent.moment(&call.app, &held(&call.app)?);
-        let index = moment.nodes().position(|(neuron, _)| wanted.is(neuron)).ok_or(Problem::UnknownNode(id))?;
-        Ok((moment, index))
-    };
-    match found() {
-        Ok((moment, index)) => call.tagged(&moment.etag(), || json(&moment.nodes().nth(index).map(Moment::body))),
-        Err(problem) => Problem::into_response(problem),
-    }
+pub(crate) fn one(id: Segment<NodeId>, call: Call) -> Result<Response, Problem> {
+    let id = id.value("id")?;
+    let moment = call.api.recent.moment(&call.app, &held(&call.app)?);
+    let node = moment.nodes().find(|(neuron, _)| id.is(neuron)).ok_or_else(|| Problem::UnknownNode(id.to_string()))?;
+    Ok(call.tagged(&moment.etag(), || json(&Moment::body(node))))
 }
 
-/// How one node is named in a path.
-enum Id {
+/// Name of a node in a path.
+pub(crate) enum NodeId {
     Uid(Uid),
     Hotkey(Hotkey),
 }
 
-impl Id {
-    fn parse(text: &str) -> Result<Self, ValueError> {
-        if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-            return text.parse().map(Self::Uid).map_err(|error| error.of_field("id"));
-        }
-        let wrong = |error: ValueError| {
-            ValueError { expected: format!("{}; give a hotkey or a UID", error.expected), ..error }.of_field("id")
-        };
-        text.parse().map(Self::Hotkey).map_err(wrong)
-    }
-
+impl NodeId {
     fn is(&self, neuron: &Neuron) -> bool {
         match self {
             Self::Uid(uid) => neuron.uid == *uid,
@@ -326,41 +299,24 @@ impl Id {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl FromStr for NodeId {
+    type Err = ValueError;
 
-    #[test]
-    fn every_bad_value_is_named_at_once() {
-        let refused =
-            |text: &str| -> Vec<String> { Query::parse(text).unwrap_err().iter().map(ToString::to_string).collect() };
-        let all = refused("kind=both&min_stake=-1&permit=maybe&max_vtrust=1.5&uid=1,x&limit=0&sortt=uid");
-        assert_eq!(all.len(), 7, "{all:#?}");
-        for part in [
-            "kind: `both` is not one of validator, miner",
-            "min_stake: `-1` is not an amount",
-            "permit: `maybe` is neither true nor false",
-            "max_vtrust: `1.5` is not a number from 0 to 1",
-            "uid: `x` is not a whole number",
-            "limit: `0` is not a number from 1 to 4096",
-            "sortt: `uid` is for an unknown parameter: did you mean `sort`?",
-        ] {
-            assert!(all.iter().any(|line| line.starts_with(part)), "{part}: {all:#?}");
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        if text.bytes().all(|byte| byte.is_ascii_digit()) {
+            return text.parse().map(Self::Uid);
         }
-        for (text, part) in [
-            ("min_stake=2&max_stake=1", "min_stake: `2` is greater than max_stake"),
-            ("kind=miner&kind=miner", "kind: `miner` is given twice"),
-            ("min_vtrust=nan", "min_vtrust: `nan` is not a number from 0 to 1"),
-            ("kind=%ff", "kind: `%ff` is not UTF-8"),
-            ("%zz=1", "%zz: `1` has a % that is not followed by two hex digits"),
-            ("uid=", "uid: `` is an empty list"),
-            ("kind", "kind: `` is not one of"),
-            ("", ""),
-        ] {
-            match Query::parse(text) {
-                Ok(_) => assert_eq!(text, ""),
-                Err(errors) => assert!(errors[0].to_string().starts_with(part), "{text}: {errors:?}"),
-            }
+        let explain =
+            |error: ValueError| ValueError { expected: format!("{}; give a hotkey or a UID", error.expected), ..error };
+        text.parse().map(Self::Hotkey).map_err(explain)
+    }
+}
+
+impl fmt::Display for NodeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Uid(uid) => uid.fmt(f),
+            Self::Hotkey(hotkey) => hotkey.fmt(f),
         }
     }
 }

@@ -81,7 +81,7 @@ fn document() -> Value {
     let mut document = serde_json::to_value(Description::openapi()).expect("a description always serializes");
     let kinds = reject::every_kind();
     document["info"]["description"] = description(&kinds).into();
-    for route in &routes::ROUTES {
+    for route in &routes::ROUTER.routes {
         let operation = &mut document["paths"][route.path][route.method.as_str().to_lowercase()];
         let Some(responses) = operation["responses"].as_object_mut() else { continue };
         for (status, name, title) in &kinds {
@@ -133,7 +133,7 @@ mod tests {
         let described = paths.flat_map(|(path, item)| {
             item.as_object().unwrap().keys().map(move |method| (path.as_str(), method.to_uppercase()))
         });
-        let served = routes::ROUTES.iter().map(|route| (route.path, route.method.to_string()));
+        let served = routes::ROUTER.routes.iter().map(|route| (route.path, route.method.to_string()));
         assert_eq!(described.collect::<BTreeSet<_>>(), served.collect::<BTreeSet<_>>());
     }
 

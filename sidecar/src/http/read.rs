@@ -4,11 +4,12 @@ use http::StatusCode;
 use serde::Serialize;
 use sidecar_peer::Entry;
 use sidecar_util::http::{ChainStatus, NodeKind, StatusBody, ValidatorBody, ValidatorsBody, VerifyBody};
-use sidecar_util::{Hotkey, Metagraph, ValueError};
+use sidecar_util::{Hotkey, Metagraph};
 use utoipa::ToSchema;
 use warp::reply::Response;
 
-use super::{Call, Problem, held, json, query, typed, unread};
+use super::parameters::Segment;
+use super::{Call, Problem, held, json, typed, unread};
 use crate::principal::Role;
 
 /// Response of `GET /v1/status`.
@@ -28,7 +29,7 @@ pub(crate) struct Status {
     tag = "subnet",
     responses((status = 200, description = "Status, also available while the chain is down", body = Status))
 )]
-pub(crate) fn status(call: &Call) -> Response {
+pub(crate) fn status(call: Call) -> Result<Status, Problem> {
     let app = &call.app;
     let (network, view) = (app.file.network.borrow().clone(), app.chain.view());
     let held = view.metagraph.as_ref();
@@ -60,7 +61,7 @@ pub(crate) fn status(call: &Call) -> Response {
         snapshots: app.node.borrow().snapshots.clone(),
         wallet: app.wallet.get().map(|wallet| wallet.status()),
     };
-    json(&Status { body, network_file_error: app.file.error.borrow().clone() })
+    Ok(Status { body, network_file_error: app.file.error.borrow().clone() })
 }
 
 /// Get the metagraph: all neurons of the subnet at one block
@@ -74,17 +75,10 @@ pub(crate) fn status(call: &Call) -> Response {
         (status = 503, description = "`urn:mycelium:chain-unavailable`: the chain has not been read yet"),
     )
 )]
-pub(crate) async fn metagraph(call: &Call) -> Response {
-    let metagraph = match held(&call.app) {
-        Ok(metagraph) => metagraph,
-        Err(problem) => return problem.into_response(),
-    };
-    match call.app.recent.encoded(&metagraph).await {
-        Ok(bytes) => {
-            call.tagged(&format!("W/\"{}\"", metagraph.block_hash), || typed(StatusCode::OK, "application/json", bytes))
-        }
-        Err(error) => Problem::Internal(error).into_response(),
-    }
+pub(crate) async fn metagraph(call: Call) -> Result<Response, Problem> {
+    let metagraph = held(&call.app)?;
+    let bytes = call.api.recent.encoded(&metagraph).await.map_err(Problem::Internal)?;
+    Ok(call.tagged(&format!("W/\"{}\"", metagraph.block_hash), || typed(StatusCode::OK, "application/json", bytes)))
 }
 
 /// List the validators in the registry
@@ -98,14 +92,14 @@ pub(crate) async fn metagraph(call: &Call) -> Response {
         (status = 503, description = "`urn:mycelium:chain-unavailable`: the chain has not been read yet"),
     )
 )]
-pub(crate) fn validators(call: &Call) -> Response {
+pub(crate) fn validators(call: Call) -> Result<Response, Problem> {
     let app = &call.app;
     // This is read before the entries. If an entry changes in between, the next response has another tag.
     let sequence = app.registry.seq();
     let (block, entries) = app.registry.list(NodeKind::Validator);
-    let Some(block) = block else { return unread(app.chain.view().problem.as_ref()).into_response() };
+    let block = block.ok_or_else(|| unread(app.chain.view().problem.as_ref()))?;
     let etag = format!("W/\"{block}-{sequence:x}\"");
-    call.tagged(&etag, || json(&ValidatorsBody { block, validators: entries.iter().map(validator).collect() }))
+    Ok(call.tagged(&etag, || json(&ValidatorsBody { block, validators: entries.iter().map(validator).collect() })))
 }
 
 fn validator(entry: &Entry) -> ValidatorBody {
@@ -135,9 +129,9 @@ fn validator(entry: &Entry) -> ValidatorBody {
         (status = 503, description = "`urn:mycelium:chain-unavailable`: the metagraph is too old, and the chain cannot be read"),
     )
 )]
-pub(crate) async fn verify(call: &Call) -> Result<VerifyBody, Problem> {
+pub(crate) async fn verify(hotkey: Segment<Hotkey>, call: Call) -> Result<VerifyBody, Problem> {
     let app = &call.app;
-    let hotkey = parse_hotkey(&call.parameter).map_err(Problem::InvalidHotkey)?;
+    let hotkey = hotkey.value("hotkey").map_err(Problem::InvalidHotkey)?;
     if call.principal.role < Role::Owner {
         let body = app.verifier.verify_held(&hotkey).ok_or_else(|| unread(app.chain.view().problem.as_ref()))?;
         app.metrics.verification(body.reason.name(), true);
@@ -149,8 +143,4 @@ pub(crate) async fn verify(call: &Call) -> Result<VerifyBody, Problem> {
         Err(error) => app.metrics.verification(error.reason, false),
     }
     Ok(answer?)
-}
-
-fn parse_hotkey(segment: &str) -> Result<Hotkey, ValueError> {
-    query::decode_segment("hotkey", segment)?.parse()
 }

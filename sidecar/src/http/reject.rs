@@ -8,6 +8,7 @@ use sidecar_peer::FactsError;
 use sidecar_peer::handshake::auth_error::AuthError;
 use sidecar_util::ValueError;
 use sidecar_util::http::ProblemBody;
+use warp::reject::Reject;
 use warp::reply::Response;
 
 use super::body::BodyProblem;
@@ -24,7 +25,7 @@ pub(crate) const URN: &str = "urn:mycelium:";
 const RETRY_AFTER_S: u64 = 5;
 
 /// What can be wrong with a request or with this sidecar.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Problem {
     /// The address in the path is none.
     InvalidHotkey(ValueError),
@@ -75,6 +76,8 @@ pub(crate) enum Problem {
     /// A bug.
     Internal(String),
 }
+
+impl Reject for Problem {}
 
 impl From<FactsError> for Problem {
     fn from(error: FactsError) -> Self {
@@ -287,7 +290,7 @@ pub(crate) fn every_kind() -> Vec<Kind> {
 }
 
 /// What can be wrong with a request to the signer, beside what can be wrong with any.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum SignerProblem {
     /// The signer is not there yet.
     Starting,

@@ -166,7 +166,7 @@ fn check_line(method: &str, target: &str) -> Result<(), ValueError> {
         (status = 503, description = "`urn:mycelium:signer-unavailable`: `reason` contains the cause"),
     )
 )]
-pub(crate) async fn sign(call: &Call) -> Result<SignedHttpHeaders, Problem> {
+pub(crate) async fn sign(call: Call) -> Result<SignedHttpHeaders, Problem> {
     let (app, question) = (&call.app, call.json::<SignHttpRequest<'_>>()?);
     let requests = requests(app)?;
     let scheme = Scheme::parse(&question.scheme)
@@ -210,7 +210,7 @@ pub(crate) async fn sign(call: &Call) -> Result<SignedHttpHeaders, Problem> {
         ),
     )
 )]
-pub(crate) async fn verify(call: &Call) -> Result<VerifiedHttpRequest, Problem> {
+pub(crate) async fn verify(call: Call) -> Result<VerifiedHttpRequest, Problem> {
     let (app, question) = (&call.app, call.json::<VerifyHttpRequest<'_>>()?);
     let requests = requests(app)?;
     check_line(&question.method, &question.target)?;

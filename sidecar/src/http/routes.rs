@@ -1,14 +1,25 @@
-//! The table of all routes. A test compares the table with the `OpenAPI` description.
+//! All routes as warp filters, with the role that each of them requires.
+//!
+//! The API serves only what its `OpenAPI` description contains. A test compares both.
 
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, ready};
+use std::cell::RefCell;
+use std::future::ready;
+use std::sync::{Arc, LazyLock};
+
 use http::Method;
+use serde::Serialize;
+use sidecar_util::http::SubmissionBody;
+use sidecar_util::{Coldkey, Hotkey};
+use warp::filters::BoxedFilter;
 use warp::reply::Response;
+use warp::{Filter, Rejection, path};
 
+use super::parameters::{Segment, query};
 use super::{
-    Call, Problem, admin, chain, consensus, nodes, outcome, read, requests, sign, store, submissions, wallet, watch,
+    Call, Exchange, Problem, admin, chain, consensus, nodes, read, requests, sign, store, submissions, wallet, watch,
 };
 use crate::principal::Role::{self, Anonymous, Owner};
+use crate::signer::WALLET_BODY_BYTES_MAX;
 
 /// Maximum size of most bodies. The weights of a large subnet have some 60 kB.
 const BODY_BYTES_MAX: usize = 256 * 1024;
@@ -16,132 +27,143 @@ const BODY_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of HTTP requests to sign or to verify. For larger bodies, clients send the hash.
 const HTTP_BODY_BYTES_MAX: usize = 12 * 1024 * 1024;
 
-/// Maximum size of a request to sign a message of a wallet: 16 MiB in base64, and the JSON around it.
-const MESSAGE_BODY_BYTES_MAX: usize = 22 * 1024 * 1024;
+type HotkeySegment = Segment<Hotkey>;
+type ColdkeySegment = Segment<Coldkey>;
+type NodeSegment = Segment<nodes::NodeId>;
+type KeySegment = Segment<sign::IdempotencyKey>;
 
 /// A method of a path.
+#[derive(Debug, Clone)]
 pub(crate) struct Route {
     pub(crate) method: Method,
-    /// Path with at most one parameter, such as `/v1/nodes/{id}`.
+    /// Path as in the description and in the metrics, such as `/v1/nodes/{id}`.
     pub(crate) path: &'static str,
     /// Minimum role of the sender.
     pub(crate) role: Role,
     /// Maximum size of the body. 0 means that the body is not read.
     pub(crate) body_bytes_max: usize,
-    pub(crate) handler: fn(Call) -> BoxFuture<'static, Response>,
 }
 
-pub(crate) static ROUTES: [Route; 32] = [
-    get("/healthz", Anonymous, |_| now(admin::healthz())),
-    get("/readyz", Anonymous, |call| now(admin::readyz(&call.app))),
-    get("/metrics", Anonymous, |call| now(admin::metrics(&call.app))),
-    get("/v1/openapi.json", Anonymous, |_| now(admin::openapi())),
-    get("/v1/status", Anonymous, |call| now(read::status(&call))),
-    get("/v1/metagraph", Anonymous, |call| async move { read::metagraph(&call).await }.boxed()),
-    get("/v1/validators", Anonymous, |call| now(read::validators(&call))),
-    get("/v1/validators/{hotkey}/verify", Anonymous, |call| async move { outcome(read::verify(&call).await) }.boxed()),
-    get("/v1/consensus", Owner, |call| async move { outcome(consensus::ranking(&call).await) }.boxed()),
-    get("/v1/store/access", Owner, |call| now(outcome(store::access(&call)))),
-    get("/v1/store/author", Owner, |call| now(outcome(store::author(&call)))),
-    get("/v1/nodes", Anonymous, |call| now(nodes::list(&call))),
-    get("/v1/nodes/{id}", Anonymous, |call| now(nodes::one(&call))),
-    get("/v1/watch", Anonymous, |call| now(watch::watch(&call))),
-    // These routes read the chain, whose endpoints limit the rate.
-    get("/v1/weights", Owner, |call| async move { outcome(chain::weights(&call).await) }.boxed()),
-    get("/v1/bonds", Owner, |call| async move { outcome(chain::bonds(&call).await) }.boxed()),
-    get("/v1/hyperparameters", Owner, |call| async move { outcome(chain::hyperparameters(&call).await) }.boxed()),
-    get("/v1/identities", Owner, |call| async move { outcome(chain::identities(&call).await) }.boxed()),
-    get("/v1/balances/{coldkey}", Owner, |call| async move { outcome(chain::balance(&call).await) }.boxed()),
-    // These routes use the hotkey.
-    post("/v1/requests/sign", HTTP_BODY_BYTES_MAX, |call| async move { outcome(requests::sign(&call).await) }.boxed()),
-    post("/v1/requests/verify", HTTP_BODY_BYTES_MAX, |call| {
-        async move { outcome(requests::verify(&call).await) }.boxed()
-    }),
-    post("/v1/sign", BODY_BYTES_MAX, |call| async move { outcome(sign::sign(&call).await) }.boxed()),
-    get("/v1/signer", Owner, |call| now(outcome(sign::signer(&call)))),
-    post("/v1/signer/acknowledge", BODY_BYTES_MAX, |call| now(outcome(sign::acknowledge(&call)))),
-    post("/v1/weights", BODY_BYTES_MAX, |call| {
-        async move { submissions::respond(submissions::weights(&call).await) }.boxed()
-    }),
-    post("/v1/axon", BODY_BYTES_MAX, |call| {
-        async move { submissions::respond(submissions::axon(&call).await) }.boxed()
-    }),
-    post("/v1/commitments", BODY_BYTES_MAX, |call| {
-        async move { submissions::respond(submissions::commitment(&call).await) }.boxed()
-    }),
-    get("/v1/submissions", Owner, |call| async move { outcome(submissions::list(&call).await) }.boxed()),
-    get("/v1/submissions/{key}", Owner, |call| async move { outcome(submissions::one(&call).await) }.boxed()),
-    post("/v1/wallet/sign", MESSAGE_BODY_BYTES_MAX, |call| async move { outcome(wallet::sign(&call).await) }.boxed()),
-    post("/v1/wallet/calls", BODY_BYTES_MAX, |call| {
-        async move { submissions::respond(wallet::submit(&call).await) }.boxed()
-    }),
-    post("/v1/wallet/report", BODY_BYTES_MAX, |call| now(outcome(wallet::report(&call)))),
-];
-
-const fn get(path: &'static str, role: Role, handler: fn(Call) -> BoxFuture<'static, Response>) -> Route {
-    Route { method: Method::GET, path, role, body_bytes_max: 0, handler }
+/// All routes, and the filter that serves them.
+pub(crate) struct Router {
+    pub(crate) routes: Vec<Route>,
+    pub(crate) filter: BoxedFilter<(Response,)>,
 }
 
-const fn post(path: &'static str, body_bytes_max: usize, handler: fn(Call) -> BoxFuture<'static, Response>) -> Route {
-    Route { method: Method::POST, path, role: Owner, body_bytes_max, handler }
-}
+pub(crate) static ROUTER: LazyLock<Router> = LazyLock::new(router);
 
-fn now(response: Response) -> BoxFuture<'static, Response> {
-    ready(response).boxed()
+fn router() -> Router {
+    let routes = RefCell::new(Vec::new());
+    let add = |route: Route| {
+        routes.borrow_mut().push(route.clone());
+        route.filter()
+    };
+    let get = |path, role| add(Route { method: Method::GET, path, role, body_bytes_max: 0 });
+    let post = |path, body_bytes_max| add(Route { method: Method::POST, path, role: Owner, body_bytes_max });
+
+    #[rustfmt::skip]
+    let filters = [
+        json(path!("healthz").and(get("/healthz", Anonymous)).map(|_| admin::healthz())),
+        json(path!("readyz").and(get("/readyz", Anonymous)).map(admin::readyz)),
+        raw(path!("metrics").and(get("/metrics", Anonymous)).map(admin::metrics)),
+        raw(path!("v1" / "openapi.json").and(get("/v1/openapi.json", Anonymous)).map(|_| admin::openapi())),
+        json(path!("v1" / "status").and(get("/v1/status", Anonymous)).map(read::status)),
+        raw(path!("v1" / "metagraph").and(get("/v1/metagraph", Anonymous)).then(read::metagraph)),
+        raw(path!("v1" / "validators").and(get("/v1/validators", Anonymous)).map(read::validators)),
+        json(path!("v1" / "validators" / HotkeySegment / "verify").and(get("/v1/validators/{hotkey}/verify", Anonymous)).then(read::verify)),
+        json(path!("v1" / "consensus").and(get("/v1/consensus", Owner)).then(consensus::ranking)),
+        json(path!("v1" / "store" / "access").and(get("/v1/store/access", Owner)).and(query()).map(store::access)),
+        json(path!("v1" / "store" / "author").and(get("/v1/store/author", Owner)).and(query()).map(store::author)),
+        raw(path!("v1" / "nodes").and(get("/v1/nodes", Anonymous)).and(query()).map(nodes::list)),
+        raw(path!("v1" / "nodes" / NodeSegment).and(get("/v1/nodes/{id}", Anonymous)).map(nodes::one)),
+        raw(path!("v1" / "watch").and(get("/v1/watch", Anonymous)).map(watch::watch)),
+        // These routes read the chain, whose endpoints limit the rate.
+        json(path!("v1" / "weights").and(get("/v1/weights", Owner)).and(query()).then(chain::weights)),
+        json(path!("v1" / "bonds").and(get("/v1/bonds", Owner)).and(query()).then(chain::bonds)),
+        json(path!("v1" / "hyperparameters").and(get("/v1/hyperparameters", Owner)).and(query()).then(chain::hyperparameters)),
+        json(path!("v1" / "identities").and(get("/v1/identities", Owner)).and(query()).then(chain::identities)),
+        json(path!("v1" / "balances" / ColdkeySegment).and(get("/v1/balances/{coldkey}", Owner)).and(query()).then(chain::balance)),
+        // These routes use the hotkey.
+        json(path!("v1" / "requests" / "sign").and(post("/v1/requests/sign", HTTP_BODY_BYTES_MAX)).then(requests::sign)),
+        json(path!("v1" / "requests" / "verify").and(post("/v1/requests/verify", HTTP_BODY_BYTES_MAX)).then(requests::verify)),
+        json(path!("v1" / "sign").and(post("/v1/sign", BODY_BYTES_MAX)).then(sign::sign)),
+        json(path!("v1" / "signer").and(get("/v1/signer", Owner)).map(sign::signer)),
+        json(path!("v1" / "signer" / "acknowledge").and(post("/v1/signer/acknowledge", BODY_BYTES_MAX)).map(sign::acknowledge)),
+        submitted(path!("v1" / "weights").and(post("/v1/weights", BODY_BYTES_MAX)).then(submissions::weights)),
+        submitted(path!("v1" / "axon").and(post("/v1/axon", BODY_BYTES_MAX)).then(submissions::axon)),
+        submitted(path!("v1" / "commitments").and(post("/v1/commitments", BODY_BYTES_MAX)).then(submissions::commitment)),
+        json(path!("v1" / "submissions").and(get("/v1/submissions", Owner)).then(submissions::list)),
+        json(path!("v1" / "submissions" / KeySegment).and(get("/v1/submissions/{key}", Owner)).then(submissions::one)),
+        json(path!("v1" / "wallet" / "sign").and(post("/v1/wallet/sign", WALLET_BODY_BYTES_MAX)).then(wallet::sign)),
+        submitted(path!("v1" / "wallet" / "calls").and(post("/v1/wallet/calls", BODY_BYTES_MAX)).then(wallet::submit)),
+        json(path!("v1" / "wallet" / "report").and(post("/v1/wallet/report", BODY_BYTES_MAX)).map(wallet::report)),
+    ];
+
+    // Without boxes, the type of the filter and the size of its future would grow with each route.
+    let filter = filters.into_iter().reduce(|earlier, next| earlier.or(next).unify().boxed());
+    Router { routes: routes.into_inner(), filter: filter.expect("the list is not empty") }
 }
 
 impl Route {
-    /// Returns the parameter in a path, or an empty text if the route has none. `None` if this is another path.
-    pub(crate) fn parameter<'a>(&self, path: &'a str) -> Option<&'a str> {
-        let Some((prefix, rest)) = self.path.split_once('{') else { return (path == self.path).then_some("") };
-        let suffix = rest.split_once('}').map_or("", |(_, suffix)| suffix);
-        let parameter = path.strip_prefix(prefix)?.strip_suffix(suffix)?;
-        (!parameter.is_empty() && !parameter.contains('/')).then_some(parameter)
-    }
-}
-
-/// Result of [`find`].
-pub(crate) enum Found<'a> {
-    /// The route, and the parameter of its path.
-    Route(&'static Route, &'a str),
-    /// The client asks for the methods of an existing path.
-    Options { allow: String },
-}
-
-/// Finds the route of a request. `HEAD` uses the route of `GET`.
-pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Result<Found<'a>, Problem> {
-    let routes = || ROUTES.iter().filter_map(|route| Some((route, route.parameter(path)?)));
-    let wanted = if *method == Method::HEAD { &Method::GET } else { method };
-    if let Some((route, parameter)) = routes().find(|(route, _)| route.method == *wanted) {
-        return Ok(Found::Route(route, parameter));
-    }
-    let mut allow: Vec<&str> = routes().map(|(route, _)| route.method.as_str()).collect();
-    if allow.is_empty() {
-        return Err(Problem::NotFound);
-    }
-    if allow.contains(&"GET") {
-        allow.push("HEAD");
-    }
-    allow.push("OPTIONS");
-    let allow = allow.join(", ");
-    if *method == Method::OPTIONS { Ok(Found::Options { allow }) } else { Err(Problem::MethodNotAllowed { allow }) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn paths_match_whole_segments() {
-        let find = |path: &str| match find(&Method::GET, path) {
-            Ok(Found::Route(route, parameter)) => Some((route.path, parameter.to_owned())),
-            _ => None,
+    /// Follows the filter of the path. Checks the method and the role, and reads the body.
+    fn filter(self) -> BoxedFilter<(Call,)> {
+        let path = self.path;
+        let matched = Exchange::filter().map(move |exchange: Arc<Exchange>| {
+            exchange.path.get_or_init(|| path);
+            exchange
+        });
+        let method = if self.method == Method::GET {
+            warp::get().or(warp::head()).unify().boxed()
+        } else {
+            warp::post().boxed()
         };
-        assert_eq!(find("/v1/status"), Some(("/v1/status", String::new())));
-        assert_eq!(find("/v1/validators/5Grw/verify"), Some(("/v1/validators/{hotkey}/verify", "5Grw".into())));
-        assert_eq!(find("/v1/nodes/7"), Some(("/v1/nodes/{id}", "7".into())));
-        for path in ["", "/", "/v1", "/v1/", "/v1/status/", "//v1/status", "/v1/validators//verify", "/v1/nodes/7/x"] {
-            assert_eq!(find(path), None, "{path}");
-        }
+        let admit = move |exchange: Arc<Exchange>, headers, body| {
+            let route = self.clone();
+            async move { exchange.admit(&route, headers, body).await.map_err(Rejection::from) }
+        };
+        matched.and(method).and(warp::header::headers_cloned()).and(warp::body::stream()).and_then(admit).boxed()
     }
+
+    /// Whether this route would serve a request. A handler cannot run the filters for that, because warp does not nest them.
+    pub(crate) fn serves(&self, method: &str, path: &str) -> bool {
+        let (own, other) = (self.path.split('/'), path.split('/'));
+        (self.method == method || (self.method == Method::GET && method == "HEAD"))
+            && own.clone().count() == other.clone().count()
+            && own.zip(other).all(|(own, other)| own == other || own.starts_with('{'))
+    }
+}
+
+impl Router {
+    /// Value of the header `Allow` for the path of a route.
+    pub(crate) fn allow(&self, path: &str) -> String {
+        let routes = self.routes.iter().filter(|route| route.path == path);
+        let mut methods: Vec<&str> = routes.map(|route| route.method.as_str()).collect();
+        if methods.contains(&"GET") {
+            methods.push("HEAD");
+        }
+        methods.push("OPTIONS");
+        methods.join(", ")
+    }
+}
+
+/// A route with its handler.
+trait Handler<T>: Filter<Extract = (Result<T, Problem>,), Error = Rejection> + Send + Sync + 'static {}
+
+impl<T, F> Handler<T> for F where F: Filter<Extract = (Result<T, Problem>,), Error = Rejection> + Send + Sync + 'static {}
+
+fn json<T: Serialize + Send + 'static>(handler: impl Handler<T>) -> BoxedFilter<(Response,)> {
+    reply(handler, |body| super::json(&body))
+}
+
+fn submitted(handler: impl Handler<SubmissionBody>) -> BoxedFilter<(Response,)> {
+    reply(handler, |body| submissions::respond(&body))
+}
+
+fn raw(handler: impl Handler<Response>) -> BoxedFilter<(Response,)> {
+    reply(handler, |response| response)
+}
+
+/// Turns the result of a handler into a response, or its error into a rejection.
+fn reply<T: Send + 'static>(handler: impl Handler<T>, respond: fn(T) -> Response) -> BoxedFilter<(Response,)> {
+    handler.and_then(move |result: Result<T, Problem>| ready(result.map(respond).map_err(Rejection::from))).boxed()
 }

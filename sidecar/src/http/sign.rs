@@ -1,5 +1,6 @@
 //! Signs messages for the user's containers, and returns the status of the signer.
 
+use std::str::FromStr;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -44,7 +45,7 @@ pub(super) fn held(app: &App) -> Outcome<&Arc<Signer>> {
         (status = 503, description = "`urn:mycelium:signer-unavailable`: the sidecar is starting"),
     )
 )]
-pub(crate) fn signer(call: &Call) -> Outcome<SignerBody> {
+pub(crate) fn signer(call: Call) -> Outcome<SignerBody> {
     let signer = held(&call.app)?;
     let policy = signer.policy();
     Ok(SignerBody {
@@ -73,7 +74,7 @@ pub(crate) fn signer(call: &Call) -> Outcome<SignerBody> {
         (status = 503, description = "`urn:mycelium:signer-unavailable`: `reason` contains the cause"),
     )
 )]
-pub(crate) async fn sign(call: &Call) -> Outcome<SignBody> {
+pub(crate) async fn sign(call: Call) -> Outcome<SignBody> {
     let request: SignRequest = call.json()?;
     let message = bytes_of("message", request.message.as_deref(), request.text)?;
     let made = held(&call.app)?.sign_message(call.principal.caller(), &request.domain, &message).await?;
@@ -99,7 +100,7 @@ pub(crate) async fn sign(call: &Call) -> Outcome<SignBody> {
         (status = 503, description = "`urn:mycelium:signer-unavailable`: `reason` contains the cause"),
     )
 )]
-pub(crate) fn acknowledge(call: &Call) -> Outcome<SignerStatus> {
+pub(crate) fn acknowledge(call: Call) -> Outcome<SignerStatus> {
     let request: AcknowledgeRequest = call.json()?;
     let signer = held(&call.app)?;
     signer.acknowledge(request.before_block)?;
@@ -133,13 +134,24 @@ impl Call {
 pub(super) fn key(headers: &HeaderMap) -> Outcome<Option<String>> {
     let Some(value) = headers.get("idempotency-key") else { return Ok(None) };
     let text = String::from_utf8_lossy(value.as_bytes());
-    check_key("Idempotency-Key", text.into_owned()).map(Some)
+    Ok(Some(check_key("Idempotency-Key", text.into_owned())?))
 }
 
-pub(super) fn check_key(field: &str, key: String) -> Outcome<String> {
+/// An idempotency key in a path.
+pub(crate) struct IdempotencyKey(pub(super) String);
+
+impl FromStr for IdempotencyKey {
+    type Err = ValueError;
+
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        check_key("key", text.to_owned()).map(Self)
+    }
+}
+
+pub(super) fn check_key(field: &str, key: String) -> Result<String, ValueError> {
     if key.is_empty() || key.len() > KEY_BYTES_MAX || !key.chars().all(|c| c.is_ascii_graphic()) {
         let expected = format!("is not 1 to {KEY_BYTES_MAX} printable ASCII characters without spaces: use a UUID");
-        return Err(ValueError::new(field, key, expected).into());
+        return Err(ValueError::new(field, key, expected));
     }
     Ok(key)
 }

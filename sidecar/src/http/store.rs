@@ -7,7 +7,7 @@ use sidecar_util::access::Decision;
 use sidecar_util::proof::AuthorBody;
 use sidecar_util::{Hotkey, ValueError};
 
-use super::chain::parsed;
+use super::parameters::{Query, parse};
 use super::{Call, Problem, unread};
 use crate::ingest;
 
@@ -31,16 +31,13 @@ use crate::ingest;
         (status = 503, description = "`urn:mycelium:chain-unavailable`: the chain has not been read yet"),
     )
 )]
-pub(crate) fn access(call: &Call) -> Result<Decision, Problem> {
+pub(crate) fn access(call: Call, mut query: Query) -> Result<Decision, Problem> {
     let app = &call.app;
-    let (action, key, is_prefix, hotkey) = parsed(call, |take| {
-        (
-            take.word("action", &[("read", Access::Read), ("write", Access::Write)]),
-            take.one("key", |key| Ok(key.to_owned())),
-            take.word("prefix", &[("true", true), ("false", false)]).unwrap_or_default(),
-            take.one("hotkey", |hotkey| hotkey.parse::<Hotkey>().map_err(|error| error.expected)),
-        )
-    })?;
+    let action = query.word("action", &[("read", Access::Read), ("write", Access::Write)]);
+    let key = query.one("key", |key| Ok(key.to_owned()));
+    let is_prefix = query.word("prefix", &[("true", true), ("false", false)]).unwrap_or_default();
+    let hotkey = query.one("hotkey", parse::<Hotkey>);
+    query.finish()?;
     let action = action.ok_or_else(|| ValueError::new("action", "", "is missing: use read or write"))?;
     let key = key.filter(|key| is_prefix || !key.is_empty());
     let key = key.ok_or_else(|| ValueError::new("key", "", "is missing: give the name of a key"))?;
@@ -76,8 +73,9 @@ pub(crate) fn access(call: &Call) -> Result<Decision, Problem> {
         (status = 503, description = "`urn:mycelium:no-group`: this sidecar is not part of a group"),
     )
 )]
-pub(crate) fn author(call: &Call) -> Result<AuthorBody, Problem> {
-    let key = parsed(call, |take| take.one("key", |key| Ok(key.to_owned())))?.filter(|key| !key.is_empty());
+pub(crate) fn author(call: Call, mut query: Query) -> Result<AuthorBody, Problem> {
+    let key = query.one("key", |key| Ok(key.to_owned())).filter(|key| !key.is_empty());
+    query.finish()?;
     let key = key.ok_or_else(|| ValueError::new("key", "", "is missing: give the name of a key"))?;
     let group = call.app.group.borrow();
     let replica = group.running().ok_or(Problem::NoGroup)?.replica();

@@ -10,9 +10,10 @@ use sidecar_util::{AxonProtocol, ValueError};
 use utoipa::IntoResponses;
 use warp::reply::Response;
 
+use super::parameters::Segment;
 use super::reject::SignerProblem;
-use super::sign::{KeyHeader, Outcome, bytes_of, check_key, held, key};
-use super::{Call, Problem, outcome};
+use super::sign::{IdempotencyKey, KeyHeader, Outcome, bytes_of, check_key, held, key};
+use super::{Call, Problem, json};
 use crate::signer::Wanted;
 
 /// Responses of all submissions, in addition to the result.
@@ -64,7 +65,7 @@ pub(super) enum SubmissionAnswers {
         ),
     )
 )]
-pub(crate) async fn list(call: &Call) -> Outcome<SubmissionsBody> {
+pub(crate) async fn list(call: Call) -> Outcome<SubmissionsBody> {
     let submissions = held(&call.app)?.submissions().await?;
     Ok(SubmissionsBody { submissions: submissions.into_iter().map(body_of).collect() })
 }
@@ -90,8 +91,8 @@ pub(crate) async fn list(call: &Call) -> Outcome<SubmissionsBody> {
         ),
     )
 )]
-pub(crate) async fn one(call: &Call) -> Outcome<SubmissionBody> {
-    let key = check_key("key", super::query::decode_segment("key", &call.parameter)?)?;
+pub(crate) async fn one(key: Segment<IdempotencyKey>, call: Call) -> Outcome<SubmissionBody> {
+    let IdempotencyKey(key) = key.value("key")?;
     let found = held(&call.app)?.submission(call.principal.caller(), &key).await?;
     found.map(body_of).ok_or(Problem::UnknownSubmission(key))
 }
@@ -110,13 +111,13 @@ pub(crate) async fn one(call: &Call) -> Outcome<SubmissionBody> {
         SubmissionAnswers,
     )
 )]
-pub(crate) async fn weights(call: &Call) -> Outcome<SubmissionBody> {
+pub(crate) async fn weights(call: Call) -> Outcome<SubmissionBody> {
     let request: WeightsRequest = call.json()?;
     let WeightsRequest { uids, weights, mechanism, version_key, idempotency_key, wait } = request;
     let wait = wait_of(wait.as_deref())?;
     let key = key_or_new(&call.headers, idempotency_key)?;
     let wanted = Wanted::Weights { uids, values: weights, mechanism, version_key };
-    submit(call, key, wanted, wait).await
+    submit(&call, key, wanted, wait).await
 }
 
 /// Publish an axon
@@ -133,13 +134,13 @@ pub(crate) async fn weights(call: &Call) -> Outcome<SubmissionBody> {
         SubmissionAnswers,
     )
 )]
-pub(crate) async fn axon(call: &Call) -> Outcome<SubmissionBody> {
+pub(crate) async fn axon(call: Call) -> Outcome<SubmissionBody> {
     let request: AxonRequest = call.json()?;
     let AxonRequest { ip, port, protocol, version, idempotency_key, wait } = request;
     let wait = wait_of(wait.as_deref())?;
     let key = key_or_new(&call.headers, idempotency_key)?;
     let wanted = Wanted::Axon { ip, port, protocol: protocol.unwrap_or(AxonProtocol::Tcp), version };
-    submit(call, key, wanted, wait).await
+    submit(&call, key, wanted, wait).await
 }
 
 /// Publish a commitment
@@ -154,12 +155,12 @@ pub(crate) async fn axon(call: &Call) -> Outcome<SubmissionBody> {
         SubmissionAnswers,
     )
 )]
-pub(crate) async fn commitment(call: &Call) -> Outcome<SubmissionBody> {
+pub(crate) async fn commitment(call: Call) -> Outcome<SubmissionBody> {
     let request: CommitmentRequest = call.json()?;
     let wait = wait_of(request.wait.as_deref())?;
     let key = key_or_new(&call.headers, request.idempotency_key)?;
     let data = bytes_of("data", request.data.as_deref(), request.text)?;
-    submit(call, key, Wanted::Commitment(data), wait).await
+    submit(&call, key, Wanted::Commitment(data), wait).await
 }
 
 async fn submit(call: &Call, key: String, wanted: Wanted, wait: Wait) -> Outcome<SubmissionBody> {
@@ -189,10 +190,9 @@ pub(super) fn body_of(submission: Submission) -> SubmissionBody {
 }
 
 /// The status code also shows whether a block contains the extrinsic.
-pub(crate) fn respond(done: Outcome<SubmissionBody>) -> Response {
-    let is_sent = done.as_ref().is_ok_and(|body| body.state == SubmissionState::Sent);
-    let mut response = outcome(done);
-    if is_sent {
+pub(crate) fn respond(body: &SubmissionBody) -> Response {
+    let mut response = json(body);
+    if body.state == SubmissionState::Sent {
         *response.status_mut() = StatusCode::ACCEPTED;
     }
     response
@@ -218,5 +218,5 @@ pub(super) fn key_or_new(headers: &HeaderMap, of_body: Option<String>) -> Outcom
         return Err(ValueError::new("idempotency_key", body, expected).into());
     }
     let key = of_header.or(of_body).unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
-    check_key("idempotency_key", key)
+    Ok(check_key("idempotency_key", key)?)
 }

@@ -53,6 +53,7 @@ struct Bench {
     chain: FakeChain,
     querier: Querier,
     app: Arc<App>,
+    api: Arc<Api>,
     stop: CancellationToken,
 }
 
@@ -105,7 +106,7 @@ impl Bench {
         let app = Arc::new(app);
         let stop = CancellationToken::new();
         tokio::spawn(crate::ingest::run(app.clone(), stop.clone()));
-        Self { chain, querier, app, stop }
+        Self { chain, querier, api: Api::new(app.clone()), app, stop }
     }
 
     async fn synced() -> Self {
@@ -137,7 +138,7 @@ impl Bench {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        answer(&filter(&self.app), client, request.body(Full::new(Bytes::new())).unwrap()).await
+        answer(self.api.clone(), client, request.body(Full::new(Bytes::new())).unwrap()).await
     }
 
     async fn ask(&self, client: Client, method: &str, path: &str, headers: &[(&str, &str)]) -> Answer {
@@ -263,7 +264,16 @@ async fn a_bad_hotkey_is_refused_by_name() {
 #[tokio::test(start_paused = true)]
 async fn unknown_paths_and_methods_are_problems_too() {
     let bench = Bench::synced().await;
-    for path in ["/", "/v1", "/v1/statuss", "/v1/status/x", "/v1/validators/x", "/v1/validators//verify"] {
+    for path in [
+        "/",
+        "/v1",
+        "/v1/statuss",
+        "/v1/status/",
+        "//v1/status",
+        "/v1/status/x",
+        "/v1/validators/x",
+        "/v1/validators//verify",
+    ] {
         assert_eq!(bench.problem(path).await.1, "urn:mycelium:not-found", "{path}");
     }
     for method in ["POST", "PUT", "DELETE", "PATCH", "TRACE", "BREW"] {
@@ -272,6 +282,8 @@ async fn unknown_paths_and_methods_are_problems_too() {
         assert_eq!((response.status().as_u16(), &body["type"]), (405, &json!("urn:mycelium:method-not-allowed")));
         assert_eq!(response.headers()["allow"], "GET, HEAD, OPTIONS");
     }
+    assert_eq!(bench.ask(POD, "PUT", "/v1/weights", &[]).await.headers()["allow"], "GET, POST, HEAD, OPTIONS");
+    assert_eq!(bench.ask(POD, "GET", "/v1/sign", &[]).await.headers()["allow"], "POST, OPTIONS");
     let response = bench.ask(network(9), "OPTIONS", "/v1/nodes/7", &[]).await;
     assert_eq!((response.status().as_u16(), response.body().len()), (204, 0));
     assert_eq!(response.headers()["allow"], "GET, HEAD, OPTIONS");
@@ -417,8 +429,8 @@ async fn every_route_returns_only_described_statuses() {
     let bench = Bench::synced().await;
     let document: Value = serde_json::from_str(description()).unwrap();
     // Otherwise the response of `/v1/watch` has no end.
-    bench.app.watchers.close();
-    for route in &ROUTES {
+    bench.api.close_watchers();
+    for route in &ROUTER.routes {
         let path = route.path.replace("{hotkey}", &ss58(OWN)).replace("{coldkey}", &ss58(OWN)).replace("{id}", "0");
         let responses = &document["paths"][route.path][route.method.as_str().to_lowercase()]["responses"];
         for client in [POD, network(1)] {
@@ -429,6 +441,11 @@ async fn every_route_returns_only_described_statuses() {
             let is_rejected = body["type"] == "urn:mycelium:hotkey-required";
             assert_eq!(is_rejected, client != POD && route.role == Role::Owner, "{} {path}: {body}", route.method);
         }
+        let label = format!("mycelium_sidecar_http_request_duration_seconds_count{{route=\"{}\"}} 0", route.path);
+        assert!(!bench.app.metrics.render().unwrap().contains(&label), "{path} has the filter of another path");
+        assert!(
+            route.serves(route.method.as_str(), &path) && !route.serves(route.method.as_str(), &format!("{path}/x"))
+        );
     }
 }
 
@@ -523,6 +540,30 @@ async fn all_bad_parameters_are_told_at_once() {
         assert_eq!(bench.problem(path).await.1, "urn:mycelium:invalid-parameter", "{path}");
     }
     assert_eq!(bench.get_as(POD, "/v1/balances/5Grw").await.2["errors"][0]["field"], "coldkey");
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_parameter_is_named_with_its_value_and_the_fix() {
+    let bench = Bench::synced().await;
+    for (query, start) in [
+        ("kind=both", "kind: `both` is not one of validator, miner"),
+        ("min_stake=-1", "min_stake: `-1` is not an amount"),
+        ("permit=maybe", "permit: `maybe` is neither true nor false"),
+        ("max_vtrust=1.5", "max_vtrust: `1.5` is not a number from 0 to 1"),
+        ("uid=1,x", "uid: `x` is not a whole number"),
+        ("limit=0", "limit: `0` is not a number from 1 to 4096"),
+        ("sortt=uid", "sortt: `uid` is for an unknown parameter: did you mean `sort`?"),
+        ("min_stake=2&max_stake=1", "min_stake: `2` is greater than max_stake"),
+        ("kind=miner&kind=miner", "kind: `miner` is given twice"),
+        ("min_vtrust=nan", "min_vtrust: `nan` is not a number from 0 to 1"),
+        ("kind=%ff", "kind: `%ff` is not UTF-8"),
+        ("%zz=1", "%zz: `1` has a % that is not followed by two hex digits"),
+        ("uid=", "uid: `` is an empty list"),
+        ("kind", "kind: `` is not one of"),
+    ] {
+        let (status, _, detail) = bench.problem(&format!("/v1/nodes?{query}")).await;
+        assert!(status == 400 && detail.starts_with(start), "{query}: {detail}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -657,7 +698,7 @@ async fn one_port_serves_http1_and_http2() {
     let bench = Bench::synced().await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
-    let serving = tokio::spawn(serve(TcpListenerStream::new(listener), bench.app.clone(), stop.clone()));
+    let serving = tokio::spawn(serve(TcpListenerStream::new(listener), bench.api.clone(), stop.clone()));
     let connect = async || TokioIo::new(tokio::net::TcpStream::connect(address).await.unwrap());
     let request = || Request::get(format!("http://{address}/v1/nodes/0")).body(Full::<Bytes>::default()).unwrap();
 
@@ -712,7 +753,7 @@ async fn watchers_see_what_changes_and_heartbeats_when_nothing_does() {
     assert_eq!((status, &body["type"]), (503, &json!("urn:mycelium:too-many-watchers")));
     assert_eq!(bench.open(POD, "GET", "/v1/watch", &[]).await.status(), 200, "the pod has its own places");
     drop(others);
-    bench.app.watchers.close();
+    bench.api.close_watchers();
     assert_eq!(next().await, None);
 }
 
@@ -720,7 +761,7 @@ async fn watchers_see_what_changes_and_heartbeats_when_nothing_does() {
 fn is_known_label(name: &str, value: &str) -> bool {
     let words = |words: &str| words.split(' ').any(|word| word == value);
     match name {
-        "route" => value == "other" || ROUTES.iter().any(|route| route.path == value),
+        "route" => value == "other" || ROUTER.routes.iter().any(|route| route.path == value),
         "status" => value.parse::<u16>().is_ok_and(|status| StatusCode::from_u16(status).is_ok()),
         "state" => {
             words("discovered verified active inactive below_stake")

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use http::Method;
 use jiff::Timestamp;
 use sidecar_metagraph::extrinsics::{DecodedCall, SubmitError};
 use sidecar_peer::handshake::btauth;
@@ -13,7 +12,7 @@ use sidecar_util::wallet::{
 use sidecar_util::{Hotkey, ValueError};
 
 use super::reject::SignerProblem;
-use super::routes::{self, Found};
+use super::routes::ROUTER;
 use super::sign::{KeyHeader, Outcome, bytes_of, held};
 use super::submissions::{SubmissionAnswers, body_of, key_or_new, wait_of};
 use super::{Call, Problem};
@@ -42,7 +41,7 @@ use crate::wallet::{Refused, Wallet};
         (status = 503, description = "`urn:mycelium:signer-unavailable`: `reason` contains the cause"),
     )
 )]
-pub(crate) async fn sign(call: &Call) -> Outcome<WalletSignBody> {
+pub(crate) async fn sign(call: Call) -> Outcome<WalletSignBody> {
     let request: WalletSignRequest = call.json()?;
     let wallet = hooked(&call.app)?;
     let message = bytes_of("message", Some(&request.message), None)?;
@@ -72,7 +71,7 @@ pub(crate) async fn sign(call: &Call) -> Outcome<WalletSignBody> {
         SubmissionAnswers,
     )
 )]
-pub(crate) async fn submit(call: &Call) -> Outcome<SubmissionBody> {
+pub(crate) async fn submit(call: Call) -> Outcome<SubmissionBody> {
     let request: WalletCallRequest = call.json()?;
     let wait = wait_of(request.wait.as_deref())?;
     let key = key_or_new(&call.headers, request.idempotency_key)?;
@@ -108,7 +107,7 @@ pub(crate) async fn submit(call: &Call) -> Outcome<SubmissionBody> {
         (status = 403, description = "`urn:mycelium:policy-denied`: the sidecar has no public wallet"),
     )
 )]
-pub(crate) fn report(call: &Call) -> Outcome<WalletStatus> {
+pub(crate) fn report(call: Call) -> Outcome<WalletStatus> {
     let request: WalletReportRequest = call.json()?;
     let wallet = hooked(&call.app)?;
     wallet.report(request)?;
@@ -156,11 +155,8 @@ fn no_own_request(message: &[u8], own: &Hotkey) -> Result<(), ValueError> {
     let lines: Vec<&str> = text.splitn(9, '\n').collect();
     let [_, _, method, target, _, _, _, receiver] = lines[..] else { return Ok(()) };
     let path = target.split('?').next().unwrap_or_default();
-    let route = method.parse::<Method>().ok().and_then(|method| routes::find(&method, path).ok());
-    match route {
-        Some(Found::Route(route, _))
-            if route.role == Role::Owner && (receiver == "-" || receiver.parse() == Ok(*own)) =>
-        {
+    match ROUTER.routes.iter().find(|route| route.serves(method, path)) {
+        Some(route) if route.role == Role::Owner && (receiver == "-" || receiver.parse() == Ok(*own)) => {
             let expected = "is a request to the API of a sidecar: send it to the unix socket, or name another receiver";
             Err(ValueError::new("message", route.path, expected))
         }

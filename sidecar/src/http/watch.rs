@@ -128,17 +128,17 @@ fn lines<T: Serialize>(event: &str, sequence: u64, data: &T) -> Bytes {
         (status = 503, description = "`urn:mycelium:too-many-watchers`: try again later"),
     )
 )]
-pub(crate) fn watch(call: &Call) -> Response {
+pub(crate) fn watch(call: Call) -> Result<Response, Problem> {
     // An invalid id is not from this sidecar. The client then gets a snapshot, like a new one.
     let seen = call.headers.get("last-event-id").and_then(|value| value.to_str().ok()?.parse().ok());
-    let Some(watcher) = call.app.watchers.admit(&call.app.registry, call.principal.origins(), seen) else {
-        return Problem::TooManyWatchers.into_response();
+    let Some(watcher) = call.api.watchers.admit(&call.app.registry, call.principal.origins(), seen) else {
+        return Err(Problem::TooManyWatchers);
     };
     let mut response = warp::reply::stream(events(watcher)).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    response
+    Ok(response)
 }
 
 fn events(watcher: Watcher) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + Sync {

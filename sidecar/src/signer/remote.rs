@@ -25,8 +25,8 @@ const ALPN: &[u8] = b"http/1.1";
 /// Maximum size of a request. A commit for 2,500 neurons has 32 KiB, and is sent twice in base64.
 const BODY_BYTES_MAX: usize = 256 * 1024;
 
-/// Maximum size of a request to a signer for wallets: a message of 16 MiB in base64.
-const WALLET_BODY_BYTES_MAX: usize = 22 * 1024 * 1024;
+/// Maximum size of a request to sign a message of a wallet: 16 MiB in base64, and the JSON around it.
+pub(crate) const WALLET_BODY_BYTES_MAX: usize = 22 * 1024 * 1024;
 
 /// Connection to a remote signer.
 #[derive(Debug, Clone, PartialEq, Eq)]
