@@ -170,6 +170,12 @@ pub struct NodesArgs {
     /// Maximum vtrust, from 0 to 1
     #[arg(long)]
     pub max_vtrust: Option<String>,
+    /// Removed: use --min-vtrust
+    #[arg(long, hide = true)]
+    pub min_trust: Option<String>,
+    /// Removed: use --max-vtrust
+    #[arg(long, hide = true)]
+    pub max_trust: Option<String>,
     /// Minimum incentive, from 0 to 1
     #[arg(long)]
     pub min_incentive: Option<String>,
@@ -602,6 +608,9 @@ pub struct RunArgs {
     /// this block are accepted. The file can appear later
     #[arg(long, env = "MYCELIUM_SETTINGS")]
     pub settings: Option<PathBuf>,
+    /// Deprecated: use `accept_foreign_before` in --settings, or `signer acknowledge`
+    #[arg(long, env = "MYCELIUM_ACCEPT_FOREIGN_SIGNER_BEFORE", value_name = "BLOCK", hide = true)]
+    pub accept_foreign_signer_before: Option<u64>,
     /// Log format
     #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
     pub log_format: LogFormat,

@@ -137,6 +137,11 @@ async fn author(args: &AuthorArgs) -> anyhow::Result<ExitCode> {
 }
 
 async fn nodes(args: &NodesArgs) -> anyhow::Result<()> {
+    for (bound, value) in [("min", &args.min_trust), ("max", &args.max_trust)] {
+        if value.is_some() {
+            bail!("--{bound}-trust was removed: use --{bound}-vtrust");
+        }
+    }
     let given = [
         ("kind", &args.kind),
         ("state", &args.state),

@@ -94,6 +94,7 @@ pub struct Config {
     pub(crate) lease: Option<LeasePlace>,
     pub signer_policy: Option<PathBuf>,
     pub settings: Option<PathBuf>,
+    pub accept_foreign_signer_before: Option<u64>,
     pub wallet: Option<WalletConfig>,
 }
 
@@ -147,6 +148,7 @@ impl TryFrom<&RunArgs> for Config {
             lease: lease_place(args)?,
             signer_policy: args.signer_policy.clone(),
             settings: args.settings.clone(),
+            accept_foreign_signer_before: args.accept_foreign_signer_before,
             wallet: wallet(args)?,
         })
     }

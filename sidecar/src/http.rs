@@ -16,6 +16,7 @@
 mod admin;
 mod chain;
 mod consensus;
+mod cursor;
 mod nodes;
 mod openapi;
 mod parameters;
@@ -99,6 +100,7 @@ pub(crate) struct Api {
     pub(crate) app: Arc<App>,
     watchers: Watchers,
     recent: Recent,
+    pages: cursor::Pages,
     /// By route label.
     metrics: HashMap<&'static str, RouteMetrics>,
 }
@@ -107,7 +109,13 @@ impl Api {
     pub(crate) fn new(app: Arc<App>) -> Arc<Self> {
         let labels = ROUTER.routes.iter().map(|route| route.path).chain([OTHER]);
         let metrics = labels.map(|label| (label, app.metrics.route(label))).collect();
-        Arc::new(Self { app, watchers: Watchers::default(), recent: Recent::default(), metrics })
+        Arc::new(Self {
+            app,
+            watchers: Watchers::default(),
+            recent: Recent::default(),
+            pages: cursor::Pages::default(),
+            metrics,
+        })
     }
 
     /// Ends the streams of all watchers, which would delay the shutdown.

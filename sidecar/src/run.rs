@@ -87,6 +87,7 @@ impl Sidecar {
             keys: keys.clone(),
             policy,
             settings: settings.content.clone(),
+            accept_foreign_before: config.accept_foreign_signer_before,
             folder: config.data_dir.join("signer"),
             chain: querier.handle(),
             network: app.file.network.clone(),
@@ -277,6 +278,11 @@ impl Listeners {
             version = env!("CARGO_PKG_VERSION"),
             "sidecar started"
         );
+        if config.accept_foreign_signer_before.is_some() {
+            warn!(
+                "--accept-foreign-signer-before is deprecated: use `signer acknowledge`, or `accept_foreign_before` in --settings"
+            );
+        }
         Ok(())
     }
 }

@@ -98,6 +98,8 @@ pub(crate) struct SignerParts {
     pub(crate) policy: FileContent<Policy>,
     /// What an administrator has set for this node.
     pub(crate) settings: watch::Receiver<Arc<NodeSettings>>,
+    /// Deprecated flag with the meaning of `accept_foreign_before` in the settings. The later block counts.
+    pub(crate) accept_foreign_before: Option<u64>,
     /// Folder that remembers what was signed; it belongs to this sidecar alone.
     pub(crate) folder: PathBuf,
     /// The chain.
@@ -240,6 +242,7 @@ pub(crate) struct Signer {
     policy: FileContent<Policy>,
     limits: Mutex<Arc<Limits>>,
     settings: watch::Receiver<Arc<NodeSettings>>,
+    accept_foreign_before: Option<u64>,
     foreign: Mutex<ForeignWatch>,
     folder: PathBuf,
     /// Makes extrinsics; or why it does not.
@@ -262,7 +265,8 @@ impl Signer {
     /// # Errors
     /// The memory file is there and cannot be understood.
     pub(crate) fn new(parts: SignerParts, place: &LeasePlace) -> anyhow::Result<Arc<Self>> {
-        let SignerParts { keys, policy, settings, folder, chain, network, metrics, wallet } = parts;
+        let SignerParts { keys, policy, settings, accept_foreign_before, folder, chain, network, metrics, wallet } =
+            parts;
         if wallet == Some(WalletMode::Mounted) {
             // The program will use the account. With the old nonce, a later sidecar would find a foreign signer.
             forget_memory(&memory_file(&folder))?;
@@ -281,6 +285,7 @@ impl Signer {
             keys,
             policy,
             settings,
+            accept_foreign_before,
             folder,
             submitter: Mutex::new(Err("the sidecar is starting".to_owned())),
             forgetful: Mutex::default(),
@@ -529,7 +534,7 @@ impl Signer {
 
     /// Accepts the signatures by other processes that the settings of the node accept.
     fn accept_configured(&self) {
-        let Some(before) = self.settings.borrow().accept_foreign_before else { return };
+        let Some(before) = self.settings.borrow().accept_foreign_before.max(self.accept_foreign_before) else { return };
         let is_accepted = matches!(self.foreign.lock().verdict(), Verdict::Foreign(finding) if finding.block < before);
         if is_accepted && let Err(refusal) = self.acknowledge(Some(before)) {
             warn!(%refusal, before, "cannot accept all foreign signatures");

@@ -23,7 +23,7 @@ use tracing::debug;
 
 use super::forward::order::{Order, Ticket};
 use super::forward::{Upstream, UpstreamProblem};
-use super::requests::{Requests, Senders, Verified};
+use super::requests::{Requests, Senders, Verified, read_claim};
 use crate::app::App;
 use crate::http::body::{self, BodyLimits, BodyProblem};
 use crate::http::connections::RequestBody;
@@ -301,7 +301,7 @@ fn own_record(app: &App, requests: &Requests, challenge: &str) -> PeerRecord {
 }
 
 fn claim(parts: &Parts, ip: IpAddr) -> Result<Claim, Denied> {
-    let claim = Claim::read_any(&parts.headers).map_err(|(scheme, refusal)| Denied::Refused(scheme, refusal))?;
+    let claim = read_claim(&parts.headers).map_err(|(scheme, refusal)| Denied::Refused(scheme, refusal))?;
     Ok(claim.with_address(ip))
 }
 

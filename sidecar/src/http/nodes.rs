@@ -11,6 +11,7 @@ use sidecar_util::{Coldkey, Hotkey, Neuron, Score, Tao, Uid, ValueError};
 use utoipa::{IntoParams, ToSchema};
 use warp::reply::Response;
 
+use super::cursor::{self, Cursor};
 use super::parameters::{Query, Segment, parse};
 use super::recent::{Moment, Standing};
 use super::{Call, Problem, held, json};
@@ -98,12 +99,15 @@ struct Parameters {
 }
 
 /// Checked parameters of `GET /v1/nodes`.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Selection {
     filter: NodeFilter,
     sort: Sort,
     descending: bool,
     limit: usize,
+    cursor: Option<Cursor>,
+    /// Hash of the filters and the order.
+    hash: String,
 }
 
 #[derive(Debug, Default)]
@@ -198,17 +202,26 @@ impl Selection {
         };
         let sorts =
             [("uid", Sort::Uid), ("stake", Sort::Stake), ("incentive", Sort::Incentive), ("vtrust", Sort::Vtrust)];
+        query.alias("sort", "trust", "vtrust");
         let sort = query.word("sort", &sorts).unwrap_or_default();
         let descending = query.one("desc", flag).unwrap_or_default();
         let limit = query.one("limit", |value| {
             let limit = value.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
             limit.ok_or_else(|| format!("is not a number from 1 to {LIMIT_MAX}"))
         });
+        for (name, replacement) in [("min_trust", "min_vtrust"), ("max_trust", "max_vtrust")] {
+            query.deprecated::<()>(name, |_| Err(format!("is for a removed parameter: use `{replacement}`")));
+        }
+        let hash = cursor::hash(&format!("{filter:?} {sort:?} {descending}"));
+        let cursor = query.deprecated("cursor", |value| {
+            let cursor = Cursor::parse(value).filter(|cursor| cursor.selection == hash);
+            cursor.ok_or_else(|| "is no cursor of this list: send `next` with the same filters".to_owned())
+        });
         filter.stake.check("stake", &mut query);
         filter.trust.check("vtrust", &mut query);
         filter.incentive.check("incentive", &mut query);
         query.finish()?;
-        Ok(Self { filter, sort, descending, limit: limit.unwrap_or(LIMIT_MAX) })
+        Ok(Self { filter, sort, descending, limit: limit.unwrap_or(LIMIT_MAX), cursor, hash })
     }
 
     fn compare(&self, one: &Neuron, other: &Neuron) -> Ordering {
@@ -238,27 +251,38 @@ fn parse_share(text: &str) -> Option<Score> {
     get,
     path = "/v1/nodes",
     tag = "subnet",
-    params(Parameters),
+    params(
+        Parameters,
+        ("cursor" = Option<String>, Query, deprecated, pattern = "^[0-9a-f]{112}$", description = "Deprecated: leave out `limit` to get all nodes. `next` of the previous page"),
+        ("min_trust" = Option<f64>, Query, deprecated, description = "Removed, and rejected with an error: use `min_vtrust`"),
+        ("max_trust" = Option<f64>, Query, deprecated, description = "Removed, and rejected with an error: use `max_vtrust`"),
+    ),
     responses(
         (status = 200, description = "Page of the list", body = NodesBody),
         (status = 304, description = "Not modified since the client's `ETag`"),
         (status = 400, description = "`urn:mycelium:invalid-parameter`: `errors` lists all invalid parameters"),
+        (status = 410, description = "`urn:mycelium:cursor-expired`: start again without `cursor`"),
         (status = 503, description = "`urn:mycelium:chain-unavailable`: the chain has not been read yet"),
     )
 )]
 pub(crate) fn list(call: Call, query: Query) -> Result<Response, Problem> {
     let selection = Selection::parse(query)?;
-    let moment = call.api.recent.moment(&call.app, &held(&call.app)?);
+    let (moment, start) = match &selection.cursor {
+        Some(cursor) => (call.api.pages.listing(cursor)?, cursor.offset),
+        None => (call.api.recent.moment(&call.app, &held(&call.app)?), 0),
+    };
     Ok(call.tagged(&moment.etag(), || {
         let block = moment.metagraph.block;
         let mut nodes: Vec<_> =
             moment.nodes().filter(|(neuron, standing)| selection.filter.has(neuron, standing, block)).collect();
         nodes.sort_by(|(one, _), (other, _)| selection.compare(one, other));
+        let end = start.saturating_add(selection.limit);
         json(&NodesBody {
             block,
             block_hash: moment.metagraph.block_hash,
             total: nodes.len(),
-            nodes: nodes.into_iter().take(selection.limit).map(Moment::body).collect(),
+            next: (end < nodes.len()).then(|| call.api.pages.cursor(&moment, &selection.hash, end)),
+            nodes: nodes.into_iter().skip(start).take(selection.limit).map(Moment::body).collect(),
         })
     }))
 }

@@ -89,6 +89,21 @@ impl Query {
         }
     }
 
+    /// Like [`Self::one`], but no hint suggests this parameter.
+    pub(crate) fn deprecated<T>(&mut self, name: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
+        let value = self.one(name, parse);
+        self.known.pop();
+        self.pairs.retain(|(found, _)| found != name);
+        value
+    }
+
+    /// Replaces a deprecated value of a parameter.
+    pub(crate) fn alias(&mut self, name: &str, deprecated: &str, current: &str) {
+        for (_, value) in self.pairs.iter_mut().filter(|(found, value)| found == name && value == deprecated) {
+            current.clone_into(value);
+        }
+    }
+
     /// A parameter that can be given once.
     pub(crate) fn one<T>(&mut self, name: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
         self.known.push(name);

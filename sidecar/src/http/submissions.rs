@@ -175,6 +175,8 @@ pub(super) fn body_of(submission: Submission) -> SubmissionBody {
     let (reason, detail) = submission.problem.unzip();
     let requested_at = i64::try_from(submission.made_at_s).ok().and_then(|at| Timestamp::from_second(at).ok());
     SubmissionBody {
+        finalized: matches!(submission.state, SubmissionState::Finalized | SubmissionState::Unchanged),
+        method: method_of(&submission.call, submission.state).to_owned(),
         idempotency_key: submission.key,
         state: submission.state,
         call: submission.call,
@@ -186,6 +188,20 @@ pub(super) fn body_of(submission: Submission) -> SubmissionBody {
         reason,
         detail,
         requested_at: requested_at.unwrap_or_default().to_string(),
+    }
+}
+
+/// The deprecated field `method` of a submission.
+pub(super) fn method_of(call: &str, state: SubmissionState) -> &'static str {
+    let has = |word| call.contains(word);
+    match call {
+        "set_commitment" => "set",
+        _ if has("serve_axon") && state == SubmissionState::Unchanged => "already",
+        _ if has("serve_axon") => "served",
+        _ if !has("weights") => "",
+        _ if has("timelocked") || has("crv3") => "timelocked",
+        _ if has("commit") || has("reveal") => "hash_commit",
+        _ => "plain",
     }
 }
 

@@ -14,7 +14,7 @@ use sidecar_util::{Hotkey, ValueError};
 use super::reject::SignerProblem;
 use super::routes::ROUTER;
 use super::sign::{KeyHeader, Outcome, bytes_of, held};
-use super::submissions::{SubmissionAnswers, body_of, key_or_new, wait_of};
+use super::submissions::{SubmissionAnswers, body_of, key_or_new, method_of, wait_of};
 use super::{Call, Problem};
 use crate::app::App;
 use crate::principal::Role;
@@ -180,5 +180,7 @@ fn unchanged(key: &str, call: &DecodedCall) -> SubmissionBody {
             "the sidecar publishes the address of the axon, with the version and protocol of this call".into(),
         ),
         requested_at: Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+        finalized: false,
+        method: method_of(call.name.call, SubmissionState::Unchanged).to_owned(),
     }
 }

@@ -3,6 +3,7 @@
 //! `MYCELIUM_DEVCHAIN` is the path of the chain's program (default: the one in cargo's target directory).
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats helpers of integration tests as production code")]
 
+mod aliases;
 mod axon;
 mod chain;
 mod cli;
