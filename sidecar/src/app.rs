@@ -11,13 +11,13 @@ use sidecar_util::{Hotkey, Metagraph};
 use tokio::sync::watch;
 
 use crate::axon::requests::Requests;
+use crate::chain::node_status::NodeStatus;
+use crate::chain::reads::{ChainReads, QuerierReads};
 use crate::group::GroupMember;
-use crate::http::body::MEMORY_BYTES_MAX;
-use crate::http::budget::Budget;
-use crate::metrics::{Gauges, Metrics};
-use crate::node_status::NodeStatus;
-use crate::reads::{ChainReads, QuerierReads};
+use crate::net::body::MEMORY_BYTES_MAX;
+use crate::net::budget::Budget;
 use crate::signer::Signer;
+use crate::telemetry::metrics::{Gauges, Metrics};
 use crate::wallet::Wallet;
 use crate::watched_file::NetworkFile;
 
@@ -39,7 +39,7 @@ pub(crate) struct App {
     pub(crate) signer: OnceLock<Arc<Signer>>,
     /// Set at startup, if the program has a wallet.
     pub(crate) wallet: OnceLock<Arc<Wallet>>,
-    /// Kept current by [`crate::node_status::run`].
+    /// Kept current by [`crate::chain::node_status::run`].
     pub(crate) node: watch::Sender<NodeStatus>,
     pub(crate) metrics: Arc<Metrics>,
 }

@@ -10,7 +10,7 @@ use sidecar_util::http::NodeKind;
 use sidecar_util::{Endpoint, Tao};
 
 use crate::config::{DEFAULTS, validator};
-use crate::store::StoreAddress;
+use crate::store::standalone::StoreAddress;
 use crate::telemetry::LogFormat;
 
 /// Sidecar for the validators and miners of a Bittensor subnet

@@ -2,6 +2,7 @@
 //!
 //! The sidecar checks all arguments. Its error texts are printed unchanged.
 
+pub(crate) mod exec;
 mod grant;
 mod show;
 

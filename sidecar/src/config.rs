@@ -17,7 +17,7 @@ use sidecar_util::{CryptoType, Hotkey, NetUid, ValueError};
 
 use crate::args::{self, DelegateGrant, FiberScheme, HotkeyScheme, RequestScheme, RunArgs};
 use crate::axon::{AxonConfig, check_upstream};
-use crate::keys::{DelegateKey, HotkeyPlace};
+use crate::signer::keys::{DelegateKey, HotkeyPlace};
 use crate::signer::{LeasePlace, RemoteConfig};
 use crate::wallet::WalletConfig;
 use crate::wallet::files::check_name;

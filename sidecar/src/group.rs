@@ -6,6 +6,12 @@
 //! The group has a thread of its own. A write passes through a dozen short tasks, and on several threads, waking the next thread costs
 //! more than the task. Load on the store also cannot delay the signer or the health checks, which use the shared threads.
 
+mod store_clients;
+mod store_tls;
+
+pub(crate) mod rpc;
+pub(crate) mod tls;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,10 +36,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::app::App;
-use crate::ingest::{heard_from, mark_silent};
-use crate::peer_rpc::{self, PeerClient, PeerHandler};
-use crate::peer_tls::{Accepts, IdentityError, PeerTls};
+use crate::chain::ingest::{heard_from, mark_silent};
 use crate::run::bind_socket;
+use rpc::{PeerClient, PeerHandler};
+use tls::{Accepts, IdentityError, PeerTls};
 
 /// Time between two probes of a member.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -206,8 +212,7 @@ impl Run<'_> {
         let settings = settings(self.key, Vec::new(), Clients::Outside);
         let outside = Arc::new(StoreMember::of_group(settings, consensus.clone()));
         let (folder, shared) = (self.store_tls_dir.cloned(), self.shared.clone());
-        let serving =
-            peer_rpc::serve(listener, tls.clone(), folder, handler, outside.clone(), shared, serving_stop.clone());
+        let serving = rpc::serve(listener, tls.clone(), folder, handler, outside.clone(), shared, serving_stop.clone());
         let mut serving = tokio::spawn(serving);
         let probing = tokio::spawn(peers.clone().probe(followed, serving_stop.clone()));
 

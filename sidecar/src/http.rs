@@ -31,11 +31,7 @@ mod submissions;
 mod wallet;
 mod watch;
 
-pub(crate) mod body;
-pub(crate) mod budget;
-pub(crate) mod connections;
-
-pub(crate) use connections::Refusal;
+pub(crate) mod principal;
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -62,11 +58,11 @@ use warp::reply::Response;
 use warp::{Filter, Rejection};
 
 use crate::app::App;
-use crate::metrics::RouteMetrics;
-use crate::principal::{Client, Principal, Role, SignedClaim};
+use crate::net::body::{self, BodyLimits};
+use crate::net::connections::{self, ClientStream, Limits};
 use crate::telemetry;
-use body::BodyLimits;
-use connections::{ClientStream, Limits};
+use crate::telemetry::metrics::RouteMetrics;
+use principal::{Client, Principal, Role, SignedClaim};
 use recent::Recent;
 use reject::Problem;
 use routes::{ROUTER, Route};

@@ -8,25 +8,14 @@
 
 mod app;
 mod axon;
+mod chain;
 mod group;
 mod http;
-mod ingest;
-mod keys;
-mod metrics;
-mod node_status;
-mod peer_rpc;
-mod peer_tls;
-mod principal;
+mod net;
 mod program;
-mod reads;
-mod remote_store;
 mod run;
 mod signer;
-mod snapshots;
 mod store;
-mod store_clients;
-mod store_tls;
-mod tls;
 mod wallet;
 mod watched_file;
 

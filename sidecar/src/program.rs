@@ -10,11 +10,12 @@ use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpabl
 use tokio::runtime::{Builder, Runtime};
 
 use crate::args::{Cli, Command, RunArgs, ServeArgs, SignerCommand, StoreArgs, StoreCommand};
+use crate::cli::exec;
 use crate::config::Config;
-use crate::keys::Keys;
+use crate::signer::keys::Keys;
+use crate::store::{remote, standalone};
 use crate::telemetry::{self, Traces};
-use crate::wallet::exec;
-use crate::{cli, http, remote_store, run, signer, store};
+use crate::{cli, http, run, signer};
 
 /// The sidecar needs little CPU time. One thread per core would only cost memory on a large machine.
 const WORKER_THREADS_MAX: usize = 4;
@@ -66,14 +67,14 @@ fn start(args: &RunArgs) -> anyhow::Result<()> {
 fn run_store(args: &StoreArgs) -> anyhow::Result<()> {
     raise_file_limit();
     match &args.command {
-        Some(StoreCommand::Token(args)) => print(&format!("{}\n", remote_store::token(args)?)),
+        Some(StoreCommand::Token(args)) => print(&format!("{}\n", remote::token(args)?)),
         Some(StoreCommand::Connect(args)) => {
             let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
-            server_runtime()?.block_on(remote_store::run_command(args))
+            server_runtime()?.block_on(remote::run_command(args))
         }
         None => {
             let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
-            server_runtime()?.block_on(store::run(args))
+            server_runtime()?.block_on(standalone::run(args))
         }
     }
 }

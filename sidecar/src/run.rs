@@ -23,14 +23,16 @@ use tracing::{error, info, warn};
 use crate::app::App;
 use crate::axon::requests::Requests;
 use crate::axon::{self, AxonConfig, AxonParts};
+use crate::chain::{ingest, node_status};
 use crate::config::{Config, NetworkSource, parse_network, parse_settings};
 use crate::group::{self, GroupMember, GroupParts};
-use crate::keys::Keys;
+use crate::http;
+use crate::signer::keys::Keys;
 use crate::signer::{LeasePlace, Policy, Signer, SignerParts};
+use crate::store::{remote, snapshots};
 use crate::wallet::Wallet;
 use crate::wallet::files::{self, ColdkeyFile};
 use crate::watched_file::{NetworkFile, open_optional};
-use crate::{http, ingest, node_status, remote_store, snapshots};
 
 /// Permissions of the unix socket: this user, and the group that the containers of the pod share.
 const SOCKET_MODE: u32 = 0o660;
@@ -133,7 +135,7 @@ impl Sidecar {
         let store_socket = config.sockets[0].with_file_name("store.sock");
         let group = tokio::spawn(guarded(&ended_early, async move {
             let Some(listener) = peer_listener else {
-                remote_store::run(app_of_group.file.network.clone(), keys.hotkey, store_socket, stop).await;
+                remote::run(app_of_group.file.network.clone(), keys.hotkey, store_socket, stop).await;
                 return Ok(());
             };
             let parts = GroupParts {

@@ -20,6 +20,8 @@ mod remote;
 mod submission;
 mod wallet;
 
+pub(crate) mod keys;
+
 #[cfg(test)]
 mod simulation;
 
@@ -46,6 +48,7 @@ use clock::{MachineClock, Moment};
 use foreign::{Finding, ForeignWatch, Look, Memory, Standing, Verdict};
 pub(crate) use guard::NotHeld;
 use guard::Rules;
+use keys::Keys;
 use lease::{FileStore, KubernetesStore, Lease, LeaseStore};
 pub(crate) use metrics::{Kind, SignerMetrics};
 use policy::{Operation, Rates};
@@ -55,8 +58,7 @@ pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, creat
 pub(crate) use submission::Wanted;
 use submission::{LeaseGate, Running};
 
-use crate::keys::Keys;
-use crate::principal::Caller;
+use crate::http::principal::Caller;
 use crate::watched_file::FileContent;
 
 /// Blocks between two looks at the account's nonce while the neuron does not change. Each look needs a few calls.

@@ -1,5 +1,7 @@
 //! Logs on standard error, one line per event, and traces for a collector.
 
+pub(crate) mod metrics;
+
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

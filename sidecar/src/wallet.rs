@@ -1,12 +1,11 @@
 //! The wallet of a program that knows nothing of Mycelium, and what the status shows of it.
 //!
 //! [`files`] writes the wallet and the hook (`sidecar/hook`). The hook sends messages and calls to `http/wallet.rs`, and
-//! `signer/policy/wallet.rs` decides about them. [`exec`] gives the same files to a process without Kubernetes.
+//! `signer/policy/wallet.rs` decides about them. The command `exec` gives the same files to a process without Kubernetes.
 //!
 //! Programs catch errors and continue, for example with the weights of other validators. So each refusal is also logged, counted
 //! and kept for the status.
 
-pub(crate) mod exec;
 pub(crate) mod files;
 mod metrics;
 

@@ -25,9 +25,9 @@ use super::forward::order::{Order, Ticket};
 use super::forward::{Upstream, UpstreamProblem};
 use super::requests::{Requests, Senders, Verified, read_claim};
 use crate::app::App;
-use crate::http::body::{self, BodyLimits, BodyProblem};
-use crate::http::connections::RequestBody;
-use crate::principal::Origin;
+use crate::http::principal::Origin;
+use crate::net::body::{self, BodyLimits, BodyProblem};
+use crate::net::connections::RequestBody;
 
 /// Bytes of each request body that need no room in the memory for bodies. All connections together can use 64 MiB of them.
 const FREE_BYTES: usize = 32 * 1024;

@@ -11,8 +11,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
 
 use super::gate::Gate;
-use crate::http::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
-use crate::principal::Client;
+use crate::http::principal::Client;
+use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
 
 /// Each of up to 256 validators has one or two connections to a miner. Several validators may share one address.
 const LIMITS: Limits = Limits { connections_max: 2048, of_address_max: 128, patience: Duration::from_secs(15) };

@@ -27,7 +27,7 @@ use tracing::debug;
 
 use super::requests::Requests;
 use crate::app::App;
-use crate::ingest::{announce, mark_silent};
+use crate::chain::ingest::{announce, mark_silent};
 
 /// Minimum time between two probes of an axon, unless the Network allows private addresses.
 pub(crate) const INTERVAL_MIN: Duration = Duration::from_mins(1);

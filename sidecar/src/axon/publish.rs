@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::app::App;
-use crate::principal::Caller;
+use crate::http::principal::Caller;
 use crate::signer::Wanted;
 use crate::wallet::AxonSoftware;
 

@@ -17,7 +17,7 @@ use sidecar_util::{Hotkey, Uid};
 
 use crate::app::App;
 use crate::axon::probe;
-use crate::ingest;
+use crate::chain::ingest;
 
 /// Number of signatures that are verified in parallel.
 const LANES: usize = 2;

@@ -8,7 +8,7 @@ use sidecar_metagraph::extrinsics::{ExtrinsicClient, Grant, GrantScope};
 use sidecar_util::{NetUid, ValueError};
 
 use crate::args::GrantArgs;
-use crate::keys;
+use crate::signer::keys;
 
 /// Submits the permission, and returns a line for the user.
 ///

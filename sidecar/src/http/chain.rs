@@ -5,7 +5,9 @@ use utoipa::{IntoParams, IntoResponses};
 
 use super::parameters::{Query, Segment, parse};
 use super::{Call, Problem};
-use crate::reads::{BalanceBody, HyperparametersBody, IdentitiesBody, Matrix, MatrixAsked, MatrixBody, ReadFailure};
+use crate::chain::reads::{
+    BalanceBody, HyperparametersBody, IdentitiesBody, Matrix, MatrixAsked, MatrixBody, ReadFailure,
+};
 
 /// Coldkeys of one request: each is a call to the chain.
 const COLDKEYS_MAX: usize = 16;

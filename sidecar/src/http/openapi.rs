@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use utoipa::OpenApi;
 
 use super::{admin, chain, consensus, nodes, read, reject, requests, routes, sign, store, submissions, wallet, watch};
-use crate::principal::Role;
+use crate::http::principal::Role;
 
 /// What is described.
 #[derive(OpenApi)]

@@ -10,7 +10,7 @@ use warp::reply::Response;
 
 use super::parameters::Segment;
 use super::{Call, Problem, held, json, typed, unread};
-use crate::principal::Role;
+use crate::http::principal::Role;
 
 /// Response of `GET /v1/status`.
 #[derive(Serialize, ToSchema)]

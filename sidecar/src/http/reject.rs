@@ -11,8 +11,8 @@ use sidecar_util::http::ProblemBody;
 use warp::reject::Reject;
 use warp::reply::Response;
 
-use super::body::BodyProblem;
 use super::typed;
+use crate::net::body::BodyProblem;
 use crate::signer::{NotHeld, Refusal};
 
 /// Content type of every problem.

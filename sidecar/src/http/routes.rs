@@ -18,7 +18,7 @@ use super::parameters::{Segment, query};
 use super::{
     Call, Exchange, Problem, admin, chain, consensus, nodes, read, requests, sign, store, submissions, wallet, watch,
 };
-use crate::principal::Role::{self, Anonymous, Owner};
+use crate::http::principal::Role::{self, Anonymous, Owner};
 use crate::signer::WALLET_BODY_BYTES_MAX;
 
 /// Maximum size of most bodies. The weights of a large subnet have some 60 kB.

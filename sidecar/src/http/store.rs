@@ -9,7 +9,7 @@ use sidecar_util::{Hotkey, ValueError};
 
 use super::parameters::{Query, parse};
 use super::{Call, Problem, unread};
-use crate::ingest;
+use crate::chain::ingest;
 
 /// Check whether a hotkey may use a key of the store, and why
 ///

@@ -23,12 +23,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::axon::requests::Requests;
-use crate::group::GroupMember;
-use crate::principal::Caller;
-use crate::reads::{
+use crate::chain::reads::{
     BalanceBody, ChainReads, HyperparametersBody, IdentitiesBody, MatrixAsked, MatrixBody, MatrixRow, MatrixValue,
     ReadFailure,
 };
+use crate::group::GroupMember;
+use crate::http::principal::Caller;
+use crate::net::connections::Refusal;
 use crate::watched_file::NetworkFile;
 
 const OWN: [u8; 32] = [1; 32];
@@ -105,7 +106,7 @@ impl Bench {
         change(&mut app);
         let app = Arc::new(app);
         let stop = CancellationToken::new();
-        tokio::spawn(crate::ingest::run(app.clone(), stop.clone()));
+        tokio::spawn(crate::chain::ingest::run(app.clone(), stop.clone()));
         Self { chain, querier, api: Api::new(app.clone()), app, stop }
     }
 
@@ -399,7 +400,7 @@ async fn an_unchanged_metagraph_is_not_sent_again() {
     // Within a block the chain says nothing new, but peers may be heard.
     let etag = bench.with_headers("/v1/nodes", &[]).await.headers()["etag"].to_str().unwrap().to_owned();
     let change = bench.app.registry.heard_from(&OWN.into(), None).unwrap();
-    crate::ingest::announce(&bench.app, &change);
+    crate::chain::ingest::announce(&bench.app, &change);
     assert_eq!(bench.with_headers("/v1/nodes", &[("if-none-match", &etag)]).await.status().as_u16(), 200);
 }
 
@@ -773,7 +774,7 @@ async fn watchers_see_what_changes_and_heartbeats_when_nothing_does() {
     assert!(next().await.unwrap().starts_with("event: snapshot\nid: "));
     assert_eq!(next().await.unwrap(), ": heartbeat\n\n");
     let change = bench.app.registry.heard_from(&OWN.into(), None).unwrap();
-    crate::ingest::announce(&bench.app, &change);
+    crate::chain::ingest::announce(&bench.app, &change);
     let event = next().await.unwrap();
     assert!(event.starts_with("event: registry\n") && event.contains("\"state\":\"active\""), "{event}");
     let id = event.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();

@@ -17,7 +17,7 @@ use super::sign::{KeyHeader, Outcome, bytes_of, held};
 use super::submissions::{SubmissionAnswers, body_of, key_or_new, method_of, wait_of};
 use super::{Call, Problem};
 use crate::app::App;
-use crate::principal::Role;
+use crate::http::principal::Role;
 use crate::signer::{Refusal, innermost};
 use crate::wallet::{Refused, Wallet};
 

@@ -16,9 +16,9 @@ use sidecar_util::http::{EntryBody, WatchBlock, WatchChange, WatchSnapshot};
 use tokio_util::sync::CancellationToken;
 use warp::reply::{Reply as _, Response};
 
-use super::budget::{Budget, Reserved};
 use super::{Call, Problem};
-use crate::principal::Origin;
+use crate::http::principal::Origin;
+use crate::net::budget::{Budget, Reserved};
 
 /// Maximum number of watchers. A [`Budget`] gives a part to each client.
 const WATCHERS_MAX: usize = 128;

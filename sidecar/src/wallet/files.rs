@@ -20,10 +20,10 @@ use sidecar_util::{AccountId, Coldkey, CryptoType, Hotkey, ValueError};
 use tracing::warn;
 
 use super::WalletConfig;
-use crate::keys::{HotkeyPlace, Keys};
+use crate::signer::keys::{HotkeyPlace, Keys};
 
 /// Paths and contents of the hook's files.
-pub(super) const HOOK: &[(&str, &str)] = include!("../../hook/files.rs");
+pub(crate) const HOOK: &[(&str, &str)] = include!("../../hook/files.rs");
 
 /// The program can run as any user.
 const PUBLIC_MODE: u32 = 0o644;
@@ -70,7 +70,7 @@ pub(crate) fn write_configured(
 }
 
 /// Writes `hotkeys/NAME` and its public copy into a wallet. `secret` is the content of the real hotkey file.
-pub(super) fn write_hotkey(
+pub(crate) fn write_hotkey(
     wallet: &Path,
     name: &str,
     (hotkey, crypto): (Hotkey, CryptoType),
@@ -97,12 +97,12 @@ pub(super) fn write_hotkey(
 }
 
 /// Writes `coldkeypub.txt` into a wallet.
-pub(super) fn write_coldkey(wallet: &Path, coldkey: Coldkey) -> anyhow::Result<()> {
+pub(crate) fn write_coldkey(wallet: &Path, coldkey: Coldkey) -> anyhow::Result<()> {
     write_public(&wallet.join("coldkeypub.txt"), &key_file(coldkey.0, CryptoType::Sr25519, None))
 }
 
 /// Writes the hook for a hotkey into a directory that Python searches. Processes without `MYCELIUM_SOCKET` use `socket`.
-pub(super) fn write_hook(
+pub(crate) fn write_hook(
     directory: &Path,
     (hotkey, crypto): (Hotkey, CryptoType),
     socket: &Path,

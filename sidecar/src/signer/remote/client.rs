@@ -21,7 +21,7 @@ use tracing::debug;
 
 use super::identity::{Identity, SignerId};
 use super::{ALPN, ExtrinsicBody, RemoteConfig, SIGN_PATH, SignBody, SignatureBody};
-use crate::tls;
+use crate::net::tls;
 
 /// Time for one signature, with a new connection if necessary.
 const DEADLINE: Duration = Duration::from_secs(5);

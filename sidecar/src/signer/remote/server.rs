@@ -26,10 +26,12 @@ use tracing::{info, warn};
 use super::identity::{Identity, SignerId, create_identity};
 use super::{ALPN, BODY_BYTES_MAX, ExtrinsicBody, SIGN_PATH, SignBody, SignatureBody, WALLET_BODY_BYTES_MAX};
 use crate::args::{ServeArgs, WalletMode};
-use crate::http::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
+use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
+use crate::net::tls;
+use crate::signer;
 use crate::signer::clock::{Clock as _, MachineClock};
+use crate::signer::keys;
 use crate::signer::policy::{Operation, Policy};
-use crate::{keys, signer, tls};
 
 /// Connections without a request make room for others. A client keeps its connection between requests.
 const LIMITS: Limits = Limits { connections_max: 256, of_address_max: 64, patience: Duration::from_mins(5) };

@@ -20,8 +20,8 @@ use sidecar_util::wallet::WalletMode;
 use sidecar_util::{CryptoType, Hotkey};
 use tokio::time::{Instant, sleep};
 
-use super::files::{self, check_name};
 use crate::args::ExecArgs;
+use crate::wallet::files::{self, check_name};
 
 /// Time for one response, and between two requests while the sidecar starts.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -34,10 +34,10 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Channel, Endpoint};
 use tracing::debug;
 
-use crate::http::connections::{Limits, Turn, accept};
-use crate::peer_tls::PeerTls;
-use crate::store_clients::{StoreClients, Stream};
-use crate::store_tls;
+use crate::group::store_clients::{StoreClients, Stream};
+use crate::group::store_tls;
+use crate::group::tls::PeerTls;
+use crate::net::connections::{Limits, Turn, accept};
 
 /// A group has a few dozen members at most, with three connections each.
 const LIMITS: Limits = Limits { connections_max: 512, of_address_max: 128, patience: HANDSHAKE_DEADLINE };
@@ -597,7 +597,10 @@ mod tests {
             tokio::time::timeout(Duration::from_secs(1), connection.read_to_end(&mut received)).await.is_ok()
         };
         let closed = futures::future::join_all(connections.into_iter().map(is_closed)).await;
-        assert_eq!(closed.into_iter().filter(|closed| !closed).count(), crate::store_clients::LIMITS.of_address_max);
+        assert_eq!(
+            closed.into_iter().filter(|closed| !closed).count(),
+            crate::group::store_clients::LIMITS.of_address_max
+        );
         member.ping(&server.member, TIMEOUT).await.unwrap();
         drop(member);
         server.stop().await;

@@ -31,7 +31,7 @@ pub(crate) struct NodeStatus {
     fee_balance: Option<Tao>,
     /// `None` until the submitter has started.
     pub(crate) submissions: Option<SubmissionsStatus>,
-    /// Kept current by [`crate::snapshots::run`].
+    /// Kept current by [`crate::store::snapshots::run`].
     pub(crate) snapshots: Option<SnapshotsStatus>,
 }
 

@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tower::Service;
 
-use crate::http::connections::{ClientStream, Limits, STORE, accept, finish};
-use crate::principal::{Client, Origin};
+use crate::http::principal::{Client, Origin};
+use crate::net::connections::{ClientStream, Limits, STORE, accept, finish};
 
 /// A client has one connection, and perhaps a new one before the old one has ended. Hotkeys that are not registered share the places
 /// of one client. Certificates are valid for a day.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::principal::Origin;
+use crate::http::principal::Origin;
 
 /// A limited amount.
 #[derive(Debug)]

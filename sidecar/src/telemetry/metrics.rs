@@ -24,9 +24,9 @@ use sidecar_util::http::{EntryEvent, EntryState, GroupRole, NodeKind, Submission
 use sidecar_util::{Hotkey, Tao};
 use tokio::sync::watch;
 
+use crate::chain::node_status::NodeStatus;
 use crate::group::{GroupMember, STORE_BYTES_MAX};
-use crate::http::Refusal;
-use crate::node_status::NodeStatus;
+use crate::net::connections::Refusal;
 use crate::signer::SignerMetrics;
 use crate::wallet::WalletMetrics;
 

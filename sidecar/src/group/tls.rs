@@ -24,7 +24,7 @@ use sidecar_util::{Hotkey, Sign, SignError};
 use tokio::sync::Notify;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::tls;
+use crate::net::tls;
 
 /// Validity period of a certificate.
 const LIFETIME: Duration = Duration::from_hours(24);

@@ -16,7 +16,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 
-use crate::tls::provider;
+use crate::net::tls::provider;
 
 /// Protocol of all gRPC clients.
 const ALPN: &[u8] = b"h2";

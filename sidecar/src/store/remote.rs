@@ -24,11 +24,11 @@ use tracing::{error, info, warn};
 
 use crate::args::{ConnectArgs, StoreCallerArgs, TokenArgs};
 use crate::group::identity;
-use crate::keys;
-use crate::peer_rpc::channel;
-use crate::peer_tls::PeerTls;
+use crate::group::rpc::channel;
+use crate::group::tls::PeerTls;
 use crate::run::bind_socket;
-use crate::store::StoreAddress;
+use crate::signer::keys;
+use crate::store::standalone::StoreAddress;
 
 /// Pause after a fault, before the socket is opened again.
 const RETRY: Duration = Duration::from_secs(10);
