@@ -44,7 +44,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
-use crate::app::App;
+use crate::net::budget::Budget;
+use crate::subnet::Subnet;
 use forward::Upstream;
 use gate::Gate;
 use requests::Requests;
@@ -65,15 +66,16 @@ pub(crate) struct AxonParts {
     pub(crate) config: AxonConfig,
     pub(crate) listener: TcpListener,
     pub(crate) requests: Arc<Requests>,
+    pub(crate) bodies: Arc<Budget>,
 }
 
 /// Serves the axon gate until `stop`, and finishes open requests.
-pub(crate) async fn run(app: Arc<App>, parts: AxonParts, stop: CancellationToken) {
+pub(crate) async fn run(subnet: Arc<Subnet>, parts: AxonParts, stop: CancellationToken) {
     let made = tokio::task::spawn_blocking(|| KeyExchange::generate(&mut StdRng::from_os_rng())).await;
     let gate = async {
         let exchange = made.context("cannot create the RSA key")??;
         let upstream = parts.config.upstream.as_deref().map(Upstream::new).transpose()?;
-        anyhow::Ok(Gate::new(app, parts.requests, exchange, upstream, parts.config.schemes))
+        anyhow::Ok(Gate::new(subnet, parts.bodies, parts.requests, exchange, upstream, parts.config.schemes))
     };
     match gate.await {
         Ok(gate) => {

@@ -1,4 +1,4 @@
-//! Default values of the flags, and checks of the flags and of the network file.
+//! Checks the flags of `run`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,67 +10,24 @@ use sidecar_metagraph::extrinsics::Authority;
 use sidecar_peer::handshake::Scheme;
 use sidecar_peer::handshake::receiver::ReceiverRules;
 use sidecar_util::access::StoreAccess;
-use sidecar_util::config::{GroupConfig, Member, NetworkConfig, NodeSettings};
+use sidecar_util::config::{NetworkConfig, NodeSettings};
 use sidecar_util::http::NodeKind;
 use sidecar_util::wallet::WalletMode;
 use sidecar_util::{CryptoType, Hotkey, NetUid, ValueError};
 
 use crate::args::{self, DelegateGrant, FiberScheme, HotkeyScheme, RequestScheme, RunArgs};
 use crate::axon::{AxonConfig, check_upstream};
+use crate::network_file::{NetworkSource, check};
 use crate::signer::keys::{DelegateKey, HotkeyPlace};
 use crate::signer::{LeasePlace, RemoteConfig};
 use crate::wallet::WalletConfig;
 use crate::wallet::files::check_name;
-
-/// Default values of the flags, with one field for each flag.
-#[derive(Debug, Clone, Copy)]
-#[expect(missing_docs, reason = "each field has the name of its flag")]
-pub struct Defaults {
-    pub config: &'static str,
-    pub hotkey_file: &'static str,
-    pub data_dir: &'static str,
-    pub listen: &'static str,
-    pub peer_listen: &'static str,
-    pub socket: &'static str,
-    pub local_listen: &'static str,
-    pub wallet_name: &'static str,
-    pub exec_wait_s: u64,
-    pub store_listen: &'static str,
-    pub store_quota_mib: u64,
-    pub request_age_max_s: u64,
-    pub probe_interval_s: u64,
-    pub log: &'static str,
-}
-
-/// Default values of the flags, also shown by `--help`.
-pub const DEFAULTS: Defaults = Defaults {
-    config: "/etc/mycelium/network.json",
-    hotkey_file: "/var/run/secrets/mycelium/hotkey",
-    data_dir: "/var/lib/mycelium",
-    listen: "0.0.0.0:9100",
-    peer_listen: "0.0.0.0:9101",
-    socket: "/run/mycelium/sidecar.sock",
-    // Many sidecars share a machine, and a sidecar without a group needs no known port.
-    local_listen: "127.0.0.1:0",
-    wallet_name: "default",
-    exec_wait_s: 120,
-    store_listen: "unix:///run/mycelium/store.sock",
-    store_quota_mib: 512,
-    // The same as in the servers of the Bittensor SDK.
-    request_age_max_s: 10,
-    probe_interval_s: 60,
-    // openraft logs internal details at `info`, and warns about every lost heartbeat.
-    log: "info,openraft=error",
-};
 
 /// Maximum of `--request-age-max-s`. Slow uploads need minutes, and the sidecar stores all nonces for this time.
 const REQUEST_AGE_MAX_S: u64 = 600;
 
 /// `verification_ttl_s` without a network file: the default of a Network.
 const VERIFICATION_TTL_S: u64 = 60;
-
-/// Valid numbers of voters. An even number tolerates no more failures than the next lower odd number.
-const VOTERS: [u8; 3] = [3, 5, 7];
 
 /// Checked values of [`RunArgs`], which documents the fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,15 +53,6 @@ pub struct Config {
     pub settings: Option<PathBuf>,
     pub accept_foreign_signer_before: Option<u64>,
     pub wallet: Option<WalletConfig>,
-}
-
-/// Where the description of the Network comes from.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NetworkSource {
-    /// `--config`.
-    File(PathBuf),
-    /// `--endpoint`, `--netuid` and the flags that depend on them.
-    Flags(Box<NetworkConfig>),
 }
 
 impl TryFrom<&RunArgs> for Config {
@@ -303,30 +251,6 @@ fn lease_place(args: &RunArgs) -> Result<Option<LeasePlace>, ValueError> {
     }
 }
 
-/// Reason why the network file cannot be used.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum NetworkConfigError {
-    #[error("network file `{}` cannot be read ({cause}): check --config", path.display())]
-    Read { path: PathBuf, cause: String },
-    #[error("network file `{}` is invalid: {cause}", path.display())]
-    Parse { path: PathBuf, cause: String },
-    #[error("network file `{}`: {cause}", path.display())]
-    Field { path: PathBuf, cause: ValueError },
-}
-
-/// Parses and checks the network file.
-///
-/// # Errors
-/// The content is invalid. The error names the file, the field and the fix.
-pub fn parse_network(path: &Path, read: std::io::Result<Vec<u8>>) -> Result<NetworkConfig, NetworkConfigError> {
-    let bytes = read.map_err(|error| NetworkConfigError::Read { path: path.to_owned(), cause: error.to_string() })?;
-    let network: NetworkConfig = serde_json::from_slice(&bytes)
-        .map_err(|error| NetworkConfigError::Parse { path: path.to_owned(), cause: error.to_string() })?;
-    check(&network).map_err(|cause| NetworkConfigError::Field { path: path.to_owned(), cause })?;
-    Ok(network)
-}
-
 /// Parses the settings of the node. A missing file contains no settings.
 ///
 /// # Errors
@@ -341,69 +265,10 @@ pub(crate) fn parse_settings(path: &Path, read: std::io::Result<Vec<u8>>) -> any
     }
 }
 
-fn check(network: &NetworkConfig) -> Result<(), ValueError> {
-    if network.endpoints.is_empty() {
-        return Err(ValueError::new("endpoints", "[]", "is empty: give at least one chain endpoint"));
-    }
-    for (field, endpoints) in [("endpoints", &network.endpoints), ("archive_endpoints", &network.archive_endpoints)] {
-        for endpoint in endpoints {
-            endpoint.check().map_err(|error| error.of_field(field))?;
-        }
-    }
-    if network.verification_ttl_s == 0 {
-        let expected = "would query the chain for every verification: give at least 1 second";
-        return Err(ValueError::new("verification_ttl_s", 0, expected));
-    }
-    network.store.check().map_err(|error| error.of_field("store"))?;
-    if let Some(store) = &network.remote_store {
-        check_members("remote_store.validators", &store.validators)?;
-    }
-    network.group.as_ref().map_or(Ok(()), check_group)
-}
-
-fn check_group(group: &GroupConfig) -> Result<(), ValueError> {
-    if group.cluster_id.is_empty() {
-        return Err(ValueError::new("group.cluster_id", "", "is empty: give the group an ID"));
-    }
-    if !VOTERS.contains(&group.voters) {
-        return Err(ValueError::new("group.voters", group.voters, "is not 3, 5 or 7"));
-    }
-    check_members("group.members", &group.members)
-}
-
-fn check_members(field: &str, members: &[Member]) -> Result<(), ValueError> {
-    for (i, member) in members.iter().enumerate() {
-        check_peer(&member.address).map_err(|error| error.of_field(&format!("{field}[{i}].address")))?;
-        if members[..i].iter().any(|other| other.hotkey == member.hotkey) {
-            let expected = "is in the list twice: each hotkey has one sidecar";
-            return Err(ValueError::new(&format!("{field}[{i}].hotkey"), member.hotkey, expected));
-        }
-    }
-    Ok(())
-}
-
-fn check_peer(address: &str) -> Result<(), ValueError> {
-    let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
-    if port.and_then(|port| port.parse::<u16>().ok()).is_none_or(|port| port == 0) {
-        let expected = "is not a host with a port, such as validator-a.default.svc:9101";
-        return Err(ValueError::new("address", address, expected));
-    }
-    Ok(())
-}
-
-/// Parses a validator in the form HOTKEY@HOST:PORT.
-pub(crate) fn validator(text: &str) -> Result<Member, ValueError> {
-    let (hotkey, address) =
-        text.split_once('@').ok_or_else(|| ValueError::new("--validator", text, "is not HOTKEY@HOST:PORT"))?;
-    let hotkey = hotkey.parse().map_err(|error: ValueError| error.of_field("--validator"))?;
-    check_peer(address).map_err(|error| error.of_field("--validator"))?;
-    Ok(Member { hotkey, address: address.to_owned() })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::{Cli, Command};
+    use crate::cli::{Cli, Command};
 
     fn args(flags: &[&str]) -> RunArgs {
         let cli = Cli::of(["mycelium-sidecar", "--kind=validator"].iter().chain(flags)).unwrap();
@@ -468,47 +333,5 @@ mod tests {
         assert!(error.starts_with("--remote-signer-id: `0a` is not"), "{error}");
         let error = place(&[HOTKEY]).unwrap_err().to_string();
         assert!(error.contains("set --remote-signer or --delegate-key-file too"), "{error}");
-    }
-
-    #[test]
-    fn network_file_errors_name_file_and_field() {
-        let alice = "5GrwvaEF5zXb26Fz9rcQpDWS57CtERHpNehXCPcNoHGKutQY";
-        let good = format!(
-            r#"{{"network": "default", "endpoints": ["ws://chain:9944"], "netuid": 1, "genesis_hash": null,
-                "minimum_stake": "1000", "verification_ttl_s": 60,
-                "group": {{"cluster_id": "a", "bootstrap_member": "{alice}", "bootstrapped": false, "voters": 3,
-                    "members": [{{"hotkey": "{alice}", "address": "a:7000"}}]}}}}"#
-        );
-        let path = Path::new("/etc/mycelium/network.json");
-        let parse = |text: &str| parse_network(path, Ok(text.as_bytes().to_vec()));
-        parse(&good).unwrap();
-        let refused = |from: &str, to: &str, part: &str| {
-            let bad = good.replacen(from, to, 1);
-            assert_ne!(bad, good);
-            let error = parse(&bad).unwrap_err().to_string();
-            assert!(error.starts_with("network file `/etc/mycelium/network.json`") && error.contains(part), "{error}");
-        };
-        refused("ws://chain:9944", "http://chain:9944", "endpoints: `http://chain:9944` is not a WebSocket URL");
-        refused("[\"ws://chain:9944\"]", "[]", "endpoints: `[]` is empty");
-        refused("\"netuid\"", "\"netuidd\"", "netuidd");
-        refused(
-            "\"netuid\"",
-            "\"archive_endpoints\": [\"http://old:1\"], \"netuid\"",
-            "archive_endpoints: `http://old:1` is not a WebSocket URL",
-        );
-        refused("\"1000\"", "1000", "line 2");
-        refused("\"verification_ttl_s\": 60", "\"verification_ttl_s\": 0", "at least 1 second");
-        refused("\"voters\": 3", "\"voters\": 4", "group.voters: `4` is not 3, 5 or 7");
-        refused("a:7000", "a:0", "group.members[0].address: `a:0`");
-        refused("a:7000", "a", "group.members[0].address: `a`");
-        refused("\"cluster_id\": \"a\"", "\"cluster_id\": \"\"", "group.cluster_id");
-        refused(
-            &format!("{{\"hotkey\": \"{alice}\", \"address\": \"a:7000\"}}"),
-            &format!(
-                "{{\"hotkey\": \"{alice}\", \"address\": \"a:7000\"}}, {{\"hotkey\": \"{alice}\", \"address\": \"b:7000\"}}"
-            ),
-            "in the list twice",
-        );
-        refused(alice, "5Grw", "5Grw");
     }
 }

@@ -1,10 +1,16 @@
 //! Connects this validator to the Raft group: consensus, the peer service below it, liveness probes, and the store for the
 //! containers of the pod.
 //!
+//! [`rpc`] and [`tls`] connect the members. `store_clients` and `store_tls` admit other clients of the store at the same port.
+//!
 //! Starts when the network file contains a group, which can be long after the start of the sidecar.
 //!
 //! The group has a thread of its own. A write passes through a dozen short tasks, and on several threads, waking the next thread costs
 //! more than the task. Load on the store also cannot delay the signer or the health checks, which use the shared threads.
+//! No task may block the group's thread for long.
+//!
+//! A fault of the group stops neither signer nor API: it is reported in the status, and the member starts again. The group has its own
+//! directory on the volume, and no fix of the group touches the journal of the signer.
 
 mod store_clients;
 mod store_tls;
@@ -35,9 +41,8 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::app::App;
-use crate::chain::ingest::{heard_from, mark_silent};
-use crate::run::bind_socket;
+use crate::net::socket::bind_socket;
+use crate::subnet::Subnet;
 use rpc::{PeerClient, PeerHandler};
 use tls::{Accepts, IdentityError, PeerTls};
 
@@ -123,24 +128,24 @@ pub(crate) struct GroupParts {
 ///
 /// A fault of the group is reported in the status, and the member starts again. It never stops the sidecar, because signer and
 /// API do not need the group.
-pub(crate) async fn run(app: Arc<App>, parts: GroupParts, stop: CancellationToken) -> anyhow::Result<()> {
+pub(crate) async fn run(subnet: Arc<Subnet>, parts: GroupParts, stop: CancellationToken) -> anyhow::Result<()> {
     let shared = Handle::current();
     // The shared runtime waits for the thread before it ends, also after a panic.
     let _stop_thread = stop.clone().drop_guard();
     let thread = tokio::task::spawn_blocking(move || {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(run_with_retries(app, parts, shared, stop))
+        runtime.block_on(run_with_retries(subnet, parts, shared, stop))
     });
     thread.await?
 }
 
 async fn run_with_retries(
-    app: Arc<App>,
+    subnet: Arc<Subnet>,
     parts: GroupParts,
     shared: Handle,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let mut networks = app.file.network.clone();
+    let mut networks = subnet.network.clone();
     let listener = parts.listener.into_std().context("--peer-listen")?;
     while let Some(Ok(group)) = stop.run_until_cancelled(named_group(&mut networks)).await {
         let run = Run {
@@ -152,7 +157,7 @@ async fn run_with_retries(
             state: &parts.member,
             shared: &shared,
         };
-        let Err(error) = run.take_part(&app, group.clone(), &mut networks, &stop).await else { continue };
+        let Err(error) = run.take_part(&subnet, group.clone(), &mut networks, &stop).await else { continue };
         error!(error = format!("{error:#}"), "this validator does not take part in the group: will retry");
         parts.member.send_replace(GroupMember::failed(&group, &error));
         let pause = tokio::time::timeout(RETRY, networks.changed());
@@ -177,14 +182,14 @@ impl Run<'_> {
     /// Takes part in one group until `stop`, or until the network file contains another group.
     async fn take_part(
         &self,
-        app: &Arc<App>,
+        subnet: &Arc<Subnet>,
         group: GroupConfig,
         networks: &mut watch::Receiver<Arc<NetworkConfig>>,
         stop: &CancellationToken,
     ) -> anyhow::Result<()> {
         let cluster_id = group.cluster_id.clone();
         let (group, followed) = watch::channel(group);
-        let (listed, member) = (followed.clone(), app.group.clone());
+        let (listed, member) = (followed.clone(), self.state.subscribe());
         let accepts = move |hotkey: &Hotkey| match member.borrow().running() {
             Some(consensus) => consensus.accepts(hotkey),
             None => listed.borrow().members.iter().any(|member| member.hotkey == *hotkey),
@@ -193,10 +198,13 @@ impl Run<'_> {
         let Some(tls) = stop.run_until_cancelled(creating).await else { return Ok(()) };
         let tls = tls.context("cannot create the TLS identity of the peer service")?;
         let listener = TcpListener::from_std(self.listener.try_clone()?)?;
-        let peers = Arc::new(Peers { app: app.clone(), client: PeerClient::new(tls.clone()) });
+        let peers = Arc::new(Peers { subnet: subnet.clone(), client: PeerClient::new(tls.clone()) });
 
-        let config =
-            ConsensusConfig { folder: self.data_dir.join("group"), hotkey: app.hotkey, reserve_bytes: RESERVE_BYTES };
+        let config = ConsensusConfig {
+            folder: self.data_dir.join("group"),
+            hotkey: subnet.hotkey,
+            reserve_bytes: RESERVE_BYTES,
+        };
         let consensus = Consensus::start(config, peers.clone(), followed.clone()).await?;
         self.state.send_replace(GroupMember::Running(consensus.clone()));
         let mut store = match Store::open(self.store_socket, self.key, &consensus) {
@@ -335,23 +343,23 @@ async fn follow(networks: &mut watch::Receiver<Arc<NetworkConfig>>, group: &watc
 
 /// Connections to the other members.
 struct Peers {
-    app: Arc<App>,
+    subnet: Arc<Subnet>,
     client: PeerClient,
 }
 
 impl Peers {
     fn heard_from(&self, hotkey: Hotkey) {
-        heard_from(&self.app, &hotkey, SILENCE);
+        self.subnet.heard_from(&hotkey, SILENCE);
     }
 
     async fn probe(self: Arc<Self>, mut group: watch::Receiver<GroupConfig>, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(PROBE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let is_other = |member: &Member| member.hotkey != self.app.hotkey;
+        let is_other = |member: &Member| member.hotkey != self.subnet.hotkey;
         loop {
             let due = async {
                 // Without other members there is nothing to probe.
-                let registry = &self.app.registry;
+                let registry = &self.subnet.registry;
                 let _ = group.wait_for(|group| group.members.iter().any(is_other) || registry.expects_messages()).await;
                 ticks.tick().await
             };
@@ -364,13 +372,13 @@ impl Peers {
             if stop.run_until_cancelled(probes).await.is_none() {
                 return;
             }
-            mark_silent(&self.app);
+            self.subnet.mark_silent();
         }
     }
 
     async fn probe_one(&self, member: &Member) {
         let answer = self.client.ping(member, PROBE_DEADLINE).await;
-        self.app.metrics.peer_call("out", "probe", result(answer.as_ref().err()));
+        self.subnet.metrics.peer_call("out", "probe", result(answer.as_ref().err()));
         if answer.is_ok() {
             self.heard_from(member.hotkey);
         }
@@ -391,7 +399,7 @@ impl PeerTransport for Peers {
     async fn call(&self, peer: &Member, request: PeerRequest, timeout: Duration) -> Result<PeerReply, TransportError> {
         let kind = request.kind();
         let reply = self.client.call(peer, request, timeout).await;
-        self.app.metrics.peer_call("out", kind, result(reply.as_ref().err()));
+        self.subnet.metrics.peer_call("out", kind, result(reply.as_ref().err()));
         if reply.is_ok() {
             self.heard_from(peer.hotkey);
         }
@@ -415,7 +423,7 @@ impl PeerHandler for Service {
         let kind = request.kind();
         let reply = self.consensus.handle(request, Some(from)).await;
         let refused = reply.refusal().map(|refusal| refusal.to_string());
-        self.peers.app.metrics.peer_call("in", kind, if refused.is_some() { "refused" } else { "ok" });
+        self.peers.subnet.metrics.peer_call("in", kind, if refused.is_some() { "refused" } else { "ok" });
         if let Some(refusal) = refused {
             info!(%from, kind, refusal, "rejected the call of a member");
         }

@@ -20,6 +20,7 @@ mod cursor;
 mod nodes;
 mod openapi;
 mod parameters;
+mod principal;
 mod read;
 mod recent;
 mod reject;
@@ -30,8 +31,6 @@ mod store;
 mod submissions;
 mod wallet;
 mod watch;
-
-pub(crate) mod principal;
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -59,10 +58,11 @@ use warp::{Filter, Rejection};
 
 use crate::app::App;
 use crate::net::body::{self, BodyLimits};
+use crate::net::client::Client;
 use crate::net::connections::{self, ClientStream, Limits};
 use crate::telemetry;
 use crate::telemetry::metrics::RouteMetrics;
-use principal::{Client, Principal, Role, SignedClaim};
+use principal::{Principal, Role, SignedClaim};
 use recent::Recent;
 use reject::Problem;
 use routes::{ROUTER, Route};
@@ -104,7 +104,7 @@ pub(crate) struct Api {
 impl Api {
     pub(crate) fn new(app: Arc<App>) -> Arc<Self> {
         let labels = ROUTER.routes.iter().map(|route| route.path).chain([OTHER]);
-        let metrics = labels.map(|label| (label, app.metrics.route(label))).collect();
+        let metrics = labels.map(|label| (label, app.subnet.metrics.route(label))).collect();
         Arc::new(Self {
             app,
             watchers: Watchers::default(),
@@ -126,7 +126,7 @@ pub(crate) async fn serve<S: ClientStream + AsyncRead + AsyncWrite + Unpin>(
     api: Arc<Api>,
     stop: CancellationToken,
 ) {
-    let refused = |refusal| api.app.metrics.connection_refused(refusal);
+    let refused = |refusal| api.app.subnet.metrics.connection_refused(refusal);
     let serve = |stream, client, place| {
         let api = api.clone();
         let server = if let Client::Socket(_) = client { &connections::SOCKET } else { &connections::NETWORK };
@@ -242,7 +242,7 @@ impl Exchange {
 
         let (principal, body) = match self.client {
             Client::Socket(caller) => {
-                let principal = Principal::pod(app.hotkey, caller);
+                let principal = Principal::pod(app.subnet.hotkey, caller);
                 let body = read(principal.origins()).await;
                 (principal, body.inspect_err(|problem| wallet::record_unread(app, route.path, problem))?)
             }
@@ -374,7 +374,7 @@ impl Call {
 
 /// The metagraph, or the reason why there is none.
 fn held(app: &App) -> Result<Arc<Metagraph>, Problem> {
-    let view = app.chain.view();
+    let view = app.subnet.chain.view();
     view.metagraph.clone().ok_or_else(|| unread(view.problem.as_ref()))
 }
 

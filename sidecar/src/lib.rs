@@ -1,26 +1,33 @@
 //! The sidecar of a validator or miner. It holds the hotkey and the connection to the chain, maintains the registry,
 //! takes part in the Raft group, and serves the HTTP API to the pod.
 //!
-//! Reading order: `run` builds all parts and owns the order of shutdown. `app` is what the parts share. `ingest` passes
-//! chain data to the registry and the group. `http` serves the API, and `axon` serves peers. `group`, `peer_rpc` and
-//! `peer_tls` are the connection to the other validators. `remote_store` connects a miner to their store. `wallet` serves
-//! programs that know nothing of Mycelium.
+//! No module imports one of an earlier line:
+//!
+//! - `program` and `cli` are the command line. `run` builds all parts from `config` and `args`, and owns the order of shutdown.
+//! - `http` serves the API from the handles in `app`.
+//! - `axon` serves peers. `store` has the stores outside of the group, and `chain` passes chain data on.
+//! - `group` is the connection to the other validators.
+//! - `subnet` has the registry that these parts share, and `telemetry` their logs, metrics and traces.
+//! - `wallet` serves programs that know nothing of Mycelium, and `signer` uses the hotkey.
+//! - `net`, `network_file` and `watched_file` have listeners and files.
 
 mod app;
 mod axon;
 mod chain;
+mod cli;
 mod group;
 mod http;
 mod net;
+mod network_file;
 mod program;
 mod run;
 mod signer;
 mod store;
+mod subnet;
 mod wallet;
 mod watched_file;
 
 pub mod args;
-pub mod cli;
 pub mod config;
 pub mod telemetry;
 

@@ -2,5 +2,7 @@
 
 pub(crate) mod body;
 pub(crate) mod budget;
+pub(crate) mod client;
 pub(crate) mod connections;
+pub(crate) mod socket;
 pub(crate) mod tls;

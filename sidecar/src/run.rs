@@ -1,17 +1,13 @@
 //! Builds all parts of the sidecar and owns the order of shutdown.
 
-use std::fs::Permissions;
-use std::io::ErrorKind;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use sidecar_metagraph::{ChainConfig, Querier};
-use sidecar_util::NetUid;
 use sidecar_util::config::{NetworkConfig, NodeSettings};
 use sidecar_util::http::NodeKind;
+use sidecar_util::{NetUid, Sign};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -24,18 +20,18 @@ use crate::app::App;
 use crate::axon::requests::Requests;
 use crate::axon::{self, AxonConfig, AxonParts};
 use crate::chain::{ingest, node_status};
-use crate::config::{Config, NetworkSource, parse_network, parse_settings};
+use crate::config::{Config, parse_settings};
 use crate::group::{self, GroupMember, GroupParts};
 use crate::http;
+use crate::net::socket::{bind_socket, listen};
+use crate::network_file::{NetworkFile, NetworkSource, parse_network};
 use crate::signer::keys::Keys;
 use crate::signer::{LeasePlace, Policy, Signer, SignerParts};
 use crate::store::{remote, snapshots};
+use crate::subnet::Subnet;
 use crate::wallet::Wallet;
 use crate::wallet::files::{self, ColdkeyFile};
-use crate::watched_file::{NetworkFile, open_optional};
-
-/// Permissions of the unix socket: this user, and the group that the containers of the pod share.
-const SOCKET_MODE: u32 = 0o660;
+use crate::watched_file::open_optional;
 
 /// Runs the sidecar until a signal, or until an error that only a restart can fix.
 ///
@@ -92,8 +88,8 @@ impl Sidecar {
             accept_foreign_before: config.accept_foreign_signer_before,
             folder: config.data_dir.join("signer"),
             chain: querier.handle(),
-            network: app.file.network.clone(),
-            metrics: app.metrics.signer(),
+            network: app.subnet.network.clone(),
+            metrics: app.subnet.metrics.signer(),
             wallet: config.wallet.as_ref().map(|wallet| wallet.mode),
         };
         let signer = Signer::new(parts, &place)?;
@@ -106,8 +102,14 @@ impl Sidecar {
         file_watches.extend(policy_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         let coldkey_file = start_wallet(&config, &keys, &app, &settings.content).await?;
         file_watches.extend(coldkey_file.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
-        let ingesting = tokio::spawn(guarded(&ended_early, ingest::run(app.clone(), stop_core.clone())));
-        let reading = tokio::spawn(guarded(&ended_early, node_status::run(app.clone(), stop_core.clone())));
+        let subnet = &app.subnet;
+        let ingesting = ingest::run(subnet.clone(), app.group.clone(), stop_core.clone());
+        let ingesting = tokio::spawn(guarded(&ended_early, ingesting));
+        let reading =
+            node_status::run(subnet.clone(), signer.clone(), app.reads.clone(), app.node.clone(), stop_core.clone());
+        let reading = tokio::spawn(guarded(&ended_early, reading));
+        let (wallet, stop) = (app.wallet.get().cloned(), stop_serving.clone());
+        let publishing = axon::publish::run(subnet.clone(), signer.clone(), wallet, settings.content, stop);
         let stop_signing = stop_core.clone();
         let signing = tokio::spawn(guarded(&ended_early, async move { signer.run(place, stop_signing).await }));
         let api = http::Api::new(app.clone());
@@ -118,36 +120,22 @@ impl Sidecar {
             tokio::spawn(guarded(&ended_early, socket))
         }));
         if let Some((config, listener)) = axon_listener {
-            let parts = AxonParts { config, listener, requests: requests.clone() };
-            serving.push(tokio::spawn(guarded(&ended_early, axon::run(app.clone(), parts, stop_serving.clone()))));
+            let parts = AxonParts { config, listener, requests: requests.clone(), bodies: app.bodies.clone() };
+            serving.push(tokio::spawn(guarded(&ended_early, axon::run(subnet.clone(), parts, stop_serving.clone()))));
         }
-        let publishing = axon::publish::run(app.clone(), settings.content, stop_serving.clone());
         serving.push(tokio::spawn(guarded(&ended_early, publishing)));
         if let Some(interval) = config.probe_interval {
-            let probing = axon::probe::run(app.clone(), requests, interval, stop_serving.clone());
+            let probing = axon::probe::run(subnet.clone(), requests, interval, stop_serving.clone());
             serving.push(tokio::spawn(guarded(&ended_early, probing)));
         }
         if config.kind == NodeKind::Validator {
-            let writing = snapshots::run(app.clone(), config.snapshot_dir, stop_serving.clone());
+            let folder = config.snapshot_dir.clone();
+            let writing =
+                snapshots::run(networks.clone(), app.group.clone(), app.node.clone(), folder, stop_serving.clone());
             serving.push(tokio::spawn(guarded(&ended_early, writing)));
         }
-        let (app_of_group, stop) = (app.clone(), stop_group.clone());
-        let store_socket = config.sockets[0].with_file_name("store.sock");
-        let group = tokio::spawn(guarded(&ended_early, async move {
-            let Some(listener) = peer_listener else {
-                remote::run(app_of_group.file.network.clone(), keys.hotkey, store_socket, stop).await;
-                return Ok(());
-            };
-            let parts = GroupParts {
-                key: keys.hotkey,
-                data_dir: config.data_dir,
-                listener,
-                store_socket,
-                store_tls_dir: config.store_tls_dir,
-                member,
-            };
-            group::run(app_of_group, parts, stop).await
-        }));
+        let group = run_group(subnet.clone(), config.clone(), keys.hotkey, peer_listener, member, stop_group.clone());
+        let group = tokio::spawn(guarded(&ended_early, group));
         Ok(Self {
             serving,
             group,
@@ -203,6 +191,24 @@ impl Sidecar {
     }
 }
 
+/// Takes part in the group as a validator, or connects a miner to its store.
+async fn run_group(
+    subnet: Arc<Subnet>,
+    config: Config,
+    key: Arc<dyn Sign>,
+    peer_listener: Option<TcpListener>,
+    member: watch::Sender<GroupMember>,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let store_socket = config.sockets[0].with_file_name("store.sock");
+    let Some(listener) = peer_listener else {
+        remote::run(subnet.network.clone(), key, store_socket, stop).await;
+        return Ok(());
+    };
+    let Config { data_dir, store_tls_dir, .. } = config;
+    group::run(subnet, GroupParts { key, data_dir, listener, store_socket, store_tls_dir, member }, stop).await
+}
+
 /// Sets up the wallet of the program, if it has one. The files exist before the sidecar answers the kubelet's first probe.
 async fn start_wallet(
     config: &Config,
@@ -213,10 +219,10 @@ async fn start_wallet(
     let Some(wallet) = &config.wallet else { return Ok(None) };
     // In a pod, the directory of the socket lasts as long as the program.
     let cache = config.sockets[0].with_extension("hook.json");
-    app.wallet.get_or_init(|| Arc::new(Wallet::new(wallet.mode, cache, settings.clone(), app.metrics.wallet())));
+    app.wallet.get_or_init(|| Arc::new(Wallet::new(wallet.mode, cache, settings.clone(), app.subnet.metrics.wallet())));
     files::write_configured(wallet, (&config.hotkey, keys), &config.sockets[0])?;
     let Some(directory) = &wallet.directory else { return Ok(None) };
-    Ok(Some(ColdkeyFile::start(directory.clone(), keys.hotkey(), app.chain.clone()).await))
+    Ok(Some(ColdkeyFile::start(directory.clone(), keys.hotkey(), app.subnet.chain.clone()).await))
 }
 
 /// Prefers the error of a task over the fact that a task has ended.
@@ -289,16 +295,6 @@ impl Listeners {
     }
 }
 
-/// Listens on an address. `[::]` stands for all IPv4 and IPv6 addresses, also on machines without IPv6.
-async fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
-    match TcpListener::bind(address).await {
-        Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != ErrorKind::AddrInUse => {
-            TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await
-        }
-        bound => bound,
-    }
-}
-
 /// Cancels `ended` when the task ends, also by a panic.
 fn guarded<F: Future>(ended: &CancellationToken, part: F) -> impl Future<Output = F::Output> + use<F> {
     let guard = ended.clone().drop_guard();
@@ -324,25 +320,6 @@ fn bind_sockets(sockets: &[PathBuf]) -> anyhow::Result<Vec<UnixListener>> {
     flags.zip(sockets).map(|(flag, socket)| bind_socket(flag, socket)).collect()
 }
 
-/// Creates the socket, and replaces the socket of a process that was killed.
-pub(crate) fn bind_socket(flag: &str, path: &Path) -> anyhow::Result<UnixListener> {
-    let context = || format!("{flag}: cannot listen on {}", path.display());
-    if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory).with_context(context)?;
-    }
-    if std::os::unix::net::UnixStream::connect(path).is_ok() {
-        return Err(anyhow!("another process uses this socket: give each process its own socket"))
-            .with_context(context);
-    }
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error).with_context(context),
-        _ => {}
-    }
-    let listener = UnixListener::bind(path).with_context(context)?;
-    std::fs::set_permissions(path, Permissions::from_mode(SOCKET_MODE)).with_context(context)?;
-    Ok(listener)
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -350,7 +327,6 @@ mod tests {
     use clap::Parser as _;
     use sidecar_metagraph::extrinsics::Signatory;
     use sidecar_metagraph::keys::HotkeyPair;
-    use sidecar_util::Sign;
     use sidecar_util::http::SignerState;
 
     use super::*;
@@ -386,19 +362,6 @@ mod tests {
     struct Args {
         #[command(flatten)]
         run: RunArgs,
-    }
-
-    #[tokio::test]
-    async fn stale_socket_is_replaced_and_live_socket_is_not() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("deep/sidecar.sock");
-        let first = bind_socket("--socket", &path).unwrap();
-        let error = format!("{:#}", bind_socket("--socket", &path).unwrap_err());
-        assert!(error.contains("--socket") && error.contains("another process uses this socket"), "{error}");
-        drop(first);
-        bind_socket("--socket", &path).unwrap();
-        let mode = std::fs::metadata(&path).unwrap().permissions().mode();
-        assert_eq!(mode & 0o777, SOCKET_MODE);
     }
 
     #[tokio::test]

@@ -10,10 +10,12 @@
 //! here leaves one line in the log, with the lease's epoch and without what was signed. For messages of a wallet, that line has
 //! the level `debug`.
 
+mod chain_watch;
 mod clock;
 mod foreign;
 mod guard;
 mod lease;
+mod limits;
 mod metrics;
 mod policy;
 mod remote;
@@ -25,7 +27,6 @@ pub(crate) mod keys;
 #[cfg(test)]
 mod simulation;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -35,14 +36,13 @@ use parking_lot::Mutex;
 use sidecar_metagraph::QuerierHandle;
 use sidecar_metagraph::extrinsics::SubmitError;
 use sidecar_peer::handshake::UnixTime;
-use sidecar_peer::limits::{self, Buckets};
 use sidecar_util::config::{NetworkConfig, NodeSettings};
 use sidecar_util::http::{SignerState, SignerStatus};
 use sidecar_util::wallet::WalletMode;
 use sidecar_util::{BlockHash, Coldkey, CryptoType, Hotkey, SignError, ValueError, write_durably};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use clock::{MachineClock, Moment};
 use foreign::{Finding, ForeignWatch, Look, Memory, Standing, Verdict};
@@ -50,22 +50,17 @@ pub(crate) use guard::NotHeld;
 use guard::Rules;
 use keys::Keys;
 use lease::{FileStore, KubernetesStore, Lease, LeaseStore};
+use limits::Limits;
 pub(crate) use metrics::{Kind, SignerMetrics};
 use policy::{Operation, Rates};
 pub(crate) use policy::{Policy, innermost};
-pub(crate) use remote::serve_signer;
 pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, create_identity};
+pub(crate) use remote::{ServerConfig, serve_signer};
 pub(crate) use submission::Wanted;
 use submission::{LeaseGate, Running};
 
-use crate::http::principal::Caller;
+use crate::net::client::Caller;
 use crate::watched_file::FileContent;
-
-/// Blocks between two looks at the account's nonce while the neuron does not change. Each look needs a few calls.
-const NONCE_BLOCKS: u64 = 8;
-
-/// Containers that have rates of their own. All others share one.
-const CONTAINERS_MAX: usize = 64;
 
 /// Pause before the folder is tried again that extrinsics could not be remembered in: a full disk is emptied by somebody.
 const FOLDER_RETRY: Duration = Duration::from_secs(5);
@@ -203,37 +198,6 @@ impl Refusal {
             Self::Memory { .. } | Self::NoSubmitter { .. } => "StorageUnavailable",
             Self::Submission(error) => error.reason(),
         }
-    }
-}
-
-/// Rates of each client, and of repeated lines in the log.
-struct Limits {
-    rates: Rates,
-    operations: BTreeMap<Operation, Buckets<u64>>,
-    refusals: Buckets<&'static str>,
-}
-
-impl Limits {
-    fn new(rates: Rates, has_wallet: bool) -> Self {
-        let buckets = |operation: Operation| {
-            let rate = rates.of(operation, has_wallet);
-            let rate = limits::Rate::every(rate.every(), rate.burst);
-            (operation, Buckets::new(rate, rate, CONTAINERS_MAX))
-        };
-        // A client that repeats a rejected request at once must not fill the log.
-        let line = limits::Rate::every(Duration::from_mins(1), 1);
-        let operations = Operation::ALL.into_iter().map(buckets).collect();
-        Self { rates, operations, refusals: Buckets::new(line, line, 64) }
-    }
-
-    /// Takes one operation of a client, or returns the time until the next one.
-    fn take(&self, client: u64, operation: Operation, now: Moment) -> Result<(), Duration> {
-        let boot = UnixTime::from_nanos(u64::try_from(now.boot.as_nanos()).unwrap_or(u64::MAX));
-        self.operations[&operation].take(client, boot)
-    }
-
-    fn is_new(&self, reason: &'static str) -> bool {
-        self.refusals.take(reason, UnixTime::now()).is_ok()
     }
 }
 
@@ -590,84 +554,6 @@ impl Signer {
             foreign: matches!(self.foreign.lock().verdict(), Verdict::Foreign(_)),
             reason,
         }
-    }
-
-    /// Compares the account's nonce with the extrinsics of this process, as soon as the standing to the lease is known.
-    async fn watch_chain(&self, stop: CancellationToken) {
-        let (mut views, mut heard) = (self.chain.watch(), self.lease.listen());
-        // Block of the last look, and the neuron's last update and axon at that time.
-        let mut last = None;
-        loop {
-            heard.borrow_and_update();
-            self.accept_configured();
-            let view = views.borrow_and_update().clone();
-            let standing = self.lease.standing();
-            if let (Some(metagraph), Some(standing)) = (&view.metagraph, standing) {
-                let block = metagraph.block;
-                // Nobody knows when this view was asked for, so it says nothing of what was signed until now.
-                let unknown = Moment { boot: Duration::ZERO, wall: Duration::ZERO };
-                self.lease.looked(unknown, block, block);
-                if self.lease.look_is_due()
-                    && let Err(cause) = self.look_anew(self.best_block()).await
-                {
-                    warn!(%cause, "cannot check the extrinsics of the previous signer yet");
-                }
-                // These are no proof, but most foreign extrinsics change one of them.
-                let neuron = metagraph.by_hotkey(&self.hotkey());
-                let traces = neuron.map(|own| (own.last_update, own.axon.as_ref().map(|axon| axon.block)));
-                let is_calm =
-                    last.is_some_and(|(at, before)| (at..at + NONCE_BLOCKS).contains(&block) && before == traces);
-                if !is_calm || matches!(self.foreign.lock().verdict(), Verdict::NotLooked | Verdict::Watching { .. }) {
-                    match self.look_at_nonce(block).await {
-                        Ok(look) => {
-                            last = Some((block, traces));
-                            self.look(look, standing);
-                        }
-                        Err(error) if last.is_none() => warn!(%error, "cannot read the nonce of the account yet"),
-                        Err(_) => {}
-                    }
-                }
-            }
-            let known = standing.is_some();
-            tokio::select! {
-                () = stop.cancelled() => return,
-                changed = views.changed() => if changed.is_err() {
-                    return;
-                },
-                _ = heard.changed(), if !known => {}
-            }
-        }
-    }
-
-    fn look(&self, look: Look, standing: Standing) {
-        let (found, memory, has_changed) = {
-            let mut foreign = self.foreign.lock();
-            let before = foreign.memory().clone();
-            let found = foreign.look(look, standing);
-            (found, foreign.memory().clone(), before != *foreign.memory())
-        };
-        if let Some(finding) = found {
-            error!(block = finding.block, %finding, "another process signs with this hotkey: this sidecar has stopped signing");
-        }
-        let has_failed = self.forgetful.lock().is_some();
-        if (has_changed || has_failed)
-            && let Err(cause) = self.keep(&memory)
-            && !has_failed
-        {
-            warn!(%cause, "cannot write the signer state");
-        }
-    }
-
-    /// Asks the chain now, for who has to know that the answer is not from before; returns its newest final block. `best`
-    /// is the best block, or 0.
-    async fn look_anew(&self, best: impl Future<Output = u64>) -> Result<u64, Refusal> {
-        let asked = self.lease.now();
-        let best = best.await;
-        let view = self.chain.refresh().await.map_err(|problem| Refusal::NotLooked(problem.to_string()))?;
-        let metagraph = view.metagraph.as_ref();
-        let block = metagraph.ok_or_else(|| Refusal::NotLooked("the chain has not been read yet".to_owned()))?.block;
-        self.lease.looked(asked, best.max(block), block);
-        Ok(block)
     }
 
     fn keep(&self, memory: &Memory) -> Result<(), Refusal> {

@@ -1,4 +1,6 @@
-//! Logs on standard error, one line per event, and traces for a collector.
+//! Logs on standard error, one line per event, traces for a collector, and [`metrics`].
+
+mod process;
 
 pub(crate) mod metrics;
 

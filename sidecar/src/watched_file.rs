@@ -10,15 +10,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, ready};
+use futures::future::ready;
 use futures::stream::{BoxStream, StreamExt, pending};
 use inotify::{Inotify, WatchMask};
-use sidecar_util::config::NetworkConfig;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};
-
-use crate::config::{NetworkSource, parse_network};
 
 /// Time between two reads if the directory cannot be watched. The kubelet itself needs up to a minute to update the
 /// file.
@@ -29,42 +26,6 @@ const DISTRUST_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Size of the buffer for events. The events are not parsed.
 const EVENT_BYTES: usize = 4096;
-
-/// The active version of the network file, and the error of the current version.
-#[derive(Debug, Clone)]
-pub(crate) struct NetworkFile {
-    /// The last valid version.
-    pub(crate) network: watch::Receiver<Arc<NetworkConfig>>,
-    /// The error, if the current version is invalid.
-    pub(crate) error: watch::Receiver<Option<String>>,
-}
-
-impl NetworkFile {
-    /// Reads the description for the first time. The future follows its changes.
-    ///
-    /// # Errors
-    /// The file is missing or invalid.
-    pub(crate) async fn of(source: &NetworkSource) -> anyhow::Result<(Self, BoxFuture<'static, ()>)> {
-        match source {
-            NetworkSource::File(path) => {
-                let (file, watched) = Self::open(path.clone()).await?;
-                Ok((file, Box::pin(watched.run())))
-            }
-            NetworkSource::Flags(network) => {
-                let (sender, network) = watch::channel(Arc::new((**network).clone()));
-                let file = Self { network, error: watch::Sender::default().subscribe() };
-                // Parts of the sidecar take a dropped sender for the end of the process.
-                Ok((file, Box::pin(async move { sender.closed().await })))
-            }
-        }
-    }
-
-    /// Reads the file for the first time.
-    async fn open(path: PathBuf) -> anyhow::Result<(Self, WatchedFile<NetworkConfig>)> {
-        let file = WatchedFile::open(path, |path, read| Ok(parse_network(path, read)?)).await?;
-        Ok((Self { network: file.content.subscribe(), error: file.error.subscribe() }, file))
-    }
-}
 
 /// The last valid version of a file, and the error of the current version.
 #[derive(Debug, Clone)]
@@ -189,6 +150,7 @@ fn events(path: &Path) -> std::io::Result<BoxStream<'static, ()>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::network_file::NetworkFile;
 
     fn content(netuid: u16) -> String {
         format!(

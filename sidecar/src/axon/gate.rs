@@ -24,10 +24,11 @@ use tracing::debug;
 use super::forward::order::{Order, Ticket};
 use super::forward::{Upstream, UpstreamProblem};
 use super::requests::{Requests, Senders, Verified, read_claim};
-use crate::app::App;
-use crate::http::principal::Origin;
 use crate::net::body::{self, BodyLimits, BodyProblem};
+use crate::net::budget::Budget;
+use crate::net::client::Origin;
 use crate::net::connections::RequestBody;
+use crate::subnet::Subnet;
 
 /// Bytes of each request body that need no room in the memory for bodies. All connections together can use 64 MiB of them.
 const FREE_BYTES: usize = 32 * 1024;
@@ -42,7 +43,9 @@ pub(crate) struct BrokenOff(#[from] reqwest::Error);
 
 /// Verifies requests and forwards them to the user's container.
 pub(crate) struct Gate {
-    app: Arc<App>,
+    subnet: Arc<Subnet>,
+    /// Memory for the bodies of all listeners.
+    bodies: Arc<Budget>,
     requests: Arc<Requests>,
     exchange: Arc<KeyExchange>,
     upstream: Option<Upstream>,
@@ -60,32 +63,33 @@ enum Denied {
 
 impl Gate {
     pub(crate) fn new(
-        app: Arc<App>,
+        subnet: Arc<Subnet>,
+        bodies: Arc<Budget>,
         requests: Arc<Requests>,
         exchange: KeyExchange,
         upstream: Option<Upstream>,
         schemes: Vec<Scheme>,
     ) -> Self {
-        Self { app, requests, exchange: Arc::new(exchange), upstream, schemes, order: Order::default() }
+        Self { subnet, bodies, requests, exchange: Arc::new(exchange), upstream, schemes, order: Order::default() }
     }
 
     /// Handles a request from an IP address.
     pub(crate) async fn answer(&self, request: HttpRequest<RequestBody>, ip: IpAddr) -> Response<Body> {
         let (parts, body) = request.into_parts();
-        let _timer = self.app.metrics.time_axon_request();
+        let _timer = self.subnet.metrics.time_axon_request();
         let mut response = match self.serve(&parts, body, ip).await {
             Ok((scheme, response)) => {
-                self.app.metrics.axon_request(scheme, "ok");
+                self.subnet.metrics.axon_request(scheme, "ok");
                 response
             }
             Err(Denied::Refused(scheme, refusal)) => {
                 debug!(%ip, scheme = scheme.name(), reason = refusal.reason(), "request rejected");
-                self.app.metrics.axon_request(scheme.name(), refusal.reason());
+                self.subnet.metrics.axon_request(scheme.name(), refusal.reason());
                 refused(scheme, &refusal)
             }
             Err(Denied::Failed(scheme, status, detail)) => {
                 debug!(%ip, scheme = scheme.name(), detail, "request failed");
-                self.app.metrics.axon_request(scheme.name(), "failed");
+                self.subnet.metrics.axon_request(scheme.name(), "failed");
                 let response = respond(status, "application/json", error_body(scheme, detail).to_string());
                 with_status_message(response, scheme, &detail)
             }
@@ -101,7 +105,7 @@ impl Gate {
     pub(crate) fn may_connect(&self, ip: IpAddr) -> bool {
         let may_connect = self.requests.limits.may_connect(ip, UnixTime::now());
         if !may_connect {
-            self.app.metrics.axon_request("none", "connection_refused");
+            self.subnet.metrics.axon_request("none", "connection_refused");
         }
         may_connect
     }
@@ -151,14 +155,14 @@ impl Gate {
         }
         let scheme = if parts.headers.contains_key(btauth::VERSION) {
             let claim = claim(parts, ip)?;
-            let admitted = self.requests.admit(&self.app, &claim, Senders::Neurons).await.map_err(refuse)?;
-            self.requests.prove(&self.app, &claim, admitted, request(parts, None)).await.map_err(refuse)?;
+            let admitted = self.requests.admit(&self.subnet, &claim, Senders::Neurons).await.map_err(refuse)?;
+            self.requests.prove(&self.subnet, &claim, admitted, request(parts, None)).await.map_err(refuse)?;
             Scheme::Btauth.name()
         } else {
             self.requests.limits.ask_unsigned(UnixTime::now()).map_err(refuse)?;
             "none"
         };
-        let mut record = own_record(&self.app, &self.requests, challenge);
+        let mut record = own_record(&self.subnet, &self.requests, challenge);
         record.schemes.retain(|name| self.schemes.iter().any(|scheme| scheme.name() == name));
         let record = record.signed(self.requests.key()).await;
         let record = record.map_err(|error| no_signature(Scheme::Btauth, &error))?;
@@ -176,13 +180,14 @@ impl Gate {
         }
         let dendrite = claim.nonce.split_once('.').filter(|_| scheme == Scheme::Dendrite);
         let ticket = dendrite.map(|(_, uuid)| self.order.enter((claim.sender, uuid.to_owned(), claim.time)));
-        let admitted = self.requests.admit(&self.app, &claim, Senders::Validators).await.map_err(refuse)?;
+        let admitted = self.requests.admit(&self.subnet, &claim, Senders::Validators).await.map_err(refuse)?;
 
         let exchanging = parts.method == Method::POST && parts.uri.path() == EXCHANGE_SYMMETRIC_KEY_PATH;
         let body_bytes_max = self.requests.limits.policy().body_bytes_max;
         let max_bytes = if exchanging { EXCHANGE_BYTES_MAX } else { body_bytes_max };
-        let prove =
-            async |hash| self.requests.prove(&self.app, &claim, admitted, request(parts, hash)).await.map_err(refuse);
+        let prove = async |hash| {
+            self.requests.prove(&self.subnet, &claim, admitted, request(parts, hash)).await.map_err(refuse)
+        };
         // These schemes do not sign the body, so only verified senders can send one.
         let early =
             if matches!(scheme, Scheme::Encrypted | Scheme::Dendrite) { Some(prove(None).await?) } else { None };
@@ -217,7 +222,7 @@ impl Gate {
         let limits = BodyLimits { bytes_max: usize::try_from(max_bytes).unwrap_or(usize::MAX), free_bytes: FREE_BYTES };
         // The hotkey does not count, because anyone can claim it.
         let origins = vec![Origin::All, Origin::Anonymous, Origin::Address(network(ip))];
-        let read = body::read(&self.app.bodies, (&parts.headers, body.into_data_stream()), limits, origins).await;
+        let read = body::read(&self.bodies, (&parts.headers, body.into_data_stream()), limits, origins).await;
         read.map_err(|problem| match problem {
             BodyProblem::TooLarge => Denied::Refused(claim.scheme, AuthError::TooLarge { max_bytes }),
             BodyProblem::NoMemory => {
@@ -280,19 +285,19 @@ fn no_signature(scheme: Scheme, error: &SignError) -> Denied {
 }
 
 /// Creates the peer record of this sidecar for a challenge, without the signature.
-fn own_record(app: &App, requests: &Requests, challenge: &str) -> PeerRecord {
-    let network = app.file.network.borrow().clone();
+fn own_record(subnet: &Subnet, requests: &Requests, challenge: &str) -> PeerRecord {
+    let network = subnet.network.borrow().clone();
     let members = network.group.iter().flat_map(|group| &group.members);
     PeerRecord {
-        hotkey: app.hotkey,
+        hotkey: subnet.hotkey,
         netuid: network.netuid,
-        genesis_hash: app.chain.view().genesis_hash,
-        kind: app.kind,
+        genesis_hash: subnet.chain.view().genesis_hash,
+        kind: subnet.kind,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         schemes: requests.receiver.schemes().map(|scheme| scheme.name().to_owned()).to_vec(),
         consensus_address: members
             .into_iter()
-            .find(|member| member.hotkey == app.hotkey)
+            .find(|member| member.hotkey == subnet.hotkey)
             .map(|member| member.address.clone()),
         time_ms: UnixTime::now().millis(),
         challenge: challenge.to_owned(),

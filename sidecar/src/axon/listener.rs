@@ -1,4 +1,8 @@
 //! Accepts connections to the axon gate. Every client on the internet can connect.
+//!
+//! Addresses that send only garbage lose their connections. The gate closes a connection after a refused request. After several of
+//! them, `sidecar_peer::limits` allows few new connections, and this listener resets the others before it reads from them. Addresses of
+//! verified senders and private addresses are exempt, because many clients can share them.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -11,7 +15,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
 
 use super::gate::Gate;
-use crate::http::principal::Client;
+use crate::net::client::Client;
 use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
 
 /// Each of up to 256 validators has one or two connections to a miner. Several validators may share one address.

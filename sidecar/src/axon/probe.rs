@@ -26,8 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::requests::Requests;
-use crate::app::App;
-use crate::chain::ingest::{announce, mark_silent};
+use crate::subnet::Subnet;
 
 /// Minimum time between two probes of an axon, unless the Network allows private addresses.
 pub(crate) const INTERVAL_MIN: Duration = Duration::from_mins(1);
@@ -76,7 +75,7 @@ impl Found {
 }
 
 /// Probes each axon once in `interval`, until `stop`.
-pub(crate) async fn run(app: Arc<App>, requests: Arc<Requests>, interval: Duration, stop: CancellationToken) {
+pub(crate) async fn run(subnet: Arc<Subnet>, requests: Arc<Requests>, interval: Duration, stop: CancellationToken) {
     let client = Client::builder()
         .no_proxy()
         .redirect(redirect::Policy::none())
@@ -92,13 +91,13 @@ pub(crate) async fn run(app: Arc<App>, requests: Arc<Requests>, interval: Durati
             return;
         }
     };
-    let prober = Arc::new(Prober { app, requests, client });
+    let prober = Arc::new(Prober { subnet, requests, client });
     let mut due = HashMap::new();
     let (shortest, longest) = (TICK.min(interval / 4), NEWCOMERS.min(interval / 4));
     let mut wait = Duration::ZERO;
     while stop.run_until_cancelled(tokio::time::sleep(wait)).await.is_some() {
-        let local = prober.app.file.network.borrow().allow_private_addresses;
-        let targets = plan(&mut due, prober.targets(), self::interval(&prober.app, interval));
+        let local = prober.subnet.network.borrow().allow_private_addresses;
+        let targets = plan(&mut due, prober.targets(), self::interval(&prober.subnet, interval));
         let each = targets.into_iter().map(|entry| {
             let prober = prober.clone();
             async move { prober.probe(entry, local).await }.boxed()
@@ -107,15 +106,15 @@ pub(crate) async fn run(app: Arc<App>, requests: Arc<Requests>, interval: Durati
         if stop.run_until_cancelled(all).await.is_none() {
             return;
         }
-        mark_silent(&prober.app);
+        prober.subnet.mark_silent();
         let next = due.values().min().map(|at: &Instant| at.saturating_duration_since(Instant::now()));
         wait = next.unwrap_or(longest).clamp(shortest, longest);
     }
 }
 
 /// Time between two probes of the same axon, for a value of `--probe-interval-s`.
-pub(crate) fn interval(app: &App, configured: Duration) -> Duration {
-    let local = app.file.network.borrow().allow_private_addresses;
+pub(crate) fn interval(subnet: &Subnet, configured: Duration) -> Duration {
+    let local = subnet.network.borrow().allow_private_addresses;
     if local { configured } else { configured.max(INTERVAL_MIN) }
 }
 
@@ -149,7 +148,7 @@ fn jitter(most: Duration) -> Duration {
 }
 
 struct Prober {
-    app: Arc<App>,
+    subnet: Arc<Subnet>,
     requests: Arc<Requests>,
     client: Client,
 }
@@ -157,29 +156,29 @@ struct Prober {
 impl Prober {
     /// Validators probe all neurons. Miners probe validators only, because `n` miners would otherwise send `n²` probes.
     fn targets(&self) -> Vec<Entry> {
-        let kinds: &[NodeKind] = match self.app.kind {
+        let kinds: &[NodeKind] = match self.subnet.kind {
             NodeKind::Validator => &[NodeKind::Validator, NodeKind::Miner],
             NodeKind::Miner => &[NodeKind::Validator],
         };
-        let entries = kinds.iter().flat_map(|kind| self.app.registry.list(*kind).1);
-        entries.filter(|entry| entry.axon.is_some() && entry.hotkey != self.app.hotkey).collect()
+        let entries = kinds.iter().flat_map(|kind| self.subnet.registry.list(*kind).1);
+        entries.filter(|entry| entry.axon.is_some() && entry.hotkey != self.subnet.hotkey).collect()
     }
 
     async fn probe(&self, entry: Entry, local: bool) {
         let found = self.ask(&entry, local).await;
-        self.app.metrics.probe(found.name());
+        self.subnet.metrics.probe(found.name());
         let answers = match found {
             Found::Skipped => return,
             Found::Alive | Found::Answer => true,
             Found::Nothing => false,
         };
         let Some(asked) = entry.address() else { return };
-        if let Some(change) = self.app.registry.reached(&entry.hotkey, asked, answers, UnixTime::now()) {
+        if let Some(change) = self.subnet.registry.reached(&entry.hotkey, asked, answers, UnixTime::now()) {
             debug!(hotkey = %entry.hotkey, %asked, answers, "axon probed");
-            announce(&self.app, &change);
+            self.subnet.announce(&change);
         }
         if found == Found::Alive {
-            self.requests.heard_from(&self.app, entry.hotkey);
+            self.requests.heard_from(&self.subnet, entry.hotkey);
         }
     }
 
@@ -229,7 +228,7 @@ impl Prober {
             }
         }
         let record = PeerRecord::read(&body, &entry.hotkey, challenge, UnixTime::now());
-        let (netuid, genesis) = (self.app.file.network.borrow().netuid, self.app.chain.view().genesis_hash);
+        let (netuid, genesis) = (self.subnet.network.borrow().netuid, self.subnet.chain.view().genesis_hash);
         match record {
             Ok(record) if record.netuid == netuid && record.genesis_hash == genesis => Some(record),
             Ok(_) => {

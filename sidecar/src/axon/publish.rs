@@ -16,10 +16,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::app::App;
-use crate::http::principal::Caller;
-use crate::signer::Wanted;
-use crate::wallet::AxonSoftware;
+use crate::net::client::Caller;
+use crate::signer::{Signer, Wanted};
+use crate::subnet::Subnet;
+use crate::wallet::{AxonSoftware, Wallet};
 
 /// Time until the same address is published again. Another process that publishes another address must not cause an extrinsic
 /// with each block. The chain accepts an axon every 50 blocks, which is the same time.
@@ -32,30 +32,41 @@ const RETRY: Duration = Duration::from_secs(30);
 const NO_SOFTWARE: AxonSoftware = AxonSoftware { version: 0, protocol: AxonProtocol::Tcp };
 
 /// Publishes the address and its changes until `stop`.
-pub(crate) async fn run(app: Arc<App>, settings: watch::Receiver<Arc<NodeSettings>>, stop: CancellationToken) {
+pub(crate) async fn run(
+    subnet: Arc<Subnet>,
+    signer: Arc<Signer>,
+    wallet: Option<Arc<Wallet>>,
+    settings: watch::Receiver<Arc<NodeSettings>>,
+    stop: CancellationToken,
+) {
     // The submitter finishes what it has started, also if nobody waits for it.
-    stop.run_until_cancelled(follow(&app, settings)).await;
+    stop.run_until_cancelled(follow(&subnet, &signer, wallet.as_deref(), settings)).await;
 }
 
-async fn follow(app: &App, mut settings: watch::Receiver<Arc<NodeSettings>>) {
-    let mut chain = app.chain.watch();
+async fn follow(
+    subnet: &Subnet,
+    signer: &Signer,
+    wallet: Option<&Wallet>,
+    mut settings: watch::Receiver<Arc<NodeSettings>>,
+) {
+    let mut chain = subnet.chain.watch();
     // The last address, and the time from which it can be published again.
     let mut last: Option<((SocketAddr, AxonSoftware), Instant)> = None;
     loop {
         let view = chain.borrow_and_update().clone();
         let wanted = settings.borrow_and_update().axon;
-        let own = view.metagraph.as_ref().and_then(|metagraph| metagraph.by_hotkey(&app.hotkey));
+        let own = view.metagraph.as_ref().and_then(|metagraph| metagraph.by_hotkey(&subnet.hotkey));
         if let (Some(address), Some(own)) = (wanted, own) {
             let shown = own.axon.as_ref().map(|axon| {
                 (SocketAddr::new(axon.ip, axon.port), AxonSoftware { version: axon.version, protocol: axon.protocol })
             });
-            let of_program = app.wallet.get().and_then(|wallet| wallet.axon_software());
+            let of_program = wallet.and_then(Wallet::axon_software);
             let software = of_program.or(shown.map(|(_, software)| software)).unwrap_or(NO_SOFTWARE);
             let wanted = (address, software);
             let is_published = shown == Some(wanted);
             let is_due = last.is_none_or(|(tried, next)| tried != wanted || Instant::now() >= next);
             if !is_published && is_due {
-                let pause = if publish(app, wanted).await { REPEAT } else { RETRY };
+                let pause = if publish(signer, wanted).await { REPEAT } else { RETRY };
                 last = Some((wanted, Instant::now() + pause));
             }
         }
@@ -69,8 +80,7 @@ async fn follow(app: &App, mut settings: watch::Receiver<Arc<NodeSettings>>) {
 }
 
 /// Returns whether the chain has the address.
-async fn publish(app: &App, (address, AxonSoftware { version, protocol }): (SocketAddr, AxonSoftware)) -> bool {
-    let Some(signer) = app.signer.get() else { return false };
+async fn publish(signer: &Signer, (address, AxonSoftware { version, protocol }): (SocketAddr, AxonSoftware)) -> bool {
     let (ip, port) = (address.ip(), address.port());
     let wanted = Wanted::Axon { ip, port, protocol, version };
     let key = format!("axon-{:032x}", rand::random::<u128>());

@@ -15,9 +15,8 @@ use sidecar_peer::handshake::{Header, Request, Scheme, Sign, SignError, UnixTime
 use sidecar_peer::limits::{LimitPolicy, Limits};
 use sidecar_util::{Hotkey, Uid};
 
-use crate::app::App;
 use crate::axon::probe;
-use crate::chain::ingest;
+use crate::subnet::Subnet;
 
 /// Number of signatures that are verified in parallel.
 const LANES: usize = 2;
@@ -106,12 +105,12 @@ impl Requests {
     }
 
     /// Checks receiver, time and sender of a claim before any expensive work, and returns the sender's UID.
-    pub(crate) async fn admit(&self, app: &App, claim: &Claim, from: Senders) -> Result<Uid, AuthError> {
+    pub(crate) async fn admit(&self, subnet: &Subnet, claim: &Claim, from: Senders) -> Result<Uid, AuthError> {
         let sender = claim.sender;
         self.receiver.check(claim, UnixTime::now())?;
         // Unknown hotkeys are rejected here without a query to the chain.
-        let entry = app.registry.get(&sender).filter(Entry::is_registered);
-        if entry.is_none() && app.chain.view().metagraph.is_some() {
+        let entry = subnet.registry.get(&sender).filter(Entry::is_registered);
+        if entry.is_none() && subnet.chain.view().metagraph.is_some() {
             return Err(AuthError::UnknownHotkey);
         }
         if let Some(address) = claim.address {
@@ -120,9 +119,9 @@ impl Requests {
         if let (Senders::Neurons, Some(entry)) = (from, entry) {
             return Ok(entry.uid);
         }
-        let verdict = app.verifier.verify(&sender).await;
+        let verdict = subnet.verifier.verify(&sender).await;
         let verdict = verdict.map_err(|error| AuthError::Unavailable { reason: error.reason })?;
-        app.metrics.verification(verdict.reason.name(), verdict.cached);
+        subnet.metrics.verification(verdict.reason.name(), verdict.cached);
         match from {
             Senders::Validators => admit(&verdict),
             Senders::Neurons => verdict.uid.ok_or(AuthError::UnknownHotkey),
@@ -132,7 +131,7 @@ impl Requests {
     /// Verifies the signature of an admitted claim.
     pub(crate) async fn prove(
         &self,
-        app: &App,
+        subnet: &Subnet,
         claim: &Claim,
         uid: Uid,
         request: Request<'_>,
@@ -142,12 +141,12 @@ impl Requests {
             self.limits.count_verified(address, UnixTime::now());
         }
         self.limits.ask_hotkey(proof.sender, UnixTime::now())?;
-        self.heard_from(app, proof.sender);
+        self.heard_from(subnet, proof.sender);
         Ok(Verified { proof, uid })
     }
 
     /// Records that a peer is alive.
-    pub(crate) fn heard_from(&self, app: &App, hotkey: Hotkey) {
-        ingest::heard_from(app, &hotkey, probe::alive_for(probe::interval(app, self.probe_interval)));
+    pub(crate) fn heard_from(&self, subnet: &Subnet, hotkey: Hotkey) {
+        subnet.heard_from(&hotkey, probe::alive_for(probe::interval(subnet, self.probe_interval)));
     }
 }

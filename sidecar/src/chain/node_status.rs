@@ -9,10 +9,13 @@ use sidecar_metagraph::At;
 use sidecar_metagraph::extrinsics::Submission;
 use sidecar_util::http::{LimitsStatus, SnapshotsStatus, SubmissionState, SubmissionsStatus};
 use sidecar_util::{Metagraph, Neuron, Tao};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use crate::app::App;
+use super::reads::ChainReads;
+use crate::signer::Signer;
+use crate::subnet::Subnet;
 
 /// Blocks between two reads of the balance, or of weights that the chain has not revealed: five minutes on the public chain. Public
 /// endpoints allow one call per second.
@@ -50,38 +53,41 @@ impl NodeStatus {
 }
 
 /// Keeps the status current until `stop`.
-pub(crate) async fn run(app: Arc<App>, stop: CancellationToken) {
+pub(crate) async fn run(
+    subnet: Arc<Subnet>,
+    signer: Arc<Signer>,
+    reads: Arc<dyn ChainReads>,
+    node: watch::Sender<NodeStatus>,
+    stop: CancellationToken,
+) {
     // Cancelling a read has no effect on others.
-    stop.run_until_cancelled(Box::pin(follow(&app))).await;
+    stop.run_until_cancelled(Box::pin(follow(&subnet, &signer, &*reads, &node))).await;
 }
 
-async fn follow(app: &App) {
-    let mut chain = app.chain.watch();
+async fn follow(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, node: &watch::Sender<NodeStatus>) {
+    let mut chain = subnet.chain.watch();
     // Block and last update of the neuron at the last read of the balance.
     let mut read_at: Option<(u64, u64)> = None;
     let (mut known, mut reveals) = (None, Reveals::default());
     loop {
         let view = chain.borrow_and_update().clone();
         let metagraph = view.metagraph.as_ref().filter(|_| view.is_synced());
-        let own = metagraph.and_then(|metagraph| metagraph.by_hotkey(&app.hotkey).map(|own| (&**metagraph, own)));
+        let own = metagraph.and_then(|metagraph| metagraph.by_hotkey(&subnet.hotkey).map(|own| (&**metagraph, own)));
         if let Some((metagraph, own)) = own
             && read_at.is_none_or(|(block, update)| update != own.last_update || !is_recent(block, metagraph.block))
-            && let Some(signer) = app.signer.get()
-            && let Ok(balance) = app.reads.balance(signer.payer(Some(own.coldkey)), None).await
+            && let Ok(balance) = reads.balance(signer.payer(Some(own.coldkey)), None).await
         {
             read_at = Some((metagraph.block, own.last_update));
-            app.node.send_modify(|node| node.fee_balance = Some(balance.free));
+            node.send_modify(|node| node.fee_balance = Some(balance.free));
         }
-        if let Some(signer) = app.signer.get()
-            && let Ok(submissions) = signer.submissions().await
-        {
-            count_results(app, &mut known, &submissions);
+        if let Ok(submissions) = signer.submissions().await {
+            count_results(subnet, &mut known, &submissions);
             let block = view.metagraph.as_ref().map_or(0, |metagraph| metagraph.block);
             if let Some((metagraph, own)) = own {
-                reveals.check(app, &submissions, metagraph, own).await;
+                reveals.check(subnet, &submissions, metagraph, own).await;
             }
             let summary = SubmissionsStatus { overdue_reveal_block: reveals.overdue, ..summary(&submissions, block) };
-            app.node.send_modify(|node| node.submissions = Some(summary));
+            node.send_modify(|node| node.submissions = Some(summary));
         }
         if chain.changed().await.is_err() {
             return;
@@ -104,7 +110,7 @@ struct Reveals {
 }
 
 impl Reveals {
-    async fn check(&mut self, app: &App, submissions: &[Submission], metagraph: &Metagraph, own: &Neuron) {
+    async fn check(&mut self, subnet: &Subnet, submissions: &[Submission], metagraph: &Metagraph, own: &Neuron) {
         let Some((submission, reveal_block)) = last_due(submissions, metagraph.block) else {
             self.overdue = None;
             return;
@@ -113,7 +119,7 @@ impl Reveals {
         let is_done = |(_, block): &(String, u64)| self.overdue.is_none() || is_recent(*block, metagraph.block);
         let Some(committed) = submission.committed.as_ref().filter(|_| !checked.is_some_and(is_done)) else { return };
         let mechanism = committed.mecid.unwrap_or_default();
-        let row = app.chain.reads().weights_of(committed.netuid, mechanism, own.uid, At::Head).await;
+        let row = subnet.chain.reads().weights_of(committed.netuid, mechanism, own.uid, At::Head).await;
         let Ok(row) = row.inspect_err(|error| debug!(?error, "cannot read the revealed weights")) else { return };
         let on_chain: BTreeMap<u16, u16> = row.value.targets.iter().map(|(uid, value)| (uid.0, *value)).collect();
         let expected: BTreeMap<u16, u16> =
@@ -135,11 +141,11 @@ fn is_open(state: SubmissionState) -> bool {
 }
 
 /// Counts submissions that have got their result since the last call. Results of an earlier process do not count.
-fn count_results(app: &App, known: &mut Option<BTreeMap<String, SubmissionState>>, submissions: &[Submission]) {
+fn count_results(subnet: &Subnet, known: &mut Option<BTreeMap<String, SubmissionState>>, submissions: &[Submission]) {
     let states: BTreeMap<_, _> = submissions.iter().map(|one| (one.key.clone(), one.state)).collect();
     if let Some(known) = known {
         for one in submissions.iter().filter(|one| !is_open(one.state) && known.get(&one.key) != Some(&one.state)) {
-            app.metrics.submission(&one.call, one.state);
+            subnet.metrics.submission(&one.call, one.state);
         }
     }
     *known = Some(states);

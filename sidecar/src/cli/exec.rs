@@ -4,6 +4,7 @@
 //! left to remove the files afterwards. They are public, and the next start uses them again.
 
 use std::env;
+use std::ffi::OsString;
 use std::fs::DirBuilder;
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -13,6 +14,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use clap::Args;
 use sha2::{Digest as _, Sha256};
 use sidecar_client::{Address, Client};
 use sidecar_util::http::StatusBody;
@@ -20,7 +22,7 @@ use sidecar_util::wallet::WalletMode;
 use sidecar_util::{CryptoType, Hotkey};
 use tokio::time::{Instant, sleep};
 
-use crate::args::ExecArgs;
+use crate::args::DEFAULTS;
 use crate::wallet::files::{self, check_name};
 
 /// Time for one response, and between two requests while the sidecar starts.
@@ -31,11 +33,35 @@ const RETRY: Duration = Duration::from_millis(200);
 const NOT_FOUND: u8 = 127;
 const NOT_EXECUTABLE: u8 = 126;
 
+/// Arguments of `exec`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ExecArgs {
+    /// Unix socket of the sidecar
+    #[arg(long, env = "MYCELIUM_SOCKET", default_value = DEFAULTS.socket)]
+    socket: PathBuf,
+    /// Name of the wallet that the program opens
+    #[arg(long, env = "BT_WALLET_NAME", default_value = DEFAULTS.wallet_name)]
+    wallet_name: String,
+    /// Name of the hotkey in that wallet
+    #[arg(long, env = "BT_WALLET_HOTKEY", default_value = DEFAULTS.wallet_name)]
+    wallet_hotkey: String,
+    /// Directory for the wallet, for programs that ignore `BT_WALLET_PATH`. An existing wallet is never overwritten. Default: a
+    /// directory in `~/.local/state/mycelium`
+    #[arg(long)]
+    wallet_path: Option<PathBuf>,
+    /// Seconds to wait until the sidecar runs and has read the chain
+    #[arg(long, default_value_t = DEFAULTS.exec_wait_s)]
+    wait_s: u64,
+    /// The program and its arguments
+    #[arg(required = true, trailing_var_arg = true)]
+    command: Vec<OsString>,
+}
+
 /// Waits for the sidecar, writes the files, and returns the command with its variables.
 ///
 /// # Errors
 /// The sidecar does not respond or has no public wallet, or the files cannot be written.
-pub(crate) async fn prepare(args: &ExecArgs) -> anyhow::Result<Command> {
+pub(super) async fn prepare(args: &ExecArgs) -> anyhow::Result<Command> {
     let wallet_name = check_name("--wallet-name", &args.wallet_name)?;
     let hotkey_name = check_name("--wallet-hotkey", &args.wallet_hotkey)?;
     // The command can change its directory.
@@ -77,7 +103,7 @@ pub(crate) async fn prepare(args: &ExecArgs) -> anyhow::Result<Command> {
 }
 
 /// Replaces this process by the command. Returns only if the command cannot start.
-pub(crate) fn replace(mut command: Command) -> ExitCode {
+pub(super) fn replace(mut command: Command) -> ExitCode {
     let error = command.exec();
     eprintln!("error: cannot run `{}`: {error}: check the command after `--`", command.get_program().display());
     ExitCode::from(if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE })

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tower::Service;
 
-use crate::http::principal::{Client, Origin};
+use crate::net::client::{Client, Origin};
 use crate::net::connections::{ClientStream, Limits, STORE, accept, finish};
 
 /// A client has one connection, and perhaps a new one before the old one has ended. Hotkeys that are not registered share the places

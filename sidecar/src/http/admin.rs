@@ -53,7 +53,7 @@ pub(crate) fn readyz(call: Call) -> Result<StateBody, Problem> {
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
 )]
 pub(crate) fn metrics(call: Call) -> Result<Response, Problem> {
-    let text = call.app.metrics.render().map_err(|error| Problem::Internal(error.to_string()))?;
+    let text = call.app.subnet.metrics.render().map_err(|error| Problem::Internal(error.to_string()))?;
     Ok(typed(StatusCode::OK, "application/openmetrics-text; version=1.0.0; charset=utf-8", text))
 }
 

@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 use serde_json::{Value, json};
 use utoipa::OpenApi;
 
+use super::principal::Role;
 use super::{admin, chain, consensus, nodes, read, reject, requests, routes, sign, store, submissions, wallet, watch};
-use crate::http::principal::Role;
 
 /// What is described.
 #[derive(OpenApi)]

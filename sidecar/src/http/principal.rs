@@ -1,11 +1,12 @@
 //! The identity behind a request. Each listener creates one [`Principal`] per request before the request reaches its
 //! handler. Permissions and limits depend on the principal, never on the port.
+//!
+//! Clients without a proof get data from memory only. Rate limits are checked before signatures, so that requests of unknown clients
+//! are cheap to reject.
 
 use std::net::IpAddr;
-use std::path::Path;
 
 use http::HeaderMap;
-use sha2::{Digest as _, Sha256};
 use sidecar_peer::Entry;
 use sidecar_peer::handshake::auth_error::AuthError;
 use sidecar_peer::handshake::receiver::Claim;
@@ -15,6 +16,7 @@ use sidecar_util::Hotkey;
 
 use crate::app::App;
 use crate::axon::requests::Requests;
+use crate::net::client::{Caller, Origin};
 
 /// What a principal may do. Each role includes the permissions of the roles before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,56 +47,6 @@ pub(crate) struct Principal {
     pub(crate) hotkey: Option<Hotkey>,
     pub(crate) role: Role,
     pub(crate) proof: Proof,
-}
-
-/// The other end of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Client {
-    Network(IpAddr),
-    Socket(Caller),
-}
-
-/// Clients that are counted together for a limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Origin {
-    /// All clients.
-    All,
-    /// All clients without a proof.
-    Anonymous,
-    /// An IP address, or a /64 network in IPv6.
-    Address(IpAddr),
-    Hotkey(Hotkey),
-    /// A container of the pod.
-    Container(u64),
-}
-
-/// A process that is connected to the unix socket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Caller {
-    pub(crate) uid: u32,
-    /// `None` if the kernel does not know the process.
-    pub(crate) pid: Option<i32>,
-    /// Stands for the user and the socket. The value stays the same when the container or the sidecar restarts.
-    pub(crate) container: u64,
-}
-
-impl Caller {
-    /// A process that is connected to the socket with this path. The sidecar cannot see the processes of other containers,
-    /// so only the socket tells containers with the same user id apart.
-    pub(crate) fn new(uid: u32, pid: Option<i32>, socket: &Path) -> Self {
-        let name = socket.file_name().unwrap_or_default().as_encoded_bytes();
-        let hash = Sha256::new().chain_update(uid.to_be_bytes()).chain_update(name).finalize();
-        let container = hash.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte));
-        // The kernel returns 0 for processes that this process cannot see.
-        Self { uid, pid: pid.filter(|pid| *pid > 0), container }
-    }
-}
-
-impl Default for Caller {
-    /// A client without a process on this machine.
-    fn default() -> Self {
-        Self { uid: u32::MAX, pid: None, container: 0 }
-    }
 }
 
 impl Principal {
@@ -141,9 +93,9 @@ impl<'a> SignedClaim<'a> {
         requests.limits.ask_ip(address, UnixTime::now())?;
         let claim = Claim::read(headers).map_err(|(_, error)| error)?.with_address(address);
         requests.receiver.check(&claim, UnixTime::now())?;
-        let role = if claim.sender == app.hotkey {
+        let role = if claim.sender == app.subnet.hotkey {
             Role::Owner
-        } else if app.registry.get(&claim.sender).as_ref().is_some_and(Entry::is_registered) {
+        } else if app.subnet.registry.get(&claim.sender).as_ref().is_some_and(Entry::is_registered) {
             Role::Neuron
         } else {
             return Err(AuthError::UnknownHotkey);
@@ -157,19 +109,5 @@ impl<'a> SignedClaim<'a> {
         let proof = self.requests.receiver.prove(&self.claim, request, UnixTime::now()).await?;
         self.requests.limits.ask_hotkey(proof.sender, UnixTime::now())?;
         Ok(Principal { hotkey: Some(proof.sender), role: self.role, proof: Proof::Signature })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn users_and_sockets_tell_containers_apart() {
-        let container = |uid, pid, socket: &str| Caller::new(uid, Some(pid), Path::new(socket)).container;
-        let one = container(0, 7, "/run/a.sock");
-        assert_eq!(one, container(0, 8, "/run/a.sock"), "a container that has restarted");
-        assert_ne!(one, container(1, 7, "/run/a.sock"));
-        assert_ne!(one, container(0, 7, "/run/b.sock"));
     }
 }

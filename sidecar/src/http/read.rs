@@ -9,8 +9,8 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::parameters::Segment;
+use super::principal::Role;
 use super::{Call, Problem, held, json, typed, unread};
-use crate::http::principal::Role;
 
 /// Response of `GET /v1/status`.
 #[derive(Serialize, ToSchema)]
@@ -31,7 +31,7 @@ pub(crate) struct Status {
 )]
 pub(crate) fn status(call: Call) -> Result<Status, Problem> {
     let app = &call.app;
-    let (network, view) = (app.file.network.borrow().clone(), app.chain.view());
+    let (network, view) = (app.subnet.network.borrow().clone(), app.subnet.chain.view());
     let held = view.metagraph.as_ref();
     let chain = ChainStatus {
         endpoint: view.endpoint.as_ref().map(ToString::to_string),
@@ -43,17 +43,17 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         age_s: view.age().map(|age| age.as_secs()),
         epoch_consensus: held.map(|metagraph| metagraph.epoch_consensus),
     };
-    let own = held.and_then(|metagraph| metagraph.by_hotkey(&app.hotkey));
+    let own = held.and_then(|metagraph| metagraph.by_hotkey(&app.subnet.hotkey));
     let body = StatusBody {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         network: network.network.clone(),
-        kind: app.kind,
-        hotkey: app.hotkey,
+        kind: app.subnet.kind,
+        hotkey: app.subnet.hotkey,
         hotkey_scheme: app.requests.get().map(|requests| requests.key().crypto().name().to_owned()),
         netuid: network.netuid,
         chain,
         neuron: own.cloned(),
-        registry: app.registry.status(),
+        registry: app.subnet.registry.status(),
         group: app.group.borrow().status(),
         signer: app.signer.get().map(|signer| signer.status()),
         limits: held.map(|metagraph| app.node.borrow().limits(metagraph, own)),
@@ -61,7 +61,7 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         snapshots: app.node.borrow().snapshots.clone(),
         wallet: app.wallet.get().map(|wallet| wallet.status()),
     };
-    Ok(Status { body, network_file_error: app.file.error.borrow().clone() })
+    Ok(Status { body, network_file_error: app.network_error.borrow().clone() })
 }
 
 /// Get the metagraph: all neurons of the subnet at one block
@@ -95,9 +95,9 @@ pub(crate) async fn metagraph(call: Call) -> Result<Response, Problem> {
 pub(crate) fn validators(call: Call) -> Result<Response, Problem> {
     let app = &call.app;
     // This is read before the entries. If an entry changes in between, the next response has another tag.
-    let sequence = app.registry.seq();
-    let (block, entries) = app.registry.list(NodeKind::Validator);
-    let block = block.ok_or_else(|| unread(app.chain.view().problem.as_ref()))?;
+    let sequence = app.subnet.registry.seq();
+    let (block, entries) = app.subnet.registry.list(NodeKind::Validator);
+    let block = block.ok_or_else(|| unread(app.subnet.chain.view().problem.as_ref()))?;
     let etag = format!("W/\"{block}-{sequence:x}\"");
     Ok(call.tagged(&etag, || json(&ValidatorsBody { block, validators: entries.iter().map(validator).collect() })))
 }
@@ -133,14 +133,15 @@ pub(crate) async fn verify(hotkey: Segment<Hotkey>, call: Call) -> Result<Verify
     let app = &call.app;
     let hotkey = hotkey.value("hotkey").map_err(Problem::InvalidHotkey)?;
     if call.principal.role < Role::Owner {
-        let body = app.verifier.verify_held(&hotkey).ok_or_else(|| unread(app.chain.view().problem.as_ref()))?;
-        app.metrics.verification(body.reason.name(), true);
+        let body =
+            app.subnet.verifier.verify_held(&hotkey).ok_or_else(|| unread(app.subnet.chain.view().problem.as_ref()))?;
+        app.subnet.metrics.verification(body.reason.name(), true);
         return Ok(body);
     }
-    let answer = app.verifier.verify(&hotkey).await;
+    let answer = app.subnet.verifier.verify(&hotkey).await;
     match &answer {
-        Ok(body) => app.metrics.verification(body.reason.name(), body.cached),
-        Err(error) => app.metrics.verification(error.reason, false),
+        Ok(body) => app.subnet.metrics.verification(body.reason.name(), body.cached),
+        Err(error) => app.subnet.metrics.verification(error.reason, false),
     }
     Ok(answer?)
 }

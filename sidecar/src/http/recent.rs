@@ -65,7 +65,7 @@ impl Recent {
 
     /// The nodes now.
     pub(crate) fn moment(&self, app: &App, metagraph: &Arc<Metagraph>) -> Arc<Moment> {
-        let sequence = app.registry.seq();
+        let sequence = app.subnet.registry.seq();
         let mut held = self.moment.lock();
         if let Some(moment) = &*held
             && moment.sequence == sequence
@@ -74,7 +74,7 @@ impl Recent {
             return moment.clone();
         }
         // The snapshot can contain later changes than `sequence`. Its own number includes them.
-        let Snapshot { seq, entries, .. } = app.registry.snapshot();
+        let Snapshot { seq, entries, .. } = app.subnet.registry.snapshot();
         let entry = |hotkey: &Hotkey| entries.binary_search_by_key(hotkey, |entry| entry.hotkey).ok();
         let standing = |neuron: &Neuron| Standing::of(neuron, entry(&neuron.hotkey).map(|index| &entries[index]));
         let standings = metagraph.neurons.iter().map(standing).collect();

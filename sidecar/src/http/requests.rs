@@ -220,7 +220,7 @@ pub(crate) async fn sign(call: Call) -> Result<SignedHttpHeaders, Problem> {
     let request = Request { method: &input.method, target: &target, body_hash: hash.as_deref() };
     let headers = requests.sign(scheme, &receiver, request, uuid);
     let headers = signer.request(call.principal.caller(), scheme.name(), headers).await?;
-    Ok(SignedHttpHeaders { hotkey: app.hotkey, scheme: scheme.name(), headers })
+    Ok(SignedHttpHeaders { hotkey: app.subnet.hotkey, scheme: scheme.name(), headers })
 }
 
 /// Verify an HTTP request from a validator
@@ -259,9 +259,9 @@ pub(crate) async fn verify(call: Call) -> Result<VerifiedHttpRequest, Problem> {
         Err((scheme, refusal)) => return Ok(refused(scheme, &refusal)),
     };
     let verified = async {
-        let admitted = requests.admit(app, &claim, Senders::Validators).await?;
+        let admitted = requests.admit(&app.subnet, &claim, Senders::Validators).await?;
         let request = Request { method: &input.method, target: &target, body_hash: hash.as_deref() };
-        let verified = requests.prove(app, &claim, admitted, request).await?;
+        let verified = requests.prove(&app.subnet, &claim, admitted, request).await?;
         let content = match &body {
             Some(token) if claim.scheme == Scheme::Encrypted && !token.is_empty() => {
                 Some(requests.receiver.decrypt(&claim, token, UnixTime::now())?)

@@ -15,10 +15,10 @@ use warp::reply::Response;
 use warp::{Filter, Rejection, path};
 
 use super::parameters::{Segment, query};
+use super::principal::Role::{self, Anonymous, Owner};
 use super::{
     Call, Exchange, Problem, admin, chain, consensus, nodes, read, requests, sign, store, submissions, wallet, watch,
 };
-use crate::http::principal::Role::{self, Anonymous, Owner};
 use crate::signer::WALLET_BODY_BYTES_MAX;
 
 /// Maximum size of most bodies. The weights of a large subnet have some 60 kB.

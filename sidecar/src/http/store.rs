@@ -42,7 +42,7 @@ pub(crate) fn access(call: Call, mut query: Query) -> Result<Decision, Problem> 
     let key = key.filter(|key| is_prefix || !key.is_empty());
     let key = key.ok_or_else(|| ValueError::new("key", "", "is missing: give the name of a key"))?;
     let range = if is_prefix { KeyRange::prefix(key) } else { KeyRange::new(key, []) };
-    let caller = hotkey.unwrap_or(app.hotkey).to_string();
+    let caller = hotkey.unwrap_or(app.subnet.hotkey).to_string();
     let explain = |state: &ReplicatedState| {
         let Usage { keys, bytes } = state.keyspace().usage(&caller);
         Some(Decision { keys, bytes, ..state.access()?.explain(&caller, action, &range) })
@@ -51,9 +51,9 @@ pub(crate) fn access(call: Call, mut query: Query) -> Result<Decision, Problem> 
     if let Some(decision) = agreed {
         return Ok(decision);
     }
-    let view = app.chain.view();
+    let view = app.subnet.chain.view();
     let metagraph = view.metagraph.as_deref().ok_or_else(|| unread(view.problem.as_ref()))?;
-    let table = next(None, &ingest::access(Some(metagraph), &app.file.network.borrow())).unwrap_or_default();
+    let table = next(None, &ingest::access(Some(metagraph), &app.subnet.network.borrow())).unwrap_or_default();
     Ok(table.explain(&caller, action, &range))
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn author(call: Call, mut query: Query) -> Result<AuthorBody, Problem
     let group = call.app.group.borrow();
     let replica = group.running().ok_or(Problem::NoGroup)?.replica();
     replica.read_state(|state| {
-        let (caller, uses) = (call.app.hotkey.to_string(), [Use::read(&*key)]);
+        let (caller, uses) = (call.app.subnet.hotkey.to_string(), [Use::read(&*key)]);
         state.judge(&caller, &uses).map_err(|refused| Problem::KeyDenied(state.explain(&caller, refused)))?;
         state.keyspace().author(key.as_bytes()).ok_or(Problem::UnknownKey(key.clone()))
     })

@@ -28,9 +28,9 @@ use crate::chain::reads::{
     ReadFailure,
 };
 use crate::group::GroupMember;
-use crate::http::principal::Caller;
+use crate::net::client::Caller;
 use crate::net::connections::Refusal;
-use crate::watched_file::NetworkFile;
+use crate::network_file::NetworkFile;
 
 const OWN: [u8; 32] = [1; 32];
 const POOR: [u8; 32] = [2; 32];
@@ -106,7 +106,7 @@ impl Bench {
         change(&mut app);
         let app = Arc::new(app);
         let stop = CancellationToken::new();
-        tokio::spawn(crate::chain::ingest::run(app.clone(), stop.clone()));
+        tokio::spawn(crate::chain::ingest::run(app.subnet.clone(), app.group.clone(), stop.clone()));
         Self { chain, querier, api: Api::new(app.clone()), app, stop }
     }
 
@@ -127,7 +127,7 @@ impl Bench {
 
     /// Goes on to the next block and waits until all have heard of it.
     async fn advance(&self) {
-        let next = self.app.chain.view().block.unwrap() + 1;
+        let next = self.app.subnet.chain.view().block.unwrap() + 1;
         self.chain.advance();
         self.querier.watch().wait_for(|view| view.block == Some(next)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -399,8 +399,8 @@ async fn an_unchanged_metagraph_is_not_sent_again() {
     }
     // Within a block the chain says nothing new, but peers may be heard.
     let etag = bench.with_headers("/v1/nodes", &[]).await.headers()["etag"].to_str().unwrap().to_owned();
-    let change = bench.app.registry.heard_from(&OWN.into(), None).unwrap();
-    crate::chain::ingest::announce(&bench.app, &change);
+    let change = bench.app.subnet.registry.heard_from(&OWN.into(), None).unwrap();
+    bench.app.subnet.announce(&change);
     assert_eq!(bench.with_headers("/v1/nodes", &[("if-none-match", &etag)]).await.status().as_u16(), 200);
 }
 
@@ -443,7 +443,7 @@ async fn every_route_returns_only_described_statuses() {
             assert_eq!(is_rejected, client != POD && route.role == Role::Owner, "{} {path}: {body}", route.method);
         }
         let label = format!("mycelium_sidecar_http_request_duration_seconds_count{{route=\"{}\"}} 0", route.path);
-        assert!(!bench.app.metrics.render().unwrap().contains(&label), "{path} has the filter of another path");
+        assert!(!bench.app.subnet.metrics.render().unwrap().contains(&label), "{path} has the filter of another path");
         assert!(
             route.serves(route.method.as_str(), &path) && !route.serves(route.method.as_str(), &format!("{path}/x"))
         );
@@ -503,12 +503,12 @@ async fn nodes_are_filtered_and_sorted_as_asked() {
     assert_eq!(uids("sort=vtrust&desc=true&uid=1,2,3").await, [3, 2, 1]);
     assert_eq!(uids("sort=incentive&desc=true&uid=1,2,3,4").await, [1, 3, 2, 4]);
     // Who was heard is alive, wherever it was heard from; whether its axon can be reached only a probe says.
-    bench.app.registry.heard_from(&[5; 32].into(), None).unwrap();
+    bench.app.subnet.registry.heard_from(&[5; 32].into(), None).unwrap();
     assert_eq!(uids("state=active").await, [4]);
     assert_eq!(uids("reachable=true").await, Vec::<u16>::new());
     for (uid, answers) in [(7, true), (8, false)] {
         let (hotkey, asked) = ([uid + 1; 32].into(), ([10, 0, 0, uid], 8091).into());
-        bench.app.registry.reached(&hotkey, asked, answers, UnixTime::from_secs(1_700_000_000)).unwrap();
+        bench.app.subnet.registry.reached(&hotkey, asked, answers, UnixTime::from_secs(1_700_000_000)).unwrap();
     }
     assert_eq!((uids("reachable=true").await, uids("reachable=false").await), (vec![7], vec![8]));
     for (uid, reachable, since) in
@@ -707,7 +707,8 @@ async fn signed_request_gets_the_role_of_its_hotkey() {
         Arc::new(Requests::new(Arc::new(pair.clone()), ReceiverRules::default(), Duration::from_mins(1)))
     };
     let bench = Bench::start_with(FakeChain::new(NetUid(1), neurons), |app| {
-        (app.hotkey, app.reads) = (own.hotkey(), Arc::new(Echo));
+        Arc::get_mut(&mut app.subnet).unwrap().hotkey = own.hotkey();
+        app.reads = Arc::new(Echo);
         app.requests = OnceLock::from(requests(&own));
     });
     let bench = Bench::settled(bench).await;
@@ -773,8 +774,8 @@ async fn watchers_see_what_changes_and_heartbeats_when_nothing_does() {
     };
     assert!(next().await.unwrap().starts_with("event: snapshot\nid: "));
     assert_eq!(next().await.unwrap(), ": heartbeat\n\n");
-    let change = bench.app.registry.heard_from(&OWN.into(), None).unwrap();
-    crate::chain::ingest::announce(&bench.app, &change);
+    let change = bench.app.subnet.registry.heard_from(&OWN.into(), None).unwrap();
+    bench.app.subnet.announce(&change);
     let event = next().await.unwrap();
     assert!(event.starts_with("event: registry\n") && event.contains("\"state\":\"active\""), "{event}");
     let id = event.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
@@ -841,7 +842,7 @@ fn sample(line: &str) -> (&str, Vec<(&str, &str)>, f64) {
 async fn the_list_of_metrics_is_current() {
     let bench = Bench::synced().await;
     bench.get("/v1/status").await;
-    let metrics = &bench.app.metrics;
+    let metrics = &bench.app.subnet.metrics;
     metrics.connection_refused(Refusal::Full);
     metrics.verification("verified", true);
     metrics.peer_call("out", "vote", "ok");
@@ -871,8 +872,8 @@ async fn metrics_pass_a_strict_reading() {
     for key in [OWN, OWN, POOR, [9; 32]] {
         bench.get(&format!("/v1/validators/{}/verify", ss58(key))).await;
     }
-    bench.app.metrics.verification("a reason of a later version", false);
-    bench.app.metrics.connection_refused(Refusal::Full);
+    bench.app.subnet.metrics.verification("a reason of a later version", false);
+    bench.app.subnet.metrics.connection_refused(Refusal::Full);
     let response = bench.with_headers("/metrics", &[]).await;
     assert_eq!(response.headers()["content-type"], "application/openmetrics-text; version=1.0.0; charset=utf-8");
     let text = std::str::from_utf8(response.body()).unwrap();

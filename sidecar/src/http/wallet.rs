@@ -11,13 +11,13 @@ use sidecar_util::wallet::{
 };
 use sidecar_util::{Hotkey, ValueError};
 
+use super::principal::Role;
 use super::reject::SignerProblem;
 use super::routes::ROUTER;
 use super::sign::{KeyHeader, Outcome, bytes_of, held};
 use super::submissions::{SubmissionAnswers, body_of, key_or_new, method_of, wait_of};
 use super::{Call, Problem};
 use crate::app::App;
-use crate::http::principal::Role;
 use crate::signer::{Refusal, innermost};
 use crate::wallet::{Refused, Wallet};
 
@@ -47,7 +47,7 @@ pub(crate) async fn sign(call: Call) -> Outcome<WalletSignBody> {
     let message = bytes_of("message", Some(&request.message), None)?;
     drop(request);
 
-    let signed = match no_own_request(&message, &call.app.hotkey) {
+    let signed = match no_own_request(&message, &call.app.subnet.hotkey) {
         Ok(()) => held(&call.app)?.sign_for_wallet(call.principal.caller(), message).await,
         Err(error) => Err(Refusal::Policy(error)),
     };

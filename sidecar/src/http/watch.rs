@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use warp::reply::{Reply as _, Response};
 
 use super::{Call, Problem};
-use crate::http::principal::Origin;
 use crate::net::budget::{Budget, Reserved};
+use crate::net::client::Origin;
 
 /// Maximum number of watchers. A [`Budget`] gives a part to each client.
 const WATCHERS_MAX: usize = 128;
@@ -131,7 +131,7 @@ fn lines<T: Serialize>(event: &str, sequence: u64, data: &T) -> Bytes {
 pub(crate) fn watch(call: Call) -> Result<Response, Problem> {
     // An invalid id is not from this sidecar. The client then gets a snapshot, like a new one.
     let seen = call.headers.get("last-event-id").and_then(|value| value.to_str().ok()?.parse().ok());
-    let Some(watcher) = call.api.watchers.admit(&call.app.registry, call.principal.origins(), seen) else {
+    let Some(watcher) = call.api.watchers.admit(&call.app.subnet.registry, call.principal.origins(), seen) else {
         return Err(Problem::TooManyWatchers);
     };
     let mut response = warp::reply::stream(events(watcher)).into_response();

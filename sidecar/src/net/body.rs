@@ -14,7 +14,7 @@ use http::{HeaderMap, header};
 use tokio::time::Instant;
 
 use super::budget::{Budget, Reserved};
-use crate::http::principal::Origin;
+use super::client::Origin;
 
 /// Memory for all bodies of the process, apart from the first bytes of each.
 pub(crate) const MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::http::principal::Origin;
+use super::client::Origin;
 
 /// A limited amount.
 #[derive(Debug)]

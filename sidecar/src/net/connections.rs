@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
-use crate::http::principal::{Caller, Client, Origin};
+use super::client::{Caller, Client, Origin};
 
 /// Minimum rate at which clients take responses. The largest response of an ordinary subnet takes 20 seconds.
 const BYTES_PER_S_MIN: u64 = 32 * 1024;

@@ -15,8 +15,7 @@ use sidecar_metagraph::extrinsics::{Authority, Signatory};
 use sidecar_metagraph::keys::{HotkeyPair, KeyError, Password, read_hotkey_with};
 use sidecar_util::{AbsentKey, Hotkey, Sign};
 
-use crate::config::Config;
-use crate::signer::{RemoteConfig, RemoteSigner};
+use super::{RemoteConfig, RemoteSigner};
 
 /// Where the hotkey is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,13 +56,13 @@ impl Keys {
     ///
     /// # Errors
     /// A file cannot be used. The error never contains the content of a file.
-    pub(crate) fn open(config: &Config) -> anyhow::Result<Self> {
-        let hotkey: Arc<dyn Sign> = match &config.hotkey {
+    pub(crate) fn open(place: &HotkeyPlace, delegate: Option<&DelegateKey>) -> anyhow::Result<Self> {
+        let hotkey: Arc<dyn Sign> = match place {
             HotkeyPlace::File { file, password_file } => Arc::new(read(file, password_file.as_deref())?),
             HotkeyPlace::Remote(remote) => Arc::new(RemoteSigner::new(remote)?),
             HotkeyPlace::Absent(hotkey) => Arc::new(AbsentKey(*hotkey)),
         };
-        let signatory = match &config.delegate_key {
+        let signatory = match delegate {
             None => Signatory::own(hotkey.clone()),
             Some(DelegateKey { file, authority }) => {
                 let key = read(file, None).context("--delegate-key-file")?;

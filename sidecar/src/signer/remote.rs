@@ -14,7 +14,7 @@ use sidecar_util::{BlockHash, CryptoType, Hotkey};
 
 pub(crate) use client::RemoteSigner;
 pub(crate) use identity::{SignerId, create_identity};
-pub(crate) use server::serve_signer;
+pub(crate) use server::{ServerConfig, serve_signer};
 
 /// Path of the only request.
 const SIGN_PATH: &str = "/v1/sign";

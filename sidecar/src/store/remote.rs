@@ -1,34 +1,27 @@
-//! The store of a group that this process is no member of: for the containers of a miner, and for the commands `store connect`
-//! and `store token`.
+//! The store of a group that this process is no member of: for the containers of a miner, and for the command `store connect`.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::Stream;
 use sidecar_etcd::Remote;
-use sidecar_metagraph::keys::{HotkeyPair, KeyError};
-use sidecar_store::token::Token;
 use sidecar_util::config::{NetworkConfig, RemoteStore};
 use sidecar_util::{Hotkey, Sign};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use tonic::transport::server::{Connected, TcpIncoming};
+use tonic::transport::server::Connected;
 use tracing::{error, info, warn};
 
-use crate::args::{ConnectArgs, StoreCallerArgs, TokenArgs};
 use crate::group::identity;
 use crate::group::rpc::channel;
 use crate::group::tls::PeerTls;
-use crate::run::bind_socket;
-use crate::signer::keys;
-use crate::store::standalone::StoreAddress;
+use crate::net::socket::bind_socket;
 
 /// Pause after a fault, before the socket is opened again.
 const RETRY: Duration = Duration::from_secs(10);
@@ -91,7 +84,7 @@ async fn offer(
 }
 
 /// Creates the certificate for a group.
-async fn certify(key: &Arc<dyn Sign>, store: &watch::Receiver<RemoteStore>) -> anyhow::Result<PeerTls> {
+pub(crate) async fn certify(key: &Arc<dyn Sign>, store: &watch::Receiver<RemoteStore>) -> anyhow::Result<PeerTls> {
     let (group, listed) = (store.borrow().group.clone(), store.clone());
     let is_validator =
         move |hotkey: &Hotkey| listed.borrow().validators.iter().any(|validator| validator.hotkey == *hotkey);
@@ -99,7 +92,7 @@ async fn certify(key: &Arc<dyn Sign>, store: &watch::Receiver<RemoteStore>) -> a
 }
 
 /// Offers a store to the clients of a listener until `stop`.
-async fn connect<S>(
+pub(crate) async fn connect<S>(
     (key, tls): (Arc<dyn Sign>, PeerTls),
     mut store: watch::Receiver<RemoteStore>,
     incoming: impl Stream<Item = io::Result<S>>,
@@ -125,56 +118,5 @@ where
         () = sidecar_etcd::forward(incoming, Remote { group, key, members: all }, stop.clone()) => Ok(()),
         () = follow => Ok(()),
         never = tls.keep_valid() => match never {},
-    }
-}
-
-fn read_key(args: &StoreCallerArgs) -> Result<HotkeyPair, KeyError> {
-    keys::read(&args.hotkey_file, args.hotkey_password_file.as_deref())
-}
-
-/// Creates the token of `mycelium-sidecar store token`.
-///
-/// # Errors
-/// The hotkey file cannot be used.
-pub(crate) fn token(args: &TokenArgs) -> anyhow::Result<String> {
-    let key = read_key(&args.caller)?;
-    let expires = UNIX_EPOCH.elapsed()? + Duration::from_hours(args.hours);
-    let token = Token { hotkey: key.hotkey(), expires_s: expires.as_secs() };
-    Ok(token.encode(&args.caller.group, |statement| key.sign(statement)))
-}
-
-/// Runs `mycelium-sidecar store connect` until a signal.
-///
-/// # Errors
-/// The hotkey file or the address cannot be used.
-pub(crate) async fn run_command(args: &ConnectArgs) -> anyhow::Result<()> {
-    let [mut terminate, mut interrupt] = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
-    let key: Arc<dyn Sign> = Arc::new(read_key(&args.caller)?);
-    let store = RemoteStore { group: args.caller.group.clone(), validators: args.validators.clone() };
-    let (_known, store) = watch::channel(store);
-    let stop = CancellationToken::new();
-    let stopped = stop.clone();
-    tokio::spawn(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-        stopped.cancel();
-    });
-    let hotkey = key.hotkey();
-    let tls = certify(&key, &store).await?;
-    match &args.listen {
-        StoreAddress::Socket(path) => {
-            let incoming = UnixListenerStream::new(bind_socket("--listen", path)?);
-            info!(%hotkey, address = %args.listen, "store is open");
-            connect((key, tls), store, incoming, &stop).await?;
-            std::fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))
-        }
-        StoreAddress::Tcp(address) => {
-            let incoming =
-                TcpIncoming::bind(*address).with_context(|| format!("--listen: cannot listen on {address}"))?;
-            info!(%hotkey, address = %StoreAddress::Tcp(incoming.local_addr()?), "store is open");
-            connect((key, tls), store, incoming.with_nodelay(Some(true)), &stop).await
-        }
     }
 }

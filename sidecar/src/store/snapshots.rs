@@ -14,14 +14,15 @@ use jiff::Timestamp;
 use sidecar_consensus::{Consensus, free_space};
 use sidecar_store::backup;
 use sidecar_store::keyspace::KeyspaceError;
-use sidecar_util::config::SnapshotSchedule;
+use sidecar_util::config::{NetworkConfig, SnapshotSchedule};
 use sidecar_util::http::SnapshotsStatus;
 use sidecar_util::rename_durably;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::app::App;
-use crate::group::RESERVE_BYTES;
+use crate::chain::node_status::NodeStatus;
+use crate::group::{GroupMember, RESERVE_BYTES};
 
 /// Pause after a failure, or while there is nothing to write.
 const RETRY: Duration = Duration::from_mins(5);
@@ -30,8 +31,13 @@ const RETRY: Duration = Duration::from_mins(5);
 const NAME: (&str, &str) = ("store-", ".db");
 
 /// Writes snapshots until `stop`.
-pub(crate) async fn run(app: Arc<App>, folder: PathBuf, stop: CancellationToken) {
-    let (mut networks, mut group) = (app.file.network.clone(), app.group.clone());
+pub(crate) async fn run(
+    mut networks: watch::Receiver<Arc<NetworkConfig>>,
+    mut group: watch::Receiver<GroupMember>,
+    node: watch::Sender<NodeStatus>,
+    folder: PathBuf,
+    stop: CancellationToken,
+) {
     loop {
         let schedule = networks.borrow_and_update().snapshots;
         let consensus = group.borrow_and_update().running().cloned();
@@ -42,7 +48,7 @@ pub(crate) async fn run(app: Arc<App>, folder: PathBuf, stop: CancellationToken)
                 (Some(status), pause)
             }
         };
-        app.node.send_modify(|node| node.snapshots = status);
+        node.send_modify(|node| node.snapshots = status);
         let next = async {
             tokio::select! {
                 Ok(()) = networks.changed() => {}

@@ -1,7 +1,11 @@
 //! The signer's side: `mycelium-sidecar signer serve`.
+//!
+//! The server does not trust its clients. It derives the payload of an extrinsic again, with the metadata of its own endpoint, and
+//! signs no other bytes.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +29,6 @@ use tracing::{info, warn};
 
 use super::identity::{Identity, SignerId, create_identity};
 use super::{ALPN, BODY_BYTES_MAX, ExtrinsicBody, SIGN_PATH, SignBody, SignatureBody, WALLET_BODY_BYTES_MAX};
-use crate::args::{ServeArgs, WalletMode};
 use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
 use crate::net::tls;
 use crate::signer;
@@ -48,33 +51,42 @@ const INSPECT_DEADLINE: Duration = Duration::from_secs(4);
 /// End of the refusals that a program with a wallet can cause.
 const WALLET_HINT: &str = "; for a program with a wallet, start the signer with `--wallet-mode sidecar`";
 
+/// The flags of `signer serve`, which documents them.
+pub(crate) struct ServerConfig {
+    pub(crate) hotkey_file: PathBuf,
+    pub(crate) hotkey_password_file: Option<PathBuf>,
+    pub(crate) identity_file: PathBuf,
+    pub(crate) listen: String,
+    pub(crate) clients: Vec<String>,
+    pub(crate) endpoint: Option<Endpoint>,
+    pub(crate) netuids: Vec<u16>,
+    pub(crate) signer_policy: Option<PathBuf>,
+    pub(crate) has_wallet: bool,
+}
+
 /// Holds a hotkey and signs for its clients until a signal.
 ///
 /// # Errors
 /// A flag or a file cannot be used.
-pub(crate) async fn serve_signer(args: &ServeArgs) -> anyhow::Result<()> {
-    create_identity(&args.identity_file)?;
-    let identity = Identity::read(&args.identity_file)?;
-    let pair = keys::read(&args.hotkey_file, args.hotkey_password_file.as_deref())?;
-    let policy = args.signer_policy.as_deref().map_or_else(|| Ok(Policy::default()), Policy::read)?;
-    if let Some(endpoint) = &args.endpoint {
+pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
+    create_identity(&config.identity_file)?;
+    let identity = Identity::read(&config.identity_file)?;
+    let pair = keys::read(&config.hotkey_file, config.hotkey_password_file.as_deref())?;
+    let policy = config.signer_policy.as_deref().map_or_else(|| Ok(Policy::default()), Policy::read)?;
+    if let Some(endpoint) = &config.endpoint {
         endpoint.check().context("--endpoint")?;
     }
-    if args.wallet_mode == Some(WalletMode::Mounted) {
-        let expected = "gives the hotkey to the program, so it needs no remote signer: use `sidecar`";
-        return Err(ValueError::new("--wallet-mode", "mounted", expected).into());
-    }
-    let has_wallet = args.wallet_mode.is_some();
-    let clients = clients(&args.clients)?;
-    let listener = TcpListener::bind(&args.listen).await;
-    let listener = listener.with_context(|| format!("--listen: cannot listen on {}", args.listen))?;
+    let has_wallet = config.has_wallet;
+    let clients = clients(&config.clients)?;
+    let listener = TcpListener::bind(&config.listen).await;
+    let listener = listener.with_context(|| format!("--listen: cannot listen on {}", config.listen))?;
     info!(
         hotkey = %pair.hotkey(),
         scheme = pair.crypto().name(),
         id = %identity.id,
         listen = %listener.local_addr()?,
         clients = clients.len(),
-        signs_extrinsics = args.endpoint.is_some(),
+        signs_extrinsics = config.endpoint.is_some(),
         "remote signer started"
     );
     let known = clients.clone();
@@ -89,8 +101,8 @@ pub(crate) async fn serve_signer(args: &ServeArgs) -> anyhow::Result<()> {
         has_wallet,
         pair,
         policy,
-        netuids: args.netuids.iter().copied().map(NetUid).collect(),
-        chain: args.endpoint.clone().map(|endpoint| Chain { endpoint, inspector: tokio::sync::Mutex::default() }),
+        netuids: config.netuids.iter().copied().map(NetUid).collect(),
+        chain: config.endpoint.clone().map(|endpoint| Chain { endpoint, inspector: tokio::sync::Mutex::default() }),
         clients,
     });
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);

@@ -1,14 +1,44 @@
 //! `signer grant`: signs a permission for another account with the hotkey, and waits until it is final.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
+use clap::Args;
 use sidecar_metagraph::ChainConnection;
 use sidecar_metagraph::extrinsics::{ExtrinsicClient, Grant, GrantScope};
-use sidecar_util::{NetUid, ValueError};
+use sidecar_util::{Endpoint, NetUid, ValueError};
 
-use crate::args::GrantArgs;
 use crate::signer::keys;
+
+/// Arguments of `signer grant`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct GrantArgs {
+    /// SS58 address of the account
+    delegate: String,
+    /// Hotkey file of a Bittensor wallet
+    #[arg(long, env = "MYCELIUM_HOTKEY_FILE")]
+    hotkey_file: PathBuf,
+    /// File with the password of an encrypted hotkey file
+    #[arg(long, env = "MYCELIUM_HOTKEY_PASSWORD_FILE")]
+    hotkey_password_file: Option<PathBuf>,
+    /// Chain endpoint, such as `wss://entrypoint-finney.opentensor.ai:443`
+    #[arg(long)]
+    endpoint: Endpoint,
+    /// Subnet on which the account becomes the weight delegate
+    #[arg(long, required_unless_present = "proxy_type")]
+    netuid: Option<u16>,
+    /// Mechanism of the subnet
+    #[arg(long, default_value_t = 0)]
+    mechanism: u8,
+    /// Make the account a proxy of this type instead, such as `Weights` or `Validate`. The chain reserves a deposit on
+    /// the hotkey's account
+    #[arg(long, conflicts_with_all = ["netuid", "mechanism"])]
+    proxy_type: Option<String>,
+    /// End the permission
+    #[arg(long)]
+    revoke: bool,
+}
 
 /// Submits the permission, and returns a line for the user.
 ///

@@ -1,0 +1,59 @@
+//! `can-i`: explains whether a hotkey may use a key of the store.
+
+use std::fmt::Write as _;
+use std::process::ExitCode;
+
+use clap::Args;
+use sidecar_util::access::Decision;
+
+use super::client::{ClientArgs, Output, Query, connect, get, read, show, show_json};
+use super::output::yes_no;
+
+/// Exit code of `can-i` if the hotkey does not have the right.
+const NOT_ALLOWED: u8 = 2;
+
+/// Arguments of `can-i`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct CanIArgs {
+    /// What the hotkey wants to do: read, write
+    action: String,
+    /// The key
+    key: String,
+    /// SS58 address of the hotkey. Default: the hotkey of the sidecar
+    #[arg(long = "as", value_name = "HOTKEY")]
+    caller: Option<String>,
+    /// Check all keys that start with KEY
+    #[arg(long)]
+    prefix: bool,
+    /// Connection to the sidecar.
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(super) async fn run(args: &CanIArgs) -> anyhow::Result<ExitCode> {
+    let mut query: Query<'_> = vec![("action", &args.action), ("key", &args.key)];
+    query.extend(args.prefix.then_some(("prefix", "true")));
+    query.extend(args.caller.as_deref().map(|caller| ("hotkey", caller)));
+    let value = get(&connect(&args.client)?, "/v1/store/access", &query).await?;
+    let decision: Decision = read(&value)?;
+    match args.client.output {
+        Output::Json => show_json(&value)?,
+        _ => show(&render(&decision))?,
+    }
+    Ok(if decision.allowed { ExitCode::SUCCESS } else { ExitCode::from(NOT_ALLOWED) })
+}
+
+fn render(decision: &Decision) -> String {
+    let Decision { allowed, caller, role, standing, rule, fix, limits, keys, bytes } = decision;
+    let mut text = format!("{}\n\n", yes_no(*allowed));
+    let fix = fix.as_ref().map(|fix| ("fix", fix.as_str()));
+    let lines = [("hotkey", &**caller), ("role", role.name()), ("reason", standing), ("rule", rule)];
+    let limit = |limit: Option<u64>| limit.map_or_else(String::new, |limit| format!(" of {limit}"));
+    let kibibytes = limits.bytes.map(|bytes| bytes / 1024);
+    let stores = format!("{keys}{} keys, {}{} KiB", limit(limits.keys), bytes.div_ceil(1024), limit(kibibytes));
+    for (name, value) in lines.into_iter().chain(fix).chain([("stores", &*stores)]) {
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{name:<8}{value}");
+    }
+    text
+}

@@ -1,0 +1,66 @@
+//! Responses as tables, in the style of kubectl.
+
+use std::fmt::Write as _;
+
+use comfy_table::{ContentArrangement, Table, presets};
+use sidecar_util::http::SignerStatus;
+use sidecar_util::{RAO_PER_TAO, Score, Tao};
+
+/// Shown for missing values.
+pub(super) const NONE: &str = "-";
+
+pub(super) fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled).set_header(heads.to_vec());
+    for row in rows {
+        table.add_row(row);
+    }
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 3));
+    }
+    let mut text = String::new();
+    for line in table.to_string().lines() {
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+/// The serde name of a unit variant.
+pub(super) fn word<T: serde::Serialize>(value: T) -> String {
+    match serde_json::to_value(value) {
+        Ok(serde_json::Value::String(word)) => word,
+        _ => NONE.to_owned(),
+    }
+}
+
+pub(super) fn or_none<T: ToString>(value: Option<T>) -> String {
+    value.map_or_else(|| NONE.to_owned(), |value| value.to_string())
+}
+
+pub(super) fn yes_no(value: bool) -> String {
+    if value { "yes" } else { "no" }.to_owned()
+}
+
+pub(super) fn share(score: Score) -> String {
+    format!("{:.4}", score.as_f64())
+}
+
+/// Shows up to 4 of the 9 decimals.
+pub(super) fn amount(tao: Tao) -> String {
+    if tao.rao.is_multiple_of(RAO_PER_TAO) { tao.to_string() } else { format!("{:.4}", tao.as_f64()) }
+}
+
+pub(super) fn state_of(signer: &SignerStatus) -> String {
+    word(signer.state) + &signer.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default()
+}
+
+/// One line per value, with aligned values.
+pub(super) fn list(rows: &[(&str, String)]) -> String {
+    let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+    rows.iter().fold(String::new(), |mut text, (name, value)| {
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{name:width$}   {value}");
+        text
+    })
+}

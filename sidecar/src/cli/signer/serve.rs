@@ -1,0 +1,68 @@
+//! `signer serve`: holds a hotkey and signs for sidecars on other machines.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use sidecar_util::{Endpoint, ValueError};
+
+use crate::args::{DEFAULTS, WalletMode};
+use crate::signer::{ServerConfig, serve_signer};
+use crate::telemetry::{self, LogFormat};
+
+/// Arguments of `signer serve`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ServeArgs {
+    /// Hotkey file of a Bittensor wallet
+    #[arg(long, env = "MYCELIUM_HOTKEY_FILE")]
+    hotkey_file: PathBuf,
+    /// File with the password of an encrypted hotkey file
+    #[arg(long, env = "MYCELIUM_HOTKEY_PASSWORD_FILE")]
+    hotkey_password_file: Option<PathBuf>,
+    /// TLS key of this signer. The file is created if it does not exist
+    #[arg(long, env = "MYCELIUM_IDENTITY_FILE")]
+    identity_file: PathBuf,
+    /// Address to listen on
+    #[arg(long, env = "MYCELIUM_SIGNER_LISTEN", default_value = "0.0.0.0:9102")]
+    listen: String,
+    /// Sidecar that may connect, as NAME=ID. `mycelium-sidecar signer identity` prints the id. Can be repeated
+    #[arg(long = "client", env = "MYCELIUM_SIGNER_CLIENTS", value_delimiter = ',', required = true)]
+    clients: Vec<String>,
+    /// Chain endpoint from which the signer learns what an extrinsic does. Without it, the signer signs no extrinsics
+    #[arg(long, env = "MYCELIUM_SIGNER_ENDPOINT")]
+    endpoint: Option<Endpoint>,
+    /// Subnet of the calls that are signed. Can be repeated. Default: all
+    #[arg(long = "netuid", env = "MYCELIUM_SIGNER_NETUIDS", value_delimiter = ',')]
+    netuids: Vec<u16>,
+    /// JSON file with the signer policy, as for `run`
+    #[arg(long, env = "MYCELIUM_SIGNER_POLICY")]
+    signer_policy: Option<PathBuf>,
+    /// With `sidecar`, also sign the messages and calls of programs with a wallet
+    #[arg(long, env = "MYCELIUM_WALLET_MODE", value_enum)]
+    wallet_mode: Option<WalletMode>,
+    /// Log format
+    #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
+    log_format: LogFormat,
+    /// Log filter in the syntax of `RUST_LOG`
+    #[arg(long, env = "MYCELIUM_LOG", default_value = DEFAULTS.log)]
+    log: String,
+}
+
+pub(super) async fn run(args: ServeArgs) -> anyhow::Result<()> {
+    let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
+    if args.wallet_mode == Some(WalletMode::Mounted) {
+        let expected = "gives the hotkey to the program, so it needs no remote signer: use `sidecar`";
+        return Err(ValueError::new("--wallet-mode", "mounted", expected).into());
+    }
+    let config = ServerConfig {
+        hotkey_file: args.hotkey_file,
+        hotkey_password_file: args.hotkey_password_file,
+        identity_file: args.identity_file,
+        listen: args.listen,
+        clients: args.clients,
+        endpoint: args.endpoint,
+        netuids: args.netuids,
+        signer_policy: args.signer_policy,
+        has_wallet: args.wallet_mode.is_some(),
+    };
+    serve_signer(&config).await
+}

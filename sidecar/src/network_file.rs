@@ -1,0 +1,180 @@
+//! The description of the Network: `network.json`, which the operator writes, or the flags that replace this file.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use sidecar_util::ValueError;
+use sidecar_util::config::{GroupConfig, Member, NetworkConfig};
+use tokio::sync::watch;
+
+use crate::watched_file::{FileContent, WatchedFile};
+
+/// Valid numbers of voters. An even number tolerates no more failures than the next lower odd number.
+const VOTERS: [u8; 3] = [3, 5, 7];
+
+/// Where the description of the Network comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NetworkSource {
+    /// `--config`.
+    File(PathBuf),
+    /// `--endpoint`, `--netuid` and the flags that depend on them.
+    Flags(Box<NetworkConfig>),
+}
+
+/// The active version of the network file, and the error of the current version.
+#[derive(Debug, Clone)]
+pub(crate) struct NetworkFile {
+    /// The last valid version.
+    pub(crate) network: watch::Receiver<Arc<NetworkConfig>>,
+    /// The error, if the current version is invalid.
+    pub(crate) error: watch::Receiver<Option<String>>,
+}
+
+impl NetworkFile {
+    /// Reads the description for the first time. The future follows its changes.
+    ///
+    /// # Errors
+    /// The file is missing or invalid.
+    pub(crate) async fn of(source: &NetworkSource) -> anyhow::Result<(Self, BoxFuture<'static, ()>)> {
+        match source {
+            NetworkSource::File(path) => {
+                let (file, watched) = Self::open(path.clone()).await?;
+                Ok((file, Box::pin(watched.run())))
+            }
+            NetworkSource::Flags(network) => {
+                let (sender, network) = watch::channel(Arc::new((**network).clone()));
+                let file = Self { network, error: watch::Sender::default().subscribe() };
+                // Parts of the sidecar take a dropped sender for the end of the process.
+                Ok((file, Box::pin(async move { sender.closed().await })))
+            }
+        }
+    }
+
+    /// Reads the file for the first time.
+    pub(crate) async fn open(path: PathBuf) -> anyhow::Result<(Self, WatchedFile<NetworkConfig>)> {
+        let file = WatchedFile::open(path, |path, read| Ok(parse_network(path, read)?)).await?;
+        let FileContent { content, error } = file.subscribe();
+        Ok((Self { network: content, error }, file))
+    }
+}
+
+/// Reason why the network file cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum NetworkConfigError {
+    #[error("network file `{}` cannot be read ({cause}): check --config", path.display())]
+    Read { path: PathBuf, cause: String },
+    #[error("network file `{}` is invalid: {cause}", path.display())]
+    Parse { path: PathBuf, cause: String },
+    #[error("network file `{}`: {cause}", path.display())]
+    Field { path: PathBuf, cause: ValueError },
+}
+
+/// Parses and checks the network file.
+///
+/// # Errors
+/// The content is invalid. The error names the file, the field and the fix.
+pub(crate) fn parse_network(path: &Path, read: std::io::Result<Vec<u8>>) -> Result<NetworkConfig, NetworkConfigError> {
+    let bytes = read.map_err(|error| NetworkConfigError::Read { path: path.to_owned(), cause: error.to_string() })?;
+    let network: NetworkConfig = serde_json::from_slice(&bytes)
+        .map_err(|error| NetworkConfigError::Parse { path: path.to_owned(), cause: error.to_string() })?;
+    check(&network).map_err(|cause| NetworkConfigError::Field { path: path.to_owned(), cause })?;
+    Ok(network)
+}
+
+pub(crate) fn check(network: &NetworkConfig) -> Result<(), ValueError> {
+    if network.endpoints.is_empty() {
+        return Err(ValueError::new("endpoints", "[]", "is empty: give at least one chain endpoint"));
+    }
+    for (field, endpoints) in [("endpoints", &network.endpoints), ("archive_endpoints", &network.archive_endpoints)] {
+        for endpoint in endpoints {
+            endpoint.check().map_err(|error| error.of_field(field))?;
+        }
+    }
+    if network.verification_ttl_s == 0 {
+        let expected = "would query the chain for every verification: give at least 1 second";
+        return Err(ValueError::new("verification_ttl_s", 0, expected));
+    }
+    network.store.check().map_err(|error| error.of_field("store"))?;
+    if let Some(store) = &network.remote_store {
+        check_members("remote_store.validators", &store.validators)?;
+    }
+    network.group.as_ref().map_or(Ok(()), check_group)
+}
+
+fn check_group(group: &GroupConfig) -> Result<(), ValueError> {
+    if group.cluster_id.is_empty() {
+        return Err(ValueError::new("group.cluster_id", "", "is empty: give the group an ID"));
+    }
+    if !VOTERS.contains(&group.voters) {
+        return Err(ValueError::new("group.voters", group.voters, "is not 3, 5 or 7"));
+    }
+    check_members("group.members", &group.members)
+}
+
+fn check_members(field: &str, members: &[Member]) -> Result<(), ValueError> {
+    for (i, member) in members.iter().enumerate() {
+        check_peer(&member.address).map_err(|error| error.of_field(&format!("{field}[{i}].address")))?;
+        if members[..i].iter().any(|other| other.hotkey == member.hotkey) {
+            let expected = "is in the list twice: each hotkey has one sidecar";
+            return Err(ValueError::new(&format!("{field}[{i}].hotkey"), member.hotkey, expected));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn check_peer(address: &str) -> Result<(), ValueError> {
+    let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
+    if port.and_then(|port| port.parse::<u16>().ok()).is_none_or(|port| port == 0) {
+        let expected = "is not a host with a port, such as validator-a.default.svc:9101";
+        return Err(ValueError::new("address", address, expected));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn network_file_errors_name_file_and_field() {
+        let alice = "5GrwvaEF5zXb26Fz9rcQpDWS57CtERHpNehXCPcNoHGKutQY";
+        let good = format!(
+            r#"{{"network": "default", "endpoints": ["ws://chain:9944"], "netuid": 1, "genesis_hash": null,
+                "minimum_stake": "1000", "verification_ttl_s": 60,
+                "group": {{"cluster_id": "a", "bootstrap_member": "{alice}", "bootstrapped": false, "voters": 3,
+                    "members": [{{"hotkey": "{alice}", "address": "a:7000"}}]}}}}"#
+        );
+        let path = Path::new("/etc/mycelium/network.json");
+        let parse = |text: &str| parse_network(path, Ok(text.as_bytes().to_vec()));
+        parse(&good).unwrap();
+        let refused = |from: &str, to: &str, part: &str| {
+            let bad = good.replacen(from, to, 1);
+            assert_ne!(bad, good);
+            let error = parse(&bad).unwrap_err().to_string();
+            assert!(error.starts_with("network file `/etc/mycelium/network.json`") && error.contains(part), "{error}");
+        };
+        refused("ws://chain:9944", "http://chain:9944", "endpoints: `http://chain:9944` is not a WebSocket URL");
+        refused("[\"ws://chain:9944\"]", "[]", "endpoints: `[]` is empty");
+        refused("\"netuid\"", "\"netuidd\"", "netuidd");
+        refused(
+            "\"netuid\"",
+            "\"archive_endpoints\": [\"http://old:1\"], \"netuid\"",
+            "archive_endpoints: `http://old:1` is not a WebSocket URL",
+        );
+        refused("\"1000\"", "1000", "line 2");
+        refused("\"verification_ttl_s\": 60", "\"verification_ttl_s\": 0", "at least 1 second");
+        refused("\"voters\": 3", "\"voters\": 4", "group.voters: `4` is not 3, 5 or 7");
+        refused("a:7000", "a:0", "group.members[0].address: `a:0`");
+        refused("a:7000", "a", "group.members[0].address: `a`");
+        refused("\"cluster_id\": \"a\"", "\"cluster_id\": \"\"", "group.cluster_id");
+        refused(
+            &format!("{{\"hotkey\": \"{alice}\", \"address\": \"a:7000\"}}"),
+            &format!(
+                "{{\"hotkey\": \"{alice}\", \"address\": \"a:7000\"}}, {{\"hotkey\": \"{alice}\", \"address\": \"b:7000\"}}"
+            ),
+            "in the list twice",
+        );
+        refused(alice, "5Grw", "5Grw");
+    }
+}

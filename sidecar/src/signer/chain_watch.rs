@@ -1,0 +1,93 @@
+//! Follows the chain for the signer: finds foreign signers, and the block after which an earlier lease holder's extrinsics expire.
+//!
+//! Only the nonce of the account proves a foreign signer. The chain and delegates also change weights.
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tracing::{error, warn};
+
+use super::{Look, Moment, Refusal, Signer, Standing, Verdict};
+
+/// Blocks between two looks at the account's nonce while the neuron does not change. Each look needs a few calls.
+const NONCE_BLOCKS: u64 = 8;
+
+impl Signer {
+    /// Compares the account's nonce with the extrinsics of this process, as soon as the standing to the lease is known.
+    pub(super) async fn watch_chain(&self, stop: CancellationToken) {
+        let (mut views, mut heard) = (self.chain.watch(), self.lease.listen());
+        // Block of the last look, and the neuron's last update and axon at that time.
+        let mut last = None;
+        loop {
+            heard.borrow_and_update();
+            self.accept_configured();
+            let view = views.borrow_and_update().clone();
+            let standing = self.lease.standing();
+            if let (Some(metagraph), Some(standing)) = (&view.metagraph, standing) {
+                let block = metagraph.block;
+                // Nobody knows when this view was asked for, so it says nothing of what was signed until now.
+                let unknown = Moment { boot: Duration::ZERO, wall: Duration::ZERO };
+                self.lease.looked(unknown, block, block);
+                if self.lease.look_is_due()
+                    && let Err(cause) = self.look_anew(self.best_block()).await
+                {
+                    warn!(%cause, "cannot check the extrinsics of the previous signer yet");
+                }
+                // These are no proof, but most foreign extrinsics change one of them.
+                let neuron = metagraph.by_hotkey(&self.hotkey());
+                let traces = neuron.map(|own| (own.last_update, own.axon.as_ref().map(|axon| axon.block)));
+                let is_calm =
+                    last.is_some_and(|(at, before)| (at..at + NONCE_BLOCKS).contains(&block) && before == traces);
+                if !is_calm || matches!(self.foreign.lock().verdict(), Verdict::NotLooked | Verdict::Watching { .. }) {
+                    match self.look_at_nonce(block).await {
+                        Ok(look) => {
+                            last = Some((block, traces));
+                            self.look(look, standing);
+                        }
+                        Err(error) if last.is_none() => warn!(%error, "cannot read the nonce of the account yet"),
+                        Err(_) => {}
+                    }
+                }
+            }
+            let known = standing.is_some();
+            tokio::select! {
+                () = stop.cancelled() => return,
+                changed = views.changed() => if changed.is_err() {
+                    return;
+                },
+                _ = heard.changed(), if !known => {}
+            }
+        }
+    }
+
+    fn look(&self, look: Look, standing: Standing) {
+        let (found, memory, has_changed) = {
+            let mut foreign = self.foreign.lock();
+            let before = foreign.memory().clone();
+            let found = foreign.look(look, standing);
+            (found, foreign.memory().clone(), before != *foreign.memory())
+        };
+        if let Some(finding) = found {
+            error!(block = finding.block, %finding, "another process signs with this hotkey: this sidecar has stopped signing");
+        }
+        let has_failed = self.forgetful.lock().is_some();
+        if (has_changed || has_failed)
+            && let Err(cause) = self.keep(&memory)
+            && !has_failed
+        {
+            warn!(%cause, "cannot write the signer state");
+        }
+    }
+
+    /// Asks the chain now, for who has to know that the answer is not from before; returns its newest final block. `best`
+    /// is the best block, or 0.
+    pub(super) async fn look_anew(&self, best: impl Future<Output = u64>) -> Result<u64, Refusal> {
+        let asked = self.lease.now();
+        let best = best.await;
+        let view = self.chain.refresh().await.map_err(|problem| Refusal::NotLooked(problem.to_string()))?;
+        let metagraph = view.metagraph.as_ref();
+        let block = metagraph.ok_or_else(|| Refusal::NotLooked("the chain has not been read yet".to_owned()))?.block;
+        self.lease.looked(asked, best.max(block), block);
+        Ok(block)
+    }
+}

@@ -1,0 +1,43 @@
+//! Rate limits of the signer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sidecar_peer::handshake::UnixTime;
+use sidecar_peer::limits::{self, Buckets};
+
+use super::{Moment, Operation, Rates};
+
+/// Containers that have rates of their own. All others share one.
+const CONTAINERS_MAX: usize = 64;
+
+/// Rates of each client, and of repeated lines in the log.
+pub(super) struct Limits {
+    pub(super) rates: Rates,
+    pub(super) operations: BTreeMap<Operation, Buckets<u64>>,
+    refusals: Buckets<&'static str>,
+}
+
+impl Limits {
+    pub(super) fn new(rates: Rates, has_wallet: bool) -> Self {
+        let buckets = |operation: Operation| {
+            let rate = rates.of(operation, has_wallet);
+            let rate = limits::Rate::every(rate.every(), rate.burst);
+            (operation, Buckets::new(rate, rate, CONTAINERS_MAX))
+        };
+        // A client that repeats a rejected request at once must not fill the log.
+        let line = limits::Rate::every(Duration::from_mins(1), 1);
+        let operations = Operation::ALL.into_iter().map(buckets).collect();
+        Self { rates, operations, refusals: Buckets::new(line, line, 64) }
+    }
+
+    /// Takes one operation of a client, or returns the time until the next one.
+    pub(super) fn take(&self, client: u64, operation: Operation, now: Moment) -> Result<(), Duration> {
+        let boot = UnixTime::from_nanos(u64::try_from(now.boot.as_nanos()).unwrap_or(u64::MAX));
+        self.operations[&operation].take(client, boot)
+    }
+
+    pub(super) fn is_new(&self, reason: &'static str) -> bool {
+        self.refusals.take(reason, UnixTime::now()).is_ok()
+    }
+}
