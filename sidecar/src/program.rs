@@ -4,7 +4,7 @@
 
 use std::process::ExitCode;
 
-use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
+use rustix::process::{Resource, Rlimit, setrlimit};
 
 use crate::cli::{self, Cli, Command};
 
@@ -22,9 +22,10 @@ pub fn main() -> ExitCode {
     })
 }
 
-/// A core dump would contain the hotkey. Other processes of the same user cannot read the memory of this process either.
+/// A core dump would contain the hotkey. On Linux, other processes of the same user cannot read the memory either.
 fn forbid_core_dumps() {
     // Both can only fail on systems that have no core dumps.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
-    let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
 }

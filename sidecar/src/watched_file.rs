@@ -10,10 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::ready;
-use futures::stream::{BoxStream, StreamExt, pending};
-use inotify::{Inotify, WatchMask};
-use tokio::sync::watch;
+use notify::{EventHandler, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher as _};
+use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};
 
@@ -23,9 +21,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time between two reads if the directory is watched.
 const DISTRUST_INTERVAL: Duration = Duration::from_mins(1);
-
-/// Size of the buffer for events. The events are not parsed.
-const EVENT_BYTES: usize = 4096;
 
 /// The last valid version of a file, and the error of the current version.
 #[derive(Debug, Clone)]
@@ -86,23 +81,22 @@ impl<T: PartialEq> WatchedFile<T> {
     }
 
     pub(crate) async fn run(mut self) {
-        let (mut events, interval) = match events(&self.path) {
-            Ok(events) => (events, DISTRUST_INTERVAL),
-            Err(error) => {
-                warn!(
-                    path = %self.path.display(),
-                    %error,
-                    "cannot watch the directory of the file: the file is read every 5 seconds instead"
-                );
-                (pending().boxed(), POLL_INTERVAL)
-            }
-        };
+        let changed = Arc::new(Notify::new());
+        let on_event = changed.clone();
+        let watcher = watch_directory(&self.path, move |_| on_event.notify_one()).inspect_err(|error| {
+            warn!(
+                path = %self.path.display(),
+                %error,
+                "cannot watch the directory of the file: the file is read every 5 seconds instead"
+            );
+        });
+        let interval = if watcher.is_ok() { DISTRUST_INTERVAL } else { POLL_INTERVAL };
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !self.content.is_closed() {
             tokio::select! {
                 _ = ticks.tick() => {}
-                Some(()) = events.next() => {}
+                () = changed.notified() => {}
             }
             self.reload().await;
         }
@@ -137,14 +131,20 @@ impl<T: PartialEq> WatchedFile<T> {
     }
 }
 
-/// Yields an item for each change in the directory of a file.
-fn events(path: &Path) -> std::io::Result<BoxStream<'static, ()>> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let inotify = Inotify::init()?;
-    // `CREATE` is left out, because a new file is still empty.
-    inotify.watches().add(folder, WatchMask::CLOSE_WRITE | WatchMask::MOVE | WatchMask::DELETE)?;
-    let events = inotify.into_event_stream([0; EVENT_BYTES])?;
-    Ok(events.take_while(|event| ready(event.is_ok())).map(|_| ()).boxed())
+/// Reports each change in the directory of a file, until the watcher is dropped. Reads cause no events.
+fn watch_directory(path: &Path, on_event: impl EventHandler) -> notify::Result<RecommendedWatcher> {
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    // Only Linux reports that a writer has closed a file. Elsewhere, an incomplete file counts as invalid until the next event.
+    let written = if cfg!(target_os = "linux") {
+        EventKindMask::ACCESS_CLOSE
+    } else {
+        EventKindMask::CREATE | EventKindMask::MODIFY_DATA
+    };
+    let config =
+        notify::Config::default().with_event_kinds(written | EventKindMask::MODIFY_NAME | EventKindMask::REMOVE);
+    let mut watcher = RecommendedWatcher::new(on_event, config)?;
+    watcher.watch(directory, RecursiveMode::NonRecursive)?;
+    Ok(watcher)
 }
 
 #[cfg(test)]
@@ -205,7 +205,9 @@ mod tests {
         for (netuid, step) in (2..).zip(steps) {
             step();
             let seen = file.network.wait_for(|network| network.netuid.0 == netuid);
-            assert!(tokio::time::timeout(POLL_INTERVAL, seen).await.expect("the change was not noticed").is_ok());
+            assert!(
+                tokio::time::timeout(DISTRUST_INTERVAL / 2, seen).await.expect("the change was not noticed").is_ok()
+            );
         }
         drop(file);
         std::fs::write(&path, content(4)).unwrap();
@@ -220,12 +222,21 @@ mod tests {
             std::fs::create_dir(at(data)).unwrap();
             std::fs::write(at(data).join("network.json"), content(netuid)).unwrap();
         }
+        std::fs::write(at("other"), "").unwrap();
         std::os::unix::fs::symlink("..1", at("..data")).unwrap();
         std::os::unix::fs::symlink("..data/network.json", at("network.json")).unwrap();
         let (file, mut watch) = NetworkFile::open(at("network.json")).await.unwrap();
         assert_eq!(file.network.borrow().netuid.0, 1);
+
+        let (sender, events) = std::sync::mpsc::channel();
+        let _watcher = watch_directory(&at("network.json"), sender).unwrap();
+        // Reads cause no event, so the first one belongs to the new link.
+        watch.reload().await;
+        std::fs::read(at("other")).unwrap();
         std::os::unix::fs::symlink("..2", at("..data_tmp")).unwrap();
         std::fs::rename(at("..data_tmp"), at("..data")).unwrap();
+        let first = events.recv_timeout(DISTRUST_INTERVAL).unwrap().unwrap();
+        assert!(first.paths[0].ends_with("..data_tmp") || !cfg!(target_os = "linux"), "{first:?}");
         watch.reload().await;
         assert_eq!(file.network.borrow().netuid.0, 2);
     }

@@ -23,8 +23,10 @@ pub(super) fn client() -> anyhow::Result<Runtime> {
 /// Each connection needs a file descriptor, and the two listeners accept up to 1024 connections each. The default limit
 /// of many machines is 1024.
 fn raise_file_limit() {
+    /// macOS has no maximum, but rejects a limit above this one.
+    const OPEN_MAX: u64 = 10_240;
     let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    let raised = Rlimit { current: limit.maximum.or(limit.current.max(Some(OPEN_MAX))), maximum: limit.maximum };
     // If this fails, the listeners pause when no file descriptor is left. That is no reason to stop.
     let _ = setrlimit(Resource::Nofile, raised);
 }

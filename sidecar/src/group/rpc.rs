@@ -29,7 +29,10 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE))?;
-    socket.set_tcp_user_timeout(Some(2 * KEEP_ALIVE))
+    // On other systems, the timeouts of calls close a connection whose data is not acknowledged.
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(2 * KEEP_ALIVE))?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -9,6 +9,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::ClockId;
 
+/// The clock that also counts while the machine sleeps.
+#[cfg(target_os = "linux")]
+const SINCE_BOOT: ClockId = ClockId::Boottime;
+
+/// On macOS, this clock also counts while the machine sleeps.
+#[cfg(not(target_os = "linux"))]
+const SINCE_BOOT: ClockId = ClockId::Monotonic;
+
 /// A point in time of this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Moment {
@@ -51,7 +59,7 @@ pub(crate) struct MachineClock;
 impl Clock for MachineClock {
     fn now(&self) -> Moment {
         // The standard library has no way to this clock.
-        let boot = rustix::time::clock_gettime(ClockId::Boottime);
+        let boot = rustix::time::clock_gettime(SINCE_BOOT);
         let boot = Duration::try_from(boot).expect("no machine boots after now");
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Moment { boot, wall }
@@ -84,6 +92,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn the_machine_tells_the_time_since_boot() {
         let uptime = || {
             let text = std::fs::read_to_string("/proc/uptime").unwrap();

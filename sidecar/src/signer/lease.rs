@@ -241,7 +241,10 @@ impl Lease {
 
 /// A name that no other process has, and that tells people where it runs.
 pub(crate) fn identity() -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    // The image of the sidecar has no `uname`, and other systems have no `/proc`.
+    let uname = |_| std::process::Command::new("uname").arg("-n").output().map(|output| output.stdout);
+    let host = std::fs::read("/proc/sys/kernel/hostname").or_else(uname).unwrap_or_default();
+    let host = String::from_utf8_lossy(&host);
     let host = match host.trim() {
         "" => "sidecar",
         host => host,

@@ -1,15 +1,16 @@
-//! The standard metrics of a process. Without `/proc`, there is only the start time.
+//! The standard metrics of a process. Those from `/proc` are missing on other systems than Linux.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use procfs_core::FromRead as _;
-use procfs_core::process::{LimitValue, Limits, Stat};
+use procfs_core::process::Stat;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
+use rustix::process::{Resource, getrlimit};
 
 use super::metrics::{gauge, measure};
 
@@ -21,7 +22,7 @@ pub(super) struct ProcessCollector {
 
 impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        // These values are the same on all supported platforms.
+        // These values are the same on all supported Linux platforms.
         const PAGE_BYTES: u64 = 4096;
         const TICKS_PER_SECOND: u32 = 100;
         let encoder = &mut encoder;
@@ -38,9 +39,7 @@ impl Collector for ProcessCollector {
         if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
             gauge(encoder, "process_open_fds", "Open file descriptors", open.count() as u64)?;
         }
-        if let Ok(LimitValue::Value(max)) =
-            Limits::from_file("/proc/self/limits").map(|limits| limits.max_open_files.soft_limit)
-        {
+        if let Some(max) = getrlimit(Resource::Nofile).current {
             gauge(encoder, "process_max_fds", "Maximum number of open file descriptors", max)?;
         }
         let started = self.started_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
