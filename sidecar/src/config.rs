@@ -18,8 +18,8 @@ use sidecar_util::{CryptoType, Hotkey, NetUid, ValueError};
 use crate::args::{self, DelegateGrant, FiberScheme, HotkeyScheme, RequestScheme, RunArgs};
 use crate::axon::{AxonConfig, check_upstream};
 use crate::network_file::{NetworkSource, check};
-use crate::signer::keys::{DelegateKey, HotkeyPlace};
-use crate::signer::{LeasePlace, RemoteConfig};
+use crate::signer::keys::{DelegateKey, HotkeyLocation};
+use crate::signer::{LeaseLocation, RemoteConfig};
 use crate::wallet::WalletConfig;
 use crate::wallet::files::check_name;
 
@@ -35,7 +35,7 @@ const VERIFICATION_TTL_S: u64 = 60;
 pub struct Config {
     pub kind: NodeKind,
     pub network: NetworkSource,
-    pub hotkey: HotkeyPlace,
+    pub hotkey: HotkeyLocation,
     pub delegate_key: Option<DelegateKey>,
     pub data_dir: PathBuf,
     pub snapshot_dir: PathBuf,
@@ -48,7 +48,7 @@ pub struct Config {
     pub receiver: ReceiverRules,
     pub probe_interval: Option<Duration>,
     /// `None` uses the file for this hotkey and machine.
-    pub(crate) lease: Option<LeasePlace>,
+    pub(crate) lease: Option<LeaseLocation>,
     pub signer_policy: Option<PathBuf>,
     pub settings: Option<PathBuf>,
     pub accept_foreign_signer_before: Option<u64>,
@@ -76,7 +76,7 @@ impl TryFrom<&RunArgs> for Config {
         Ok(Self {
             kind: args.kind.into(),
             network: network_source(args)?,
-            hotkey: hotkey_place(args)?,
+            hotkey: hotkey_location(args)?,
             delegate_key: args.delegate_key_file.clone().map(|file| DelegateKey {
                 file,
                 authority: match args.delegate_grant {
@@ -93,7 +93,7 @@ impl TryFrom<&RunArgs> for Config {
             axon,
             receiver: receiver_rules(args)?,
             probe_interval: (args.probe_interval_s > 0).then(|| Duration::from_secs(args.probe_interval_s)),
-            lease: lease_place(args)?,
+            lease: lease_location(args)?,
             signer_policy: args.signer_policy.clone(),
             settings: args.settings.clone(),
             accept_foreign_signer_before: args.accept_foreign_signer_before,
@@ -153,16 +153,16 @@ fn sockets(args: &RunArgs) -> Result<Vec<PathBuf>, ValueError> {
     Ok(sockets)
 }
 
-fn hotkey_place(args: &RunArgs) -> Result<HotkeyPlace, ValueError> {
+fn hotkey_location(args: &RunArgs) -> Result<HotkeyLocation, ValueError> {
     let Some(hotkey) = &args.hotkey else {
-        return Ok(HotkeyPlace::File {
+        return Ok(HotkeyLocation::File {
             file: args.hotkey_file.clone(),
             password_file: args.hotkey_password_file.clone(),
         });
     };
     let hotkey: Hotkey = hotkey.parse().map_err(|error: ValueError| error.of_field("--hotkey"))?;
     match (&args.remote_signer, &args.remote_signer_id, &args.identity_file) {
-        (Some(address), Some(id), Some(identity_file)) => Ok(HotkeyPlace::Remote(RemoteConfig {
+        (Some(address), Some(id), Some(identity_file)) => Ok(HotkeyLocation::Remote(RemoteConfig {
             hotkey,
             crypto: match args.hotkey_scheme {
                 HotkeyScheme::Sr25519 => CryptoType::Sr25519,
@@ -172,7 +172,7 @@ fn hotkey_place(args: &RunArgs) -> Result<HotkeyPlace, ValueError> {
             id: id.parse().map_err(|error: ValueError| error.of_field("--remote-signer-id"))?,
             identity_file: identity_file.clone(),
         })),
-        _ if args.delegate_key_file.is_some() => Ok(HotkeyPlace::Absent(hotkey)),
+        _ if args.delegate_key_file.is_some() => Ok(HotkeyLocation::Absent(hotkey)),
         _ => {
             let expected = "has no effect alone: set --remote-signer or --delegate-key-file too";
             Err(ValueError::new("--hotkey", hotkey, expected))
@@ -232,8 +232,8 @@ fn socket_address(field: &str, text: &str) -> Result<SocketAddr, ValueError> {
     text.parse().map_err(|_| ValueError::new(field, text, "is not an address with a port, such as 0.0.0.0:9100"))
 }
 
-fn lease_place(args: &RunArgs) -> Result<Option<LeasePlace>, ValueError> {
-    let Some(lease) = &args.lease else { return Ok(args.lease_file.clone().map(LeasePlace::File)) };
+fn lease_location(args: &RunArgs) -> Result<Option<LeaseLocation>, ValueError> {
+    let Some(lease) = &args.lease else { return Ok(args.lease_file.clone().map(LeaseLocation::File)) };
     let plain = |name: &str| {
         let alphanumeric = |c: Option<char>| c.is_some_and(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
         let inner = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c);
@@ -241,7 +241,7 @@ fn lease_place(args: &RunArgs) -> Result<Option<LeasePlace>, ValueError> {
     };
     match lease.split_once('/') {
         Some((namespace, name)) if plain(namespace) && plain(name) => {
-            Ok(Some(LeasePlace::Kubernetes { namespace: namespace.to_owned(), name: name.to_owned() }))
+            Ok(Some(LeaseLocation::Kubernetes { namespace: namespace.to_owned(), name: name.to_owned() }))
         }
         _ => Err(ValueError::new(
             "--lease",
@@ -311,10 +311,10 @@ mod tests {
     #[test]
     fn lease_is_a_kubernetes_lease_or_a_file() {
         let place = |flags: &[&str]| Config::try_from(&args(flags)).unwrap().lease;
-        let kubernetes = LeasePlace::Kubernetes { namespace: "a".into(), name: "b-c".into() };
+        let kubernetes = LeaseLocation::Kubernetes { namespace: "a".into(), name: "b-c".into() };
         assert_eq!(place(&["--lease=a/b-c"]), Some(kubernetes));
         assert_eq!(place(&["--data-dir=/x"]), None);
-        assert_eq!(place(&["--data-dir=/x", "--lease-file=/y"]), Some(LeasePlace::File("/y".into())));
+        assert_eq!(place(&["--data-dir=/x", "--lease-file=/y"]), Some(LeaseLocation::File("/y".into())));
         assert!(Cli::of(["mycelium-sidecar", "--kind=miner", "--lease=a/b", "--lease-file=/y"]).is_err());
     }
 
@@ -326,9 +326,9 @@ mod tests {
             Config::try_from(&args(&[HOTKEY, "--remote-signer=a:1", &id, "--identity-file=/i"]))
         };
         let place = |flags: &[&str]| Config::try_from(&args(flags)).map(|config| config.hotkey);
-        assert!(matches!(place(&["--hotkey-file=/x"]), Ok(HotkeyPlace::File { .. })));
-        assert!(matches!(place(&[HOTKEY, "--delegate-key-file=/x"]), Ok(HotkeyPlace::Absent(_))));
-        assert!(matches!(remote(&"0a".repeat(32)).unwrap().hotkey, HotkeyPlace::Remote(_)));
+        assert!(matches!(place(&["--hotkey-file=/x"]), Ok(HotkeyLocation::File { .. })));
+        assert!(matches!(place(&[HOTKEY, "--delegate-key-file=/x"]), Ok(HotkeyLocation::Absent(_))));
+        assert!(matches!(remote(&"0a".repeat(32)).unwrap().hotkey, HotkeyLocation::Remote(_)));
         let error = remote("0a").unwrap_err().to_string();
         assert!(error.starts_with("--remote-signer-id: `0a` is not"), "{error}");
         let error = place(&[HOTKEY]).unwrap_err().to_string();

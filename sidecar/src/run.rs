@@ -26,7 +26,7 @@ use crate::http;
 use crate::net::socket::{bind_socket, listen};
 use crate::network_file::{NetworkFile, NetworkSource, parse_network};
 use crate::signer::keys::Keys;
-use crate::signer::{LeasePlace, Policy, Signer, SignerParts};
+use crate::signer::{LeaseLocation, Policy, Signer, SignerParts};
 use crate::store::{remote, snapshots};
 use crate::subnet::Subnet;
 use crate::wallet::Wallet;
@@ -80,7 +80,7 @@ impl Sidecar {
         let probe_interval = config.probe_interval.unwrap_or(axon::probe::INTERVAL_MIN);
         let requests = Arc::new(Requests::new(keys.hotkey.clone(), config.receiver, probe_interval));
         let requests = app.requests.get_or_init(|| requests).clone();
-        let place = config.lease.clone().unwrap_or_else(|| LeasePlace::of_machine(&keys.hotkey()));
+        let place = config.lease.clone().unwrap_or_else(|| LeaseLocation::of_machine(&keys.hotkey()));
         let parts = SignerParts {
             keys: keys.clone(),
             policy,

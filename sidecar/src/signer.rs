@@ -1,9 +1,9 @@
 //! One hotkey, one signer: the only place that signs for the user's containers and for the chain.
 //!
-//! A signature is made when four things hold, looked at in this order: the policy allows it ([`policy`]), this process
-//! holds the lease for long enough ([`guard`]), nobody else was seen to sign with the hotkey ([`foreign`]), and its caller
-//! has not used up its rate ([`Limits`]). When any of them is unknown nothing is signed and everything else goes on: what
-//! the sidecar says of itself to peers (certificates, records, probes) is signed beside this module, without a lease.
+//! A signature needs four checks, in this order: the policy allows it ([`policy`]), this process holds the lease for long
+//! enough ([`guard`]), no foreign signer was found ([`foreign`]), and the caller is within its rate ([`limits`]). If a result
+//! is unknown, nothing is signed, and the rest of the sidecar continues. Certificates, peer records and probes are signed outside
+//! of this module, without a lease.
 //! The messages of a program with a wallet need only the policy and the rate ([`wallet`]).
 //!
 //! The key is read once, lives in memory that is wiped, and leaves the process only as signatures. Every signature made
@@ -56,7 +56,7 @@ use policy::{Operation, Rates};
 pub(crate) use policy::{Policy, innermost};
 pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, create_identity};
 pub(crate) use remote::{ServerConfig, serve_signer};
-pub(crate) use submission::Wanted;
+pub(crate) use submission::SubmissionRequest;
 use submission::{LeaseGate, Running};
 
 use crate::net::client::Caller;
@@ -67,7 +67,7 @@ const FOLDER_RETRY: Duration = Duration::from_secs(5);
 
 /// Where the lease is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum LeasePlace {
+pub(crate) enum LeaseLocation {
     /// A Lease in the API server of the cluster.
     Kubernetes {
         /// Its namespace.
@@ -79,7 +79,7 @@ pub(crate) enum LeasePlace {
     File(PathBuf),
 }
 
-impl LeasePlace {
+impl LeaseLocation {
     /// The file for all sidecars of this machine with the same hotkey. The folder exists on every machine, every user can
     /// write to it, and its files survive a restart of the machine.
     pub(crate) fn of_machine(hotkey: &Hotkey) -> Self {
@@ -140,7 +140,7 @@ pub(crate) enum Refusal {
     Foreign(Finding),
     /// The chain was not looked at for as long as it takes.
     #[error("{0}")]
-    NotLooked(String),
+    ChainNotChecked(String),
     /// The lease.
     #[error("{0}")]
     NotHeld(NotHeld),
@@ -176,7 +176,7 @@ impl Refusal {
             Self::Policy(_) => "policy_denied",
             Self::Rate { .. } => "rate_limited",
             Self::Foreign(_) => "foreign_signer",
-            Self::NotLooked(_) => "chain_not_checked",
+            Self::ChainNotChecked(_) => "chain_not_checked",
             Self::NotHeld(_) => "not_held",
             Self::Key(_) => "key_unavailable",
             Self::NoGrant(_) => "grant_missing",
@@ -191,7 +191,7 @@ impl Refusal {
             Self::Policy(_) => "PolicyDenied",
             Self::Rate { .. } => "RateLimited",
             Self::Foreign(_) => "ForeignSigner",
-            Self::NotLooked(_) => "ChainNotChecked",
+            Self::ChainNotChecked(_) => "ChainNotChecked",
             Self::NotHeld(cause) => cause.reason(),
             Self::Key(cause) => cause.reason(),
             Self::NoGrant(_) => "GrantMissing",
@@ -214,7 +214,7 @@ pub(crate) struct Signer {
     /// Makes extrinsics; or why it does not.
     submitter: Mutex<Result<Running, String>>,
     /// Why the memory could not be written, if that failed last.
-    forgetful: Mutex<Option<Refusal>>,
+    write_error: Mutex<Option<Refusal>>,
     /// Why the signing key may not act for the hotkey, as of the last check.
     missing_grant: Mutex<Option<String>>,
     /// For the parts that outlive a call.
@@ -230,7 +230,7 @@ impl Signer {
     ///
     /// # Errors
     /// The memory file is there and cannot be understood.
-    pub(crate) fn new(parts: SignerParts, place: &LeasePlace) -> anyhow::Result<Arc<Self>> {
+    pub(crate) fn new(parts: SignerParts, place: &LeaseLocation) -> anyhow::Result<Arc<Self>> {
         let SignerParts { keys, policy, settings, accept_foreign_before, folder, chain, network, metrics, wallet } =
             parts;
         if wallet == Some(WalletMode::Mounted) {
@@ -240,8 +240,8 @@ impl Signer {
         let memory = read_memory(&memory_file(&folder))?;
         let subject = subject(keys.signatory.account(), &network.borrow());
         let rules = match place {
-            LeasePlace::Kubernetes { .. } => Rules::KUBERNETES,
-            LeasePlace::File(_) => Rules::FILE,
+            LeaseLocation::Kubernetes { .. } => Rules::KUBERNETES,
+            LeaseLocation::File(_) => Rules::FILE,
         };
         let rates = policy.content.borrow().rates;
         let signer = Arc::new_cyclic(|own| Self {
@@ -254,7 +254,7 @@ impl Signer {
             accept_foreign_before,
             folder,
             submitter: Mutex::new(Err("the sidecar is starting".to_owned())),
-            forgetful: Mutex::default(),
+            write_error: Mutex::default(),
             missing_grant: Mutex::default(),
             own: own.clone(),
             chain,
@@ -268,11 +268,11 @@ impl Signer {
     }
 
     /// Keeps the lease and watches the chain until `stop`; then gives the lease back.
-    pub(crate) async fn run(&self, place: LeasePlace, stop: CancellationToken) {
+    pub(crate) async fn run(&self, place: LeaseLocation, stop: CancellationToken) {
         let genesis_hash = self.network.borrow().genesis_hash;
         let store: Box<dyn LeaseStore> = match place {
-            LeasePlace::File(path) => Box::new(FileStore::new(path, genesis_hash)),
-            LeasePlace::Kubernetes { namespace, name } => {
+            LeaseLocation::File(path) => Box::new(FileStore::new(path, genesis_hash)),
+            LeaseLocation::Kubernetes { namespace, name } => {
                 match KubernetesStore::in_cluster(&namespace, &name, self.keys.hotkey()) {
                     Ok(store) => Box::new(store),
                     // Everything else goes on: what is missing may come by a restart of this pod, and is said in the status.
@@ -448,7 +448,7 @@ impl Signer {
             _ if self.is_mounted() => Ok(()),
             Verdict::Clear => Ok(()),
             Verdict::Foreign(finding) => Err(Refusal::Foreign(finding)),
-            Verdict::Watching { blocks } => Err(Refusal::NotLooked(format!(
+            Verdict::Watching { blocks } => Err(Refusal::ChainNotChecked(format!(
                 "the sidecar has no record of earlier signatures: it checks {blocks} more blocks for another signer"
             ))),
             Verdict::NotLooked => {
@@ -458,7 +458,7 @@ impl Signer {
                     .problem
                     .as_ref()
                     .map_or_else(|| "no metagraph yet".to_owned(), ToString::to_string);
-                Err(Refusal::NotLooked(format!(
+                Err(Refusal::ChainNotChecked(format!(
                     "the chain has not been checked for another signer yet, so nothing is signed: {problem}"
                 )))
             }
@@ -520,7 +520,7 @@ impl Signer {
             }
             Some(Refusal::NotHeld(NotHeld::Unreachable { .. } | NotHeld::Expired)) => SignerState::Unreachable,
             Some(Refusal::NotHeld(NotHeld::Released)) => SignerState::Released,
-            Some(Refusal::NotHeld(NotHeld::Starting | NotHeld::Settling { .. }) | Refusal::NotLooked(_)) => {
+            Some(Refusal::NotHeld(NotHeld::Starting | NotHeld::Settling { .. }) | Refusal::ChainNotChecked(_)) => {
                 SignerState::Starting
             }
             Some(_) => SignerState::Waiting,
@@ -541,7 +541,7 @@ impl Signer {
             return Ok(());
         }
         self.with_submitter(|_| ())?;
-        self.forgetful.lock().clone().map_or(Ok(()), Err)?;
+        self.write_error.lock().clone().map_or(Ok(()), Err)?;
         self.missing_grant.lock().clone().map_or(Ok(()), |cause| Err(Refusal::NoGrant(cause)))
     }
 
@@ -559,7 +559,7 @@ impl Signer {
     fn keep(&self, memory: &Memory) -> Result<(), Refusal> {
         let path = memory_file(&self.folder);
         let kept = write_memory(&path, memory).map_err(|error| Refusal::Memory { path, cause: error.to_string() });
-        *self.forgetful.lock() = kept.as_ref().err().cloned();
+        *self.write_error.lock() = kept.as_ref().err().cloned();
         kept
     }
 }

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::net::client::Caller;
-use crate::signer::{Signer, Wanted};
+use crate::signer::{Signer, SubmissionRequest};
 use crate::subnet::Subnet;
 use crate::wallet::{AxonSoftware, Wallet};
 
@@ -82,7 +82,7 @@ async fn follow(
 /// Returns whether the chain has the address.
 async fn publish(signer: &Signer, (address, AxonSoftware { version, protocol }): (SocketAddr, AxonSoftware)) -> bool {
     let (ip, port) = (address.ip(), address.port());
-    let wanted = Wanted::Axon { ip, port, protocol, version };
+    let wanted = SubmissionRequest::Axon { ip, port, protocol, version };
     let key = format!("axon-{:032x}", rand::random::<u128>());
     match signer.submit(Caller::default(), &key, wanted, Wait::Finalized).await {
         Ok(submission) => {

@@ -21,7 +21,7 @@ const PURPOSE: &str = "read";
 /// Reads the chain at a block. Without a block, the last final block is used.
 #[async_trait]
 pub(crate) trait ChainReads: Send + Sync {
-    async fn matrix(&self, asked: MatrixAsked) -> Result<MatrixBody, ReadFailure>;
+    async fn matrix(&self, asked: MatrixQuery) -> Result<MatrixBody, ReadFailure>;
 
     async fn hyperparameters(&self, block: Option<u64>) -> Result<HyperparametersBody, ReadFailure>;
 
@@ -48,7 +48,7 @@ pub(crate) enum Matrix {
 
 /// Request for a matrix or one of its rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MatrixAsked {
+pub(crate) struct MatrixQuery {
     pub(crate) matrix: Matrix,
     pub(crate) mechanism: u8,
     pub(crate) uid: Option<Uid>,
@@ -109,7 +109,7 @@ fn texts<T: Serialize>(identity: &T) -> BTreeMap<String, String> {
 
 #[async_trait]
 impl ChainReads for QuerierReads {
-    async fn matrix(&self, asked: MatrixAsked) -> Result<MatrixBody, ReadFailure> {
+    async fn matrix(&self, asked: MatrixQuery) -> Result<MatrixBody, ReadFailure> {
         with_purpose(PURPOSE, self.read_matrix(asked)).await
     }
 
@@ -127,7 +127,7 @@ impl ChainReads for QuerierReads {
 }
 
 impl QuerierReads {
-    async fn read_matrix(&self, asked: MatrixAsked) -> Result<MatrixBody, ReadFailure> {
+    async fn read_matrix(&self, asked: MatrixQuery) -> Result<MatrixBody, ReadFailure> {
         let (reads, netuid, mechanism, at) = (self.chain.reads(), self.netuid(), asked.mechanism, at(asked.block));
         let found = match (asked.matrix, asked.uid) {
             (Matrix::Weights, None) => map(reads.weights(netuid, mechanism, at).await?, |matrix| matrix.rows),

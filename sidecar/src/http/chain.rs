@@ -6,7 +6,7 @@ use utoipa::{IntoParams, IntoResponses};
 use super::parameters::{Query, Segment, parse};
 use super::{Call, Problem};
 use crate::chain::reads::{
-    BalanceBody, HyperparametersBody, IdentitiesBody, Matrix, MatrixAsked, MatrixBody, ReadFailure,
+    BalanceBody, HyperparametersBody, IdentitiesBody, Matrix, MatrixBody, MatrixQuery, ReadFailure,
 };
 
 /// Coldkeys of one request: each is a call to the chain.
@@ -54,7 +54,7 @@ struct BlockParameter {
 /// Why something is not read.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "describes what a `ReadFailure` becomes, for OpenAPI")]
-enum ReadRefusals {
+enum ReadErrors {
     /// `urn:mycelium:invalid-parameter`: `errors` lists all invalid parameters
     #[response(status = 400)]
     Invalid,
@@ -84,7 +84,7 @@ fn block(query: &mut Query) -> Option<u64> {
 async fn matrix(call: Call, mut query: Query, matrix: Matrix) -> Result<MatrixBody, Problem> {
     let mechanism =
         query.one("mechanism", |value| value.parse().map_err(|_| "is not a whole number from 0 to 255".to_owned()));
-    let request = MatrixAsked {
+    let request = MatrixQuery {
         matrix,
         mechanism: mechanism.unwrap_or_default(),
         uid: query.one("uid", parse),
@@ -102,7 +102,7 @@ async fn matrix(call: Call, mut query: Query, matrix: Matrix) -> Result<MatrixBo
     params(MatrixParameters),
     responses(
         (status = 200, description = "One row for each neuron that set weights", body = MatrixBody),
-        ReadRefusals,
+        ReadErrors,
     )
 )]
 pub(crate) async fn weights(call: Call, query: Query) -> Result<MatrixBody, Problem> {
@@ -117,7 +117,7 @@ pub(crate) async fn weights(call: Call, query: Query) -> Result<MatrixBody, Prob
     params(MatrixParameters),
     responses(
         (status = 200, description = "One row for each neuron that has bonds", body = MatrixBody),
-        ReadRefusals,
+        ReadErrors,
     )
 )]
 pub(crate) async fn bonds(call: Call, query: Query) -> Result<MatrixBody, Problem> {
@@ -132,7 +132,7 @@ pub(crate) async fn bonds(call: Call, query: Query) -> Result<MatrixBody, Proble
     params(BlockParameter),
     responses(
         (status = 200, description = "All hyperparameters of the chain's runtime", body = HyperparametersBody),
-        ReadRefusals,
+        ReadErrors,
     )
 )]
 pub(crate) async fn hyperparameters(call: Call, mut query: Query) -> Result<HyperparametersBody, Problem> {
@@ -149,7 +149,7 @@ pub(crate) async fn hyperparameters(call: Call, mut query: Query) -> Result<Hype
     params(IdentityParameters),
     responses(
         (status = 200, description = "Existing identities", body = IdentitiesBody),
-        ReadRefusals,
+        ReadErrors,
     )
 )]
 pub(crate) async fn identities(call: Call, mut query: Query) -> Result<IdentitiesBody, Problem> {
@@ -167,7 +167,7 @@ pub(crate) async fn identities(call: Call, mut query: Query) -> Result<Identitie
     params(("coldkey" = inline(Coldkey), Path, description = "SS58 address of the coldkey"), BlockParameter),
     responses(
         (status = 200, description = "Balance without stake", body = BalanceBody),
-        ReadRefusals,
+        ReadErrors,
     )
 )]
 pub(crate) async fn balance(coldkey: Segment<Coldkey>, call: Call, mut query: Query) -> Result<BalanceBody, Problem> {

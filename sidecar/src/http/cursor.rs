@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use super::Problem;
-use super::recent::Moment;
+use super::recent::NodeListing;
 
 /// Number of listings that cursors can refer to. Each of them keeps a metagraph in memory.
 const LISTINGS_MAX: usize = 8;
@@ -41,11 +41,11 @@ pub(super) fn hash(text: &str) -> String {
 
 /// The last listings for which a client got a cursor.
 #[derive(Default)]
-pub(super) struct Pages(Mutex<VecDeque<(String, Arc<Moment>)>>);
+pub(super) struct Pages(Mutex<VecDeque<(String, Arc<NodeListing>)>>);
 
 impl Pages {
     /// Keeps a listing, and returns the cursor of its page at `offset`.
-    pub(super) fn cursor(&self, listing: &Arc<Moment>, selection: &str, offset: usize) -> String {
+    pub(super) fn cursor(&self, listing: &Arc<NodeListing>, selection: &str, offset: usize) -> String {
         let id = hash(&listing.etag());
         let mut listings = self.0.lock();
         listings.retain(|(other, _)| *other != id);
@@ -54,7 +54,7 @@ impl Pages {
         format!("{id}{selection}{offset:016x}")
     }
 
-    pub(super) fn listing(&self, cursor: &Cursor) -> Result<Arc<Moment>, Problem> {
+    pub(super) fn listing(&self, cursor: &Cursor) -> Result<Arc<NodeListing>, Problem> {
         let listings = self.0.lock();
         let found = listings.iter().find(|(id, _)| *id == cursor.listing);
         found.map(|(_, listing)| listing.clone()).ok_or(Problem::CursorExpired)

@@ -13,7 +13,7 @@ use warp::reply::Response;
 
 use super::cursor::{self, Cursor};
 use super::parameters::{Query, Segment, parse};
-use super::recent::{Moment, Standing};
+use super::recent::{NodeListing, NodeState};
 use super::{Call, Problem, held, json};
 
 /// Maximum number of nodes in a response. The largest subnets have 2,500.
@@ -149,16 +149,16 @@ impl<T: Copy + Ord> Range<T> {
 }
 
 impl NodeFilter {
-    fn has(&self, neuron: &Neuron, standing: &Standing, block: u64) -> bool {
+    fn has(&self, neuron: &Neuron, node: &NodeState, block: u64) -> bool {
         let same = |wanted: Option<bool>, found: bool| wanted.is_none_or(|wanted| wanted == found);
-        self.kind.is_none_or(|kind| kind == standing.kind)
-            && self.state.is_none_or(|state| state == standing.state)
+        self.kind.is_none_or(|kind| kind == node.kind)
+            && self.state.is_none_or(|state| state == node.state)
             && self.stake.has(neuron.total_stake)
             && same(self.permit, neuron.validator_permit)
             && self.trust.has(neuron.vtrust)
             && self.incentive.has(neuron.incentive)
             && same(self.active, neuron.active)
-            && self.reachable.is_none_or(|wanted| standing.reachability.is_some_and(|found| found.answers == wanted))
+            && self.reachable.is_none_or(|wanted| node.reachability.is_some_and(|found| found.answers == wanted))
             && self.coldkey.is_none_or(|coldkey| coldkey == neuron.coldkey)
             && self.hotkey.as_ref().is_none_or(|hotkeys| hotkeys.contains(&neuron.hotkey))
             && self.uid.as_ref().is_none_or(|uids| uids.contains(&neuron.uid))
@@ -267,22 +267,22 @@ fn parse_share(text: &str) -> Option<Score> {
 )]
 pub(crate) fn list(call: Call, query: Query) -> Result<Response, Problem> {
     let selection = Selection::parse(query)?;
-    let (moment, start) = match &selection.cursor {
+    let (listing, start) = match &selection.cursor {
         Some(cursor) => (call.api.pages.listing(cursor)?, cursor.offset),
-        None => (call.api.recent.moment(&call.app, &held(&call.app)?), 0),
+        None => (call.api.recent.listing(&call.app, &held(&call.app)?), 0),
     };
-    Ok(call.tagged(&moment.etag(), || {
-        let block = moment.metagraph.block;
+    Ok(call.tagged(&listing.etag(), || {
+        let block = listing.metagraph.block;
         let mut nodes: Vec<_> =
-            moment.nodes().filter(|(neuron, standing)| selection.filter.has(neuron, standing, block)).collect();
+            listing.nodes().filter(|(neuron, node)| selection.filter.has(neuron, node, block)).collect();
         nodes.sort_by(|(one, _), (other, _)| selection.compare(one, other));
         let end = start.saturating_add(selection.limit);
         json(&NodesBody {
             block,
-            block_hash: moment.metagraph.block_hash,
+            block_hash: listing.metagraph.block_hash,
             total: nodes.len(),
-            next: (end < nodes.len()).then(|| call.api.pages.cursor(&moment, &selection.hash, end)),
-            nodes: nodes.into_iter().skip(start).take(selection.limit).map(Moment::body).collect(),
+            next: (end < nodes.len()).then(|| call.api.pages.cursor(&listing, &selection.hash, end)),
+            nodes: nodes.into_iter().skip(start).take(selection.limit).map(NodeListing::body).collect(),
         })
     }))
 }
@@ -303,9 +303,9 @@ pub(crate) fn list(call: Call, query: Query) -> Result<Response, Problem> {
 )]
 pub(crate) fn one(id: Segment<NodeId>, call: Call) -> Result<Response, Problem> {
     let id = id.value("id")?;
-    let moment = call.api.recent.moment(&call.app, &held(&call.app)?);
-    let node = moment.nodes().find(|(neuron, _)| id.is(neuron)).ok_or_else(|| Problem::UnknownNode(id.to_string()))?;
-    Ok(call.tagged(&moment.etag(), || json(&Moment::body(node))))
+    let listing = call.api.recent.listing(&call.app, &held(&call.app)?);
+    let node = listing.nodes().find(|(neuron, _)| id.is(neuron)).ok_or_else(|| Problem::UnknownNode(id.to_string()))?;
+    Ok(call.tagged(&listing.etag(), || json(&NodeListing::body(node))))
 }
 
 /// Name of a node in a path.

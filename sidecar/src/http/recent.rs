@@ -16,29 +16,29 @@ use crate::app::App;
 #[derive(Default)]
 pub(crate) struct Recent {
     encoded: Mutex<Option<(BlockHash, Arc<OnceCell<Bytes>>)>>,
-    moment: Mutex<Option<Arc<Moment>>>,
+    listing: Mutex<Option<Arc<NodeListing>>>,
 }
 
-/// The nodes of a metagraph and where each stood in the registry when somebody asked.
-pub(crate) struct Moment {
+/// The neurons of a metagraph, with their state in the registry at one time.
+pub(crate) struct NodeListing {
     /// Number of the last change of the registry that is contained.
     pub(crate) sequence: u64,
     /// The subnet.
     pub(crate) metagraph: Arc<Metagraph>,
-    /// Where the neuron of the same index stands.
-    standings: Vec<Standing>,
+    /// State of the neuron with the same index.
+    states: Vec<NodeState>,
 }
 
-/// Where a neuron stands in the registry.
+/// State of a neuron in the registry.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Standing {
+pub(crate) struct NodeState {
     /// Validator or miner.
     pub(crate) kind: NodeKind,
     /// State.
     pub(crate) state: EntryState,
-    /// Why.
+    /// Reason for the state.
     reason: EntryReason,
-    /// Whether something answers at its axon, where that was tried.
+    /// Result of the last probe of the axon.
     pub(crate) reachability: Option<Reachability>,
     /// Block of the last change of the state.
     since: u64,
@@ -63,26 +63,26 @@ impl Recent {
         encoded.get_or_try_init(encode).await.cloned()
     }
 
-    /// The nodes now.
-    pub(crate) fn moment(&self, app: &App, metagraph: &Arc<Metagraph>) -> Arc<Moment> {
+    /// The current listing.
+    pub(crate) fn listing(&self, app: &App, metagraph: &Arc<Metagraph>) -> Arc<NodeListing> {
         let sequence = app.subnet.registry.seq();
-        let mut held = self.moment.lock();
-        if let Some(moment) = &*held
-            && moment.sequence == sequence
-            && moment.metagraph.block_hash == metagraph.block_hash
+        let mut held = self.listing.lock();
+        if let Some(listing) = &*held
+            && listing.sequence == sequence
+            && listing.metagraph.block_hash == metagraph.block_hash
         {
-            return moment.clone();
+            return listing.clone();
         }
         // The snapshot can contain later changes than `sequence`. Its own number includes them.
         let Snapshot { seq, entries, .. } = app.subnet.registry.snapshot();
         let entry = |hotkey: &Hotkey| entries.binary_search_by_key(hotkey, |entry| entry.hotkey).ok();
-        let standing = |neuron: &Neuron| Standing::of(neuron, entry(&neuron.hotkey).map(|index| &entries[index]));
-        let standings = metagraph.neurons.iter().map(standing).collect();
-        held.insert(Arc::new(Moment { sequence: seq, metagraph: metagraph.clone(), standings })).clone()
+        let node = |neuron: &Neuron| NodeState::of(neuron, entry(&neuron.hotkey).map(|index| &entries[index]));
+        let states = metagraph.neurons.iter().map(node).collect();
+        held.insert(Arc::new(NodeListing { sequence: seq, metagraph: metagraph.clone(), states })).clone()
     }
 }
 
-impl Standing {
+impl NodeState {
     fn of(neuron: &Neuron, entry: Option<&Entry>) -> Self {
         match entry {
             Some(entry) => Self {
@@ -92,7 +92,7 @@ impl Standing {
                 reachability: entry.reachability,
                 since: entry.block,
             },
-            // Read from the chain a moment ago; the registry takes it in now.
+            // The registry has not applied this metagraph yet.
             None => Self {
                 kind: if neuron.validator_permit { NodeKind::Validator } else { NodeKind::Miner },
                 state: EntryState::Discovered,
@@ -104,29 +104,29 @@ impl Standing {
     }
 }
 
-impl Moment {
-    /// Every neuron with its standing, in the order of uids.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = (&Neuron, &Standing)> {
-        self.metagraph.neurons.iter().zip(&self.standings)
+impl NodeListing {
+    /// All neurons with their state, sorted by UID.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = (&Neuron, &NodeState)> {
+        self.metagraph.neurons.iter().zip(&self.states)
     }
 
-    /// One of them as it is sent.
-    pub(crate) fn body((neuron, standing): (&Neuron, &Standing)) -> NodeBody {
+    /// The response body of a node.
+    pub(crate) fn body((neuron, node): (&Neuron, &NodeState)) -> NodeBody {
         NodeBody {
             neuron: neuron.clone(),
-            kind: standing.kind,
-            state: standing.state,
-            reason: standing.reason,
-            reachable: standing.reachability.map(|found| found.answers),
-            reachable_since: standing.reachability.and_then(|found| {
+            kind: node.kind,
+            state: node.state,
+            reason: node.reason,
+            reachable: node.reachability.map(|found| found.answers),
+            reachable_since: node.reachability.and_then(|found| {
                 let since = Timestamp::from_second(found.since.secs().try_into().ok()?).ok()?;
                 Some(since.to_string())
             }),
-            state_since: standing.since,
+            state_since: node.since,
         }
     }
 
-    /// What names the state of the list to caches.
+    /// The `ETag` of the listing.
     pub(crate) fn etag(&self) -> String {
         format!("W/\"{}-{:x}\"", self.metagraph.block_hash, self.sequence)
     }

@@ -331,7 +331,7 @@ impl SignerProblem {
                 Refusal::Rate { .. } => RATE_LIMITED,
                 Refusal::Foreign(_) => FOREIGN_SIGNER,
                 Refusal::NotHeld(_)
-                | Refusal::NotLooked(_)
+                | Refusal::ChainNotChecked(_)
                 | Refusal::Memory { .. }
                 | Refusal::Key(_)
                 | Refusal::NoGrant(_) => NOT_HELD,

@@ -14,15 +14,15 @@ use super::parameters::Segment;
 use super::reject::SignerProblem;
 use super::sign::{IdempotencyKey, KeyHeader, Outcome, bytes_of, check_key, held, key};
 use super::{Call, Problem, json};
-use crate::signer::Wanted;
+use crate::signer::SubmissionRequest;
 
 /// Responses of all submissions, in addition to the result.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "is never created: it describes responses, for OpenAPI")]
-pub(super) enum SubmissionAnswers {
+pub(super) enum SubmissionResponses {
     /// A chain node accepted the extrinsic, but no block contains it yet. Possible with `wait` = `none` only
     #[response(status = 202)]
-    OnItsWay(Box<SubmissionBody>),
+    Sent(Box<SubmissionBody>),
     /// `urn:mycelium:invalid-parameter`: invalid field
     ///
     /// `urn:mycelium:invalid-body`: invalid JSON body
@@ -108,7 +108,7 @@ pub(crate) async fn one(key: Segment<IdempotencyKey>, call: Call) -> Outcome<Sub
     request_body = WeightsRequest,
     responses(
         (status = 200, description = "Block and extrinsic of the weights", body = SubmissionBody),
-        SubmissionAnswers,
+        SubmissionResponses,
     )
 )]
 pub(crate) async fn weights(call: Call) -> Outcome<SubmissionBody> {
@@ -116,7 +116,7 @@ pub(crate) async fn weights(call: Call) -> Outcome<SubmissionBody> {
     let WeightsRequest { uids, weights, mechanism, version_key, idempotency_key, wait } = request;
     let wait = wait_of(wait.as_deref())?;
     let key = key_or_new(&call.headers, idempotency_key)?;
-    let wanted = Wanted::Weights { uids, values: weights, mechanism, version_key };
+    let wanted = SubmissionRequest::Weights { uids, values: weights, mechanism, version_key };
     submit(&call, key, wanted, wait).await
 }
 
@@ -131,7 +131,7 @@ pub(crate) async fn weights(call: Call) -> Outcome<SubmissionBody> {
     request_body = AxonRequest,
     responses(
         (status = 200, description = "Block and extrinsic", body = SubmissionBody),
-        SubmissionAnswers,
+        SubmissionResponses,
     )
 )]
 pub(crate) async fn axon(call: Call) -> Outcome<SubmissionBody> {
@@ -139,7 +139,7 @@ pub(crate) async fn axon(call: Call) -> Outcome<SubmissionBody> {
     let AxonRequest { ip, port, protocol, version, idempotency_key, wait } = request;
     let wait = wait_of(wait.as_deref())?;
     let key = key_or_new(&call.headers, idempotency_key)?;
-    let wanted = Wanted::Axon { ip, port, protocol: protocol.unwrap_or(AxonProtocol::Tcp), version };
+    let wanted = SubmissionRequest::Axon { ip, port, protocol: protocol.unwrap_or(AxonProtocol::Tcp), version };
     submit(&call, key, wanted, wait).await
 }
 
@@ -152,7 +152,7 @@ pub(crate) async fn axon(call: Call) -> Outcome<SubmissionBody> {
     request_body = CommitmentRequest,
     responses(
         (status = 200, description = "Block and extrinsic", body = SubmissionBody),
-        SubmissionAnswers,
+        SubmissionResponses,
     )
 )]
 pub(crate) async fn commitment(call: Call) -> Outcome<SubmissionBody> {
@@ -160,10 +160,10 @@ pub(crate) async fn commitment(call: Call) -> Outcome<SubmissionBody> {
     let wait = wait_of(request.wait.as_deref())?;
     let key = key_or_new(&call.headers, request.idempotency_key)?;
     let data = bytes_of("data", request.data.as_deref(), request.text)?;
-    submit(&call, key, Wanted::Commitment(data), wait).await
+    submit(&call, key, SubmissionRequest::Commitment(data), wait).await
 }
 
-async fn submit(call: &Call, key: String, wanted: Wanted, wait: Wait) -> Outcome<SubmissionBody> {
+async fn submit(call: &Call, key: String, wanted: SubmissionRequest, wait: Wait) -> Outcome<SubmissionBody> {
     match held(&call.app)?.submit(call.principal.caller(), &key, wanted, wait).await {
         Ok(submission) => Ok(body_of(submission)),
         // With the key, the client can find the result later, also if it did not choose the key.

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::axon::requests::Requests;
 use crate::chain::reads::{
-    BalanceBody, ChainReads, HyperparametersBody, IdentitiesBody, MatrixAsked, MatrixBody, MatrixRow, MatrixValue,
+    BalanceBody, ChainReads, HyperparametersBody, IdentitiesBody, MatrixBody, MatrixQuery, MatrixRow, MatrixValue,
     ReadFailure,
 };
 use crate::group::GroupMember;
@@ -647,7 +647,7 @@ struct Echo;
 
 #[async_trait]
 impl ChainReads for Echo {
-    async fn matrix(&self, asked: MatrixAsked) -> Result<MatrixBody, ReadFailure> {
+    async fn matrix(&self, asked: MatrixQuery) -> Result<MatrixBody, ReadFailure> {
         let uid = asked.uid.unwrap_or_default();
         let values = vec![MatrixValue { uid: Uid(1), value: 65535 }];
         Ok(MatrixBody {

@@ -15,7 +15,7 @@ use super::principal::Role;
 use super::reject::SignerProblem;
 use super::routes::ROUTER;
 use super::sign::{KeyHeader, Outcome, bytes_of, held};
-use super::submissions::{SubmissionAnswers, body_of, key_or_new, method_of, wait_of};
+use super::submissions::{SubmissionResponses, body_of, key_or_new, method_of, wait_of};
 use super::{Call, Problem};
 use crate::app::App;
 use crate::signer::{Refusal, innermost};
@@ -68,7 +68,7 @@ pub(crate) async fn sign(call: Call) -> Outcome<WalletSignBody> {
     request_body = WalletCallRequest,
     responses(
         (status = 200, description = "Block and extrinsic of the call", body = SubmissionBody),
-        SubmissionAnswers,
+        SubmissionResponses,
     )
 )]
 pub(crate) async fn submit(call: Call) -> Outcome<SubmissionBody> {

@@ -1,7 +1,7 @@
-//! `GET /v1/watch`: what a watcher of the registry is told, as server-sent events.
+//! `GET /v1/watch`: changes of the registry, as server-sent events.
 //!
-//! Numbers, what is remembered, and who gets everything anew are the registry's; an event is encoded for each watcher when it
-//! is its turn, so that one that does not read costs nothing.
+//! The registry numbers and buffers the events, and decides which watcher needs a snapshot. An event is encoded when a watcher
+//! reads it, so a stalled watcher costs nothing.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ impl Watchers {
     }
 }
 
-/// One who watches.
+/// One client of the stream.
 struct Watcher {
     watch: Watch,
     closed: CancellationToken,

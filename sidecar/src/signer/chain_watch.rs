@@ -9,14 +9,14 @@ use tracing::{error, warn};
 
 use super::{Look, Moment, Refusal, Signer, Standing, Verdict};
 
-/// Blocks between two looks at the account's nonce while the neuron does not change. Each look needs a few calls.
+/// Blocks between two reads of the account's nonce while the neuron does not change. Each read needs a few calls.
 const NONCE_BLOCKS: u64 = 8;
 
 impl Signer {
-    /// Compares the account's nonce with the extrinsics of this process, as soon as the standing to the lease is known.
+    /// Compares the account's nonce with the extrinsics of this process, as soon as the state of the lease is known.
     pub(super) async fn watch_chain(&self, stop: CancellationToken) {
         let (mut views, mut heard) = (self.chain.watch(), self.lease.listen());
-        // Block of the last look, and the neuron's last update and axon at that time.
+        // Block of the last read, and the neuron's last update and axon at that time.
         let mut last = None;
         loop {
             heard.borrow_and_update();
@@ -25,11 +25,11 @@ impl Signer {
             let standing = self.lease.standing();
             if let (Some(metagraph), Some(standing)) = (&view.metagraph, standing) {
                 let block = metagraph.block;
-                // Nobody knows when this view was asked for, so it says nothing of what was signed until now.
+                // The time of this view is unknown, so it cannot set the fence.
                 let unknown = Moment { boot: Duration::ZERO, wall: Duration::ZERO };
-                self.lease.looked(unknown, block, block);
-                if self.lease.look_is_due()
-                    && let Err(cause) = self.look_anew(self.best_block()).await
+                self.lease.record_head(unknown, block, block);
+                if self.lease.needs_head()
+                    && let Err(cause) = self.refresh_head(self.best_block()).await
                 {
                     warn!(%cause, "cannot check the extrinsics of the previous signer yet");
                 }
@@ -39,10 +39,10 @@ impl Signer {
                 let is_calm =
                     last.is_some_and(|(at, before)| (at..at + NONCE_BLOCKS).contains(&block) && before == traces);
                 if !is_calm || matches!(self.foreign.lock().verdict(), Verdict::NotLooked | Verdict::Watching { .. }) {
-                    match self.look_at_nonce(block).await {
+                    match self.read_nonce(block).await {
                         Ok(look) => {
                             last = Some((block, traces));
-                            self.look(look, standing);
+                            self.check_nonce(look, standing);
                         }
                         Err(error) if last.is_none() => warn!(%error, "cannot read the nonce of the account yet"),
                         Err(_) => {}
@@ -60,7 +60,7 @@ impl Signer {
         }
     }
 
-    fn look(&self, look: Look, standing: Standing) {
+    fn check_nonce(&self, look: Look, standing: Standing) {
         let (found, memory, has_changed) = {
             let mut foreign = self.foreign.lock();
             let before = foreign.memory().clone();
@@ -70,7 +70,7 @@ impl Signer {
         if let Some(finding) = found {
             error!(block = finding.block, %finding, "another process signs with this hotkey: this sidecar has stopped signing");
         }
-        let has_failed = self.forgetful.lock().is_some();
+        let has_failed = self.write_error.lock().is_some();
         if (has_changed || has_failed)
             && let Err(cause) = self.keep(&memory)
             && !has_failed
@@ -79,15 +79,15 @@ impl Signer {
         }
     }
 
-    /// Asks the chain now, for who has to know that the answer is not from before; returns its newest final block. `best`
-    /// is the best block, or 0.
-    pub(super) async fn look_anew(&self, best: impl Future<Output = u64>) -> Result<u64, Refusal> {
+    /// Reads the last final block from the chain, not from a cache. `best` is the best block, or 0.
+    pub(super) async fn refresh_head(&self, best: impl Future<Output = u64>) -> Result<u64, Refusal> {
         let asked = self.lease.now();
         let best = best.await;
-        let view = self.chain.refresh().await.map_err(|problem| Refusal::NotLooked(problem.to_string()))?;
+        let view = self.chain.refresh().await.map_err(|problem| Refusal::ChainNotChecked(problem.to_string()))?;
         let metagraph = view.metagraph.as_ref();
-        let block = metagraph.ok_or_else(|| Refusal::NotLooked("the chain has not been read yet".to_owned()))?.block;
-        self.lease.looked(asked, best.max(block), block);
+        let block =
+            metagraph.ok_or_else(|| Refusal::ChainNotChecked("the chain has not been read yet".to_owned()))?.block;
+        self.lease.record_head(asked, best.max(block), block);
         Ok(block)
     }
 }

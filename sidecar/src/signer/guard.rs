@@ -10,13 +10,13 @@
 //!    sooner; for everybody else, counted from *after* they saw the last change of it. So nobody else can have it while its
 //!    holder counts on it, however slow the messages. What a read says never prolongs anything. The holder signs only for a part
 //!    of this time ([`Rules::signs_for`]), and renews the lease before later signatures.
-//! 2. A signature is made between two looks at the lease ([`Guard::permit`] and [`Guard::confirm`]); one that was made while
+//! 2. A signature is made between two checks of the lease ([`Guard::permit`] and [`Guard::confirm`]); one that was made while
 //!    the process slept is thrown away by the second.
 //! 3. What is already on its way to the chain cannot be called back. So before an extrinsic is signed, the block at which
 //!    it dies is written into the lease (the *fence*), and who takes the lease over signs no extrinsic before the chain has
 //!    finalised that block.
 //! 4. A lease that is not there, or that was given back by somebody who does not know these rules, is waited for like one
-//!    that is held: its last holder may still count on it. The fence that went with it is taken to be as far as can be.
+//!    that is held: its last holder may still count on it. Assume the latest possible fence.
 //!
 //! The wall clock's answer is never compared with anybody else's, block numbers are compared with block numbers only, and
 //! an identity belongs to one process: a restarted one does not take itself for its predecessor.
@@ -44,7 +44,7 @@ pub(crate) struct Rules {
     pub(crate) renew_after_idle: Duration,
     /// Time without a signature after which the holder is idle.
     pub(crate) idle_after: Duration,
-    /// Pause between two looks at a lease of somebody else, or after a failure.
+    /// Pause between two reads of another holder's lease, or after a failure.
     pub(crate) retry_after: Duration,
     /// Time for one request to the store.
     pub(crate) deadline: Duration,
@@ -166,7 +166,7 @@ pub(crate) struct Permit {
 /// Why nothing is signed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotHeld {
-    /// Not looked at yet.
+    /// The lease was not read yet.
     #[error("the lease has not been read yet: retry in a few seconds")]
     Starting,
     /// Another process has it.
@@ -207,7 +207,7 @@ pub(crate) enum NotHeld {
     },
     /// How far the extrinsics of the holder before reach is not known yet.
     #[error("the lease was recreated and the chain has not been checked since: retry in a few blocks")]
-    NotLooked,
+    ChainNotChecked,
     /// The fence of this very extrinsic is not in the lease yet.
     #[error("the lease does not contain the expiry block of this extrinsic yet: retry in a few seconds")]
     FenceNotWritten,
@@ -224,7 +224,7 @@ impl NotHeld {
             Self::Expired => "LeaseExpired",
             Self::Released => "Released",
             Self::Fenced { .. } => "PreviousExtrinsicsPending",
-            Self::NotLooked => "ChainNotChecked",
+            Self::ChainNotChecked => "ChainNotChecked",
             Self::FenceNotWritten => "FenceNotWritten",
         }
     }
@@ -232,7 +232,7 @@ impl NotHeld {
 
 /// What is known of the record.
 #[derive(Debug, Clone)]
-enum Belief {
+enum LeaseState {
     /// It has to be read.
     Unknown,
     /// There is none.
@@ -263,7 +263,7 @@ struct Tenure {
 pub(crate) struct Guard {
     rules: Rules,
     identity: String,
-    belief: Belief,
+    belief: LeaseState,
     /// When the last request was made up.
     asked: Option<Moment>,
     under_way: bool,
@@ -288,7 +288,7 @@ impl Guard {
         Self {
             rules,
             identity,
-            belief: Belief::Unknown,
+            belief: LeaseState::Unknown,
             asked: None,
             under_way: false,
             doubtful: false,
@@ -336,9 +336,9 @@ impl Guard {
             None => other,
         };
         match &self.belief {
-            Belief::Unknown | Belief::Absent => Err(unreachable(NotHeld::Starting)),
-            Belief::Theirs { record, since } => Err(self.not_ours(record, since.age_at_least(now))),
-            Belief::Ours(tenure) => {
+            LeaseState::Unknown | LeaseState::Absent => Err(unreachable(NotHeld::Starting)),
+            LeaseState::Theirs { record, since } => Err(self.not_ours(record, since.age_at_least(now))),
+            LeaseState::Ours(tenure) => {
                 if tenure.sent.age_at_most(now) >= age_max {
                     return Err(unreachable(NotHeld::Expired));
                 }
@@ -373,10 +373,10 @@ impl Guard {
     /// Why not; after [`NotHeld::FenceNotWritten`] the next requests write it.
     pub(crate) fn permit_extrinsic(&mut self, now: Moment, death: u64, finalized: u64) -> Result<Permit, NotHeld> {
         self.held(now)?;
-        let Belief::Ours(tenure) = &self.belief else { return Err(NotHeld::Expired) };
+        let LeaseState::Ours(tenure) = &self.belief else { return Err(NotHeld::Expired) };
         match tenure.before {
             Fence::Until(fence) if finalized < fence => return Err(NotHeld::Fenced { fence, finalized }),
-            Fence::Unknown => return Err(NotHeld::NotLooked),
+            Fence::Unknown => return Err(NotHeld::ChainNotChecked),
             _ => {}
         }
         self.signed = self.signed.max(Fence::Until(death));
@@ -397,13 +397,13 @@ impl Guard {
 
     /// Whether there is nothing to give back any more.
     pub(crate) fn is_stopped(&self) -> bool {
-        self.stopping && !self.under_way && !matches!(self.belief, Belief::Ours(_))
+        self.stopping && !self.under_way && !matches!(self.belief, LeaseState::Ours(_))
     }
 
     /// Time left until the lease ends for its holder.
     pub(crate) fn time_left(&self, now: Moment) -> Duration {
         match &self.belief {
-            Belief::Ours(tenure) if !self.stopping => self.lasts().saturating_sub(tenure.sent.age_at_most(now)),
+            LeaseState::Ours(tenure) if !self.stopping => self.lasts().saturating_sub(tenure.sent.age_at_most(now)),
             _ => Duration::ZERO,
         }
     }
@@ -411,7 +411,7 @@ impl Guard {
     /// Since when the lease is held without a break, and its epoch.
     pub(crate) fn tenure(&self) -> Option<(Moment, u64)> {
         match &self.belief {
-            Belief::Ours(tenure) => Some((tenure.acquired, tenure.record.epoch)),
+            LeaseState::Ours(tenure) => Some((tenure.acquired, tenure.record.epoch)),
             _ => None,
         }
     }
@@ -419,7 +419,7 @@ impl Guard {
     /// How this process stands to the lease; `None` before its store answered.
     pub(crate) fn standing(&self) -> Option<Standing> {
         self.heard.then(|| match &self.belief {
-            Belief::Ours(Tenure { record, before, .. }) => {
+            LeaseState::Ours(Tenure { record, before, .. }) => {
                 Standing::Holding { epoch: record.epoch, pending: *before != Fence::Settled }
             }
             _ => Standing::Waiting { epoch: self.epoch_max },
@@ -455,17 +455,19 @@ impl Guard {
         let asked = self.asked.map_or(Duration::MAX, |asked| asked.age_at_least(now));
         let retry = self.rules.retry_after.saturating_sub(asked);
         let due = match &self.belief {
-            Belief::Ours(tenure) if self.stopping || self.doubtful || self.fence_is_due(tenure) => Duration::ZERO,
+            LeaseState::Ours(tenure) if self.stopping || self.doubtful || self.fence_is_due(tenure) => Duration::ZERO,
             // Counted as its end is: a lease that may have ended is renewed at once.
-            Belief::Ours(tenure) => {
+            LeaseState::Ours(tenure) => {
                 let is_idle = self.wanted.is_none_or(|wanted| wanted.age_at_least(now) >= self.rules.idle_after);
                 let renew_after = if is_idle { self.rules.renew_after_idle } else { self.rules.renew_after };
                 renew_after.saturating_sub(tenure.sent.age_at_most(now))
             }
             _ if self.stopping => Duration::MAX,
-            Belief::Unknown | Belief::Absent => Duration::ZERO,
-            Belief::Theirs { record, .. } if self.doubtful || record.alive => retry,
-            Belief::Theirs { record, since } => self.lapse(record).saturating_sub(since.age_at_least(now)).min(retry),
+            LeaseState::Unknown | LeaseState::Absent => Duration::ZERO,
+            LeaseState::Theirs { record, .. } if self.doubtful || record.alive => retry,
+            LeaseState::Theirs { record, since } => {
+                self.lapse(record).saturating_sub(since.age_at_least(now)).min(retry)
+            }
         };
         // After a failure nothing is asked at once, or a store in trouble would be asked without a pause.
         if self.error.is_some() { due.max(retry) } else { due }
@@ -484,14 +486,14 @@ impl Guard {
         let (me, lasts) = (Some(self.identity.clone()), self.rules.duration);
         match &self.belief {
             _ if self.doubtful => Request::Read,
-            Belief::Unknown => Request::Read,
-            Belief::Absent => write(me, lasts, self.epoch_max + 1, self.rules.absent.max(self.signed), None),
-            Belief::Theirs { record, since } => {
+            LeaseState::Unknown => Request::Read,
+            LeaseState::Absent => write(me, lasts, self.epoch_max + 1, self.rules.absent.max(self.signed), None),
+            LeaseState::Theirs { record, since } => {
                 let lapsed = !record.alive && since.age_at_least(now) >= self.lapse(record);
                 let epoch = record.epoch.max(self.epoch_max) + 1;
                 if lapsed { write(me, lasts, epoch, record.fence, Some(record)) } else { Request::Read }
             }
-            Belief::Ours(Tenure { record, before, .. }) => {
+            LeaseState::Ours(Tenure { record, before, .. }) => {
                 // The predecessor's fence stays until it is of no use: who comes next may come before it, too.
                 let fence = self.signed.max(*before);
                 let (holder, duration) = if self.stopping { (None, RELEASED) } else { (me, lasts) };
@@ -525,63 +527,62 @@ impl Guard {
 
     fn found(&mut self, record: Option<LeaseRecord>, now: Moment) {
         let Some(record) = record else {
-            self.belief = Belief::Absent;
+            self.belief = LeaseState::Absent;
             return;
         };
         self.epoch_max = self.epoch_max.max(record.epoch);
         let mine = record.holder.as_ref() == Some(&self.identity);
-        self.belief = match std::mem::replace(&mut self.belief, Belief::Unknown) {
-            Belief::Ours(tenure) if mine && tenure.record.epoch == record.epoch => {
-                Belief::Ours(Tenure { record, ..tenure })
+        self.belief = match std::mem::replace(&mut self.belief, LeaseState::Unknown) {
+            LeaseState::Ours(tenure) if mine && tenure.record.epoch == record.epoch => {
+                LeaseState::Ours(Tenure { record, ..tenure })
             }
-            // Our own write, whose answer did not come. It is renewed before it counts for anything.
+            // Our write succeeded, but its response was lost. Renew before signing.
             before if mine => {
                 let ended = Moment { boot: Duration::MAX, wall: Duration::ZERO };
                 self.begun(&before, record, ended, now)
             }
-            Belief::Theirs { record: seen, since } if seen.version == record.version => {
-                Belief::Theirs { record, since }
+            LeaseState::Theirs { record: seen, since } if seen.version == record.version => {
+                LeaseState::Theirs { record, since }
             }
-            _ => Belief::Theirs { record, since: now },
+            _ => LeaseState::Theirs { record, since: now },
         };
     }
 
     fn written(&mut self, ticket: &Ticket, record: LeaseRecord, now: Moment) {
         self.epoch_max = self.epoch_max.max(record.epoch);
         let mine = record.holder.as_ref() == Some(&self.identity);
-        self.belief = match std::mem::replace(&mut self.belief, Belief::Unknown) {
-            _ if !mine => Belief::Theirs { record, since: now },
-            Belief::Ours(tenure) => Belief::Ours(Tenure { record, sent: ticket.sent, ..tenure }),
+        self.belief = match std::mem::replace(&mut self.belief, LeaseState::Unknown) {
+            _ if !mine => LeaseState::Theirs { record, since: now },
+            LeaseState::Ours(tenure) => LeaseState::Ours(Tenure { record, sent: ticket.sent, ..tenure }),
             before => self.begun(&before, record, ticket.sent, now),
         };
     }
 
     /// A tenure that follows on what was known before.
-    fn begun(&self, before: &Belief, record: LeaseRecord, sent: Moment, now: Moment) -> Belief {
-        let waited_for = matches!(before, Belief::Theirs { .. });
+    fn begun(&self, before: &LeaseState, record: LeaseRecord, sent: Moment, now: Moment) -> LeaseState {
+        let waited_for = matches!(before, LeaseState::Theirs { .. });
         // What this process signed in an earlier tenure is a predecessor's, too.
         let fence = record.fence.max(self.signed);
         let before = if waited_for { fence } else { fence.max(self.rules.absent) };
         // A record of somebody else was waited for before it was written over; where there was none, the wait comes now.
         let settled = waited_for && before != Fence::Unknown;
         let settling = if settled { Duration::ZERO } else { self.rules.signs_for + self.rules.margin };
-        Belief::Ours(Tenure { record, sent, acquired: now, settling, before })
+        LeaseState::Ours(Tenure { record, sent, acquired: now, settling, before })
     }
 
-    /// Whether nobody knows yet how far the extrinsics of the holder before reach, and a look at the chain that begins now would
-    /// say so. It must not wait for the first extrinsic: until it is known, the next holder cannot tell either.
-    pub(crate) fn look_is_due(&self, now: Moment) -> bool {
+    /// Whether the previous holder's fence is unknown, and a read of the chain's head that starts now would set it.
+    pub(crate) fn needs_head(&self, now: Moment) -> bool {
         let due =
             |tenure: &Tenure| tenure.before == Fence::Unknown && tenure.acquired.age_at_least(now) >= tenure.settling;
-        matches!(&self.belief, Belief::Ours(tenure) if due(tenure))
+        matches!(&self.belief, LeaseState::Ours(tenure) if due(tenure))
     }
 
-    /// The chain was looked at: its best block and the newest final one, asked for at a time.
+    /// Records the best and the last final block. `asked` is the time just before their request.
     ///
     /// What had to enter the chain before the final block, and did not, never will.
-    pub(crate) fn looked(&mut self, asked: Moment, best: u64, finalized: u64) {
+    pub(crate) fn record_head(&mut self, asked: Moment, best: u64, finalized: u64) {
         self.settle(finalized);
-        let Belief::Ours(tenure) = &mut self.belief else { return };
+        let LeaseState::Ours(tenure) = &mut self.belief else { return };
         match tenure.before {
             Fence::Until(fence) if fence <= finalized => tenure.before = Fence::Settled,
             // An answer from before says nothing about what was signed until then.

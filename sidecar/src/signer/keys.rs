@@ -19,7 +19,7 @@ use super::{RemoteConfig, RemoteSigner};
 
 /// Where the hotkey is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HotkeyPlace {
+pub enum HotkeyLocation {
     /// In a file, which may need a password.
     File {
         /// Hotkey file of a wallet.
@@ -56,11 +56,11 @@ impl Keys {
     ///
     /// # Errors
     /// A file cannot be used. The error never contains the content of a file.
-    pub(crate) fn open(place: &HotkeyPlace, delegate: Option<&DelegateKey>) -> anyhow::Result<Self> {
+    pub(crate) fn open(place: &HotkeyLocation, delegate: Option<&DelegateKey>) -> anyhow::Result<Self> {
         let hotkey: Arc<dyn Sign> = match place {
-            HotkeyPlace::File { file, password_file } => Arc::new(read(file, password_file.as_deref())?),
-            HotkeyPlace::Remote(remote) => Arc::new(RemoteSigner::new(remote)?),
-            HotkeyPlace::Absent(hotkey) => Arc::new(AbsentKey(*hotkey)),
+            HotkeyLocation::File { file, password_file } => Arc::new(read(file, password_file.as_deref())?),
+            HotkeyLocation::Remote(remote) => Arc::new(RemoteSigner::new(remote)?),
+            HotkeyLocation::Absent(hotkey) => Arc::new(AbsentKey(*hotkey)),
         };
         let signatory = match delegate {
             None => Signatory::own(hotkey.clone()),

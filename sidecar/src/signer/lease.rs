@@ -21,7 +21,7 @@ use super::clock::{Clock, Moment};
 use super::foreign::Standing;
 use super::guard::{Answer, Guard, LeaseRecord, NotHeld, Permit, Request, Rules, Ticket};
 
-/// Longest wait between two looks at what is due: bounds what a missed wake-up costs.
+/// Longest wait between two checks for due work. It limits the cost of a missed wake-up.
 const TICK_MAX: Duration = Duration::from_secs(10);
 
 /// Time to give the lease back at the end. It lapses by itself where that fails.
@@ -139,14 +139,14 @@ impl Lease {
         }
     }
 
-    /// See [`Guard::looked`].
-    pub(crate) fn looked(&self, asked: Moment, best: u64, finalized: u64) {
-        self.guard.lock().looked(asked, best, finalized);
+    /// See [`Guard::record_head`].
+    pub(crate) fn record_head(&self, asked: Moment, best: u64, finalized: u64) {
+        self.guard.lock().record_head(asked, best, finalized);
     }
 
-    /// See [`Guard::look_is_due`].
-    pub(crate) fn look_is_due(&self) -> bool {
-        self.guard.lock().look_is_due(self.clock.now())
+    /// See [`Guard::needs_head`].
+    pub(crate) fn needs_head(&self) -> bool {
+        self.guard.lock().needs_head(self.clock.now())
     }
 
     /// See [`Guard::time_left`].

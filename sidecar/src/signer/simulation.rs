@@ -107,7 +107,7 @@ enum Event {
 #[derive(Debug, Clone)]
 enum Step {
     /// Wants leave; the block it dies at, if it is an extrinsic, and its nonce.
-    Wanted,
+    SubmissionRequest,
     Permitted(Permit),
     /// Made, and in memory only.
     Made(Permit),
@@ -405,7 +405,7 @@ impl World {
         let extrinsic = self.rng.random_bool(0.6).then_some((it.head, it.nonce));
         self.sequence += 1;
         let job = self.sequence;
-        self.nodes[node].jobs.insert(job, Job { extrinsic, step: Step::Wanted, tries: 0 });
+        self.nodes[node].jobs.insert(job, Job { extrinsic, step: Step::SubmissionRequest, tries: 0 });
         let (gap, next) = (self.gap(), self.rng.random_range(500..3_000));
         self.after(gap, Event::Signing { node, life, job });
         self.after(next, Event::Wish { node, life });
@@ -428,7 +428,7 @@ impl World {
         let looks_twice = self.mistake != Mistake::NoSecondLook;
         it.step =
             match it.step {
-                Step::Wanted => match self.permit(node, it.extrinsic) {
+                Step::SubmissionRequest => match self.permit(node, it.extrinsic) {
                     Ok(permit) => Step::Permitted(permit),
                     Err(NotHeld::Expired | NotHeld::FenceNotWritten) if it.tries < 20 => {
                         it.tries += 1;
@@ -553,7 +553,7 @@ impl World {
         if block > it.head {
             it.head = block;
             it.nonce = u64::try_from(included).unwrap();
-            it.guard.looked(asked, block, block.saturating_sub(FINALITY_LAG));
+            it.guard.record_head(asked, block, block.saturating_sub(FINALITY_LAG));
         }
     }
 

@@ -24,7 +24,7 @@ const NONCE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A change of the chain, as a container requests it.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Wanted {
+pub(crate) enum SubmissionRequest {
     Weights { uids: Vec<u16>, values: Vec<f64>, mechanism: Option<u8>, version_key: Option<u64> },
     Axon { ip: IpAddr, port: u16, protocol: AxonProtocol, version: u32 },
     Commitment(Vec<u8>),
@@ -113,7 +113,7 @@ impl Gate for LeaseGate {
 impl Signer {
     /// Whether an extrinsic may be signed or sent now. What permits it stands in the lease and on disk before it does.
     async fn permit_call(&self, call: &str, netuid: NetUid, death: u64) -> Result<(), Refusal> {
-        let outcome = self.look_before(call, netuid, death).await;
+        let outcome = self.check_before(call, netuid, death).await;
         match &outcome {
             Ok(epoch) => {
                 // Counts twice for each extrinsic: before the signature, and before the transmission.
@@ -131,7 +131,7 @@ impl Signer {
         outcome.map(drop)
     }
 
-    async fn look_before(&self, call: &str, netuid: NetUid, death: u64) -> Result<u64, Refusal> {
+    async fn check_before(&self, call: &str, netuid: NetUid, death: u64) -> Result<u64, Refusal> {
         let own = self.network.borrow().netuid;
         let check = if self.has_public_wallet() { Policy::wallet_permit } else { Policy::call };
         check(&self.policy(), call, netuid, own).map_err(Refusal::Policy)?;
@@ -139,10 +139,10 @@ impl Signer {
         self.lease.held().map_err(Refusal::NotHeld)?;
         let block = self.current_block()?;
         let permit = match self.lease.permit_extrinsic(death, block).await {
-            Err(NotHeld::NotLooked) => {
+            Err(NotHeld::ChainNotChecked) => {
                 // The submitter waits for this check, so it cannot be queried for the best block. The era begins there, or
                 // at most half an era earlier.
-                let fresh = self.look_anew(std::future::ready(death.saturating_sub(ERA_BLOCKS / 2))).await?;
+                let fresh = self.refresh_head(std::future::ready(death.saturating_sub(ERA_BLOCKS / 2))).await?;
                 self.lease.permit_extrinsic(death, fresh).await
             }
             outcome => outcome,
@@ -158,7 +158,7 @@ impl Signer {
             Some(metagraph) if view.is_synced() => Ok(metagraph.block),
             _ => {
                 let problem = view.problem.as_ref().map_or_else(|| "no metagraph yet".to_owned(), ToString::to_string);
-                Err(Refusal::NotLooked(format!("the metagraph is not current: {problem}")))
+                Err(Refusal::ChainNotChecked(format!("the metagraph is not current: {problem}")))
             }
         }
     }
@@ -188,13 +188,13 @@ impl Signer {
         &self,
         caller: Caller,
         key: &str,
-        wanted: Wanted,
+        wanted: SubmissionRequest,
         wait: Wait,
     ) -> Result<Submission, Refusal> {
         let operation = match &wanted {
-            Wanted::Weights { .. } => Operation::Weights,
-            Wanted::Axon { .. } => Operation::Axon,
-            Wanted::Commitment(_) => Operation::Commitment,
+            SubmissionRequest::Weights { .. } => Operation::Weights,
+            SubmissionRequest::Axon { .. } => Operation::Axon,
+            SubmissionRequest::Commitment(_) => Operation::Commitment,
         };
         let request = self.request_of(wanted);
         let request = request.inspect_err(|refusal| self.count_refusal(caller, refusal))?;
@@ -236,23 +236,25 @@ impl Signer {
     }
 
     /// The request in the chain's terms.
-    fn request_of(&self, wanted: Wanted) -> Result<Request, Refusal> {
+    fn request_of(&self, wanted: SubmissionRequest) -> Result<Request, Refusal> {
         let (netuid, allow_private) = {
             let network = self.network.borrow();
             (network.netuid, network.allow_private_addresses)
         };
         Ok(match wanted {
-            Wanted::Weights { uids, values, mechanism, version_key } => {
+            SubmissionRequest::Weights { uids, values, mechanism, version_key } => {
                 let neurons = self.chain.view().metagraph.as_ref().map(|metagraph| metagraph.neurons.len());
                 self.policy().weights(&uids, &values, version_key, neurons).map_err(Refusal::Policy)?;
                 let version_key = version_key.or(self.policy().weights.version_key).unwrap_or_default();
                 let weights = Weights::from_scores(netuid, mechanism, &uids, &values, version_key);
                 Request::Weights(weights.map_err(Refusal::Policy)?)
             }
-            Wanted::Axon { ip, port, protocol, version } => {
+            SubmissionRequest::Axon { ip, port, protocol, version } => {
                 Request::Axon(AxonInfo { netuid, ip, port, protocol, version, allow_private })
             }
-            Wanted::Commitment(data) => Request::Commitment { netuid, fields: vec![CommitmentField::Raw(data)] },
+            SubmissionRequest::Commitment(data) => {
+                Request::Commitment { netuid, fields: vec![CommitmentField::Raw(data)] }
+            }
         })
     }
 
@@ -290,7 +292,7 @@ impl Signer {
     }
 
     /// Reads the account's nonce and its permission, and the extrinsics of this process.
-    pub(super) async fn look_at_nonce(&self, block: u64) -> Result<Look, SubmitError> {
+    pub(super) async fn read_nonce(&self, block: u64) -> Result<Look, SubmitError> {
         let Some(nonces) = self.nonces().await? else { return Ok(Look { block, ..Look::default() }) };
         let before = std::mem::replace(&mut *self.missing_grant.lock(), nonces.missing_grant.clone());
         match (before, nonces.missing_grant) {

@@ -56,7 +56,7 @@ impl Signer {
     ) -> Result<DecodedCall, Refusal> {
         let read = || async {
             self.chain.reads().decode_call(bytes).await.map_err(|error| {
-                Refusal::NotLooked(format!("the call cannot be decoded without the chain: {}", error.chain()))
+                Refusal::ChainNotChecked(format!("the call cannot be decoded without the chain: {}", error.chain()))
             })
         };
         let checked = self.retry_until_signing(read).await?.and_then(|call| {
@@ -129,7 +129,7 @@ impl Signer {
 fn is_temporary(refusal: &Refusal) -> bool {
     match refusal {
         Refusal::NotHeld(cause) => !matches!(cause, NotHeld::Released),
-        Refusal::NotLooked(_) | Refusal::NoSubmitter { .. } => true,
+        Refusal::ChainNotChecked(_) | Refusal::NoSubmitter { .. } => true,
         Refusal::Submission(error) => {
             matches!(**error, SubmitError::Gate { .. }) && matches!(error.class(), FailureClass::WaitBlocks(_))
         }

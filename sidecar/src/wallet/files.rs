@@ -20,7 +20,7 @@ use sidecar_util::{AccountId, Coldkey, CryptoType, Hotkey, ValueError};
 use tracing::warn;
 
 use super::WalletConfig;
-use crate::signer::keys::{HotkeyPlace, Keys};
+use crate::signer::keys::{HotkeyLocation, Keys};
 
 /// Paths and contents of the hook's files.
 pub(crate) const HOOK: &[(&str, &str)] = include!("../../hook/files.rs");
@@ -52,7 +52,7 @@ pub(crate) fn check_name(field: &str, name: &str) -> Result<String, ValueError> 
 /// A directory cannot be written, or contains another wallet.
 pub(crate) fn write_configured(
     config: &WalletConfig,
-    (place, keys): (&HotkeyPlace, &Keys),
+    (place, keys): (&HotkeyLocation, &Keys),
     socket: &Path,
 ) -> anyhow::Result<()> {
     let (hotkey, crypto) = (keys.hotkey(), keys.hotkey.crypto());
@@ -61,7 +61,7 @@ pub(crate) fn write_configured(
     }
     let Some(directory) = &config.directory else { return Ok(()) };
     let secret = match (config.mode, place) {
-        (WalletMode::Mounted, HotkeyPlace::File { file, .. }) => {
+        (WalletMode::Mounted, HotkeyLocation::File { file, .. }) => {
             Some(fs::read(file).with_context(|| format!("--hotkey-file: cannot read `{}`", file.display()))?)
         }
         _ => None,

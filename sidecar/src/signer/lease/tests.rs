@@ -280,7 +280,7 @@ async fn the_fence_is_written_before_an_extrinsic_is_permitted_and_binds_the_nex
     assert_eq!(annotation(&server), json!("230"));
 
     // What is settled binds nobody.
-    second.lease.looked(second.lease.now(), 231, 230);
+    second.lease.record_head(second.lease.now(), 231, 230);
     second.stop.cancel();
     second.task.await.unwrap();
     assert_eq!(annotation(&server), Value::Null);
@@ -291,13 +291,13 @@ async fn a_lease_made_anew_holds_extrinsics_back_for_as_long_as_the_one_removed_
     let (server, client) = ApiServer::start();
     let sidecar = Sidecar::start(&client, "a");
     seconds(1).await;
-    assert!(!sidecar.lease.look_is_due(), "the holder before may sign still");
+    assert!(!sidecar.lease.needs_head(), "the holder before may sign still");
     sidecar.held().await;
-    assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(NotHeld::NotLooked));
-    assert!(sidecar.lease.look_is_due());
+    assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(NotHeld::ChainNotChecked));
+    assert!(sidecar.lease.needs_head());
     let mortality = Rules::KUBERNETES.mortality_blocks;
-    sidecar.lease.looked(sidecar.lease.now(), 101, 100);
-    assert!(!sidecar.lease.look_is_due());
+    sidecar.lease.record_head(sidecar.lease.now(), 101, 100);
+    assert!(!sidecar.lease.needs_head());
     let fenced = NotHeld::Fenced { fence: 101 + mortality, finalized: 100 };
     assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(fenced));
     // The next holder has to wait as well, even if this one goes at once.
@@ -317,7 +317,7 @@ async fn a_lease_as_the_operator_makes_it_is_written_over_and_believed_no_more_t
     assert_eq!((server.spec("holderIdentity"), sidecar.reason()), (json!("a"), "Settling"));
     seconds(15).await;
     assert_eq!(sidecar.reason(), "Held");
-    assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(NotHeld::NotLooked));
+    assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(NotHeld::ChainNotChecked));
     assert!(!server.calls.lock().contains(&Method::POST), "it was there");
 }
 
@@ -329,7 +329,7 @@ async fn a_holder_that_counts_no_holders_is_waited_for_and_may_have_signed_anyth
     seconds(14).await;
     assert_eq!(sidecar.reason(), "HeldByAnother");
     sidecar.held().await;
-    assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(NotHeld::NotLooked));
+    assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(NotHeld::ChainNotChecked));
 }
 
 #[tokio::test(start_paused = true)]

@@ -130,7 +130,7 @@ impl SimulatedGate {
         if finalized > view.0 {
             *view = (finalized, Instant::now());
         }
-        self.lease.looked(asked, finalized, finalized);
+        self.lease.record_head(asked, finalized, finalized);
         Ok(finalized)
     }
 
@@ -141,7 +141,7 @@ impl SimulatedGate {
             return Err("finality has stalled".to_owned());
         }
         let permit = match self.lease.permit_extrinsic(death, finalized).await {
-            Err(NotHeld::NotLooked) => {
+            Err(NotHeld::ChainNotChecked) => {
                 let fresh = self.look().await?;
                 self.lease.permit_extrinsic(death, fresh).await
             }
