@@ -120,8 +120,9 @@ impl Bench {
 
     async fn settled(bench: Self) -> Self {
         bench.querier.watch().wait_for(|view| view.is_synced()).await.unwrap();
-        // Lets ingestion run: time is paused, so this ends when nothing else has anything to do.
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        while bench.app.subnet.registry.snapshot().block.is_none() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
         bench
     }
 
@@ -753,10 +754,13 @@ async fn one_port_serves_http1_and_http2() {
     tokio::spawn(connection);
     assert_eq!(http1.send_request(request()).await.unwrap().status(), 200);
     // Idle connections do not delay the shutdown.
-    let start = Instant::now();
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let _logging =
+        tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
     stop.cancel();
     serving.await.unwrap();
-    assert!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    assert!(!log.contains("closed open requests"), "{log}");
 }
 
 #[tokio::test(start_paused = true)]

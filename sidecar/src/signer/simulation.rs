@@ -2,7 +2,7 @@
 //!
 //! The guard is the real one; what surrounds it is modelled step by step, with room for a pause, a partition, a jump of a
 //! clock or an end of the process between any two steps, and with messages that come late, twice or never. A seed is a
-//! schedule: `SEED=n cargo test … signer::simulation` plays one again, `SEEDS=n` (or `make simulate SEEDS=n`) so many.
+//! schedule: `SEED=n cargo test … signer::simulation` plays one again, `SEEDS=n` (or `make simulate SEEDS=n`) so many, from `TEST_SEED`.
 //!
 //! # What has to hold
 //! 1. No signature leaves a process while another one holds the lease, and holders follow each other: once another one has
@@ -641,12 +641,23 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}: `{text}` is no number")))
 }
 
+/// `count` seeds from `TEST_SEED`.
+fn first_seeds(count: u64) -> std::ops::Range<u64> {
+    let first = number("TEST_SEED").unwrap_or_default().min(u64::MAX - count);
+    first..first + count
+}
+
+/// `SEED`, or `SEEDS` seeds from `TEST_SEED`.
+fn seeds(default_count: u64) -> std::ops::Range<u64> {
+    number("SEED").map_or_else(|| first_seeds(number("SEEDS").unwrap_or(default_count)), |seed| seed..seed + 1)
+}
+
 #[test]
 fn schedules_of_two_sidecars_with_one_key_never_sign_twice_and_always_sign_again() {
-    let seeds = number("SEED").map_or(0..number("SEEDS").unwrap_or(3_000), |seed| seed..seed + 1);
+    let seeds = seeds(3_000);
     let count = seeds.end - seeds.start;
     let (mut accepted, mut takeovers) = (0, 0);
-    for seed in seeds {
+    for seed in seeds.clone() {
         let world = play(seed, Mistake::None).unwrap_or_else(|error| panic!("{error}"));
         accepted += u64::from(world.accepted);
         takeovers += u64::from(world.takeovers);
@@ -655,7 +666,7 @@ fn schedules_of_two_sidecars_with_one_key_never_sign_twice_and_always_sign_again
         "{count} schedules: {takeovers} changes of the lease, {accepted} extrinsics accepted, no double signature"
     );
     // A schedule in which nothing happens proves nothing.
-    assert!(accepted > 5 * count && takeovers > 3 * count, "{accepted} {takeovers}");
+    assert!(accepted > 5 * count && takeovers > 3 * count, "seeds {seeds:?}: {accepted} {takeovers}");
 }
 
 #[test]
@@ -669,8 +680,9 @@ fn every_mistake_of_a_guard_is_noticed() {
     ] {
         // Some mistakes cost liveness as well; here they have to cost safety.
         let unsafe_in = |seed| play(seed, mistake).err().filter(|error| !error.contains("after the faults"));
-        let noticed = (0..5_000).find_map(|seed| unsafe_in(seed).map(|error| (seed, error)));
-        let (seed, error) = noticed.unwrap_or_else(|| panic!("{mistake:?} went unnoticed"));
+        let noticed = first_seeds(5_000).find_map(|seed| unsafe_in(seed).map(|error| (seed, error)));
+        let (seed, error) =
+            noticed.unwrap_or_else(|| panic!("{mistake:?} went unnoticed in seeds {:?}", first_seeds(5_000)));
         println!("{mistake:?}: noticed in schedule {seed}: {}", error.lines().next().unwrap_or_default());
     }
 }

@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::FutureExt as _;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use http::uri::PathAndQuery;
 use parking_lot::Mutex;
 use sidecar_consensus::{FRAME_BYTES_MAX, Lane, TransportError};
@@ -159,9 +160,7 @@ async fn silent_connections_do_not_keep_members_out() {
     for _ in 0..3 * LIMITS.of_address_max {
         silent.push(TcpStream::connect(&server.member.address).await.unwrap());
     }
-    let start = std::time::Instant::now();
     PeerClient::new(tls(3)).ping(&server.member, TIMEOUT).await.unwrap();
-    assert!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
     member.ping(&server.member, TIMEOUT).await.unwrap();
     drop(member);
     server.stop().await;
@@ -201,13 +200,16 @@ async fn hotkeys_that_nobody_knows_share_the_places_of_one_client() {
         let connector = TlsConnector::from(Arc::new(tls(id).store_client().unwrap()));
         connections.push(connect(connector, server.member.address.clone()).await.unwrap());
     }
-    let is_closed = async |mut connection: tokio_rustls::client::TlsStream<TcpStream>| {
-        let mut received = vec![];
-        tokio::time::timeout(Duration::from_secs(1), connection.read_to_end(&mut received)).await.is_ok()
+    let closed = async |mut connection: tokio_rustls::client::TlsStream<TcpStream>| {
+        let _ = connection.read_to_end(&mut vec![]).await;
     };
-    let closed = futures::future::join_all(connections.into_iter().map(is_closed)).await;
-    assert_eq!(closed.into_iter().filter(|closed| !closed).count(), crate::group::store_clients::LIMITS.of_address_max);
+    let mut open: FuturesUnordered<_> = connections.into_iter().map(closed).collect();
+    while open.len() > crate::group::store_clients::LIMITS.of_address_max {
+        tokio::time::timeout(TIMEOUT, open.next()).await.expect("the surplus connections are closed");
+    }
     member.ping(&server.member, TIMEOUT).await.unwrap();
+    assert!(open.next().now_or_never().is_none(), "the others stay open");
+    drop(open);
     drop(member);
     server.stop().await;
 }

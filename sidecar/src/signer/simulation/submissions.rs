@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use super::super::clock::{Clock, Moment};
 use super::super::guard::{ERA_BLOCKS, LeaseRecord, NotHeld, Rules};
 use super::super::lease::{Lease, LeaseStore, StoreError};
-use super::number;
+use super::{first_seeds, seeds};
 
 /// Time with faults, and the time after which everything must have ended.
 const TROUBLE: Duration = Duration::from_mins(15);
@@ -498,7 +498,7 @@ fn play(seed: u64, mistake: Mistake, kills: &Arc<[AtomicU64; 6]>) -> Result<(Tot
 
 #[test]
 fn schedules_of_submissions_include_each_request_once_or_report_that_it_failed() {
-    let seeds = number("SEED").map_or(0..number("SEEDS").unwrap_or(100), |seed| seed..seed + 1);
+    let seeds = seeds(100);
     let (next, kills) = (AtomicU64::new(seeds.start), Arc::<[AtomicU64; 6]>::default());
     let work = || {
         let mut all = Vec::new();
@@ -524,8 +524,8 @@ fn schedules_of_submissions_include_each_request_once_or_report_that_it_failed()
          {takeovers} changes of the lease, kills after each step: {kills:?}"
     );
     // A schedule in which nothing happens proves nothing.
-    assert!(included > 3 * schedules && not_submitted > schedules && takeovers > 2 * schedules);
-    assert!(schedules < 100 || kills.iter().all(|kills| kills.load(Ordering::Relaxed) > 0));
+    assert!(included > 3 * schedules && not_submitted > schedules && takeovers > 2 * schedules, "seeds {seeds:?}");
+    assert!(schedules < 100 || kills.iter().all(|kills| kills.load(Ordering::Relaxed) > 0), "seeds {seeds:?}");
 }
 
 #[test]
@@ -533,8 +533,8 @@ fn the_simulation_of_submissions_notices_mistakes() {
     for (mistake, symptom) in [(Mistake::NoLease, "has sent one since"), (Mistake::NoJournal, "outcome: NotSubmitted")]
     {
         let error_of = |seed| play(seed, mistake, &Arc::default()).err();
-        let noticed = (0..500).find_map(|seed| error_of(seed).filter(|error| error.contains(symptom)));
-        let error = noticed.unwrap_or_else(|| panic!("{mistake:?} was not noticed"));
+        let noticed = first_seeds(500).find_map(|seed| error_of(seed).filter(|error| error.contains(symptom)));
+        let error = noticed.unwrap_or_else(|| panic!("{mistake:?} was not noticed in seeds {:?}", first_seeds(500)));
         println!("{mistake:?}: {}", error.lines().next().unwrap_or_default());
     }
 }
@@ -542,7 +542,7 @@ fn the_simulation_of_submissions_notices_mistakes() {
 #[test]
 fn a_seed_repeats_a_schedule_of_submissions() {
     let trace = |seed| play(seed, Mistake::None, &Arc::default()).unwrap().1;
-    for seed in 0..5 {
+    for seed in first_seeds(5) {
         let (first, second) = (trace(seed), trace(seed));
         let different = first.iter().zip(&second).find(|(first, second)| first != second);
         assert!(different.is_none() && first.len() == second.len(), "SEED={seed}: {different:?}");
