@@ -30,8 +30,8 @@ pub struct NetworkConfig {
     /// Genesis hash of the chain. Sidecars do not use chains with another one. If absent, any chain is accepted.
     pub genesis_hash: Option<BlockHash>,
     /// Accept private and loopback axon addresses, and short probe intervals. For networks that are not on the
-    /// internet.
-    #[serde(default)]
+    /// internet. `local` is a deprecated alias. A file with both names is refused.
+    #[serde(default, alias = "local")]
     pub allow_private_addresses: bool,
     /// Minimum stake weight of an accepted validator, in alpha.
     pub minimum_stake: Tao,
@@ -110,9 +110,13 @@ pub struct GroupConfig {
     /// Unique id of the group. A sidecar whose disk belongs to another group does not take part, unless `previous` contains that
     /// group.
     pub cluster_id: String,
-    /// The only member that may bootstrap the group, and only while `bootstrapped` is false.
+    /// The only member that may bootstrap the group, and only while `bootstrapped` is false. `founder` is a deprecated
+    /// alias.
+    #[serde(alias = "founder")]
     pub bootstrap_member: Hotkey,
-    /// Whether the operator has seen the group. From then on, no member bootstraps the group again.
+    /// Whether the operator has seen the group. From then on, no member bootstraps the group again. `founded` is a
+    /// deprecated alias.
+    #[serde(alias = "founded")]
     pub bootstrapped: bool,
     /// Ids of the groups that this one replaces, oldest first. See [`crate::group`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -180,5 +184,21 @@ mod tests {
         assert_eq!(serde_json::from_str::<NetworkConfig>(&again).unwrap(), config);
         let unknown = text.replacen("\"netuid\"", "\"netuidd\"", 1);
         assert!(serde_json::from_str::<NetworkConfig>(&unknown).unwrap_err().to_string().contains("netuidd"));
+    }
+
+    #[test]
+    fn deprecated_names_are_accepted() {
+        let text = r#"{
+            "network": "default", "endpoints": ["wss://chain:9944"], "netuid": 1, "genesis_hash": null,
+            "local": true, "minimum_stake": "1000", "verification_ttl_s": 60,
+            "group": {"cluster_id": "a", "founder": "5GrwvaEF5zXb26Fz9rcQpDWS57CtERHpNehXCPcNoHGKutQY",
+                      "founded": true, "voters": 3, "members": []}
+        }"#;
+        let config: NetworkConfig = serde_json::from_str(text).unwrap();
+        assert!(config.allow_private_addresses && config.group.unwrap().bootstrapped);
+
+        let both = text.replace(r#""local""#, r#""allow_private_addresses": false, "local""#);
+        let error = serde_json::from_str::<NetworkConfig>(&both).unwrap_err().to_string();
+        assert!(error.contains("duplicate field `allow_private_addresses`"), "{error}");
     }
 }
