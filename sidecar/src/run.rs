@@ -62,6 +62,15 @@ struct Sidecar {
     sockets: Vec<PathBuf>,
 }
 
+/// Names the Raft files of release 77bb755. They contain no keys of users, and the group now has its own directory.
+fn report_unused_files(data_dir: &std::path::Path) {
+    let paths: Vec<PathBuf> =
+        ["log", "snapshot"].into_iter().map(|name| data_dir.join(name)).filter(|path| path.exists()).collect();
+    if !paths.is_empty() {
+        warn!(?paths, "the Raft files of an earlier release are unused and can be deleted");
+    }
+}
+
 impl Sidecar {
     async fn start(config: Config, keys: Keys) -> anyhow::Result<Self> {
         let signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
@@ -70,6 +79,7 @@ impl Sidecar {
         let (policy, policy_watch) = open_optional(config.signer_policy.as_ref(), Policy::parse).await?;
         let listeners = Listeners::open(&config).await?;
         listeners.log_start(&config, &keys)?;
+        report_unused_files(&config.data_dir);
         let Listeners { listener, sockets, peer_listener, axon_listener } = listeners;
 
         let mut networks = file.network.clone();

@@ -39,13 +39,15 @@ use sidecar_peer::handshake::UnixTime;
 use sidecar_util::config::{NetworkConfig, NodeSettings};
 use sidecar_util::http::{SignerState, SignerStatus};
 use sidecar_util::wallet::WalletMode;
-use sidecar_util::{BlockHash, Coldkey, CryptoType, Hotkey, SignError, ValueError, write_durably};
+use sidecar_util::{BlockHash, Coldkey, CryptoType, Hotkey, SignError, ValueError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use clock::{MachineClock, Moment};
-use foreign::{Finding, ForeignWatch, Look, Memory, Standing, Verdict};
+use foreign::{
+    ForeignSignature, ForeignWatch, Look, Memory, Standing, Verdict, forget_memory, read_memory, write_memory,
+};
 pub(crate) use guard::NotHeld;
 use guard::Rules;
 use keys::Keys;
@@ -137,7 +139,7 @@ pub(crate) enum Refusal {
     },
     /// Somebody else signs with the hotkey.
     #[error("{0}")]
-    Foreign(Finding),
+    Foreign(ForeignSignature),
     /// The chain was not looked at for as long as it takes.
     #[error("{0}")]
     ChainNotChecked(String),
@@ -572,41 +574,4 @@ fn memory_file(folder: &Path) -> PathBuf {
 fn subject(account: Hotkey, network: &NetworkConfig) -> String {
     let genesis = network.genesis_hash.map(|hash| hash.to_string()).unwrap_or_default();
     format!("{account} {genesis}")
-}
-
-fn read_memory(path: &Path) -> anyhow::Result<Option<Memory>> {
-    let bytes = match std::fs::read(path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => {
-            return Err(
-                anyhow::Error::from(error).context(format!("cannot read the signer state `{}`", path.display()))
-            );
-        }
-    };
-    serde_json::from_slice(&bytes).map(Some).map_err(|error| {
-        anyhow::anyhow!(
-            "signer state `{}` is damaged ({error}): ensure that no other sidecar uses this hotkey, then delete the file",
-            path.display()
-        )
-    })
-}
-
-fn forget_memory(path: &Path) -> anyhow::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(anyhow::Error::from(error).context(format!("cannot remove the signer state `{}`", path.display())))
-        }
-        _ => Ok(()),
-    }
-}
-
-fn write_memory(path: &Path, memory: &Memory) -> std::io::Result<()> {
-    /// The signer and an acknowledgement may write at the same time, and both would use the same new file.
-    static WRITER: Mutex<()> = Mutex::new(());
-    let _writer = WRITER.lock();
-    if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory)?;
-    }
-    write_durably(path, &[&serde_json::to_vec(memory)?])
 }

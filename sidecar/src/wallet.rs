@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use sidecar_metagraph::extrinsics::DecodedCall;
 use sidecar_util::config::NodeSettings;
 use sidecar_util::wallet::{WalletLibrary, WalletMode, WalletRefusal, WalletReportRequest, WalletStatus};
-use sidecar_util::{AxonProtocol, ValueError, write_durably};
+use sidecar_util::{AxonProtocol, ValueError, check_version, write_durably};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
@@ -34,6 +34,9 @@ const DETAIL_CHARS_MAX: usize = 1024;
 
 /// Minimum time between two refusals in the log. A busy axon can cause thousands in a second.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Version of the cache file.
+const CACHE_VERSION: u32 = 1;
 
 /// Checked values of `--wallet-mode` and the flags that depend on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,7 +88,8 @@ pub(crate) struct Wallet {
     settings: watch::Receiver<Arc<NodeSettings>>,
     found: Mutex<Found>,
     /// Cache of `found`. The hook reports when a process starts, and the sidecar can restart without the program.
-    cache: PathBuf,
+    /// `None` if a newer release wrote the file.
+    cache: Option<PathBuf>,
     refusals: Mutex<Refusals>,
     axon: Mutex<Option<AxonSoftware>>,
     metrics: WalletMetrics,
@@ -100,6 +104,10 @@ impl Wallet {
     ) -> Self {
         // Without a readable cache, the status only lacks the libraries until the next report.
         let cached = std::fs::read(&cache).ok().filter(|_| mode == WalletMode::Sidecar);
+        let version = check_version(&cache, cached.as_deref().unwrap_or_default(), "version", CACHE_VERSION);
+        let cache =
+            version.inspect_err(|error| warn!(%error, "cannot use the cached report of the hook")).ok().map(|()| cache);
+        let cached = cached.filter(|_| cache.is_some());
         let found: Found = cached.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
         if mode == WalletMode::Sidecar {
             metrics.hook_loaded(found.python.is_some());
@@ -149,10 +157,11 @@ impl Wallet {
                 found.libraries.insert(name, printable(version));
             }
         }
-        if *found != before {
-            let bytes = serde_json::to_vec(&*found).map_err(std::io::Error::from);
-            if let Err(error) = bytes.and_then(|bytes| write_durably(&self.cache, &[&bytes])) {
-                warn!(%error, path = %self.cache.display(), "cannot keep the report of the hook");
+        if let Some(cache) = self.cache.as_ref().filter(|_| *found != before) {
+            let mut content = serde_json::json!(*found);
+            content["version"] = CACHE_VERSION.into();
+            if let Err(error) = write_durably(cache, &[content.to_string().as_bytes()]) {
+                warn!(%error, path = %cache.display(), "cannot keep the report of the hook");
             }
         }
         drop(found);

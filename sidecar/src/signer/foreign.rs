@@ -1,5 +1,5 @@
 //! Detects another process that signs with this hotkey: compares the account's nonce with the extrinsics of this process.
-//! Pure.
+//! Pure, apart from [`file`].
 //!
 //! A lease binds only the processes that request it. A copy of the key in another cluster does not, but each of its
 //! extrinsics increases the account's nonce. Nothing else is a proof: the chain itself changes `LastUpdate` when it reveals
@@ -10,9 +10,13 @@
 //! process that held the lease in between are not foreign. Epochs show them, because a process that restarts finds its own
 //! last epoch in its memory.
 
+mod file;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+
+pub(crate) use file::{forget_memory, read_memory, write_memory};
 
 /// Blocks without a foreign extrinsic before the first signature of a sidecar without memory.
 pub(crate) const WATCH_BLOCKS: u64 = 3;
@@ -50,7 +54,7 @@ pub(crate) enum Standing {
     "another process signs with this hotkey: at block {block} the chain has {found} extrinsics of the account, but only \
      {known} are known; stop that process, then run `mycelium-sidecar signer acknowledge`"
 )]
-pub(crate) struct Finding {
+pub(crate) struct ForeignSignature {
     /// Block of the look that showed the extrinsics.
     pub(crate) block: u64,
     /// Number of extrinsics on the chain.
@@ -69,7 +73,7 @@ pub(crate) enum Verdict {
         blocks: u64,
     },
     Clear,
-    Foreign(Finding),
+    Foreign(ForeignSignature),
 }
 
 /// Content of the file on disk.
@@ -80,7 +84,8 @@ pub(crate) struct Memory {
     subject: String,
     /// Number of known extrinsics.
     nonce: Option<u64>,
-    finding: Option<Finding>,
+    #[serde(rename = "finding")]
+    foreign: Option<ForeignSignature>,
     /// The last epoch in which this sidecar held the lease.
     epoch: Option<u64>,
 }
@@ -100,7 +105,7 @@ impl ForeignWatch {
     /// Starts with the memory on disk, if it belongs to the same subject.
     pub(crate) fn new(subject: String, memory: Option<Memory>) -> Self {
         let memory = memory.filter(|memory| memory.subject == subject);
-        let memory = memory.unwrap_or(Memory { subject, nonce: None, finding: None, epoch: None });
+        let memory = memory.unwrap_or(Memory { subject, nonce: None, foreign: None, epoch: None });
         Self { memory, watching_since: None, last: None, taken_over: None }
     }
 
@@ -111,8 +116,8 @@ impl ForeignWatch {
 
     /// Whether this process may sign.
     pub(crate) fn verdict(&self) -> Verdict {
-        match (self.memory.finding, &self.last, self.watching_since) {
-            (Some(finding), ..) => Verdict::Foreign(finding),
+        match (self.memory.foreign, &self.last, self.watching_since) {
+            (Some(foreign), ..) => Verdict::Foreign(foreign),
             (None, None, _) => Verdict::NotLooked,
             (None, Some(last), Some(since)) if last.block < since + WATCH_BLOCKS => {
                 Verdict::Watching { blocks: since + WATCH_BLOCKS - last.block }
@@ -142,15 +147,15 @@ impl ForeignWatch {
         }
     }
 
-    /// Handles a look. Returns a new finding.
-    pub(crate) fn look(&mut self, look: Look, standing: Standing) -> Option<Finding> {
+    /// Handles a look. Returns a foreign signature if it is new.
+    pub(crate) fn look(&mut self, look: Look, standing: Standing) -> Option<ForeignSignature> {
         // Endpoints can be behind each other. An older block shows nothing new.
         if self.last.as_ref().is_some_and(|last| look.block < last.block) {
             return None;
         }
         let (block, nonce) = (look.block, look.nonce);
         self.last = Some(look);
-        if self.memory.finding.is_some() {
+        if self.memory.foreign.is_some() {
             return None;
         }
         let is_first = self.memory.nonce.is_none() && nonce.is_some();
@@ -161,34 +166,34 @@ impl ForeignWatch {
             }
             return None;
         }
-        self.memory.finding = self.compare();
-        self.memory.finding
+        self.memory.foreign = self.compare();
+        self.memory.foreign
     }
 
     /// Counts the extrinsics of this process as known, and finds those that are left.
-    fn compare(&mut self) -> Option<Finding> {
+    fn compare(&mut self) -> Option<ForeignSignature> {
         let Look { block, nonce, own } = self.last.as_ref()?;
         let (found, known) = ((*nonce)?, self.memory.nonce.as_mut()?);
         while *known < found && own.contains(known) {
             *known += 1;
         }
-        (found > *known).then_some(Finding { block: *block, found, known: *known })
+        (found > *known).then_some(ForeignSignature { block: *block, found, known: *known })
     }
 
     /// Accepts the foreign extrinsics that were found before a block, or all of them.
     ///
     /// # Errors
     /// The extrinsics that were found at this block or later.
-    pub(crate) fn acknowledge(&mut self, before: Option<u64>) -> Result<(), Finding> {
-        let Some(finding) = self.memory.finding else { return Ok(()) };
+    pub(crate) fn acknowledge(&mut self, before: Option<u64>) -> Result<(), ForeignSignature> {
+        let Some(foreign) = self.memory.foreign else { return Ok(()) };
         let is_covered = |block: u64| before.is_none_or(|before| block < before);
-        if !is_covered(finding.block) {
-            return Err(finding);
+        if !is_covered(foreign.block) {
+            return Err(foreign);
         }
         let last = self.last.as_ref().filter(|last| is_covered(last.block)).and_then(|last| last.nonce);
-        self.memory.nonce = self.memory.nonce.max(Some(finding.found)).max(last);
-        self.memory.finding = self.compare();
-        self.memory.finding.map_or(Ok(()), Err)
+        self.memory.nonce = self.memory.nonce.max(Some(foreign.found)).max(last);
+        self.memory.foreign = self.compare();
+        self.memory.foreign.map_or(Ok(()), Err)
     }
 }
 
@@ -229,10 +234,10 @@ mod tests {
         assert_eq!(watch.verdict(), Verdict::Watching { blocks: 3 });
         watch.look(look(102, 7, &[]), HOLDER);
         assert_eq!(watch.verdict(), Verdict::Watching { blocks: 1 });
-        let finding = watch.look(look(103, 8, &[]), HOLDER).unwrap();
-        assert_eq!(finding, Finding { block: 103, found: 8, known: 7 });
-        assert_eq!(watch.verdict(), Verdict::Foreign(finding));
-        let text = finding.to_string();
+        let foreign = watch.look(look(103, 8, &[]), HOLDER).unwrap();
+        assert_eq!(foreign, ForeignSignature { block: 103, found: 8, known: 7 });
+        assert_eq!(watch.verdict(), Verdict::Foreign(foreign));
+        let text = foreign.to_string();
         assert!(text.contains("stop that process") && text.contains("mycelium-sidecar signer acknowledge"), "{text}");
     }
 
@@ -247,12 +252,12 @@ mod tests {
 
     #[test]
     fn a_foreign_extrinsic_between_own_ones_is_found() {
-        let finding = clear().look(look(110, 10, &[7, 9]), HOLDER).unwrap();
-        assert_eq!((finding.found, finding.known), (10, 8));
+        let foreign = clear().look(look(110, 10, &[7, 9]), HOLDER).unwrap();
+        assert_eq!((foreign.found, foreign.known), (10, 8));
     }
 
     #[test]
-    fn a_finding_survives_a_restart_and_another_subject_forgets_it() {
+    fn a_foreign_signature_survives_a_restart_and_another_subject_forgets_it() {
         let mut watch = clear();
         watch.look(look(110, 8, &[]), HOLDER).unwrap();
         assert!(matches!(restarted(&watch).verdict(), Verdict::Foreign(_)));
@@ -262,15 +267,15 @@ mod tests {
     }
 
     #[test]
-    fn a_finding_stays_until_it_is_acknowledged() {
+    fn a_foreign_signature_stays_until_it_is_acknowledged() {
         let found = || {
             let mut watch = clear();
-            let finding = watch.look(look(110, 8, &[]), HOLDER).unwrap();
+            let foreign = watch.look(look(110, 8, &[]), HOLDER).unwrap();
             assert_eq!(watch.look(look(120, 9, &[]), HOLDER), None);
-            (watch, finding)
+            (watch, foreign)
         };
-        let (mut watch, finding) = found();
-        assert_eq!(watch.acknowledge(Some(110)), Err(finding));
+        let (mut watch, foreign) = found();
+        assert_eq!(watch.acknowledge(Some(110)), Err(foreign));
         // Later extrinsics are not covered.
         assert_eq!(watch.acknowledge(Some(111)).unwrap_err().block, 120);
         assert_eq!(watch.acknowledge(Some(121)), Ok(()));

@@ -209,7 +209,10 @@ impl Signer {
         (request, operation): (Request, Operation),
         wait: Wait,
     ) -> Result<Submission, Refusal> {
-        let own_key = intent_key(caller, key);
+        let own_key = match legacy_key(caller, key, &request) {
+            Some(legacy) if self.is_known(&legacy).await => legacy,
+            _ => intent_key(caller, key),
+        };
         if !self.is_known(&own_key).await {
             self.admit(caller, operation, &request).inspect_err(|refusal| self.count_refusal(caller, refusal))?;
         }
@@ -323,9 +326,24 @@ fn intent_key(caller: Caller, key: &str) -> String {
     format!("{:016x}:{key}", caller.container)
 }
 
+/// The key under which release 77bb755 stored a request.
+fn legacy_key(caller: Caller, key: &str, request: &Request) -> Option<String> {
+    let operation = match request {
+        Request::Weights(_) => "weights",
+        Request::Axon(_) => "axon",
+        Request::Commitment { .. } => "commitment",
+        Request::Call { .. } => return None,
+    };
+    Some(format!("{operation}:{}:{key}", caller.uid))
+}
+
 /// Shows the key as the caller gave it.
 fn without_caller(mut submission: Submission) -> Submission {
-    if let Some((_, key)) = submission.key.split_once(':') {
+    let with_caller = match submission.key.split_once(':') {
+        Some(("weights" | "axon" | "commitment", legacy)) => legacy,
+        _ => &submission.key,
+    };
+    if let Some((_, key)) = with_caller.split_once(':') {
         submission.key = key.to_owned();
     }
     submission

@@ -1,9 +1,40 @@
-//! Files that survive a power failure.
+//! Stored files: writes that survive a power failure, and the check of a file's version.
+//!
+//! A reader checks the version before it decodes anything else, so that a newer file is not reported as damaged. A file
+//! without a version has version 1. A writer uses the oldest version that can express the content, so that a rollback works.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+/// A newer release wrote this file. The reader must leave it untouched.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "`{}` has version {found}, but this program reads only versions up to {supported}: keep the file, and run the release \
+     that wrote it, or a newer one",
+    path.display()
+)]
+pub struct NewerVersion {
+    /// The file.
+    pub path: PathBuf,
+    /// Version of the file.
+    pub found: u64,
+    /// Newest version that this program reads.
+    pub supported: u32,
+}
+
+/// Checks the version that a JSON file has in `field`. Content that is not JSON passes, because its decoder reports it.
+///
+/// # Errors
+/// The version is above `supported`.
+pub fn check_version(path: &Path, json: &[u8], field: &str, supported: u32) -> Result<(), NewerVersion> {
+    let content: serde_json::Value = serde_json::from_slice(json).unwrap_or_default();
+    match content[field].as_u64() {
+        Some(found) if found > supported.into() => Err(NewerVersion { path: path.to_owned(), found, supported }),
+        _ => Ok(()),
+    }
+}
 
 /// Replaces a file by the concatenation of `parts`. After a kill or a power failure, the file has either its old or its new
 /// content. Only this user can read the file.
@@ -29,5 +60,20 @@ pub fn rename_durably(from: &Path, to: &Path) -> std::io::Result<()> {
     match to.parent() {
         Some(directory) => File::open(directory)?.sync_all(),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_newer_version_is_refused() {
+        let check = |json: &str| check_version(Path::new("a.json"), json.as_bytes(), "version", 2);
+        for json in ["{}", r#"{"version": 2}"#, r#"{"other": 3}"#, "[3]", "{"] {
+            assert_eq!(check(json), Ok(()), "{json}");
+        }
+        let error = check(r#"{"version": 3}"#).unwrap_err().to_string();
+        assert!(error.starts_with("`a.json` has version 3") && error.contains("keep the file"), "{error}");
     }
 }

@@ -28,7 +28,7 @@ pub use amount::{Alpha, RAO_PER_TAO, Tao};
 pub use axon::{Axon, AxonProtocol, check_port, check_public_ip, ip_from_chain, ip_to_chain};
 pub use endpoint::Endpoint;
 pub use error::ValueError;
-pub use files::{rename_durably, write_durably};
+pub use files::{NewerVersion, check_version, rename_durably, write_durably};
 pub use ids::{BlockHash, NetUid, Uid};
 pub use neuron::{EpochConsensus, Metagraph, Neuron, Score, SubnetLimits};
 pub use sign::{AbsentKey, CryptoType, Sign, SignError, UnsignedExtrinsic};

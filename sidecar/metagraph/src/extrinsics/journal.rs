@@ -4,6 +4,8 @@
 //! recorded before it leaves this process. After a kill at any moment, the journal therefore contains at least everything
 //! that may be on the chain.
 
+mod legacy;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
@@ -14,7 +16,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use sidecar_util::http::SubmissionState;
-use sidecar_util::{BlockHash, Hotkey, write_durably};
+use sidecar_util::{BlockHash, Hotkey, NewerVersion, check_version, write_durably};
 use tokio::task::JoinHandle;
 
 use super::call::Reveal;
@@ -175,6 +177,9 @@ pub(crate) struct Entry {
     pub(crate) request: Request,
     pub(crate) made_at_s: u64,
     pub(crate) attempts: Vec<Attempt>,
+    /// The entry was converted from a [`legacy`] file, so `request` may lack details of the caller's request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    legacy: bool,
     #[serde(flatten)]
     pub(crate) state: State,
 }
@@ -214,8 +219,14 @@ impl Entry {
             request,
             made_at_s: now_s(),
             attempts: Vec::new(),
+            legacy: false,
             state: State::Open,
         }
+    }
+
+    /// Whether a request with the entry's key is the same request.
+    pub(crate) fn is_for(&self, request: &Request) -> bool {
+        if self.legacy { legacy::is_repeated(&self.request, request) } else { self.request == *request }
     }
 
     /// Whether the request still needs work.
@@ -321,6 +332,9 @@ pub enum JournalError {
         #[source]
         source: std::io::Error,
     },
+    /// A newer release wrote a file.
+    #[error(transparent)]
+    Newer(#[from] NewerVersion),
     /// A file is damaged. It may name something that is on the chain, so it is not skipped.
     #[error("journal file `{}` cannot be decoded ({why}): check its content, then move the file away", path.display())]
     Damaged {
@@ -364,6 +378,7 @@ impl Journal {
             match path.extension().and_then(|extension| extension.to_str()) {
                 Some("json") => {
                     let bytes = std::fs::read(&path).map_err(io(&path))?;
+                    check_version(&path, &bytes, "version", VERSION_OF_CALLS)?;
                     let entry = parse(&bytes).map_err(|why| JournalError::Damaged { path: path.clone(), why })?;
                     if entry.signer != signer {
                         return Err(JournalError::OtherSigner { path: folder.to_owned(), found: entry.signer, signer });
@@ -475,11 +490,9 @@ pub(crate) fn check_key(key: &str) -> Result<(), sidecar_util::ValueError> {
 }
 
 fn parse(bytes: &[u8]) -> Result<Entry, String> {
-    let entry: Entry = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-    if !(VERSION..=VERSION_OF_CALLS).contains(&entry.version) {
-        return Err(format!("version {}, expected {VERSION} or {VERSION_OF_CALLS}", entry.version));
-    }
-    Ok(entry)
+    let is_legacy = serde_json::from_slice::<serde_json::Value>(bytes).is_ok_and(|file| file.get("call").is_some());
+    let entry = if is_legacy { legacy::parse(bytes) } else { serde_json::from_slice(bytes) };
+    entry.map_err(|error| error.to_string())
 }
 
 fn now_s() -> u64 {
@@ -585,9 +598,16 @@ mod tests {
         std::fs::write(&path, b"{\"version\": 1").unwrap();
         let error = Journal::open(folder.path(), SIGNER).unwrap_err().to_string();
         assert!(error.contains(&path.display().to_string()) && error.contains("move the file away"), "{error}");
-        let other = serde_json::to_string(&Entry { version: 3, ..entry("a") }).unwrap();
-        std::fs::write(&path, other).unwrap();
-        assert!(Journal::open(folder.path(), SIGNER).unwrap_err().to_string().contains("version 3"));
+    }
+
+    #[test]
+    fn newer_file_is_refused_and_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("a.json");
+        std::fs::write(&path, r#"{"version": 3}"#).unwrap();
+        let error = Journal::open(folder.path(), SIGNER).unwrap_err().to_string();
+        assert!(error.contains("a.json` has version 3") && !error.contains("move the file away"), "{error}");
+        assert!(path.exists());
     }
 
     #[tokio::test]
@@ -626,11 +646,9 @@ mod tests {
         let pipe = journal.path("a").with_extension("new");
         mknodat(CWD, &pipe, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
         let entry = signed("a", 3, Fate::Sent);
-        let reading = async {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-            tokio::task::spawn_blocking(move || std::fs::read(pipe).unwrap()).await.unwrap()
-        };
-        let (written, read) = tokio::join!(journal.put(&entry), reading);
+        // `biased` polls the write first. If it blocked this thread, nothing would ever read the pipe.
+        let reading = async { tokio::task::spawn_blocking(move || std::fs::read(pipe).unwrap()).await.unwrap() };
+        let (written, read) = tokio::join!(biased; journal.put(&entry), reading);
         assert_eq!(serde_json::from_slice::<Entry>(&read).unwrap(), entry);
         // A pipe cannot be synced.
         assert!(matches!(written, Err(JournalError::Io { .. })), "{written:?}");

@@ -253,8 +253,10 @@ impl Submitter {
         // The chain rounds eras up to powers of two, and the journal must contain the same last block.
         let era = config.era_blocks.clamp(*ERA_BLOCKS_RANGE.start(), *ERA_BLOCKS_RANGE.end());
         config.era_blocks = era.next_power_of_two();
-        let queue: VecDeque<Job> =
-            journal.entries().filter(|entry| entry.is_open()).map(|entry| Job::new(entry.clone())).collect();
+        let mut open: Vec<&Entry> = journal.entries().filter(|entry| entry.is_open()).collect();
+        // A legacy journal can have several extrinsics in flight, and the chain includes them in the order of their nonces.
+        open.sort_by_key(|entry| entry.attempts.last().map(|attempt| attempt.nonce));
+        let queue: VecDeque<Job> = open.into_iter().cloned().map(Job::new).collect();
         if !queue.is_empty() {
             info!(open = queue.len(), "continuing submissions of an earlier run");
         }
@@ -659,7 +661,7 @@ impl Worker {
             None => self.journal.get(&key).filter(|entry| !entry.is_void()),
         };
         let answer = match known {
-            Some(entry) if entry.request != request => Some(Err(SubmitError::KeyReused { key: key.clone() })),
+            Some(entry) if !entry.is_for(&request) => Some(Err(SubmitError::KeyReused { key: key.clone() })),
             Some(entry) => known_result(entry, wait),
             None if self.queue.len() >= QUEUE_MAX => Some(Err(SubmitError::Busy { open: self.queue.len() })),
             None => None,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sidecar_util::BlockHash;
+use sidecar_util::{BlockHash, check_version};
 
 use super::{LeaseRecord, LeaseStore, StoreError};
 use crate::signer::guard::{Fence, RELEASED};
@@ -25,6 +25,12 @@ const MODE: u32 = 0o600;
 
 /// The content is padded to this, so that one write replaces all of it.
 const BYTES: usize = 512;
+
+/// Version of the content. Its field is `format`, because `version` counts the writes.
+const FORMAT: u32 = 1;
+
+/// Maximum number of bytes that are read. Newer formats may be longer than [`BYTES`].
+const READ_BYTES_MAX: usize = 16 * 1024;
 
 /// A lease in a file.
 pub(crate) struct FileStore {
@@ -38,6 +44,8 @@ pub(crate) struct FileStore {
 /// The content of the file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Content {
+    #[serde(default)]
+    format: u32,
     holder: Option<String>,
     epoch: u64,
     #[serde(default)]
@@ -139,7 +147,7 @@ fn write(
         }
     };
     let (holder, epoch, fence) = (record.holder.clone(), record.epoch, record.fence);
-    let content = Content { holder, epoch, fence, chain, version };
+    let content = Content { format: FORMAT, holder, epoch, fence, chain, version };
     let mut bytes = serde_json::to_vec(&content).map_err(|error| StoreError::Failed(error.to_string()))?;
     bytes.resize(BYTES.max(bytes.len()), b' ');
     let file = locked.as_ref().ok_or(StoreError::Conflict)?;
@@ -174,13 +182,14 @@ fn is_at(file: &File, path: &Path) -> bool {
 }
 
 fn content(path: &Path, file: &File) -> Result<Content, StoreError> {
-    let mut bytes = vec![0; BYTES * 2];
+    let mut bytes = vec![0; READ_BYTES_MAX];
     let length = file.read_at(&mut bytes, 0).map_err(|error| failed(path, "cannot be read", &error))?;
     let text = bytes[..length].trim_ascii();
     // Made by a process that ended before it wrote.
     if text.is_empty() {
         return Ok(Content::default());
     }
+    check_version(path, text, "format", FORMAT).map_err(|error| StoreError::Failed(error.to_string()))?;
     serde_json::from_slice(text).map_err(|error| {
         let path = path.display();
         StoreError::Failed(format!(
@@ -190,7 +199,7 @@ fn content(path: &Path, file: &File) -> Result<Content, StoreError> {
 }
 
 fn record(content: Content, ended: bool, own_chain: Option<BlockHash>) -> LeaseRecord {
-    let Content { holder, epoch, fence, chain, version } = content;
+    let Content { holder, epoch, fence, chain, version, .. } = content;
     // A development chain that begins again would wait for a block of its predecessor.
     let is_other_chain = own_chain.zip(chain).is_some_and(|(own, found)| own != found);
     let fence = if is_other_chain { Fence::Settled } else { fence };
@@ -268,6 +277,26 @@ mod tests {
             panic!()
         };
         assert!(error.contains("--lease-file"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn file_without_a_format_opens_and_a_newer_one_is_refused_and_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("signer.lease");
+        let store = || FileStore::new(path.clone(), None);
+        std::fs::write(&path, r#"{"holder":null,"epoch":4,"fence":{"until":7},"version":9}"#).unwrap();
+        let first = store();
+        let seen = first.read().await.unwrap().unwrap();
+        assert_eq!((seen.epoch, seen.fence), (4, Fence::Until(7)));
+        first.write(&mine("first"), Some(&seen.version)).await.unwrap();
+        assert!(std::fs::read_to_string(&path).unwrap().starts_with(r#"{"format":1,"#));
+        drop(first);
+
+        std::fs::write(&path, r#"{"format":2}"#).unwrap();
+        let error = store().read().await.unwrap_err().to_string();
+        assert!(error.contains("signer.lease` has version 2") && !error.contains("damaged"), "{error}");
+        assert_eq!(store().write(&mine("first"), None).await, Err(StoreError::Conflict));
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), r#"{"format":2}"#);
     }
 
     #[tokio::test]
