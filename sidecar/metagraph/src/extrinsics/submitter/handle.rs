@@ -1,0 +1,107 @@
+//! The callers' side of the submitter: their requests, and the handle that sends them to the worker.
+
+use std::collections::BTreeSet;
+
+use sidecar_util::NetUid;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::extrinsics::failure::SubmitError;
+use crate::extrinsics::journal::{Submission, check_key};
+use crate::extrinsics::request::Request;
+
+/// The stage at which a caller gets its response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wait {
+    /// A node has accepted the extrinsic.
+    Sent,
+    /// A block contains the extrinsic. A reorganisation can still remove it.
+    Included,
+    /// A final block contains the extrinsic.
+    Finalized,
+}
+
+/// A request with the key that makes it unique.
+#[derive(Debug, Clone)]
+pub struct Intent {
+    /// Idempotency key. Equal requests with the same key are one request.
+    pub key: String,
+    /// The requested change.
+    pub request: Request,
+    /// When to respond.
+    pub wait: Wait,
+}
+
+/// Number of extrinsics of the signing account, and which of them this submitter has sent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Nonces {
+    /// The newest final block.
+    pub block: u64,
+    /// The best block.
+    pub best: u64,
+    /// Number of the account's extrinsics up to this block.
+    pub total: u64,
+    /// Nonces of this submitter's extrinsics, as far as the journal goes back.
+    pub own: BTreeSet<u64>,
+    /// Why the account may not set weights for the hotkey, and the call that allows it.
+    pub missing_grant: Option<String>,
+}
+
+pub(super) type Answer = Result<Submission, SubmitError>;
+pub(super) type Reply<T> = oneshot::Sender<Result<T, SubmitError>>;
+
+pub(super) enum Command {
+    Submit { intent: Intent, reply: Reply<Submission> },
+    Find { key: String, reply: Reply<Option<Submission>> },
+    List { reply: Reply<Vec<Submission>> },
+    Nonces { netuid: NetUid, reply: Reply<Nonces> },
+}
+
+/// Sends requests to a submitter. Clones share the submitter.
+#[derive(Debug, Clone)]
+pub struct SubmitterHandle {
+    pub(super) commands: mpsc::Sender<Command>,
+}
+
+impl SubmitterHandle {
+    /// Carries out a request once, and waits for its result.
+    ///
+    /// # Errors
+    /// See [`SubmitError`].
+    pub async fn submit(&self, intent: Intent) -> Answer {
+        let wrong = |source| SubmitError::Argument { call: intent.request.name(), source };
+        check_key(&intent.key).map_err(wrong)?;
+        intent.request.check().map_err(wrong)?;
+        self.ask(|reply| Command::Submit { intent, reply }).await
+    }
+
+    /// The request with this key, if the submitter remembers one.
+    ///
+    /// # Errors
+    /// The submitter has ended.
+    pub async fn submission(&self, key: &str) -> Result<Option<Submission>, SubmitError> {
+        let key = key.to_owned();
+        self.ask(|reply| Command::Find { key, reply }).await
+    }
+
+    /// All requests that the submitter remembers, oldest first.
+    ///
+    /// # Errors
+    /// The submitter has ended.
+    pub async fn submissions(&self) -> Result<Vec<Submission>, SubmitError> {
+        self.ask(|reply| Command::List { reply }).await
+    }
+
+    /// Compares the account's extrinsics with those of this submitter, and checks its permission for a subnet.
+    ///
+    /// # Errors
+    /// The chain could not be read, or the submitter has ended.
+    pub async fn nonces(&self, netuid: NetUid) -> Result<Nonces, SubmitError> {
+        self.ask(|reply| Command::Nonces { netuid, reply }).await
+    }
+
+    async fn ask<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, SubmitError> {
+        let (reply, answer) = oneshot::channel();
+        self.commands.send(command(reply)).await.map_err(|_| SubmitError::Closed)?;
+        answer.await.unwrap_or(Err(SubmitError::Closed))
+    }
+}
