@@ -27,6 +27,7 @@ mod journal;
 mod link;
 mod plan;
 mod request;
+#[cfg(feature = "test-util")]
 mod simulated_chain;
 mod submitter;
 mod timelock;
@@ -41,6 +42,7 @@ pub use failure::{FailureClass, Limit, SubmitError};
 pub use inspect::{ExtrinsicInspector, Inspected};
 pub use journal::{ChainEvent, ExtrinsicHash, JournalError, Receipt, Submission};
 pub use request::{AxonInfo, CommitmentField, Request, Weights, mechanism_index};
+#[cfg(feature = "test-util")]
 pub use simulated_chain::{Inclusion, Line, SimulatedChain, SimulatedClient};
 pub use submitter::{
     Gate, GateError, Intent, Nonces, OpenGate, Probe, Step, SubmitConfig, Submitter, SubmitterHandle, Wait,

@@ -2,6 +2,9 @@
 //!
 //! This is the only crate that uses subxt. Other crates see [`ChainView`], [`ChainProblem`] and the types of
 //! `sidecar_util`.
+//!
+//! There are no static types of the chain, because indices and layouts change with each runtime. Names are resolved with the
+//! metadata of the runtime that created the block.
 
 mod client;
 mod convert;
@@ -19,6 +22,7 @@ mod source;
 
 #[cfg(feature = "signing")]
 pub mod extrinsics;
+#[cfg(any(test, feature = "test-util"))]
 pub mod fake;
 pub mod keys;
 
