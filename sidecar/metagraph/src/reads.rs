@@ -272,20 +272,6 @@ impl Reads {
         self.storage((COMMITMENTS, "ChannelCommitmentOf"), &keys, at).await?.try_map(|raw| commitment(hotkey, raw))
     }
 
-    /// Today's price of a commitment in a channel. Free channels have the price 0. A price for channel 0 of mechanism 0
-    /// also disables `set_commitment`.
-    pub async fn commitment_price(&self, channel: Channel, at: At) -> Result<AtBlock<Tao>, ChainError> {
-        let Channel { netuid, mechanism, channel } = channel;
-        let call = ("SubnetRegistrationRuntimeApi", "get_commit_burn");
-        let price = self.runtime_call(call, &[json!(netuid), json!(mechanism), json!(channel)], at).await?;
-        price.try_map(|price| match price["enabled"] {
-            Json::Bool(true) => {
-                price["burn"].as_u64().map(Tao::from_rao).ok_or_else(|| undecodable("the price")(price.to_string()))
-            }
-            _ => Ok(Tao::ZERO),
-        })
-    }
-
     /// Data of a neuron that the chain has decrypted: its timelocked commitments whose round has passed. The chain keeps
     /// the last ones. Without a channel these are the reveals of `set_commitment`.
     pub async fn revealed_commitments(

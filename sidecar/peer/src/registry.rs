@@ -1,11 +1,11 @@
 //! The registry: all validators and miners of the subnet with their state. Threads can share it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use sidecar_util::http::{EntryState, NodeKind, RegistryStatus};
-use sidecar_util::{BlockHash, Coldkey, Hotkey, Metagraph, Uid};
+use sidecar_util::{BlockHash, Hotkey, Metagraph, Uid};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -45,8 +45,6 @@ struct State {
     entries: BTreeMap<Hotkey, Entry>,
     /// Registered hotkeys by UID.
     uids: BTreeMap<Uid, Hotkey>,
-    /// Hotkeys by owner, including deregistered ones that are still in `entries`.
-    coldkeys: BTreeMap<Coldkey, BTreeSet<Hotkey>>,
     /// Rules of the last metagraph. They also apply to changes between two metagraphs.
     rules: Rules,
     /// Number and hash of the last metagraph's block.
@@ -239,13 +237,6 @@ impl Registry {
         state.uids.get(&uid).and_then(|hotkey| state.entries.get(hotkey)).cloned()
     }
 
-    /// Returns the entries of an owner, sorted by hotkey.
-    pub fn by_coldkey(&self, coldkey: &Coldkey) -> Vec<Entry> {
-        let state = self.state.read();
-        let hotkeys = state.coldkeys.get(coldkey).into_iter().flatten();
-        hotkeys.filter_map(|hotkey| state.entries.get(hotkey)).cloned().collect()
-    }
-
     /// Returns the entries of one kind, sorted by UID, and the block of the last metagraph.
     pub fn list(&self, kind: NodeKind) -> (Option<u64>, Vec<Entry>) {
         let state = self.state.read();
@@ -285,18 +276,11 @@ impl State {
         if entry.is_registered() {
             self.uids.insert(entry.uid, entry.hotkey);
         }
-        self.coldkeys.entry(entry.coldkey).or_default().insert(entry.hotkey);
     }
 
     fn unindex(&mut self, entry: &Entry) {
         if self.uids.get(&entry.uid) == Some(&entry.hotkey) {
             self.uids.remove(&entry.uid);
-        }
-        if let Some(hotkeys) = self.coldkeys.get_mut(&entry.coldkey) {
-            hotkeys.remove(&entry.hotkey);
-            if hotkeys.is_empty() {
-                self.coldkeys.remove(&entry.coldkey);
-            }
         }
     }
 }

@@ -7,7 +7,7 @@ use sidecar_metagraph::extrinsics::{Intent, OpenGate, Request, SubmitConfig, Sub
 use sidecar_metagraph::keys::parse_hotkey;
 use sidecar_metagraph::{At, ChainConnection, Querier, Reads};
 use sidecar_util::chain::Channel;
-use sidecar_util::{EpochConsensus, NetUid, Tao, Uid};
+use sidecar_util::{EpochConsensus, NetUid, Uid};
 
 use crate::chain::{Chain, NETUID, large_genesis, until};
 
@@ -62,13 +62,12 @@ async fn null_subnets_accept_2500_weights_which_their_mechanisms_share() {
 }
 
 #[tokio::test]
-async fn channels_have_commitments_and_prices() {
+async fn channels_have_commitments() {
     let chain = Chain::fast();
     let reads = Reads::over(ChainConnection::open(&chain.endpoint.as_str().into(), Arc::default()).await.unwrap());
     let hotkey = parse_hotkey(ALICE).unwrap().hotkey();
     let channel = Channel { netuid: NetUid(1), mechanism: 1, channel: 200 };
     assert_eq!(reads.channel_commitment(channel, hotkey, At::Head).await.unwrap().value, None);
-    assert_eq!(reads.commitment_price(channel, At::Head).await.unwrap().value, Tao::ZERO);
     for channel in [None, Some(channel)] {
         assert_eq!(reads.revealed_commitments(NETUID, hotkey, channel, At::Head).await.unwrap().value, []);
     }

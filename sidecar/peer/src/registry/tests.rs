@@ -117,11 +117,6 @@ fn check(registry: &Registry) {
     }
     let on_chain = state.entries.values().filter(|entry| entry.is_registered());
     assert_eq!(on_chain.count(), state.uids.len());
-    let owned: usize = state.coldkeys.values().map(BTreeSet::len).sum();
-    assert_eq!(owned, state.entries.len());
-    for (coldkey, hotkeys) in &state.coldkeys {
-        assert!(hotkeys.iter().all(|hotkey| state.entries[hotkey].coldkey == *coldkey));
-    }
     for entry in state.entries.values() {
         let accepted = matches!(entry.state, EntryState::Verified | EntryState::Active);
         assert!(!accepted || entry.stake >= state.rules.minimum_stake, "{entry:?}");
@@ -301,8 +296,6 @@ fn reassigned_uid_belongs_to_its_new_hotkey() {
     registry.apply(&metagraph(2, &[(3, 100), (2, 100)]), &rules());
     assert_eq!(registry.by_uid(Uid(0)).unwrap().hotkey, hotkey(3));
     assert_eq!(registry.get(&hotkey(1)).unwrap().reason, EntryReason::Deregistered);
-    let owned: Vec<Hotkey> = registry.by_coldkey(&[1; 32].into()).iter().map(|entry| entry.hotkey).collect();
-    assert_eq!(owned, [hotkey(1), hotkey(3)]);
     assert_eq!(registry.by_uid(Uid(9)), None);
     // Two hotkeys swap their UIDs.
     registry.apply(&metagraph(3, &[(2, 100), (3, 100)]), &rules());
