@@ -4562,13 +4562,19 @@ spec:
                         description: "`address:port` of the axon."
                         type: string
                       publishedAtBlock:
+                        default: 0
                         description: Block at which the axon was published.
                         format: uint64
                         minimum: 0.0
                         type: integer
+                      servedAtBlock:
+                        description: "Deprecated: use `publishedAtBlock`."
+                        format: uint64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
                     required:
                     - endpoint
-                    - publishedAtBlock
                     type: object
                   block:
                     description: Block at which these values were read. Updated at least once per tempo.

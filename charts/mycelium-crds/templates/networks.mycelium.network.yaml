@@ -150,6 +150,10 @@ spec:
                     - message: group.voters must be 3, 5 or 7
                       rule: self in [3, 5, 7]
                 type: object
+              local:
+                description: "Deprecated: use `allowPrivateAddresses`. Private addresses are accepted if one of the two fields is true."
+                nullable: true
+                type: boolean
               minimumStake:
                 default: "0"
                 description: "Minimum stake weight of an accepted validator, in alpha. Default: 0."
@@ -811,15 +815,25 @@ spec:
                 nullable: true
                 properties:
                   bootstrapMember:
+                    default: ""
                     description: SS58 address of the hotkey that may bootstrap the group.
                     type: string
                   bootstrapped:
+                    default: false
                     description: >-
                       Whether the group has been bootstrapped. After that, validators can only join
                       the group.
                     type: boolean
                   clusterId:
                     description: Id of the group.
+                    type: string
+                  founded:
+                    description: "Deprecated: use `bootstrapped`."
+                    nullable: true
+                    type: boolean
+                  founder:
+                    description: "Deprecated: use `bootstrapMember`."
+                    nullable: true
                     type: string
                   hasKeys:
                     default: false
@@ -892,8 +906,6 @@ spec:
                     - hotkey
                     x-kubernetes-list-type: map
                 required:
-                - bootstrapMember
-                - bootstrapped
                 - clusterId
                 type: object
               miners:

@@ -24,7 +24,7 @@ spec:
     {{- with .Values.network.genesisHash }}
     genesisHash: {{ . | quote }}
     {{- end }}
-  allowPrivateAddresses: {{ or .Values.network.allowPrivateAddresses .Values.devchain.enabled }}
+  allowPrivateAddresses: {{ or .Values.network.allowPrivateAddresses .Values.network.local .Values.devchain.enabled }}
   minimumStake: {{ .Values.network.minimumStake | quote }}
   {{- with .Values.network.tiers }}
   tiers: {{- toYaml . | nindent 4 }}

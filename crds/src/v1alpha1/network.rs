@@ -50,6 +50,9 @@ pub struct NetworkSpec {
     /// internet. Default: false.
     #[serde(default)]
     pub allow_private_addresses: bool,
+    /// Deprecated: use `allowPrivateAddresses`. Private addresses are accepted if one of the two fields is true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local: Option<bool>,
     /// Minimum stake weight of an accepted validator, in alpha. Default: 0.
     #[serde(default)]
     pub minimum_stake: TaoAmount,
@@ -79,6 +82,11 @@ pub struct NetworkSpec {
 }
 
 impl NetworkSpec {
+    /// Whether `allow_private_addresses` or its deprecated alias is set.
+    pub fn allows_private_addresses(&self) -> bool {
+        self.allow_private_addresses || self.local == Some(true)
+    }
+
     /// One minute is five blocks of a live chain.
     fn default_verification_ttl_seconds() -> u32 {
         60
@@ -446,9 +454,17 @@ pub struct NetworkGroupStatus {
     /// Id of the group.
     pub cluster_id: String,
     /// SS58 address of the hotkey that may bootstrap the group.
+    #[serde(default)]
     pub bootstrap_member: String,
     /// Whether the group has been bootstrapped. After that, validators can only join the group.
+    #[serde(default)]
     pub bootstrapped: bool,
+    /// Deprecated: use `bootstrapMember`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founder: Option<String>,
+    /// Deprecated: use `bootstrapped`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founded: Option<bool>,
     /// Ids of the groups that this one replaces, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous: Vec<String>,

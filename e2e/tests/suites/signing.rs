@@ -65,7 +65,8 @@ fn miner_container_signs_and_publishes_through_its_socket() -> Result<()> {
     let published = post_json(&world, container, "/v1/axon", &axon, &format!("{key}-axon"))?;
     wait_until(PATIENCE, "the axon in status", || {
         let axon = world.get("miner", "miner-2")?["status"]["neuron"]["axon"].clone();
-        let expected = json!({ "endpoint": format!("{ip}:8091"), "publishedAtBlock": published["block"] });
+        let block = &published["block"];
+        let expected = json!({ "endpoint": format!("{ip}:8091"), "publishedAtBlock": block, "servedAtBlock": block });
         ensure!(axon == expected, "{axon} instead of {expected}");
         world.expect_condition("miner", "miner-2", "AxonPublished", "True")
     })?;

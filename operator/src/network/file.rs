@@ -20,7 +20,7 @@ pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> Net
         archive_endpoints: spec.chain.archive_endpoints.iter().map(|url| url.as_str().into()).collect(),
         netuid: NetUid(spec.netuid),
         genesis_hash: genesis(network).and_then(|genesis| genesis.parse().ok()),
-        allow_private_addresses: spec.allow_private_addresses,
+        allow_private_addresses: spec.allows_private_addresses(),
         minimum_stake: spec.minimum_stake.0,
         verification_ttl_s: spec.verification_ttl_seconds.into(),
         tiers: spec

@@ -43,6 +43,8 @@ pub(crate) fn next(
         has_keys: after.has_keys,
         bootstrap_member: after.bootstrap_member.to_string(),
         bootstrapped: after.bootstrapped,
+        founder: Some(after.bootstrap_member.to_string()),
+        founded: Some(after.bootstrapped),
         previous: after.previous,
         cluster_id: after.cluster_id,
     })

@@ -22,7 +22,7 @@ pub(crate) fn find(
     pod: Option<&Pod>,
     machine: Option<&Machine>,
 ) -> Result<SocketAddr, String> {
-    let allow_private = network.spec.allow_private_addresses;
+    let allow_private = network.spec.allows_private_addresses();
     let waits = |what: &str| format!("axon.publish: {what}");
     let spec = service.and_then(|service| service.spec.as_ref());
     let of_machine =

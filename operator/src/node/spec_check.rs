@@ -29,7 +29,7 @@ pub(crate) fn spec_problem(node: &NodeObject, network: &Network) -> Option<Strin
     if let Some(address) = &spec.axon.address {
         let checked = match address.parse() {
             Ok(ip) => {
-                let allow_private = network.spec.allow_private_addresses;
+                let allow_private = network.spec.allows_private_addresses();
                 check_public_ip("axon.address", ip, allow_private).map(drop).map_err(|error| error.to_string())
             }
             Err(_) => Err(format!("axon.address: `{address}` is not an IP address: enter an IPv4 or IPv6 address")),

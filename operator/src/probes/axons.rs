@@ -61,7 +61,7 @@ fn published(stores: &Stores) -> Vec<(NodeKey, SocketAddr, bool)> {
     let networks = stores.all_networks();
     let allows = |name: &str| {
         let network = networks.iter().find(|network| network.metadata.name.as_deref() == Some(name));
-        network.is_some_and(|network| network.spec.allow_private_addresses)
+        network.is_some_and(|network| network.spec.allows_private_addresses())
     };
     let mut axons = Vec::new();
     stores.visit_nodes(|key, network, status| {

@@ -124,7 +124,8 @@ fn asked(node: &NodeObject, context: PodContext<'_>) -> String {
 
 fn made(node: &NodeObject, context: PodContext<'_>) -> String {
     let (own, of_network) = (&node.spec.sidecar, &context.network.spec.sidecar);
-    let NetworkSpec { chain, allow_private_addresses, .. } = &context.network.spec;
+    let NetworkSpec { chain, .. } = &context.network.spec;
+    let allow_private_addresses = context.network.spec.allows_private_addresses();
     let made = json!({
         "form": FORM,
         "resources": own.resources.as_ref().or(of_network.resources.as_ref()),

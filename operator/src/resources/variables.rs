@@ -86,7 +86,7 @@ pub(super) fn add(node: &NodeObject, network: &Network, spec: &mut PodSpec) {
     for container in named(spec, &names) {
         container.env_from.get_or_insert_default().splice(0..0, config_maps.iter().map(source));
         let env = container.env.get_or_insert_default();
-        if network.spec.allow_private_addresses && !env.iter().any(|variable| variable.name == EXTERNAL_IP) {
+        if network.spec.allows_private_addresses() && !env.iter().any(|variable| variable.name == EXTERNAL_IP) {
             let field_ref = Some(ObjectFieldSelector { field_path: "status.podIP".into(), api_version: None });
             let value_from = Some(EnvVarSource { field_ref, ..EnvVarSource::default() });
             // The first one, so that the template's variables can refer to it.
