@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use codec::{Decode, Encode};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use sidecar_util::{NewerVersion, check_version, write_durably};
 use sp_state_machine::StorageCollection;
 
 use super::chain::{BlockData, common_number};
@@ -15,6 +16,10 @@ use super::state_map::StateMap;
 use crate::runtime::Hash;
 
 const HEAD: &[u8] = b"head";
+
+/// Version of the state directory. It has a file of its own, because opening the database already writes to it.
+const VERSION: u32 = 1;
+const VERSION_FILE: &str = "devchain.json";
 
 /// The state directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +32,9 @@ pub enum StoreError {
         #[source]
         source: fjall::Error,
     },
+    /// A newer release wrote the directory.
+    #[error(transparent)]
+    Newer(#[from] NewerVersion),
     /// Reading or writing failed.
     #[error("cannot read or write the state directory")]
     Io(#[from] fjall::Error),
@@ -73,7 +81,17 @@ fn decode<V: Decode>(what: &str, mut bytes: &[u8]) -> Result<V, StoreError> {
 impl Store {
     pub(super) fn open(dir: &Path) -> Result<Self, StoreError> {
         let wrap = |source| StoreError::Open { path: dir.to_owned(), source };
+        let version_file = dir.join(VERSION_FILE);
+        let version = match std::fs::read(&version_file) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+            read => read.map_err(|error| wrap(error.into()))?,
+        };
+        check_version(&version_file, &version, "version", VERSION)?;
         let database = Database::builder(dir).open().map_err(wrap)?;
+        if version.is_empty() {
+            let content = format!(r#"{{"version":{VERSION}}}"#);
+            write_durably(&version_file, &[content.as_bytes()]).map_err(|error| wrap(error.into()))?;
+        }
         let keyspace = |name| database.keyspace(name, KeyspaceCreateOptions::default).map_err(wrap);
         Ok(Self {
             meta: keyspace("meta")?,
