@@ -19,13 +19,13 @@ use sp_core::sr25519;
 use sp_runtime::generic::Era;
 
 const FUZZ: Fuzz =
-    Fuzz { manifest_dir: env!("CARGO_MANIFEST_DIR"), seconds: 8, max_input: 1024, max_shrinks: MAX_SHRINKS };
+    Fuzz { manifest_dir: env!("CARGO_MANIFEST_DIR"), cases: 2000, max_input: 1024, max_shrinks: MAX_SHRINKS };
 
 /// Maximum number of attempts to shrink a failing input. Each attempt can take [`PATIENCE`].
 const MAX_SHRINKS: u32 = 8;
 
 /// Time after which a chain without a new block counts as stalled.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 e2e_fuzz::targets!(FUZZ: rpc_text rpc_params extrinsic_bytes signed_calls runtime_arguments);
 

@@ -1,6 +1,7 @@
 //! Fuzz targets that run as tests on the stable compiler. A target runs first with a committed corpus, and then with
-//! mutated and random inputs from proptest, for a limited time (`FUZZ_SECONDS`). A failing input is shrunk and printed
-//! in hex. Add its bytes to the corpus to test it in every run.
+//! a fixed number of mutated and random inputs from proptest. `TEST_SEED` (default: 0) selects these inputs, so a run
+//! can be repeated. With `FUZZ_SECONDS`, a target continues with the next seeds for this time. A failing input is shrunk,
+//! and printed in hex with its seed. Add its bytes to the corpus to test it in every run.
 //!
 //! Rejected alternatives: cargo-fuzz needs a nightly compiler and a separate build of all dependencies, including a
 //! FRAME runtime. bolero runs on the stable compiler, but needs old versions of crates that FRAME's macros use.
@@ -12,15 +13,15 @@ use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
 use proptest::sample::Index;
-use proptest::test_runner::{Config, TestError, TestRunner};
+use proptest::test_runner::{Config, RngSeed, TestError, TestRunner};
 
 /// Settings for the targets of one crate.
 #[derive(Debug, Clone, Copy)]
 pub struct Fuzz {
-    /// Directory of the crate. The files in its `fuzz/corpus/TARGET` are the seeds of a target.
+    /// Directory of the crate. The files in its `fuzz/corpus/TARGET` are the corpus of a target.
     pub manifest_dir: &'static str,
-    /// Duration of the mutations per target, in seconds. `FUZZ_SECONDS` overrides it.
-    pub seconds: u64,
+    /// Number of generated inputs per target and seed. They should take a second or two.
+    pub cases: u32,
     /// Maximum length of an input.
     pub max_input: usize,
     /// Maximum number of attempts to shrink a failing input.
@@ -28,10 +29,10 @@ pub struct Fuzz {
 }
 
 impl Fuzz {
-    /// Seeds of a target, ordered by file name.
+    /// Corpus of a target, ordered by file name.
     ///
     /// # Panics
-    /// Panics if there are no seeds.
+    /// Panics if the corpus is empty.
     pub fn corpus(&self, name: &str) -> Vec<Vec<u8>> {
         let dir = Path::new(self.manifest_dir).join("fuzz/corpus").join(name);
         let mut paths: Vec<PathBuf> = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -40,20 +41,26 @@ impl Fuzz {
         paths.iter().map(|path| std::fs::read(path).unwrap()).collect()
     }
 
-    /// Runs a target for a limited time. The target must not panic, abort or hang.
+    /// Runs a target. The target must not panic, abort or hang.
     ///
     /// # Panics
-    /// Panics if the target panics. The message contains the input.
+    /// Panics if the target panics. The message contains the input and the seed.
     pub fn run(&self, name: &str, target: fn(&[u8])) {
-        let seeds = self.corpus(name);
-        for seed in &seeds {
+        let seconds = Duration::from_secs(variable("FUZZ_SECONDS"));
+        self.run_from(variable("TEST_SEED"), seconds, name, target);
+    }
+
+    /// Runs the corpus and the first seed, and then further seeds until the duration has passed.
+    fn run_from(&self, first_seed: u64, duration: Duration, name: &str, target: impl Fn(&[u8])) {
+        let corpus = self.corpus(name);
+        for input in &corpus {
             // The test harness shows this output if the target fails.
-            println!("corpus: 0x{}", hex::encode(seed));
-            target(seed);
+            println!("corpus: 0x{}", hex::encode(input));
+            target(input);
         }
         let max = self.max_input;
         let edits = prop::collection::vec(edit(), 1..12);
-        let mutated = (prop::sample::select(seeds), edits).prop_map(move |(mut bytes, edits)| {
+        let mutated = (prop::sample::select(corpus), edits).prop_map(move |(mut bytes, edits)| {
             for edit in &edits {
                 edit.apply(&mut bytes);
                 bytes.truncate(max);
@@ -62,26 +69,40 @@ impl Fuzz {
         });
         let noise = prop::collection::vec(any::<u8>(), 0..max);
         let input = prop_oneof![4 => mutated, 1 => noise];
-        let seconds = std::env::var("FUZZ_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(self.seconds);
-        let until = Instant::now() + Duration::from_secs(seconds);
-        // Number of cases between two checks of the time.
-        let config =
-            Config { cases: 32, failure_persistence: None, max_shrink_iters: self.max_shrinks, ..Config::default() };
-        while Instant::now() < until {
-            // A runner counts the cases of all its runs, so each run needs a new runner.
-            let outcome = TestRunner::new(config.clone()).run(&input, |bytes| {
+        let (started, mut seed) = (Instant::now(), first_seed);
+        loop {
+            // A target that aborts or hangs reaches no other message.
+            println!("TEST_SEED={seed}");
+            let config = Config {
+                cases: self.cases,
+                rng_seed: RngSeed::Fixed(seed),
+                failure_persistence: None,
+                max_shrink_iters: self.max_shrinks,
+                ..Config::default()
+            };
+            let outcome = TestRunner::new(config).run(&input, |bytes| {
                 target(&bytes);
                 Ok(())
             });
             match outcome {
                 Ok(()) => {}
                 Err(TestError::Fail(why, bytes)) => {
-                    panic!("{name} failed with the input 0x{}: {why}", hex::encode(bytes))
+                    panic!("{name} failed with the input 0x{} (TEST_SEED={seed}): {why}", hex::encode(bytes))
                 }
                 Err(error) => panic!("{name}: {error}"),
             }
+            if started.elapsed() >= duration {
+                return;
+            }
+            seed = seed.wrapping_add(1);
         }
     }
+}
+
+/// The number in an environment variable, or 0 if the variable is missing or empty.
+fn variable(name: &str) -> u64 {
+    let text = std::env::var(name).ok().filter(|text| !text.is_empty());
+    text.map_or(0, |text| text.parse().unwrap_or_else(|_| panic!("{name}: `{text}` is not a whole number")))
 }
 
 /// Defines a test for each target, with the name of the target.
@@ -148,28 +169,43 @@ fn edit() -> impl Strategy<Value = Edit> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::cell::RefCell;
 
     use super::*;
 
     /// Settings for the tests of this crate.
-    const FUZZ: Fuzz = Fuzz { manifest_dir: env!("CARGO_MANIFEST_DIR"), seconds: 60, max_input: 64, max_shrinks: 512 };
+    const FUZZ: Fuzz = Fuzz { manifest_dir: env!("CARGO_MANIFEST_DIR"), cases: 1000, max_input: 64, max_shrinks: 512 };
+
+    fn inputs(seed: u64) -> Vec<Vec<u8>> {
+        let inputs = RefCell::new(Vec::new());
+        FUZZ.run_from(seed, Duration::ZERO, "words", |bytes| inputs.borrow_mut().push(bytes.to_vec()));
+        inputs.into_inner()
+    }
+
+    /// The message of a run that ends with the first input that starts with `wo.ds`.
+    fn failure(seed: u64, duration: Duration) -> String {
+        let run = || FUZZ.run_from(seed, duration, "words", |bytes| assert!(!bytes.starts_with(b"wo.ds")));
+        *std::panic::catch_unwind(run).unwrap_err().downcast().unwrap()
+    }
 
     #[test]
-    fn failing_input_is_reported() {
-        let panic =
-            std::panic::catch_unwind(|| FUZZ.run("words", |bytes| assert!(!bytes.starts_with(b"wo.ds")))).unwrap_err();
-        let text = panic.downcast_ref::<String>().unwrap();
+    fn failure_of_a_long_run_is_repeated_with_its_seed() {
+        let text = failure(0, Duration::from_mins(5));
         assert!(text.starts_with("words failed with the input 0x776f2e6473"), "{text}");
+        let seed = text.split_once("TEST_SEED=").unwrap().1.split_once(')').unwrap().0;
+        assert_eq!(failure(seed.parse().unwrap(), Duration::ZERO), text);
+    }
+
+    #[test]
+    fn seed_selects_the_inputs() {
+        assert_eq!(inputs(7).len(), FUZZ.corpus("words").len() + 1000);
+        assert_eq!(inputs(7), inputs(7));
+        assert_ne!(inputs(7), inputs(8));
     }
 
     #[test]
     fn inputs_respect_the_maximum_length() {
-        static LONGEST: AtomicUsize = AtomicUsize::new(0);
-        let brief = Fuzz { seconds: 1, ..FUZZ };
-        brief.run("words", |bytes| {
-            LONGEST.fetch_max(bytes.len(), Ordering::Relaxed);
-        });
-        assert!((60..=64).contains(&LONGEST.load(Ordering::Relaxed)), "{LONGEST:?}");
+        let longest = inputs(0).iter().map(Vec::len).max().unwrap();
+        assert!((60..=64).contains(&longest), "{longest}");
     }
 }

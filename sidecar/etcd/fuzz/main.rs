@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tower::Service as _;
 
-const FUZZ: Fuzz = Fuzz { manifest_dir: env!("CARGO_MANIFEST_DIR"), seconds: 2, max_input: 4096, max_shrinks: 4096 };
+const FUZZ: Fuzz = Fuzz { manifest_dir: env!("CARGO_MANIFEST_DIR"), cases: 2000, max_input: 4096, max_shrinks: 4096 };
 
 e2e_fuzz::targets!(FUZZ: requests envelopes members snapshots);
 

@@ -20,7 +20,7 @@ use sidecar_peer::handshake::record::PeerRecord;
 use sidecar_peer::handshake::{CryptoType, Request, Scheme, UnixTime};
 use sidecar_util::Hotkey;
 
-const FUZZ: Fuzz = Fuzz { manifest_dir: env!("CARGO_MANIFEST_DIR"), seconds: 2, max_input: 4096, max_shrinks: 4096 };
+const FUZZ: Fuzz = Fuzz { manifest_dir: env!("CARGO_MANIFEST_DIR"), cases: 2000, max_input: 4096, max_shrinks: 4096 };
 
 /// Test vectors from which the corpus was created.
 static VECTORS: LazyLock<Value> = LazyLock::new(|| {

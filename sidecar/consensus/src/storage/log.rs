@@ -620,7 +620,7 @@ mod tests {
 
     #[test]
     fn records_with_any_content_are_read_or_refused() {
-        let fuzz = Fuzz { manifest_dir: env!("CARGO_MANIFEST_DIR"), seconds: 2, max_input: 1024, max_shrinks: 4096 };
+        let fuzz = Fuzz { manifest_dir: env!("CARGO_MANIFEST_DIR"), cases: 2000, max_input: 1024, max_shrinks: 4096 };
         assert_eq!(read_records(&fuzz.corpus("records")[0]).unwrap().len(), 2);
         fuzz.run("records", |input| drop(read_records(input)));
     }
