@@ -65,8 +65,7 @@ def _nodes(fields: "Iterable[_NodeFields]") -> "list[Node]":
     # `get_substrate` has loaded this module while it was waiting for the chain.
     from mycelium.chain.models import Node  # noqa: PLC0415
 
-    # The native module has checked the fields.
-    return [Node.model_construct(**field) for field in fields]
+    return [Node(**field) for field in fields]
 
 
 def get_neurons(  # noqa: PLR0913

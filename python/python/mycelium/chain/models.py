@@ -5,10 +5,8 @@ from typing import TypedDict
 
 from pydantic import BaseModel
 
-# With `defer_build`, pydantic prepares the validation of a model on first use. Programs that only read save 20 ms.
 
-
-class Node(BaseModel, defer_build=True):
+class Node(BaseModel):
     """A neuron of a subnet.
 
     Stakes are in TAO. `incentive` and `vtrust` are raw values from 0 to 65535. `last_updated` is a block number. `ip`
@@ -52,7 +50,7 @@ class CommitmentDataFieldType(Enum):
 CommitmentDataField = tuple[CommitmentDataFieldType, bytes] | None
 
 
-class CommitmentQuery(BaseModel, defer_build=True):
+class CommitmentQuery(BaseModel):
     """A commitment with the block of its publication. `deposit` is in rao."""
 
     fields: list[CommitmentDataField]
@@ -60,7 +58,7 @@ class CommitmentQuery(BaseModel, defer_build=True):
     deposit: int
 
 
-class RawCommitmentQuery(BaseModel, defer_build=True):
+class RawCommitmentQuery(BaseModel):
     """The bytes of a commitment with one raw field."""
 
     data: bytes
