@@ -154,8 +154,9 @@ class Devchain:
         self._output = tempfile.TemporaryFile()  # noqa: SIM115
         with tempfile.TemporaryFile() as genesis:
             genesis.write(self._genesis)
-            genesis.flush()
-            path = f"/proc/self/fd/{genesis.fileno()}"
+            # On macOS, a program that opens the path below continues at this position.
+            genesis.seek(0)
+            path = f"/dev/fd/{genesis.fileno()}"
             command = [self._program, "--listen", self._listen, "--admin", "127.0.0.1:0", "--genesis", path]
             self._process = subprocess.Popen(  # noqa: S603 - the user chooses the program
                 [*command, "--stop-on-eof", *self._arguments],
