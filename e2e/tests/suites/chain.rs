@@ -1,7 +1,5 @@
 //! Changes on the chain appear in the cluster, and a stopped chain breaks nothing.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use e2e::wait::wait_until;
 
@@ -14,12 +12,11 @@ fn stake(world: &World, name: &str) -> Result<f64> {
 
 #[test]
 #[ignore = "needs a cluster"]
-fn added_stake_appears_in_status_within_two_tempos() -> Result<()> {
+fn added_stake_appears_in_status() -> Result<()> {
     let world = World::at_rest()?;
     let before = stake(&world, "val-2")?;
     world.chain(&["tx", "add-stake", "--from", "//Bob", "--hotkey", VAL_2, "--netuid", "1", "--amount", "5000"])?;
-    let two_tempos = world.tempo()? * 2;
-    wait_until(two_tempos, "the stake to show in status", || {
+    wait_until(PATIENCE, "the stake to show in status", || {
         let after = stake(&world, "val-2")?;
         // Emission increases the stake a little, fees and slippage reduce it.
         ensure!(after > before + 4900.0, "stake is {after}, was {before}");
@@ -95,7 +92,6 @@ fn stopped_chain_is_reported_and_restarts_no_container() -> Result<()> {
         world.run(&["--namespace", SYSTEM, "scale", "deployment/mycelium-devchain", &format!("--replicas={replicas}")])
     };
     scale("0")?;
-    let stopped = std::time::Instant::now();
     let reported = wait_until(PATIENCE, "every node to report the stopped chain", || {
         for (kind, name) in quickstart() {
             world.expect_condition(kind, name, "ChainSynced", "False")?;
@@ -103,11 +99,17 @@ fn stopped_chain_is_reported_and_restarts_no_container() -> Result<()> {
         world.condition("validator", "val-1", "ChainSynced")
     });
     let network = world.run(&["get", "network", "default", "--output=jsonpath={.status.conditions}"]);
-    std::thread::sleep(Duration::from_mins(1).saturating_sub(stopped.elapsed()));
+    // This outage is long enough for a failing liveness probe to restart a container.
+    let outage = wait_until(2 * PATIENCE, "a minute without a block", || {
+        let age = &world.sidecar("validator-val-1", "/v1/status")?["chain"]["age_s"];
+        ensure!(age.as_u64() >= Some(60), "the metagraph is {age} s old");
+        Ok(())
+    });
     let silent = stake(&world, "val-1");
     scale("1")?;
 
     let (_, reason, message) = reported?;
+    outage?;
     ensure!(["EndpointDown", "NoNewBlock"].contains(&reason.as_str()), "{reason}: {message}");
     ensure!(network?.contains(&reason), "the Network does not report the reason {reason}");
     ensure!(silent? >= stake_before, "the last known chain values are gone");

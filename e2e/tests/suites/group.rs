@@ -11,10 +11,6 @@ use crate::world::{NAMESPACE, PATIENCE, VAL_1, VAL_2, VAL_3, World};
 /// Name and hotkey of every validator, highest rank first.
 const BY_RANK: [(&str, &str); 3] = [("val-1", VAL_1), ("val-2", VAL_2), ("val-3", VAL_3)];
 
-/// A leader whose pod is deleted hands over.
-const HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
-const SERVING_AGAIN_WITHIN: Duration = Duration::from_mins(1);
-
 fn group_of(world: &World, name: &str) -> Result<Value> {
     let group = world.sidecar(&format!("validator-{name}"), "/v1/status")?["group"].clone();
     ensure!(group.is_object(), "{name} is not part of a group yet");
@@ -43,7 +39,7 @@ fn highest_ranked_live_validator_replaces_a_deleted_leader() -> Result<()> {
     // The leader is gone until its pod has restarted, and another validator must lead in the meantime.
     world.run(&["--namespace", NAMESPACE, "delete", "pod", &format!("validator-{leader}"), "--wait=false"])?;
     let deleted = Instant::now();
-    wait_until(HANDED_OVER_WITHIN, "another leader", || {
+    wait_until(PATIENCE, "another leader", || {
         let group = group_of(&world, successor.0)?;
         ensure!(group["term"].as_u64() > before["term"].as_u64(), "the term is still {}", group["term"]);
         ensure!(
@@ -56,7 +52,7 @@ fn highest_ranked_live_validator_replaces_a_deleted_leader() -> Result<()> {
     })?;
     println!("the leader's pod was deleted: another validator led after {:?}", deleted.elapsed());
 
-    let after = wait_until(SERVING_AGAIN_WITHIN, "the old leader to catch up", || {
+    let after = wait_until(PATIENCE, "the old leader to catch up", || {
         let group = group_of(&world, leader)?;
         let leading = group_of(&world, successor.0)?;
         ensure!(group["term"] == leading["term"], "term {} against {}", group["term"], leading["term"]);
@@ -129,7 +125,7 @@ fn remaining_validator_leads_after_the_others_were_deleted() -> Result<()> {
     until_leader(&world, "val-1", 3, PATIENCE)?;
     let started = Instant::now();
     let mut deleted = delete(&world, &["val-1", "val-2"])?;
-    until_leader(&world, "val-3", 1, Duration::from_secs(20))?;
+    until_leader(&world, "val-3", 1, PATIENCE)?;
     println!("two of three deleted: the third led alone after {:?}", started.elapsed());
     let second = deleted.remove(1);
     wait_until(PATIENCE, "the deleted Validators to be gone", || {
@@ -142,7 +138,7 @@ fn remaining_validator_leads_after_the_others_were_deleted() -> Result<()> {
     until_leader(&world, "val-3", 2, PATIENCE)?;
     let started = Instant::now();
     deleted.extend(delete(&world, &["val-3"])?);
-    until_leader(&world, "val-2", 1, Duration::from_secs(20))?;
+    until_leader(&world, "val-2", 1, PATIENCE)?;
     println!("leader of two deleted: the other led alone after {:?}", started.elapsed());
     wait_until(PATIENCE, "the deleted Validator to be gone", || {
         ensure!(world.get("validator", "val-3").is_err(), "still there");

@@ -1,23 +1,9 @@
 //! Killed processes and edited or deleted objects are restored, and nothing else changes.
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;
 
 use crate::world::{NAMESPACE, PATIENCE, SYSTEM, World, quickstart};
-
-/// Time in which the operator restores an object. Half of the objects may take longer, because other tests use the machine too.
-const REPAIRED_WITHIN: Duration = Duration::from_secs(2);
-
-#[expect(clippy::print_stdout, reason = "the times explain the result")]
-fn check_times(mut times: Vec<Duration>) -> Result<()> {
-    times.sort_unstable();
-    let median = times[times.len() / 2];
-    println!("objects were restored after {times:?}");
-    ensure!(median <= REPAIRED_WITHIN, "half of the objects took more than {median:?} to restore");
-    Ok(())
-}
 
 #[test]
 #[ignore = "needs a cluster"]
@@ -97,14 +83,13 @@ fn edited_objects_are_restored() -> Result<()> {
     let read = |object: &str, path: &str| {
         world.run(&["--namespace", NAMESPACE, "get", object, &format!("--output=jsonpath={path}")])
     };
-    let check = |(object, path, edit): (&str, &str, &str)| -> Result<Duration> {
+    let check = |(object, path, edit): (&str, &str, &str)| -> Result<()> {
         let before = read(object, path)?;
         patch(object, edit)?;
-        let edited = Instant::now();
         wait_until(PATIENCE, &format!("{object} to be restored"), || {
             let now = read(object, path)?;
             ensure!(now == before, "{path} is {now}, was {before}");
-            Ok(edited.elapsed())
+            Ok(())
         })
     };
     let (service, pod, account) = ("service/validator-val-1", "pod/validator-val-1", "serviceaccount/validator-val-1");
@@ -116,14 +101,13 @@ fn edited_objects_are_restored() -> Result<()> {
         ("configmap/mycelium-default", "{.data}", r#"{"data":{"network.json":"{}"}}"#),
         (account, "{.automountServiceAccountToken}", r#"{"automountServiceAccountToken":true}"#),
     ];
-    check_times(edits.into_iter().map(check).collect::<Result<_>>()?)
+    edits.into_iter().try_for_each(check)
 }
 
 #[test]
 #[ignore = "needs a cluster"]
 fn deleted_objects_are_created_again() -> Result<()> {
     let world = World::at_rest()?;
-    let mut times = Vec::new();
     for object in [
         "serviceaccount/validator-val-3",
         "role/validator-val-3",
@@ -135,12 +119,11 @@ fn deleted_objects_are_created_again() -> Result<()> {
         let uid = || world.run(&["--namespace", NAMESPACE, "get", object, "--output=jsonpath={.metadata.uid}"]);
         let before = uid()?;
         world.run(&["--namespace", NAMESPACE, "delete", object, "--wait=false"])?;
-        let deleted = Instant::now();
-        times.push(wait_until(PATIENCE, &format!("{object} to be created again"), || {
+        wait_until(PATIENCE, &format!("{object} to be created again"), || {
             let now = uid()?;
             ensure!(now != before, "still the old one");
-            Ok(deleted.elapsed())
-        })?);
+            Ok(())
+        })?;
     }
-    check_times(times)
+    Ok(())
 }

@@ -1,7 +1,7 @@
 //! Random events on a real cluster: operators end, the API server stops, and users edit and delete things. In the end, everything
 //! is as before, and only the nodes that somebody changed have new pods.
 //!
-//! `make seeds SEEDS=n` plays n schedules, and `SEED=n` repeats one. `make simulate` plays many more on an API server in memory.
+//! `make seeds SEEDS=n` plays n schedules from `TEST_SEED` on, and `SEED=n` repeats one. `make simulate` plays many more on an API server in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
@@ -174,8 +174,11 @@ fn play(world: &World, seed: u64) -> Result<()> {
 fn fleet_is_as_before_whatever_has_happened() -> Result<()> {
     let world = World::at_rest()?;
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let seeds = number("SEED").map_or_else(|| 0..number("SEEDS").unwrap_or(1), |seed| seed..seed + 1);
-    for seed in seeds {
+    let (first, count) = match number("SEED") {
+        Some(seed) => (seed, 1),
+        None => (number("TEST_SEED").unwrap_or(0), number("SEEDS").unwrap_or(1)),
+    };
+    for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
         play(&world, seed).with_context(|| format!("SEED={seed}"))?;
     }
     wait_until(PATIENCE, "the quickstart to be ready", || {

@@ -3,8 +3,6 @@
 use std::fs::DirEntry;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, Stdio};
-use std::thread::sleep;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::layout::Layout;
@@ -54,8 +52,11 @@ fn start_writer(world: &World, hotkey: &str, part: &str) -> Result<Child> {
     let args = python("miner", "miner-miner-1", WRITE, &[hotkey, part]);
     let mut command = world.kubectl.command(&args);
     let writer = command.stdout(Stdio::piped()).spawn().context("cannot start kubectl")?;
-    // The first writes are acknowledged before anything happens.
-    sleep(Duration::from_secs(3));
+    wait_until(PATIENCE, "the first writes", || {
+        let keys = world.run(&python("miner", "miner-miner-1", READ, &[hotkey, part]))?;
+        ensure!(keys.lines().count() >= 2, "the store has these keys: {keys}");
+        Ok(())
+    })?;
     Ok(writer)
 }
 

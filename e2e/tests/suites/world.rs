@@ -128,14 +128,6 @@ impl World {
     pub(crate) fn group(&self) -> Result<Value> {
         Ok(self.kubectl.json(&["get", "network", "default"])?["status"]["group"].clone())
     }
-
-    /// Duration of a tempo.
-    pub(crate) fn tempo(&self) -> Result<Duration> {
-        let network = self.kubectl.json(&["get", "network", "default"])?;
-        let tempo = network["status"]["chain"]["tempo"].as_u64().context("the Network does not know its tempo")?;
-        // The chain of the quickstart creates a block every 250 ms.
-        Ok(Duration::from_millis(tempo * 250))
-    }
 }
 
 /// Kind and name of every node of the quickstart.
