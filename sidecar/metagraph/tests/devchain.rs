@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use sidecar_metagraph::{ChainConfig, ChainView, Connect, Querier, SubxtConnect};
+use sidecar_metagraph::{At, ChainConfig, ChainView, Connect, Querier, SubxtConnect};
 use sidecar_util::{BlockHash, Metagraph, NetUid, Tao, Uid};
 use subxt::dynamic::{self, Value};
 use subxt::{OnlineClient, PolkadotConfig};
 use subxt_signer::sr25519::dev;
+use tokio::net::TcpSocket;
 
 const NETUID: NetUid = NetUid(1);
 
@@ -39,20 +40,31 @@ struct Devchain {
     process: Child,
     endpoint: String,
     genesis_hash: BlockHash,
-    directory: Arc<tempfile::TempDir>,
+    home: Arc<Home>,
+}
+
+/// The directory and the port of a chain, which stay the same after a restart.
+struct Home {
+    directory: tempfile::TempDir,
+    /// The system gives the port of a bound socket to nobody else. With `SO_REUSEADDR`, the chain can listen on it.
+    port: TcpSocket,
 }
 
 impl Devchain {
     fn start() -> Self {
-        let directory = Arc::new(tempfile::tempdir().unwrap());
+        let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("genesis.json"), GENESIS).unwrap();
-        Self::spawn(directory, "127.0.0.1:0")
+        let port = TcpSocket::new_v4().unwrap();
+        port.set_reuseaddr(true).unwrap();
+        port.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        Self::spawn(Arc::new(Home { directory, port }))
     }
 
-    fn spawn(directory: Arc<tempfile::TempDir>, listen: &str) -> Self {
+    fn spawn(home: Arc<Home>) -> Self {
+        let (directory, listen) = (&home.directory, home.port.local_addr().unwrap().to_string());
         let program = program();
         let mut process = Command::new(&program)
-            .args(["--listen", listen, "--block-time", "250ms"])
+            .args(["--listen", &listen, "--block-time", "250ms"])
             .arg("--genesis")
             .arg(directory.path().join("genesis.json"))
             .arg("--state-dir")
@@ -72,13 +84,13 @@ impl Devchain {
         let genesis_hash = word("genesis hash").parse().unwrap();
         // Read the rest too, because the chain blocks when the pipe is full.
         std::thread::spawn(move || lines.for_each(drop));
-        Self { process, endpoint, genesis_hash, directory }
+        Self { process, endpoint, genesis_hash, home }
     }
 
     /// Kills the process.
-    fn kill(mut self) -> Killed {
+    fn kill(mut self) -> Arc<Home> {
         self.stop();
-        Killed { endpoint: self.endpoint.clone(), directory: self.directory.clone() }
+        self.home.clone()
     }
 
     fn stop(&mut self) {
@@ -107,18 +119,6 @@ impl Drop for Devchain {
         if self.process.try_wait().is_ok_and(|ended| ended.is_none()) {
             self.stop();
         }
-    }
-}
-
-/// The data directory and the endpoint of a killed chain.
-struct Killed {
-    endpoint: String,
-    directory: Arc<tempfile::TempDir>,
-}
-
-impl Killed {
-    fn restart(self) -> Devchain {
-        Devchain::spawn(self.directory, self.endpoint.trim_start_matches("ws://"))
     }
 }
 
@@ -212,8 +212,10 @@ async fn the_metagraph_follows_the_chain() {
     assert_eq!((metagraph.netuid, metagraph.tempo), (NETUID, 10));
     assert_eq!(view.block, Some(metagraph.block));
     assert_eq!(view.genesis_hash, Some(chain.genesis_hash));
+    // Each epoch adds to the stakes.
+    let genesis = querier.handle().reads().metagraph(NETUID, At::Block(0)).await.unwrap().unwrap();
     assert_eq!(
-        summary(metagraph),
+        summary(&genesis),
         vec![(Uid(0), tao("5000"), true), (Uid(1), tao("3000"), false), (Uid(2), tao("0"), false)]
     );
     let alice = dev::alice().public_key().0.into();
@@ -241,10 +243,10 @@ async fn the_querier_recovers_after_a_restart_of_the_chain() {
     let config = chain.config();
     let querier = Querier::spawn(config);
     let before = until(&querier, "in sync", ChainView::is_synced).await;
-    let killed = chain.kill();
+    let home = chain.kill();
     let view = reason(&querier, "EndpointDown").await;
-    assert_eq!(summary(view.metagraph.as_ref().unwrap()), summary(before.metagraph.as_ref().unwrap()));
-    let chain = killed.restart();
+    assert!(view.metagraph.as_ref().map(|kept| kept.block) >= before.block, "the last metagraph stays: {view:?}");
+    let chain = Devchain::spawn(home);
     let after = until(&querier, "in sync again", |view| view.is_synced() && view.block > before.block).await;
     assert_eq!(after.endpoint, Some(chain.endpoint.as_str().into()));
     querier.shutdown().await;
@@ -291,6 +293,7 @@ async fn a_source_reads_new_and_old_blocks() {
     }
     let old = source.metagraph(NETUID, head).await.unwrap().unwrap();
     assert_eq!((old.block, old.block_hash), (head.number, head.hash));
-    assert!(source.finalized_head().await.unwrap().number <= next.number);
+    let finalized = source.finalized_head().await.unwrap();
+    assert!(finalized.number < source.head().await.unwrap().number);
     assert!(source.metagraph(NetUid(7), next).await.unwrap().is_none());
 }

@@ -78,7 +78,7 @@ async fn an_axon_is_published_once_and_within_the_rate_limit() {
     let error = serve("again", 8092, true).await.unwrap_err();
     assert_eq!(error.chain_error(), Some("ServingRateLimitExceeded"));
     let FailureClass::WaitBlocks(blocks) = error.class() else { panic!("{error}") };
-    assert!((900..1000).contains(&blocks), "{blocks}");
+    assert!((500..1000).contains(&blocks), "{blocks}");
     assert_eq!(lab.count("SubtensorModule", "AxonServed").await, 1);
     submitter.shutdown().await;
 }

@@ -63,12 +63,18 @@ impl Chain {
         Self::start(&genesis(), &["--block-time", "250ms"])
     }
 
+    /// A chain whose blocks come from [`Self::blocks`] and are final at once. The time limits of a querier follow from the
+    /// block time, so a busy machine causes no reconnect here.
+    pub(crate) fn on_demand(genesis: &Value) -> Self {
+        Self::start(genesis, &["--block-time", "3600s", "--finality-lag", "0"])
+    }
+
     pub(crate) fn start(genesis: &Value, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("genesis.json"), genesis.to_string()).unwrap();
         let program = program();
         let mut process = Command::new(&program)
-            .args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"])
+            .args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--history", "4096"])
             .arg("--genesis")
             .arg(directory.path().join("genesis.json"))
             .args(flags)
@@ -100,6 +106,11 @@ impl Chain {
             genesis_hash: Some(self.genesis_hash),
             min_interval: Duration::from_millis(100),
         }
+    }
+
+    /// Creates blocks immediately.
+    pub(crate) fn blocks(&self, blocks: u32) {
+        http(&self.admin, "POST", "/blocks", &json!({ "blocks": blocks }).to_string());
     }
 
     /// Activates a fault.
@@ -184,6 +195,16 @@ fn http(address: &str, method: &str, path: &str, body: &str) -> String {
     body.to_owned()
 }
 
+/// Repeats a check until it is true.
+pub(crate) async fn poll(what: &str, mut is_done: impl FnMut() -> bool) {
+    let done = async {
+        while !is_done() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, done).await.unwrap_or_else(|_| panic!("never {what}"));
+}
+
 pub(crate) async fn until(querier: &Querier, what: &str, wanted: impl Fn(&ChainView) -> bool) -> Arc<ChainView> {
     let mut watch = querier.watch();
     let found = tokio::time::timeout(PATIENCE, watch.wait_for(|view| wanted(view))).await;
@@ -198,6 +219,13 @@ pub(crate) async fn synced(querier: &Querier) -> Arc<ChainView> {
 pub(crate) async fn synced_after(querier: &Querier, view: &ChainView) -> Arc<ChainView> {
     let block = view.block;
     until(querier, "in sync at a later block", |view| view.is_synced() && view.block > block).await
+}
+
+/// Creates a block and waits until the view has a later block than before.
+pub(crate) async fn next_block(chain: &Chain, querier: &Querier) -> Arc<ChainView> {
+    let before = querier.view();
+    chain.blocks(1);
+    synced_after(querier, &before).await
 }
 
 pub(crate) async fn reason(querier: &Querier, reason: &str) -> Arc<ChainView> {

@@ -29,6 +29,8 @@ fn genesis(mechanisms: u8) -> Value {
 async fn null_subnets_accept_2500_weights_which_their_mechanisms_share() {
     for (mechanisms, maximum) in [(1, 2500), (2, 1250)] {
         let chain = Chain::start(&genesis(mechanisms), &["--block-time", "1s"]);
+        // The first epoch gives the permit.
+        chain.blocks(12);
         let querier = Querier::spawn(chain.config());
         let has_permit = |view: &sidecar_metagraph::ChainView| {
             view.metagraph.as_ref().is_some_and(|metagraph| metagraph.neurons[0].validator_permit)

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use sidecar_metagraph::{At, ChainConfig, ChainConnection, ChainError, Connect as _, Querier, Reads, SubxtConnect};
+use sidecar_metagraph::{
+    At, ChainConfig, ChainConnection, ChainError, Connect as _, Querier, READ_DEADLINE, Reads, SubxtConnect,
+};
 use sidecar_util::chain::HyperparamValue;
 use sidecar_util::{Alpha, Hotkey, Tao, Uid};
 use subxt_signer::sr25519::dev;
 
-use crate::chain::{Chain, NETUID, genesis, synced, until};
+use crate::chain::{Chain, NETUID, PATIENCE, genesis, poll, synced, until};
 
 fn account(pair: &subxt_signer::sr25519::Keypair) -> [u8; 32] {
     pair.public_key().0
@@ -107,8 +109,8 @@ async fn published_data_can_be_read() {
 
 #[tokio::test]
 async fn metagraphed_9339_the_block_of_an_upgrade_is_decoded_with_its_parents_runtime() {
-    // The block time is long enough to add a transaction to the block with the upgrade.
-    let chain = Chain::start(&genesis(), &["--block-time", "12s", "--finality-lag", "0"]);
+    // The transaction waits for the block with the upgrade.
+    let chain = Chain::on_demand(&genesis());
     let querier = Querier::spawn(chain.config());
     let view = synced(&querier).await;
     let handle = querier.handle();
@@ -117,11 +119,7 @@ async fn metagraphed_9339_the_block_of_an_upgrade_is_decoded_with_its_parents_ru
         .tx(&["serve-axon", "--netuid", "1", "--ip", "10.0.0.9", "--port", "9001", "--from", "//Bob"])
         .spawn()
         .unwrap();
-    let start = Instant::now();
-    while chain.metric("substrate_ready_transactions_number", "") < 1.0 {
-        assert!(start.elapsed() < Duration::from_secs(20), "the transaction never reached the pool");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    poll("a transaction in the pool", || chain.metric("substrate_ready_transactions_number", "") >= 1.0).await;
     let block = chain.upgrade();
     sender.wait().unwrap();
     // The new runtime has another index for this event, and uses the old index for another event.
@@ -134,6 +132,7 @@ async fn metagraphed_9339_the_block_of_an_upgrade_is_decoded_with_its_parents_ru
     let axon = reads.axon(NETUID, account(&dev::bob()).into(), At::Block(block)).await.unwrap().value.unwrap();
     assert_eq!(axon.port, 9001);
     assert_eq!(reads.metagraph(NETUID, At::Block(block)).await.unwrap().unwrap().neurons.len(), 3);
+    chain.blocks(1);
     let version = view.spec_version.map(|version| version + 1);
     until(&querier, "at the new runtime", |view| view.is_synced() && view.spec_version == version).await;
     querier.shutdown().await;
@@ -182,7 +181,7 @@ async fn prune_a_deleted_block_is_read_from_an_archive() {
     let block = loop {
         match handle.reads().metagraph(NETUID, At::Block(12)).await {
             Ok(metagraph) => break metagraph.unwrap().block,
-            Err(error) => assert!(start.elapsed() < Duration::from_secs(30), "{error}"),
+            Err(error) => assert!(start.elapsed() < PATIENCE, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     };
@@ -266,13 +265,13 @@ async fn everything_on_the_chain_can_be_read_by_name() {
 
 #[tokio::test]
 async fn a_read_continues_on_the_next_connection() {
-    let chain = Chain::fast();
+    let chain = Chain::on_demand(&genesis());
     let querier = Querier::spawn(chain.config());
     synced(&querier).await;
     let handle = querier.handle();
-    chain.fault(&json!({"kind": "slow", "delay_ms": 400, "methods": ["state_queryStorageAt"]}));
+    chain.fault(&json!({"kind": "slow", "delay_ms": 600_000, "methods": ["state_queryStorageAt"], "times": 1}));
     let reading = tokio::spawn(async move { handle.reads().balance([1; 32].into(), At::Head).await });
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    poll("a waiting read", || !chain.is_on("slow")).await;
     chain.fault(&json!({"kind": "drop", "times": 1}));
     reading.await.unwrap().unwrap();
     querier.shutdown().await;
@@ -288,9 +287,10 @@ async fn fiber_5_3_9_a_read_without_a_connection_returns_the_reason() {
         min_interval: ChainConfig::MIN_INTERVAL,
     };
     let querier = Querier::spawn(config);
-    let start = Instant::now();
-    let error = querier.handle().reads().balance([1; 32].into(), At::Head).await.unwrap_err();
-    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
+    let handle = querier.handle();
+    // The read does not wait for its deadline.
+    let read = tokio::time::timeout(READ_DEADLINE / 2, handle.reads().balance([1; 32].into(), At::Head));
+    let error = read.await.unwrap().unwrap_err();
     assert!(matches!(error, ChainError::NotConnected { .. }), "{error}");
     assert!(error.to_string().contains("ws://127.0.0.1:1"), "{error}");
     querier.shutdown().await;
