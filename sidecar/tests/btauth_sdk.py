@@ -6,6 +6,7 @@ verifies requests of the sidecar to //Alice. `.ci/test` runs this script in the 
 from `e2e/conformance`. `MYCELIUM_DEVCHAIN` and `MYCELIUM_SIDECAR` are the paths of the programs.
 """
 
+import atexit
 import base64
 import http.client
 import json
@@ -94,8 +95,15 @@ def wait_for(what: str, found: Callable[[], Any]) -> Any:
 
 
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
+    """Reserve a port until this process ends.
+
+    The system gives the port of a bound socket to nobody else. With `SO_REUSEADDR`, a server can still listen on it.
+    """
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("", 0))
+    atexit.register(reserved.close)
+    return int(reserved.getsockname()[1])
 
 
 class Test:

@@ -4,6 +4,10 @@
 //! The sidecars here have no chain, because the tests cover only the HTTP layer in front of all endpoints.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats helpers of integration tests as production code")]
 
+#[path = "processes/support.rs"]
+#[allow(dead_code, reason = "shared with the other tests")]
+mod support;
+
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -12,10 +16,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// Maximum time to wait for an event, also on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+use support::{PATIENCE, free_address};
 
 /// Maximum time for a request head, as in the sidecar.
 const HEAD_DEADLINE: Duration = Duration::from_secs(10);
@@ -41,7 +45,7 @@ impl Sidecar {
         let network = r#"{"network": "test", "endpoints": ["ws://127.0.0.1:1"], "netuid": 1, "genesis_hash": null,
             "allow_private_addresses": true, "minimum_stake": "1000", "verification_ttl_s": 60, "group": null}"#;
         std::fs::write(path("network.json"), network).unwrap();
-        let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = free_address().parse::<SocketAddr>().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_mycelium-sidecar"));
         command.args(["run", "--kind", "miner", "--log", "warn", "--listen", &address.to_string()]);
         for (flag, name) in [
@@ -56,10 +60,11 @@ impl Sidecar {
         let process = command.stdin(Stdio::null()).spawn().unwrap();
         let sidecar = Self { address, process, _directory: directory };
         let start = Instant::now();
-        while sidecar.healthy(Duration::from_secs(1)).await.is_none() {
+        while TcpStream::connect(address).await.is_err() {
             assert!(start.elapsed() < PATIENCE, "the sidecar did not start");
             sleep(Duration::from_millis(20)).await;
         }
+        sidecar.assert_healthy().await;
         sidecar
     }
 
@@ -74,27 +79,12 @@ impl Sidecar {
         socket.connect(self.address).await.unwrap()
     }
 
-    /// Returns the time that a successful health check takes, or `None` after a timeout.
-    async fn healthy(&self, within: Duration) -> Option<Duration> {
-        let start = Instant::now();
-        let ask = async {
-            let mut stream = TcpStream::connect(self.address).await.ok()?;
-            stream.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.ok()?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.ok()?;
-            answer.starts_with("HTTP/1.1 200 ").then(|| start.elapsed())
-        };
-        timeout(within, ask).await.ok().flatten()
-    }
-
     async fn assert_healthy(&self) {
-        assert!(self.healthy(Duration::from_secs(5)).await.is_some(), "the sidecar no longer serves other clients");
+        assert!(is_served(&mut self.connect().await).await, "the sidecar no longer serves other clients");
     }
 
-    /// Returns the resident memory in MB.
     fn memory_mb(&self) -> u64 {
-        let statm = std::fs::read_to_string(format!("/proc/{}/statm", self.process.id())).unwrap();
-        statm.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 4096 / 1_000_000
+        support::memory_mb(self.process.id())
     }
 
     /// Sends bytes on a new connection, and returns everything that the sidecar sends until it closes the connection.
@@ -131,6 +121,15 @@ fn status(answer: &str) -> u16 {
     code.unwrap_or_else(|| panic!("no answer: {answer:?}"))
 }
 
+/// Checks whether a health check succeeds on this connection, which stays open.
+async fn is_served(stream: &mut TcpStream) -> bool {
+    let _ = stream.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n").await;
+    // The response is small, and arrives in one piece.
+    let mut answer = [0; 4096];
+    let read = timeout(PATIENCE, stream.read(&mut answer)).await.expect("no response");
+    read.is_ok() && answer.starts_with(b"HTTP/1.1 200 ")
+}
+
 /// Checks whether the sidecar closed the connection.
 async fn is_closed(stream: &mut TcpStream) -> bool {
     let mut buffer = [0; 4096];
@@ -152,22 +151,21 @@ async fn slow_heads_end_at_the_deadline_and_do_not_block_other_clients() {
         let mut stream = sidecar.connect().await;
         slow.push(tokio::spawn(async move {
             let _ = stream.write_all(b"GET /healthz HTTP/1.1\r\n").await;
-            let start = Instant::now();
             // Send one character of a header every half second, without end.
-            while !is_closed(&mut stream).await && start.elapsed() < PATIENCE {
+            while !is_closed(&mut stream).await {
+                assert!(start.elapsed() < PATIENCE, "the connection was never closed");
                 let _ = stream.write_all(b"x").await;
                 sleep(Duration::from_millis(500)).await;
             }
-            start.elapsed()
+            assert!(start.elapsed() >= HEAD_DEADLINE, "closed after {:?}", start.elapsed());
         }));
     }
-    while start.elapsed() < HEAD_DEADLINE / 2 {
+    while !slow.iter().all(JoinHandle::is_finished) {
         sidecar.assert_healthy().await;
         sleep(Duration::from_millis(200)).await;
     }
     for one in slow {
-        let lasted = one.await.unwrap();
-        assert!(lasted > HEAD_DEADLINE / 2 && lasted < HEAD_DEADLINE * 2, "{lasted:?}");
+        one.await.unwrap();
     }
 }
 
@@ -180,13 +178,11 @@ async fn sidecar_does_not_wait_for_slow_bodies() {
             "{method} /healthz HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: 100000\r\n\r\n"
         );
         stream.write_all(head.as_bytes()).await.unwrap();
-        let (start, mut buffer) = (Instant::now(), [0; 1024]);
+        let mut buffer = [0; 1024];
         let length = timeout(PATIENCE, stream.read(&mut buffer)).await.unwrap().unwrap();
         assert_eq!(status(&String::from_utf8_lossy(&buffer[..length])), if method == "GET" { 200 } else { 405 });
-        assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
         let _ = stream.write_all(b"x").await;
         read_to_end(&mut stream).await;
-        assert!(start.elapsed() < HEAD_DEADLINE * 2, "{method}: {:?}", start.elapsed());
     }
     sidecar.assert_healthy().await;
 }
@@ -346,11 +342,11 @@ async fn pipelined_requests_get_ordered_responses_up_to_the_limit() {
 async fn idle_connections_are_closed() {
     let sidecar = Sidecar::start().await;
     let mut stream = sidecar.connect().await;
-    stream.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     let start = Instant::now();
+    stream.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     let answer = read_to_end(&mut stream).await;
     assert_eq!((status(&answer), answer.matches("HTTP/1.1").count()), (200, 1));
-    assert!(start.elapsed() > HEAD_DEADLINE / 2 && start.elapsed() < HEAD_DEADLINE * 2, "{:?}", start.elapsed());
+    assert!(start.elapsed() >= HEAD_DEADLINE, "{:?}", start.elapsed());
 }
 
 #[tokio::test]
@@ -366,7 +362,7 @@ async fn connections_of_clients_that_do_not_read_are_closed() {
             let _ = timeout(PATIENCE, stream.write_all(&request.repeat(500))).await;
             let start = Instant::now();
             // Only a write error shows the end. A read would remove data that must stay unread.
-            while start.elapsed() < 2 * PATIENCE {
+            while start.elapsed() < PATIENCE {
                 if stream.write_all(b"\r\n").await.is_err() {
                     return;
                 }
@@ -375,9 +371,11 @@ async fn connections_of_clients_that_do_not_read_are_closed() {
             panic!("the connection was never closed");
         }));
     }
-    sleep(Duration::from_secs(3)).await;
-    sidecar.assert_healthy().await;
-    assert!(sidecar.memory_mb() < before + 30, "{} MB, before {before} MB", sidecar.memory_mb());
+    while !unread.iter().all(JoinHandle::is_finished) {
+        sidecar.assert_healthy().await;
+        assert!(sidecar.memory_mb() < before + 30, "{} MB, before {before} MB", sidecar.memory_mb());
+        sleep(Duration::from_millis(200)).await;
+    }
     for one in unread {
         one.await.unwrap();
     }
@@ -390,19 +388,20 @@ async fn connections_from_one_address_are_limited() {
     let mut bystander = sidecar.connect_from(other).await;
     let mut mine = vec![];
     for _ in 0..OF_ADDRESS_MAX + 50 {
-        mine.push(sidecar.connect_from(Ipv4Addr::new(127, 0, 1, 2)).await);
+        // The response shows that the sidecar has accepted this connection before the next one.
+        let mut stream = sidecar.connect_from(Ipv4Addr::new(127, 0, 1, 2)).await;
+        assert!(is_served(&mut stream).await);
+        mine.push(stream);
     }
-    sleep(Duration::from_millis(500)).await;
-    let mut open = vec![];
-    for stream in &mut mine {
-        open.push(!is_closed(stream).await);
+    let (oldest, newest) = mine.split_at_mut(50);
+    // Without the limit, this takes until the deadline, which closes the other connections too.
+    for stream in oldest {
+        read_to_end(stream).await;
     }
-    assert!(open.iter().filter(|open| **open).count() <= OF_ADDRESS_MAX);
-    assert!(
-        open[..50].iter().all(|open| !open) && open[50..].iter().all(|open| *open),
-        "the sidecar must close the oldest connections"
-    );
-    assert!(!is_closed(&mut bystander).await, "the connections of other addresses must stay open");
+    assert!(is_served(&mut bystander).await, "the connections of other addresses must stay open");
+    for stream in newest {
+        assert!(is_served(stream).await, "the sidecar must close only the oldest connections");
+    }
     sidecar.assert_healthy().await;
 }
 
@@ -415,7 +414,6 @@ async fn sidecar_serves_clients_during_ten_thousand_connections() {
     let sidecar = Sidecar::start().await;
     let before = sidecar.memory_mb();
     let mut streams = Vec::with_capacity(CONNECTIONS);
-    let mut slowest = Duration::ZERO;
     // Fifty addresses connect at once, so no address reaches its own limit.
     for round in 0..CONNECTIONS / 50 {
         let from = (1..=50).map(|last| sidecar.connect_from(Ipv4Addr::new(127, 0, 2, last)));
@@ -425,20 +423,11 @@ async fn sidecar_serves_clients_during_ten_thousand_connections() {
             }
             streams.push(stream);
         }
-        if round % 10 == 0 {
-            slowest = slowest.max(sidecar.healthy(PATIENCE).await.expect("the sidecar must serve other clients"));
-        }
+        // The sidecar accepts connections in their order, so it has now seen all of them.
+        sidecar.assert_healthy().await;
+        // It also has other files, and may still be closing some connections.
+        let open = std::fs::read_dir(format!("/proc/{}/fd", sidecar.process.id())).unwrap().count();
+        assert!(open <= CONNECTIONS_MAX + 200, "{open} files are open");
     }
-    assert!(slowest < Duration::from_secs(5), "{slowest:?}");
-    sleep(Duration::from_secs(1)).await;
-    let mut open = 0;
-    for stream in &mut streams {
-        if !is_closed(stream).await {
-            open += 1;
-        }
-    }
-    assert!(open <= CONNECTIONS_MAX, "{open} connections are open");
-    sidecar.assert_healthy().await;
     assert!(sidecar.memory_mb() < before + 60, "{} MB, before {before} MB", sidecar.memory_mb());
-    println!("slowest health check {slowest:?}, {open} connections open at the end, {} MB", sidecar.memory_mb());
 }

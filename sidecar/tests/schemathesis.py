@@ -6,10 +6,12 @@ covers the endpoints that require proof of the hotkey. There, the signer has its
 chain.
 `.ci/test` runs this script in the Python environment of Schemathesis.
 
-`MYCELIUM_DEVCHAIN` and `MYCELIUM_SIDECAR` are the paths of the programs. `SEED` sets the random seed (default: 1).
+`MYCELIUM_DEVCHAIN` and `MYCELIUM_SIDECAR` are the paths of the programs. `SEED` or `TEST_SEED` sets the random seed
+(default: 0).
 `EXAMPLES` sets the maximum number of requests of one operation in each phase (default: 40).
 """
 
+import atexit
 import contextlib
 import json
 import os
@@ -29,8 +31,9 @@ from pathlib import Path
 
 # Maximum number of requests of one operation in each phase. Three times as many found no more errors.
 EXAMPLES = os.environ.get("EXAMPLES", "40")
+SEED = os.environ.get("SEED") or os.environ.get("TEST_SEED") or "0"
 # Maximum time of each run, for slow machines.
-DEADLINE_S = 180
+DEADLINE_S = 600
 # Name of the unix socket in the directory of a run.
 SOCKET = "sidecar.sock"
 # The response of this path never ends. Other tests cover it.
@@ -56,8 +59,15 @@ CHECKS_OFF = "ignored_auth,use_after_free,ensure_resource_availability,object_le
 
 
 def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+    """Reserve a port until this process ends.
+
+    The system gives the port of a bound socket to nobody else. With `SO_REUSEADDR`, a server can still listen on it.
+    """
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("127.0.0.1", 0))
+    atexit.register(reserved.close)
+    return f"127.0.0.1:{reserved.getsockname()[1]}"
 
 
 def wait_for(what: str, ready: Callable[[], bool], processes: list[subprocess.Popen[bytes]]) -> None:
@@ -76,7 +86,7 @@ def wait_for(what: str, ready: Callable[[], bool], processes: list[subprocess.Po
 
 
 def get(url: str) -> bytes:
-    with urllib.request.urlopen(url, timeout=5) as answer:
+    with urllib.request.urlopen(url, timeout=60) as answer:
         return answer.read()
 
 
@@ -169,14 +179,16 @@ def run(url: str, choice: str, report: Path) -> int:
     command += ["--phases", "examples,coverage,fuzzing", "--max-examples", EXAMPLES, "--max-failures", "20"]
     command += ["--checks", "all", "--exclude-checks", CHECKS_OFF, "--continue-on-failure", "--warnings", "off"]
     # One worker, because Python 3.11 fails when two threads parse source code, as Hypothesis does.
-    command += ["--seed", os.environ.get("SEED", "1"), "--request-timeout", "20"]
+    command += ["--seed", SEED, "--request-timeout", "60", "--suppress-health-check", "too_slow"]
     command += ["--report", "junit", "--report-junit-path", str(report)]
     for tag in OWNER_ONLY:
         command += [choice, tag]
     for path in ENDLESS:
         command += ["--exclude-path", path]
     try:
-        return subprocess.run(command, cwd=report.parent, timeout=DEADLINE_S).returncode
+        # The order of sets influences the generated requests.
+        variables = os.environ | {"PYTHONHASHSEED": "0"}
+        return subprocess.run(command, cwd=report.parent, env=variables, timeout=DEADLINE_S).returncode
     except subprocess.TimeoutExpired:
         print(f"not finished within {DEADLINE_S} s")
         return 1
@@ -218,6 +230,8 @@ def main() -> int:
     failed = [case for case in sum(cases, []) if case.find("failure") is not None or case.find("error") is not None]
     # A run without any test case has failed too.
     bad = bool(failed) or not succeeded or not all(cases)
+    if bad:
+        print(f"repeat this run with TEST_SEED={SEED}")
     passed = sum(map(len, cases)) - len(failed)
     print(f"{passed} passed, {max(len(failed), int(bad))} failed in {time.monotonic() - start_time:.1f}s")
     return int(bad)

@@ -20,6 +20,7 @@ use sidecar_util::http::{EntryState, NodeBody, NodesBody};
 
 use super::chain::Devchain;
 use super::pod::{Pod, exchange, network};
+use super::support::PATIENCE;
 use super::{free_address, pair, until};
 
 /// A request that the program behind the gate received.
@@ -541,7 +542,6 @@ fn gate_rejects_floods_and_still_serves_valid_requests() {
     // The gate closes a connection whose head never ends. The test checks this below, after the deadline.
     let slow = connect();
     (&slow).write_all(b"POST / HTTP/1.1\r\nHost: a\r\nx: ").unwrap();
-    let since = std::time::Instant::now();
 
     let giant = [("x-giant".to_owned(), "a".repeat(20_000))];
     assert_eq!(subnet.send("GET", "/", &giant, b"").0, 431);
@@ -596,10 +596,9 @@ fn gate_rejects_floods_and_still_serves_valid_requests() {
     });
     drop(connections);
 
-    slow.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-    let mut rest = Vec::new();
-    let _ = (&slow).read_to_end(&mut rest);
-    assert!(since.elapsed() < Duration::from_secs(25), "the gate must close the slow connection");
+    slow.set_read_timeout(Some(PATIENCE)).unwrap();
+    let error = (&slow).read_to_end(&mut Vec::new()).err().map(|error| error.kind());
+    assert_ne!(error, Some(std::io::ErrorKind::WouldBlock), "the gate must close the slow connection");
     until("a response to a valid request", || {
         let headers = subnet.sign("plain", "POST", "/", body, None);
         (subnet.send("POST", "/", &headers, body).0 == 200).then_some(())

@@ -1,6 +1,7 @@
 //! Runs a development chain as a process.
 
 use std::io::{BufRead, BufReader};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -8,6 +9,7 @@ use serde_json::{Value, json};
 use sidecar_util::BlockHash;
 use tempfile::TempDir;
 
+use super::pod::exchange;
 use super::rpc::Rpc;
 use super::{free_address, pair};
 
@@ -15,6 +17,7 @@ use super::{free_address, pair};
 pub(crate) struct Devchain {
     process: Option<Child>,
     address: String,
+    admin: String,
     directory: TempDir,
     /// Additional command-line flags.
     pub(crate) flags: Vec<String>,
@@ -54,6 +57,7 @@ impl Devchain {
         Self {
             process: None,
             address: free_address(),
+            admin: free_address(),
             directory,
             flags: vec![],
             block_time: "250ms",
@@ -64,7 +68,9 @@ impl Devchain {
     pub(crate) fn run(&mut self) {
         let program = program();
         let mut process = Command::new(&program)
-            .args(["--listen", &self.address, "--block-time", self.block_time])
+            .args(["--listen", &self.address, "--admin", &self.admin, "--block-time", self.block_time])
+            // Tests read the first blocks, also minutes after the start.
+            .args(["--history", "4096"])
             .arg("--genesis")
             .arg(self.directory.path().join("genesis.json"))
             .arg("--state-dir")
@@ -89,6 +95,13 @@ impl Devchain {
             process.kill().unwrap();
             process.wait().unwrap();
         }
+    }
+
+    /// Creates blocks immediately.
+    pub(crate) fn make_blocks(&self, blocks: u32) {
+        let (stream, body) = (TcpStream::connect(&self.admin).unwrap(), json!({ "blocks": blocks }).to_string());
+        let (status, head, _) = exchange(stream, "POST", "/blocks", &[], body.as_bytes()).unwrap();
+        assert_eq!(status, 200, "{head}");
     }
 
     /// Returns a JSON-RPC client, for queries that do not use the sidecar.

@@ -158,9 +158,9 @@ fn watch_prints_changes_until_the_sidecar_stops() {
     let change = lines.find(|line| line.starts_with("deactivated")).unwrap();
     assert!(change.contains(&hotkey) && change.contains("below_minimum_stake"), "{change}");
     assert!(lines.any(|line| line.starts_with("metagraph")));
-    let stopped_at = std::time::Instant::now();
     assert!(pod.terminate().success());
-    assert!(stopped_at.elapsed().as_secs() < 5, "watchers must not delay the shutdown");
+    let log = std::fs::read_to_string(pod.path("log")).unwrap();
+    assert!(!log.contains("closed open requests at shutdown"), "watchers must not delay the shutdown");
     let (code, _, err) = text(&watching.wait_with_output().unwrap());
     assert!(code == Some(1) && err.starts_with("error: the sidecar closed the stream"), "{err}");
 }

@@ -1,8 +1,5 @@
 //! Tests three validators whose sidecars form a group.
 
-use std::thread::sleep;
-use std::time::{Duration, Instant};
-
 use serde_json::json;
 use sidecar_util::config::{GroupConfig, NetworkConfig};
 use sidecar_util::http::{EntryReason, EntryState, GroupRole, GroupStatus, StatusBody, ValidatorsBody, VerifyBody};
@@ -31,23 +28,19 @@ fn group(pod: &Pod) -> Option<GroupStatus> {
     pod.status().and_then(|status| status.group)
 }
 
-/// Waits until the pods with these indices agree on one of them as the leader, and returns its index.
-fn agreed_leader(pods: &[Pod], live: &[usize]) -> usize {
-    until("one leader", || {
-        let views: Option<Vec<GroupStatus>> = live.iter().map(|i| group(&pods[*i])).collect();
-        let views = views?;
-        let leader = views[0].leader?;
-        let same = views.iter().all(|view| view.leader == Some(leader));
-        let leads = live.iter().zip(&views).find(|(_, view)| view.role == GroupRole::Leader)?;
-        (same && pods[*leads.0].hotkey == leader).then_some(*leads.0)
-    })
+/// Waits until the pods with these indices agree on the leader.
+fn wait_for_leader(pods: &[Pod], live: &[usize], leader: usize) {
+    until(&format!("validator {leader} as the leader of {live:?}"), || {
+        let agrees = |i: &usize| group(&pods[*i]).is_some_and(|view| view.leader == Some(pods[leader].hotkey));
+        (live.iter().all(agrees) && group(&pods[leader])?.role == GroupRole::Leader).then_some(())
+    });
 }
 
 #[test]
 fn live_validator_with_the_most_stake_leads_and_a_restarted_one_catches_up() {
     let chain = Devchain::start(&STAKES);
     let mut pods = start(&chain);
-    assert_eq!(agreed_leader(&pods, &[0, 1, 2]), 0);
+    wait_for_leader(&pods, &[0, 1, 2], 0);
 
     // All validators have received messages from each other over TLS, and all compute the same ranking.
     for pod in &pods {
@@ -57,22 +50,20 @@ fn live_validator_with_the_most_stake_leads_and_a_restarted_one_catches_up() {
         assert_eq!(order, pods.iter().map(|pod| pod.hotkey).collect::<Vec<_>>());
     }
 
-    let killed = Instant::now();
     pods[0].kill();
-    assert_eq!(agreed_leader(&pods, &[1, 2]), 1);
-    println!("new leader after {:?}", killed.elapsed());
+    wait_for_leader(&pods, &[1, 2], 1);
 
     pods[0].run();
     let back = pods[0].until("caught up", |status| {
         let leader = group(&pods[1]);
         let (Some(mine), Some(leaders)) = (&status.group, &leader) else { return false };
         let same = (&mine.state_hash, mine.applied_index) == (&leaders.state_hash, leaders.applied_index);
-        same && mine.leader == Some(pods[1].hotkey)
+        same && mine.leader.is_some() && mine.leader == leaders.leader
     });
     assert!(back.group.unwrap().restored_index > 0, "the state must come from the disk");
 
     pods[1].kill();
-    assert_eq!(agreed_leader(&pods, &[0, 2]), 0);
+    wait_for_leader(&pods, &[0, 2], 0);
 }
 
 #[test]
@@ -104,7 +95,7 @@ fn stake_below_the_minimum_ends_verification_by_peers_at_once() {
 fn group_survives_a_chain_outage_and_a_stopped_leader_hands_over() {
     let mut chain = Devchain::start(&STAKES);
     let mut pods = start(&chain);
-    assert_eq!(agreed_leader(&pods, &[0, 1, 2]), 0);
+    wait_for_leader(&pods, &[0, 1, 2], 0);
     let before = group(&pods[0]).unwrap();
     chain.kill();
     for pod in &pods {
@@ -112,8 +103,8 @@ fn group_survives_a_chain_outage_and_a_stopped_leader_hands_over() {
         assert!(status.chain.error.is_some() && status.neuron.is_some(), "{:?}", status.chain);
         assert_eq!(pod.get("/readyz").unwrap().status, 200);
     }
-    // Long enough to see that an outage of the chain causes no election.
-    sleep(Duration::from_secs(5));
+    // An outage that is longer than the election timeout causes no election.
+    pods[0].until("an old metagraph", |status| status.chain.age_s > Some(5));
     let after = group(&pods[0]).unwrap();
     assert_eq!((after.role, after.term), (GroupRole::Leader, before.term));
     chain.run();
@@ -122,10 +113,8 @@ fn group_survives_a_chain_outage_and_a_stopped_leader_hands_over() {
         assert!(pod.is_running());
     }
 
-    let stopped_at = Instant::now();
     assert!(pods[0].terminate().success());
-    assert_eq!(agreed_leader(&pods, &[1, 2]), 1);
-    println!("handed over after {:?}", stopped_at.elapsed());
+    wait_for_leader(&pods, &[1, 2], 1);
     assert!(!pods[0].path("sidecar.sock").exists());
 }
 

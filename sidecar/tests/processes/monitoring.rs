@@ -86,7 +86,8 @@ fn committed_weights_that_the_chain_does_not_reveal_are_reported() {
     assert_eq!(answer.status, 200, "{}", answer.body);
     let reveal_block = answer.body["reveal_block"].as_u64().unwrap();
     let overdue = |status: &StatusBody| status.submissions.as_ref().and_then(|all| all.overdue_reveal_block);
-    assert_eq!(overdue(&pod.until("any status", |_| true)), None);
-    pod.until("the overdue reveal", |status| overdue(status) == Some(reveal_block));
+    let status = pod.until("the overdue reveal", |status| overdue(status).is_some());
+    assert_eq!(overdue(&status), Some(reveal_block));
+    assert!(status.chain.block >= Some(reveal_block), "reported too early: {:?}", status.chain);
     assert_eq!(value(&pod.text("/metrics").unwrap(), "reveal_overdue"), Some(1.0));
 }

@@ -19,7 +19,7 @@ use super::chain::Devchain;
 use super::{free_address, pair, seed, until};
 
 /// Maximum time for one response of a sidecar.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(20);
+const ANSWER_DEADLINE: Duration = Duration::from_mins(1);
 
 /// A sidecar process. Dropping this value kills the process. If the test has failed, its log is printed.
 pub(crate) struct Pod {
@@ -200,7 +200,7 @@ impl Drop for Pod {
 /// Sends a POST request over a unix socket.
 pub(crate) fn post(socket: &Path, path: &str, headers: &[(&str, &str)], body: &Value) -> Option<Answer> {
     let stream = UnixStream::connect(socket).ok()?;
-    stream.set_read_timeout(Some(6 * ANSWER_DEADLINE)).unwrap();
+    stream.set_read_timeout(Some(2 * ANSWER_DEADLINE)).unwrap();
     let mut all = vec![("content-type", "application/json")];
     all.extend(headers);
     send(stream, "POST", path, &all, &body.to_string())

@@ -1,8 +1,6 @@
 //! Tests the signer: leases, policy, submissions and foreign signers.
 
 use std::process::Command;
-use std::thread::sleep;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use sidecar_metagraph::keys::verify;
@@ -56,6 +54,9 @@ fn only_one_of_two_sidecars_with_the_same_key_and_lease_signs() {
     if state(&second) == Some(SignerState::Held) {
         std::mem::swap(&mut first, &mut second);
     }
+    second.until("waiting for the lease", |status| {
+        status.chain.synced && status.signer.as_ref().is_some_and(|signer| signer.reason == "HeldByAnother")
+    });
 
     let answer = sign(&first, "hello");
     assert_eq!((answer.status, &answer.body["scheme"]), (200, &json!("sr25519")), "{}", answer.body);
@@ -81,7 +82,8 @@ fn only_one_of_two_sidecars_with_the_same_key_and_lease_signs() {
     // A suspended holder keeps the lease.
     let before = epoch(&first);
     signal(&first, "-STOP");
-    sleep(Duration::from_secs(8));
+    let seen = second.status().unwrap().chain.block.unwrap();
+    second.until("some more blocks", |status| status.chain.block > Some(seen + 8));
     assert_eq!(state(&second), Some(SignerState::Waiting));
     signal(&first, "-CONT");
     until("a signature after the suspension", || (sign(&first, "awake").status == 200).then_some(()));
@@ -137,9 +139,11 @@ pub(crate) fn submit(pod: &Pod, path: &str, key: &str, body: &Value) -> Answer {
 #[test]
 fn submission_returns_at_the_requested_stage_and_happens_once() {
     let mut chain = Devchain::new(&[(1, 5000)]);
-    // With this lag, an included extrinsic is not final yet when the response arrives, even on a slow machine.
-    chain.flags = ["--finality-lag", "24"].map(ToOwned::to_owned).to_vec();
+    // With this lag, an included extrinsic does not become final until the test makes blocks, even on a slow machine.
+    let lag = 120;
+    chain.flags = vec![format!("--finality-lag={lag}")];
     chain.run();
+    chain.make_blocks(lag);
     let mut pod = Pod::new("miner", 1);
     pod.configure(&network(&chain));
     // This test sends many requests.
@@ -179,6 +183,7 @@ fn submission_returns_at_the_requested_stage_and_happens_once() {
     assert_eq!(included.body["state"], "included", "{}", included.body);
     let known = submit(&pod, "/v1/weights", "weights", &weights("none"));
     assert_eq!((known.status, &known.body), (200, &included.body), "a response includes all known results");
+    chain.make_blocks(lag);
     let done = submit(&pod, "/v1/weights", "weights", &json!({"uids": [0], "weights": [1.0]}));
     let shown = (done.status, done.body["block"].as_u64(), &done.body["state"], &done.body["extrinsic"]);
     assert_eq!(
@@ -191,6 +196,8 @@ fn submission_returns_at_the_requested_stage_and_happens_once() {
     let axon = |wait: &str| json!({"ip": "10.1.2.3", "port": 8091, "wait": wait});
     let sent = submit(&pod, "/v1/axon", "axon", &axon("none"));
     assert_eq!((sent.status, &sent.body["state"], &sent.body["block"]), (202, &json!("sent"), &Value::Null));
+    submit(&pod, "/v1/axon", "axon", &axon("inclusion"));
+    chain.make_blocks(lag);
     let done = submit(&pod, "/v1/axon", "axon", &axon("finalization"));
     let shown = (done.status, &done.body["state"], &done.body["extrinsic"]);
     assert_eq!(
@@ -205,6 +212,7 @@ fn submission_returns_at_the_requested_stage_and_happens_once() {
     let text = |wait: &str| json!({"text": "model 7", "wait": wait});
     let included = submit(&pod, "/v1/commitments", "commitment", &text("inclusion"));
     assert_eq!((included.status, &included.body["state"]), (200, &json!("included")), "{}", included.body);
+    chain.make_blocks(lag);
     let done = submit(&pod, "/v1/commitments", "commitment", &text("finalization"));
     assert_eq!((done.status, &done.body["extrinsic"]), (200, &included.body["extrinsic"]), "{}", done.body);
     assert_submitted(3, "commitment");

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{scope, sleep};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 use sidecar_util::http::SignerState;
@@ -17,8 +17,8 @@ use super::signer::{acknowledge, signal, state};
 use super::until;
 use super::wire::Wire;
 
-/// Time for which a lease holder is suspended: longer than its lease.
-const PAST_LEASE: Duration = Duration::from_secs(16);
+/// Blocks for which a lease holder is suspended. They take at least 16 seconds, which is longer than its lease.
+const PAST_LEASE: u64 = 64;
 
 /// Numbered requests for weights, sent to both sidecars.
 struct WeightRequests {
@@ -156,11 +156,11 @@ fn cause_failures(pair: &mut Pair, requests: &WeightRequests, lease: &Path) {
     // A suspended holder keeps the lock. No other sidecar signs in the meantime, and the holder continues afterwards.
     let (holder, other) = (pair.holder(), 1 - pair.holder());
     signal(&pair.pods[holder], "-STOP");
-    let stopped = Instant::now();
-    while stopped.elapsed() < PAST_LEASE {
-        assert_ne!(state(&pair.pods[other]), Some(SignerState::Held));
-        sleep(Duration::from_millis(100));
-    }
+    let stopped = pair.pods[other].until("in sync", |status| status.chain.synced).chain.block.unwrap();
+    pair.pods[other].until("the end of the suspension", |status| {
+        assert_ne!(status.signer.as_ref().map(|signer| signer.state), Some(SignerState::Held));
+        status.chain.block > Some(stopped + PAST_LEASE)
+    });
     signal(&pair.pods[holder], "-CONT");
     requests.wait_for_more("weights after a suspension");
     assert_eq!(pair.holder(), holder);
