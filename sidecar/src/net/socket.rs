@@ -14,12 +14,17 @@ const SOCKET_MODE: u32 = 0o660;
 
 /// Listens on an address. `[::]` stands for all IPv4 and IPv6 addresses, also on machines without IPv6.
 pub(crate) async fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
-    match TcpListener::bind(address).await {
+    let listener = match TcpListener::bind(address).await {
         Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != ErrorKind::AddrInUse => {
             TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await
         }
         bound => bound,
-    }
+    }?;
+    // The kernel would buffer megabytes for each client that does not read, and the container pays for them. Connections inherit
+    // this limit. It does not count data that is on its way, so fast clients do not slow down.
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(&listener).set_tcp_notsent_lowat(16 * 1024)?;
+    Ok(listener)
 }
 
 /// Creates the socket, and replaces the socket of a process that was killed.
