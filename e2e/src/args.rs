@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, Parser, Subcommand};
 
 use crate::{
-    addresses::DEFAULT_NETWORK,
-    choice::Kind,
+    cluster::addresses::DEFAULT_NETWORK,
+    cluster::choice::Kind,
     cluster::{NODES_MAX, StoreKind, Wanted},
     image::SubnetImage,
 };

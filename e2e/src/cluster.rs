@@ -3,11 +3,19 @@
 //! Each run compares the desired processes with the running ones. Apart from the files on disk, it has no memory of
 //! earlier runs. A first start, a second start and a repair therefore use the same code.
 
+pub mod addresses;
+pub mod choice;
 mod control_plane;
+pub mod daemon;
+pub mod kind;
 mod network;
 mod node;
 mod objects;
+pub mod pki;
+pub mod programs;
+pub mod provisioner;
 mod state;
+pub mod store;
 mod teardown;
 
 use std::{
@@ -25,17 +33,19 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 
-use self::network::{Ensured, Network};
 pub use self::state::{NODES_MAX, State, StoreKind, Wanted};
-use crate::{
+use self::{
     addresses::Addresses,
+    daemon::{Daemon, DaemonState, Registry},
+    network::{Ensured, Network},
+    pki::Pki,
+    programs::Programs,
+};
+use crate::{
     command,
-    daemon::{self, Daemon, DaemonState, Registry},
     image::{self, Workspace},
     kubectl::Kubectl,
     layout::{Layout, write_file},
-    pki::Pki,
-    programs::Programs,
     progress::{Progress, Step, megabytes},
     wait::wait_until,
 };
@@ -200,7 +210,7 @@ impl Cluster {
     pub fn remove(layout: &Layout, progress: &Progress) -> Result<()> {
         let state = State::load(layout).unwrap_or_default();
         let registry = Registry::new(layout);
-        let addresses = state.as_ref().map_or(crate::addresses::DEFAULT_NETWORK, |state| &state.network).parse()?;
+        let addresses = state.as_ref().map_or(addresses::DEFAULT_NETWORK, |state| &state.network).parse()?;
         let network = Network::new(addresses, network_namespace(layout), layout.name());
         progress.step("processes", |step| {
             match teardown::processes(layout, &registry)? {

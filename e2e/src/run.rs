@@ -6,17 +6,17 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::{
     args::{Args, ClusterArgs, Command, ReleaseArgs},
-    choice::{Facts, Kind, choose, docker_answers},
+    cluster::choice::{Facts, Kind, choose, docker_answers},
+    cluster::kind::KindCluster,
+    cluster::programs::{self, Programs},
+    cluster::provisioner,
     cluster::{Cluster, Wanted, status_table},
     deploy::{Deployment, References, how_to_use},
     image::{self, Image, SubnetImage, Workspace},
-    kind::KindCluster,
     kubectl::Kubectl,
     layout::{Layout, NAME_VARIABLE},
     packages,
-    programs::{self, Programs},
     progress::Progress,
-    provisioner,
     release::{self, Target},
 };
 

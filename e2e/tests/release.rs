@@ -15,12 +15,12 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use e2e::{
     cluster::State,
+    cluster::daemon::{Daemon, Registry},
+    cluster::pki::{Pair, Pki, Subject},
     command,
-    daemon::{Daemon, Registry},
     kubectl::Kubectl,
     layout::Layout,
     packages,
-    pki::{Pair, Pki, Subject},
     wait::wait_until,
 };
 use serde_json::Value;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use e2e::bench::free_ports;
+use e2e::cluster::pki::{self, Pki, Subject};
+use e2e::cluster::programs::Programs;
 use e2e::layout::Layout;
-use e2e::pki::{self, Pki, Subject};
-use e2e::programs::Programs;
 use e2e::wait::wait_until;
 use kube::Client;
 use kube::config::{KubeConfigOptions, Kubeconfig};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use e2e::bench::chain::{Chain, cpu_s};
 use e2e::bench::{Good, Measured, median, ms};
-use e2e::store::HOTKEYS;
+use e2e::cluster::store::HOTKEYS;
 use rustix::process::Signal;
 use serde_json::json;
 use sidecar_etcd_api::etcdserverpb::{PutRequest, RangeRequest};

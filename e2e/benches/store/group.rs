@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::bench::free_ports;
-use e2e::store;
+use e2e::cluster::store;
 use rustix::process::{Pid, Signal, kill_process};
 use sidecar_etcd_api::etcdserverpb::StatusRequest;
 use sidecar_etcd_api::etcdserverpb::kv_client::KvClient;

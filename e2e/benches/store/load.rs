@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use e2e::bench::chain::rss_mb;
 use e2e::bench::{Baseline, Good, Measured, median};
-use e2e::store::NO_CHAIN;
+use e2e::cluster::store::NO_CHAIN;
 use rustix::process::Signal;
 use sidecar_etcd_api::etcdserverpb::request_op::Request;
 use sidecar_etcd_api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};

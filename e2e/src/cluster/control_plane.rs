@@ -12,10 +12,10 @@ use serde_json::json;
 
 use super::{Health, Member, Site, StoreKind};
 use crate::{
-    daemon::Daemon,
+    cluster::daemon::Daemon,
+    cluster::pki::{self, Pair, Pki, Subject},
+    cluster::store::{self, NO_CHAIN, StoreMember},
     layout::write_file,
-    pki::{self, Pair, Pki, Subject},
-    store::{self, NO_CHAIN, StoreMember},
 };
 
 const API_PORT: u16 = 6443;

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, bail};
 use rustix::mount::UnmountFlags;
 use serde::Deserialize;
 
-use crate::{addresses::Addresses, command, daemon};
+use crate::{cluster::addresses::Addresses, cluster::daemon, command};
 
 /// The bridge of pods and nodes, inside the namespace.
 pub(super) const BRIDGE: &str = "pods0";

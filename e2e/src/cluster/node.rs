@@ -10,9 +10,9 @@ use serde_json::json;
 
 use super::{Health, Member, Site, control_plane};
 use crate::{
+    cluster::pki::{Pki, Subject},
     image,
     layout::write_file,
-    pki::{Pki, Subject},
 };
 
 const KUBELET_PORT: u16 = 10250;

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::control_plane::{DNS_USER, VOLUMES_USER};
-use crate::{addresses::Addresses, provisioner};
+use crate::{cluster::addresses::Addresses, cluster::provisioner};
 
 /// All objects, as one list.
 pub(super) fn base(addresses: Addresses) -> Value {

@@ -8,8 +8,8 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    addresses::{Addresses, DEFAULT_NETWORK},
-    daemon,
+    cluster::addresses::{Addresses, DEFAULT_NETWORK},
+    cluster::daemon,
     layout::{Layout, write_file},
 };
 

@@ -19,7 +19,7 @@ use rustix::{
 
 use super::node::CGROUP_MOUNT;
 use crate::{
-    daemon::{self, Registry},
+    cluster::daemon::{self, Registry},
     layout::Layout,
 };
 

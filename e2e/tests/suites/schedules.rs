@@ -8,7 +8,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use e2e::daemon;
+use e2e::cluster::daemon;
 use e2e::wait::wait_until;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;

@@ -1,7 +1,7 @@
 //! Of two sidecars with the same hotkey, only the holder of the Lease signs.
 
 use anyhow::{Context as _, Result, ensure};
-use e2e::daemon;
+use e2e::cluster::daemon;
 use e2e::wait::wait_until;
 use rustix::process::Signal;
 use serde_json::{Value, json};

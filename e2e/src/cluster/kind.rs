@@ -51,7 +51,7 @@ impl KindCluster {
     pub fn down(&self, progress: &Progress) -> Result<()> {
         progress.step("kind cluster", |step| {
             command::run(Command::new("kind").args(["delete", "cluster", "--name", self.layout.name()]))?;
-            crate::daemon::remove_if_present(&self.layout.kind_kubeconfig())?;
+            crate::cluster::daemon::remove_if_present(&self.layout.kind_kubeconfig())?;
             step.changed("deleted");
             Ok(())
         })
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn additional_nodes_are_workers() {
-        let config = include_str!("../../kind-config.yaml");
+        let config = include_str!("../../../kind-config.yaml");
         assert_eq!(with_nodes(config, 1).unwrap(), config);
         let three = with_nodes(config, 3).unwrap();
         assert_eq!(three.matches("- role: control-plane").count(), 1);
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn dockerfile_has_a_target_for_each_image() {
-        let dockerfile = include_str!("../../Dockerfile");
+        let dockerfile = include_str!("../../../Dockerfile");
         for image in IMAGES {
             assert!(dockerfile.lines().any(|line| line.ends_with(&format!(" AS {image}"))), "{image}");
         }
