@@ -198,12 +198,13 @@ check: $(DENY) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks: form
 	@$(DENY) --log-level error check bans licenses sources
 	@$(VENV)/bin/python .ci/charts $(HELM)
 	@.ci/lint $(SHELLCHECK)
-	@$(VENV)/bin/mypy --strict .ci/test e2e/compatibility/names.py
+	@$(VENV)/bin/mypy --strict .ci/test
+	@cd e2e/compatibility && $(VENV)/bin/mypy --strict --disable-error-code import-untyped .
 	@cd python && $(VENV)/bin/mypy
 	@cd python && $(VENV)/bin/pyright --pythonpath $(VENV)/bin/python
 	@rm -rf $(SNIPPETS) && cd python && $(VENV)/bin/python tests/snippets.py $(SNIPPETS) && $(VENV)/bin/mypy $(SNIPPETS) && \
 	  $(VENV)/bin/pyright --pythonpath $(VENV)/bin/python $(SNIPPETS)
-	@cd e2e/judges && $(VENV)/bin/mypy --strict run.py
+	@cd e2e/judges && $(VENV)/bin/mypy --strict *.py
 	@cd e2e/conformance && $(VENV)/bin/mypy --strict --ignore-missing-imports run.py clients/operations.py
 	@cd sidecar/hook && $(VENV)/bin/mypy --strict src
 	@cd e2e/subnet && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
