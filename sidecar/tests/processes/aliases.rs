@@ -26,7 +26,7 @@ fn deprecated_fields_of_the_api_work() {
     let chain = Devchain::start(&[(1, 5000)]);
     let pod = start(&chain, &[]);
 
-    let axon = json!({"ip": "192.0.2.7", "port": 8091});
+    let axon = json!({"ip": "10.1.2.3", "port": 8091});
     for (path, request, method) in [
         ("/v1/commitments", &json!({"text": "model-7"}), "set"),
         ("/v1/axon", &axon, "served"),
@@ -36,7 +36,7 @@ fn deprecated_fields_of_the_api_work() {
         assert_eq!((&response["method"], &response["finalized"]), (&json!(method), &json!(true)), "{response}");
     }
 
-    let message = json!({"domain": "app", "text": "hello"});
+    let message = json!({"domain": "bytes", "text": "hello"});
     assert_eq!(pod.post("/v1/sign", &[("idempotency-key", "a")], &message).unwrap().status, 200);
 
     let sign = |scheme: &str| {
