@@ -1,7 +1,7 @@
 //! Ordinary use: stake, weights, heads, storage, metadata and the command line client.
 
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use codec::Encode;
 use e2e_devchain::client::Inclusion;
@@ -223,7 +223,8 @@ async fn proxy_type_limits_the_allowed_calls() {
 
 #[tokio::test]
 async fn one_block_includes_several_nonces_of_an_account() {
-    let chain = Chain::start(&["--block-time", "300ms"]);
+    // A block between the two submissions of an extrinsic would change the error.
+    let chain = Chain::start(&["--block-time", "3600s", "--admin", "127.0.0.1:0"]);
     let connection = chain.connect().await;
     let client = chain.client().await;
     for nonce in [2u32, 0, 1] {
@@ -236,8 +237,9 @@ async fn one_block_includes_several_nonces_of_an_account() {
     }
     let next: u32 = client.request("account_nextIndex", rpc_params![keys::address(&id("Bob"))]).await.unwrap();
     assert_eq!(next, 3);
-    let last = frame_system::Call::remark { remark: vec![1] };
-    send(&connection, last, "Bob").await.unwrap();
+    assert_eq!(chain.admin("POST", "/blocks", &json!({ "blocks": 1 })).0, 200);
+    let block: Value = client.request("chain_getBlock", rpc_params![]).await.unwrap();
+    assert_eq!(block["block"]["extrinsics"].as_array().unwrap().len(), 1 + 3, "the timestamp and the remarks");
     let pending: Vec<String> = client.request("author_pendingExtrinsics", rpc_params![]).await.unwrap();
     assert!(pending.is_empty());
 }
@@ -289,13 +291,15 @@ async fn paused_chain_does_not_catch_up() {
     let chain = Chain::start(&["--block-time", "100ms"]);
     let client = chain.client().await;
     reach(&client, 3).await;
+    let started = Instant::now();
     let before = number(&client, "chain_getHead").await;
+    let pause = Duration::from_secs(2);
     chain.signal("-STOP");
-    std::thread::sleep(Duration::from_secs(2));
+    std::thread::sleep(pause);
     chain.signal("-CONT");
-    let resumed_at = number(&client, "chain_getHead").await;
-    assert!(resumed_at - before < 12, "made blocks while stopped: from {before} to {resumed_at}");
-    reach(&client, resumed_at + 3).await;
+    reach(&client, before + 10).await;
+    // The ten blocks need their time in addition to the pause. The first two can be due at once.
+    assert!(started.elapsed() >= pause + 7 * Duration::from_millis(100), "{:?}", started.elapsed());
 }
 
 #[tokio::test]

@@ -129,6 +129,7 @@ async fn follower_sees_every_block_once_and_each_new_runtime() {
     let start = *finalized.last().unwrap();
 
     let mut open = Vec::new();
+    let mut new_blocks = 0;
     let mut upgraded = None;
     let mut target = None;
     while target.is_none_or(|target| finalized.last() != Some(&target)) {
@@ -144,7 +145,8 @@ async fn follower_sees_every_block_once_and_each_new_runtime() {
                     assert_eq!(upgraded.replace(block), None);
                     target = Some(block);
                 }
-                if finalized.len() + open.len() == 12 {
+                new_blocks += 1;
+                if new_blocks == 6 {
                     assert_eq!(chain.admin("POST", "/upgrade", &Value::Null).0, 200);
                 }
             }

@@ -9,6 +9,7 @@ use e2e_devchain::client::sign;
 use e2e_devchain::pallets::subtensor::{self, NetUid};
 use e2e_devchain::runtime::Hash;
 use frame_metadata::{RuntimeMetadata, RuntimeMetadataPrefixed};
+use futures::FutureExt as _;
 use jsonrpsee::core::client::{ClientT, Subscription, SubscriptionClientT};
 use jsonrpsee::rpc_params;
 use jsonrpsee::ws_client::{WsClient, WsClientBuilder};
@@ -24,6 +25,10 @@ const ADMIN: [&str; 2] = ["--admin", "127.0.0.1:0"];
 
 fn start(args: &[&str]) -> Chain {
     Chain::start(&[&ADMIN, args].concat())
+}
+
+fn make_blocks(chain: &Chain, blocks: u32) {
+    assert_eq!(chain.admin("POST", "/blocks", &json!({ "blocks": blocks })).0, 200);
 }
 
 async fn system_chain(client: &WsClient) -> Result<String, jsonrpsee::core::ClientError> {
@@ -50,23 +55,26 @@ async fn drop_fault_closes_open_and_new_sockets() {
 #[tokio::test]
 async fn half_open_socket_stays_silent() {
     let chain = start(&["--block-time", "50ms"]);
-    let builder = || WsClientBuilder::default().request_timeout(Duration::from_millis(500));
-    let client = builder().build(chain.url()).await.unwrap();
+    let client = chain.client().await;
     let mut heads: Subscription<Value> =
         client.subscribe("chain_subscribeNewHeads", rpc_params![], "chain_unsubscribeNewHeads").await.unwrap();
     heads.next().await.unwrap().unwrap();
     chain.fault(&json!({ "kind": "half_open", "times": 1 }));
     assert_eq!(chain.admin("GET", "/faults", &Value::Null).1, json!([]), "the fault ends after one socket");
 
-    let error = system_chain(&client).await.unwrap_err();
-    assert!(matches!(error, jsonrpsee::core::ClientError::RequestTimeout), "{error}");
+    // Another socket works, and receives ten more blocks in the meantime.
+    let other = chain.client().await;
+    let at_fault = number(&other, "chain_getHead").await;
+    tokio::select! {
+        answer = system_chain(&client) => panic!("{answer:?}"),
+        () = reach(&other, at_fault + 10) => {}
+    }
     assert!(client.is_connected());
-    // Notifications that were already sent may still arrive.
-    let silence =
-        async { while let Ok(Some(_)) = tokio::time::timeout(Duration::from_millis(500), heads.next()).await {} };
-    tokio::time::timeout(PATIENCE, silence).await.unwrap();
-    system_chain(&builder().build(chain.url()).await.unwrap()).await.unwrap();
-    assert!(system_chain(&client).await.is_err());
+    // Notifications from before the fault may have arrived.
+    while let Some(head) = heads.next().now_or_never() {
+        let head: e2e_devchain::runtime::Header = serde_json::from_value(head.unwrap().unwrap()).unwrap();
+        assert!(u64::from(head.number) <= at_fault, "{head:?}");
+    }
 }
 
 #[tokio::test]
@@ -83,12 +91,15 @@ async fn rate_limited_clients_get_429() {
     let error = system_chain(&client).await.unwrap_err().to_string();
     assert!(error.contains("-32005"), "{error}");
 
-    // Only one of three requests in the same second is allowed, and one more after a second.
+    // One request per second is allowed.
     chain.fault(&json!({ "kind": "rate_limit", "per_second": 1 }));
-    let statuses: Vec<u16> = (0..3).map(|_| http(&chain.address, "POST", "/", &[], request).status).collect();
-    assert_eq!(statuses, [200, 429, 429]);
-    tokio::time::sleep(Duration::from_millis(1100)).await;
-    assert_eq!(http(&chain.address, "POST", "/", &[], request).status, 200);
+    let started = Instant::now();
+    for expected in [200, 429, 200] {
+        while http(&chain.address, "POST", "/", &[], request).status != expected {
+            assert!(started.elapsed() < PATIENCE, "no status {expected}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
     // Monitoring is not limited.
     assert_eq!(http(&chain.address, "GET", "/metrics", &[], "").status, 200);
 }
@@ -97,14 +108,14 @@ async fn rate_limited_clients_get_429() {
 async fn slow_fault_affects_only_its_methods() {
     let chain = start(&["--block-time", "instant", "--fault", "slow:delay_ms=700,methods=state_,times=1"]);
     let client = chain.client().await;
-    let timed = async |method: &str| {
-        let started = Instant::now();
-        let _: Value = client.request(method, rpc_params![]).await.unwrap();
-        started.elapsed()
-    };
-    assert!(timed("chain_getHead").await < Duration::from_millis(600));
-    assert!(timed("state_getRuntimeVersion").await >= Duration::from_millis(700));
-    assert!(timed("state_getRuntimeVersion").await < Duration::from_millis(600));
+    let call = async |method: &str| client.request::<Value, _>(method, rpc_params![]).await.unwrap();
+    let is_enabled = || chain.admin("GET", "/faults", &Value::Null).1 != json!([]);
+    call("chain_getHead").await;
+    assert!(is_enabled(), "another method has used up the fault");
+    let started = Instant::now();
+    call("state_getRuntimeVersion").await;
+    assert!(started.elapsed() >= Duration::from_millis(700));
+    assert!(!is_enabled());
 }
 
 #[tokio::test]
@@ -173,15 +184,15 @@ async fn finality_can_stall_without_stopping_blocks() {
     reach(&client, 12).await;
     assert_eq!(number(&client, "chain_getFinalizedHead").await, 3);
     chain.disable_fault("finality_stall");
-    reach(&client, 14).await;
+    reach(&client, number(&client, "chain_getHead").await + 2).await;
     assert!(number(&client, "chain_getFinalizedHead").await >= 12);
 }
 
 #[tokio::test]
 async fn pruned_state_gives_the_error_that_clients_match() {
-    let chain = start(&["--block-time", "50ms"]);
+    let chain = start(&["--block-time", "3600s"]);
     let client = chain.client().await;
-    reach(&client, 6).await;
+    make_blocks(&chain, 6);
     let old: Hash = client.request("chain_getBlockHash", rpc_params![2]).await.unwrap();
     let read = async |at: Hash| client.request::<Value, _>("state_getStorage", rpc_params!["0x00", at]).await;
     read(old).await.unwrap();
@@ -294,7 +305,8 @@ async fn upgrade_shifts_indices_from_the_next_block() {
 
 #[tokio::test]
 async fn reorg_keeps_the_extrinsics_of_replaced_blocks() {
-    let chain = start(&["--block-time", "200ms", "--finality-lag", "20"]);
+    let chain = start(&["--block-time", "3600s", "--finality-lag", "20"]);
+    make_blocks(&chain, 2);
     let (client, connection) = (chain.client().await, chain.connect().await);
     let mut all_heads: Subscription<Value> =
         client.subscribe("chain_subscribeAllHeads", rpc_params![], "chain_unsubscribeAllHeads").await.unwrap();
@@ -306,10 +318,9 @@ async fn reorg_keeps_the_extrinsics_of_replaced_blocks() {
         client.subscribe("author_submitAndWatchExtrinsic", rpc_params![&hex], "author_unwatchExtrinsic").await.unwrap();
     let mut next = async || tokio::time::timeout(PATIENCE, updates.next()).await.unwrap().unwrap().unwrap();
     assert_eq!(next().await, "ready");
+    make_blocks(&chain, 1);
     let first: Hash = serde_json::from_value(next().await["inBlock"].clone()).unwrap();
     let included_at = number_of(&client, first).await;
-    // The reorg must reach the block of the extrinsic.
-    reach(&client, included_at.max(3)).await;
 
     let (status, done) = chain.admin("POST", "/reorg", &json!({ "blocks": 3 }));
     assert_eq!(status, 200, "{done}");
@@ -354,6 +365,7 @@ async fn reorg_keeps_the_extrinsics_of_replaced_blocks() {
     assert_eq!(status, 409);
     assert!(refused["error"].as_str().unwrap().contains("not final yet"), "{refused}");
     // The chain continues, and the fork becomes final.
+    make_blocks(&chain, 21);
     loop {
         let update = next().await;
         if let Some(block) = update.get("finalized") {

@@ -210,8 +210,9 @@ async fn kill_never_loses_a_final_block() {
             let kept: Hash = client.request("chain_getBlockHash", rpc_params![number]).await.unwrap();
             assert_eq!(kept, *hash, "block {number} in round {round}");
         }
-        // Each round stops the chain at another moment, right after the response.
-        tokio::time::sleep(std::time::Duration::from_millis(150 + 7 * round)).await;
+        // Each round stops the chain at another moment of a block, right after the response.
+        reach(&client, number(&client, "chain_getHead").await + 4).await;
+        tokio::time::sleep(std::time::Duration::from_millis(3 * round)).await;
         let finalized: Hash = client.request("chain_getFinalizedHead", rpc_params![]).await.unwrap();
         let header: e2e_devchain::runtime::Header =
             client.request("chain_getHeader", rpc_params![finalized]).await.unwrap();

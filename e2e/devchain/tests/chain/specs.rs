@@ -231,7 +231,12 @@ async fn upgrade_leads_to_the_new_spec_while_clients_send_transactions() {
     let connection = chain.connect().await;
     let before = free(&connection, "Zoe").await;
     let upgrade = async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        // Some of the hundred transfers come before the upgrade, and most of them after it.
+        let started = Instant::now();
+        while free(&connection, "Zoe").await < before + 20 * 1_000_000_000 {
+            assert!(started.elapsed() < PATIENCE, "the transfers do not arrive");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
         let (status, done) = chain.admin("POST", "/upgrade", &Value::Null);
         assert_eq!((status, &done["spec_version"]), (200, &json!(497)), "{done}");
         done["block"]["number"].as_u64().unwrap()
