@@ -9,8 +9,15 @@ import pytest
 
 from mycelium.encrypted.miner.core.configuration import factory_config as encrypted_factory_config
 from mycelium.miner.core.configuration import factory_config
+from mycelium_devchain import plugin
 from peers import MINERS_SEED, VALIDATOR, node
 from processes import Devchain, SidecarProcess, network_config, write_hotkey, write_wallet
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Load the fixture `devchain` also from the sources, which have no entry point."""
+    if not config.pluginmanager.is_registered(plugin):
+        config.pluginmanager.register(plugin, "mycelium_devchain")
 
 
 @pytest.fixture(scope="session")

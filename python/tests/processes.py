@@ -1,9 +1,12 @@
 """Starts and stops the programs that the tests use."""
 
+import atexit
 import json
 import os
+import signal
 import socket
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -22,7 +25,7 @@ from mycelium.sidecar import Sidecar
 T = TypeVar("T")
 
 # Maximum time in seconds to wait for a condition. Tests continue as soon as the condition is true.
-DEADLINE_S = 60.0
+DEADLINE_S = 120.0
 
 NETUID = 1
 MINIMUM_STAKE = 1000
@@ -37,11 +40,15 @@ ALICE_SEED = "0xe5be9a5092b81bca64be81d212e7f2f9eba183bb7a90954f7b76361f6edb5c0a
 
 
 def free_port() -> int:
-    """Find a free port."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
+    """Reserve a port until this process ends.
+
+    The system gives the port of a bound socket to nobody else. With `SO_REUSEADDR`, a server can still listen on it.
+    """
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("", 0))
+    atexit.register(reserved.close)
+    return int(reserved.getsockname()[1])
 
 
 # Addresses that keep all packets on this machine: a loopback address, and a link-local address without an interface.
@@ -83,6 +90,25 @@ def until(what: str, probe: Callable[[], T | None]) -> T:
     raise AssertionError(f"timed out after {DEADLINE_S} s waiting for {what}")
 
 
+def assert_interruptible(call: Callable[[float], object]) -> None:
+    """Check that Ctrl-C ends a call that would otherwise wait for the timeout in its argument."""
+
+    def interrupt() -> None:
+        threading.Timer(0.2, signal.raise_signal, args=(signal.SIGINT,)).start()
+        call(2 * DEADLINE_S)
+
+    # A shell ignores SIGINT in background jobs, and Python inherits this.
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    started = time.monotonic()
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            interrupt()
+    finally:
+        signal.signal(signal.SIGINT, before)
+    # Python raises the exception in any case, at the latest after the call.
+    assert time.monotonic() - started < DEADLINE_S
+
+
 def program(variable: str, package: str) -> str:
     """Path of a program, from an environment variable."""
     path = os.environ.get(variable)
@@ -97,7 +123,14 @@ class Devchain(mycelium_devchain.Devchain):
     def __init__(self, folder: Path, genesis: dict[str, Any] | None = None, faults: Iterable[str] = ()) -> None:
         # Tests read block 0, also minutes after the start.
         options = ["--history", "10000", *(option for fault in faults for option in ("--fault", fault))]
-        super().__init__(genesis=genesis or GENESIS, block_time="250ms", state_dir=folder / "state", arguments=options)
+        super().__init__(
+            genesis=genesis or GENESIS,
+            block_time="250ms",
+            # No other process can take this port during a restart.
+            listen=f"127.0.0.1:{free_port()}",
+            state_dir=folder / "state",
+            arguments=options,
+        )
 
 
 def write_wallet(folder: Path) -> None:

@@ -3,13 +3,12 @@
 import asyncio
 import multiprocessing
 import socket
-import time
 
 import pytest
 
 from mycelium import aio
 from mycelium.errors import ChainTimeoutError
-from processes import CHARLIE, FERDIE, NETUID, Devchain, until
+from processes import CHARLIE, DEADLINE_S, FERDIE, NETUID, Devchain, until
 
 pytestmark = pytest.mark.usefixtures("both")
 
@@ -41,11 +40,11 @@ def _count_nodes(url: str) -> int:
 def test_forked_process_has_its_own_threads(chain: Devchain) -> None:
     assert _count_nodes(chain.url) == 5
     with multiprocessing.get_context("fork").Pool(1) as pool:
-        assert pool.apply_async(_count_nodes, (chain.url,)).get(timeout=30) == 5
+        assert pool.apply_async(_count_nodes, (chain.url,)).get(timeout=DEADLINE_S) == 5
 
 
-def test_cancelled_task_ends_its_call_at_once() -> None:
-    async def cancel(url: str) -> float:
+def test_cancelled_task_ends_its_call_at_once(caplog: pytest.LogCaptureFixture) -> None:
+    async def cancel(url: str) -> None:
         substrate = aio.connect(url, timeout=30)
         task = asyncio.create_task(substrate.nodes(NETUID))
         ticks = 0
@@ -54,18 +53,17 @@ def test_cancelled_task_ends_its_call_at_once() -> None:
             await asyncio.sleep(0.01)
             ticks += 1
         assert substrate.open_calls == 1
-        started = time.monotonic()
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task
         assert substrate.open_calls == 0
-        return started
 
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"ws://127.0.0.1:{silent.getsockname()[1]}"
-        started = asyncio.run(cancel(url))
+        asyncio.run(cancel(url))
         until("the end of the call", lambda: aio.open_calls() == 0 or None)
-        assert time.monotonic() - started < 1
+        # A call that continued would have logged its first failed attempt.
+        assert url not in caplog.text
         with pytest.raises(ChainTimeoutError):
             asyncio.run(aio.connect(url, timeout=0.2).nodes(NETUID))
     assert aio.open_calls() == 0

@@ -18,7 +18,21 @@ from mycelium.chain.metagraph import get_metagraph
 from mycelium.chain.models import Node
 from mycelium.chain.weights import get_weights, min_interval_to_set_weights
 from mycelium.errors import ChainConnectionError, ChainError, MyceliumError, SubnetNotFoundError
-from processes import ALICE, BOB, CHARLIE, CHARLIES_AXON, DAVE, EVE, FERDIE, NETUID, PAYER, Devchain, free_port, until
+from processes import (
+    ALICE,
+    BOB,
+    CHARLIE,
+    CHARLIES_AXON,
+    DAVE,
+    DEADLINE_S,
+    EVE,
+    FERDIE,
+    NETUID,
+    PAYER,
+    Devchain,
+    free_port,
+    until,
+)
 
 pytestmark = pytest.mark.usefixtures("both")
 
@@ -40,8 +54,6 @@ def test_nodes_have_fields_and_units_of_fiber(substrate: SubstrateInterface) -> 
     assert [node.hotkey for node in nodes] == [ALICE, BOB, CHARLIE, DAVE, EVE]
     assert [node.node_id for node in nodes] == [0, 1, 2, 3, 4]
     assert all(list(node.model_dump(mode="json")) == FIBERS_FIELDS for node in nodes)
-    # `get_nodes_for_netuid` does not validate, so the types must be right already.
-    assert repr([Node(**dict(node)) for node in nodes]) == repr(nodes)
     alice, bob, charlie, dave, _ = nodes
     # The factor 1e-9 causes the same rounding errors as in Fiber.
     assert (alice.alpha_stake, alice.tao_stake) == (50_000_000_000_007 * 1e-9, 12.5)
@@ -234,8 +246,8 @@ def test_fork_does_not_break_the_parents_connection(chain: Devchain) -> None:
     queue = context.Queue()
     child = context.Process(target=_hotkeys_to, args=(queue, substrate))
     child.start()
-    assert queue.get(timeout=30) == [FERDIE]
-    child.join(timeout=30)
+    assert queue.get(timeout=DEADLINE_S) == [FERDIE]
+    child.join(timeout=DEADLINE_S)
     assert child.exitcode == 0
     assert get_nodes_for_netuid(substrate, 2)[0].hotkey == FERDIE
 

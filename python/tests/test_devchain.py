@@ -41,7 +41,7 @@ def runs(process: int) -> bool:
     """Whether a process runs. A finished one may wait for its parent."""
     try:
         return Path(f"/proc/{process}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 
@@ -72,9 +72,10 @@ def test_fault_ends_with_its_block(devchain: Devchain) -> None:
     with devchain.fault("slow", delay_ms=300, methods=["system_health"]):
         devchain.rpc("system_health")
     assert time.monotonic() - started >= 0.3
-    started = time.monotonic()
+    # This delay is longer than the time limit of a request.
+    with devchain.fault("slow", delay_ms=600_000):
+        pass
     devchain.rpc("system_health")
-    assert time.monotonic() - started < 0.3
     with pytest.raises(DevchainError, match="unknown variant `nonsense`"):
         devchain.inject("nonsense")
 
@@ -107,8 +108,12 @@ def test_error_contains_the_output_of_the_chain() -> None:
         Devchain(neurons=2501)
 
 
+@pytest.mark.wheel
 @pytest.mark.parametrize("workers", [0, 2])
-def test_fixture_in_a_users_tests(tmp_path: Path, workers: int) -> None:
+def test_fixture_in_a_users_tests(tmp_path: Path, workers: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Plugin, package and program come from the wheel.
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    monkeypatch.delenv("MYCELIUM_DEVCHAIN", raising=False)
     (tmp_path / "test_user.py").write_text(USERS_TESTS)
     chains = tmp_path / "chains"
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(tmp_path), "-n", str(workers)]

@@ -78,7 +78,7 @@ def running(name: str, socket: Path, **environment: str) -> Iterator[Example]:
     try:
         yield example
         process.send_signal(signal.SIGTERM)
-        assert process.wait(timeout=10) == 0
+        assert process.wait(timeout=DEADLINE_S) == 0
     finally:
         process.kill()
         process.wait()
@@ -223,7 +223,7 @@ def send(
 ) -> tuple[int, dict[str, object]]:
     request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", body, headers or {})
     try:
-        with urllib.request.urlopen(request, timeout=10) as response:  # noqa: S310
+        with urllib.request.urlopen(request, timeout=DEADLINE_S) as response:  # noqa: S310
             return response.status, json.load(response)
     except urllib.error.HTTPError as error:
         return error.code, json.load(error)

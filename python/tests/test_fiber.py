@@ -129,7 +129,7 @@ def test_metagraph_continues_after_a_failed_synchronisation(
     graph.substrate = substrate
     until("the nodes", lambda: graph.is_in_sync or None)
     graph.shutdown()
-    thread.join(timeout=5)
+    thread.join(timeout=60)
     assert not thread.is_alive()
 
 

@@ -180,7 +180,7 @@ def test_metagraph(substrate: SubstrateInterface, tmp_path: Path, monkeypatch: p
     metagraph.substrate = interface.get_substrate(subtensor_address=substrate.url)
     metagraph.nodes.pop(BOB)
     metagraph.shutdown()
-    thread.join(timeout=10)
+    thread.join(timeout=60)
     assert BOB not in Metagraph(substrate=None, netuid="1", load_old_nodes=True).nodes
 
 
@@ -381,7 +381,7 @@ def test_encrypted_client() -> None:
         key, uuid = await handshake.perform_handshake(http, address, VALIDATOR, MINER.ss58_address)
         call: dict[str, Any] = {"httpx_client": http, "server_address": address, "symmetric_key_uuid": uuid}
         work: dict[str, Any] = {"fernet": Fernet(key), "endpoint": "/work", "payload": {"text": "hi"}} | PARTIES
-        assert (await encrypted_client.make_non_streamed_post(**call, **work, timeout=5)).status_code == 200
+        assert (await encrypted_client.make_non_streamed_post(**call, **work, timeout=60)).status_code == 200
         assert [line async for line in encrypted_client.make_streamed_post(**call, **work)]
         sender = VALIDATOR.ss58_address
         answer = await encrypted_client.make_non_streamed_get(**call, validator_ss58_address=sender, endpoint="/docs")
@@ -409,10 +409,10 @@ def test_handshake() -> None:
             )
             assert Fernet(key)
             assert uuid
-        public_key = await handshake.get_public_encryption_key(http, address, timeout=5)
+        public_key = await handshake.get_public_encryption_key(http, address, timeout=60)
         secret, uuid = os.urandom(32), os.urandom(32).hex()
         assert await handshake.send_symmetric_key_to_server(
-            http, address, VALIDATOR, public_key, secret, uuid, MINER.ss58_address, timeout=5
+            http, address, VALIDATOR, public_key, secret, uuid, MINER.ss58_address, timeout=60
         )
 
     talk(encrypted_miner(), validator)
@@ -474,9 +474,9 @@ def test_signed_requests() -> None:
             node=node(MINER.ss58_address), replace_with_docker_localhost=False, replace_with_localhost=False
         )
         call: dict[str, Any] = {"httpx_client": http, "server_address": address} | PARTIES
-        answer = await client.make_non_streamed_post(**call, endpoint="/work", payload={"text": "hi"}, timeout=5)
+        answer = await client.make_non_streamed_post(**call, endpoint="/work", payload={"text": "hi"}, timeout=60)
         assert answer.json() == {"text": "hi"}
-        assert (await client.make_non_streamed_get(**call, endpoint="/health", timeout=5)).json() == {"status": "ok"}
+        assert (await client.make_non_streamed_get(**call, endpoint="/health", timeout=60)).json() == {"status": "ok"}
 
     talk(app, validator)
 

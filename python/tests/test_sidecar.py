@@ -3,11 +3,9 @@
 import copy
 import inspect
 import json
-import signal
 import socket as sockets
-import threading
-import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -24,6 +22,7 @@ from processes import (
     BOB,
     CHARLIES_AXON,
     DAVES_AXON,
+    DEADLINE_S,
     EVE,
     FERDIE,
     GENESIS,
@@ -31,6 +30,7 @@ from processes import (
     NETUID,
     Devchain,
     SidecarProcess,
+    assert_interruptible,
     free_port,
     until,
 )
@@ -157,7 +157,7 @@ def test_sidecar_and_chain_return_the_same_nodes(
 
     block, nodes = until("nodes of one block with scores", of_one_block)
     # Requests with a block go to the chain, in a pod as well.
-    assert repr(get_nodes_for_netuid(substrate, NETUID, block)) == repr(nodes)
+    assert get_nodes_for_netuid(substrate, NETUID, block) == nodes
 
 
 @pytest.mark.usefixtures("in_pod")
@@ -239,32 +239,21 @@ def test_invalid_timeouts_are_rejected(timeout: float) -> None:
         Sidecar("any.sock", timeout=timeout)
 
 
-def test_other_threads_run_during_a_call(silent_socket: Path) -> None:
-    waiting = threading.Thread(target=_ignore_errors, args=(Sidecar(silent_socket, timeout=1).status,))
-    waiting.start()
-    rounds = 0
-    while waiting.is_alive():
-        rounds += 1
-        time.sleep(0.01)
-    # If the call held the interpreter lock, there would be only one round, at the end.
-    assert rounds > 10
+def test_other_threads_run_during_a_call(tmp_path: Path) -> None:
+    path = tmp_path / "closing.sock"
+    with ThreadPoolExecutor() as threads:
+        with sockets.socket(sockets.AF_UNIX) as server:
+            server.bind(str(path))
+            server.listen()
+            server.settimeout(DEADLINE_S)
+            call = threads.submit(Sidecar(path, timeout=DEADLINE_S).status)
+            connection, _ = server.accept()
+        connection.close()
+        # If the call held the GIL, this thread could not close the connection before the timeout.
+        with pytest.raises(SidecarUnavailableError) as raised:
+            call.result()
+    assert "did not respond" not in str(raised.value)
 
 
 def test_ctrl_c_interrupts_a_call(silent_socket: Path) -> None:
-    # A shell ignores SIGINT in background jobs, and Python inherits this.
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)
-    try:
-        threading.Timer(0.2, signal.raise_signal, args=(signal.SIGINT,)).start()
-        started = time.monotonic()
-        with pytest.raises(KeyboardInterrupt):
-            Sidecar(silent_socket, timeout=30).status()
-        assert time.monotonic() - started < 10
-    finally:
-        signal.signal(signal.SIGINT, before)
-
-
-def _ignore_errors(call: Callable[[], object]) -> None:
-    try:
-        call()
-    except SidecarError:
-        return
+    assert_interruptible(lambda timeout: Sidecar(silent_socket, timeout=timeout).status())

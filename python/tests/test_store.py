@@ -6,11 +6,9 @@ import json
 import multiprocessing
 import os
 import pickle
-import signal
 import socket
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta, timezone
 from hashlib import sha256
@@ -27,7 +25,7 @@ from mycelium import aio
 from mycelium.errors import ArgumentError, SidecarError, StoreConnectionError, StoreError, StoreTimeoutError
 from mycelium.sidecar import Author, Consensus, Sidecar
 from mycelium.store import Compare, Delete, Event, Get, Put, Store
-from processes import ALICE, BOB, program, until
+from processes import ALICE, BOB, DEADLINE_S, assert_interruptible, program, until
 from snippets import STORE, blocks
 from stores import StoreServer, ValidatorStore, etcd, store_in_memory, wait_for_store
 
@@ -104,22 +102,21 @@ def test_transactions_have_conditions_and_both_branches(store: Store) -> None:
 
 
 def test_the_end_of_a_lease_deletes_its_keys(store: Store) -> None:
-    with store.lease(2) as lease:
-        assert 0 < lease.remaining <= 2
+    with store.lease(5) as lease:
+        assert 0 < lease.remaining <= 5
         store.put("worker", "here", lease=lease)
         entry = store.entry("worker")
         assert entry is not None
         assert entry.lease == lease.id
-        # The lease is renewed, so it lives longer than its time.
-        time.sleep(3)
+        # The lease is renewed, so it lives longer than a later one with the same time.
+        forgotten = store.lease(5)
+        store.put("forgotten", "here", lease=forgotten.id)
+        until("the end of the lease", lambda: store.get("forgotten") is None or None)
+        assert forgotten.remaining == 0
         assert store.get("worker") == b"here"
     assert (store.get("worker"), lease.remaining) == (None, 0)
     with pytest.raises(StoreError, match="the lease has expired: request a new one"):
         lease.renew()
-    forgotten = store.lease(2)
-    store.put("worker", "here", lease=forgotten.id)
-    until("the end of the lease", lambda: store.get("worker") is None or None)
-    assert forgotten.remaining == 0
 
 
 def test_watches_return_each_change_once(store: Store) -> None:
@@ -148,9 +145,11 @@ def test_unread_changes_of_a_watch_delay_no_other_call(store: Store) -> None:
 
 
 @pytest.mark.parametrize("create", [etcd, ValidatorStore])
-def test_watches_survive_a_restart(create: Callable[[Path], StoreServer | ValidatorStore], tmp_path: Path) -> None:
+def test_watches_survive_a_restart(
+    create: Callable[[Path], StoreServer | ValidatorStore], tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     with create(tmp_path) as server:
-        store = Store(server.address, timeout=30)
+        store = Store(server.address, timeout=DEADLINE_S)
         wait_for_store(store)
         changes = store.watch(prefix="a/")
         expected: list[int] = []
@@ -160,17 +159,18 @@ def test_watches_survive_a_restart(create: Callable[[Path], StoreServer | Valida
 
         put(3)
         received = [next(changes).revision]
+        caplog.clear()
         server.stop()
         # The watch waits, and finds the changes that were made before it is back.
         reader = threading.Thread(target=lambda: received.extend(next(changes).revision for _ in range(7)))
         reader.start()
-        time.sleep(0.5)
+        until("a failed attempt of the watch", lambda: "is repeated" in caplog.text or None)
         server.start()
         put(3)
         server.stop()
         server.start()
         put(2)
-        reader.join(30)
+        reader.join(DEADLINE_S)
         assert received == expected
 
 
@@ -256,15 +256,7 @@ def test_calls_end_in_time(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> 
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         with pytest.raises(StoreTimeoutError, match=r"did not respond within 0\.2 s"):
             Store(address, timeout=0.2).put("a", "1")
-        before = signal.signal(signal.SIGINT, signal.default_int_handler)
-        try:
-            threading.Timer(0.2, signal.raise_signal, args=(signal.SIGINT,)).start()
-            started = time.monotonic()
-            with pytest.raises(KeyboardInterrupt):
-                Store(address, timeout=30).get("a")
-            assert time.monotonic() - started < 5
-        finally:
-            signal.signal(signal.SIGINT, before)
+        assert_interruptible(lambda timeout: Store(address, timeout=timeout).get("a"))
 
 
 def _read(store: Store) -> bytes | None:
@@ -283,7 +275,7 @@ def test_forked_process_continues_to_use_a_store(store: Store) -> None:
     store.put("a", "1")
     child = multiprocessing.get_context("fork").Process(target=lambda: os._exit(0 if _read(store) == b"1" else 1))
     child.start()
-    child.join(30)
+    child.join(DEADLINE_S)
     assert child.exitcode == 0
     assert _read(store) == b"1"
 

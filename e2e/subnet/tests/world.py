@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import hashlib
 import http.client
@@ -25,7 +26,7 @@ T = TypeVar("T")
 TESTS = Path(__file__).resolve().parent
 SUBNET = TESTS.parent
 ROOT = SUBNET.parent.parent
-SIDECAR = os.environ.get("MYCELIUM_SIDECAR", str(ROOT / "target/release/mycelium-sidecar"))
+SIDECAR = os.environ.get("MYCELIUM_SIDECAR", str(ROOT / "target/debug/mycelium-sidecar"))
 TOOLS = Path(os.environ.get("MYCELIUM_HOME", Path.home() / ".cache/mycelium")) / "tools"
 
 # Tests continue as soon as a condition is true. The import of an SDK takes many seconds on a busy machine.
@@ -81,10 +82,15 @@ def until(what: str, probe: Callable[[], T | None]) -> T:
 
 
 def free_port() -> int:
-    """Find a free port."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    """Reserve a port until this process ends.
+
+    The system gives the port of a bound socket to nobody else. With `SO_REUSEADDR`, a server can still listen on it.
+    """
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("", 0))
+    atexit.register(reserved.close)
+    return int(reserved.getsockname()[1])
 
 
 def output(*command: object, env: Mapping[str, str] | None = None) -> str:
@@ -272,7 +278,7 @@ class World:
                 {"netuid": 2, "neurons": neurons, "hyperparameters": settings | hyperparameters},
             ],
         }
-        self.devchain = os.environ.get("MYCELIUM_DEVCHAIN", ROOT / "target/release/mycelium-devchain")
+        self.devchain = os.environ.get("MYCELIUM_DEVCHAIN", ROOT / "target/debug/mycelium-devchain")
         self.chain = Devchain(genesis=self.genesis, block_time=BLOCK_TIME, program=self.devchain)
         # The first epoch gives the validator its permit.
         self.chain.make_blocks(12)
