@@ -233,6 +233,8 @@ fn slow_readers_do_not_block_health_checks() {
     under_attack(1024, read_slowly, |steps| {
         assert_eq!(pod.get("/healthz").unwrap().status, 200);
         assert_memory_within_limit(&pod);
+        let unsent = unsent_mb(address);
+        assert!(unsent < MEMORY_MB_MAX / 2, "{unsent} MB in socket buffers");
         steps >= 5 * 1024
     });
 }
@@ -412,6 +414,18 @@ async fn read_some(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> usize {
 fn assert_memory_within_limit(pod: &Pod) {
     let memory = support::memory_mb(pod.pid().unwrap());
     assert!(memory < MEMORY_MB_MAX, "{memory} MB");
+}
+
+/// Data in the send buffers of a server's connections, in MB. It counts for the memory of a container, but not of a process.
+fn unsent_mb(server: SocketAddr) -> u64 {
+    let local = format!("0100007F:{:04X}", server.port());
+    let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let unsent = sockets.lines().filter_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let (bytes, _received) = fields[4].split_once(':').filter(|_| fields[1] == local)?;
+        Some(u64::from_str_radix(bytes, 16).unwrap())
+    });
+    unsent.sum::<u64>() / 1_000_000
 }
 
 struct KillOnDrop(std::process::Child);
