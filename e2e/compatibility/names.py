@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import griffe
-import yaml
+import yaml  # type: ignore[import-untyped]
 
 LIST = Path(__file__).with_name("names.txt")
 ROOT = Path(__file__).parents[2]
