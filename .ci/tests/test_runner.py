@@ -22,7 +22,8 @@ def run(tmp_path):
     (tmp_path / "mycelium-cluster").symlink_to(shutil.which("true"))
 
     def run(step, file, source, **variables):
-        for name, text in {"src/lib.rs": "", file: source}.items():
+        # nextest refuses settings for a test program that does not exist.
+        for name, text in {"src/lib.rs": "", "tests/hostile.rs": "", file: source}.items():
             (tmp_path / name).parent.mkdir(exist_ok=True)
             (tmp_path / name).write_text(text)
         variables |= {"CARGO_TARGET_DIR": str(tmp_path / "target"), "MYCELIUM_SIDECAR": str(tmp_path / "sidecar")}

@@ -45,7 +45,6 @@ async fn subnet_2_488_a_half_open_socket_is_detected_and_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "loads all processors, and needs an otherwise idle machine"]
 async fn a_busy_machine_does_not_look_like_a_lost_connection() {
     let chain = Chain::start(&large_genesis(1024), &["--block-time", "250ms"]);
     let querier = Querier::spawn(chain.config());
