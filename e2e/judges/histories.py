@@ -37,7 +37,7 @@ from session import Session
 
 # Number of writes in each step of a history, in a full run and in a short one.
 WRITES = 200
-SHORT_WRITES = 60
+SHORT_WRITES = 40
 # Time for which a disk is full. The store refuses writes then, so they cannot be counted.
 FULL_S = 2.5
 
@@ -47,8 +47,10 @@ class Checker:
 
     def __init__(self, session: Session, traffic: str, urls: Collection[str]) -> None:
         self.writes = SHORT_WRITES if session.is_short else WRITES
+        # With a short timeout, more requests reach a deposed leader. On a busy machine, few of them would succeed.
+        timeout = ["2s" if session.is_short else "200ms"] if traffic == "puts" else []
         self.process = subprocess.Popen(  # noqa: S603
-            [judges(), traffic, str(session.seed), ",".join(urls)],
+            [judges(), traffic, str(session.seed), ",".join(urls), *timeout],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -4,7 +4,7 @@
 //	judges etcdctl FLAGS      the client
 //	judges benchmark FLAGS    the load generator
 //	judges history SEED URLS  the checker of etcd's robustness tests, with its traffic on an empty store until the standard input ends
-//	judges puts SEED URLS     the same with values that are all different, for a store whose servers fail
+//	judges puts SEED URLS TIMEOUT  the same with values that are all different, for a store whose servers fail
 //	judges faulty SEED FAULT ADDRESS URLS  a server between the checker and a store that makes a mistake now and then
 //
 //go:debug randseednop=0
@@ -58,6 +58,11 @@ func main() {
 	case "puts":
 		seed(os.Args[1])
 		// The history shows what became of each put without a response, so clients can give up early.
+		timeout, err := time.ParseDuration(os.Args[3])
+		if err != nil {
+			fail(err)
+		}
+		traffic.RequestTimeout = timeout
 		history(strings.Split(os.Args[2], ","), traffic.EtcdPut)
 	case "faulty":
 		seed(os.Args[1])

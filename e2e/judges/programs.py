@@ -120,8 +120,10 @@ def background(stack: contextlib.ExitStack, words: list[str], log: Path) -> subp
 def until(what: str, search: Callable[[], Found | None]) -> Found:
     """Repeats a search until it finds something."""
     deadline = time.monotonic() + TIMEOUT_S
+    pause_s = 0.02
     while time.monotonic() < deadline:
         if found := search():
             return found
-        time.sleep(0.1)
+        time.sleep(pause_s)
+        pause_s = min(1.5 * pause_s, 0.5)
     raise JudgeError(f"no {what} after {TIMEOUT_S} s")

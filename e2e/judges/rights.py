@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from client import PATIENT, call, until_leader
+from faults import frozen
 from programs import (
     DEVCHAIN,
     SIDECAR,
@@ -175,11 +176,14 @@ def tokens(session: Session) -> None:
         expect("another user", 2, "authentication failed", f"--user={HOTKEYS[1]}:{token('judges')}", *get)
 
         words = [judges(), "etcdctl", "--endpoints", urls[0], *PATIENT, authority, user, "watch", "shared/a", "--rev=1"]
-        background(stack, words, folder / "watch")
+        watch = background(stack, words, folder / "watch")
         until("first event", lambda: "\none\n" in (folder / "watch").read_text())
-        running[first].kill()
-        running[first].wait()
-        start_again(running, first)
+        # etcdctl gives up if it reconnects to a member that has no leader yet.
+        with frozen(watch):
+            running[first].kill()
+            running[first].wait()
+            start_again(running, first)
+            until_leader(running)
         until("write after the restart", lambda: call(second, "put", "shared/a", "two").stdout)
         until("event after the restart", lambda: "\ntwo\n" in (folder / "watch").read_text())
 
