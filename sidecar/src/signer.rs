@@ -46,7 +46,7 @@ use tracing::{info, warn};
 
 use clock::{MachineClock, Moment};
 use foreign::{
-    ForeignSignature, ForeignWatch, Look, Memory, Standing, Verdict, forget_memory, read_memory, write_memory,
+    ForeignSignature, ForeignWatch, Memory, NonceSample, Standing, Verdict, forget_memory, read_memory, write_memory,
 };
 pub(crate) use guard::NotHeld;
 use guard::Rules;
@@ -140,7 +140,7 @@ pub(crate) enum Refusal {
     /// Somebody else signs with the hotkey.
     #[error("{0}")]
     Foreign(ForeignSignature),
-    /// The chain was not looked at for as long as it takes.
+    /// The nonce was not watched for long enough.
     #[error("{0}")]
     ChainNotChecked(String),
     /// The lease.
@@ -453,7 +453,7 @@ impl Signer {
             Verdict::Watching { blocks } => Err(Refusal::ChainNotChecked(format!(
                 "the sidecar has no record of earlier signatures: it checks {blocks} more blocks for another signer"
             ))),
-            Verdict::NotLooked => {
+            Verdict::Unchecked => {
                 let problem = self
                     .chain
                     .view()

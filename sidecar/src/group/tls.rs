@@ -44,7 +44,7 @@ const EXTENSION: [u64; 3] = [2, 25, 3_158_263_117_045_920_781];
 /// Prefix of the signed statement, so that the signature is valid for this purpose only.
 const CONTEXT: &[u8] = b"mycelium-peer-tls-v1:";
 
-/// Protocol of the members: the frames of `peer_rpc`.
+/// Protocol of the members: the frames of `rpc`.
 const ALPN: &[u8] = b"mycelium-peer/1";
 
 /// Protocol of the store's clients: HTTP/2 with the API of etcd.

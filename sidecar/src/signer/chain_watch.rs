@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
-use super::{Look, Moment, Refusal, Signer, Standing, Verdict};
+use super::{Moment, NonceSample, Refusal, Signer, Standing, Verdict};
 
 /// Blocks between two reads of the account's nonce while the neuron does not change. Each read needs a few calls.
 const NONCE_BLOCKS: u64 = 8;
@@ -38,11 +38,11 @@ impl Signer {
                 let traces = neuron.map(|own| (own.last_update, own.axon.as_ref().map(|axon| axon.block)));
                 let is_calm =
                     last.is_some_and(|(at, before)| (at..at + NONCE_BLOCKS).contains(&block) && before == traces);
-                if !is_calm || matches!(self.foreign.lock().verdict(), Verdict::NotLooked | Verdict::Watching { .. }) {
+                if !is_calm || matches!(self.foreign.lock().verdict(), Verdict::Unchecked | Verdict::Watching { .. }) {
                     match self.read_nonce(block).await {
-                        Ok(look) => {
+                        Ok(sample) => {
                             last = Some((block, traces));
-                            self.check_nonce(look, standing);
+                            self.check_nonce(sample, standing);
                         }
                         Err(error) if last.is_none() => warn!(%error, "cannot read the nonce of the account yet"),
                         Err(_) => {}
@@ -60,11 +60,11 @@ impl Signer {
         }
     }
 
-    fn check_nonce(&self, look: Look, standing: Standing) {
+    fn check_nonce(&self, sample: NonceSample, standing: Standing) {
         let (found, memory, has_changed) = {
             let mut foreign = self.foreign.lock();
             let before = foreign.memory().clone();
-            let found = foreign.look(look, standing);
+            let found = foreign.observe(sample, standing);
             (found, foreign.memory().clone(), before != *foreign.memory())
         };
         if let Some(finding) = found {

@@ -5,7 +5,7 @@
 //! extrinsics increases the account's nonce. Nothing else is a proof: the chain itself changes `LastUpdate` when it reveals
 //! commits, and a delegate sets weights for a hotkey with a nonce of its own.
 //!
-//! Nothing is signed before the first look at the nonce. After an extrinsic of an unknown process, nothing is signed until
+//! Nothing is signed before the first sample of the nonce. After an extrinsic of an unknown process, nothing is signed until
 //! an administrator acknowledges it, because two signers that continue do more harm than one that stops. Extrinsics of a
 //! process that held the lease in between are not foreign. Epochs show them, because a process that restarts finds its own
 //! last epoch in its memory.
@@ -23,7 +23,7 @@ pub(crate) const WATCH_BLOCKS: u64 = 3;
 
 /// The account at a final block.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Look {
+pub(crate) struct NonceSample {
     pub(crate) block: u64,
     /// Number of extrinsics of the account; `None` if there is no submitter that could count its own.
     pub(crate) nonce: Option<u64>,
@@ -31,7 +31,7 @@ pub(crate) struct Look {
     pub(crate) own: BTreeSet<u64>,
 }
 
-/// Relation of this process to the lease at the time of a look.
+/// Relation of this process to the lease at the time of a sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
     /// It holds the lease.
@@ -55,7 +55,7 @@ pub(crate) enum Standing {
      {known} are known; stop that process, then run `mycelium-sidecar signer acknowledge`"
 )]
 pub(crate) struct ForeignSignature {
-    /// Block of the look that showed the extrinsics.
+    /// Block of the sample that showed the extrinsics.
     pub(crate) block: u64,
     /// Number of extrinsics on the chain.
     pub(crate) found: u64,
@@ -63,11 +63,11 @@ pub(crate) struct ForeignSignature {
     pub(crate) known: u64,
 }
 
-/// Result of all looks.
+/// Result of all samples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// There was no look yet.
-    NotLooked,
+    /// There was no sample yet.
+    Unchecked,
     /// This number of blocks must pass first.
     Watching {
         blocks: u64,
@@ -90,14 +90,14 @@ pub(crate) struct Memory {
     epoch: Option<u64>,
 }
 
-/// Compares each look with the known extrinsics.
+/// Compares each sample with the known extrinsics.
 #[derive(Debug)]
 pub(crate) struct ForeignWatch {
     memory: Memory,
-    /// Block of the first look of a process without memory.
+    /// Block of the first sample of a process without memory.
     watching_since: Option<u64>,
-    last: Option<Look>,
-    /// Block of the first look after a takeover, while extrinsics of the previous holder can still appear.
+    last: Option<NonceSample>,
+    /// Block of the first sample after a takeover, while extrinsics of the previous holder can still appear.
     taken_over: Option<u64>,
 }
 
@@ -118,7 +118,7 @@ impl ForeignWatch {
     pub(crate) fn verdict(&self) -> Verdict {
         match (self.memory.foreign, &self.last, self.watching_since) {
             (Some(foreign), ..) => Verdict::Foreign(foreign),
-            (None, None, _) => Verdict::NotLooked,
+            (None, None, _) => Verdict::Unchecked,
             (None, Some(last), Some(since)) if last.block < since + WATCH_BLOCKS => {
                 Verdict::Watching { blocks: since + WATCH_BLOCKS - last.block }
             }
@@ -147,14 +147,14 @@ impl ForeignWatch {
         }
     }
 
-    /// Handles a look. Returns a foreign signature if it is new.
-    pub(crate) fn look(&mut self, look: Look, standing: Standing) -> Option<ForeignSignature> {
+    /// Handles a sample. Returns a foreign signature if it is new.
+    pub(crate) fn observe(&mut self, sample: NonceSample, standing: Standing) -> Option<ForeignSignature> {
         // Endpoints can be behind each other. An older block shows nothing new.
-        if self.last.as_ref().is_some_and(|last| look.block < last.block) {
+        if self.last.as_ref().is_some_and(|last| sample.block < last.block) {
             return None;
         }
-        let (block, nonce) = (look.block, look.nonce);
-        self.last = Some(look);
+        let (block, nonce) = (sample.block, sample.nonce);
+        self.last = Some(sample);
         if self.memory.foreign.is_some() {
             return None;
         }
@@ -172,7 +172,7 @@ impl ForeignWatch {
 
     /// Counts the extrinsics of this process as known, and finds those that are left.
     fn compare(&mut self) -> Option<ForeignSignature> {
-        let Look { block, nonce, own } = self.last.as_ref()?;
+        let NonceSample { block, nonce, own } = self.last.as_ref()?;
         let (found, known) = ((*nonce)?, self.memory.nonce.as_mut()?);
         while *known < found && own.contains(known) {
             *known += 1;
@@ -204,21 +204,21 @@ mod tests {
     /// The first lease holder that ever was.
     const HOLDER: Standing = Standing::Holding { epoch: 1, pending: false };
 
-    fn look(block: u64, nonce: u64, own: &[u64]) -> Look {
-        Look { block, nonce: Some(nonce), own: own.iter().copied().collect() }
+    fn sample(block: u64, nonce: u64, own: &[u64]) -> NonceSample {
+        NonceSample { block, nonce: Some(nonce), own: own.iter().copied().collect() }
     }
 
     /// Without memory. Seven extrinsics are on the chain.
     fn fresh() -> ForeignWatch {
         let mut watch = ForeignWatch::new("a".into(), None);
-        assert_eq!(watch.verdict(), Verdict::NotLooked);
-        assert_eq!(watch.look(look(100, 7, &[]), HOLDER), None);
+        assert_eq!(watch.verdict(), Verdict::Unchecked);
+        assert_eq!(watch.observe(sample(100, 7, &[]), HOLDER), None);
         watch
     }
 
     fn clear() -> ForeignWatch {
         let mut watch = fresh();
-        watch.look(look(103, 7, &[]), HOLDER);
+        watch.observe(sample(103, 7, &[]), HOLDER);
         assert_eq!(watch.verdict(), Verdict::Clear);
         watch
     }
@@ -232,9 +232,9 @@ mod tests {
     fn without_memory_some_blocks_pass_before_the_first_signature() {
         let mut watch = fresh();
         assert_eq!(watch.verdict(), Verdict::Watching { blocks: 3 });
-        watch.look(look(102, 7, &[]), HOLDER);
+        watch.observe(sample(102, 7, &[]), HOLDER);
         assert_eq!(watch.verdict(), Verdict::Watching { blocks: 1 });
-        let foreign = watch.look(look(103, 8, &[]), HOLDER).unwrap();
+        let foreign = watch.observe(sample(103, 8, &[]), HOLDER).unwrap();
         assert_eq!(foreign, ForeignSignature { block: 103, found: 8, known: 7 });
         assert_eq!(watch.verdict(), Verdict::Foreign(foreign));
         let text = foreign.to_string();
@@ -244,25 +244,25 @@ mod tests {
     #[test]
     fn own_extrinsics_are_not_foreign() {
         let mut watch = clear();
-        assert_eq!(watch.look(look(110, 9, &[7, 8]), HOLDER), None);
+        assert_eq!(watch.observe(sample(110, 9, &[7, 8]), HOLDER), None);
         // The journal has removed the old ones. An open one is not on the chain yet.
-        assert_eq!(restarted(&watch).look(look(120, 10, &[9, 10]), HOLDER), None);
-        assert!(restarted(&watch).look(look(120, 10, &[]), HOLDER).is_some());
+        assert_eq!(restarted(&watch).observe(sample(120, 10, &[9, 10]), HOLDER), None);
+        assert!(restarted(&watch).observe(sample(120, 10, &[]), HOLDER).is_some());
     }
 
     #[test]
     fn a_foreign_extrinsic_between_own_ones_is_found() {
-        let foreign = clear().look(look(110, 10, &[7, 9]), HOLDER).unwrap();
+        let foreign = clear().observe(sample(110, 10, &[7, 9]), HOLDER).unwrap();
         assert_eq!((foreign.found, foreign.known), (10, 8));
     }
 
     #[test]
     fn a_foreign_signature_survives_a_restart_and_another_subject_forgets_it() {
         let mut watch = clear();
-        watch.look(look(110, 8, &[]), HOLDER).unwrap();
+        watch.observe(sample(110, 8, &[]), HOLDER).unwrap();
         assert!(matches!(restarted(&watch).verdict(), Verdict::Foreign(_)));
         let mut other = ForeignWatch::new("b".into(), Some(watch.memory().clone()));
-        assert_eq!(other.look(look(500, 70, &[]), HOLDER), None);
+        assert_eq!(other.observe(sample(500, 70, &[]), HOLDER), None);
         assert_eq!(other.verdict(), Verdict::Watching { blocks: 3 });
     }
 
@@ -270,8 +270,8 @@ mod tests {
     fn a_foreign_signature_stays_until_it_is_acknowledged() {
         let found = || {
             let mut watch = clear();
-            let foreign = watch.look(look(110, 8, &[]), HOLDER).unwrap();
-            assert_eq!(watch.look(look(120, 9, &[]), HOLDER), None);
+            let foreign = watch.observe(sample(110, 8, &[]), HOLDER).unwrap();
+            assert_eq!(watch.observe(sample(120, 9, &[]), HOLDER), None);
             (watch, foreign)
         };
         let (mut watch, foreign) = found();
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!(watch.acknowledge(Some(111)).unwrap_err().block, 120);
         assert_eq!(watch.acknowledge(Some(121)), Ok(()));
         assert_eq!(watch.verdict(), Verdict::Clear);
-        assert!(watch.look(look(130, 10, &[]), HOLDER).is_some());
+        assert!(watch.observe(sample(130, 10, &[]), HOLDER).is_some());
         let (mut watch, _) = found();
         assert_eq!((watch.acknowledge(None), watch.verdict()), (Ok(()), Verdict::Clear));
     }
@@ -288,33 +288,33 @@ mod tests {
     #[test]
     fn an_endpoint_that_is_behind_shows_nothing_new() {
         let mut watch = clear();
-        watch.look(look(120, 8, &[7]), HOLDER);
-        assert_eq!(watch.look(look(118, 9, &[7]), HOLDER), None);
+        watch.observe(sample(120, 8, &[7]), HOLDER);
+        assert_eq!(watch.observe(sample(118, 9, &[7]), HOLDER), None);
         assert_eq!(watch.verdict(), Verdict::Clear);
     }
 
     #[test]
     fn extrinsics_of_other_lease_holders_are_not_foreign() {
         let mut watch = clear();
-        assert_eq!(watch.look(look(150, 9, &[]), Standing::Waiting { epoch: 2 }), None);
+        assert_eq!(watch.observe(sample(150, 9, &[]), Standing::Waiting { epoch: 2 }), None);
         let taken = |pending| Standing::Holding { epoch: 3, pending };
         // The last extrinsic of the previous holder can still appear.
-        assert_eq!(watch.look(look(160, 10, &[]), taken(true)), None);
-        assert_eq!(watch.look(look(161, 10, &[]), taken(false)), None);
-        assert_eq!(watch.look(look(170, 10, &[]), taken(false)), None);
+        assert_eq!(watch.observe(sample(160, 10, &[]), taken(true)), None);
+        assert_eq!(watch.observe(sample(161, 10, &[]), taken(false)), None);
+        assert_eq!(watch.observe(sample(170, 10, &[]), taken(false)), None);
         assert_eq!(watch.verdict(), Verdict::Clear);
-        assert!(watch.look(look(171, 11, &[]), taken(false)).is_some());
+        assert!(watch.observe(sample(171, 11, &[]), taken(false)).is_some());
     }
 
     #[test]
     fn a_restarted_process_knows_its_own_last_epoch() {
-        let look = || look(150, 8, &[]);
+        let sample = || sample(150, 8, &[]);
         // Nobody else has held the lease since.
-        assert!(restarted(&clear()).look(look(), Standing::Waiting { epoch: 1 }).is_some());
-        assert!(restarted(&clear()).look(look(), Standing::Holding { epoch: 2, pending: false }).is_some());
+        assert!(restarted(&clear()).observe(sample(), Standing::Waiting { epoch: 1 }).is_some());
+        assert!(restarted(&clear()).observe(sample(), Standing::Holding { epoch: 2, pending: false }).is_some());
         // Another process has held the lease in between.
-        assert_eq!(restarted(&clear()).look(look(), Standing::Waiting { epoch: 2 }), None);
-        assert_eq!(restarted(&clear()).look(look(), Standing::Holding { epoch: 3, pending: false }), None);
+        assert_eq!(restarted(&clear()).observe(sample(), Standing::Waiting { epoch: 2 }), None);
+        assert_eq!(restarted(&clear()).observe(sample(), Standing::Holding { epoch: 3, pending: false }), None);
     }
 
     #[test]
@@ -322,17 +322,17 @@ mod tests {
         let mut watch = ForeignWatch::new("a".into(), None);
         let taken = Standing::Holding { epoch: 5, pending: false };
         for block in 100..104 {
-            assert_eq!(watch.look(look(block, block, &[]), taken), None);
+            assert_eq!(watch.observe(sample(block, block, &[]), taken), None);
         }
         assert!(matches!(watch.verdict(), Verdict::Watching { .. }));
-        watch.look(look(107, 103, &[]), taken);
+        watch.observe(sample(107, 103, &[]), taken);
         assert_eq!(watch.verdict(), Verdict::Clear);
     }
 
     #[test]
     fn messages_can_be_signed_without_a_submitter() {
         let mut watch = ForeignWatch::new("a".into(), None);
-        watch.look(Look { block: 100, ..Look::default() }, HOLDER);
+        watch.observe(NonceSample { block: 100, ..NonceSample::default() }, HOLDER);
         assert_eq!(watch.verdict(), Verdict::Clear);
     }
 }

@@ -14,7 +14,7 @@ use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::SubmissionState;
 use sidecar_util::{AxonProtocol, BlockHash, Endpoint, NetUid, ValueError};
 
-use super::foreign::Look;
+use super::foreign::NonceSample;
 use super::guard::ERA_BLOCKS;
 use super::policy::CallKind;
 use super::{Caller, Kind, NotHeld, Operation, Policy, Refusal, Signer};
@@ -295,15 +295,15 @@ impl Signer {
     }
 
     /// Reads the account's nonce and its permission, and the extrinsics of this process.
-    pub(super) async fn read_nonce(&self, block: u64) -> Result<Look, SubmitError> {
-        let Some(nonces) = self.nonces().await? else { return Ok(Look { block, ..Look::default() }) };
+    pub(super) async fn read_nonce(&self, block: u64) -> Result<NonceSample, SubmitError> {
+        let Some(nonces) = self.nonces().await? else { return Ok(NonceSample { block, ..NonceSample::default() }) };
         let before = std::mem::replace(&mut *self.missing_grant.lock(), nonces.missing_grant.clone());
         match (before, nonces.missing_grant) {
             (None, Some(cause)) => tracing::warn!(cause, "cannot submit extrinsics for the hotkey"),
             (Some(_), None) => tracing::info!("the hotkey allows this sidecar to submit extrinsics"),
             _ => {}
         }
-        Ok(Look { block, nonce: Some(nonces.total), own: nonces.own })
+        Ok(NonceSample { block, nonce: Some(nonces.total), own: nonces.own })
     }
 
     /// The best block of the submitter's endpoint, or 0 if it cannot be read.

@@ -1,6 +1,6 @@
 //! What to do next with an intent: pure, from the journal's entry and from what the chain says now.
 
-use super::journal::{Attempt, Fate};
+use super::journal::{Attempt, AttemptOutcome};
 
 /// What the chain says about an open intent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,10 +36,10 @@ pub(crate) enum Next {
 /// Decides. None of the attempts is in a block of the chain as it is now.
 pub(crate) fn next(attempts: &[Attempt], seen: Seen) -> Next {
     // Pools may have these.
-    let mut out = attempts.iter().filter(|attempt| attempt.fate == Fate::Sent && !is_dead(attempt, seen));
+    let mut out = attempts.iter().filter(|attempt| attempt.fate == AttemptOutcome::Sent && !is_dead(attempt, seen));
     let nonce_out = out.next_back().map(|attempt| attempt.nonce);
     let Some(last) = attempts.last() else { return Next::SignFresh };
-    let fits = last.fate == Fate::Sent && last.nonce >= seen.nonce_best && is_valid_next(last, seen);
+    let fits = last.fate == AttemptOutcome::Sent && last.nonce >= seen.nonce_best && is_valid_next(last, seen);
     match nonce_out {
         Some(_) if fits && seen.sent_here => Next::Wait,
         Some(_) if fits => Next::Send,
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
     use crate::extrinsics::journal::ExtrinsicHash;
 
-    fn attempt(nonce: u64, birth: u64, fate: Fate) -> Attempt {
+    fn attempt(nonce: u64, birth: u64, fate: AttemptOutcome) -> Attempt {
         let hash = ExtrinsicHash(BlockHash([0; 32]));
         let (call, reveal, death) = (String::new(), None, birth + 64);
         Attempt { call, reveal, nonce, birth, death, hash, bytes: Vec::new(), fate }
@@ -87,14 +87,14 @@ mod tests {
 
     #[test]
     fn what_was_sent_is_waited_for_and_sent_again_over_a_new_connection() {
-        let sent = [attempt(3, 10, Fate::Sent)];
+        let sent = [attempt(3, 10, AttemptOutcome::Sent)];
         assert_eq!(next(&sent, seen(12, 10, 3, 3)), Next::Wait);
         assert_eq!(next(&sent, Seen { sent_here: false, ..seen(12, 10, 3, 3) }), Next::Send);
     }
 
     #[test]
     fn after_its_era_it_is_signed_again_with_the_same_nonce_until_that_is_final() {
-        let sent = [attempt(3, 10, Fate::Sent)];
+        let sent = [attempt(3, 10, AttemptOutcome::Sent)];
         assert_eq!(next(&sent, seen(72, 70, 3, 3)), Next::Wait);
         assert_eq!(next(&sent, seen(73, 71, 3, 3)), Next::SignAgain { nonce: 3 });
         assert_eq!(next(&sent, seen(75, 73, 3, 3)), Next::SignFresh);
@@ -102,15 +102,15 @@ mod tests {
 
     #[test]
     fn a_nonce_that_somebody_else_used_is_left_when_that_is_final() {
-        let sent = [attempt(3, 10, Fate::Sent)];
+        let sent = [attempt(3, 10, AttemptOutcome::Sent)];
         assert_eq!(next(&sent, seen(12, 10, 4, 3)), Next::Wait);
         assert_eq!(next(&sent, seen(14, 12, 4, 4)), Next::SignFresh);
     }
 
     #[test]
     fn a_refused_one_is_signed_again_at_once() {
-        assert_eq!(next(&[attempt(3, 10, Fate::Refused)], seen(12, 10, 3, 3)), Next::SignFresh);
-        let both = [attempt(3, 10, Fate::Sent), attempt(3, 20, Fate::Refused)];
+        assert_eq!(next(&[attempt(3, 10, AttemptOutcome::Refused)], seen(12, 10, 3, 3)), Next::SignFresh);
+        let both = [attempt(3, 10, AttemptOutcome::Sent), attempt(3, 20, AttemptOutcome::Refused)];
         assert_eq!(next(&both, seen(22, 20, 3, 3)), Next::SignAgain { nonce: 3 });
         assert_eq!(next(&both, seen(22, 20, 4, 3)), Next::Wait);
     }
@@ -125,13 +125,13 @@ mod tests {
         ) {
             let attempts: Vec<Attempt> = fates
                 .into_iter()
-                .map(|(nonce, birth, is_sent)| attempt(nonce, birth, if is_sent { Fate::Sent } else { Fate::Refused }))
+                .map(|(nonce, birth, is_sent)| attempt(nonce, birth, if is_sent { AttemptOutcome::Sent } else { AttemptOutcome::Refused }))
                 .collect();
             let seen = Seen {
                 best, finalized: best.saturating_sub(lag), nonce_best: nonce_final + ahead, nonce_final, sent_here,
             };
             let out: Vec<&Attempt> =
-                attempts.iter().filter(|attempt| attempt.fate == Fate::Sent && !is_dead(attempt, seen)).collect();
+                attempts.iter().filter(|attempt| attempt.fate == AttemptOutcome::Sent && !is_dead(attempt, seen)).collect();
             match next(&attempts, seen) {
                 Next::SignFresh => prop_assert!(out.is_empty()),
                 Next::SignAgain { nonce } => prop_assert!(out.iter().any(|attempt| attempt.nonce == nonce)),

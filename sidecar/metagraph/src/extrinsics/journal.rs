@@ -95,7 +95,7 @@ impl Receipt {
 /// What is known about an extrinsic that has no block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Fate {
+pub(crate) enum AttemptOutcome {
     /// It may be in a pool. Earlier versions also recorded signatures that they had not sent.
     #[serde(alias = "signed")]
     Sent,
@@ -118,7 +118,7 @@ pub(crate) struct Attempt {
     /// The signed extrinsic. Only the same bytes may be sent again. Empty after the result is final.
     #[serde(with = "hex_bytes")]
     pub(crate) bytes: Vec<u8>,
-    pub(crate) fate: Fate,
+    pub(crate) fate: AttemptOutcome,
 }
 
 mod hex_bytes {
@@ -249,7 +249,7 @@ impl Entry {
             State::Included { receipt, .. } => {
                 self.attempts.iter().find(|attempt| attempt.hash == receipt.extrinsic_hash)
             }
-            _ => self.attempts.iter().rfind(|attempt| attempt.fate == Fate::Sent),
+            _ => self.attempts.iter().rfind(|attempt| attempt.fate == AttemptOutcome::Sent),
         }
     }
 
@@ -408,7 +408,7 @@ impl Journal {
             if let State::Included { .. } = entry.state {
                 nonces.extend(entry.shown_attempt().map(|attempt| attempt.nonce));
             } else {
-                let sent = entry.attempts.iter().filter(|attempt| attempt.fate == Fate::Sent);
+                let sent = entry.attempts.iter().filter(|attempt| attempt.fate == AttemptOutcome::Sent);
                 nonces.extend(sent.map(|attempt| attempt.nonce));
             }
         }
@@ -516,7 +516,7 @@ mod tests {
         Entry::new(key, SIGNER, Request::Weights(weights))
     }
 
-    fn signed(key: &str, nonce: u64, fate: Fate) -> Entry {
+    fn signed(key: &str, nonce: u64, fate: AttemptOutcome) -> Entry {
         let hash = ExtrinsicHash(BlockHash([9; 32]));
         let (call, reveal) = ("set_weights".to_owned(), None);
         let attempt = Attempt { call, reveal, nonce, birth: 5, death: 69, hash, bytes: vec![1, 2], fate };
@@ -524,7 +524,7 @@ mod tests {
     }
 
     fn finished(key: &str, nonce: u64, made_at_s: u64) -> Entry {
-        let entry = signed(key, nonce, Fate::Sent);
+        let entry = signed(key, nonce, AttemptOutcome::Sent);
         let receipt = Receipt {
             block: 7,
             block_hash: BlockHash([3; 32]),
@@ -543,8 +543,8 @@ mod tests {
     async fn entries_are_the_same_after_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let mut journal = Journal::open(folder.path(), SIGNER).unwrap();
-        let written = signed("weights/1", 3, Fate::Sent);
-        journal.put(&signed("weights/1", 3, Fate::Refused)).await.unwrap();
+        let written = signed("weights/1", 3, AttemptOutcome::Sent);
+        journal.put(&signed("weights/1", 3, AttemptOutcome::Refused)).await.unwrap();
         journal.put(&written).await.unwrap();
         journal.put(&finished("done", 2, now_s())).await.unwrap();
         drop(journal);
@@ -561,7 +561,7 @@ mod tests {
 
     #[test]
     fn signature_of_an_earlier_version_counts_as_sent() {
-        let entry = signed("a", 3, Fate::Sent);
+        let entry = signed("a", 3, AttemptOutcome::Sent);
         let text = serde_json::to_string(&entry).unwrap().replace(r#""fate":"sent""#, r#""fate":"signed""#);
         assert!(text.contains("signed"));
         assert_eq!(parse(text.as_bytes()).unwrap(), entry);
@@ -590,7 +590,7 @@ mod tests {
     async fn damaged_files_and_files_of_another_hotkey_are_named() {
         let folder = tempfile::tempdir().unwrap();
         let mut journal = Journal::open(folder.path(), SIGNER).unwrap();
-        journal.put(&signed("a", 3, Fate::Sent)).await.unwrap();
+        journal.put(&signed("a", 3, AttemptOutcome::Sent)).await.unwrap();
         let path = journal.path("a");
         drop(journal);
         let error = Journal::open(folder.path(), Hotkey::from([2; 32])).unwrap_err();
@@ -617,7 +617,7 @@ mod tests {
         let now = now_s();
         journal.put(&finished("old", 1, now - KEEP.as_secs() - 1)).await.unwrap();
         journal.put(&finished("new", 2, now - 60)).await.unwrap();
-        journal.put(&Entry { made_at_s: 0, ..signed("open", 3, Fate::Sent) }).await.unwrap();
+        journal.put(&Entry { made_at_s: 0, ..signed("open", 3, AttemptOutcome::Sent) }).await.unwrap();
         for i in 0..2 * KEEP_FAILED_MAX {
             journal.put(&failed(entry(&format!("failed {i}")), now)).await.unwrap();
         }
@@ -632,9 +632,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut journal = Journal::open(folder.path(), SIGNER).unwrap();
         journal.put(&finished("done", 1, now_s())).await.unwrap();
-        journal.put(&signed("sent", 2, Fate::Sent)).await.unwrap();
-        journal.put(&signed("rejected", 3, Fate::Refused)).await.unwrap();
-        journal.put(&failed(signed("expired", 4, Fate::Sent), now_s())).await.unwrap();
+        journal.put(&signed("sent", 2, AttemptOutcome::Sent)).await.unwrap();
+        journal.put(&signed("rejected", 3, AttemptOutcome::Refused)).await.unwrap();
+        journal.put(&failed(signed("expired", 4, AttemptOutcome::Sent), now_s())).await.unwrap();
         assert_eq!(journal.nonces(), BTreeSet::from([1, 2]));
     }
 
@@ -645,7 +645,7 @@ mod tests {
         // Opening a pipe takes until somebody reads it. A program such as `mkfifo` would inherit the locks of the other tests.
         let pipe = journal.path("a").with_extension("new");
         mknodat(CWD, &pipe, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
-        let entry = signed("a", 3, Fate::Sent);
+        let entry = signed("a", 3, AttemptOutcome::Sent);
         // `biased` polls the write first. If it blocked this thread, nothing would ever read the pipe.
         let reading = async { tokio::task::spawn_blocking(move || std::fs::read(pipe).unwrap()).await.unwrap() };
         let (written, read) = tokio::join!(biased; journal.put(&entry), reading);

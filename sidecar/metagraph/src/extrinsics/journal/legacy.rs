@@ -10,7 +10,7 @@ use serde::de::Error as _;
 use serde_json::{Value as Json, json};
 use sidecar_util::{AxonProtocol, BlockHash, Hotkey, NetUid};
 
-use super::{Attempt, Entry, ExtrinsicHash, Fate, State, hex_bytes};
+use super::{Attempt, AttemptOutcome, Entry, ExtrinsicHash, State, hex_bytes};
 use crate::extrinsics::decoded::{CallName, DecodedCall};
 use crate::extrinsics::request::{AxonInfo, CommitmentField, Request, Weights};
 
@@ -34,7 +34,7 @@ struct LegacyAttempt {
     hash: ExtrinsicHash,
     #[serde(with = "hex_bytes")]
     bytes: Vec<u8>,
-    fate: Fate,
+    fate: AttemptOutcome,
 }
 
 /// The calls that a sidecar of that release could make.

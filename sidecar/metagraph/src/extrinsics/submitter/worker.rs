@@ -18,7 +18,9 @@ use crate::extrinsics::authority::Signatory;
 use crate::extrinsics::chain_link::{Connector, Link};
 use crate::extrinsics::decide::{Next, Seen, is_dead, next};
 use crate::extrinsics::failure::{FailureClass, Refusal, SubmitError, Verdict, verdict};
-use crate::extrinsics::journal::{Attempt, CallResult, Entry, Fate, Journal, JournalError, Receipt, State, Submission};
+use crate::extrinsics::journal::{
+    Attempt, AttemptOutcome, CallResult, Entry, Journal, JournalError, Receipt, State, Submission,
+};
 use crate::extrinsics::link::{Era, Found, RpcLink, SignError, Tips, quiet};
 use crate::extrinsics::plan::Plan;
 use crate::extrinsics::unsigned::Signed;
@@ -97,7 +99,7 @@ impl Job {
             return true;
         }
         let may_enter = |attempt: &Attempt| self.seen.is_none_or(|seen| !is_dead(attempt, seen));
-        self.entry.attempts.iter().any(|attempt| attempt.fate == Fate::Sent && may_enter(attempt))
+        self.entry.attempts.iter().any(|attempt| attempt.fate == AttemptOutcome::Sent && may_enter(attempt))
     }
 
     /// Whether a client still waits.
@@ -124,7 +126,8 @@ impl Job {
     /// Whether the node at the other end of this connection has accepted the last attempt.
     fn is_accepted_over(&self, connection: u64) -> bool {
         let last = self.entry.attempts.last();
-        last.is_some_and(|last| last.fate == Fate::Sent) && self.sent.is_some_and(|(over, _)| over == connection)
+        last.is_some_and(|last| last.fate == AttemptOutcome::Sent)
+            && self.sent.is_some_and(|(over, _)| over == connection)
     }
 }
 
@@ -717,7 +720,7 @@ impl Worker {
         if let Err(error) = self.permitted(job, planned.name, death).await {
             return Ok(self.reject(job, error).await);
         }
-        let (call, reveal, fate) = (planned.name.to_owned(), planned.reveal, Fate::Sent);
+        let (call, reveal, fate) = (planned.name.to_owned(), planned.reveal, AttemptOutcome::Sent);
         let attempt = Attempt { call, reveal, nonce, birth, death, hash, bytes, fate };
         self.record(job, |entry| {
             entry.attempts.push(attempt);
@@ -777,13 +780,13 @@ impl Worker {
         }
         self.record(job, |entry| {
             if let Some(last) = entry.attempts.last_mut() {
-                last.fate = Fate::Refused;
+                last.fate = AttemptOutcome::Refused;
             }
         })
         .await?;
         let verdict = verdict(&name);
         if verdict == Verdict::RetryNow {
-            let refusals = job.entry.attempts.iter().filter(|attempt| attempt.fate == Fate::Refused).count();
+            let refusals = job.entry.attempts.iter().filter(|attempt| attempt.fate == AttemptOutcome::Refused).count();
             // The first retry is immediate. The others wait for the next block.
             job.not_before = if refusals < 2 { 0 } else { tips.best.number + 1 };
             return Ok(Turn::Again);
