@@ -1,5 +1,5 @@
 //! Detects another process that signs with this hotkey: compares the account's nonce with the extrinsics of this process.
-//! Pure, apart from [`file`].
+//! Pure, apart from [`mod@file`].
 //!
 //! A lease binds only the processes that request it. A copy of the key in another cluster does not, but each of its
 //! extrinsics increases the account's nonce. Nothing else is a proof: the chain itself changes `LastUpdate` when it reveals

@@ -65,7 +65,7 @@ impl Inner {
         }
     }
 
-    /// Proposes a command to a leader. Returns only if this member is the leader and refuses the command. [`ProposalTask`] records the
+    /// Proposes a command to a leader. Returns only if this member is the leader and refuses the command. `ProposalTask` records the
     /// refusals of other members.
     async fn refused(&self, leader: LeaderId, proposal: Proposal) {
         if leader.node_id != self.node_id {

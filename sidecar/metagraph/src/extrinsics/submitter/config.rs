@@ -18,7 +18,7 @@ pub(super) const ERA_BLOCKS_RANGE: std::ops::RangeInclusive<u64> = 4..=128;
 /// Default time for which a caller waits: an era of 12-second blocks and a reserve.
 const PATIENCE: Duration = Duration::from_mins(15);
 
-/// Configuration of a [`Submitter`].
+/// Configuration of a [`Submitter`](crate::extrinsics::Submitter).
 #[derive(Clone)]
 pub struct SubmitConfig {
     /// Chain endpoints in the order of preference.
