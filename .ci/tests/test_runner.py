@@ -56,6 +56,7 @@ def test_step_without_tests_fails_the_run(run):
     assert run("rust", "src/lib.rs", "")[0] == 1
 
 
+# `#[ignore]` marks a test that needs a cluster. The step `release` runs only such tests.
 def test_totals_name_a_cluster_test_that_needed_its_retry(run):
     code, output = run("release", "tests/release.rs", f"#[test] #[ignore] {FAILS_ONCE}")
     assert code == 0
