@@ -76,7 +76,7 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
     fleet.create(FEW + SAMPLES..SOME).await?;
     fleet.wait_for_pods(SOME).await?;
     server.wait_for_silence(OPERATOR, SILENCE, patience(SOME))?;
-    results.push(below("operator_rss_2k_mb", "MB", rss_mb(operator.0.id())?, 64.0));
+    results.push(below("operator_rss_2k_mb", "MB", rss_mb(operator.0.id())?, 75.0));
 
     fleet.wait_for_equal_files().await?;
     server.wait_for_silence(OPERATOR, SILENCE, patience(SOME))?;

@@ -39,7 +39,7 @@ pub(crate) fn verify() -> anyhow::Result<Vec<Measured>> {
             rates.push(rate);
         }
     }
-    let (name, bar) = (NAMES[0], Some((Good::Above, 10_000.0)));
+    let (name, bar) = (NAMES[0], Some((Good::Above, 13_000.0)));
     Ok(vec![Measured { name, unit: "1/s", ours: median(rates), baseline: None, bar }])
 }
 

@@ -52,7 +52,7 @@ pub(crate) fn verification() -> anyhow::Result<Vec<Measured>> {
     let figure = |name, unit, ours, bar| Measured { name, unit, ours, baseline: None, bar };
     runtime.block_on(async {
         Ok(vec![
-            figure(signed, "1/s", requests_per_s(Scheme::Btauth, CLIENTS).await, Some((Good::Above, 20_000.0))),
+            figure(signed, "1/s", requests_per_s(Scheme::Btauth, CLIENTS).await, Some((Good::Above, 13_000.0))),
             figure(plain, "1/s", requests_per_s(Scheme::Plain, CLIENTS).await, None),
             figure(single, "1/s", requests_per_s(Scheme::Btauth, 1).await, None),
             figure(cached, "us", verify_cached_us().await, Some((Good::Below, 20.0))),

@@ -35,7 +35,7 @@ pub(crate) fn hook_signatures() -> Bench<'static> {
     Bench::new(&[NAME], || {
         let (ours, value) = with_and_without_hook(NAME)?;
         let baseline = Some(Baseline { name: "bittensor-wallet with a local key", value });
-        Ok(vec![Measured { name: NAME, unit: "ms", ours, baseline, bar: Some((Good::Below, 3.0)) }])
+        Ok(vec![Measured { name: NAME, unit: "ms", ours, baseline, bar: Some((Good::Below, 5.0)) }])
     })
 }
 

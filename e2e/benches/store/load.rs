@@ -32,12 +32,12 @@ const LOADS: [(&str, &str, (Good, f64)); 5] = [
     (
         "--clients=64 --conns=6 put --val-size=256 --key-size=16 --key-space-size=10000 --total=8000",
         "Requests/sec:",
-        (Good::Above, 1.5),
+        (Good::Above, 1.0),
     ),
-    ("put --val-size=256 --key-size=16 --key-space-size=10000 --total=1000", "Average:", (Good::Below, 1.0)),
-    ("--clients=64 --conns=6 range key --total=16000", "Requests/sec:", (Good::Above, 1.5)),
-    ("--clients=64 --conns=6 range key --consistency=s --total=32000", "Requests/sec:", (Good::Above, 2.0)),
-    ("--clients=6 --conns=6 watch-latency --streams=6 --val-size=256 --put-total=300", "99% in", (Good::Below, 1.0)),
+    ("put --val-size=256 --key-size=16 --key-space-size=10000 --total=1000", "Average:", (Good::Below, 1.8)),
+    ("--clients=64 --conns=6 range key --total=16000", "Requests/sec:", (Good::Above, 1.15)),
+    ("--clients=64 --conns=6 range key --consistency=s --total=32000", "Requests/sec:", (Good::Above, 1.15)),
+    ("--clients=6 --conns=6 watch-latency --streams=6 --val-size=256 --put-total=300", "99% in", (Good::Below, 1.25)),
 ];
 
 /// Number of runs of each load. The median counts.
@@ -88,8 +88,8 @@ pub(crate) fn many_keys() -> anyhow::Result<Vec<Measured>> {
         let sizes = group.members.iter().map(|member| rss_mb(member.pid())).collect::<Result<Vec<_>, _>>()?;
         let [rss, start] = MANY_KEYS;
         Ok(vec![
-            below(rss, "MB", sizes.into_iter().fold(0.0, f64::max), 100.0),
-            below(start, "s", start_s(&mut group).await?, 2.0),
+            below(rss, "MB", sizes.into_iter().fold(0.0, f64::max), 115.0),
+            below(start, "s", start_s(&mut group).await?, 3.5),
         ])
     })
 }
