@@ -59,8 +59,12 @@ const RESPONSE_BYTES_MAX: u32 = 32 << 20;
 /// Number of bytes of a handshake response that are searched for `Retry-After`.
 const HANDSHAKE_BYTES_KEPT: usize = 8 << 10;
 
-/// JSON-RPC error codes that nodes and their proxies return for too many requests.
-const RATE_LIMIT_CODES: [i32; 3] = [-32005, -32004, 429];
+/// JSON-RPC error codes for too many requests: of the public endpoints, of other proxies, and of a node's own limiter.
+const RATE_LIMIT_CODES: [i32; 4] = [-32005, -32004, 429, -32999];
+
+/// Fields of an error's `data` that contain the requested pause, with their unit in seconds.
+const PAUSE_FIELDS: [(&str, f64); 4] =
+    [("retry_after", 1.0), ("retryAfter", 1.0), ("retry_after_ms", 0.001), ("retryAfterMs", 0.001)];
 
 /// Maximum number of retries after the endpoint's rate limit rejected a call. The limiter is slow by then, so a second
 /// rejection means that other clients use the same address.
@@ -279,12 +283,21 @@ fn from_code(operation: &'static str, code: i32, message: &str, data: Option<&st
         let _ = write!(detail, ": {data}");
     }
     if RATE_LIMIT_CODES.contains(&code) {
-        ChainError::RateLimited { operation, detail, retry_after: None }
+        ChainError::RateLimited { operation, detail, retry_after: data.and_then(requested_pause) }
     } else if detail.contains(STATE_DISCARDED) {
         ChainError::StateDiscarded { operation, detail }
     } else {
         ChainError::Rpc { operation, source: detail.into() }
     }
+}
+
+/// The pause that the `data` of a refusal requests.
+fn requested_pause(data: &str) -> Option<Duration> {
+    let data: serde_json::Value = serde_json::from_str(data).ok()?;
+    PAUSE_FIELDS.iter().find_map(|(field, unit)| {
+        let number = data[field].as_f64().or_else(|| data[field].as_str()?.parse().ok())?;
+        Duration::try_from_secs_f64(number * unit).ok()
+    })
 }
 
 /// Classifies an error of subxt, which reports rejections and lost connections in the same variants.
@@ -386,7 +399,7 @@ impl Rpc {
             if !RATE_LIMIT_CODES.contains(&user.code) {
                 return answer;
             }
-            self.inner.limiter.back_off(None);
+            self.inner.limiter.back_off(user.data.as_deref().map(RawValue::get).and_then(requested_pause));
             if retries == 0 {
                 return answer;
             }
@@ -529,6 +542,16 @@ mod tests {
         assert!(matches!(data, ChainError::StateDiscarded { .. }), "{data}");
         let error = from_code("a call", -32601, "Method not found", None);
         assert!(matches!(error, ChainError::Rpc { .. }) && error.chain().contains("Method not found"), "{error}");
+    }
+
+    #[test]
+    fn pause_of_a_refusal_is_read_in_all_its_forms() {
+        for data in [r#"{"retry_after":30}"#, r#"{"retryAfter":"30"}"#, r#"{"policy":"a","retryAfterMs":30000}"#] {
+            assert_eq!(requested_pause(data), Some(Duration::from_secs(30)), "{data}");
+        }
+        for data in [r#"{"retry_after":-1}"#, r#"{"retry_after":1e99}"#, r#""soon""#, "[", "{}"] {
+            assert_eq!(requested_pause(data), None, "{data}");
+        }
     }
 
     #[test]
