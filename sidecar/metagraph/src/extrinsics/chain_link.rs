@@ -48,6 +48,13 @@ impl Connector {
             .boxed()
         }))
     }
+
+    /// Always uses this connection, as a submitter does that shares the connection of a reader.
+    pub fn over(connection: ChainConnection) -> Self {
+        Self(Arc::new(move |_| {
+            std::future::ready(Ok(Box::new(RpcLink::over(connection.clone())) as Box<Link>)).boxed()
+        }))
+    }
 }
 
 #[async_trait]

@@ -225,6 +225,7 @@ impl Worker {
     }
 
     async fn serve(&mut self) {
+        let mut backoff = BACKOFF_MIN;
         loop {
             if self.is_idle() {
                 let Some(command) = self.commands.recv().await else { return };
@@ -234,14 +235,25 @@ impl Worker {
                 continue;
             }
             let Some(link) = self.connect().await else { return };
+            let connected = Instant::now();
             match self.work(&*link).await {
                 End::Stop => return,
                 End::Idle => debug!("idle connection closed"),
                 End::Moved => debug!("following the reader to another connection"),
                 End::Lost(error) => {
-                    warn!(error = error.chain(), endpoint = %link.endpoint(), "the submitter lost its connection");
+                    if connected.elapsed() > BACKOFF_MAX {
+                        backoff = BACKOFF_MIN;
+                    }
+                    if backoff == BACKOFF_MIN {
+                        warn!(error = error.chain(), endpoint = %link.endpoint(), "the submitter lost its connection");
+                    }
                     self.trouble = Some(error.chain());
-                    self.endpoint += 1;
+                    self.endpoint = self.endpoint.wrapping_add(1);
+                    // The next connection may be the same one, which then fails without any wait.
+                    if self.rest(backoff).await.is_none() {
+                        return;
+                    }
+                    backoff = (backoff * 2).min(BACKOFF_MAX);
                 }
                 End::Journal(error) => warn!(%error, "cannot write the journal"),
             }
@@ -290,21 +302,28 @@ impl Worker {
                     wrong_chains = 0;
                 }
             }
-            self.expire().await;
-            if self.is_idle() {
+            self.rest(backoff).await?;
+            while self.is_idle() {
                 let command = self.commands.recv().await?;
                 self.accept(command).ok()?;
-                continue;
             }
-            let wake = self.next_expiry().unwrap_or_else(|| Instant::now() + BACKOFF_MAX);
+        }
+    }
+
+    /// Responds to callers for this time, without a call to the chain. Returns `None` if the task must end.
+    async fn rest(&mut self, time: Duration) -> Option<()> {
+        let end = Instant::now() + time;
+        while Instant::now() < end {
+            let wake = self.next_expiry().map_or(end, |expiry| expiry.min(end));
             tokio::select! {
                 // A fixed order, so that a simulation can be repeated.
                 biased;
-                () = tokio::time::sleep(backoff) => {}
                 () = sleep_until(wake) => {}
                 command = self.commands.recv() => self.accept(command?).ok()?,
             }
+            self.expire().await;
         }
+        Some(())
     }
 
     async fn connect_to(&self, endpoint: &Endpoint) -> Result<Box<Link>, ChainError> {
