@@ -11,6 +11,8 @@ mod lab;
 mod authority;
 #[path = "extrinsics/calls.rs"]
 mod calls;
+#[path = "extrinsics/endpoints.rs"]
+mod endpoints;
 #[path = "extrinsics/faults.rs"]
 mod faults;
 #[path = "extrinsics/restart.rs"]

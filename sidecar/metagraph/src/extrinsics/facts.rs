@@ -6,6 +6,7 @@ use std::time::Duration;
 use scale_decode::DecodeAsType;
 use serde_json::{Value as Json, json};
 use sidecar_util::{EpochConsensus, Hotkey, NetUid};
+use tracing::warn;
 
 use super::failure::Pause;
 use super::request::{Request, mechanism_index};
@@ -16,15 +17,17 @@ use crate::source::{ChainSource as _, Head};
 
 const PALLET: &str = "SubtensorModule";
 
+/// The chain's `CommitRevealWeightsVersion` whose payload this version can encrypt.
+pub(crate) const COMMIT_REVEAL_VERSION: u16 = 4;
+
 /// Storage entries of a subnet that decide how weights are set.
-const OF_SUBNET: [&str; 11] = [
+const OF_SUBNET: [&str; 10] = [
     "ValidatorPermit",
     "SubnetworkN",
     "MechanismCountCurrent",
     "WeightsVersionKey",
     "WeightsSetRateLimit",
     "MinAllowedWeights",
-    "MaxWeightsLimit",
     "CommitRevealWeightsEnabled",
     "RevealPeriodEpochs",
     "Tempo",
@@ -49,7 +52,7 @@ const MEASURED_BLOCKS: u64 = 16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WeightsFacts {
     pub(crate) block: u64,
-    /// Milliseconds since 1970 of that block.
+    /// Milliseconds since 1970 of that block. Like the last three fields, it is 0 without commit-reveal.
     pub(crate) now_ms: u64,
     pub(crate) uid: u16,
     pub(crate) neurons: u16,
@@ -61,7 +64,6 @@ pub(crate) struct WeightsFacts {
     pub(crate) rate_limit: u64,
     pub(crate) last_update: u64,
     pub(crate) min_weights: u16,
-    pub(crate) max_weight: u16,
     pub(crate) commit_reveal: bool,
     pub(crate) commit_reveal_version: u16,
     pub(crate) reveal_period_epochs: u64,
@@ -96,22 +98,38 @@ impl WeightsFacts {
 }
 
 /// Storage values of one block, by the name of their entry.
-struct Values(BTreeMap<&'static str, Encoded>);
+///
+/// The chain has a new runtime every few days, and entries disappear. Most of them only serve a check that the chain repeats, so
+/// their loss must not stop a submission.
+struct Values<'a> {
+    block: &'a Block,
+    /// `None` for an entry without a value or a default.
+    by_entry: BTreeMap<&'static str, Option<Encoded>>,
+}
 
-impl Values {
-    /// Reads all values with one call, because public endpoints allow one call per second.
-    async fn read(block: &Block, entries: &[(Name<'static>, &[Json])]) -> Result<Self, ChainError> {
-        let values = block.values("the limits of the subnet", entries).await?;
-        let names = entries.iter().map(|((_, entry), _)| *entry);
-        Ok(Self(names.zip(values).filter_map(|(entry, value)| Some((entry, value?))).collect()))
+impl<'a> Values<'a> {
+    /// Reads all entries that the runtime has with one call, because public endpoints allow one call per second.
+    async fn read(block: &'a Block, entries: &[(Name<'static>, &[Json])]) -> Result<Self, ChainError> {
+        let entries: Vec<_> = entries.iter().copied().filter(|(name, _)| block.has_entry(*name)).collect();
+        let values = block.values("the limits of the subnet", &entries).await?;
+        Ok(Self { block, by_entry: entries.iter().map(|((_, entry), _)| *entry).zip(values).collect() })
     }
 
     fn find<V: DecodeAsType>(&self, entry: &'static str) -> Result<Option<V>, ChainError> {
-        self.0.get(entry).map(|value| value.decode(entry)).transpose()
+        let spec_version = self.block.runtimes.storage.spec_version;
+        let missing = || ChainError::Unsupported { what: format!("storage entry {entry}"), spec_version };
+        self.by_entry.get(entry).ok_or_else(missing)?.as_ref().map(|value| value.decode(entry)).transpose()
     }
 
+    /// A value without which no call can be made.
     fn get<V: DecodeAsType + Default>(&self, entry: &'static str) -> Result<V, ChainError> {
         Ok(self.find(entry)?.unwrap_or_default())
+    }
+
+    /// A value that only serves a check.
+    fn for_check<V: DecodeAsType>(&self, entry: &'static str) -> Option<V> {
+        let skipped = |error: &ChainError| warn!(entry, error = error.chain(), "a check is left to the chain");
+        self.find(entry).inspect_err(skipped).ok().flatten()
     }
 }
 
@@ -130,42 +148,49 @@ pub(crate) async fn weights_facts(
 ) -> Result<Option<WeightsFacts>, ChainError> {
     let (subnet, neuron) = ([json!(netuid)], [json!(netuid), json!(hotkey)]);
     let mechanism = [json!(mechanism_index(netuid, mecid))];
-    let others: [(Name<'_>, &[Json]); 4] = [
+    let others: [(Name<'_>, &[Json]); 5] = [
+        (EPOCH_CONSENSUS, &subnet),
         ((PALLET, "Uids"), &neuron),
         ((PALLET, "LastUpdate"), &mechanism),
         ((PALLET, "CommitRevealWeightsVersion"), &[]),
         (("Timestamp", "Now"), &[]),
     ];
-    let mut entries: Vec<_> = OF_SUBNET.iter().map(|entry| ((PALLET, *entry), &subnet[..])).chain(others).collect();
-    // Runtimes without this entry have only Yuma.
-    if block.runtimes.storage.storage_entry(EPOCH_CONSENSUS).is_some() {
-        entries.push((EPOCH_CONSENSUS, &subnet));
-    }
-    let (values, next_epoch) = futures::try_join!(Values::read(block, &entries), next_epoch(block, netuid))?;
+    let entries: Vec<_> = OF_SUBNET.iter().map(|entry| ((PALLET, *entry), &subnet[..])).chain(others).collect();
+    let (values, next_epoch) = futures::join!(Values::read(block, &entries), next_epoch(block, netuid));
+    let values = values?;
     let Some(uid) = values.find::<u16>("Uids")? else { return Ok(None) };
     let slot = usize::from(uid);
-    let consensus: Option<RawEpochConsensus> = values.find(EPOCH_CONSENSUS.1)?;
-    let tempo: u16 = values.get("Tempo")?;
-    Ok(Some(WeightsFacts {
+    // Runtimes without this entry have only Yuma.
+    let consensus = block.has_entry(EPOCH_CONSENSUS).then(|| values.for_check::<RawEpochConsensus>(EPOCH_CONSENSUS.1));
+    let permits: Option<Vec<bool>> = values.for_check("ValidatorPermit");
+    let updates: Vec<u64> = values.for_check("LastUpdate").unwrap_or_default();
+    let mut facts = WeightsFacts {
         block: block.head.number,
-        now_ms: values.get("Now")?,
+        now_ms: 0,
         uid,
-        neurons: values.get("SubnetworkN")?,
-        permit: values.get::<Vec<bool>>("ValidatorPermit")?.get(slot).copied().unwrap_or(false),
-        owner: values.get::<[u8; 32]>("SubnetOwnerHotkey")? == *hotkey.as_bytes(),
-        mechanisms: values.get("MechanismCountCurrent")?,
-        consensus: consensus.map_or(EpochConsensus::Yuma, Into::into),
-        version_key: values.get("WeightsVersionKey")?,
-        rate_limit: values.get("WeightsSetRateLimit")?,
-        last_update: values.get::<Vec<u64>>("LastUpdate")?.get(slot).copied().unwrap_or(0),
-        min_weights: values.get("MinAllowedWeights")?,
-        max_weight: values.get("MaxWeightsLimit")?,
+        neurons: values.for_check("SubnetworkN").unwrap_or(u16::MAX),
+        permit: permits.is_none_or(|permits| permits.get(slot) == Some(&true)),
+        owner: values.for_check::<[u8; 32]>("SubnetOwnerHotkey").is_none_or(|owner| owner == *hotkey.as_bytes()),
+        mechanisms: values.for_check("MechanismCountCurrent").unwrap_or(mecid.saturating_add(1)),
+        consensus: consensus.flatten().map_or(EpochConsensus::Yuma, Into::into),
+        version_key: values.for_check("WeightsVersionKey").unwrap_or(0),
+        rate_limit: values.for_check("WeightsSetRateLimit").unwrap_or(0),
+        last_update: updates.get(slot).copied().unwrap_or(0),
+        min_weights: values.for_check("MinAllowedWeights").unwrap_or(0),
         commit_reveal: values.get("CommitRevealWeightsEnabled")?,
-        commit_reveal_version: values.get("CommitRevealWeightsVersion")?,
-        reveal_period_epochs: values.get("RevealPeriodEpochs")?,
-        tempo,
-        next_epoch: next_epoch.unwrap_or(block.head.number.saturating_add(u64::from(tempo))),
-    }))
+        commit_reveal_version: values.for_check("CommitRevealWeightsVersion").unwrap_or(COMMIT_REVEAL_VERSION),
+        reveal_period_epochs: 0,
+        tempo: 0,
+        next_epoch: 0,
+    };
+    // A commit for a wrong round is lost in silence, so nothing of its clock is guessed.
+    if facts.commit_reveal {
+        facts.now_ms = values.get("Now")?;
+        facts.reveal_period_epochs = values.get("RevealPeriodEpochs")?;
+        facts.tempo = values.get("Tempo")?;
+        facts.next_epoch = next_epoch?.unwrap_or(block.head.number.saturating_add(facts.tempo.into()));
+    }
+    Ok(Some(facts))
 }
 
 /// The axon that a hotkey has published, and the subnet's rate limit for axons.
@@ -173,7 +198,7 @@ pub(crate) async fn axon(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Resu
     let (axon, limit) = ((PALLET, "Axons"), (PALLET, "ServingRateLimit"));
     let (neuron, subnet) = ([json!(netuid), json!(hotkey)], [json!(netuid)]);
     let values = Values::read(block, &[(axon, &neuron), (limit, &subnet)]).await?;
-    Ok((values.find(axon.1)?, values.get(limit.1)?))
+    Ok((values.for_check(axon.1), values.for_check(limit.1).unwrap_or(0)))
 }
 
 /// The number of blocks after which a request can succeed.
@@ -216,7 +241,8 @@ pub(crate) async fn block_interval(block: &Block, now_ms: u64) -> Result<Option<
     }
     let number = block.head.number - blocks + 1;
     let head = Head { number, hash: block.connection.block_hash(number).await? };
-    let then = Values::read(&Block { head, ..block.clone() }, &[(("Timestamp", "Now"), &[])]).await?;
+    let earlier = Block { head, ..block.clone() };
+    let then = Values::read(&earlier, &[(("Timestamp", "Now"), &[])]).await?;
     let spent = now_ms.saturating_sub(then.get("Now")?);
     Ok((spent > 0).then(|| Duration::from_millis(spent / (blocks - 1).max(1))))
 }
@@ -240,7 +266,6 @@ mod tests {
             rate_limit,
             last_update,
             min_weights: 1,
-            max_weight: u16::MAX,
             commit_reveal: false,
             commit_reveal_version: 4,
             reveal_period_epochs: 1,

@@ -8,16 +8,13 @@ use sidecar_util::{EpochConsensus, Hotkey, ValueError, ip_to_chain};
 use super::authority::{Signatory, missing_grant};
 use super::call::{Call, Reveal, delegate_call, protocol_byte};
 use super::decoded::DecodedCall;
-use super::facts::{WeightsFacts, axon, block_interval, weights_facts};
+use super::facts::{COMMIT_REVEAL_VERSION, WeightsFacts, axon, block_interval, weights_facts};
 use super::failure::{FailureClass, Limit, SubmitError, verdict};
 use super::request::{AxonInfo, Request, Weights};
 use super::submitter::GateError;
 use super::timelock::{RevealClock, timelocked_commit};
 use crate::ChainError;
 use crate::reads::block::Block;
-
-/// The chain's `CommitRevealWeightsVersion` whose payload this version can encrypt.
-const COMMIT_REVEAL_VERSION: u16 = 4;
 
 /// What to do for a request.
 #[derive(Debug)]
@@ -44,7 +41,15 @@ pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request
         }
     };
     let (mechanism, only_weights) = ((request.netuid(), request.mecid()), delegate_call(request.name()).is_some());
-    let (planned, missing) = futures::try_join!(planned, missing_grant(block, signatory, mechanism, only_weights))?;
+    let (planned, missing) = match futures::try_join!(planned, missing_grant(block, signatory, mechanism, only_weights))
+    {
+        Ok(both) => both,
+        // Only another runtime can change this, so a retry would leave the caller waiting in vain.
+        Err(error @ (ChainError::Unsupported { .. } | ChainError::Argument(_) | ChainError::Decode { .. })) => {
+            return Ok(Err(SubmitError::NotOffered { call: request.name(), why: error.chain() }));
+        }
+        Err(error) => return Err(error),
+    };
     Ok(match (planned, missing) {
         (Ok(Plan::Submit(_)), Some(reason)) => {
             let source = GateError { reason, class: FailureClass::Stop };
@@ -123,7 +128,7 @@ fn commit(hotkey: &Hotkey, weights: &Weights, reveal: Reveal, bytes_max: usize) 
 fn check_weights(facts: &WeightsFacts, weights: &Weights) -> Result<(), SubmitError> {
     let reject =
         |name: &str, text: String, limit: Option<Limit>| Err(rejected("set_weights", name, &text, limit, None));
-    let Weights { uids, values, .. } = weights;
+    let uids = &weights.uids;
     if facts.commit_reveal && facts.commit_reveal_version != COMMIT_REVEAL_VERSION {
         let limit = limit(facts.commit_reveal_version, COMMIT_REVEAL_VERSION);
         return reject(
@@ -169,13 +174,7 @@ fn check_weights(facts: &WeightsFacts, weights: &Weights) -> Result<(), SubmitEr
         let text = format!("{} uids, the minimum is {minimum}", uids.len());
         return reject("WeightVecLengthIsLow", text, limit(minimum, uids.len()));
     }
-    let sum: u64 = values.iter().copied().map(u64::from).sum();
-    let maximum = u64::from(values.iter().copied().max().unwrap_or(0));
-    let limited = facts.max_weight != u16::MAX && !only_self;
-    if limited && maximum * u64::from(u16::MAX) > u64::from(facts.max_weight) * sum {
-        let text = format!("a weight is {maximum} of {sum} in total, the limit is {} of 65535", facts.max_weight);
-        return reject("MaxWeightExceeded", text, limit(facts.max_weight, maximum * u64::from(u16::MAX) / sum));
-    }
+    // The storage still has `MaxWeightsLimit`, but the chain does not apply it.
     Ok(())
 }
 
@@ -209,7 +208,6 @@ mod tests {
             rate_limit: 100,
             last_update: 800,
             min_weights: 2,
-            max_weight: u16::MAX,
             commit_reveal: false,
             commit_reveal_version: 4,
             reveal_period_epochs: 1,
@@ -248,9 +246,6 @@ mod tests {
         passes(&none, &weights(&[3], &[1]));
         check(&facts(), &weights(&[1, 10], &[1, 1]), "UidVecContainInvalidOne", configuration);
         check(&facts(), &weights(&[1], &[1]), "WeightVecLengthIsLow", configuration);
-        let limited = WeightsFacts { max_weight: 32768, ..facts() };
-        check(&limited, &weights(&[1, 2], &[1, 3]), "MaxWeightExceeded", configuration);
-        passes(&limited, &two());
         let newer = WeightsFacts { commit_reveal: true, commit_reveal_version: 5, ..facts() };
         check(&newer, &two(), "IncorrectCommitRevealVersion", configuration);
         passes(&WeightsFacts { commit_reveal: false, ..newer }, &two());

@@ -66,6 +66,12 @@ impl Block {
         Ok(Self { connection, head, runtimes })
     }
 
+    /// Whether the runtime has this storage entry.
+    #[cfg(feature = "signing")]
+    pub(crate) fn has_entry(&self, name: Name<'_>) -> bool {
+        self.runtimes.storage.storage_entry(name).is_some()
+    }
+
     /// One storage value, or the chain's default for it.
     pub(crate) async fn storage(
         &self,
