@@ -8,8 +8,8 @@ use sidecar_peer::limits::{self, Buckets};
 
 use super::{Moment, Operation, Rates};
 
-/// Containers that have rates of their own. All others share one.
-const CONTAINERS_MAX: usize = 64;
+/// Clients that have rates of their own: containers, or the subnets of a remote signer's clients. All others share one.
+const CLIENTS_MAX: usize = 1024;
 
 /// Rates of each client, and of repeated lines in the log.
 pub(super) struct Limits {
@@ -23,7 +23,7 @@ impl Limits {
         let buckets = |operation: Operation| {
             let rate = rates.of(operation, has_wallet);
             let rate = limits::Rate::every(rate.every(), rate.burst);
-            (operation, Buckets::new(rate, rate, CONTAINERS_MAX))
+            (operation, Buckets::new(rate, rate, CLIENTS_MAX))
         };
         // A client that repeats a rejected request at once must not fill the log.
         let line = limits::Rate::every(Duration::from_mins(1), 1);

@@ -3,6 +3,7 @@
 //! `docs/hotkey.md` describes the protocol. Both sides know each other's TLS key, as with SSH. The server does not
 //! trust its clients: it recognises what it signs, and applies the same policy as a sidecar.
 
+mod chain;
 mod client;
 mod identity;
 mod server;

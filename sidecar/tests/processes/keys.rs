@@ -55,9 +55,13 @@ fn sidecar_without_a_key_signs_through_a_remote_signer() {
     let client = format!("pod={}", run(&["signer", "identity", text(&identity)]));
     let id = run(&["signer", "identity", text(&own_identity)]);
     let address = free_address();
+    // The signer has a node of its own, with the limit of the public endpoints.
+    let mut limited = Devchain::new(&[(1, 5000)]);
+    limited.flags = vec!["--fault=rate_limit:per_second=1".to_owned()];
+    limited.run();
     let serve = || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mycelium-sidecar"));
-        command.args(["signer", "serve", "--listen", &address, "--client", &client, "--endpoint", &chain.endpoint()]);
+        command.args(["signer", "serve", "--listen", &address, "--client", &client, "--endpoint", &limited.endpoint()]);
         command.args(["--hotkey-file", text(&hotkey), "--identity-file", text(&own_identity)]);
         Process(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
     };
@@ -88,7 +92,8 @@ fn sidecar_without_a_key_signs_through_a_remote_signer() {
     let message = format!("btauth/1\nsr25519\nPOST\n/infer\n{body_hash}\n{nonce}\n{hotkey}\n{receiver}");
     let signature = hex::decode(header("X-Bittensor-Signature")).unwrap();
     assert!(verify(&pod.hotkey, message.as_bytes(), signature.as_slice().try_into().unwrap()));
-    let answer = set_weights(&pod, "a");
+    let answer =
+        until("the signer's connection", || Some(set_weights(&pod, "a")).filter(|answer| answer.status != 503));
     assert_eq!((answer.status, &answer.body["state"]), (200, &json!("finalized")), "{}", answer.body);
 
     drop(signer);

@@ -7,7 +7,7 @@ use super::decoded::{CallName, DecodedCall};
 use super::link::{Era, RpcLink};
 use super::unsigned::Unsigned;
 use crate::request_limiter::RequestLimiters;
-use crate::source::Head;
+use crate::source::{ChainSource as _, Head};
 use crate::{ChainConnection, ChainError};
 
 /// What an extrinsic does, and the bytes that its signature covers.
@@ -20,7 +20,7 @@ pub struct Inspected {
 }
 
 /// Reads extrinsics with the metadata of a node.
-pub struct ExtrinsicInspector(RpcLink);
+pub struct ExtrinsicInspector(RpcLink, ChainConnection);
 
 impl ExtrinsicInspector {
     /// Connects to a node that the signer trusts.
@@ -28,7 +28,13 @@ impl ExtrinsicInspector {
     /// # Errors
     /// The node cannot be used.
     pub async fn connect(endpoint: &Endpoint, limiters: &RequestLimiters) -> Result<Self, ChainError> {
-        Ok(Self(RpcLink::over(ChainConnection::open(endpoint, limiters.of(endpoint)).await?)))
+        let connection = ChainConnection::open(endpoint, limiters.of(endpoint)).await?;
+        Ok(Self(RpcLink::over(connection.clone()), connection))
+    }
+
+    /// Whether the connection is open, as far as the client knows.
+    pub fn is_open(&self) -> bool {
+        self.1.is_open()
     }
 
     /// Genesis hash of the node's chain.
@@ -42,7 +48,7 @@ impl ExtrinsicInspector {
     /// # Errors
     /// The node cannot be read.
     pub async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<Result<Inspected, ValueError>, ChainError> {
-        let block = self.0.block(self.0.tips().await?.best).await?;
+        let block = self.0.block(self.1.head().await?).await?;
         let UnsignedExtrinsic { call, nonce, birth, birth_hash, era_blocks, .. } = extrinsic;
         let unsignable = |why: String| ValueError::new("call", hex::encode_prefixed(call), why);
         let decoded = match DecodedCall::of(&block, call) {

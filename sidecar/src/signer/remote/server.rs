@@ -15,9 +15,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
-use sidecar_metagraph::extrinsics::{DecodedCall, ExtrinsicInspector, Inspected};
+use sidecar_metagraph::extrinsics::{DecodedCall, Inspected};
 use sidecar_metagraph::keys::HotkeyPair;
-use sidecar_metagraph::{ChainError, RequestLimiters};
 use sidecar_util::http::ProblemBody;
 use sidecar_util::{Endpoint, NetUid, UnsignedExtrinsic, ValueError};
 use tokio::net::{TcpListener, TcpStream};
@@ -27,6 +26,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use super::chain::Chain;
 use super::identity::{Identity, SignerId, create_identity};
 use super::{ALPN, BODY_BYTES_MAX, ExtrinsicBody, SIGN_PATH, SignBody, SignatureBody, WALLET_BODY_BYTES_MAX};
 use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
@@ -44,9 +44,6 @@ const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Time to receive a body.
 const BODY_DEADLINE: Duration = Duration::from_secs(5);
-
-/// Time for the chain endpoint to describe an extrinsic. It must be shorter than the client's deadline.
-const INSPECT_DEADLINE: Duration = Duration::from_secs(4);
 
 /// End of the refusals that a program with a wallet can cause.
 const WALLET_HINT: &str = "; for a program with a wallet, start the signer with `--wallet-mode sidecar`";
@@ -102,7 +99,7 @@ pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
         pair,
         policy,
         netuids: config.netuids.iter().copied().map(NetUid).collect(),
-        chain: config.endpoint.clone().map(|endpoint| Chain { endpoint, inspector: tokio::sync::Mutex::default() }),
+        chain: config.endpoint.clone().map(Chain::new),
         clients,
     });
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
@@ -114,7 +111,12 @@ pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
         }
         stop.cancel();
     };
-    tokio::join!(serve(listener, acceptor, server, &stop), stopping);
+    let connecting = async {
+        if let Some(chain) = &server.chain {
+            stop.run_until_cancelled(Box::pin(chain.stay_connected())).await;
+        }
+    };
+    tokio::join!(serve(listener, acceptor, server.clone(), &stop), stopping, connecting);
     info!("remote signer stopped");
     Ok(())
 }
@@ -164,12 +166,6 @@ struct Server {
     netuids: Vec<NetUid>,
     chain: Option<Chain>,
     clients: BTreeMap<SignerId, String>,
-}
-
-/// The signer's own source of metadata.
-struct Chain {
-    endpoint: Endpoint,
-    inspector: tokio::sync::Mutex<Option<ExtrinsicInspector>>,
 }
 
 /// A client that has proven its identity.
@@ -238,8 +234,8 @@ impl Server {
         }
         let payload = decode("payload", &body.payload)?;
         let denied = |error: ValueError| Denied(StatusCode::FORBIDDEN, "policy-denied", error.to_string());
-        let (operation, purpose) = match body.extrinsic {
-            None => (Operation::Message, self.message_purpose(&payload).map_err(denied)?),
+        let (operation, netuid, purpose) = match body.extrinsic {
+            None => (Operation::Message, None, self.message_purpose(&payload).map_err(denied)?),
             Some(ExtrinsicBody { call, nonce, birth, birth_hash, era_blocks }) => {
                 let call = decode("extrinsic.call", &call)?;
                 let extrinsic =
@@ -247,7 +243,9 @@ impl Server {
                 self.inspect(&extrinsic).await?
             }
         };
-        let taken = self.limits.take(client.number, operation, MachineClock.now());
+        // The sidecars of many subnets can share one identity, so each subnet has its own rates.
+        let subnet = netuid.map_or(0, |NetUid(netuid)| u64::from(netuid) + 1);
+        let taken = self.limits.take(client.number << 32 | subnet, operation, MachineClock.now());
         taken.map_err(|wait| {
             let detail = format!("{}: rate limit exceeded: try again in {} s", operation.name(), wait.as_secs() + 1);
             Denied(StatusCode::TOO_MANY_REQUESTS, "rate-limited", detail)
@@ -282,18 +280,16 @@ impl Server {
         }
     }
 
-    /// Reads what an extrinsic does, and checks that the payload belongs to it. Returns its rate and its name.
-    async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<(Operation, String), Denied> {
+    /// Reads what an extrinsic does, and checks that the payload belongs to it. Returns its rate, subnet and name.
+    async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<(Operation, Option<NetUid>, String), Denied> {
         let unavailable = |detail| Denied(StatusCode::SERVICE_UNAVAILABLE, "chain-unavailable", detail);
         let denied = |error: ValueError| Denied(StatusCode::FORBIDDEN, "policy-denied", error.to_string());
         let Some(chain) = &self.chain else {
             let detail = "this signer signs no extrinsics, because it cannot read them: set --endpoint";
             return Err(Denied(StatusCode::FORBIDDEN, "policy-denied", detail.to_owned()));
         };
-        let inspected = tokio::time::timeout(INSPECT_DEADLINE, chain.inspect(extrinsic)).await;
-        let inspected = inspected.map_err(|_| unavailable("the chain endpoint does not respond".to_owned()))?;
-        let inspected =
-            inspected.map_err(|error| unavailable(format!("the chain endpoint cannot be read: {}", error.chain())))?;
+        let inspected = chain.inspect(extrinsic.clone()).await;
+        let inspected = inspected.map_err(|why| unavailable(format!("the chain endpoint cannot be read: {why}")))?;
         let Inspected { call, payload } = inspected.map_err(denied)?;
         let operation = self.check_call(&call).map_err(denied)?;
         if payload != extrinsic.payload {
@@ -301,23 +297,6 @@ impl Server {
                           or try again after an upgrade of the runtime";
             return Err(Denied(StatusCode::CONFLICT, "payload-mismatch", detail.to_owned()));
         }
-        Ok((operation, call.name.call.to_owned()))
-    }
-}
-
-impl Chain {
-    async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<Result<Inspected, ValueError>, ChainError> {
-        let mut inspector = self.inspector.lock().await;
-        if let Some(connected) = &*inspector
-            && let Ok(inspected) = connected.inspect(extrinsic).await
-        {
-            return Ok(inspected);
-        }
-        // The connection is new, or was lost while nothing was signed.
-        *inspector = None;
-        let connected = ExtrinsicInspector::connect(&self.endpoint, &RequestLimiters::default()).await?;
-        let inspected = connected.inspect(extrinsic).await;
-        *inspector = Some(connected);
-        inspected
+        Ok((operation, call.netuids().first().copied(), call.name.call.to_owned()))
     }
 }

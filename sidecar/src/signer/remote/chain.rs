@@ -1,0 +1,67 @@
+//! The remote signer's own connection to the chain, which gives it the metadata to read extrinsics.
+//!
+//! Behind a rate limit, a new connection and the metadata of a new runtime take longer than a client waits. So neither belongs to
+//! a request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sidecar_metagraph::RequestLimiters;
+use sidecar_metagraph::extrinsics::{ExtrinsicInspector, Inspected};
+use sidecar_util::{Endpoint, UnsignedExtrinsic, ValueError};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+/// Time for the endpoint to describe an extrinsic. It must be shorter than the client's deadline.
+const INSPECT_DEADLINE: Duration = Duration::from_secs(4);
+
+/// Time between two checks of the connection, and between two attempts to connect.
+const RECONNECT: Duration = Duration::from_secs(2);
+
+pub(super) struct Chain {
+    endpoint: Endpoint,
+    /// The last connection, or why the last attempt failed.
+    inspector: watch::Sender<Result<Arc<ExtrinsicInspector>, String>>,
+}
+
+impl Chain {
+    pub(super) fn new(endpoint: Endpoint) -> Self {
+        Self { endpoint, inspector: watch::Sender::new(Err("the signer is still connecting".to_owned())) }
+    }
+
+    /// Connects, and replaces each lost connection. This never returns.
+    pub(super) async fn stay_connected(&self) {
+        let (limiters, endpoint) = (RequestLimiters::default(), &self.endpoint);
+        let mut has_warned = false;
+        loop {
+            let is_open = self.inspector.borrow().as_ref().is_ok_and(|inspector| inspector.is_open());
+            if !is_open {
+                let connected = ExtrinsicInspector::connect(endpoint, &limiters).await.map_err(|error| error.chain());
+                match &connected {
+                    Ok(_) => info!(%endpoint, "connected to the chain"),
+                    Err(error) if !has_warned => warn!(%endpoint, error, "cannot connect to the chain yet"),
+                    Err(_) => {}
+                }
+                has_warned = connected.is_err();
+                drop(self.inspector.send_replace(connected.map(Arc::new)));
+            }
+            tokio::time::sleep(RECONNECT).await;
+        }
+    }
+
+    /// Reads an extrinsic. The outer error says why the chain cannot be read, and the inner one why nobody may sign the call.
+    pub(super) async fn inspect(&self, extrinsic: UnsignedExtrinsic) -> Result<Result<Inspected, ValueError>, String> {
+        let inspected = async {
+            let mut inspectors = self.inspector.subscribe();
+            let open = inspectors.wait_for(|found| found.as_ref().is_ok_and(|inspector| inspector.is_open()));
+            let inspector = open.await.map_err(|error| error.to_string()).and_then(|open| (*open).clone())?;
+            // The task outlives the deadline, so that the next request finds the metadata of a new runtime.
+            let task = tokio::spawn(async move { inspector.inspect(&extrinsic).await });
+            task.await.map_err(|error| error.to_string())?.map_err(|error| error.chain())
+        };
+        timeout(INSPECT_DEADLINE, inspected).await.unwrap_or_else(|_| {
+            Err(self.inspector.borrow().as_ref().err().cloned().unwrap_or_else(|| "it does not respond".to_owned()))
+        })
+    }
+}
