@@ -133,9 +133,8 @@ test-long: preflight-tests $(TESTED) ## Run all tests, also those that are too l
 SIMULATE := cargo test --quiet --profile $(PROFILE) --workspace --lib -- --exact --nocapture
 
 .PHONY: simulate
-simulate: ## Simulate sidecars with one key, their submissions, the whole operator, and groups under faults (SEEDS=1000, SEED=n repeats one)
-	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) signer::simulation::schedules_of_two_sidecars_with_one_key_never_sign_twice_and_always_sign_again
-	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) signer::simulation::submissions::schedules_of_submissions_include_each_request_once_or_report_that_it_failed
+simulate: ## Simulate one hotkey on several subnets, the whole operator, and groups under faults (SEEDS=1000, SEED=n repeats one)
+	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) signer::simulation::schedules_of_submissions_include_each_request_once_or_report_that_it_failed
 	@SEEDS=$(or $(SEEDS),1000) $(SIMULATE) simulation::fleets_converge_to_the_same_state_whatever_happens
 	@SEEDS=$(or $(SEEDS),100) cargo test --quiet --profile $(PROFILE) --workspace --test cluster -- --nocapture schedules::
 

@@ -193,9 +193,7 @@ def test_extrinsic_that_77bb755_had_in_flight_is_neither_foreign_nor_repeated(
         validator.wait_for_signer()
         assert validator.post("/v1/commitments", request)["extrinsic"] == first["extrinsic"]
         new = {"text": "new", "idempotency_key": "new"}
-        until(
-            "the end of the first process's fence", lambda: validator.http.post("/v1/commitments", json=new).is_success
-        )
+        validator.post("/v1/commitments", new)
     assert chain.rpc("system_accountNextIndex", written["signer"]) == 2
 
 

@@ -174,7 +174,7 @@ pub struct RunArgs {
     #[arg(long, env = "MYCELIUM_LEASE", conflicts_with = "lease_file")]
     pub lease: Option<String>,
     /// File that the sidecar must lock to sign, if --lease is not set. Sidecars with the same hotkey on one machine
-    /// must use the same file. Default: `/var/tmp/mycelium-HOTKEY.lease`
+    /// must use the same file, and each subnet gets FILE.NETUID beside it. Default: `/var/tmp/mycelium-HOTKEY.lease`
     #[arg(long, env = "MYCELIUM_LEASE_FILE")]
     pub lease_file: Option<PathBuf>,
     /// JSON file with the signer policy: which messages and calls the sidecar signs for the containers of this pod. The

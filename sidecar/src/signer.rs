@@ -1,8 +1,8 @@
-//! One hotkey, one signer: the only place that signs for the user's containers and for the chain.
+//! One signer for a hotkey on a subnet: the only place that signs for the user's containers and for the chain.
 //!
-//! A signature needs four checks, in this order: the policy allows it ([`policy`]), this process holds the lease for long
-//! enough ([`guard`]), no foreign signer was found ([`foreign`]), and the caller is within its rate ([`limits`]). If a result
-//! is unknown, nothing is signed, and the rest of the sidecar continues. Certificates, peer records and probes are signed outside
+//! A signature needs four checks, in this order: the policy allows it ([`policy`]), this process is the active one
+//! ([`guard`]), no foreign signer was found ([`foreign`]), and the caller is within its rate ([`limits`]). If the lease
+//! cannot be written, messages are signed and extrinsics are not. Certificates, peer records and probes are signed outside
 //! of this module, without a lease.
 //! The messages of a program with a wallet need only the policy and the rate ([`wallet`]).
 //!
@@ -27,7 +27,7 @@ pub(crate) mod keys;
 #[cfg(test)]
 mod simulation;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -45,9 +45,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use clock::{MachineClock, Moment};
-use foreign::{
-    ForeignSignature, ForeignWatch, Memory, NonceSample, Standing, Verdict, forget_memory, read_memory, write_memory,
-};
+use foreign::{ForeignSignature, ForeignState};
 pub(crate) use guard::NotHeld;
 use guard::Rules;
 use keys::Keys;
@@ -140,7 +138,7 @@ pub(crate) enum Refusal {
     /// Somebody else signs with the hotkey.
     #[error("{0}")]
     Foreign(ForeignSignature),
-    /// The nonce was not watched for long enough.
+    /// The chain has not been read yet.
     #[error("{0}")]
     ChainNotChecked(String),
     /// The lease.
@@ -152,8 +150,8 @@ pub(crate) enum Refusal {
     /// The hotkey has not allowed this sidecar's key to act for it.
     #[error("{0}")]
     NoGrant(String),
-    /// What was signed could not be remembered.
-    #[error("cannot write the signer state `{}` ({cause}): nothing is signed until the directory is writable", path.display())]
+    /// A foreign signature or its acknowledgement could not be stored.
+    #[error("cannot write the signer state `{}` ({cause}): make the directory writable", path.display())]
     Memory {
         /// The file.
         path: PathBuf,
@@ -211,12 +209,10 @@ pub(crate) struct Signer {
     limits: Mutex<Arc<Limits>>,
     settings: watch::Receiver<Arc<NodeSettings>>,
     accept_foreign_before: Option<u64>,
-    foreign: Mutex<ForeignWatch>,
+    foreign: Mutex<ForeignState>,
     folder: PathBuf,
     /// Makes extrinsics; or why it does not.
     submitter: Mutex<Result<Running, String>>,
-    /// Why the memory could not be written, if that failed last.
-    write_error: Mutex<Option<Refusal>>,
     /// Why the signing key may not act for the hotkey, as of the last check.
     missing_grant: Mutex<Option<String>>,
     /// For the parts that outlive a call.
@@ -235,12 +231,8 @@ impl Signer {
     pub(crate) fn new(parts: SignerParts, place: &LeaseLocation) -> anyhow::Result<Arc<Self>> {
         let SignerParts { keys, policy, settings, accept_foreign_before, folder, chain, network, metrics, wallet } =
             parts;
-        if wallet == Some(WalletMode::Mounted) {
-            // The program will use the account. With the old nonce, a later sidecar would find a foreign signer.
-            forget_memory(&memory_file(&folder))?;
-        }
-        let memory = read_memory(&memory_file(&folder))?;
         let subject = subject(keys.signatory.account(), &network.borrow());
+        let foreign = ForeignState::open(folder.join("signer.json"), subject)?;
         let rules = match place {
             LeaseLocation::Kubernetes { .. } => Rules::KUBERNETES,
             LeaseLocation::File(_) => Rules::FILE,
@@ -249,14 +241,13 @@ impl Signer {
         let signer = Arc::new_cyclic(|own| Self {
             lease: Lease::new(rules, lease::identity(), Arc::new(MachineClock)),
             limits: Mutex::new(Arc::new(Limits::new(rates, wallet == Some(WalletMode::Sidecar)))),
-            foreign: Mutex::new(ForeignWatch::new(subject, memory)),
+            foreign: Mutex::new(foreign),
             keys,
             policy,
             settings,
             accept_foreign_before,
             folder,
             submitter: Mutex::new(Err("the sidecar is starting".to_owned())),
-            write_error: Mutex::default(),
             missing_grant: Mutex::default(),
             own: own.clone(),
             chain,
@@ -271,9 +262,13 @@ impl Signer {
 
     /// Keeps the lease and watches the chain until `stop`; then gives the lease back.
     pub(crate) async fn run(&self, place: LeaseLocation, stop: CancellationToken) {
-        let genesis_hash = self.network.borrow().genesis_hash;
+        let network = self.network.clone();
+        let subnet = move || {
+            let network = network.borrow();
+            (network.netuid, network.genesis_hash)
+        };
         let store: Box<dyn LeaseStore> = match place {
-            LeaseLocation::File(path) => Box::new(FileStore::new(path, genesis_hash)),
+            LeaseLocation::File(path) => Box::new(FileStore::new(path, subnet)),
             LeaseLocation::Kubernetes { namespace, name } => {
                 match KubernetesStore::in_cluster(&namespace, &name, self.keys.hotkey()) {
                     Ok(store) => Box::new(store),
@@ -407,36 +402,29 @@ impl Signer {
         scheme: &'static str,
         make: impl Future<Output = Result<T, SignError>>,
     ) -> Result<T, Refusal> {
-        let signed = match self.permitted(caller) {
-            Ok(()) => self.under_lease(make).await,
-            Err(refusal) => Err(refusal),
-        };
+        let signed = self.if_permitted(caller, make).await;
         self.account(Kind::Request, caller, scheme, 0, signed.as_ref().map(|(_, permit)| permit.epoch));
         signed.map(|(headers, _)| headers)
     }
 
-    /// Whether a message may be signed now; counts as one.
-    fn permitted(&self, caller: Caller) -> Result<(), Refusal> {
-        // The lease first: who is told that another process holds it knows what to do.
-        self.lease.held().map_err(Refusal::NotHeld)?;
-        self.clear()?;
-        // Last of what can refuse, so that what is refused for another reason costs nothing.
-        self.take(caller, Operation::Message)
-    }
-
     async fn sign(&self, caller: Caller, bytes: Vec<u8>) -> Result<Signed, Refusal> {
-        self.permitted(caller)?;
         let key = &self.keys.hotkey;
-        let (signature, permit) = self.under_lease(key.sign(&bytes)).await?;
+        let (signature, permit) = self.if_permitted(caller, key.sign(&bytes)).await?;
         Ok(Signed { hotkey: key.hotkey(), crypto: key.crypto(), signature, bytes, epoch: permit.epoch })
     }
 
-    async fn under_lease<T>(
+    /// Makes the signature of a message, if that is allowed now.
+    async fn if_permitted<T>(
         &self,
+        caller: Caller,
         make: impl Future<Output = Result<T, SignError>>,
     ) -> Result<(T, guard::Permit), Refusal> {
-        let (outcome, permit) = self.lease.under(make).await.map_err(Refusal::NotHeld)?;
-        Ok((outcome.map_err(Refusal::Key)?, permit))
+        // The lease first: who is told that another process holds it knows what to do.
+        let permit = self.lease.permit_message().await.map_err(Refusal::NotHeld)?;
+        self.clear()?;
+        // Last of what can refuse, so that what is refused for another reason costs nothing.
+        self.take(caller, Operation::Message)?;
+        Ok((make.await.map_err(Refusal::Key)?, permit))
     }
 
     fn take(&self, caller: Caller, operation: Operation) -> Result<(), Refusal> {
@@ -444,27 +432,21 @@ impl Signer {
         taken.map_err(|wait| Refusal::Rate { operation: operation.name(), wait })
     }
 
-    /// Nobody else was seen to sign.
+    /// Nobody else was seen to sign, and the chain has been read once. The metagraph need not be current: it gets old while
+    /// finality stalls or a rate limit holds it back, and the submitter reads what it needs by itself.
     fn clear(&self) -> Result<(), Refusal> {
-        match self.foreign.lock().verdict() {
-            _ if self.is_mounted() => Ok(()),
-            Verdict::Clear => Ok(()),
-            Verdict::Foreign(finding) => Err(Refusal::Foreign(finding)),
-            Verdict::Watching { blocks } => Err(Refusal::ChainNotChecked(format!(
-                "the sidecar has no record of earlier signatures: it checks {blocks} more blocks for another signer"
-            ))),
-            Verdict::Unchecked => {
-                let problem = self
-                    .chain
-                    .view()
-                    .problem
-                    .as_ref()
-                    .map_or_else(|| "no metagraph yet".to_owned(), ToString::to_string);
-                Err(Refusal::ChainNotChecked(format!(
-                    "the chain has not been checked for another signer yet, so nothing is signed: {problem}"
-                )))
-            }
+        if self.is_mounted() {
+            return Ok(());
         }
+        if let Some(finding) = self.foreign.lock().finding() {
+            return Err(Refusal::Foreign(finding));
+        }
+        let view = self.chain.view();
+        if view.metagraph.is_some() {
+            return Ok(());
+        }
+        let problem = view.problem.as_ref().map_or_else(|| "no metagraph yet".to_owned(), ToString::to_string);
+        Err(Refusal::ChainNotChecked(format!("nothing is signed before the chain has been read: {problem}")))
     }
 
     /// Counts each request, and logs each signature and each reason for a rejection once per minute. The log never
@@ -491,19 +473,18 @@ impl Signer {
     /// # Errors
     /// Signatures that were found later, or a memory that cannot be written.
     pub(crate) fn acknowledge(&self, before: Option<u64>) -> Result<(), Refusal> {
-        let (outcome, memory) = {
-            let mut foreign = self.foreign.lock();
-            (foreign.acknowledge(before), foreign.memory().clone())
-        };
-        self.keep(&memory)?;
-        warn!(before, accepted = outcome.is_ok(), "foreign signatures acknowledged");
-        outcome.map_err(Refusal::Foreign)
+        let Some(finding) = self.foreign.lock().finding() else { return Ok(()) };
+        if before.is_some_and(|before| finding.block >= before) {
+            return Err(Refusal::Foreign(finding));
+        }
+        warn!(before, block = finding.block, "foreign signatures acknowledged");
+        self.set_finding(None)
     }
 
     /// Accepts the signatures by other processes that the settings of the node accept.
     fn accept_configured(&self) {
         let Some(before) = self.settings.borrow().accept_foreign_before.max(self.accept_foreign_before) else { return };
-        let is_accepted = matches!(self.foreign.lock().verdict(), Verdict::Foreign(finding) if finding.block < before);
+        let is_accepted = self.foreign.lock().finding().is_some_and(|finding| finding.block < before);
         if is_accepted && let Err(refusal) = self.acknowledge(Some(before)) {
             warn!(%refusal, before, "cannot accept all foreign signatures");
         }
@@ -513,7 +494,7 @@ impl Signer {
     pub(crate) fn status(&self) -> SignerStatus {
         let tenure = self.lease.tenure();
         let refusal = self.lease.held().map_err(Refusal::NotHeld).and_then(|_| self.clear());
-        let refusal = refusal.and_then(|()| self.remembers()).err();
+        let refusal = refusal.and_then(|()| self.can_submit()).err();
         let state = match &refusal {
             None => SignerState::Held,
             Some(Refusal::Foreign(_)) => SignerState::ForeignSigner,
@@ -522,9 +503,7 @@ impl Signer {
             }
             Some(Refusal::NotHeld(NotHeld::Unreachable { .. } | NotHeld::Expired)) => SignerState::Unreachable,
             Some(Refusal::NotHeld(NotHeld::Released)) => SignerState::Released,
-            Some(Refusal::NotHeld(NotHeld::Starting | NotHeld::Settling { .. }) | Refusal::ChainNotChecked(_)) => {
-                SignerState::Starting
-            }
+            Some(Refusal::NotHeld(NotHeld::Starting) | Refusal::ChainNotChecked(_)) => SignerState::Starting,
             Some(_) => SignerState::Waiting,
         };
         let held_since = tenure.and_then(|(held, _)| Timestamp::now().checked_sub(held).ok());
@@ -537,13 +516,12 @@ impl Signer {
         }
     }
 
-    /// Whether extrinsics can be submitted, and what is signed for the chain could be remembered.
-    fn remembers(&self) -> Result<(), Refusal> {
+    /// Whether extrinsics can be submitted.
+    fn can_submit(&self) -> Result<(), Refusal> {
         if self.is_mounted() {
             return Ok(());
         }
         self.with_submitter(|_| ())?;
-        self.write_error.lock().clone().map_or(Ok(()), Err)?;
         self.missing_grant.lock().clone().map_or(Ok(()), |cause| Err(Refusal::NoGrant(cause)))
     }
 
@@ -553,24 +531,19 @@ impl Signer {
             held: self.lease.held().is_ok(),
             lease_left_s: self.lease.time_left().as_secs_f64(),
             epoch: self.lease.tenure().map_or(0, |(_, epoch)| epoch),
-            foreign: matches!(self.foreign.lock().verdict(), Verdict::Foreign(_)),
+            foreign: matches!(self.clear(), Err(Refusal::Foreign(_))),
             reason,
         }
     }
 
-    fn keep(&self, memory: &Memory) -> Result<(), Refusal> {
-        let path = memory_file(&self.folder);
-        let kept = write_memory(&path, memory).map_err(|error| Refusal::Memory { path, cause: error.to_string() });
-        *self.write_error.lock() = kept.as_ref().err().cloned();
-        kept
+    fn set_finding(&self, finding: Option<ForeignSignature>) -> Result<(), Refusal> {
+        let mut state = self.foreign.lock();
+        let written = state.set(finding);
+        written.map_err(|error| Refusal::Memory { path: state.path().to_owned(), cause: error.to_string() })
     }
 }
 
-fn memory_file(folder: &Path) -> PathBuf {
-    folder.join("signer.json")
-}
-
-/// The account that signs extrinsics. It is the same on all subnets of a chain.
+/// The account that signs extrinsics, and its chain.
 fn subject(account: Hotkey, network: &NetworkConfig) -> String {
     let genesis = network.genesis_hash.map(|hash| hash.to_string()).unwrap_or_default();
     format!("{account} {genesis}")

@@ -10,7 +10,9 @@
 //! - An extrinsic names the blocks in which it can be included. After the last of them is final, it is dead.
 //! - The same bytes, sent again, are the same extrinsic.
 //!
-//! One task owns the hotkey's nonce and has one extrinsic in flight ([`Submitter`]). `plan` makes the call for a request
+//! So safety belongs to one request, and needs no agreement with other users of the account: the sidecars of other subnets, or
+//! programs elsewhere. Each [`Submitter`] takes its nonces from the node, and a race for one only costs another signature.
+//! `record` lets a process without the journal continue a request. `plan` makes the call for a request
 //! when its turn comes. Calls are encoded with the metadata of the current runtime, because indices change with every
 //! upgrade.
 
@@ -26,7 +28,9 @@ mod inspect;
 mod journal;
 mod link;
 mod plan;
+mod record;
 mod request;
+mod second_signer;
 #[cfg(feature = "test-util")]
 mod simulated_chain;
 mod submitter;
@@ -41,11 +45,13 @@ pub use decoded::{CALLS, CallName, CallPurpose, DecodedCall};
 pub use failure::{FailureClass, Limit, SubmitError};
 pub use inspect::{ExtrinsicInspector, Inspected};
 pub use journal::{ChainEvent, ExtrinsicHash, JournalError, Receipt, Submission};
+pub use record::AttemptRecord;
 pub use request::{AxonInfo, CommitmentField, Request, Weights, mechanism_index};
+pub use second_signer::Watched;
 #[cfg(feature = "test-util")]
 pub use simulated_chain::{Inclusion, Line, SimulatedChain, SimulatedClient};
 pub use submitter::{
-    Gate, GateError, Intent, Nonces, OpenGate, Probe, Step, SubmitConfig, Submitter, SubmitterHandle, Wait,
+    Gate, GateError, Intent, OpenGate, Probe, Step, SubmitConfig, Submitter, SubmitterHandle, SubnetCheck, Wait,
 };
 pub use timelock::{TimelockError, drand_round_at, encrypt_for_round, timelocked_commit};
 pub use unsigned::{Signed, Unsigned};

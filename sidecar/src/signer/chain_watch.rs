@@ -1,93 +1,85 @@
-//! Follows the chain for the signer: finds foreign signers, and the block after which an earlier lease holder's extrinsics expire.
-//!
-//! Only the nonce of the account proves a foreign signer. The chain and delegates also change weights.
+//! Follows the chain while this process holds the lease: finds a second signer on its subnet, and checks a delegate's permission.
 
 use std::time::Duration;
 
+use sidecar_metagraph::extrinsics::{SubnetCheck, Watched};
+use sidecar_util::Metagraph;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tracing::{error, warn};
+use tracing::{debug, error, info, warn};
 
-use super::{Moment, NonceSample, Refusal, Signer, Standing, Verdict};
+use super::{ForeignSignature, Running, Signer};
 
-/// Blocks between two reads of the account's nonce while the neuron does not change. Each read needs a few calls.
-const NONCE_BLOCKS: u64 = 8;
+/// Blocks between two checks while the metagraph shows no change of the neuron. Each check needs two calls.
+const CALM_BLOCKS: u64 = 8;
+
+/// Blocks after the start of an epoch in which an era can still be that of an earlier signer: the metagraph is a few blocks behind
+/// the best block.
+const GRACE_BLOCKS: u64 = 8;
+
+/// Time limit of a check, which can need a new connection.
+const CHECK_DEADLINE: Duration = Duration::from_secs(30);
+
+/// Progress in one epoch of the lease.
+struct Progress {
+    epoch: u64,
+    watched: Watched,
+    /// Block of the neuron's last weights and of its axon at the last check. `None` before the first one.
+    changes: Option<(u64, u64)>,
+}
 
 impl Signer {
-    /// Compares the account's nonce with the extrinsics of this process, as soon as the state of the lease is known.
     pub(super) async fn watch_chain(&self, stop: CancellationToken) {
         let (mut views, mut heard) = (self.chain.watch(), self.lease.listen());
-        // Block of the last read, and the neuron's last update and axon at that time.
-        let mut last = None;
+        let mut progress: Option<Progress> = None;
         loop {
-            heard.borrow_and_update();
-            self.accept_configured();
+            heard.mark_unchanged();
             let view = views.borrow_and_update().clone();
-            let standing = self.lease.standing();
-            if let (Some(metagraph), Some(standing)) = (&view.metagraph, standing) {
-                let block = metagraph.block;
-                // The time of this view is unknown, so it cannot set the fence.
-                let unknown = Moment { boot: Duration::ZERO, wall: Duration::ZERO };
-                self.lease.record_head(unknown, block, block);
-                if self.lease.needs_head()
-                    && let Err(cause) = self.refresh_head(self.best_block()).await
-                {
-                    warn!(%cause, "cannot check the extrinsics of the previous signer yet");
-                }
-                // These are no proof, but most foreign extrinsics change one of them.
-                let neuron = metagraph.by_hotkey(&self.hotkey());
-                let traces = neuron.map(|own| (own.last_update, own.axon.as_ref().map(|axon| axon.block)));
-                let is_calm =
-                    last.is_some_and(|(at, before)| (at..at + NONCE_BLOCKS).contains(&block) && before == traces);
-                if !is_calm || matches!(self.foreign.lock().verdict(), Verdict::Unchecked | Verdict::Watching { .. }) {
-                    match self.read_nonce(block).await {
-                        Ok(sample) => {
-                            last = Some((block, traces));
-                            self.check_nonce(sample, standing);
-                        }
-                        Err(error) if last.is_none() => warn!(%error, "cannot read the nonce of the account yet"),
-                        Err(_) => {}
-                    }
-                }
+            if let (Some(metagraph), Some((_, epoch))) = (&view.metagraph, self.lease.tenure()) {
+                let (netuid, block) = (metagraph.netuid, metagraph.block);
+                progress.take_if(|progress| (progress.epoch, progress.watched.netuid) != (epoch, netuid));
+                let watched = Watched { netuid, since: block + GRACE_BLOCKS, checked: block };
+                let progress = progress.get_or_insert(Progress { epoch, watched, changes: None });
+                stop.run_until_cancelled(self.check_if_due(progress, metagraph)).await;
             }
-            let known = standing.is_some();
+            self.accept_configured();
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = views.changed() => if changed.is_err() {
                     return;
                 },
-                _ = heard.changed(), if !known => {}
+                _ = heard.changed() => {}
             }
         }
     }
 
-    fn check_nonce(&self, sample: NonceSample, standing: Standing) {
-        let (found, memory, has_changed) = {
-            let mut foreign = self.foreign.lock();
-            let before = foreign.memory().clone();
-            let found = foreign.observe(sample, standing);
-            (found, foreign.memory().clone(), before != *foreign.memory())
-        };
-        if let Some(finding) = found {
-            error!(block = finding.block, %finding, "another process signs with this hotkey: this sidecar has stopped signing");
+    async fn check_if_due(&self, progress: &mut Progress, metagraph: &Metagraph) {
+        let neuron = metagraph.by_hotkey(&self.hotkey());
+        let changes = neuron.map_or((0, 0), |own| (own.last_update, own.axon.as_ref().map_or(0, |axon| axon.block)));
+        if progress.changes == Some(changes) && metagraph.block < progress.watched.checked + CALM_BLOCKS {
+            return;
         }
-        let has_failed = self.write_error.lock().is_some();
-        if (has_changed || has_failed)
-            && let Err(cause) = self.keep(&memory)
-            && !has_failed
-        {
-            warn!(%cause, "cannot write the signer state");
-        }
-    }
+        let Ok(handle) = self.with_submitter(Running::handle) else { return };
+        // The next block brings another try, and the status of the chain shows a lasting problem.
+        let SubnetCheck { block, foreign, missing_grant } =
+            match timeout(CHECK_DEADLINE, handle.check(progress.watched)).await {
+                Ok(Ok(check)) => check,
+                failed => return debug!(?failed, "cannot check the subnet for a second signer"),
+            };
+        progress.watched.checked = progress.watched.checked.max(block);
+        progress.changes = Some(changes).filter(|(weights, axon)| *weights.max(axon) <= block);
 
-    /// Reads the last final block from the chain, not from a cache. `best` is the best block, or 0.
-    pub(super) async fn refresh_head(&self, best: impl Future<Output = u64>) -> Result<u64, Refusal> {
-        let asked = self.lease.now();
-        let best = best.await;
-        let view = self.chain.refresh().await.map_err(|problem| Refusal::ChainNotChecked(problem.to_string()))?;
-        let metagraph = view.metagraph.as_ref();
-        let block =
-            metagraph.ok_or_else(|| Refusal::ChainNotChecked("the chain has not been read yet".to_owned()))?.block;
-        self.lease.record_head(asked, best.max(block), block);
-        Ok(block)
+        let before = std::mem::replace(&mut *self.missing_grant.lock(), missing_grant.clone());
+        match (before, missing_grant) {
+            (None, Some(cause)) => warn!(cause, "cannot submit extrinsics for the hotkey"),
+            (Some(_), None) => info!("the hotkey allows this sidecar to submit extrinsics"),
+            _ => {}
+        }
+        if let Some(block) = foreign {
+            error!(block, "another process signs with this hotkey on this subnet: this sidecar has stopped signing");
+            if let Err(cause) = self.set_finding(Some(ForeignSignature { block })) {
+                warn!(%cause, "a restart would forget the second signer");
+            }
+        }
     }
 }

@@ -3,7 +3,7 @@
 //! A lease is only as good as the clock it is measured on. `Instant` stands still while the machine sleeps, the wall clock
 //! jumps, and a paused virtual machine sees only the wall clock jump once it is set again. So a [`Moment`] is both the
 //! time since boot, sleep included, and the wall clock; who holds a lease counts the longer of the two, who waits for one
-//! to end counts the time since boot alone. Either way a disagreement of the clocks costs time, never safety.
+//! to end counts the time since boot alone. Either way a disagreement of the clocks delays a takeover, and never hastens it.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -37,12 +37,6 @@ impl Moment {
     /// How long ago `self` was at the least.
     pub(crate) fn age_at_least(self, now: Self) -> Duration {
         now.boot.saturating_sub(self.boot)
-    }
-
-    /// Later by so much on both clocks.
-    #[cfg(test)]
-    pub(crate) fn plus(self, time: Duration) -> Self {
-        Self { boot: self.boot + time, wall: self.wall + time }
     }
 }
 

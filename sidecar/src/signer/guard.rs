@@ -1,113 +1,64 @@
-//! Whether this process may sign now: pure, so that the simulation drives the very code that runs.
-//!
-//! # Problem
-//! Two running copies of one hotkey are the accident that costs operators most, and every lease of the field loses to the
-//! same three faults: a process that is paused between looking at its lease and using it, a clock that jumps, and a request
-//! that arrives late.
+//! Which process is active for a hotkey on a subnet, and what it has sent. Pure: [`super::lease`] carries the requests.
 //!
 //! # Invariants
-//! 1. The lease ends, for its holder, counted from *before* the request that won or renewed it was sent, and [`Rules::margin`]
-//!    sooner; for everybody else, counted from *after* they saw the last change of it. So nobody else can have it while its
-//!    holder counts on it, however slow the messages. What a read says never prolongs anything. The holder signs only for a part
-//!    of this time ([`Rules::signs_for`]), and renews the lease before later signatures.
-//! 2. A signature is made between two checks of the lease ([`Guard::permit`] and [`Guard::confirm`]); one that was made while
-//!    the process slept is thrown away by the second.
-//! 3. What is already on its way to the chain cannot be called back. So before an extrinsic is signed, the block at which
-//!    it dies is written into the lease (the *fence*), and who takes the lease over signs no extrinsic before the chain has
-//!    finalised that block.
-//! 4. A lease that is not there, or that was given back by somebody who does not know these rules, is waited for like one
-//!    that is held: its last holder may still count on it. Assume the latest possible fence.
+//! 1. **Record, then send.** An extrinsic may be sent after a write has put it into the lease. A write replaces only the version
+//!    that its sender knows, so it proves that no other process has taken over, whatever a pause or a clock has done.
+//! 2. **A new holder inherits these records**, and its submitter continues their requests. So it waits for no extrinsic, and needs
+//!    no disk of the previous holder.
+//! 3. **Time decides only when another process takes over.** The holder counts from before its request, and ends a margin
+//!    earlier. Others count from after they saw the last change. Nobody compares wall clocks.
 //!
-//! The wall clock's answer is never compared with anybody else's, block numbers are compared with block numbers only, and
-//! an identity belongs to one process: a restarted one does not take itself for its predecessor.
+//! An identity belongs to one process: a restarted one does not take itself for its predecessor.
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use sidecar_metagraph::extrinsics::{AttemptRecord, ExtrinsicHash};
 
 use super::clock::Moment;
-use super::foreign::Standing;
 
 /// Durations that everything else follows from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Rules {
     /// How long a lease lasts for everybody but its holder.
     pub(crate) duration: Duration,
-    /// How much sooner it ends for its holder: time for a signature and its submission, and for clocks that run unequally.
-    pub(crate) margin: Duration,
-    /// How long the holder signs after a renewal. This is shorter than the lease, because somebody can remove the lease, and the
-    /// next holder then waits for no more than this time and the margin.
-    pub(crate) signs_for: Duration,
     /// Age at which the holder renews it.
     pub(crate) renew_after: Duration,
-    /// The same after [`Self::idle_after`]. An API server with thousands of leases has other things to do.
-    pub(crate) renew_after_idle: Duration,
-    /// Time without a signature after which the holder is idle.
-    pub(crate) idle_after: Duration,
     /// Pause between two reads of another holder's lease, or after a failure.
     pub(crate) retry_after: Duration,
     /// Time for one request to the store.
     pub(crate) deadline: Duration,
-    /// Blocks in which an extrinsic of anybody who follows these rules can enter the chain, at the most.
-    pub(crate) mortality_blocks: u64,
-    /// What is taken to be under way where there is no record: a Lease was removed, while a file is not there before the
-    /// first start.
-    pub(crate) absent: Fence,
 }
 
-/// Blocks for which the submitter's signatures are good. Short, because who takes over has to wait for their end, and long
-/// enough for a pool that is full; what was not included is signed again.
+/// How much sooner a lease ends for its holder, because clocks run unequally.
+const MARGIN: Duration = Duration::from_secs(3);
+
+/// Blocks in which an extrinsic can be included. Short, because a request gets a new nonce only after that, and long enough for a
+/// pool that is full.
 pub(crate) const ERA_BLOCKS: u64 = 16;
 
-/// See [`Rules::mortality_blocks`]: an era, and as many blocks again by which the newest final block known may be behind the
-/// one that the era begins with.
-pub(crate) const MORTALITY_BLOCKS: u64 = 2 * ERA_BLOCKS;
+/// Number of extrinsics in a lease, the newest ones. Each has about 250 bytes, and every renewal writes all of them.
+pub(crate) const ATTEMPTS_MAX: usize = 16;
 
 impl Rules {
-    /// Of a Lease of Kubernetes. An idle holder sends fewer than four requests a minute.
+    /// Of a Lease of Kubernetes. The holder sends fewer than four requests a minute, and one for each extrinsic.
     pub(crate) const KUBERNETES: Self = Self {
         duration: Duration::from_secs(30),
-        margin: Duration::from_secs(3),
-        signs_for: Duration::from_secs(12),
-        renew_after: Duration::from_secs(5),
-        renew_after_idle: Duration::from_secs(16),
-        idle_after: Duration::from_secs(30),
+        renew_after: Duration::from_secs(16),
         retry_after: Duration::from_secs(2),
         deadline: Duration::from_secs(4),
-        mortality_blocks: MORTALITY_BLOCKS,
-        absent: Fence::Unknown,
     };
 
-    /// Of a lock on a file: the kernel watches over it, so that only a file that is replaced is waited for.
+    /// Of a lock on a file, which the kernel takes back when its holder ends.
     pub(crate) const FILE: Self = Self {
         duration: Duration::from_secs(15),
-        margin: Duration::from_secs(3),
-        signs_for: Duration::from_secs(12),
         renew_after: Duration::from_secs(7),
-        renew_after_idle: Duration::from_secs(7),
-        idle_after: Duration::ZERO,
         retry_after: Duration::from_millis(500),
         deadline: Duration::from_secs(1),
-        mortality_blocks: MORTALITY_BLOCKS,
-        absent: Fence::Settled,
     };
 }
 
 /// Duration in the record of a lease that was given back by these rules: its holder had stopped before it wrote that.
 pub(crate) const RELEASED: Duration = Duration::from_secs(1);
-
-/// What was signed and may still be on its way to the chain. The larger one says more.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Fence {
-    /// Nothing.
-    #[default]
-    Settled,
-    /// Something that is dead from this block on.
-    Until(u64),
-    /// Nobody knows: the lease that said so is gone.
-    Unknown,
-}
 
 /// A lease as its store holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,8 +69,8 @@ pub(crate) struct LeaseRecord {
     pub(crate) duration: Duration,
     /// Counts the holders: a larger one came later.
     pub(crate) epoch: u64,
-    /// What was signed under this lease until now.
-    pub(crate) fence: Fence,
+    /// The last extrinsics of all holders, oldest first.
+    pub(crate) attempts: Vec<AttemptRecord>,
     /// Tells this state of the record from all others; given by the store.
     pub(crate) version: String,
     /// Whether the store itself knows that the holder lives, as the kernel does of a lock: then it does not lapse.
@@ -156,7 +107,7 @@ pub(crate) struct Ticket {
     pub(crate) request: Request,
 }
 
-/// Leave to sign, good for as long as [`Guard::confirm`] says.
+/// Permission to sign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Permit {
     /// The lease's epoch, which goes into the record of the signature.
@@ -179,14 +130,8 @@ pub(crate) enum NotHeld {
         /// Its epoch.
         epoch: u64,
     },
-    /// There was none, or one given back by other rules.
-    #[error("the previous lease holder may still be signing: retry in {} s", wait.as_secs() + 1)]
-    Settling {
-        /// How much longer.
-        wait: Duration,
-    },
     /// The store does not answer as it should.
-    #[error("cannot renew the lease: {error}; signing continues after the next successful renewal")]
+    #[error("cannot renew the lease: {error}; extrinsics continue after the next successful renewal")]
     Unreachable {
         /// What it said last.
         error: String,
@@ -197,20 +142,9 @@ pub(crate) enum NotHeld {
     /// This process is about to end.
     #[error("the lease is released, because the sidecar is stopping")]
     Released,
-    /// Something signed by the holder before can still enter the chain.
-    #[error("extrinsics of the previous signer can be included until block {fence}, and the last final block is {finalized}: retry in {} blocks", fence.saturating_sub(*finalized))]
-    Fenced {
-        /// From this block on they are dead.
-        fence: u64,
-        /// The newest final block known.
-        finalized: u64,
-    },
-    /// How far the extrinsics of the holder before reach is not known yet.
-    #[error("the lease was recreated and the chain has not been checked since: retry in a few blocks")]
-    ChainNotChecked,
-    /// The fence of this very extrinsic is not in the lease yet.
-    #[error("the lease does not contain the expiry block of this extrinsic yet: retry in a few seconds")]
-    FenceNotWritten,
+    /// The extrinsic is not in the lease yet.
+    #[error("the lease does not contain this extrinsic yet: retry in a few seconds")]
+    NotRecorded,
 }
 
 impl NotHeld {
@@ -219,13 +153,10 @@ impl NotHeld {
         match self {
             Self::Starting => "Starting",
             Self::Foreign { .. } => "HeldByAnother",
-            Self::Settling { .. } => "Settling",
             Self::Unreachable { .. } => "LeaseUnreachable",
             Self::Expired => "LeaseExpired",
             Self::Released => "Released",
-            Self::Fenced { .. } => "PreviousExtrinsicsPending",
-            Self::ChainNotChecked => "ChainNotChecked",
-            Self::FenceNotWritten => "FenceNotWritten",
+            Self::NotRecorded => "FenceNotWritten",
         }
     }
 }
@@ -251,15 +182,10 @@ struct Tenure {
     sent: Moment,
     /// Since when, for people.
     acquired: Moment,
-    /// How long after `acquired` nothing is signed.
-    settling: Duration,
-    /// What has to be final before this tenure's first extrinsic.
-    before: Fence,
 }
 
 /// The lease of one process. See the head of this file.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own: no two make a state together")]
 pub(crate) struct Guard {
     rules: Rules,
     identity: String,
@@ -269,16 +195,12 @@ pub(crate) struct Guard {
     under_way: bool,
     /// Whether the record may be another one than believed, so that it is read before it is written.
     doubtful: bool,
-    /// Whether the store ever answered.
-    heard: bool,
     /// The largest epoch seen: one that is made anew does not start again below.
     epoch_max: u64,
     /// What the store said last, if it was nothing good.
     error: Option<String>,
-    /// What this process has signed; never unknown.
-    signed: Fence,
-    /// When somebody wanted to sign last.
-    wanted: Option<Moment>,
+    /// The extrinsics of the last known record, with the changes of this process. They also outlast a lease that was deleted.
+    attempts: Vec<AttemptRecord>,
     stopping: bool,
 }
 
@@ -292,11 +214,9 @@ impl Guard {
             asked: None,
             under_way: false,
             doubtful: false,
-            heard: false,
             epoch_max: 0,
             error: None,
-            signed: Fence::Settled,
-            wanted: None,
+            attempts: Vec::new(),
             stopping: false,
         }
     }
@@ -306,88 +226,59 @@ impl Guard {
         self.rules
     }
 
-    /// Somebody wants to sign, so the lease is renewed more often.
-    pub(crate) fn want(&mut self, now: Moment) {
-        self.wanted = Some(now);
-    }
-
-    /// Leave to sign now.
+    /// Whether this process has the lease.
     ///
     /// # Errors
-    /// Why not; after [`NotHeld::Expired`] and [`Self::want`] the next request renews the lease.
-    pub(crate) fn permit(&self, now: Moment) -> Result<Permit, NotHeld> {
-        self.permit_until(self.rules.signs_for, now)
-    }
-
-    /// Whether this process has the lease, which may have to be renewed before it signs.
-    ///
-    /// # Errors
-    /// Why not.
+    /// Why not. After [`NotHeld::Expired`], the next request renews the lease.
     pub(crate) fn held(&self, now: Moment) -> Result<Permit, NotHeld> {
-        self.permit_until(self.lasts(), now)
-    }
-
-    fn permit_until(&self, age_max: Duration, now: Moment) -> Result<Permit, NotHeld> {
-        if self.stopping {
-            return Err(NotHeld::Released);
-        }
-        let unreachable = |other| match &self.error {
-            Some(error) => NotHeld::Unreachable { error: error.clone() },
-            None => other,
-        };
+        let unreachable = |other| self.error.clone().map_or(other, |error| NotHeld::Unreachable { error });
         match &self.belief {
-            LeaseState::Unknown | LeaseState::Absent => Err(unreachable(NotHeld::Starting)),
-            LeaseState::Theirs { record, since } => Err(self.not_ours(record, since.age_at_least(now))),
-            LeaseState::Ours(tenure) => {
-                if tenure.sent.age_at_most(now) >= age_max {
-                    return Err(unreachable(NotHeld::Expired));
-                }
-                let settled = tenure.acquired.age_at_least(now);
-                if settled < tenure.settling {
-                    return Err(NotHeld::Settling { wait: tenure.settling.saturating_sub(settled) });
-                }
-                Ok(Permit { epoch: tenure.record.epoch })
+            _ if self.stopping => Err(NotHeld::Released),
+            LeaseState::Theirs { record: LeaseRecord { holder: Some(holder), epoch, .. }, .. } => {
+                Err(NotHeld::Foreign { holder: holder.clone(), epoch: *epoch })
             }
+            LeaseState::Ours(_) if self.time_left(now).is_zero() => Err(unreachable(NotHeld::Expired)),
+            LeaseState::Ours(tenure) => Ok(Permit { epoch: tenure.record.epoch }),
+            _ => Err(unreachable(NotHeld::Starting)),
         }
     }
 
-    fn not_ours(&self, record: &LeaseRecord, seen: Duration) -> NotHeld {
-        match &record.holder {
-            Some(holder) => NotHeld::Foreign { holder: holder.clone(), epoch: record.epoch },
-            None => NotHeld::Settling { wait: self.lapse(record).saturating_sub(seen) },
-        }
-    }
-
-    /// Whether a permit is still good: asked between the making of a signature and its use.
+    /// Permission to sign a message. Two signatures of a message do no harm, but a validator that cannot sign scores all miners
+    /// as failed. So a store that does not answer is no reason to refuse.
     ///
     /// # Errors
-    /// It is not: throw the signature away.
-    pub(crate) fn confirm(&self, permit: Permit, now: Moment) -> Result<(), NotHeld> {
-        let current = self.permit(now)?;
-        if current == permit { Ok(()) } else { Err(NotHeld::Expired) }
+    /// Another process is known to be active, or the store has not been asked yet.
+    pub(crate) fn permit_message(&self, now: Moment) -> Result<Permit, NotHeld> {
+        match self.held(now) {
+            Err(NotHeld::Unreachable { .. }) => Ok(Permit { epoch: self.epoch_max }),
+            held => held,
+        }
     }
 
-    /// Leave to sign an extrinsic that dies at a block, given the newest final block known.
+    /// Permission to send an extrinsic.
     ///
     /// # Errors
-    /// Why not; after [`NotHeld::FenceNotWritten`] the next requests write it.
-    pub(crate) fn permit_extrinsic(&mut self, now: Moment, death: u64, finalized: u64) -> Result<Permit, NotHeld> {
-        self.held(now)?;
-        let LeaseState::Ours(tenure) = &self.belief else { return Err(NotHeld::Expired) };
-        match tenure.before {
-            Fence::Until(fence) if finalized < fence => return Err(NotHeld::Fenced { fence, finalized }),
-            Fence::Unknown => return Err(NotHeld::ChainNotChecked),
-            _ => {}
+    /// Why not. After [`NotHeld::NotRecorded`], the next request writes the extrinsic into the lease.
+    pub(crate) fn permit_extrinsic(&mut self, now: Moment, attempt: &AttemptRecord) -> Result<Permit, NotHeld> {
+        let permit = self.held(now)?;
+        if !self.attempts.contains(attempt) {
+            self.attempts.drain(..(self.attempts.len() + 1).saturating_sub(ATTEMPTS_MAX));
+            self.attempts.push(attempt.clone());
         }
-        self.signed = self.signed.max(Fence::Until(death));
-        if tenure.record.fence >= Fence::Until(death) { self.permit(now) } else { Err(NotHeld::FenceNotWritten) }
+        match &self.belief {
+            LeaseState::Ours(tenure) if tenure.record.attempts.contains(attempt) => Ok(permit),
+            _ => Err(NotHeld::NotRecorded),
+        }
     }
 
-    /// Everything signed by this process up to this fence is final on the chain or was never sent.
-    fn settle(&mut self, fence: u64) {
-        if self.signed <= Fence::Until(fence) {
-            self.signed = Fence::Settled;
-        }
+    /// The last extrinsics of this process and of the holders before it.
+    pub(crate) fn attempts(&self) -> &[AttemptRecord] {
+        &self.attempts
+    }
+
+    /// Leaves an extrinsic that no pool has out of the next write.
+    pub(crate) fn forget(&mut self, extrinsic: ExtrinsicHash) {
+        self.attempts.retain(|attempt| attempt.hash != extrinsic);
     }
 
     /// From now on nothing is signed; the next request gives the lease back.
@@ -403,7 +294,9 @@ impl Guard {
     /// Time left until the lease ends for its holder.
     pub(crate) fn time_left(&self, now: Moment) -> Duration {
         match &self.belief {
-            LeaseState::Ours(tenure) if !self.stopping => self.lasts().saturating_sub(tenure.sent.age_at_most(now)),
+            LeaseState::Ours(tenure) if !self.stopping => {
+                self.rules.duration.saturating_sub(MARGIN).saturating_sub(tenure.sent.age_at_most(now))
+            }
             _ => Duration::ZERO,
         }
     }
@@ -414,21 +307,6 @@ impl Guard {
             LeaseState::Ours(tenure) => Some((tenure.acquired, tenure.record.epoch)),
             _ => None,
         }
-    }
-
-    /// How this process stands to the lease; `None` before its store answered.
-    pub(crate) fn standing(&self) -> Option<Standing> {
-        self.heard.then(|| match &self.belief {
-            LeaseState::Ours(Tenure { record, before, .. }) => {
-                Standing::Holding { epoch: record.epoch, pending: *before != Fence::Settled }
-            }
-            _ => Standing::Waiting { epoch: self.epoch_max },
-        })
-    }
-
-    /// How long the lease lasts for its holder.
-    fn lasts(&self) -> Duration {
-        self.rules.duration.saturating_sub(self.rules.margin)
     }
 
     /// How long a record of somebody else has to stay unchanged before it is taken over.
@@ -455,13 +333,9 @@ impl Guard {
         let asked = self.asked.map_or(Duration::MAX, |asked| asked.age_at_least(now));
         let retry = self.rules.retry_after.saturating_sub(asked);
         let due = match &self.belief {
-            LeaseState::Ours(tenure) if self.stopping || self.doubtful || self.fence_is_due(tenure) => Duration::ZERO,
+            LeaseState::Ours(tenure) if self.stopping || self.doubtful || self.lacks_attempt(tenure) => Duration::ZERO,
             // Counted as its end is: a lease that may have ended is renewed at once.
-            LeaseState::Ours(tenure) => {
-                let is_idle = self.wanted.is_none_or(|wanted| wanted.age_at_least(now) >= self.rules.idle_after);
-                let renew_after = if is_idle { self.rules.renew_after_idle } else { self.rules.renew_after };
-                renew_after.saturating_sub(tenure.sent.age_at_most(now))
-            }
+            LeaseState::Ours(tenure) => self.rules.renew_after.saturating_sub(tenure.sent.age_at_most(now)),
             _ if self.stopping => Duration::MAX,
             LeaseState::Unknown | LeaseState::Absent => Duration::ZERO,
             LeaseState::Theirs { record, .. } if self.doubtful || record.alive => retry,
@@ -473,32 +347,32 @@ impl Guard {
         if self.error.is_some() { due.max(retry) } else { due }
     }
 
-    /// A lower fence can wait for the next renewal, a higher one holds somebody up.
-    fn fence_is_due(&self, tenure: &Tenure) -> bool {
-        self.signed > tenure.record.fence
+    /// A removal can wait for the next renewal, but a new extrinsic holds its request up.
+    fn lacks_attempt(&self, tenure: &Tenure) -> bool {
+        self.attempts.iter().any(|attempt| !tenure.record.attempts.contains(attempt))
     }
 
     fn request(&self, now: Moment) -> Request {
-        let write = |holder, duration, epoch, fence, over: Option<&LeaseRecord>| Request::Write {
-            record: LeaseRecord { holder, duration, epoch, fence, version: String::new(), alive: false },
-            over: over.map(|record| record.version.clone()),
+        let write = |holder, duration, epoch, over: Option<&LeaseRecord>| {
+            let (attempts, version) = (self.attempts.clone(), String::new());
+            Request::Write {
+                record: LeaseRecord { holder, duration, epoch, attempts, version, alive: false },
+                over: over.map(|record| record.version.clone()),
+            }
         };
         let (me, lasts) = (Some(self.identity.clone()), self.rules.duration);
         match &self.belief {
             _ if self.doubtful => Request::Read,
             LeaseState::Unknown => Request::Read,
-            LeaseState::Absent => write(me, lasts, self.epoch_max + 1, self.rules.absent.max(self.signed), None),
+            LeaseState::Absent => write(me, lasts, self.epoch_max + 1, None),
             LeaseState::Theirs { record, since } => {
                 let lapsed = !record.alive && since.age_at_least(now) >= self.lapse(record);
-                let epoch = record.epoch.max(self.epoch_max) + 1;
-                if lapsed { write(me, lasts, epoch, record.fence, Some(record)) } else { Request::Read }
+                if lapsed { write(me, lasts, self.epoch_max + 1, Some(record)) } else { Request::Read }
             }
-            LeaseState::Ours(Tenure { record, before, .. }) => {
-                // The predecessor's fence stays until it is of no use: who comes next may come before it, too.
-                let fence = self.signed.max(*before);
-                let (holder, duration) = if self.stopping { (None, RELEASED) } else { (me, lasts) };
-                write(holder, duration, record.epoch, fence, Some(record))
+            LeaseState::Ours(Tenure { record, .. }) if self.stopping => {
+                write(None, RELEASED, record.epoch, Some(record))
             }
+            LeaseState::Ours(Tenure { record, .. }) => write(me, lasts, record.epoch, Some(record)),
         }
     }
 
@@ -508,7 +382,6 @@ impl Guard {
         self.error = None;
         match answer {
             Answer::Found(record) => {
-                self.heard = true;
                 self.doubtful = false;
                 self.found(record, now);
             }
@@ -532,14 +405,18 @@ impl Guard {
         };
         self.epoch_max = self.epoch_max.max(record.epoch);
         let mine = record.holder.as_ref() == Some(&self.identity);
+        // A lease without any holder so far has replaced a deleted one.
+        if !mine && record.epoch > 0 {
+            self.attempts.clone_from(&record.attempts);
+        }
         self.belief = match std::mem::replace(&mut self.belief, LeaseState::Unknown) {
             LeaseState::Ours(tenure) if mine && tenure.record.epoch == record.epoch => {
                 LeaseState::Ours(Tenure { record, ..tenure })
             }
             // Our write succeeded, but its response was lost. Renew before signing.
-            before if mine => {
+            _ if mine => {
                 let ended = Moment { boot: Duration::MAX, wall: Duration::ZERO };
-                self.begun(&before, record, ended, now)
+                LeaseState::Ours(Tenure { record, sent: ended, acquired: now })
             }
             LeaseState::Theirs { record: seen, since } if seen.version == record.version => {
                 LeaseState::Theirs { record, since }
@@ -554,50 +431,7 @@ impl Guard {
         self.belief = match std::mem::replace(&mut self.belief, LeaseState::Unknown) {
             _ if !mine => LeaseState::Theirs { record, since: now },
             LeaseState::Ours(tenure) => LeaseState::Ours(Tenure { record, sent: ticket.sent, ..tenure }),
-            before => self.begun(&before, record, ticket.sent, now),
+            _ => LeaseState::Ours(Tenure { record, sent: ticket.sent, acquired: now }),
         };
-    }
-
-    /// A tenure that follows on what was known before.
-    fn begun(&self, before: &LeaseState, record: LeaseRecord, sent: Moment, now: Moment) -> LeaseState {
-        let waited_for = matches!(before, LeaseState::Theirs { .. });
-        // What this process signed in an earlier tenure is a predecessor's, too.
-        let fence = record.fence.max(self.signed);
-        let before = if waited_for { fence } else { fence.max(self.rules.absent) };
-        // A record of somebody else was waited for before it was written over; where there was none, the wait comes now.
-        let settled = waited_for && before != Fence::Unknown;
-        let settling = if settled { Duration::ZERO } else { self.rules.signs_for + self.rules.margin };
-        LeaseState::Ours(Tenure { record, sent, acquired: now, settling, before })
-    }
-
-    /// Whether the previous holder's fence is unknown, and a read of the chain's head that starts now would set it.
-    pub(crate) fn needs_head(&self, now: Moment) -> bool {
-        let due =
-            |tenure: &Tenure| tenure.before == Fence::Unknown && tenure.acquired.age_at_least(now) >= tenure.settling;
-        matches!(&self.belief, LeaseState::Ours(tenure) if due(tenure))
-    }
-
-    /// Records the best and the last final block. `asked` is the time just before their request.
-    ///
-    /// What had to enter the chain before the final block, and did not, never will.
-    pub(crate) fn record_head(&mut self, asked: Moment, best: u64, finalized: u64) {
-        self.settle(finalized);
-        let LeaseState::Ours(tenure) = &mut self.belief else { return };
-        match tenure.before {
-            Fence::Until(fence) if fence <= finalized => tenure.before = Fence::Settled,
-            // An answer from before says nothing about what was signed until then.
-            Fence::Unknown if tenure.acquired.age_at_least(asked) >= tenure.settling => {
-                tenure.before = self.signed.max(Fence::Until(best + self.rules.mortality_blocks));
-            }
-            _ => {}
-        }
-    }
-}
-
-#[cfg(test)]
-impl Ticket {
-    /// The mistake of counting a lease from its answer.
-    pub(crate) fn sent_at(self, now: Moment) -> Self {
-        Self { sent: now, ..self }
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use sidecar_metagraph::extrinsics::{AttemptRecord, ExtrinsicHash};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -18,7 +19,6 @@ pub(crate) use file::FileStore;
 pub(crate) use kubernetes::KubernetesStore;
 
 use super::clock::{Clock, Moment};
-use super::foreign::Standing;
 use super::guard::{Answer, Guard, LeaseRecord, NotHeld, Permit, Request, Rules, Ticket};
 
 /// Longest wait between two checks for due work. It limits the cost of a missed wake-up.
@@ -91,31 +91,20 @@ impl Lease {
         self.guard.lock().held(self.clock.now())
     }
 
-    /// Leave to sign a message now. Renews a lease first that was not needed for some time.
+    /// Permission to sign a message. After a pause of the process, this first asks whether another one has taken over.
     ///
     /// # Errors
     /// Why not, at the latest after two requests to the store.
-    pub(crate) async fn permit(&self) -> Result<Permit, NotHeld> {
-        self.ask(|guard, now| guard.permit(now)).await
+    pub(crate) async fn permit_message(&self) -> Result<Permit, NotHeld> {
+        self.ask(|guard, now| guard.permit_message(now)).await
     }
 
-    /// Makes something under the lease; what was made while it ran out is thrown away.
-    ///
-    /// # Errors
-    /// The lease is not held, or is held no longer.
-    pub(crate) async fn under<T>(&self, work: impl Future<Output = T>) -> Result<(T, Permit), NotHeld> {
-        let permit = self.permit().await?;
-        let made = work.await;
-        self.guard.lock().confirm(permit, self.clock.now())?;
-        Ok((made, permit))
-    }
-
-    /// Leave to sign or send an extrinsic that dies at a block. Waits until that block stands in the lease.
+    /// Permission to send an extrinsic. Waits until the lease contains it.
     ///
     /// # Errors
     /// Why not, at the latest after two requests to the store.
-    pub(crate) async fn permit_extrinsic(&self, death: u64, finalized: u64) -> Result<Permit, NotHeld> {
-        self.ask(|guard, now| guard.permit_extrinsic(now, death, finalized)).await
+    pub(crate) async fn permit_extrinsic(&self, attempt: &AttemptRecord) -> Result<Permit, NotHeld> {
+        self.ask(|guard, now| guard.permit_extrinsic(now, attempt)).await
     }
 
     /// Asks again after each request to the store, while the lease has to be written first.
@@ -124,12 +113,8 @@ impl Lease {
         let deadline = tokio::time::Instant::now() + 2 * self.guard.lock().rules().deadline;
         loop {
             heard.borrow_and_update();
-            let outcome = {
-                let (mut guard, now) = (self.guard.lock(), self.clock.now());
-                guard.want(now);
-                ask(&mut guard, now)
-            };
-            if !matches!(outcome, Err(NotHeld::Expired | NotHeld::FenceNotWritten)) {
+            let outcome = ask(&mut self.guard.lock(), self.clock.now());
+            if !matches!(outcome, Err(NotHeld::Expired | NotHeld::NotRecorded)) {
                 return outcome;
             }
             self.due.notify_one();
@@ -139,14 +124,14 @@ impl Lease {
         }
     }
 
-    /// See [`Guard::record_head`].
-    pub(crate) fn record_head(&self, asked: Moment, best: u64, finalized: u64) {
-        self.guard.lock().record_head(asked, best, finalized);
+    /// See [`Guard::attempts`].
+    pub(crate) fn attempts(&self) -> Vec<AttemptRecord> {
+        self.guard.lock().attempts().to_vec()
     }
 
-    /// See [`Guard::needs_head`].
-    pub(crate) fn needs_head(&self) -> bool {
-        self.guard.lock().needs_head(self.clock.now())
+    /// See [`Guard::forget`].
+    pub(crate) fn forget(&self, extrinsic: ExtrinsicHash) {
+        self.guard.lock().forget(extrinsic);
     }
 
     /// See [`Guard::time_left`].
@@ -158,11 +143,6 @@ impl Lease {
     pub(crate) fn tenure(&self) -> Option<(Duration, u64)> {
         let (since, epoch) = self.guard.lock().tenure()?;
         Some((since.age_at_least(self.clock.now()), epoch))
-    }
-
-    /// See [`Guard::standing`].
-    pub(crate) fn standing(&self) -> Option<Standing> {
-        self.guard.lock().standing()
     }
 
     /// Counts what is heard of the store.
@@ -234,7 +214,7 @@ impl Lease {
         }
         match outcome {
             Ok(permit) => info!(epoch = permit.epoch, "acquired the signing lease"),
-            Err(cause) => warn!(reason, %cause, "signing is paused"),
+            Err(cause) => warn!(reason, %cause, "the signing lease is not held"),
         }
     }
 }

@@ -3,24 +3,19 @@
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use async_trait::async_trait;
 use sidecar_metagraph::extrinsics::{
-    Authority, AxonInfo, CommitmentField, FailureClass, Gate, GateError, Intent, Nonces, Request, Submission,
-    SubmitConfig, SubmitError, Submitter, SubmitterHandle, Wait, Weights,
+    AttemptRecord, Authority, AxonInfo, CommitmentField, ExtrinsicHash, FailureClass, Gate, GateError, Intent, Request,
+    Submission, SubmitConfig, SubmitError, Submitter, SubmitterHandle, Wait, Weights,
 };
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::SubmissionState;
 use sidecar_util::{AxonProtocol, BlockHash, Endpoint, NetUid, ValueError};
 
-use super::foreign::NonceSample;
 use super::guard::ERA_BLOCKS;
 use super::policy::CallKind;
 use super::{Caller, Kind, NotHeld, Operation, Policy, Refusal, Signer};
-
-/// Time limit to read the account's nonce, which can need a new connection.
-const NONCE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A change of the chain, as a container requests it.
 #[derive(Debug, Clone, PartialEq)]
@@ -93,27 +88,34 @@ pub(super) struct LeaseGate(pub(super) Weak<Signer>);
 
 #[async_trait]
 impl Gate for LeaseGate {
-    async fn permit(&self, call: &str, netuid: NetUid, death: u64) -> Result<(), GateError> {
+    async fn permit(&self, call: &str, netuid: NetUid, attempt: Option<&AttemptRecord>) -> Result<(), GateError> {
         let closed = || GateError { reason: "the signer has stopped".to_owned(), class: FailureClass::Stop };
         let signer = self.0.upgrade().ok_or_else(closed)?;
-        signer.permit_call(call, netuid, death).await.map_err(|refusal| {
+        signer.permit_call(call, netuid, attempt).await.map_err(|refusal| {
             let class = match &refusal {
                 Refusal::Policy(_) => FailureClass::Configuration,
                 Refusal::Foreign(_) | Refusal::NotHeld(NotHeld::Released) => FailureClass::Stop,
-                Refusal::NotHeld(NotHeld::Fenced { fence, finalized }) => {
-                    FailureClass::WaitBlocks(fence.saturating_sub(*finalized).max(1))
-                }
                 _ => FailureClass::WaitBlocks(1),
             };
             GateError { reason: refusal.to_string(), class }
         })
     }
+
+    fn recorded(&self) -> Vec<AttemptRecord> {
+        self.0.upgrade().map(|signer| signer.lease.attempts()).unwrap_or_default()
+    }
+
+    fn forget(&self, extrinsic: ExtrinsicHash) {
+        if let Some(signer) = self.0.upgrade() {
+            signer.lease.forget(extrinsic);
+        }
+    }
 }
 
 impl Signer {
-    /// Whether an extrinsic may be signed or sent now. What permits it stands in the lease and on disk before it does.
-    async fn permit_call(&self, call: &str, netuid: NetUid, death: u64) -> Result<(), Refusal> {
-        let outcome = self.check_before(call, netuid, death).await;
+    /// Whether an extrinsic may be signed now, or, with its record, sent.
+    async fn permit_call(&self, call: &str, netuid: NetUid, attempt: Option<&AttemptRecord>) -> Result<(), Refusal> {
+        let outcome = self.check_before(call, netuid, attempt).await;
         match &outcome {
             Ok(epoch) => {
                 // Counts twice for each extrinsic: before the signature, and before the transmission.
@@ -131,36 +133,16 @@ impl Signer {
         outcome.map(drop)
     }
 
-    async fn check_before(&self, call: &str, netuid: NetUid, death: u64) -> Result<u64, Refusal> {
+    async fn check_before(&self, call: &str, netuid: NetUid, attempt: Option<&AttemptRecord>) -> Result<u64, Refusal> {
         let own = self.network.borrow().netuid;
         let check = if self.has_public_wallet() { Policy::wallet_permit } else { Policy::call };
         check(&self.policy(), call, netuid, own).map_err(Refusal::Policy)?;
         self.clear()?;
-        self.lease.held().map_err(Refusal::NotHeld)?;
-        let block = self.current_block()?;
-        let permit = match self.lease.permit_extrinsic(death, block).await {
-            Err(NotHeld::ChainNotChecked) => {
-                // The submitter waits for this check, so it cannot be queried for the best block. The era begins there, or
-                // at most half an era earlier.
-                let fresh = self.refresh_head(std::future::ready(death.saturating_sub(ERA_BLOCKS / 2))).await?;
-                self.lease.permit_extrinsic(death, fresh).await
-            }
-            outcome => outcome,
+        let permit = match attempt {
+            Some(attempt) => self.lease.permit_extrinsic(attempt).await,
+            None => self.lease.held(),
         };
-        let permit = permit.map_err(Refusal::NotHeld)?;
-        Ok(permit.epoch)
-    }
-
-    /// The newest block known, if that is what the chain is at.
-    fn current_block(&self) -> Result<u64, Refusal> {
-        let view = self.chain.view();
-        match &view.metagraph {
-            Some(metagraph) if view.is_synced() => Ok(metagraph.block),
-            _ => {
-                let problem = view.problem.as_ref().map_or_else(|| "no metagraph yet".to_owned(), ToString::to_string);
-                Err(Refusal::ChainNotChecked(format!("the metagraph is not current: {problem}")))
-            }
-        }
+        Ok(permit.map_err(Refusal::NotHeld)?.epoch)
     }
 
     /// Rejects a request without a query to the chain.
@@ -221,7 +203,7 @@ impl Signer {
             if let SubmitError::KeyReused { key: shown } = &mut error {
                 key.clone_into(shown);
             }
-            // A client that repeats its request until a predecessor's extrinsics have expired is not too fast.
+            // A client that repeats its request until the lease can be written is not too fast.
             if matches!(error, SubmitError::Gate { .. }) {
                 self.limits().operations[&operation].give_back(&caller.container);
             }
@@ -292,32 +274,6 @@ impl Signer {
         if self.limits().is_new(reason) {
             tracing::info!(target: "sidecar::audit", kind = Kind::Extrinsic.name(), reason, uid, pid, "not signed");
         }
-    }
-
-    /// Reads the account's nonce and its permission, and the extrinsics of this process.
-    pub(super) async fn read_nonce(&self, block: u64) -> Result<NonceSample, SubmitError> {
-        let Some(nonces) = self.nonces().await? else { return Ok(NonceSample { block, ..NonceSample::default() }) };
-        let before = std::mem::replace(&mut *self.missing_grant.lock(), nonces.missing_grant.clone());
-        match (before, nonces.missing_grant) {
-            (None, Some(cause)) => tracing::warn!(cause, "cannot submit extrinsics for the hotkey"),
-            (Some(_), None) => tracing::info!("the hotkey allows this sidecar to submit extrinsics"),
-            _ => {}
-        }
-        Ok(NonceSample { block, nonce: Some(nonces.total), own: nonces.own })
-    }
-
-    /// The best block of the submitter's endpoint, or 0 if it cannot be read.
-    pub(super) async fn best_block(&self) -> u64 {
-        self.nonces().await.ok().flatten().map_or(0, |nonces| nonces.best)
-    }
-
-    async fn nonces(&self) -> Result<Option<Nonces>, SubmitError> {
-        let Ok(handle) = self.with_submitter(Running::handle) else { return Ok(None) };
-        let netuid = self.network.borrow().netuid;
-        let nonces = tokio::time::timeout(NONCE_DEADLINE, handle.nonces(netuid)).await.unwrap_or_else(|_| {
-            Err(SubmitError::Unreachable { why: format!("no answer within {} s", NONCE_DEADLINE.as_secs()) })
-        });
-        nonces.map(Some)
     }
 }
 

@@ -9,8 +9,8 @@ use tracing::debug;
 
 use super::{Caller, Kind, NotHeld, Operation, Refusal, Signer};
 
-/// Time for which a call waits for the signer. Programs publish their axon once, at their start, and a new sidecar first waits
-/// for the extrinsics of an earlier signer to expire: 32 blocks, or 6.4 minutes on the public chain.
+/// Time for which a call waits for the signer. Programs publish their axon once, at their start, when the sidecar may still wait
+/// for its lease or for an endpoint with a rate limit.
 const SIGNER_WAIT: Duration = Duration::from_mins(10);
 
 /// Maximum time between two attempts. A new block starts the next one earlier.

@@ -7,6 +7,7 @@ use sidecar_util::http::SignerState;
 
 use super::chain::Devchain;
 use super::pod::{Pod, network};
+use super::signer::wait_until_watching;
 use super::until;
 
 fn start(chain: &Devchain, flags: &[&str]) -> Pod {
@@ -64,6 +65,7 @@ fn deprecated_flag_accepts_foreign_signatures() {
     // Each sidecar has its own lease, as in two clusters.
     let here = start(&chain, &["--accept-foreign-signer-before=1000000"]);
     let there = start(&chain, &[]);
+    wait_until_watching(&here);
     assert_eq!(post(&there, "/v1/commitments", &json!({"text": "there"}))["state"], "finalized");
 
     let log = until("the acknowledgement", || {

@@ -99,9 +99,18 @@ impl Devchain {
 
     /// Creates blocks immediately.
     pub(crate) fn make_blocks(&self, blocks: u32) {
-        let (stream, body) = (TcpStream::connect(&self.admin).unwrap(), json!({ "blocks": blocks }).to_string());
-        let (status, head, _) = exchange(stream, "POST", "/blocks", &[], body.as_bytes()).unwrap();
-        assert_eq!(status, 200, "{head}");
+        self.administer("POST", "/blocks", &json!({ "blocks": blocks }));
+    }
+
+    /// Enables a fault.
+    pub(crate) fn fault(&self, fault: &Value) {
+        self.administer("PUT", "/faults", fault);
+    }
+
+    fn administer(&self, method: &str, path: &str, body: &Value) {
+        let stream = TcpStream::connect(&self.admin).unwrap();
+        let (status, head, _) = exchange(stream, method, path, &[], body.to_string().as_bytes()).unwrap();
+        assert_eq!(status / 100, 2, "{head}");
     }
 
     /// Returns a JSON-RPC client, for queries that do not use the sidecar.

@@ -16,6 +16,7 @@ mod rpc;
 mod settings;
 mod signer;
 mod single;
+mod subnets;
 mod support;
 mod takeover;
 mod tls;

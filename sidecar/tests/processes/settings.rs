@@ -7,7 +7,7 @@ use sidecar_util::http::SignerState;
 
 use super::chain::Devchain;
 use super::pod::{Pod, network};
-use super::signer::{set_weights, state};
+use super::signer::{set_weights, state, wait_until_watching};
 use super::until;
 
 fn start(chain: &Devchain, flags: &[(&str, &Path)]) -> Pod {
@@ -50,6 +50,7 @@ fn foreign_signatures_before_a_block_of_the_settings_are_accepted() {
     let settings = folder.path().join("settings.json");
     // Each sidecar has its own lease, as in two clusters.
     let (here, there) = (start(&chain, &[("settings", &settings)]), start(&chain, &[]));
+    wait_until_watching(&here);
     assert_eq!(set_weights(&there, "there").status, 200);
     let is_foreign = || (state(&here) == Some(SignerState::ForeignSigner)).then_some(());
     until("the foreign signer in the status", is_foreign);

@@ -95,40 +95,6 @@ fn only_one_of_two_sidecars_with_the_same_key_and_lease_signs() {
     assert!(epoch(&second) > before);
 }
 
-#[test]
-fn refusals_during_takeover_do_not_use_up_the_rate_limit() {
-    let mut chain = Devchain::new(&[(1, 5000)]);
-    // Extrinsics of the previous holder expire when a final block is past their era. With this lag, that takes longer
-    // than getting the lease.
-    chain.flags = ["--finality-lag", "60"].map(ToOwned::to_owned).to_vec();
-    chain.run();
-    let directory = tempfile::tempdir().unwrap();
-    let lease = directory.path().join("lease").display().to_string();
-    let flags = ["--lease-file", lease.as_str()];
-    let mut previous = start(&chain, &flags);
-    let axon = |port: u16| json!({"ip": "10.1.2.3", "port": port, "wait": "none"});
-    previous.until("signing", |status| status.signer.as_ref().is_some_and(|signer| signer.state == SignerState::Held));
-    // This sidecar knows the account, but only the lease shows it the last extrinsic of the previous holder.
-    let mut pod = start(&chain, &flags);
-    until("the state of the signer", || pod.path("data/signer/signer.json").exists().then_some(()));
-    pod.kill();
-    pod.run_with(&flags);
-    assert_eq!(submit(&previous, "/v1/axon", "before", &axon(1)).status, 202);
-    previous.kill();
-    let mut refused = 0;
-    let sent = until("the expiry of the earlier extrinsic", || {
-        let answer = pod.post("/v1/axon", &[], &axon(2))?;
-        if answer.status == 202 || answer.body["type"] == "urn:mycelium:rate-limited" {
-            return Some(answer);
-        }
-        refused += u32::from(answer.body["reason"] == "NotPermitted");
-        None
-    });
-    // The rate limit allows three submissions in 15 minutes.
-    assert_eq!(sent.status, 202, "{}", sent.body);
-    assert!(refused > 3, "only {refused} requests were rejected before");
-}
-
 /// Repeats a request until the signer has its lease.
 pub(crate) fn submit(pod: &Pod, path: &str, key: &str, body: &Value) -> Answer {
     until("a response of the signer", || {
@@ -288,6 +254,13 @@ fn containers_of_the_same_user_have_keys_and_rates_of_their_own() {
     assert_ne!(other.body["extrinsic"], first.body["extrinsic"]);
 }
 
+/// Waits for the end of the time in which a new lease holder takes foreign extrinsics for those of its predecessor.
+pub(crate) fn wait_until_watching(pod: &Pod) {
+    until("the lease", || (state(pod) == Some(SignerState::Held)).then_some(()));
+    let seen = pod.status().unwrap().chain.block.unwrap();
+    pod.until("the end of the grace period", |status| status.chain.block > Some(seen + 12));
+}
+
 /// Acknowledges the signatures of other processes.
 pub(crate) fn acknowledge(pod: &Pod) {
     let head = pod.status().unwrap().chain.block.unwrap();
@@ -303,7 +276,7 @@ fn foreign_signer_stops_signing_until_it_is_acknowledged() {
     // Each sidecar has its own lease, as in two clusters.
     let (here, there) = (start(&chain, &[]), start(&chain, &[]));
     for pod in [&here, &there] {
-        pod.until("signing", |status| status.signer.as_ref().is_some_and(|signer| signer.state == SignerState::Held));
+        wait_until_watching(pod);
     }
     let answer = set_weights(&there, "there");
     assert_eq!(answer.status, 200, "{}", answer.body);

@@ -18,6 +18,7 @@ use super::journal::{CallResult, ChainEvent, ExtrinsicHash};
 use super::link::{Era, Found, RpcLink, SignError, Tips};
 use super::plan::{Plan, Planned};
 use super::request::Request;
+use super::second_signer::Watched;
 use super::unsigned::Signed;
 use crate::source::Head;
 use crate::{ChainConnection, ChainError};
@@ -79,6 +80,18 @@ pub(crate) trait ChainLink: Send + Sync {
     /// The number of an account's extrinsics up to this block.
     async fn nonce(&self, account: &Hotkey, at: Head) -> Result<u64, ChainError>;
 
+    /// The nonce after all extrinsics of an account on the chain and in the node's pool, up to the first gap.
+    async fn pool_nonce(&self, account: &Hotkey) -> Result<u64, ChainError>;
+
+    /// The newest block up to `at` in which a second signer has changed the neuron. `known` has the extrinsics of this signer.
+    async fn second_signer(
+        &self,
+        at: Head,
+        signatory: &Signatory,
+        watched: Watched,
+        known: &BTreeSet<ExtrinsicHash>,
+    ) -> Result<Option<u64>, ChainError>;
+
     /// Makes the call for a request, for inclusion in one of the next blocks.
     async fn plan(&self, tips: Tips, signatory: &Signatory, request: &Request) -> Planned<Plan>;
 
@@ -109,11 +122,11 @@ pub(crate) trait ChainLink: Send + Sync {
     /// Sends an extrinsic to the node's pool. A rejection is a value. An error means a lost connection or a timeout.
     async fn submit(&self, bytes: &[u8]) -> Result<Result<(), Refusal>, ChainError>;
 
-    /// Searches the blocks from the best one down to `first` for extrinsics. Blocks after `last` cannot contain them.
+    /// Searches the blocks from `tip` down to `first` for extrinsics. Blocks after `last` cannot contain them.
     async fn find(
         &self,
         wanted: &BTreeSet<ExtrinsicHash>,
-        tips: Tips,
+        tip: Head,
         first: u64,
         last: u64,
     ) -> Result<Option<Found>, ChainError>;

@@ -113,7 +113,7 @@ impl ExtrinsicClient {
         let inclusion = async {
             loop {
                 let now = self.0.tips().await?;
-                let found = self.0.find(&wanted, now, tips.best.number, u64::MAX).await?;
+                let found = self.0.find(&wanted, now.best, tips.best.number, u64::MAX).await?;
                 if let Some(found) = found
                     && (wait == Wait::Included || found.block.number <= now.finalized.number)
                 {

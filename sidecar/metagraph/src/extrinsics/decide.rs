@@ -1,6 +1,6 @@
 //! What to do next with an intent: pure, from the journal's entry and from what the chain says now.
 
-use super::journal::{Attempt, AttemptOutcome};
+use super::journal::{Attempt, AttemptOutcome, ExtrinsicHash};
 
 /// What the chain says about an open intent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,8 +13,6 @@ pub(crate) struct Seen {
     pub(crate) nonce_best: u64,
     /// The account's nonce at the last final block.
     pub(crate) nonce_final: u64,
-    /// Whether the last attempt was sent over the connection at hand.
-    pub(crate) sent_here: bool,
 }
 
 /// The next step.
@@ -27,27 +25,26 @@ pub(crate) enum Next {
         /// The nonce.
         nonce: u64,
     },
-    /// Send the last attempt again.
-    Send,
+    /// Send this attempt again.
+    Send(ExtrinsicHash),
     /// See what the next block brings.
     Wait,
 }
 
 /// Decides. None of the attempts is in a block of the chain as it is now.
 pub(crate) fn next(attempts: &[Attempt], seen: Seen) -> Next {
-    // Pools may have these.
-    let mut out = attempts.iter().filter(|attempt| attempt.fate == AttemptOutcome::Sent && !is_dead(attempt, seen));
-    let nonce_out = out.next_back().map(|attempt| attempt.nonce);
-    let Some(last) = attempts.last() else { return Next::SignFresh };
-    let fits = last.fate == AttemptOutcome::Sent && last.nonce >= seen.nonce_best && is_valid_next(last, seen);
-    match nonce_out {
-        Some(_) if fits && seen.sent_here => Next::Wait,
-        Some(_) if fits => Next::Send,
-        // The last attempt has expired or was rejected, but a fork may still include an attempt.
-        Some(nonce) if nonce >= seen.nonce_best => Next::SignAgain { nonce },
+    let Some(live) = attempts.iter().rfind(|attempt| attempt.fate == AttemptOutcome::Sent && !is_dead(attempt, seen))
+    else {
+        return Next::SignFresh;
+    };
+    if live.nonce < seen.nonce_best {
         // Another extrinsic has the nonce. A reorganisation can free the nonce, so the final state decides.
-        Some(_) => Next::Wait,
-        None => Next::SignFresh,
+        Next::Wait
+    } else if !live.bytes.is_empty() && is_valid_next(live, seen) {
+        Next::Send(live.hash)
+    } else {
+        // No pool takes these bytes, but a fork may still include them.
+        Next::SignAgain { nonce: live.nonce }
     }
 }
 
@@ -73,11 +70,11 @@ mod tests {
     fn attempt(nonce: u64, birth: u64, fate: AttemptOutcome) -> Attempt {
         let hash = ExtrinsicHash(BlockHash([0; 32]));
         let (call, reveal, death) = (String::new(), None, birth + 64);
-        Attempt { call, reveal, nonce, birth, death, hash, bytes: Vec::new(), fate }
+        Attempt { call, reveal, nonce, birth, death, hash, bytes: vec![1], fate }
     }
 
     fn seen(best: u64, finalized: u64, nonce_best: u64, nonce_final: u64) -> Seen {
-        Seen { best, finalized, nonce_best, nonce_final, sent_here: true }
+        Seen { best, finalized, nonce_best, nonce_final }
     }
 
     #[test]
@@ -86,16 +83,17 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_is_waited_for_and_sent_again_over_a_new_connection() {
-        let sent = [attempt(3, 10, AttemptOutcome::Sent)];
-        assert_eq!(next(&sent, seen(12, 10, 3, 3)), Next::Wait);
-        assert_eq!(next(&sent, Seen { sent_here: false, ..seen(12, 10, 3, 3) }), Next::Send);
+    fn overdue_attempt_is_sent_again_or_replaced_with_its_nonce() {
+        let mut sent = [attempt(3, 10, AttemptOutcome::Sent)];
+        assert_eq!(next(&sent, seen(12, 10, 3, 3)), Next::Send(sent[0].hash));
+        sent[0].bytes.clear();
+        assert_eq!(next(&sent, seen(12, 10, 3, 3)), Next::SignAgain { nonce: 3 });
     }
 
     #[test]
     fn after_its_era_it_is_signed_again_with_the_same_nonce_until_that_is_final() {
         let sent = [attempt(3, 10, AttemptOutcome::Sent)];
-        assert_eq!(next(&sent, seen(72, 70, 3, 3)), Next::Wait);
+        assert_eq!(next(&sent, seen(72, 70, 3, 3)), Next::Send(sent[0].hash));
         assert_eq!(next(&sent, seen(73, 71, 3, 3)), Next::SignAgain { nonce: 3 });
         assert_eq!(next(&sent, seen(75, 73, 3, 3)), Next::SignFresh);
     }
@@ -111,7 +109,7 @@ mod tests {
     fn a_refused_one_is_signed_again_at_once() {
         assert_eq!(next(&[attempt(3, 10, AttemptOutcome::Refused)], seen(12, 10, 3, 3)), Next::SignFresh);
         let both = [attempt(3, 10, AttemptOutcome::Sent), attempt(3, 20, AttemptOutcome::Refused)];
-        assert_eq!(next(&both, seen(22, 20, 3, 3)), Next::SignAgain { nonce: 3 });
+        assert_eq!(next(&both, seen(22, 20, 3, 3)), Next::Send(both[0].hash));
         assert_eq!(next(&both, seen(22, 20, 4, 3)), Next::Wait);
     }
 
@@ -121,21 +119,21 @@ mod tests {
         #[test]
         fn never_two_nonces_at_once(
             fates in prop::collection::vec((0_u64..6, 0_u64..100, any::<bool>()), 0..5),
-            best in 0_u64..200, lag in 0_u64..20, nonce_final in 0_u64..6, ahead in 0_u64..3, sent_here: bool,
+            best in 0_u64..200, lag in 0_u64..20, nonce_final in 0_u64..6, ahead in 0_u64..3,
         ) {
             let attempts: Vec<Attempt> = fates
                 .into_iter()
                 .map(|(nonce, birth, is_sent)| attempt(nonce, birth, if is_sent { AttemptOutcome::Sent } else { AttemptOutcome::Refused }))
                 .collect();
             let seen = Seen {
-                best, finalized: best.saturating_sub(lag), nonce_best: nonce_final + ahead, nonce_final, sent_here,
+                best, finalized: best.saturating_sub(lag), nonce_best: nonce_final + ahead, nonce_final,
             };
             let out: Vec<&Attempt> =
                 attempts.iter().filter(|attempt| attempt.fate == AttemptOutcome::Sent && !is_dead(attempt, seen)).collect();
             match next(&attempts, seen) {
                 Next::SignFresh => prop_assert!(out.is_empty()),
                 Next::SignAgain { nonce } => prop_assert!(out.iter().any(|attempt| attempt.nonce == nonce)),
-                Next::Send | Next::Wait => {}
+                Next::Send(_) | Next::Wait => {}
             }
         }
     }

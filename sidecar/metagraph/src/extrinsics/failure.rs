@@ -258,7 +258,7 @@ const RULES: &[Rule] = &[
     Rule(
         "PriorityTooLow",
         Wait(Blocks(2)),
-        "another extrinsic of this key is in the pool: check whether a second process uses the key",
+        "other extrinsics of this key keep taking the nonce: try again, or check whether a second process floods the pool",
     ),
     Rule("ImmediatelyDropped", Wait(Blocks(2)), "the node's pool is full: try again later"),
 ];

@@ -6,7 +6,7 @@
 
 mod legacy;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
@@ -31,7 +31,7 @@ const VERSION: u32 = 1;
 const VERSION_OF_CALLS: u32 = 2;
 
 /// Time for which a result is remembered. No client repeats a key for longer.
-const KEEP: Duration = Duration::from_hours(48);
+pub(super) const KEEP: Duration = Duration::from_hours(48);
 
 /// Maximum number of remembered results. The oldest are removed first.
 const KEEP_MAX: usize = 1024;
@@ -115,7 +115,7 @@ pub(crate) struct Attempt {
     /// First block in which it can no longer be included.
     pub(crate) death: u64,
     pub(crate) hash: ExtrinsicHash,
-    /// The signed extrinsic. Only the same bytes may be sent again. Empty after the result is final.
+    /// The signed extrinsic. Empty if it cannot be sent again: its result is final, pools ban it, or another process signed it.
     #[serde(with = "hex_bytes")]
     pub(crate) bytes: Vec<u8>,
     pub(crate) fate: AttemptOutcome,
@@ -401,20 +401,6 @@ impl Journal {
         self.entries.values()
     }
 
-    /// Nonces of the extrinsics that are on the chain or may get there.
-    pub(crate) fn nonces(&self) -> BTreeSet<u64> {
-        let mut nonces = BTreeSet::new();
-        for entry in self.entries.values().filter(|entry| !entry.is_void()) {
-            if let State::Included { .. } = entry.state {
-                nonces.extend(entry.shown_attempt().map(|attempt| attempt.nonce));
-            } else {
-                let sent = entry.attempts.iter().filter(|attempt| attempt.fate == AttemptOutcome::Sent);
-                nonces.extend(sent.map(|attempt| attempt.nonce));
-            }
-        }
-        nonces
-    }
-
     /// Remembers an entry. If anything was signed for it, this returns after the entry is safe on disk.
     ///
     /// # Cancel safety
@@ -495,7 +481,7 @@ fn parse(bytes: &[u8]) -> Result<Entry, String> {
     entry.map_err(|error| error.to_string())
 }
 
-fn now_s() -> u64 {
+pub(super) fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
@@ -625,17 +611,6 @@ mod tests {
         assert!(journal.get("old").is_none() && journal.get("new").is_some() && journal.get("open").is_some());
         assert_eq!(journal.entries().count(), 2 + KEEP_FAILED_MAX);
         assert!(!journal.path("old").exists() && !journal.path("failed 1").exists());
-    }
-
-    #[tokio::test]
-    async fn only_extrinsics_that_can_be_on_the_chain_account_for_a_nonce() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut journal = Journal::open(folder.path(), SIGNER).unwrap();
-        journal.put(&finished("done", 1, now_s())).await.unwrap();
-        journal.put(&signed("sent", 2, AttemptOutcome::Sent)).await.unwrap();
-        journal.put(&signed("rejected", 3, AttemptOutcome::Refused)).await.unwrap();
-        journal.put(&failed(signed("expired", 4, AttemptOutcome::Sent), now_s())).await.unwrap();
-        assert_eq!(journal.nonces(), BTreeSet::from([1, 2]));
     }
 
     #[tokio::test]

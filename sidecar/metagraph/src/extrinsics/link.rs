@@ -32,6 +32,7 @@ use super::failure::{Pause, Refusal};
 use super::journal::{CallResult, ChainEvent, ExtrinsicHash};
 use super::plan::{self, Plan, Planned};
 use super::request::Request;
+use super::second_signer::{self, Watched};
 use super::unsigned::{Signed, Unsigned};
 use crate::ChainError;
 use crate::client::ChainConnection;
@@ -48,6 +49,9 @@ const CALL_DEADLINE_BLOCKS: u32 = 3;
 
 /// Number of blocks whose extrinsics are remembered: twice the longest era, and the blocks that are not final.
 const BLOCKS_KEPT: usize = 512;
+
+/// Number of blocks after the end of an era that a search reads to follow the parents. Beyond that, it asks for a block by number.
+const WALK_MAX: u64 = 8;
 
 /// Time without a block that is normal if the chain declares no block time.
 const QUIET: Duration = Duration::from_secs(10);
@@ -90,6 +94,12 @@ struct Body {
     number: u64,
     parent: H256,
     extrinsics: Vec<H256>,
+}
+
+impl Body {
+    fn position_of(&self, wanted: &BTreeSet<ExtrinsicHash>) -> Option<usize> {
+        self.extrinsics.iter().position(|hash| wanted.contains(&ExtrinsicHash(BlockHash(hash.0))))
+    }
 }
 
 /// An extrinsic found in a block of the chain.
@@ -164,10 +174,20 @@ impl RpcLink {
         Ok(Block { connection: self.connection.clone(), head, runtimes })
     }
 
-    /// The nonce after all extrinsics of an account on the chain and in the node's pool.
-    pub(crate) async fn pool_nonce(&self, account: &Hotkey) -> Result<u64, ChainError> {
-        let account = AccountId32(*account.as_bytes());
-        self.methods.system_account_next_index(&account).await.map_err(refused("the account's nonce"))
+    /// The extrinsics of a final block, unless one of them is known.
+    pub(super) async fn extrinsics_without(
+        &self,
+        number: u64,
+        known: &BTreeSet<ExtrinsicHash>,
+    ) -> Result<Option<Vec<Vec<u8>>>, ChainError> {
+        let hash = H256(self.connection.block_hash(number).await?.0);
+        // The search for an own extrinsic has left its block in the cache.
+        if self.body(hash).await?.position_of(known).is_some() {
+            return Ok(None);
+        }
+        let block = self.methods.chain_get_block(Some(hash)).await.map_err(refused("a block"))?;
+        let extrinsics = block.ok_or_else(|| no_block(number))?.block.extrinsics;
+        Ok(Some(extrinsics.into_iter().map(|bytes| bytes.0).collect()))
     }
 
     pub(crate) fn hasher(&self) -> Hasher {
@@ -249,6 +269,21 @@ impl ChainLink for RpcLink {
         decode(&bytes).map_err(|error| ChainError::Decode { what: operation, source: error.into() })
     }
 
+    async fn pool_nonce(&self, account: &Hotkey) -> Result<u64, ChainError> {
+        let account = AccountId32(*account.as_bytes());
+        self.methods.system_account_next_index(&account).await.map_err(refused("the account's nonce"))
+    }
+
+    async fn second_signer(
+        &self,
+        at: Head,
+        signatory: &Signatory,
+        watched: Watched,
+        known: &BTreeSet<ExtrinsicHash>,
+    ) -> Result<Option<u64>, ChainError> {
+        second_signer::find(self, &self.block(at).await?, signatory, watched, known).await
+    }
+
     async fn plan(&self, tips: Tips, signatory: &Signatory, request: &Request) -> Planned<Plan> {
         plan::plan(&self.block(tips.best).await?, signatory, request).await
     }
@@ -301,14 +336,12 @@ impl ChainLink for RpcLink {
     async fn find(
         &self,
         wanted: &BTreeSet<ExtrinsicHash>,
-        tips: Tips,
+        tip: Head,
         first: u64,
         last: u64,
     ) -> Result<Option<Found>, ChainError> {
-        let mut hash = H256(tips.best.hash.0);
-        let mut number = tips.best.number;
-        let far = u64::try_from(BLOCKS_KEPT).unwrap_or(u64::MAX);
-        if number > last.saturating_add(far) {
+        let (mut hash, mut number) = (H256(tip.hash.0), tip.number);
+        if number > last.saturating_add(WALK_MAX) {
             number = last;
             let operation = "a block hash";
             let found = self.methods.chain_get_block_hash(Some(last.into())).await.map_err(refused(operation))?;
@@ -316,8 +349,7 @@ impl ChainLink for RpcLink {
         }
         while number >= first {
             let body = self.body(hash).await?;
-            let place = body.extrinsics.iter().position(|hash| wanted.contains(&ExtrinsicHash(BlockHash(hash.0))));
-            if let Some(index) = place {
+            if let Some(index) = body.position_of(wanted) {
                 let block = Head { number: body.number, hash: BlockHash(hash.0) };
                 return Ok(Some(Found { block, index, hash: ExtrinsicHash(BlockHash(body.extrinsics[index].0)) }));
             }

@@ -15,7 +15,7 @@ use super::decoded::DecodedCall;
 const MECHANISM_STRIDE: u16 = 4096;
 
 /// Maximum number of mechanisms of a subnet that fit into the chain's index.
-const MECHANISMS: u8 = 16;
+pub(super) const MECHANISMS: u8 = 16;
 
 /// The chain's limits for a commitment: number of fields, and bytes of a raw field.
 const COMMITMENT_FIELDS_MAX: usize = 3;

@@ -1,4 +1,4 @@
-//! A chain in memory with one account, for simulations of submitters.
+//! A chain in memory with one account, for simulations of submitters. A foreign program uses the account too.
 //!
 //! Its nodes lose, ban and reject extrinsics as Substrate's pools do. The chain reorganises, upgrades its runtime and pauses
 //! finality. All faults and delays come from a seed and from tokio's clock, which simulations pause. Participants act in
@@ -29,6 +29,7 @@ use super::journal::{CallResult, ChainEvent, ExtrinsicHash};
 use super::link::{Era, Found, SignError, Tips};
 use super::plan::{Plan, Planned};
 use super::request::Request;
+use super::second_signer::Watched;
 use super::unsigned::Signed;
 use crate::ChainError;
 use crate::source::Head;
@@ -45,11 +46,14 @@ const FINALITY_LAG: u64 = 3;
 /// Number of blocks for which a pool rejects an extrinsic that became invalid or was in a block.
 const BAN_BLOCKS: u64 = 20;
 
+/// Era of the SDKs.
+const FOREIGN_ERA_BLOCKS: u64 = 128;
+
 /// Time after which a client gives up a call.
 const CALL_DEADLINE_MS: u64 = 9_000;
 
 /// Number of participants that can act independently of each other.
-const LINES: u64 = 16;
+const LINES: u64 = 32;
 
 /// An extrinsic in a block of the best chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,8 +75,8 @@ struct Extrinsic {
     birth: usize,
     death: u64,
     runtime: u32,
-    /// Counts the extrinsics that a pool has accepted.
-    arrival: Option<u64>,
+    /// Whether a pool has accepted it.
+    is_known: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -117,8 +121,6 @@ struct State {
     is_upgrading: bool,
     extrinsics: Vec<Extrinsic>,
     nodes: [Node; NODES],
-    arrivals: u64,
-    errors: Vec<String>,
     trace: Vec<String>,
 }
 
@@ -145,8 +147,6 @@ impl SimulatedChain {
             is_upgrading: false,
             extrinsics: Vec::new(),
             nodes: [Node::default(), Node::default()],
-            arrivals: 0,
-            errors: Vec::new(),
             trace: Vec::new(),
         };
         Self { state: Arc::new(Mutex::new(state)), heads: watch::Sender::new(0), start: Instant::now(), seed }
@@ -177,7 +177,7 @@ impl SimulatedChain {
     /// A participant with a unique number. The chain itself has number 0.
     ///
     /// # Panics
-    /// If the number is above 15.
+    /// If the number is above 31.
     pub fn line(&self, number: u64) -> Line {
         assert!(number < LINES, "there are {LINES} lines");
         let rng = StdRng::seed_from_u64(self.seed.wrapping_mul(LINES).wrapping_add(number));
@@ -187,12 +187,6 @@ impl SimulatedChain {
     /// Whether the faults are over.
     pub fn is_calm(&self) -> bool {
         self.state.lock().is_calm
-    }
-
-    /// Numbers of the best block and of the last final block.
-    pub fn heights(&self) -> (u64, u64) {
-        let state = self.state.lock();
-        (state.blocks[state.best].number, state.blocks[state.finalized].number)
     }
 
     /// All blocks of the best chain that contain this request.
@@ -208,11 +202,6 @@ impl SimulatedChain {
             }));
         }
         found
-    }
-
-    /// Violations of the chain's rules by the submitters.
-    pub fn errors(&self) -> Vec<String> {
-        self.state.lock().errors.clone()
     }
 
     /// Adds a line to the trace.
@@ -272,6 +261,9 @@ impl State {
             self.finalized = self.ancestor(self.best, target);
         }
         self.clean_pools();
+        if self.rng.random_ratio(1, 5) {
+            self.submit_foreign();
+        }
     }
 
     fn fail(&mut self) {
@@ -317,7 +309,7 @@ impl State {
         // Other nodes have made the fork earlier, from pools that still had what others have dropped or included since.
         for id in 0..self.extrinsics.len() {
             for node in 0..NODES {
-                let is_known = self.extrinsics[id].arrival.is_some() && self.is_signature_valid(id, self.best);
+                let is_known = self.extrinsics[id].is_known && self.is_signature_valid(id, self.best);
                 if is_known && self.rng.random_ratio(1, 2) && !self.has_rival(node, id) {
                     self.nodes[node].pool.insert(id);
                 }
@@ -358,14 +350,6 @@ impl State {
             let signer = &extrinsic.signer;
             self.trace
                 .push(format!("block {number} includes extrinsic {id} of {signer} with nonce {}", extrinsic.nonce));
-            let is_later = |other: &&Extrinsic| other.signer != *signer && other.arrival > extrinsic.arrival;
-            if let Some(later) = self.extrinsics.iter().find(is_later) {
-                let error = format!(
-                    "block {number} includes extrinsic {id} of {signer}, but {} has sent one since",
-                    later.signer
-                );
-                self.errors.push(error);
-            }
         }
         block.runtime += u32::from(std::mem::take(&mut self.is_upgrading));
         self.blocks.push(block);
@@ -398,6 +382,34 @@ impl State {
         self.nodes[node].pool.iter().any(|other| self.extrinsics[*other].nonce == self.extrinsics[id].nonce)
     }
 
+    /// The first nonce that neither the node's chain nor its pool has.
+    fn pool_nonce(&self, node: usize) -> u64 {
+        let taken: BTreeSet<u64> = self.nodes[node].pool.iter().map(|id| self.extrinsics[*id].nonce).collect();
+        let mut nonce = self.blocks[self.best_of(node)].nonce;
+        while taken.contains(&nonce) {
+            nonce += 1;
+        }
+        nonce
+    }
+
+    /// A program on another subnet submits as the SDKs do: with a long era, and at times with its own wrong count of the nonce.
+    fn submit_foreign(&mut self) {
+        let node = self.rng.random_range(0..NODES);
+        let ahead = if !self.is_calm && self.rng.random_ratio(1, 4) { self.rng.random_range(1..4) } else { 0 };
+        let nonce = self.pool_nonce(node) + ahead;
+        self.extrinsics.push(Extrinsic {
+            request: Request::Commitment { netuid: NetUid(0), fields: Vec::new() },
+            signer: "the foreign program".to_owned(),
+            nonce,
+            birth: self.finalized,
+            death: self.blocks[self.finalized].number + FOREIGN_ERA_BLOCKS,
+            runtime: self.blocks[self.best].runtime,
+            is_known: false,
+        });
+        let answer = self.submit(node, self.extrinsics.len() - 1);
+        self.trace.push(format!("the foreign program sends nonce {nonce} to node {node}: {answer:?}"));
+    }
+
     /// The best block as a node knows it.
     fn best_of(&self, node: usize) -> usize {
         self.nodes[node].stalled.map_or(self.best, |stalled| stalled.best)
@@ -419,7 +431,9 @@ impl State {
         if self.extrinsics[id].nonce < self.blocks[best].nonce {
             return refuse(1010, "Invalid Transaction: Transaction is outdated");
         }
-        if self.has_rival(node, id) {
+        // The queue for future nonces has no check for conflicts, and passes nothing on.
+        let place = self.extrinsics[id].nonce.cmp(&self.pool_nonce(node));
+        if place.is_lt() {
             return refuse(1014, "Priority is too low: (1 vs 1)");
         }
         if !self.is_calm {
@@ -430,11 +444,10 @@ impl State {
             }
         }
         self.nodes[node].pool.insert(id);
-        self.arrivals += 1;
-        self.extrinsics[id].arrival.get_or_insert(self.arrivals);
+        self.extrinsics[id].is_known = true;
         let peer = (node + 1) % NODES;
         let is_connected = self.nodes.iter().all(|node| node.stalled.is_none());
-        let arrives = is_connected && (self.is_calm || self.rng.random_ratio(3, 4));
+        let arrives = place.is_eq() && is_connected && (self.is_calm || self.rng.random_ratio(3, 4));
         if arrives && !self.has_rival(peer, id) && !self.nodes[peer].banned.contains_key(&id) {
             self.nodes[peer].pool.insert(id);
         }
@@ -478,7 +491,7 @@ impl Line {
         self.rng.lock().random_range(range)
     }
 
-    /// Waits for some milliseconds, and at most 16 more.
+    /// Waits for some milliseconds, and at most 32 more.
     pub async fn wait(&self, ms: u64) {
         let earliest = u64::try_from(self.chain.start.elapsed().as_millis()).unwrap_or(u64::MAX) + ms.max(1);
         let shift = (self.number + LINES - earliest % LINES) % LINES;
@@ -513,12 +526,14 @@ pub struct SimulatedClient {
     /// Participant that delivers late messages.
     late: Line,
     signer: String,
+    /// A planted fault: nodes report each nonce as used up, so that the submitter takes a new one too early.
+    pub is_hasty: bool,
 }
 
 impl SimulatedClient {
     /// A client of a process. Both participants belong to this client alone.
     pub fn new([line, late]: [Line; 2], signer: String) -> Self {
-        Self { line, late, signer }
+        Self { line, late, signer, is_hasty: false }
     }
 
     /// For the configuration of a submitter.
@@ -620,7 +635,21 @@ impl ChainLink for SimulatedLink {
     }
 
     async fn nonce(&self, _account: &Hotkey, at: Head) -> Result<u64, ChainError> {
-        self.call(|state| state.blocks[index_of(at.hash)].nonce).await
+        self.call(|state| state.blocks[index_of(at.hash)].nonce + u64::from(self.client.is_hasty)).await
+    }
+
+    async fn pool_nonce(&self, _account: &Hotkey) -> Result<u64, ChainError> {
+        self.call(|state| state.pool_nonce(self.node)).await
+    }
+
+    async fn second_signer(
+        &self,
+        _: Head,
+        _: &Signatory,
+        _: Watched,
+        _: &BTreeSet<ExtrinsicHash>,
+    ) -> Result<Option<u64>, ChainError> {
+        Ok(None)
     }
 
     async fn plan(&self, _tips: Tips, _signatory: &Signatory, request: &Request) -> Planned<Plan> {
@@ -659,7 +688,7 @@ impl ChainLink for SimulatedLink {
         let (birth, death, anchor) = (index_of(era.anchor.hash), era.death(), era.anchor);
         let signed = self.call(|state| {
             let (runtime, signer) = (state.blocks[index_of(tips.best.hash)].runtime, self.client.signer.clone());
-            state.extrinsics.push(Extrinsic { request, signer, nonce, birth, death, runtime, arrival: None });
+            state.extrinsics.push(Extrinsic { request, signer, nonce, birth, death, runtime, is_known: false });
             state.extrinsics.len() - 1
         });
         let id = signed.await.map_err(SignError::Chain)?;
@@ -692,12 +721,12 @@ impl ChainLink for SimulatedLink {
     async fn find(
         &self,
         wanted: &BTreeSet<ExtrinsicHash>,
-        tips: Tips,
+        tip: Head,
         first: u64,
         last: u64,
     ) -> Result<Option<Found>, ChainError> {
         self.call(|state| {
-            let mut index = index_of(tips.best.hash);
+            let mut index = index_of(tip.hash);
             while state.blocks[index].number >= first && index != 0 {
                 let block = &state.blocks[index];
                 let hashes = block.extrinsics.iter().map(|(id, _)| ExtrinsicHash(hash_of(*id)));

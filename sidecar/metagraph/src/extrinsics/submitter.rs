@@ -1,9 +1,9 @@
 //! The task that carries out requests for one signing account: one extrinsic after the other.
 //!
 //! # Guarantees
-//! - At most one extrinsic is in flight. The submitter follows it to a final block before it signs for the next request.
-//!   So an extrinsic that a pool drops leaves no gap in the account's nonces, and the checks before a signature see
-//!   everything that this hotkey has done.
+//! - The submitter signs for the next request when a block includes the one before, so that the checks before a signature see
+//!   its effect. The block need not be final.
+//! - Others may use the account. A nonce is the node's next free one, so a refused or lost extrinsic leaves no lasting gap.
 //! - A request is included at most once, whatever happens to the connection, the node or this process. Its result is the
 //!   same whenever a client requests it, until the journal removes it days later.
 //! - An error that excludes a submission is only returned if nothing is on the chain or can get there. While an
@@ -18,6 +18,7 @@
 mod config;
 mod gate;
 mod handle;
+mod job;
 mod worker;
 
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use tracing::{Instrument, warn};
 use config::ERA_BLOCKS_RANGE;
 pub use config::{Probe, Step, SubmitConfig};
 pub use gate::{Gate, GateError, OpenGate};
-pub use handle::{Intent, Nonces, SubmitterHandle, Wait};
+pub use handle::{Intent, SubmitterHandle, SubnetCheck, Wait};
 use worker::{QUEUE_MAX, Worker};
 
 use super::authority::Signatory;

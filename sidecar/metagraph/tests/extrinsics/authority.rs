@@ -2,18 +2,15 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use parking_lot::Mutex;
 use serde_json::json;
 use sidecar_metagraph::ChainConnection;
 use sidecar_metagraph::extrinsics::{
-    Authority, ExtrinsicClient, FailureClass, Gate, GateError, Grant, GrantScope, OpenGate, Signatory, SubmitConfig,
-    SubmitError, Submitter,
+    Authority, ExtrinsicClient, FailureClass, Grant, GrantScope, OpenGate, Signatory, SubmitConfig, SubmitError,
+    Submitter,
 };
 use sidecar_metagraph::keys::HotkeyPair;
-use sidecar_util::NetUid;
 
-use crate::lab::{ED25519_SEED, Lab, NETUID, alice, charlie, commit, set_weights, submit};
+use crate::lab::{ED25519_SEED, Lab, NETUID, WATCHED, alice, charlie, commit, set_weights, submit};
 
 /// A proxy type that every version of the chain has, and that allows weights.
 const PROXY_TYPE: &str = "NonFungible";
@@ -53,7 +50,7 @@ async fn proxy_sets_weights_until_the_hotkey_revokes_it() {
         let error = submit(&submitter, key, set_weights(&[1], &[1])).await.unwrap_err();
         assert!(matches!(error, SubmitError::Gate { .. }) && error.to_string().contains(&call), "{error}");
         assert_eq!(error.class(), FailureClass::Stop);
-        let missing = submitter.handle().nonces(NETUID).await.unwrap().missing_grant.unwrap();
+        let missing = submitter.handle().check(WATCHED).await.unwrap().missing_grant.unwrap();
         assert!(missing.contains(&call), "{missing}");
     };
     is_missing("a").await;
@@ -61,7 +58,7 @@ async fn proxy_sets_weights_until_the_hotkey_revokes_it() {
     grant(&lab, alice(), Grant { delegate, scope: scope.clone(), revoke: false }).await;
     submit(&submitter, "b", set_weights(&[1], &[1])).await.unwrap();
     assert_eq!(lab.weights(1).await, [(1, u16::MAX)]);
-    assert_eq!(submitter.handle().nonces(NETUID).await.unwrap().missing_grant, None);
+    assert_eq!(submitter.handle().check(WATCHED).await.unwrap().missing_grant, None);
     grant(&lab, alice(), Grant { delegate, scope, revoke: true }).await;
     is_missing("c").await;
 }
@@ -117,32 +114,4 @@ async fn weight_delegate_cannot_publish_commitments() {
     let submitter = start(&lab, acting_for(&alice(), charlie(), Authority::WeightDelegate));
     let error = submit(&submitter, "a", commit("x")).await.unwrap_err().to_string();
     assert!(error.contains("can only set weights"), "{error}");
-}
-
-/// Remembers the last blocks that it is queried for.
-#[derive(Default)]
-struct Deaths(Mutex<Vec<u64>>);
-
-#[async_trait]
-impl Gate for Deaths {
-    async fn permit(&self, _call: &str, _netuid: NetUid, death: u64) -> Result<(), GateError> {
-        self.0.lock().push(death);
-        Ok(())
-    }
-}
-
-/// The lease tells the next signer how long it has to wait, so it must contain the real end of the era.
-#[tokio::test(flavor = "multi_thread")]
-async fn gate_knows_the_end_of_the_era_while_finality_is_far_behind() {
-    let lab = Lab::start(&json!({}), &["--finality-lag", "24"]);
-    lab.blocks(40);
-    let gate = Arc::new(Deaths::default());
-    let config = SubmitConfig { era_blocks: 16, ..lab.config() };
-    let submitter = Submitter::spawn(config.clone(), alice(), gate.clone()).unwrap();
-    submit(&submitter, "a", set_weights(&[1], &[1])).await.unwrap();
-    let entry = std::fs::read_dir(&config.journal_dir).unwrap().map(|file| file.unwrap().path());
-    let entry = entry.into_iter().find(|path| path.extension().is_some_and(|it| it == "json")).unwrap();
-    let entry: serde_json::Value = serde_json::from_slice(&std::fs::read(entry).unwrap()).unwrap();
-    let death = entry["attempts"][0]["death"].as_u64().unwrap();
-    assert_eq!(*gate.0.lock(), [death, death]);
 }

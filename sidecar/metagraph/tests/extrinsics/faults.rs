@@ -8,14 +8,15 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 use sidecar_metagraph::extrinsics::{
-    FailureClass, Gate, GateError, Intent, OpenGate, Probe, Step, SubmitConfig, SubmitError, Submitter, Wait,
+    AttemptRecord, FailureClass, Gate, GateError, Intent, OpenGate, Probe, Step, SubmitConfig, SubmitError, Submitter,
+    Wait,
 };
 use sidecar_metagraph::{ChainConfig, Querier};
 use sidecar_util::NetUid;
 use sidecar_util::http::SubmissionState;
 use subxt::dynamic::Value;
 
-use crate::lab::{Admin, Lab, NETUID, PATIENCE, alice, charlie, commit, intent, set_weights, submit};
+use crate::lab::{Admin, Lab, NETUID, PATIENCE, WATCHED, alice, charlie, commit, intent, set_weights, submit};
 
 const WEIGHTS_SET: (&str, &str) = ("SubtensorModule", "WeightsSet");
 const COMMITMENT: (&str, &str) = ("Commitments", "Commitment");
@@ -170,9 +171,9 @@ async fn submission_at_a_distant_endpoint_needs_few_round_trips() {
     querier.watch().wait_for(|view| view.is_synced()).await.unwrap();
     let config = SubmitConfig { reader: Some(querier.handle()), ..lab.config() };
     let submitter = Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap();
-    submitter.handle().nonces(NETUID).await.unwrap();
+    submitter.handle().check(WATCHED).await.unwrap();
     let delay = Duration::from_millis(600);
-    for (request, round_trips) in [(commit("model"), 2), (set_weights(&[1], &[1]), 3)] {
+    for (request, round_trips) in [(commit("model"), 3), (set_weights(&[1], &[1]), 4)] {
         // A busy machine only adds time, so the fastest submission shows the number of round trips.
         let mut times = Vec::new();
         while times.last().is_none_or(|spent| *spent >= (round_trips + 1) * delay) {
@@ -246,7 +247,6 @@ async fn pool_rejections_are_classified_and_do_not_use_up_the_key() {
         assert!(right(error.class()), "{error:?}");
     };
     let fault = |code, custom: Json| json!({ "kind": "pool_error", "code": code, "custom": custom, "times": 1 });
-    check(fault(1012, Json::Null), "TemporarilyBanned", |class| class == FailureClass::WaitBlocks(25)).await;
     check(fault(1010, 6.into()), "RateLimitExceeded", |class| matches!(class, FailureClass::WaitBlocks(_))).await;
     check(fault(1010, 12.into()), "ServingRateLimitExceeded", |class| matches!(class, FailureClass::WaitBlocks(_)))
         .await;
@@ -407,7 +407,7 @@ impl NoAt {
 
 #[async_trait]
 impl Gate for NoAt {
-    async fn permit(&self, _call: &str, _netuid: NetUid, _death: u64) -> Result<(), GateError> {
+    async fn permit(&self, _call: &str, _netuid: NetUid, _attempt: Option<&AttemptRecord>) -> Result<(), GateError> {
         let asked = self.asked.fetch_add(1, Ordering::SeqCst);
         if asked < self.no_from.load(Ordering::SeqCst) {
             return Ok(());
@@ -456,22 +456,10 @@ async fn weights_that_were_sent_are_not_reported_as_denied() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_extrinsic_that_the_pool_bans_is_signed_again() {
     let lab = Lab::start(&json!({}), &[]);
-    let gate = NoAt::new(u32::MAX);
-    let submitter = Submitter::spawn(lab.config(), alice(), gate.clone()).unwrap();
-    lab.fault(&json!({ "kind": "stall" }));
-    let answer = submit(&submitter, "a", set_weights(&[1], &[1]));
-    let banned = async {
-        lab.has_extrinsic().await;
-        let asked = gate.asked();
-        // After an upgrade of the runtime, pools ban extrinsics with the old signature.
-        lab.fault(&json!({ "kind": "pool_error", "code": 1012, "times": 1 }));
-        lab.disconnect_all();
-        // Sent again, signed again, and the new one sent.
-        gate.is_asked(asked + 3).await;
-        lab.lift("stall");
-    };
-    let (receipt, ()) = tokio::join!(answer, banned);
-    receipt.unwrap();
+    lab.fault(&json!({ "kind": "pool_error", "code": 1012, "times": 1 }));
+    let submitter = lab.submitter();
+    submit(&submitter, "a", set_weights(&[1], &[1])).await.unwrap();
+    assert!(lab.has_struck("pool_error"));
     assert_eq!(lab.count(WEIGHTS_SET.0, WEIGHTS_SET.1).await, 1);
     submitter.shutdown().await;
 }

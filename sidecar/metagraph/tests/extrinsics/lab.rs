@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 use sidecar_metagraph::extrinsics::{
-    CommitmentField, Intent, OpenGate, Receipt, Request, SubmitConfig, SubmitError, Submitter, Wait, Weights,
+    CommitmentField, Intent, OpenGate, Receipt, Request, SubmitConfig, SubmitError, Submitter, Wait, Watched, Weights,
 };
 use sidecar_metagraph::keys::{HotkeyPair, parse_hotkey};
 use sidecar_metagraph::{Connect, SubxtConnect};
@@ -23,6 +23,8 @@ use subxt::{OnlineClient, PolkadotConfig};
 use subxt_signer::sr25519::dev;
 
 pub(crate) const NETUID: NetUid = NetUid(1);
+
+pub(crate) const WATCHED: Watched = Watched { netuid: NETUID, since: 0, checked: 0 };
 
 /// Time limit of all waits. It is long enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(1);

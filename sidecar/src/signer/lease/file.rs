@@ -2,8 +2,12 @@
 //!
 //! A holder that is paused keeps the lock, so nobody takes over behind its back; that the guard counts time all the same
 //! costs nothing. The one thing the kernel does not see is a file that is replaced: a new one is a new lock. So a holder
-//! looks whether the path still leads to its file whenever it renews, and who made a new file waits until it must have.
-//! The content is for people, and for what outlives a process: the epoch and the fence.
+//! checks before each write that the path still leads to its file. The content is what outlives a process: the epoch and the
+//! last extrinsics.
+//!
+//! The user names one file for all subnets, and the lease of a subnet is `FILE.NETUID`. Sidecars of release f280815 lock `FILE`
+//! itself, and stop if anybody else uses their account. So each sidecar holds a shared lock on `FILE`, and neither kind signs
+//! while the other one runs.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -15,59 +19,70 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sidecar_util::{BlockHash, check_version};
+use sidecar_metagraph::extrinsics::AttemptRecord;
+use sidecar_util::{BlockHash, NetUid, check_version};
 
 use super::{LeaseRecord, LeaseStore, StoreError};
-use crate::signer::guard::{Fence, RELEASED};
+use crate::signer::guard::RELEASED;
 
 /// Who may read the file. Its content is no secret, but who can open it can lock it.
 const MODE: u32 = 0o600;
 
 /// The content is padded to this, so that one write replaces all of it.
-const BYTES: usize = 512;
+const BYTES: usize = 8 * 1024;
 
 /// Version of the content. Its field is `format`, because `version` counts the writes.
 const FORMAT: u32 = 1;
 
 /// Maximum number of bytes that are read. Newer formats may be longer than [`BYTES`].
-const READ_BYTES_MAX: usize = 16 * 1024;
+const READ_BYTES_MAX: usize = 64 * 1024;
+
+/// The subnet of the sidecar now, and the genesis hash of its chain. The network file can change both.
+type Subnet = Box<dyn Fn() -> (NetUid, Option<BlockHash>) + Send + Sync>;
 
 /// A lease in a file.
 pub(crate) struct FileStore {
-    path: PathBuf,
-    /// Genesis hash of the chain. Extrinsics on another chain are no concern of this holder.
-    chain: Option<BlockHash>,
-    /// The file while this process has the lock.
-    locked: Arc<Mutex<Option<File>>>,
+    /// The file that the user names.
+    shared_path: PathBuf,
+    subnet: Subnet,
+    locks: Arc<Mutex<Locks>>,
+}
+
+/// The files on which this process has a lock.
+#[derive(Default)]
+struct Locks {
+    shared: Option<File>,
+    subnet: Option<File>,
 }
 
 /// The content of the file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Content {
-    #[serde(default)]
     format: u32,
     holder: Option<String>,
     epoch: u64,
-    #[serde(default)]
-    fence: Fence,
-    /// The chain of the fence.
+    attempts: Vec<AttemptRecord>,
+    /// The chain of the attempts.
     #[serde(default)]
     chain: Option<BlockHash>,
     version: u64,
 }
 
 impl FileStore {
-    pub(crate) fn new(path: PathBuf, chain: Option<BlockHash>) -> Self {
-        Self { path, chain, locked: Arc::default() }
+    pub(crate) fn new(path: PathBuf, subnet: impl Fn() -> (NetUid, Option<BlockHash>) + Send + Sync + 'static) -> Self {
+        Self { shared_path: path, subnet: Box::new(subnet), locks: Arc::default() }
     }
 
     /// Locks and files block, if briefly; on a network's file system perhaps not so briefly.
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Path, &mut Option<File>) -> Result<T, StoreError> + Send + 'static,
+        work: impl FnOnce(&Path, &mut Locks, Option<BlockHash>) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let (path, locked) = (self.path.clone(), self.locked.clone());
-        let done = tokio::task::spawn_blocking(move || work(&path, &mut locked.lock())).await;
+        let (netuid, chain) = (self.subnet)();
+        let mut path = self.shared_path.clone();
+        path.as_mut_os_string().push(format!(".{netuid}"));
+        let locks = self.locks.clone();
+        let done = tokio::task::spawn_blocking(move || work(&path, &mut locks.lock(), chain)).await;
         done.unwrap_or_else(|error| Err(StoreError::Failed(error.to_string())))
     }
 }
@@ -75,13 +90,37 @@ impl FileStore {
 #[async_trait]
 impl LeaseStore for FileStore {
     async fn read(&self) -> Result<Option<LeaseRecord>, StoreError> {
-        let chain = self.chain;
-        self.blocking(move |path, locked| read(path, locked, chain)).await
+        let shared_path = self.shared_path.clone();
+        self.blocking(move |path, locks, chain| {
+            if locks.shared.is_none() {
+                locks.shared = lock_shared(&shared_path)?;
+            }
+            if locks.shared.is_some() {
+                return read(path, &mut locks.subnet, chain);
+            }
+            let holder = Some("a sidecar of an earlier release".to_owned());
+            Ok(Some(LeaseRecord { alive: true, ..record(Content { holder, ..Content::default() }, false, chain) }))
+        })
+        .await
     }
 
     async fn write(&self, record: &LeaseRecord, over: Option<&str>) -> Result<LeaseRecord, StoreError> {
-        let (record, over, chain) = (record.clone(), over.map(str::to_owned), self.chain);
-        self.blocking(move |path, locked| write(path, locked, (record, chain), over.as_deref())).await
+        let (record, over) = (record.clone(), over.map(str::to_owned));
+        self.blocking(move |path, locks, chain| write(path, &mut locks.subnet, (record, chain), over.as_deref())).await
+    }
+}
+
+/// Returns `None` if another process has the exclusive lock.
+fn lock_shared(path: &Path) -> Result<Option<File>, StoreError> {
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory).map_err(|error| failed(path, "has no directory", &error))?;
+    }
+    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(MODE).open(path);
+    let file = file.map_err(|error| failed(path, "cannot be opened", &error))?;
+    match file.try_lock_shared() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(error)) => Err(failed(path, "cannot be locked", &error)),
     }
 }
 
@@ -140,14 +179,14 @@ fn write(
                 return Err(StoreError::Conflict);
             }
             // The lock is what holds it. A renewal that says nothing new need not wait for the disk.
-            if (&found.holder, found.epoch, found.fence) == (&record.holder, record.epoch, record.fence) {
+            if (&found.holder, found.epoch, &found.attempts) == (&record.holder, record.epoch, &record.attempts) {
                 return Ok(LeaseRecord { version: over.to_owned(), ..record });
             }
             found.version + 1
         }
     };
-    let (holder, epoch, fence) = (record.holder.clone(), record.epoch, record.fence);
-    let content = Content { format: FORMAT, holder, epoch, fence, chain, version };
+    let (holder, epoch, attempts) = (record.holder.clone(), record.epoch, record.attempts.clone());
+    let content = Content { format: FORMAT, holder, epoch, attempts, chain, version };
     let mut bytes = serde_json::to_vec(&content).map_err(|error| StoreError::Failed(error.to_string()))?;
     bytes.resize(BYTES.max(bytes.len()), b' ');
     let file = locked.as_ref().ok_or(StoreError::Conflict)?;
@@ -161,9 +200,6 @@ fn write(
 }
 
 fn create(path: &Path) -> Result<File, StoreError> {
-    if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory).map_err(|error| failed(path, "has no directory", &error))?;
-    }
     let opened = OpenOptions::new().read(true).write(true).create_new(true).mode(MODE).open(path);
     let file = opened.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => StoreError::Conflict,
@@ -199,56 +235,54 @@ fn content(path: &Path, file: &File) -> Result<Content, StoreError> {
 }
 
 fn record(content: Content, ended: bool, own_chain: Option<BlockHash>) -> LeaseRecord {
-    let Content { holder, epoch, fence, chain, version, .. } = content;
-    // A development chain that begins again would wait for a block of its predecessor.
+    let Content { holder, epoch, attempts, chain, version, .. } = content;
+    // A development chain that begins again has nothing to do with the extrinsics of its predecessor.
     let is_other_chain = own_chain.zip(chain).is_some_and(|(own, found)| own != found);
-    let fence = if is_other_chain { Fence::Settled } else { fence };
+    let attempts = if is_other_chain { Vec::new() } else { attempts };
     let holder = holder.filter(|_| !ended);
     let duration = if holder.is_none() { RELEASED } else { Duration::ZERO };
-    LeaseRecord { holder, duration, epoch, fence, version: version.to_string(), alive: false }
+    LeaseRecord { holder, duration, epoch, attempts, version: version.to_string(), alive: false }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::signer::guard::ATTEMPTS_MAX;
+    use crate::signer::lease::tests::attempt;
+
+    fn store(path: &Path, netuid: u16) -> FileStore {
+        FileStore::new(path.to_owned(), move || (NetUid(netuid), None))
+    }
 
     fn mine(holder: &str) -> LeaseRecord {
         let (holder, version) = (Some(holder.to_owned()), String::new());
-        LeaseRecord {
-            holder,
-            duration: Duration::from_secs(5),
-            epoch: 1,
-            fence: Fence::Until(7),
-            version,
-            alive: false,
-        }
+        LeaseRecord { holder, duration: Duration::ZERO, epoch: 1, attempts: vec![attempt(7)], version, alive: false }
     }
 
     #[tokio::test]
     async fn who_has_the_lock_is_alive_for_the_others_and_its_end_frees_the_lease() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("deep/signer.lease");
-        let (first, second) = (FileStore::new(path.clone(), None), FileStore::new(path.clone(), None));
+        let (first, second) = (store(&path, 1), store(&path, 1));
         assert_eq!(first.read().await, Ok(None));
         let written = first.write(&mine("first"), None).await.unwrap();
         assert_eq!(second.write(&mine("second"), None).await, Err(StoreError::Conflict));
         let seen = second.read().await.unwrap().unwrap();
-        assert_eq!((seen.holder.as_deref(), seen.alive, seen.fence), (Some("first"), true, Fence::Until(7)));
+        assert_eq!(seen, LeaseRecord { alive: true, ..written.clone() });
         assert_eq!(second.write(&mine("second"), Some(&seen.version)).await, Err(StoreError::Conflict));
+        assert_eq!(store(&path, 2).read().await, Ok(None), "another subnet has another lease");
 
-        let modified = || std::fs::metadata(&path).unwrap().modified().unwrap();
-        let before = modified();
         let renewed = first.write(&mine("first"), Some(&written.version)).await.unwrap();
-        assert_eq!((renewed.version.as_str(), modified()), (written.version.as_str(), before), "nothing new to write");
-        let higher = LeaseRecord { fence: Fence::Until(8), ..mine("first") };
-        let fenced = first.write(&higher, Some(&renewed.version)).await.unwrap();
-        assert_ne!(fenced.version, renewed.version);
+        assert_eq!(renewed.version, written.version, "nothing new to write");
+        let full = LeaseRecord { attempts: vec![attempt(8); ATTEMPTS_MAX], ..mine("first") };
+        let changed = first.write(&full, Some(&renewed.version)).await.unwrap();
         assert_eq!(first.write(&mine("first"), Some(&renewed.version)).await, Err(StoreError::Conflict));
+        first.write(&mine("first"), Some(&changed.version)).await.unwrap();
 
         // As a killed process ends: nothing is written any more.
         drop(first);
         let seen = second.read().await.unwrap().unwrap();
-        assert_eq!((seen.holder, seen.alive, seen.duration, seen.fence), (None, false, RELEASED, Fence::Until(8)));
+        assert_eq!((seen.holder, seen.alive, seen.duration, seen.attempts), (None, false, RELEASED, vec![attempt(7)]));
         second.write(&mine("second"), Some(&seen.version)).await.unwrap();
     }
 
@@ -256,55 +290,48 @@ mod tests {
     async fn a_file_that_is_replaced_takes_the_lease_from_its_holder() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("signer.lease");
-        let (first, second) = (FileStore::new(path.clone(), None), FileStore::new(path.clone(), None));
+        let (first, second) = (store(&path, 1), store(&path, 1));
         let written = first.write(&mine("first"), None).await.unwrap();
-        std::fs::remove_file(&path).unwrap();
+        std::fs::remove_file(directory.path().join("signer.lease.1")).unwrap();
         second.write(&mine("second"), None).await.unwrap();
         assert_eq!(first.write(&mine("first"), Some(&written.version)).await, Err(StoreError::Conflict));
         assert!(first.read().await.unwrap().unwrap().alive);
     }
 
     #[tokio::test]
-    async fn what_cannot_be_used_says_why_and_what_to_do() {
+    async fn sidecars_of_this_and_of_an_earlier_release_wait_for_each_other() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("signer.lease");
-        std::fs::write(&path, "{not json").unwrap();
-        let StoreError::Failed(error) = FileStore::new(path.clone(), None).read().await.unwrap_err() else { panic!() };
-        assert!(error.contains(&path.display().to_string()) && error.contains("then delete it"), "{error}");
-        let StoreError::Failed(error) =
-            FileStore::new("/proc/x/signer.lease".into(), None).write(&mine("a"), None).await.unwrap_err()
-        else {
-            panic!()
-        };
+        let (earlier, own) = (File::create(&path).unwrap(), store(&path, 1));
+        earlier.lock().unwrap();
+        assert!(own.read().await.unwrap().unwrap().alive);
+        earlier.unlock().unwrap();
+        assert_eq!(own.read().await, Ok(None));
+        assert!(matches!(earlier.try_lock(), Err(TryLockError::WouldBlock)));
+    }
+
+    #[tokio::test]
+    async fn what_cannot_be_used_says_why_and_stays() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, file) = (directory.path().join("signer.lease"), directory.path().join("signer.lease.1"));
+        for (content, part) in [("{not json", "then delete it"), (r#"{"format":2}"#, "has version 2")] {
+            std::fs::write(&file, content).unwrap();
+            let error = store(&path, 1).read().await.unwrap_err().to_string();
+            assert!(error.contains(&file.display().to_string()) && error.contains(part), "{error}");
+            assert_eq!(store(&path, 1).write(&mine("first"), None).await, Err(StoreError::Conflict));
+            assert_eq!(std::fs::read_to_string(&file).unwrap(), content);
+        }
+        let error = store("/proc/x/signer.lease".as_ref(), 1).read().await.unwrap_err().to_string();
         assert!(error.contains("--lease-file"), "{error}");
     }
 
     #[tokio::test]
-    async fn file_without_a_format_opens_and_a_newer_one_is_refused_and_kept() {
+    async fn a_new_chain_inherits_no_extrinsics() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("signer.lease");
-        let store = || FileStore::new(path.clone(), None);
-        std::fs::write(&path, r#"{"holder":null,"epoch":4,"fence":{"until":7},"version":9}"#).unwrap();
-        let first = store();
-        let seen = first.read().await.unwrap().unwrap();
-        assert_eq!((seen.epoch, seen.fence), (4, Fence::Until(7)));
-        first.write(&mine("first"), Some(&seen.version)).await.unwrap();
-        assert!(std::fs::read_to_string(&path).unwrap().starts_with(r#"{"format":1,"#));
-        drop(first);
-
-        std::fs::write(&path, r#"{"format":2}"#).unwrap();
-        let error = store().read().await.unwrap_err().to_string();
-        assert!(error.contains("signer.lease` has version 2") && !error.contains("damaged"), "{error}");
-        assert_eq!(store().write(&mine("first"), None).await, Err(StoreError::Conflict));
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), r#"{"format":2}"#);
-    }
-
-    #[tokio::test]
-    async fn a_new_chain_does_not_wait_for_blocks_of_the_previous_one() {
-        let directory = tempfile::tempdir().unwrap();
-        let store = |chain| FileStore::new(directory.path().join("signer.lease"), Some(BlockHash([chain; 32])));
+        let store = |chain| FileStore::new(path.clone(), move || (NetUid(1), Some(BlockHash([chain; 32]))));
         store(1).write(&mine("first"), None).await.unwrap();
-        assert_eq!(store(1).read().await.unwrap().unwrap().fence, Fence::Until(7));
-        assert_eq!(store(2).read().await.unwrap().unwrap().fence, Fence::Settled);
+        assert_eq!(store(1).read().await.unwrap().unwrap().attempts, [attempt(7)]);
+        assert_eq!(store(2).read().await.unwrap().unwrap().attempts, []);
     }
 }

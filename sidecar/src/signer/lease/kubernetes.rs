@@ -15,17 +15,13 @@ use parking_lot::Mutex;
 use sidecar_util::Hotkey;
 
 use super::{LeaseRecord, LeaseStore, StoreError};
-use crate::signer::guard::{Fence, RELEASED, Rules};
+use crate::signer::guard::{RELEASED, Rules};
 
-/// Annotation with the block from which on nothing that was signed under the lease can enter the chain; absent where
-/// nothing was signed.
-const FENCE: &str = "mycelium.network/signed-until-block";
+/// Annotation with the last extrinsics, as a JSON array.
+const ATTEMPTS: &str = "mycelium.network/attempts";
 
 /// Label with the hotkey that the lease is for. The operator sets it.
 const HOTKEY: &str = "mycelium.network/hotkey";
-
-/// Value of [`FENCE`] where nobody knows.
-const UNKNOWN: &str = "unknown";
 
 /// Time for the parts of one request. The guard bounds the whole.
 const REQUEST_DEADLINE: Duration = Rules::KUBERNETES.deadline;
@@ -96,28 +92,20 @@ impl KubernetesStore {
             return Err(StoreError::Failed(format!("Lease `{namespace}/{name}` has no resourceVersion")));
         }
         let spec = lease.spec.unwrap_or_default();
-        let fence = match lease.metadata.annotations.as_ref().and_then(|all| all.get(FENCE)).map(String::as_str) {
-            None => Fence::Settled,
-            Some(UNKNOWN) => Fence::Unknown,
-            Some(text) => Fence::Until(text.parse().map_err(|_| {
-                let (namespace, name) = (&self.namespace, &self.name);
-                let expected =
-                    "is not a block number: ensure that no other sidecar uses this hotkey, then remove the annotation";
-                StoreError::Failed(format!("Lease `{namespace}/{name}`: annotation {FENCE}: `{text}` {expected}"))
-            })?),
-        };
+        let attempts = lease.metadata.annotations.as_ref().and_then(|all| all.get(ATTEMPTS));
+        let attempts = serde_json::from_str(attempts.map_or("[]", String::as_str)).map_err(|error| {
+            let (namespace, name) = (&self.namespace, &self.name);
+            let fix = "ensure that no other sidecar uses this Lease, then remove the annotation";
+            StoreError::Failed(format!("Lease `{namespace}/{name}`: annotation {ATTEMPTS} is damaged ({error}): {fix}"))
+        })?;
         let duration = spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
-        // Whoever follows these rules counts holders. A Lease without a count, as the operator makes it, says no more than one
-        // that is not there, and is taken as that one is: written at once, and waited for after that.
-        let (fence, fallback) = match spec.lease_transitions {
-            Some(_) => (fence, Rules::KUBERNETES.duration),
-            None => (fence.max(Rules::KUBERNETES.absent), RELEASED),
-        };
+        // The operator creates a Lease without a count of holders, and nobody waits for that one.
+        let fallback = if spec.lease_transitions.is_some() { Rules::KUBERNETES.duration } else { RELEASED };
         Ok(LeaseRecord {
             holder: spec.holder_identity.filter(|holder| !holder.is_empty()),
             duration: duration.map_or(fallback, Duration::from_secs),
             epoch: spec.lease_transitions.and_then(|count| u64::try_from(count).ok()).unwrap_or_default(),
-            fence,
+            attempts,
             version,
             alive: false,
         })
@@ -144,12 +132,8 @@ impl KubernetesStore {
             renew_time: Some(now),
             ..before
         });
-        let annotations = lease.metadata.annotations.get_or_insert_default();
-        match record.fence {
-            Fence::Settled => annotations.remove(FENCE),
-            Fence::Until(block) => annotations.insert(FENCE.to_owned(), block.to_string()),
-            Fence::Unknown => annotations.insert(FENCE.to_owned(), UNKNOWN.to_owned()),
-        };
+        let attempts = serde_json::to_string(&record.attempts).expect("strings and numbers always serialize");
+        lease.metadata.annotations.get_or_insert_default().insert(ATTEMPTS.to_owned(), attempts);
         lease
     }
 }

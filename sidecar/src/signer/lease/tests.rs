@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sidecar_util::Hotkey;
 
 use super::*;
-use crate::signer::guard::Fence;
+use crate::signer::guard::ATTEMPTS_MAX;
 
 /// A clock that follows tokio's, which tests pause.
 struct TokioClock(tokio::time::Instant);
@@ -99,6 +99,12 @@ impl ApiServer {
         self.lease.lock().as_ref().unwrap()["spec"][field].clone()
     }
 
+    fn attempts(&self) -> Vec<AttemptRecord> {
+        let lease = self.lease.lock();
+        let annotation = &lease.as_ref().unwrap()["metadata"]["annotations"]["mycelium.network/attempts"];
+        serde_json::from_str(annotation.as_str().unwrap()).unwrap()
+    }
+
     /// Somebody else writes the lease.
     fn put(&self, spec: &Value) {
         let version = self.versions.fetch_add(1, Ordering::Relaxed) + 1;
@@ -149,7 +155,7 @@ impl Sidecar {
 
     async fn held(&self) {
         tokio::time::timeout(Duration::from_mins(2), async {
-            while self.lease.permit().await.is_err() {
+            while self.lease.held().is_err() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         })
@@ -158,8 +164,15 @@ impl Sidecar {
     }
 }
 
-/// The annotation with the fence.
-const FENCE: &str = "mycelium.network/signed-until-block";
+/// The record of an extrinsic, in its stored format.
+pub(super) fn attempt(nonce: u8) -> AttemptRecord {
+    let record = json!({
+        "request": "00".repeat(16), "made_at_s": 1_800_000_000, "call": "commit_timelocked_mechanism_weights",
+        "reveal": {"round": 30_000_000, "block": 9_000_360}, "nonce": nonce, "birth": 9_000_000, "death": 9_000_016,
+        "hash": format!("0x{}", hex::encode([nonce; 32])),
+    });
+    serde_json::from_value(record).unwrap()
+}
 
 /// A lease as a holder leaves it that has nothing under way.
 fn given_back() -> Value {
@@ -171,13 +184,10 @@ async fn seconds(count: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_nobody_made_is_made_and_waited_for_and_then_renewed() {
+async fn a_lease_that_nobody_made_is_made_and_then_renewed() {
     let (server, client) = ApiServer::start();
     let sidecar = Sidecar::start(&client, "a");
     seconds(1).await;
-    // Whoever held the lease that was removed may still count on it.
-    assert_eq!(sidecar.reason(), "Settling");
-    seconds(15).await;
     assert_eq!(sidecar.reason(), "Held");
     assert_eq!((server.spec("holderIdentity"), server.spec("leaseTransitions")), (json!("a"), json!(1)));
     seconds(60).await;
@@ -216,19 +226,24 @@ async fn a_holder_that_died_is_replaced_after_its_whole_duration_on_our_clock_on
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_api_server_that_is_lost_ends_signing_before_anybody_else_may_start() {
+async fn without_the_api_server_messages_are_signed_and_extrinsics_are_not() {
     for fault in [Fault::Lost, Fault::AnswerLost, Fault::Status(500), Fault::Status(503), Fault::Status(403)] {
         let (server, client) = ApiServer::start();
         let sidecar = Sidecar::start(&client, "a");
         sidecar.held().await;
         *server.down.lock() = Some(fault);
-        seconds(13).await;
-        let refused = sidecar.lease.permit().await.unwrap_err();
+        assert_eq!(sidecar.lease.permit_extrinsic(&attempt(1)).await, Err(NotHeld::NotRecorded));
+        let restarted = Sidecar::start(&client, "b");
+        seconds(120).await;
+        assert_eq!(sidecar.lease.permit_message().await, Ok(Permit { epoch: 1 }));
+        assert_eq!(restarted.lease.permit_message().await, Ok(Permit { epoch: 0 }));
+        let refused = sidecar.lease.permit_extrinsic(&attempt(1)).await.unwrap_err();
         let NotHeld::Unreachable { error } = refused else { panic!("{fault:?}: {refused:?}") };
         assert!(fault != Fault::Status(403) || error.contains("to get and update the Lease"), "{error}");
         *server.down.lock() = None;
         seconds(10).await;
         assert_eq!((sidecar.reason(), sidecar.lease.tenure().unwrap().1), ("Held", 1), "{fault:?}");
+        assert!(matches!(restarted.lease.permit_message().await, Err(NotHeld::Foreign { .. })), "{fault:?}");
     }
 }
 
@@ -240,107 +255,80 @@ async fn single_failures_and_conflicts_do_not_end_signing() {
         sidecar.held().await;
         for _ in 0..20 {
             server.faults.lock().push_back(fault);
-            for _ in 0..10 {
+            for _ in 0..40 {
                 seconds(1).await;
-                assert!(sidecar.lease.permit().await.is_ok(), "{fault:?}");
+                assert!(sidecar.lease.held().is_ok(), "{fault:?}");
             }
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_taken_away_by_hand_stops_signing_at_the_next_renewal() {
+async fn a_lease_taken_away_by_hand_permits_no_more_extrinsic() {
     let (server, client) = ApiServer::start();
     let sidecar = Sidecar::start(&client, "a");
     sidecar.held().await;
     server.put(&json!({"holderIdentity": "b", "leaseDurationSeconds": 15, "leaseTransitions": 9}));
-    seconds(6).await;
+    assert!(matches!(sidecar.lease.permit_extrinsic(&attempt(1)).await, Err(NotHeld::Foreign { .. })));
     assert_eq!(sidecar.reason(), "HeldByAnother");
     seconds(32).await;
     assert_eq!((sidecar.reason(), sidecar.lease.tenure().unwrap().1), ("Held", 10));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_fence_is_written_before_an_extrinsic_is_permitted_and_binds_the_next_holder() {
+async fn extrinsics_are_recorded_before_they_are_permitted_and_the_next_holder_inherits_them() {
     let (server, client) = ApiServer::start();
-    server.put(&given_back());
     let first = Sidecar::start(&client, "first");
     first.held().await;
-    assert!(first.lease.permit_extrinsic(164, 100).await.is_ok());
-    let annotation =
-        |server: &ApiServer| server.lease.lock().as_ref().unwrap()["metadata"]["annotations"][FENCE].clone();
-    assert_eq!(annotation(&server), json!("164"));
+    let all: Vec<AttemptRecord> = (0..20).map(attempt).collect();
+    for attempt in &all {
+        first.lease.permit_extrinsic(attempt).await.unwrap();
+        assert_eq!(server.attempts().last(), Some(attempt));
+    }
     // As after a crash: nothing is given back.
     first.task.abort();
     let second = Sidecar::start(&client, "second");
     second.held().await;
-    let refused = second.lease.permit_extrinsic(180, 120).await.unwrap_err();
-    assert_eq!(refused, NotHeld::Fenced { fence: 164, finalized: 120 });
-    assert!(second.lease.permit_extrinsic(230, 164).await.is_ok());
-    assert_eq!(annotation(&server), json!("230"));
-
-    // What is settled binds nobody.
-    second.lease.record_head(second.lease.now(), 231, 230);
-    second.stop.cancel();
-    second.task.await.unwrap();
-    assert_eq!(annotation(&server), Value::Null);
+    assert_eq!(second.lease.attempts(), all[all.len() - ATTEMPTS_MAX..]);
+    second.lease.forget(all[19].hash);
+    second.lease.permit_extrinsic(&attempt(20)).await.unwrap();
+    assert_eq!(server.attempts()[ATTEMPTS_MAX - 2..], [attempt(18), attempt(20)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_made_anew_holds_extrinsics_back_for_as_long_as_the_one_removed_could_have_signed() {
+async fn holder_writes_its_extrinsics_into_a_deleted_or_restored_lease_again() {
     let (server, client) = ApiServer::start();
     let sidecar = Sidecar::start(&client, "a");
-    seconds(1).await;
-    assert!(!sidecar.lease.needs_head(), "the holder before may sign still");
     sidecar.held().await;
-    assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(NotHeld::ChainNotChecked));
-    assert!(sidecar.lease.needs_head());
-    let mortality = Rules::KUBERNETES.mortality_blocks;
-    sidecar.lease.record_head(sidecar.lease.now(), 101, 100);
-    assert!(!sidecar.lease.needs_head());
-    let fenced = NotHeld::Fenced { fence: 101 + mortality, finalized: 100 };
-    assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(fenced));
-    // The next holder has to wait as well, even if this one goes at once.
-    sidecar.stop.cancel();
-    sidecar.task.await.unwrap();
-    let annotation = server.lease.lock().as_ref().unwrap()["metadata"]["annotations"][FENCE].clone();
-    assert_eq!(annotation, json!((101 + mortality).to_string()));
+    let backup = server.lease.lock().as_ref().unwrap()["spec"].clone();
+    sidecar.lease.permit_extrinsic(&attempt(1)).await.unwrap();
+    // Restored, created again by the operator, and missing.
+    for spec in [Some(backup), Some(Value::Null), None] {
+        spec.map_or_else(|| *server.lease.lock() = None, |spec| server.put(&spec));
+        seconds(20).await;
+        assert_eq!((sidecar.reason(), server.attempts()), ("Held", vec![attempt(1)]));
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_as_the_operator_makes_it_is_written_over_and_believed_no_more_than_none() {
+async fn a_lease_as_the_operator_makes_it_permits_an_extrinsic_at_once() {
     let (server, client) = ApiServer::start();
     server.put(&Value::Null);
     let sidecar = Sidecar::start(&client, "a");
     seconds(1).await;
-    // It may have been made in place of one that was removed, whose holder still counts on it.
-    assert_eq!((server.spec("holderIdentity"), sidecar.reason()), (json!("a"), "Settling"));
-    seconds(15).await;
-    assert_eq!(sidecar.reason(), "Held");
-    assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(NotHeld::ChainNotChecked));
+    assert_eq!(sidecar.lease.permit_extrinsic(&attempt(1)).await, Ok(Permit { epoch: 1 }));
     assert!(!server.calls.lock().contains(&Method::POST), "it was there");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_that_counts_no_holders_is_waited_for_and_may_have_signed_anything() {
-    let (server, client) = ApiServer::start();
-    server.put(&json!({"holderIdentity": "somebody", "leaseDurationSeconds": 15}));
-    let sidecar = Sidecar::start(&client, "a");
-    seconds(14).await;
-    assert_eq!(sidecar.reason(), "HeldByAnother");
-    sidecar.held().await;
-    assert_eq!(sidecar.lease.permit_extrinsic(116, 100).await, Err(NotHeld::ChainNotChecked));
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_fence_no_extrinsic_while_messages_are_still_signed() {
+async fn a_damaged_annotation_is_named_with_its_fix() {
     let (server, client) = ApiServer::start();
     server.put(&given_back());
+    server.lease.lock().as_mut().unwrap()["metadata"]["annotations"] = json!({"mycelium.network/attempts": "["});
     let sidecar = Sidecar::start(&client, "a");
-    sidecar.held().await;
-    *server.down.lock() = Some(Fault::Status(500));
-    assert_eq!(sidecar.lease.permit_extrinsic(164, 100).await, Err(NotHeld::FenceNotWritten));
-    assert_eq!(sidecar.reason(), "Held");
+    seconds(1).await;
+    let error = sidecar.lease.held().unwrap_err().to_string();
+    assert!(error.contains("mycelium.network/attempts") && error.contains("remove the annotation"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -367,37 +355,8 @@ async fn a_sidecar_whose_hotkey_file_has_changed_does_not_sign_under_the_lease_o
     }
 }
 
-#[tokio::test]
-async fn what_is_made_while_the_lease_runs_out_is_thrown_away() {
-    struct Hand(Mutex<Moment>);
-    impl Clock for Hand {
-        fn now(&self) -> Moment {
-            *self.0.lock()
-        }
-    }
-    let start = Moment { boot: Duration::from_secs(50), wall: Duration::from_secs(5000) };
-    let clock = Arc::new(Hand(Mutex::new(start)));
-    let lease = Lease::new(Rules::KUBERNETES, "a".into(), clock.clone());
-    let released = LeaseRecord {
-        holder: None,
-        duration: Duration::from_secs(1),
-        epoch: 1,
-        fence: Fence::Settled,
-        version: "1".into(),
-        alive: false,
-    };
-    let mine = LeaseRecord { holder: Some("a".into()), version: "2".into(), epoch: 2, ..released.clone() };
-    for answer in [Answer::Found(Some(released)), Answer::Written(mine)] {
-        let ticket = lease.guard.lock().begin(start).unwrap();
-        lease.guard.lock().finish(&ticket, answer, start);
-    }
-    assert_eq!(lease.under(async { 7 }).await.unwrap().0, 7);
-    let pause = async |time| *clock.0.lock() = start.plus(time);
-    assert_eq!(lease.under(pause(Duration::from_secs(13))).await.unwrap_err(), NotHeld::Expired);
-}
-
 #[tokio::test(start_paused = true)]
-async fn an_idle_sidecar_rarely_asks_the_api_server_and_signs_when_it_is_asked_to() {
+async fn an_idle_sidecar_rarely_asks_the_api_server() {
     let (server, client) = ApiServer::start();
     server.put(&given_back());
     let first = Sidecar::start(&client, "first");
@@ -412,6 +371,4 @@ async fn an_idle_sidecar_rarely_asks_the_api_server_and_signs_when_it_is_asked_t
     seconds(600).await;
     let calls = server.calls.lock().clone();
     assert!(calls.len() < 40 && calls.iter().all(|method| method == Method::PUT), "{calls:?}");
-    seconds(8).await;
-    assert!(first.lease.permit().await.is_ok());
 }

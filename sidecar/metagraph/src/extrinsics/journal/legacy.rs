@@ -193,7 +193,8 @@ mod tests {
             ("weights:1000:timelocked", "commit_timelocked_mechanism_weights", SubmissionState::Finalized),
         ];
         assert_eq!(shown, expected.map(|(key, call, state)| (key.to_owned(), call.to_owned(), state)));
-        assert_eq!(journal.nonces(), (0..7).collect::<BTreeSet<u64>>());
+        let attempts = journal.entries().flat_map(|entry| &entry.attempts);
+        assert_eq!(attempts.map(|attempt| attempt.nonce).collect::<BTreeSet<_>>(), (0..7).collect());
         assert_eq!(files(directory.path()), files(SAMPLES.as_ref()));
     }
 

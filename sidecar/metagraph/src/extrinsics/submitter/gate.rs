@@ -4,6 +4,8 @@ use async_trait::async_trait;
 use sidecar_util::NetUid;
 
 use crate::extrinsics::failure::FailureClass;
+use crate::extrinsics::journal::ExtrinsicHash;
+use crate::extrinsics::record::AttemptRecord;
 
 /// Reason why nothing may be signed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -16,11 +18,21 @@ pub struct GateError {
 }
 
 /// The check before every signature and every transmission. All errors mean no.
+///
+/// A gate can also keep records of the extrinsics, for a process that continues without the journal.
 #[async_trait]
 pub trait Gate: Send + Sync {
-    /// Whether this process may submit this call for this subnet now. `call` is the chain's name of the call. No block
-    /// from `death` on can include the extrinsic.
-    async fn permit(&self, call: &str, netuid: NetUid, death: u64) -> Result<(), GateError>;
+    /// Whether this process may submit this call for this subnet now. `call` is the chain's name of the call. `attempt` is the
+    /// extrinsic that is about to be sent: after a yes, every later process finds it in [`Self::recorded`].
+    async fn permit(&self, call: &str, netuid: NetUid, attempt: Option<&AttemptRecord>) -> Result<(), GateError>;
+
+    /// The last extrinsics of this process and of those before it.
+    fn recorded(&self) -> Vec<AttemptRecord> {
+        Vec::new()
+    }
+
+    /// Removes the record of an extrinsic that no pool has.
+    fn forget(&self, _extrinsic: ExtrinsicHash) {}
 }
 
 /// Permits everything, for hotkeys that only this process has.
@@ -29,7 +41,7 @@ pub struct OpenGate;
 
 #[async_trait]
 impl Gate for OpenGate {
-    async fn permit(&self, _call: &str, _netuid: NetUid, _death: u64) -> Result<(), GateError> {
+    async fn permit(&self, _call: &str, _netuid: NetUid, _attempt: Option<&AttemptRecord>) -> Result<(), GateError> {
         Ok(())
     }
 }

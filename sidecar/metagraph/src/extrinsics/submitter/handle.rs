@@ -1,13 +1,11 @@
 //! The callers' side of the submitter: their requests, and the handle that sends them to the worker.
 
-use std::collections::BTreeSet;
-
-use sidecar_util::NetUid;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::extrinsics::failure::SubmitError;
 use crate::extrinsics::journal::{Submission, check_key};
 use crate::extrinsics::request::Request;
+use crate::extrinsics::second_signer::Watched;
 
 /// The stage at which a caller gets its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,17 +29,13 @@ pub struct Intent {
     pub wait: Wait,
 }
 
-/// Number of extrinsics of the signing account, and which of them this submitter has sent.
+/// What the chain shows about the signing account on a subnet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Nonces {
-    /// The newest final block.
+pub struct SubnetCheck {
+    /// The final block that was read.
     pub block: u64,
-    /// The best block.
-    pub best: u64,
-    /// Number of the account's extrinsics up to this block.
-    pub total: u64,
-    /// Nonces of this submitter's extrinsics, as far as the journal goes back.
-    pub own: BTreeSet<u64>,
+    /// The newest block in which another process has signed for the subnet with the same account.
+    pub foreign: Option<u64>,
     /// Why the account may not set weights for the hotkey, and the call that allows it.
     pub missing_grant: Option<String>,
 }
@@ -53,7 +47,7 @@ pub(super) enum Command {
     Submit { intent: Intent, reply: Reply<Submission> },
     Find { key: String, reply: Reply<Option<Submission>> },
     List { reply: Reply<Vec<Submission>> },
-    Nonces { netuid: NetUid, reply: Reply<Nonces> },
+    Check { watched: Watched, reply: Reply<SubnetCheck> },
 }
 
 /// Sends requests to a submitter. Clones share the submitter.
@@ -91,12 +85,12 @@ impl SubmitterHandle {
         self.ask(|reply| Command::List { reply }).await
     }
 
-    /// Compares the account's extrinsics with those of this submitter, and checks its permission for a subnet.
+    /// Searches a second signer on a subnet, and checks the account's permission there.
     ///
     /// # Errors
     /// The chain could not be read, or the submitter has ended.
-    pub async fn nonces(&self, netuid: NetUid) -> Result<Nonces, SubmitError> {
-        self.ask(|reply| Command::Nonces { netuid, reply }).await
+    pub async fn check(&self, watched: Watched) -> Result<SubnetCheck, SubmitError> {
+        self.ask(|reply| Command::Check { watched, reply }).await
     }
 
     async fn ask<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, SubmitError> {

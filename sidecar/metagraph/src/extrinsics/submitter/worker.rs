@@ -1,4 +1,4 @@
-//! The submitter's task: it keeps a connection and a queue, and takes the first request through signature, transmission and
+//! The submitter's task: it keeps a connection and a queue, and takes each request through signature, transmission and
 //! inclusion. The parent module states the guarantees.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -6,23 +6,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
-use sidecar_util::{Endpoint, NetUid};
+use sidecar_util::Endpoint;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, info, warn};
 
 use super::config::{Step, SubmitConfig};
 use super::gate::{Gate, GateError};
-use super::handle::{Answer, Command, Intent, Nonces, Reply, Wait};
+use super::handle::{Answer, Command, Intent, Reply, SubnetCheck, Wait};
+use super::job::{Job, Waiter};
 use crate::extrinsics::authority::Signatory;
 use crate::extrinsics::chain_link::{Connector, Link};
-use crate::extrinsics::decide::{Next, Seen, is_dead, next};
-use crate::extrinsics::failure::{FailureClass, Refusal, SubmitError, Verdict, verdict};
+use crate::extrinsics::decide::{Next, Seen, next};
+use crate::extrinsics::failure::{FailureClass, SubmitError, Verdict, verdict};
 use crate::extrinsics::journal::{
-    Attempt, AttemptOutcome, CallResult, Entry, Journal, JournalError, Receipt, State, Submission,
+    Attempt, AttemptOutcome, CallResult, Entry, ExtrinsicHash, Journal, JournalError, Receipt, State, Submission,
 };
 use crate::extrinsics::link::{Era, Found, RpcLink, SignError, Tips, quiet};
 use crate::extrinsics::plan::Plan;
+use crate::extrinsics::record::AttemptRecord;
+use crate::extrinsics::second_signer::Watched;
 use crate::extrinsics::unsigned::Signed;
 use crate::{ChainConnection, ChainError};
 
@@ -35,14 +38,11 @@ const SIGNATURES_MAX: usize = 8;
 /// Time limit of the gate. It queries at most an API server or a group of peers.
 const GATE_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Number of times that a pool may prefer another extrinsic of this hotkey before the request fails.
-const OUTBID_MAX: u32 = 3;
+/// Number of times that the pool may have another extrinsic with the nonce before the request fails. That takes about 20 blocks.
+const COLLISIONS_MAX: u32 = 24;
 
-/// Blocks to wait after the pool preferred another extrinsic: one for its inclusion, and one to see it.
-const OUTBID_PAUSE: u64 = 2;
-
-/// Blocks without inclusion after which the same bytes are sent again, because pools drop extrinsics.
-const RESEND_BLOCKS: u64 = 4;
+/// Block time of a chain that declares none.
+const BLOCK_TIME: Duration = Duration::from_secs(1);
 
 /// Maximum number of steps for one request without a new block: two signatures, and one step without any effect.
 const STEPS_MAX: usize = 3;
@@ -56,80 +56,6 @@ const IDLE: Duration = Duration::from_mins(1);
 
 /// Minimum time without a new block after which the submitter tries another endpoint.
 const STALL_MIN: Duration = Duration::from_secs(5);
-
-/// A caller that waits for a request.
-struct Waiter {
-    wait: Wait,
-    until: Instant,
-    patience: Duration,
-    reply: Reply<Submission>,
-}
-
-/// A request in the queue.
-struct Job {
-    entry: Entry,
-    waiters: Vec<Waiter>,
-    /// The last state of the chain. `None` before the first check.
-    seen: Option<Seen>,
-    /// Number of the connection over which the last attempt was sent, and the best block at that time.
-    sent: Option<(u64, u64)>,
-    /// Nothing is signed before this block.
-    not_before: u64,
-    /// Number of times that the pool preferred another extrinsic.
-    outbid: u32,
-    /// The pool will never accept the last attempt again, although its era has not ended.
-    spoilt: bool,
-    /// The last problem.
-    trouble: Option<String>,
-}
-
-impl Job {
-    fn new(entry: Entry) -> Self {
-        let (waiters, sent, trouble) = (Vec::new(), None, None);
-        Self { entry, waiters, seen: None, sent, not_before: 0, outbid: 0, spoilt: false, trouble }
-    }
-
-    fn call(&self) -> &'static str {
-        self.entry.request.name()
-    }
-
-    /// Whether a block may still include anything that was sent for this request.
-    fn is_out(&self) -> bool {
-        if matches!(self.entry.state, State::Included { .. }) {
-            return true;
-        }
-        let may_enter = |attempt: &Attempt| self.seen.is_none_or(|seen| !is_dead(attempt, seen));
-        self.entry.attempts.iter().any(|attempt| attempt.fate == AttemptOutcome::Sent && may_enter(attempt))
-    }
-
-    /// Whether a client still waits.
-    fn is_wanted(&mut self) -> bool {
-        self.waiters.retain(|waiter| !waiter.reply.is_closed());
-        !self.waiters.is_empty()
-    }
-
-    /// Responds to the callers that wait for this stage or an earlier one.
-    fn answer(&mut self, reached: Wait, answer: &Answer) {
-        let (answered, waiting): (Vec<_>, Vec<_>) = self.waiters.drain(..).partition(|waiter| waiter.wait <= reached);
-        self.waiters = waiting;
-        for waiter in answered {
-            // The caller may have left.
-            let _ = waiter.reply.send(answer.clone());
-        }
-    }
-
-    /// Whether the node at the other end of this connection has got the last attempt recently.
-    fn is_in_pool(&self, connection: u64, best: u64) -> bool {
-        self.sent.is_some_and(|(over, block)| over == connection && best < block.saturating_add(RESEND_BLOCKS))
-    }
-
-    /// Whether the node at the other end of this connection has accepted the last attempt.
-    fn is_accepted_over(&self, connection: u64) -> bool {
-        let last = self.entry.attempts.last();
-        last.is_some_and(|last| last.fate == AttemptOutcome::Sent)
-            && self.sent.is_some_and(|(over, _)| over == connection)
-    }
-}
 
 /// Why work over a connection ended.
 enum End {
@@ -167,10 +93,10 @@ pub(super) struct Worker {
     gate: Arc<dyn Gate>,
     journal: Journal,
     commands: mpsc::Receiver<Command>,
-    /// Requests in their order. Only the first one has an extrinsic that may be on its way.
+    /// Requests in their order.
     queue: VecDeque<Job>,
-    /// Callers that wait for the account's nonce.
-    nonces: Vec<(NetUid, Reply<Nonces>)>,
+    /// Callers that wait for the check of a subnet.
+    checks: Vec<(Watched, Reply<SubnetCheck>)>,
     /// The connection of the reader, if the submitter uses it.
     shared: Option<ChainConnection>,
     /// Number of the endpoint in use, or of the next one to try.
@@ -190,7 +116,7 @@ impl Worker {
         commands: mpsc::Receiver<Command>,
     ) -> Self {
         let mut open: Vec<&Entry> = journal.entries().filter(|entry| entry.is_open()).collect();
-        // A legacy journal can have several extrinsics in flight, and the chain includes them in the order of their nonces.
+        // The chain includes extrinsics in the order of their nonces.
         open.sort_by_key(|entry| entry.attempts.last().map(|attempt| attempt.nonce));
         let queue: VecDeque<Job> = open.into_iter().cloned().map(Job::new).collect();
         if !queue.is_empty() {
@@ -203,7 +129,7 @@ impl Worker {
             journal,
             commands,
             queue,
-            nonces: Vec::new(),
+            checks: Vec::new(),
             shared: None,
             endpoint: 0,
             connections: 0,
@@ -221,7 +147,7 @@ impl Worker {
     }
 
     fn is_idle(&self) -> bool {
-        self.queue.is_empty() && self.nonces.is_empty()
+        self.queue.is_empty() && self.checks.is_empty()
     }
 
     async fn serve(&mut self) {
@@ -355,8 +281,11 @@ impl Worker {
         };
         let quiet = quiet(link.block_time());
         let (mut last_work, mut new_block_at) = (Instant::now(), Instant::now());
+        let mut is_due = true;
         loop {
-            if let Err(end) = self.tick(link).await {
+            if std::mem::replace(&mut is_due, true)
+                && let Err(end) = self.tick(link).await
+            {
                 return end;
             }
             self.expire().await;
@@ -366,11 +295,14 @@ impl Worker {
                 return End::Idle;
             }
             let wake = self.next_expiry().unwrap_or_else(|| Instant::now() + quiet).min(Instant::now() + quiet);
+            let retry = self.queue.iter().filter_map(|job| job.retry_at).min();
             tokio::select! {
                 // A fixed order, so that a simulation can be repeated.
                 biased;
                 command = self.commands.recv() => {
                     let Some(command) = command else { return End::Stop };
+                    // A client that polls for its result must not cause calls to the chain.
+                    is_due = !matches!(command, Command::Find { .. } | Command::List { .. });
                     if self.accept(command).is_err() {
                         return End::Stop;
                     }
@@ -385,6 +317,7 @@ impl Worker {
                     Some(Err(error)) => return End::Lost(error),
                     None => return End::Lost(ChainError::Disconnected { operation: "new blocks" }),
                 },
+                () = sleep_until(retry.unwrap_or(wake)), if retry.is_some() => {}
                 // Without this call, a dead connection without any work would stay unnoticed.
                 () = sleep_until(wake) => {
                     if let Err(error) = link.tips().await && error.is_connection_lost() {
@@ -404,7 +337,7 @@ impl Worker {
     fn accept(&mut self, command: Command) -> Result<(), End> {
         match command {
             Command::Submit { intent, reply } => return self.accept_intent(intent, reply),
-            Command::Nonces { netuid, reply } => self.nonces.push((netuid, reply)),
+            Command::Check { watched, reply } => self.checks.push((watched, reply)),
             Command::Find { key, reply } => {
                 let queued = self.queue.iter().map(|job| &job.entry).find(|entry| entry.key == key);
                 let _ = reply.send(Ok(queued.or_else(|| self.journal.get(&key)).map(Entry::submission)));
@@ -449,6 +382,7 @@ impl Worker {
         // Another node may have the blocks that the last one no longer had.
         entry.state = State::Open;
         let mut job = Job::new(entry);
+        job.adopt(self.gate.recorded());
         job.waiters.push(waiter);
         self.queue.push_back(job);
         self.probe(Step::Accepted)
@@ -463,7 +397,7 @@ impl Worker {
 
     /// Ends the requests of which nothing was sent.
     async fn reject_all(&mut self, error: &SubmitError) {
-        for (_, reply) in self.nonces.drain(..) {
+        for (_, reply) in self.checks.drain(..) {
             let _ = reply.send(Err(error.clone()));
         }
         for _ in 0..self.queue.len() {
@@ -477,7 +411,7 @@ impl Worker {
     /// Responds to callers that have waited for too long, and removes unsigned requests without callers.
     async fn expire(&mut self) {
         let now = Instant::now();
-        self.nonces.retain(|(_, reply)| !reply.is_closed());
+        self.checks.retain(|(_, reply)| !reply.is_closed());
         let open = self.queue.len();
         for position in 0..open {
             let Some(mut job) = self.queue.pop_front() else { break };
@@ -509,12 +443,15 @@ impl Worker {
 
     /// Reads the chain and takes the next steps.
     async fn tick(&mut self, link: &Link) -> Result<(), End> {
-        match self.read_nonces(link).await {
+        match self.check_subnets(link).await {
             Err(error) if error.is_connection_lost() => return Err(error.into()),
             _ => {}
         }
-        while let Some(mut job) = self.queue.pop_front() {
-            let turn = match self.advance(&mut job, link).await {
+        let (mut position, mut may_begin) = (0, true);
+        while let Some(mut job) = self.queue.remove(position) {
+            job.retry_at.take_if(|at| *at <= Instant::now());
+            let has_turn = may_begin || !job.entry.attempts.is_empty();
+            let turn = match if has_turn { self.advance(&mut job, link).await } else { Ok(Turn::Wait) } {
                 Err(End::Lost(error)) if !error.is_connection_lost() => {
                     // The node responds, but rejects this call. The next block may change that.
                     debug!(error = error.chain(), key = job.entry.key, "a submission is waiting");
@@ -525,26 +462,24 @@ impl Worker {
                 turn => turn,
             };
             if !matches!(turn, Ok(Turn::Done)) {
-                self.queue.push_front(job);
-                return turn.map(drop);
+                may_begin &= job.is_included();
+                self.queue.insert(position, job);
+                position += 1;
             }
+            turn?;
         }
         Ok(())
     }
 
-    async fn read_nonces(&mut self, link: &Link) -> Result<(), ChainError> {
-        if self.nonces.is_empty() {
-            return Ok(());
-        }
-        let Tips { best, finalized } = link.tips().await?;
-        let total = link.nonce(&self.signatory.account(), finalized).await?;
-        // After the chain, so that it contains everything that the chain has counted.
-        let own = self.journal.nonces();
-        while let Some((netuid, _)) = self.nonces.last() {
-            let missing_grant = link.missing_grant(finalized, &self.signatory, *netuid).await?;
-            let (block, best, own) = (finalized.number, best.number, own.clone());
-            if let Some((_, reply)) = self.nonces.pop() {
-                let _ = reply.send(Ok(Nonces { block, best, total, own, missing_grant }));
+    async fn check_subnets(&mut self, link: &Link) -> Result<(), ChainError> {
+        while let Some(&(watched, _)) = self.checks.last() {
+            let at = link.announced_tips().await?.finalized;
+            let own = self.journal.entries().flat_map(|entry| &entry.attempts).map(|attempt| attempt.hash);
+            let known: BTreeSet<_> = own.chain(self.gate.recorded().into_iter().map(|record| record.hash)).collect();
+            let foreign = link.second_signer(at, &self.signatory, watched, &known).await?;
+            let missing_grant = link.missing_grant(at, &self.signatory, watched.netuid).await?;
+            if let Some((_, reply)) = self.checks.pop() {
+                let _ = reply.send(Ok(SubnetCheck { block: at.number, foreign, missing_grant }));
             }
         }
         Ok(())
@@ -571,16 +506,17 @@ impl Worker {
             let why = "the extrinsic was signed for another chain than the one of the endpoint";
             return self.lose_track(job, why.to_owned()).await;
         }
-        match find(job, link, tips).await {
+        job.adopt(self.gate.recorded());
+        match job.find(link, tips).await {
             Ok(Some(found)) => return self.include(job, link, tips, found).await,
             Ok(None) => {}
-            Err(error @ ChainError::NoBlock { .. }) if tips.finalized.number >= last_block(job) => {
+            Err(error @ ChainError::NoBlock { .. }) if tips.finalized.number >= job.last_block() => {
                 let why = format!("the node no longer has the blocks that could contain the extrinsic ({error})");
                 return self.lose_track(job, why).await;
             }
             Err(error) => return Err(error.into()),
         }
-        if matches!(job.entry.state, State::Included { .. }) {
+        if job.is_included() {
             info!(key = job.entry.key, "a reorganisation removed the extrinsic from its block");
             self.record(job, |entry| entry.state = State::Open).await?;
             job.sent = None;
@@ -588,34 +524,27 @@ impl Worker {
         if !job.is_out() {
             return self.sign(job, link, tips, None).await;
         }
-        if job.is_in_pool(self.connections, tips.best.number) && !job.spoilt {
+        if job.is_in_pool(self.connections, tips.best.number) {
             // Only the next blocks can bring news. Public endpoints allow one call per second.
             return Ok(Turn::Wait);
         }
-        let seen = self.see(job, link, tips).await?;
+        let seen = self.see(link, tips).await?;
         job.seen = Some(seen);
-        let mut what = next(&job.entry.attempts, seen);
-        if what == Next::Wait
-            && std::mem::take(&mut job.spoilt)
-            && let Some(last) = job.entry.attempts.last().filter(|last| last.nonce >= seen.nonce_best)
-        {
-            what = Next::SignAgain { nonce: last.nonce };
-        }
-        match what {
+        match next(&job.entry.attempts, seen) {
             Next::Wait => Ok(Turn::Wait),
-            Next::Send => self.send_again(job, link, tips).await,
+            Next::Send(hash) => self.send_again(job, link, tips, hash).await,
+            // Behind a gap a new signature would be stuck too, and prolong the wait. If the pool has the nonce, it refuses one.
+            Next::SignAgain { nonce } if link.pool_nonce(&self.signatory.account()).await? != nonce => Ok(Turn::Wait),
             Next::SignAgain { nonce } => self.sign(job, link, tips, Some(nonce)).await,
-            Next::SignFresh => self.sign(job, link, tips, Some(seen.nonce_best)).await,
+            Next::SignFresh => self.sign(job, link, tips, None).await,
         }
     }
 
-    async fn see(&self, job: &Job, link: &Link, tips: Tips) -> Result<Seen, ChainError> {
+    async fn see(&self, link: &Link, tips: Tips) -> Result<Seen, ChainError> {
         let account = self.signatory.account();
         let (nonce_best, nonce_final) =
             futures::try_join!(link.nonce(&account, tips.best), link.nonce(&account, tips.finalized))?;
-        let best = tips.best.number;
-        let sent_here = job.is_in_pool(self.connections, best);
-        Ok(Seen { best, finalized: tips.finalized.number, nonce_best, nonce_final, sent_here })
+        Ok(Seen { best: tips.best.number, finalized: tips.finalized.number, nonce_best, nonce_final })
     }
 
     /// Nothing shows what became of the extrinsic. It cannot be included any more, so the next request can begin.
@@ -684,30 +613,21 @@ impl Worker {
         link.pause(tips, &job.entry.request, &self.signatory.hotkey, pause).await.ok()
     }
 
-    /// Signs an extrinsic with this nonce, or with the account's next one, and sends it.
+    /// Signs an extrinsic with this nonce, or with the node's next free one, and sends it.
     async fn sign(&mut self, job: &mut Job, link: &Link, tips: Tips, nonce: Option<u64>) -> Result<Turn, End> {
         let call = job.call();
         if !job.is_wanted() {
             return Ok(self.reject(job, SubmitError::Abandoned { call }).await);
         }
-        if tips.best.number < job.not_before {
+        if tips.best.number < job.not_before || job.retry_at.is_some() {
             return Ok(Turn::Wait);
         }
-        let signatures = job.entry.attempts.len();
+        let signatures = job.signatures;
         if signatures >= SIGNATURES_MAX {
             let trouble = job.trouble.clone().unwrap_or_else(|| "no block included the extrinsic".to_owned());
             return Ok(self.reject(job, SubmitError::GivenUp { call, signatures, trouble }).await);
         }
-        let account = self.signatory.account();
-        let next_nonce = async {
-            match nonce {
-                Some(nonce) => Ok(nonce),
-                None => link.nonce(&account, tips.best).await,
-            }
-        };
-        // In parallel, because users of distant endpoints wait for each round trip.
-        let (nonce, planned) = futures::try_join!(next_nonce, link.plan(tips, &self.signatory, &job.entry.request))?;
-        let planned = match planned {
+        let planned = match link.plan(tips, &self.signatory, &job.entry.request).await? {
             Ok(Plan::Submit(planned)) => planned,
             Ok(Plan::Unchanged { .. }) if job.is_out() => return Ok(Turn::Wait),
             Ok(Plan::Unchanged { block }) => {
@@ -719,10 +639,15 @@ impl Worker {
             Err(_) if link.tips().await?.best != tips.best => return Ok(Turn::Again),
             Err(error) => return Ok(self.reject(job, error).await),
         };
-        let era = Era::new(tips, self.config.era_blocks);
-        if let Err(error) = self.permitted(job, planned.name, era.death()).await {
+        if let Err(error) = self.permitted(job, planned.name, None).await {
             return Ok(self.reject(job, error).await);
         }
+        // The last read, because other users of the account can take this nonce until the pool has the extrinsic.
+        let nonce = match nonce {
+            Some(nonce) => nonce,
+            None => link.pool_nonce(&self.signatory.account()).await?,
+        };
+        let era = Era::new(tips, self.config.era_blocks);
         let signed = match link.sign(tips, &planned, &self.signatory, nonce, era).await {
             Ok(signed) => signed,
             Err(SignError::Chain(error)) => return Err(error.into()),
@@ -736,67 +661,92 @@ impl Worker {
         };
         let Signed { bytes, hash, birth, death } = signed;
         debug!(call = planned.name, nonce, birth, death, extrinsic = %hash, "extrinsic signed");
-        if let Err(error) = self.permitted(job, planned.name, death).await {
-            return Ok(self.reject(job, error).await);
-        }
         let (call, reveal, fate) = (planned.name.to_owned(), planned.reveal, AttemptOutcome::Sent);
-        let attempt = Attempt { call, reveal, nonce, birth, death, hash, bytes, fate };
+        self.send_first(job, link, tips, Attempt { call, reveal, nonce, birth, death, hash, bytes, fate }).await
+    }
+
+    /// Records a new attempt with the gate and in the journal, and sends it.
+    async fn send_first(&mut self, job: &mut Job, link: &Link, tips: Tips, attempt: Attempt) -> Result<Turn, End> {
+        let hash = attempt.hash;
+        // An ed25519 key makes the same bytes again.
+        let is_first = !job.has_sent(hash);
+        let permit = self.permitted(job, &attempt.call, Some(&AttemptRecord::new(&job.entry, &attempt))).await;
+        let mut others = self.gate.recorded();
+        others.retain(|record| record.hash != hash);
+        // Another process may have signed for this request since the search.
+        let is_outdated = job.adopt(others);
+        if is_outdated || permit.is_err() {
+            if is_first {
+                self.gate.forget(hash);
+            }
+            return Ok(if let Err(error) = permit { self.reject(job, error).await } else { Turn::Again });
+        }
+        job.signatures += 1;
         self.record(job, |entry| {
-            entry.attempts.push(attempt);
+            entry.attempts.retain(|earlier| earlier.fate == AttemptOutcome::Sent && earlier.hash != hash);
+            entry.attempts.push(attempt.clone());
             entry.genesis_hash = Some(link.genesis_hash());
         })
         .await?;
         self.probe(Step::Sending)?;
-        self.send(job, link, tips, true).await
+        self.send(job, link, tips, &attempt, is_first).await
     }
 
-    /// Sends the last attempt again.
-    async fn send_again(&mut self, job: &mut Job, link: &Link, tips: Tips) -> Result<Turn, End> {
-        let Some((call, death)) = job.entry.attempts.last().map(|last| (last.call.clone(), last.death)) else {
+    async fn send_again(&mut self, job: &mut Job, link: &Link, tips: Tips, hash: ExtrinsicHash) -> Result<Turn, End> {
+        let Some(attempt) = job.entry.attempts.iter().find(|attempt| attempt.hash == hash).cloned() else {
             return Ok(Turn::Again);
         };
-        if let Err(error) = self.permitted(job, &call, death).await {
+        if let Err(error) = self.permitted(job, &attempt.call, Some(&AttemptRecord::new(&job.entry, &attempt))).await {
             return Ok(self.reject(job, error).await);
         }
-        self.send(job, link, tips, false).await
+        self.send(job, link, tips, &attempt, false).await
     }
 
-    async fn send(&mut self, job: &mut Job, link: &Link, tips: Tips, is_first: bool) -> Result<Turn, End> {
-        let Some(last) = job.entry.attempts.last() else { return Ok(Turn::Again) };
-        let answer = link.submit(&last.bytes).await?;
+    async fn send(
+        &mut self,
+        job: &mut Job,
+        link: &Link,
+        tips: Tips,
+        attempt: &Attempt,
+        is_first: bool,
+    ) -> Result<Turn, End> {
+        job.sent = None;
+        let answer = link.submit(&attempt.bytes).await?;
         self.probe(Step::Sent)?;
-        job.sent = Some((self.connections, tips.best.number));
-        match answer {
-            Ok(()) => Ok(Turn::Wait),
-            Err(refusal) => self.refused(job, link, tips, refusal, is_first).await,
+        let refusal = answer.err().filter(|refusal| refusal.name().as_deref() != Some("AlreadyImported"));
+        let Some(refusal) = refusal else {
+            job.sent = Some((self.connections, tips.best.number));
+            return Ok(Turn::Wait);
+        };
+        let Some(name) = refusal.name() else {
+            // The endpoint had no time for the request. The same bytes are sent again.
+            job.trouble = Some(refusal.text);
+            return Ok(Turn::Wait);
+        };
+        job.trouble = Some(format!("{name} ({})", refusal.text));
+        info!(key = job.entry.key, name, text = refusal.text, is_first, "the pool rejected the extrinsic");
+        // Pools also ban what a block has included, and a proxy may have delivered the extrinsic twice.
+        if is_first && name != "TemporarilyBanned" {
+            return self.refused(job, link, tips, attempt.hash, (name, refusal.text)).await;
         }
+        // A block or another pool may have it. After an upgrade of the runtime, pools reject the old signature, and ban it.
+        if matches!(name.as_str(), "BadProof" | "AncientBirthBlock" | "TemporarilyBanned") {
+            job.entry.attempts.iter_mut().filter(|own| own.hash == attempt.hash).for_each(|own| own.bytes.clear());
+            return Ok(Turn::Again);
+        }
+        Ok(Turn::Wait)
     }
 
+    /// The only node that has received the last attempt rejects it, so it is dead.
     async fn refused(
         &mut self,
         job: &mut Job,
         link: &Link,
         tips: Tips,
-        refusal: Refusal,
-        is_first: bool,
+        hash: ExtrinsicHash,
+        (name, mut text): (String, String),
     ) -> Result<Turn, End> {
-        let Some(name) = refusal.name() else {
-            // The endpoint had no time for the request, and the pool did not see it. The same bytes are sent again.
-            job.trouble = Some(refusal.text);
-            job.sent = None;
-            return Ok(Turn::Wait);
-        };
-        if name == "AlreadyImported" {
-            return Ok(Turn::Wait);
-        }
-        job.trouble = Some(format!("{name} ({})", refusal.text));
-        info!(key = job.entry.key, name, text = refusal.text, is_first, "the pool rejected the extrinsic");
-        if !is_first {
-            // A pool has accepted it before, so a block or another pool may have it. After an upgrade of the runtime, pools
-            // reject the old signature, and ban it.
-            job.spoilt = matches!(name.as_str(), "BadProof" | "AncientBirthBlock" | "TemporarilyBanned");
-            return Ok(if job.spoilt { Turn::Again } else { Turn::Wait });
-        }
+        self.gate.forget(hash);
         self.record(job, |entry| {
             if let Some(last) = entry.attempts.last_mut() {
                 last.fate = AttemptOutcome::Refused;
@@ -805,20 +755,15 @@ impl Worker {
         .await?;
         let verdict = verdict(&name);
         if verdict == Verdict::RetryNow {
-            let refusals = job.entry.attempts.iter().filter(|attempt| attempt.fate == AttemptOutcome::Refused).count();
             // The first retry is immediate. The others wait for the next block.
-            job.not_before = if refusals < 2 { 0 } else { tips.best.number + 1 };
+            job.not_before = if job.signatures < 2 { 0 } else { tips.best.number + 1 };
             return Ok(Turn::Again);
         }
-        if name == "PriorityTooLow" {
-            job.outbid += 1;
-            if job.outbid <= OUTBID_MAX {
-                job.not_before = tips.best.number + OUTBID_PAUSE;
-                return Ok(Turn::Wait);
-            }
+        if name == "PriorityTooLow" && job.collisions < COLLISIONS_MAX {
+            job.collide(hash, link.block_time().unwrap_or(BLOCK_TIME));
+            return Ok(Turn::Wait);
         }
         let class = verdict.class(self.pause(link, tips, job, verdict).await);
-        let mut text = refusal.text;
         if name == "Payment"
             && let Ok((payer, balance)) = link.payer(tips.best, &self.signatory).await
         {
@@ -847,8 +792,8 @@ impl Worker {
     }
 
     /// Queries the gate.
-    async fn permitted(&self, job: &Job, call: &str, death: u64) -> Result<(), SubmitError> {
-        let permit = timeout(GATE_DEADLINE, self.gate.permit(call, job.entry.request.netuid(), death));
+    async fn permitted(&self, job: &Job, call: &str, attempt: Option<&AttemptRecord>) -> Result<(), SubmitError> {
+        let permit = timeout(GATE_DEADLINE, self.gate.permit(call, job.entry.request.netuid(), attempt));
         let source = match permit.await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error,
@@ -886,17 +831,4 @@ fn known_result(entry: &Entry, wait: Wait) -> Option<Answer> {
 /// The callers that this is sufficient for.
 fn reached(receipt: &Receipt) -> Wait {
     if receipt.finalized { Wait::Finalized } else { Wait::Included }
-}
-
-/// Searches for the attempts in all blocks that can contain them.
-async fn find(job: &Job, link: &Link, tips: Tips) -> Result<Option<Found>, ChainError> {
-    let attempts = &job.entry.attempts;
-    let Some(first) = attempts.iter().map(|attempt| attempt.birth + 1).min() else { return Ok(None) };
-    let wanted: BTreeSet<_> = attempts.iter().map(|attempt| attempt.hash).collect();
-    link.find(&wanted, tips, first, last_block(job)).await
-}
-
-/// The last block that can contain an attempt.
-fn last_block(job: &Job) -> u64 {
-    job.entry.attempts.iter().map(|attempt| attempt.death.saturating_sub(1)).max().unwrap_or(0)
 }

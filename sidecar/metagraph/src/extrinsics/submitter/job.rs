@@ -1,0 +1,148 @@
+//! One request in the submitter's queue: its entry of the journal, its callers, and what only this process knows about it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use sha2::{Digest as _, Sha256};
+use tokio::time::Instant;
+
+use super::handle::{Answer, Reply, Wait};
+use crate::ChainError;
+use crate::extrinsics::chain_link::Link;
+use crate::extrinsics::decide::{Seen, is_dead};
+use crate::extrinsics::journal::{Attempt, AttemptOutcome, Entry, ExtrinsicHash, State, Submission};
+use crate::extrinsics::link::{Found, Tips};
+use crate::extrinsics::record::AttemptRecord;
+
+/// Blocks without inclusion after which the same bytes are sent again, because pools drop extrinsics.
+const RESEND_BLOCKS: u64 = 4;
+
+/// A caller that waits for a request.
+pub(super) struct Waiter {
+    pub(super) wait: Wait,
+    pub(super) until: Instant,
+    pub(super) patience: Duration,
+    pub(super) reply: Reply<Submission>,
+}
+
+pub(super) struct Job {
+    pub(super) entry: Entry,
+    pub(super) waiters: Vec<Waiter>,
+    /// The last state of the chain in which no attempt was found. `None` before the first search.
+    pub(super) seen: Option<Seen>,
+    /// Number of the connection over which an attempt was sent last, and the best block at that time.
+    pub(super) sent: Option<(u64, u64)>,
+    /// Nothing is signed before this block.
+    pub(super) not_before: u64,
+    /// Nothing is signed before this time.
+    pub(super) retry_at: Option<Instant>,
+    /// Number of signatures, apart from those that lost the race for their nonce.
+    pub(super) signatures: usize,
+    /// Number of signatures that lost this race.
+    pub(super) collisions: u32,
+    /// The last problem.
+    pub(super) trouble: Option<String>,
+}
+
+impl Job {
+    pub(super) fn new(entry: Entry) -> Self {
+        Self {
+            entry,
+            waiters: Vec::new(),
+            seen: None,
+            sent: None,
+            not_before: 0,
+            retry_at: None,
+            signatures: 0,
+            collisions: 0,
+            trouble: None,
+        }
+    }
+
+    pub(super) fn call(&self) -> &'static str {
+        self.entry.request.name()
+    }
+
+    fn sent_attempts(&self) -> impl Iterator<Item = &Attempt> {
+        self.entry.attempts.iter().filter(|attempt| attempt.fate == AttemptOutcome::Sent)
+    }
+
+    pub(super) fn has_sent(&self, hash: ExtrinsicHash) -> bool {
+        self.sent_attempts().any(|attempt| attempt.hash == hash)
+    }
+
+    pub(super) fn is_included(&self) -> bool {
+        matches!(self.entry.state, State::Included { .. })
+    }
+
+    /// Whether a block may still include anything that was sent for this request.
+    pub(super) fn is_out(&self) -> bool {
+        self.is_included() || self.sent_attempts().any(|attempt| self.seen.is_none_or(|seen| !is_dead(attempt, seen)))
+    }
+
+    /// Adds the attempts that other processes have recorded for this request. Returns whether there were any.
+    pub(super) fn adopt(&mut self, records: Vec<AttemptRecord>) -> bool {
+        let adopted = AttemptRecord::missing_in(&self.entry, records);
+        if adopted.is_empty() {
+            return false;
+        }
+        self.entry.attempts.extend(adopted);
+        (self.seen, self.sent) = (None, None);
+        true
+    }
+
+    /// Whether a client still waits.
+    pub(super) fn is_wanted(&mut self) -> bool {
+        self.waiters.retain(|waiter| !waiter.reply.is_closed());
+        !self.waiters.is_empty()
+    }
+
+    /// Responds to the callers that wait for this stage or an earlier one.
+    pub(super) fn answer(&mut self, reached: Wait, answer: &Answer) {
+        let (answered, waiting): (Vec<_>, Vec<_>) = self.waiters.drain(..).partition(|waiter| waiter.wait <= reached);
+        self.waiters = waiting;
+        for waiter in answered {
+            // The caller may have left.
+            let _ = waiter.reply.send(answer.clone());
+        }
+    }
+
+    /// Whether the node at the other end of this connection has got an attempt recently.
+    pub(super) fn is_in_pool(&self, connection: u64, best: u64) -> bool {
+        self.sent.is_some_and(|(over, block)| over == connection && best < block.saturating_add(RESEND_BLOCKS))
+    }
+
+    /// Whether the node at the other end of this connection has accepted an attempt.
+    pub(super) fn is_accepted_over(&self, connection: u64) -> bool {
+        self.sent.is_some_and(|(over, _)| over == connection)
+    }
+
+    /// Plans the next signature after a lost race for a nonce. The pause is random, so that the losers do not meet again, and its
+    /// limit doubles from a quarter of a block to two blocks. The hash is the random source, so that a simulation can be repeated.
+    pub(super) fn collide(&mut self, lost: ExtrinsicHash, block_time: Duration) {
+        let limit = block_time * (1 << self.collisions.min(3)) / 4;
+        self.retry_at = Some(Instant::now() + limit * u32::from(Sha256::digest(lost.0.0)[0]) / 255);
+        self.collisions += 1;
+        self.signatures -= 1;
+    }
+
+    /// The last block that can contain an attempt.
+    pub(super) fn last_block(&self) -> u64 {
+        self.sent_attempts().map(|attempt| attempt.death.saturating_sub(1)).max().unwrap_or(0)
+    }
+
+    /// Searches for the attempts in all blocks that can contain them.
+    pub(super) async fn find(&self, link: &Link, tips: Tips) -> Result<Option<Found>, ChainError> {
+        let Some(first) = self.sent_attempts().map(|attempt| attempt.birth + 1).min() else { return Ok(None) };
+        let wanted: BTreeSet<_> = self.sent_attempts().map(|attempt| attempt.hash).collect();
+        // The two tips come from different messages, so the best block may be on a fork that has lost.
+        for (tip, first) in [(tips.finalized, first), (tips.best, first.max(tips.finalized.number + 1))] {
+            if first <= tip.number.min(self.last_block())
+                && let Some(found) = link.find(&wanted, tip, first, self.last_block()).await?
+            {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+}
