@@ -13,6 +13,7 @@ use sidecar_util::http::{ChainStatus, GroupRole, GroupStatus, NodeKind, Registry
 use sidecar_util::{Alpha, BlockHash, Hotkey, Metagraph, NetUid, Neuron, RAO_PER_TAO, Score, Tao, Uid};
 
 use crate::cluster::stores::Watched;
+use crate::model::labels;
 use crate::model::node::{Kind, Node as _, NodeKey, NodeObject};
 use crate::node::observe::{FileCause, FileProblem, Observed, Reservation};
 use crate::probes::chains::ChainState;
@@ -160,11 +161,26 @@ pub(crate) fn observed() -> Observed {
         },
         hotkey: Some(Ok(hotkey(1))),
         reservation: Reservation::Held,
-        signing: Reservation::Held,
+        shared_reservation: Reservation::Free,
         claim_name: key().claim_name(),
         config_version: Some("c1".into()),
         ..Observed::default()
     }
+}
+
+/// Name and content of the reservation with which earlier releases gave a node the right to sign on all subnets.
+pub(crate) fn shared_reservation(node: &serde_json::Value, number: u8) -> (String, serde_json::Value) {
+    let name = crate::resources::reservation::name(GENESIS, None, &hotkey(number));
+    let meta = &node["metadata"];
+    let holder =
+        json!({ "kind": node["kind"], "namespace": meta["namespace"], "name": meta["name"], "uid": meta["uid"] });
+    let reservation = json!({
+        "apiVersion": "mycelium.network/v1alpha1",
+        "kind": "HotkeyReservation",
+        "metadata": { "name": name, "uid": name, "labels": labels::of_network("default") },
+        "spec": { "genesisHash": GENESIS, "hotkey": hotkey(number).to_string(), "holder": holder },
+    });
+    (name, reservation)
 }
 
 /// A kind of which these objects exist.

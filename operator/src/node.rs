@@ -10,5 +10,6 @@ pub(crate) mod finalize;
 pub(crate) mod observe;
 mod plan;
 pub(crate) mod reconcile;
+mod signing_lease;
 mod spec_check;
 pub(crate) mod status;

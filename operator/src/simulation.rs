@@ -5,12 +5,13 @@
 //! `SEED=n` repeats one, `make simulate SEEDS=n` plays n of them, starting at `TEST_SEED`.
 //!
 //! # What must hold
-//! 1. No two pods sign with the same hotkey.
+//! 1. No two pods sign with the same hotkey on the same subnet.
 //! 2. The operator deletes a pod that works only if somebody has changed what the pod was made from.
 //! 3. Some time after the last event, all objects are as if nothing had happened, and then the operator writes nothing more, also
 //!    after it starts again.
 
 mod cluster;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -48,6 +49,10 @@ use cluster::{BROKEN, Cluster, change};
 
 const NODES: &str = "/apis/mycelium.network/v1alpha1/namespaces/default";
 const NETWORK: &str = "/apis/mycelium.network/v1alpha1/networks/default";
+/// A Network whose subnet the chain does not have. Its pods run all the same.
+const SECOND_NETWORK: &str = "/apis/mycelium.network/v1alpha1/networks/second";
+const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles";
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 const CORE: &str = "/api/v1/namespaces/default";
 /// The API server refuses pods with this image.
 const FORBIDDEN: &str = "example/forbidden";
@@ -58,8 +63,15 @@ const CONVERGED_AFTER: Duration = Duration::from_mins(40);
 const IDLE: Duration = Duration::from_mins(12);
 
 /// Names, numbers of the hotkeys, and kinds.
-const FLEET: [(&str, u8, &str); 5] =
-    [("v1", 1, "Validator"), ("v2", 2, "Validator"), ("v3", 3, "Validator"), ("m1", 4, "Miner"), ("m2", 5, "Miner")];
+const FLEET: [(&str, u8, &str); 6] = [
+    ("v1", 1, "Validator"),
+    ("v2", 2, "Validator"),
+    ("v3", 3, "Validator"),
+    ("m1", 4, "Miner"),
+    ("m2", 5, "Miner"),
+    (ON_SECOND_SUBNET, 1, "Miner"),
+];
+const ON_SECOND_SUBNET: &str = "m3";
 const MACHINES: [&str; 3] = ["a", "b", "c"];
 
 /// Probabilities of faults of a request.
@@ -114,12 +126,12 @@ struct World {
 impl World {
     fn new(seed: u64) -> Arc<Self> {
         let stake = |number: u8| Tao::from_rao(u64::from(10 - number) * 1000 * RAO_PER_TAO);
-        let neurons = FLEET.map(|(_, number, _)| {
+        let neurons = FLEET.into_iter().filter(|(name, ..)| *name != ON_SECOND_SUBNET).map(|(_, number, _)| {
             let mut neuron = neuron(number.into(), hotkey(number), stake(number));
             neuron.last_update = 1;
             neuron
         });
-        let chain = FakeChain::new(NetUid(1), neurons.into());
+        let chain = FakeChain::new(NetUid(1), neurons.collect());
         Arc::new(Self {
             server: ApiServer::start().0,
             chain: chain.with_genesis(GENESIS.parse().unwrap()).with_block_time(Some(BLOCK_TIME)),
@@ -350,6 +362,7 @@ impl World {
                 "netuid": 1, "minimumStake": 100, "allowPrivateAddresses": true, "chain": chain, "group": { "abandon": abandon },
             }),
         );
+        self.apply(SECOND_NETWORK, "Network", &json!({ "netuid": 2, "allowPrivateAddresses": true, "chain": chain }));
         for (name, number, kind) in FLEET {
             self.set_secret(name, number);
             self.apply(&path_of(name, kind), kind, &spec_of(name, "example/node:2"));
@@ -432,7 +445,9 @@ impl World {
             }
             12 => {
                 self.log(format!("user: another Validator has the hotkey of {name}"));
-                self.apply(&path_of("copy", "Validator"), "Validator", &spec_of(name, "example/node:2"));
+                let mut spec = spec_of(name, "example/node:2");
+                spec["networkRef"]["name"] = json!("default");
+                self.apply(&path_of("copy", "Validator"), "Validator", &spec);
             }
             13 => {
                 let value = self.events.pick(&["1", "2"]);
@@ -558,7 +573,7 @@ fn path_of(name: &str, kind: &str) -> String {
 fn spec_of(name: &str, image: &str) -> Value {
     let container = json!({ "name": "main", "image": image });
     json!({
-        "networkRef": { "name": "default" },
+        "networkRef": { "name": if name == ON_SECOND_SUBNET { "second" } else { "default" } },
         "hotkeySecretRef": { "name": format!("{name}-hotkey") },
         "template": { "spec": { "containers": [container] } },
     })

@@ -41,7 +41,7 @@ spec:
       openAPIV3Schema:
         description: >-
           Reserves a hotkey for one Validator or Miner, so that no second process signs
-          with the hotkey. The operator creates and deletes these objects.
+          with the hotkey on a subnet. The operator creates and deletes these objects.
         properties:
           spec:
             description: |-
@@ -81,8 +81,8 @@ spec:
                 type: string
               netuid:
                 description: |-
-                  Id of the subnet on which the holder may run the hotkey. Absent in the reservation of the right to sign with the
-                  hotkey, which holds for all subnets of the chain.
+                  Id of the subnet on which the holder may run the hotkey. Absent in a reservation of an earlier release, whose
+                  holder alone signs with the hotkey.
                 format: uint16
                 maximum: 65535.0
                 minimum: 0.0

@@ -212,7 +212,7 @@ spec:
               failoverAfterSeconds:
                 description: |-
                   Seconds after which the pod starts on another Kubernetes node if its own one is silent, 60 to 86400. The old pod can
-                  no longer sign then, because it has lost the signing lease. The volume must be available on other Kubernetes nodes.
+                  no longer submit then, because it has lost the signing lease. The volume must be available on other Kubernetes nodes.
                   Default: the pod waits for its Kubernetes node.
 
                   Example: `300`

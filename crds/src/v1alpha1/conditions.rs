@@ -5,7 +5,7 @@
 pub const READY: &str = "Ready";
 /// The spec, or an object that the spec refers to, is invalid. The operator changes nothing until this is fixed.
 pub const INVALID_SPEC: &str = "InvalidSpec";
-/// The hotkey is reserved for this resource, so no other resource can run the hotkey.
+/// The hotkey is reserved for this resource, so no other resource can run the hotkey on the subnet.
 pub const HOTKEY_RESERVED: &str = "HotkeyReserved";
 /// The operator reads the chain, and the values in the status are recent.
 pub const CHAIN_SYNCED: &str = "ChainSynced";
@@ -123,7 +123,7 @@ pub mod reason {
     pub const PAUSED: &str = "Paused";
     /// `spec.rollout.paused` of the Network is true, so the pod is not replaced.
     pub const ROLLOUT_PAUSED: &str = "RolloutPaused";
-    /// The hotkey already signs for another Validator or Miner.
+    /// The hotkey signs for another Validator or Miner, whose sidecar is of an earlier release.
     pub const HOTKEY_SHARED: &str = "HotkeyShared";
     /// The resource is being deleted.
     pub const DELETING: &str = "Deleting";

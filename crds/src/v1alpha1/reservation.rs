@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
     derive = "PartialEq",
     shortname = "hkr",
     category = "bittensor",
-    doc = "Reserves a hotkey for one Validator or Miner, so that no second process signs with the hotkey. The operator creates and deletes these objects.",
+    doc = "Reserves a hotkey for one Validator or Miner, so that no second process signs with the hotkey on a subnet. The operator creates and deletes these objects.",
     printcolumn(name = "Hotkey", type_ = "string", json_path = ".spec.hotkey"),
     printcolumn(name = "Netuid", type_ = "integer", json_path = ".spec.netuid"),
     printcolumn(name = "Kind", type_ = "string", json_path = ".spec.holder.kind"),
@@ -30,8 +30,8 @@ use serde::{Deserialize, Serialize};
 pub struct HotkeyReservationSpec {
     /// Genesis hash of the chain.
     pub genesis_hash: String,
-    /// Id of the subnet on which the holder may run the hotkey. Absent in the reservation of the right to sign with the
-    /// hotkey, which holds for all subnets of the chain.
+    /// Id of the subnet on which the holder may run the hotkey. Absent in a reservation of an earlier release, whose
+    /// holder alone signs with the hotkey.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub netuid: Option<u16>,
     /// SS58 address of the hotkey.

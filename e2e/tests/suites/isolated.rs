@@ -5,12 +5,22 @@ mod lease;
 mod networks;
 mod reservations;
 
+use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 use sidecar_metagraph::keys::HotkeyPair;
 
-/// The hotkey of a seed. Each test needs its own, because a hotkey has only one node.
+use crate::world::World;
+
+/// The hotkey of a seed. Each test needs its own, because a hotkey has only one node on a subnet.
 fn hotkey(seed: u8) -> String {
     HotkeyPair::from_seed(&[seed; 32]).expect("every seed gives a key").hotkey().to_string()
+}
+
+/// Name of the Lease of a hotkey that has one node in the namespace.
+fn lease_of(world: &World, namespace: &str, hotkey: &str) -> Result<String> {
+    let selector = format!("mycelium.network/hotkey={hotkey}");
+    let leases = world.kubectl.json(&["--namespace", namespace, "get", "leases", "--selector", &selector])?;
+    Ok(leases["items"][0]["metadata"]["name"].as_str().context("there is no Lease yet")?.to_owned())
 }
 
 /// A Secret with the hotkey of a seed.

@@ -16,6 +16,8 @@ use tempfile::TempDir;
 use crate::world::{NAMESPACE, PATIENCE, World};
 
 const ADDRESS: &str = "127.0.0.1:9090";
+/// More blocks than the sidecar's final block is behind the best one.
+const FINALITY_LAG_MAX: u64 = 8;
 
 /// A Prometheus in the network of the cluster. It stops at the end of the test.
 struct Prometheus {
@@ -111,6 +113,11 @@ fn an_alert_fires_when_a_hotkey_stops_signing() -> Result<()> {
     let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?;
     ensure!(network_namespace(&layout).exists(), "this test needs the local cluster: run `make up CLUSTER=local`");
     wait_until(PATIENCE, "miner-2 to sign", || world.expect_condition("miner", "miner-2", "Signing", "True"))?;
+    let final_block = || {
+        let status = world.sidecar("miner-miner-2", "/v1/status")?;
+        status["chain"]["block"].as_u64().context("the sidecar has no block")
+    };
+    let held_at = final_block()?;
     let prometheus = Prometheus::start(&world, &layout)?;
     wait_until(PATIENCE, "the metrics of all nodes", || {
         let nodes = prometheus.query(&format!("mycelium_node_signing{{namespace=\"{NAMESPACE}\"}} == 1"))?;
@@ -121,7 +128,12 @@ fn an_alert_fires_when_a_hotkey_stops_signing() -> Result<()> {
     let alerts = || prometheus.query("ALERTS{alertname=\"MyceliumNotSigning\", alertstate=\"firing\"}");
     ensure!(alerts()?.is_empty(), "{:?}", alerts()?);
 
-    // Another process signs with the hotkey, so the sidecar stops. The address stays, so the sidecar has nothing to publish.
+    // The sidecar tolerates an extrinsic whose era began before it took its Lease. An era begins at the final block.
+    wait_until(PATIENCE, "the blocks before the Lease to be final", || {
+        ensure!(final_block()? > held_at + FINALITY_LAG_MAX, "the sidecar held its Lease at block {held_at}");
+        Ok(())
+    })?;
+    // Another process signs on the same subnet, so the sidecar stops. The address stays, so the sidecar has nothing to publish.
     let ip = world.axon_ip("miner-2")?;
     let seed = seed(&world, "miner-2")?;
     world.chain(&["tx", "--from", &seed, "serve-axon", "--netuid", "1", "--ip", &ip, "--port", "8091"])?;

@@ -57,8 +57,6 @@ fn miner_container_signs_and_publishes_through_its_socket() -> Result<()> {
     let signature = signature.as_slice().try_into().context("a signature has 64 bytes")?;
     ensure!(verify(&hotkey, b"<Bytes>hello</Bytes>", signature), "{signed}");
 
-    let lease = lease_of(&world, NAMESPACE, &hotkey.to_string())?;
-    wait_for_expired_extrinsics(&world, NAMESPACE, &lease)?;
     // `axon.publish` would replace another address, so only the version is new.
     let ip = world.axon_ip("miner-2")?;
     let axon = json!({ "ip": ip, "port": 8091, "version": std::process::id() });
@@ -82,27 +80,11 @@ fn miner_container_signs_and_publishes_through_its_socket() -> Result<()> {
         world.run(&["--namespace", NAMESPACE, "wait", "--for=condition=Ready", "--timeout=1s", "pod", container.0])
     })?;
     wait_until(PATIENCE, "the next sidecar to hold the Lease", || {
-        post_json(&world, container, "/v1/sign", &json!({ "domain": "bytes", "text": "again" }), "again")
+        let status = world.sidecar(container.0, "/v1/status")?["signer"].take();
+        ensure!(status["state"] == "held", "{status}");
+        Ok(())
     })?;
     let after = commit()?;
     ensure!(after == before, "the commitment was sent again: {after} after {before}");
     Ok(())
-}
-
-/// Name of the Lease of a hotkey.
-pub(crate) fn lease_of(world: &World, namespace: &str, hotkey: &str) -> Result<String> {
-    let selector = format!("mycelium.network/hotkey={hotkey}");
-    let leases = world.kubectl.json(&["--namespace", namespace, "get", "leases", "--selector", &selector])?;
-    Ok(leases["items"][0]["metadata"]["name"].as_str().context("there is no Lease yet")?.to_owned())
-}
-
-/// Waits until no extrinsic of an earlier lease holder can enter the chain. After a first start, earlier extrinsics are
-/// unknown, so the sidecar delays extrinsics longer than messages.
-fn wait_for_expired_extrinsics(world: &World, namespace: &str, lease: &str) -> Result<()> {
-    wait_until(PATIENCE, "all earlier extrinsics to expire", || {
-        let lease = world.kubectl.json(&["--namespace", namespace, "get", "lease", lease])?;
-        let until = &lease["metadata"]["annotations"]["mycelium.network/signed-until-block"];
-        ensure!(until.is_null(), "until block {until}");
-        Ok(())
-    })
 }

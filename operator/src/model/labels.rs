@@ -31,6 +31,8 @@ pub(crate) const ASKED: &str = "mycelium.network/spec-hash";
 pub(crate) const MADE: &str = "mycelium.network/settings-hash";
 /// Annotation: image of the sidecar as the operator asked for it. An admission webhook may have changed the one in the pod.
 pub(crate) const SIDECAR_IMAGE: &str = "mycelium.network/sidecar-image";
+/// Annotation: name of the signing Lease that the pod may hold.
+pub(crate) const LEASE: &str = "mycelium.network/lease";
 /// Annotation: hash of the Network's configuration file. Changing it makes the kubelet bring the pod's copy up to date at once
 /// instead of within a minute.
 pub(crate) const CONFIG_VERSION: &str = "mycelium.network/config-version";

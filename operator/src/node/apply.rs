@@ -215,7 +215,9 @@ async fn disrupt(
     let why = match cause {
         DisruptionReason::Suspend => "the node is suspended",
         DisruptionReason::Delete => "the node is deleted",
-        DisruptionReason::Repair => "the sidecar cannot sign, because its token or its hotkey is out of date",
+        DisruptionReason::Repair => {
+            "the sidecar cannot sign, because its token, its hotkey or its Lease is out of date"
+        }
         DisruptionReason::Hotkey => "the node gets another hotkey",
         DisruptionReason::Edit => "the spec has changed",
         DisruptionReason::Move => "its Kubernetes node is being emptied",

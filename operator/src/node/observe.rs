@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use crds::v1alpha1::{Network, ReservationHolder};
+use crds::v1alpha1::Network;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node as Machine, PersistentVolumeClaim, Pod, Service};
 use kube::api::{Api, ListParams};
@@ -46,8 +46,8 @@ pub(crate) struct Observed {
     pub(crate) old_hotkey: Option<Hotkey>,
     /// The node that may run the hotkey on the subnet.
     pub(crate) reservation: Reservation,
-    /// The node that may sign with the hotkey, on all subnets of the chain.
-    pub(crate) signing: Reservation,
+    /// The node that an earlier release allowed to sign with the hotkey, as the only one on all subnets.
+    pub(crate) shared_reservation: Reservation,
     /// Reservations of other hotkeys, which neither the spec nor the pod needs any more.
     pub(crate) outdated: Vec<Reserved>,
     /// When the node's ServiceAccount was created.
@@ -77,16 +77,6 @@ pub(crate) struct Observed {
     pub(crate) config_version: Option<String>,
     /// Why that file could not be written.
     pub(crate) config_problem: Option<String>,
-}
-
-impl Observed {
-    /// The node that signs with the hotkey of this node's pod.
-    pub(crate) fn other_signer(&self) -> Option<&ReservationHolder> {
-        match &self.signing {
-            Reservation::Taken(holder) if self.old_hotkey.is_none() => Some(holder),
-            _ => None,
-        }
-    }
 }
 
 /// Reads everything that belongs to a node.
@@ -127,7 +117,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         axon_address::find(&node.spec.axon, network, axon_service.as_ref(), pod.as_ref(), machine.as_ref())
     });
     let config = ctx.config_version(&node.spec.network, &node.key);
-    let (reservation, signing) = match network.as_deref().zip(wanted) {
+    let (reservation, shared_reservation) = match network.as_deref().zip(wanted) {
         Some((network, hotkey)) => (
             reservations::reservation_of(ctx, node, network, Some(NetUid(network.spec.netuid)), &hotkey).await?,
             reservations::reservation_of(ctx, node, network, None, &hotkey).await?,
@@ -140,7 +130,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         hotkey: Some(hotkey),
         old_hotkey,
         reservation,
-        signing,
+        shared_reservation,
         outdated,
         account_created: ctx.caches.service_accounts.get(namespace, &name).flatten(),
         axon,

@@ -1,6 +1,6 @@
 //! Computes the steps that bring a node to its spec. Pure.
 //!
-//! A pod is replaced by deleting it, seeing it gone, and making the new one: two pods with one hotkey would be two signers.
+//! A pod is replaced by deleting it, seeing it gone, and making the new one: two pods of a node would be two signers.
 //! A node that gets another hotkey first reserves it, then replaces its pod, and then releases the old hotkey.
 //! Whatever is wrong with a spec, a pod that runs is left alone until the spec is corrected.
 
@@ -21,6 +21,7 @@ use crate::model::genesis::genesis;
 use crate::model::node::NodeObject;
 use crate::model::{labels, pod_health};
 use crate::node::observe::{Observed, Reservation, pod_ip};
+use crate::node::signing_lease::SigningLeases;
 use crate::node::spec_check::spec_problem;
 use crate::resources::last_good::{self, Failure, LastGood};
 use crate::resources::pod::{DefaultImage, PodContext, Revision, config_version_of, pod};
@@ -198,29 +199,26 @@ pub(crate) fn plan(node: &NodeObject, observed: &Observed, default_image: &Defau
 
 fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let Some(network) = observed.network.as_deref() else { return Plan::default() };
+    let Some(leases) = SigningLeases::of(node, observed) else { return Plan::default() };
     match blocked_reason(node, observed) {
         None => {}
-        Some(BlockedReason::Suspended) => return without_pod(observed).into(),
+        Some(BlockedReason::Suspended) => {
+            return Plan::from([without_pod(observed), Vec::from_iter(leases.upgrade_step(default_image))].concat());
+        }
         Some(_) => return Plan::default(),
     }
-    let (Some(genesis), Some(Ok(hotkey))) = (genesis(network), observed.hotkey.as_ref()) else {
-        return Plan::default();
-    };
-    let reserve = reservations(node, observed);
+    let Some(Ok(hotkey)) = &observed.hotkey else { return Plan::default() };
+    let reserve = reserve(node, observed);
     // A pod with another hotkey runs until the API server has accepted the next one.
     if !reserve.is_empty() && observed.old_hotkey.is_none() {
         return reserve.into();
     }
-    let lease = lease::name(genesis, hotkey);
-    // Without the right to write to the Lease, the sidecar signs nothing.
-    let signs = observed.signing == Reservation::Held;
-    let mut steps = vec![
-        Step::ServiceAccount(Box::new(service_account::service_account(node))),
-        Step::Role(Box::new(role::role(node, &lease, signs))),
-        Step::RoleBinding(Box::new(role_binding::role_binding(node))),
-    ];
-    if signs {
-        steps.push(Step::Lease(Box::new(lease::lease(node, &lease, hotkey))));
+    let mut steps = vec![Step::ServiceAccount(Box::new(service_account::service_account(node)))];
+    let access = leases.current();
+    steps.extend(access.map(|access| Step::Role(Box::new(role::role(node, access)))));
+    steps.push(Step::RoleBinding(Box::new(role_binding::role_binding(node))));
+    if let Some(access) = access.filter(|access| access.may_hold) {
+        steps.push(Step::Lease(Box::new(lease::lease(node, access.name, hotkey))));
     }
     // The pod that runs can have other ports than the spec.
     let ports = observed.pod.as_ref().map_or_else(|| SidecarPorts::of_spec(&node.spec), SidecarPorts::of_pod);
@@ -230,11 +228,9 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
         None if observed.axon_service.is_some() => steps.push(Step::DeleteAxonService),
         None => {}
     }
-    let claim = claim::claim(node, network, observed.claim.as_ref(), &observed.claim_name, hotkey);
-    steps.push(Step::Claim(Box::new(claim)));
-    if observed.old_hotkey.is_some() {
-        // The running pod signs with the Lease of its own hotkey until it is gone.
-        steps.retain(|step| !matches!(step, Step::Role(_) | Step::Lease(_) | Step::Claim(_)));
+    if observed.old_hotkey.is_none() {
+        let claim = claim::claim(node, network, observed.claim.as_ref(), &observed.claim_name, hotkey);
+        steps.push(Step::Claim(Box::new(claim)));
     }
     steps.extend(claim::program_claim(node, observed.program_claim.as_ref()).map(|claim| Step::Claim(Box::new(claim))));
     steps.extend(variables::config_maps(node, network).into_iter().map(|map| Step::Variables(Box::new(map))));
@@ -244,33 +240,33 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
     let settings = settings.or_else(|| observed.has_settings.then(|| settings::empty(node)));
     steps.extend(settings.map(|settings| Step::Settings(Box::new(settings))));
     steps.extend(release(observed));
+    steps.extend(leases.upgrade_step(default_image));
     let version = observed.config_version.as_deref().or_else(|| observed.pod.as_ref().and_then(config_version_of));
     let mut plan = Plan::from(steps);
-    let claim = &observed.claim_name;
-    let context = PodContext { network, default_image, lease: &lease, claim, config_version: version, axon };
-    plan_pod(&mut plan, node, observed, &pod(node, context), now);
+    let context = PodContext {
+        network,
+        default_image,
+        lease: leases.next(),
+        shared_lease: &leases.shared,
+        claim: &observed.claim_name,
+        config_version: version,
+        axon,
+    };
+    plan_pod(&mut plan, node, observed, &leases, &pod(node, context), now);
     plan
 }
 
-/// Takes the next reservation that the node lacks: the hotkey on the subnet, then the right to sign with it on all
-/// subnets.
-///
-/// One per reconcile, because a node that loses the race for the first one must not take the second one from the
-/// winner.
-fn reservations(node: &NodeObject, observed: &Observed) -> Vec<Step> {
+/// Takes the hotkey on the subnet, unless a node has it.
+fn reserve(node: &NodeObject, observed: &Observed) -> Vec<Step> {
     let Some(network) = observed.network.as_deref() else { return Vec::new() };
     let (Some(genesis), Some(Ok(hotkey))) = (genesis(network), &observed.hotkey) else { return Vec::new() };
-    for (found, netuid) in [(&observed.reservation, Some(NetUid(network.spec.netuid))), (&observed.signing, None)] {
-        let reserve = || Step::Reserve(Box::new(reservation::reservation(node, genesis, netuid, hotkey)));
-        match found {
-            Reservation::Free => return vec![reserve()],
-            Reservation::Abandoned { name, uid } => {
-                return vec![Step::Release { name: name.clone(), uid: uid.clone() }, reserve()];
-            }
-            Reservation::Unknown | Reservation::Held | Reservation::Taken(_) => {}
-        }
+    let netuid = NetUid(network.spec.netuid);
+    let reserve = || Step::Reserve(Box::new(reservation::reservation(node, genesis, netuid, hotkey)));
+    match &observed.reservation {
+        Reservation::Free => vec![reserve()],
+        Reservation::Abandoned { name, uid } => vec![Step::Release { name: name.clone(), uid: uid.clone() }, reserve()],
+        Reservation::Unknown | Reservation::Held | Reservation::Taken(_) => Vec::new(),
     }
-    Vec::new()
 }
 
 /// Frees the hotkeys that the node had before.
@@ -286,12 +282,19 @@ fn without_pod(observed: &Observed) -> Vec<Step> {
     release(observed).chain(running.then(|| Step::Disrupt(Box::new(stop)))).collect()
 }
 
-fn plan_pod(plan: &mut Plan, node: &NodeObject, observed: &Observed, asked_for: &Pod, now: Timestamp) {
+fn plan_pod(
+    plan: &mut Plan,
+    node: &NodeObject,
+    observed: &Observed,
+    leases: &SigningLeases<'_>,
+    asked_for: &Pod,
+    now: Timestamp,
+) {
     let mut wanted = asked_for.clone();
     if let Some(record) = &observed.last_good
         && let Some(failure) = record.failure_of(asked_for)
     {
-        wanted = record.pod_again(asked_for);
+        wanted = record.pod_again(asked_for, leases.next());
         plan.rolled_back = Some(rolled_back(node, failure));
         // The failure can be taken off the record, and that is not watched.
         plan.requeue_after = Some(PROVEN_AFTER);
@@ -327,9 +330,10 @@ fn plan_pod(plan: &mut Plan, node: &NodeObject, observed: &Observed, asked_for: 
     let lacks_settings =
         settings::config_map(node, None).is_some() || observed.axon.as_ref().is_some_and(Result::is_ok);
     let lacks_settings = lacks_settings && !has_settings(live) && has_settings(&wanted);
-    let replace = is.asked != should.asked || is.made != should.made || lacks_settings;
+    let lacks_lease = leases.needs_new_pod();
+    let replace = is.asked != should.asked || is.made != should.made || lacks_settings || lacks_lease;
     plan.steps.extend(pod_patch(live, &wanted, replace).map(Step::PatchPod));
-    let repair = has_rejected_token(node, observed, live, now) || has_outdated_hotkey(observed);
+    let repair = lacks_lease || has_rejected_token(node, observed, live, now) || has_outdated_hotkey(observed);
     if is == should && !observed.must_move && !lacks_settings && !repair {
         try_out(plan, observed, (live, asked_for), now);
         return;
@@ -351,7 +355,7 @@ fn plan_pod(plan: &mut Plan, node: &NodeObject, observed: &Observed, asked_for: 
         },
         revision: should.shared(),
         method: if replace || moves {
-            DisruptionMethod::ReplacePod { pod: Box::new(wanted), reserve: reservations(node, observed) }
+            DisruptionMethod::ReplacePod { pod: Box::new(wanted), reserve: reserve(node, observed) }
         } else {
             DisruptionMethod::RestartSidecar(restart)
         },
@@ -423,6 +427,7 @@ fn rolled_back(node: &NodeObject, failure: &Failure) -> String {
 fn pod_patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
     let mut annotations = desired.annotations().clone();
     annotations.remove(labels::SIDECAR_IMAGE);
+    annotations.remove(labels::LEASE);
     if pod_ip(live).is_none() {
         // The kubelet reads the files when it starts the pod, and only later needs the annotations to refresh them.
         annotations.retain(|name, _| ![labels::CONFIG_VERSION, labels::SETTINGS_VERSION].contains(&name.as_str()));

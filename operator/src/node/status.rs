@@ -23,6 +23,7 @@ use crate::model::node::{Kind, NodeObject};
 use crate::node::apply::Outcome;
 use crate::node::observe::{Observed, Reservation};
 use crate::node::plan::{BlockedReason, blocked_reason};
+use crate::node::signing_lease::SigningLeases;
 use crate::probes::sidecars::PollResult;
 
 mod ready;
@@ -130,7 +131,8 @@ fn verdicts(
         verdicts.extend(snapshots_written(observed).map(|verdict| (c::SNAPSHOTS_WRITTEN, verdict)));
     }
     verdicts.push((c::VOLUME_BOUND, durable(observed)));
-    verdicts.push((c::SIGNING, wallet::signing(observed).unwrap_or_else(|| signer_held(observed))));
+    let signing = wallet::signing(observed).or_else(|| hotkey_shared(node, observed));
+    verdicts.push((c::SIGNING, signing.unwrap_or_else(|| signer_held(observed))));
     verdicts.push((c::AXON_PUBLISHED, axon_published(node, observed, neuron)));
     verdicts.extend(wallet::verdicts(node, observed, wallet, now));
     keep_what_is_not_known_yet(&mut verdicts, node, observed);
@@ -151,9 +153,9 @@ fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], node: &N
         c::WEIGHTS_CURRENT,
         c::AXON_PUBLISHED,
     ];
+    let signs = hotkey_shared(node, observed).is_none();
     for (type_, verdict) in verdicts {
         let chain_unknown = OF_CHAIN.contains(type_) && !observed.chain.attempted;
-        let signs = observed.other_signer().is_none();
         let of_sidecar =
             [c::VOTER, c::SNAPSHOTS_WRITTEN, c::WALLET_HOOK].contains(type_) || (*type_ == c::SIGNING && signs);
         let sidecar_unknown = of_sidecar && matches!(observed.sidecar, PollResult::NotPolled);
@@ -372,16 +374,21 @@ fn snapshots_written(observed: &Observed) -> Option<Verdict> {
     })
 }
 
+/// The condition `Signing` of a node that waits for the upgrade of another one.
+fn hotkey_shared(node: &NodeObject, observed: &Observed) -> Option<Verdict> {
+    let leases = SigningLeases::of(node, observed)?;
+    let ReservationHolder { kind, namespace, name, .. } = leases.waits_for()?;
+    let message = format!(
+        "the hotkey signs for {kind} {namespace}/{name}, whose sidecar may be of an earlier release, \
+         and would then stop when this node signs: upgrade that sidecar; \
+         if sidecar.image of that {kind} or of its Network names the image, run `kubectl delete hotkeyreservation {}` afterwards",
+        leases.shared_reservation
+    );
+    Some(Verdict::no(reason::HOTKEY_SHARED, message))
+}
+
 /// The signer's state as the sidecar reports it. The transient states of startup and shutdown are `Unknown`.
 fn signer_held(observed: &Observed) -> Verdict {
-    if let Some(holder) = observed.other_signer() {
-        let message = format!(
-            "the hotkey already signs for {} {}/{}, and two signers would use the same nonces: \
-             use another hotkey, or let a delegate sign for this node",
-            holder.kind, holder.namespace, holder.name
-        );
-        return Verdict::no(reason::HOTKEY_SHARED, message);
-    }
     let Some(sidecar) = observed.sidecar.body() else { return silent() };
     let Some(signer) = &sidecar.signer else { return Verdict::unknown("the sidecar is starting") };
     let message = signer.detail.clone().unwrap_or_default();

@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
 use serde_json::json;
 
+use super::lease::{self, LeaseAccess};
 use super::owned_meta;
 use super::pod::Revision;
 use crate::model::labels;
@@ -88,12 +89,14 @@ impl LastGood {
         (Revision::of(&self.pod).asked == asked).then(|| shared.to_owned())
     }
 
-    /// The working pod once more, with the metadata that the node has now.
-    pub(crate) fn pod_again(&self, now: &Pod) -> Pod {
+    /// The working pod once more, with the metadata and the Lease that the node has now.
+    pub(crate) fn pod_again(&self, now: &Pod, lease: LeaseAccess<'_>) -> Pod {
         let mut annotations = self.pod.annotations().clone();
         let version = now.annotations().get(labels::CONFIG_VERSION);
         annotations.extend(version.map(|version| (labels::CONFIG_VERSION.to_owned(), version.clone())));
         let metadata = ObjectMeta { annotations: Some(annotations), ..now.metadata.clone() };
-        Pod { metadata, ..self.pod.clone() }
+        let mut pod = Pod { metadata, ..self.pod.clone() };
+        lease::assign(&mut pod, lease);
+        pod
     }
 }

@@ -15,6 +15,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use super::lease::{self, LeaseAccess};
 use super::sidecar::{
     SIDECAR_ID, SOCKET_DIR, SOCKET_VOLUME, mount, own_socket, sidecar, sidecar_image, snapshot_claim, store_tls_secret,
     volumes,
@@ -40,8 +41,9 @@ pub(crate) struct PodContext<'a> {
     pub(crate) network: &'a Network,
     /// Image of Networks that name none.
     pub(crate) default_image: &'a DefaultImage,
-    /// Name of the hotkey's signing Lease.
-    pub(crate) lease: &'a str,
+    pub(crate) lease: LeaseAccess<'a>,
+    /// Name of the hotkey's shared Lease. In the revision, it stands for chain and hotkey, whichever Lease the pod uses.
+    pub(crate) shared_lease: &'a str,
     /// Name of the claim with the hotkey's volume.
     pub(crate) claim: &'a str,
     /// Hash of the Network's file; `None` while it is not known, as right after a start of the operator.
@@ -100,7 +102,7 @@ fn asked(node: &NodeObject, context: PodContext<'_>) -> String {
         "secret": secret,
         "hostPort": (axon.exposure == AxonExposure::HostPort).then_some(axon.port),
         "sidecar": [json!(sidecar.containers), json!(sidecar.resources), json!(sidecar.log)],
-        "lease": context.lease,
+        "lease": context.shared_lease,
     });
     // The content of the policy reaches the sidecar while it runs.
     let policy = signer.policy.as_ref().map(|_| json!("inline")).or(signer.policy_ref.as_ref().map(|file| json!(file)));
@@ -189,7 +191,7 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
 
     annotations.insert(labels::ASKED.into(), asked(node, context));
     annotations.insert(labels::MADE.into(), made(node, context));
-    annotations.insert(labels::SIDECAR_IMAGE.into(), sidecar_image(node, context));
+    annotations.insert(labels::SIDECAR_IMAGE.into(), sidecar_image(node, context.network, context.default_image));
     if let Some(version) = context.config_version {
         annotations.insert(labels::CONFIG_VERSION.into(), version.to_owned());
     }
@@ -197,7 +199,9 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
         annotations.insert(labels::SETTINGS_VERSION.into(), settings);
     }
     metadata.annotations = Some(annotations);
-    Pod { metadata, spec: Some(spec), status: None }
+    let mut pod = Pod { metadata, spec: Some(spec), status: None };
+    lease::assign(&mut pod, context.lease);
+    pod
 }
 
 fn add_defaults(node: &NodeObject, spec: &mut PodSpec) {

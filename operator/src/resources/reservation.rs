@@ -1,6 +1,5 @@
-//! One hotkey, one pod. The name of a `HotkeyReservation` is a hash of genesis, netuid and hotkey, so the node that
-//! creates it first may run the hotkey. A second reservation without the netuid gives the right to sign: only its
-//! holder may write to the signing Lease.
+//! One hotkey, one pod on each subnet. The name of a `HotkeyReservation` is a hash of genesis, netuid and hotkey, so the
+//! node that creates it first may run the hotkey on that subnet.
 
 use crds::v1alpha1::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder};
 use sha2::{Digest as _, Sha256};
@@ -9,7 +8,8 @@ use sidecar_util::{Hotkey, NetUid};
 use crate::model::labels;
 use crate::model::node::NodeObject;
 
-/// Name of the reservation of a hotkey on a subnet of a chain, or without a subnet, of the right to sign with it.
+/// Name of the reservation of a hotkey on a subnet of a chain. Without a subnet, it is the shared reservation of earlier
+/// releases.
 pub(crate) fn name(genesis: &str, netuid: Option<NetUid>, hotkey: &Hotkey) -> String {
     let digest = match netuid {
         Some(netuid) => Sha256::digest(format!("{genesis}/{netuid}/{hotkey}")),
@@ -18,12 +18,7 @@ pub(crate) fn name(genesis: &str, netuid: Option<NetUid>, hotkey: &Hotkey) -> St
     hex::encode(&digest[..20])
 }
 
-pub(crate) fn reservation(
-    node: &NodeObject,
-    genesis: &str,
-    netuid: Option<NetUid>,
-    hotkey: &Hotkey,
-) -> HotkeyReservation {
+pub(crate) fn reservation(node: &NodeObject, genesis: &str, netuid: NetUid, hotkey: &Hotkey) -> HotkeyReservation {
     let holder = ReservationHolder {
         kind: node.key.kind.name().into(),
         namespace: node.key.namespace.clone(),
@@ -32,11 +27,11 @@ pub(crate) fn reservation(
     };
     let spec = HotkeyReservationSpec {
         genesis_hash: genesis.to_owned(),
-        netuid: netuid.map(|netuid| netuid.0),
+        netuid: Some(netuid.0),
         hotkey: hotkey.to_string(),
         holder,
     };
-    let mut reservation = HotkeyReservation::new(&name(genesis, netuid, hotkey), spec);
+    let mut reservation = HotkeyReservation::new(&name(genesis, Some(netuid), hotkey), spec);
     reservation.metadata.labels = Some(labels::of_node(&node.key, &node.spec.network));
     reservation
 }

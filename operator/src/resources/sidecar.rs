@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::pod::PodContext;
+use super::pod::{DefaultImage, PodContext};
 use super::ports::SidecarPorts;
 use super::{config_map, settings, wallet};
 use crate::model::labels;
@@ -58,9 +58,9 @@ const TOKEN_SECONDS: i64 = 3607;
 pub(crate) const TOKEN_LIFETIME: Duration = Duration::from_secs(TOKEN_SECONDS.unsigned_abs());
 
 /// The sidecar's image: the node's, else the Network's, else the operator's.
-pub(crate) fn sidecar_image(node: &NodeObject, context: PodContext<'_>) -> String {
+pub(crate) fn sidecar_image(node: &NodeObject, network: &Network, default_image: &DefaultImage) -> String {
     let own = node.spec.sidecar.image.as_ref();
-    own.or(context.network.spec.sidecar.image.as_ref()).unwrap_or(&context.default_image.name).clone()
+    own.or(network.spec.sidecar.image.as_ref()).unwrap_or(&default_image.name).clone()
 }
 
 pub(crate) fn volumes(node: &NodeObject, context: PodContext<'_>) -> Vec<Volume> {
@@ -307,7 +307,6 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
         format!("--listen=[::]:{}", own_ports.http),
         format!("--peer-listen=[::]:{}", own_ports.peer),
         format!("--data-dir={STATE_DIR}"),
-        format!("--lease={}/{}", node.key.namespace, context.lease),
     ];
     args.extend(optional_args(node, context.network));
     let mut mounts = vec![
@@ -334,7 +333,7 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
     let of_network = &context.network.spec.sidecar;
     Container {
         name: labels::SIDECAR.into(),
-        image: Some(sidecar_image(node, context)),
+        image: Some(sidecar_image(node, context.network, context.default_image)),
         image_pull_policy: of_network.image_pull_policy.map(|policy| policy.as_str().into()),
         // A native sidecar: it starts before the user's containers, stops after them, and restarts alone.
         restart_policy: Some("Always".into()),

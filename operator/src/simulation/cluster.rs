@@ -1,7 +1,7 @@
 //! What a cluster does besides the API server: machines run pods, the garbage collector removes what has no owner, and the sidecars
 //! of the validators form a group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -10,12 +10,13 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use sidecar_metagraph::keys::public_hotkey;
-use sidecar_util::Hotkey;
 use sidecar_util::config::{GroupConfig, NetworkConfig};
 use sidecar_util::group::{DiskPlan, disk_plan};
 use sidecar_util::http::{GroupRole, GroupStatus, NodeKind, SignerState, SignerStatus, StatusBody};
+use sidecar_util::{Hotkey, NetUid};
 use tokio::time::Instant;
 
+use super::{LEASES, ROLES};
 use crate::fixtures::api_server::{ApiServer, now};
 use crate::fixtures::{GENESIS, status_body};
 use crate::resources::lease;
@@ -49,11 +50,13 @@ struct Pod {
 
 #[derive(Clone, Debug)]
 struct Sidecar {
+    /// Name of the pod and of its Role.
     node: String,
     kind: NodeKind,
     hotkey: Hotkey,
+    netuid: NetUid,
     volume: String,
-    /// Path of the signing Lease.
+    /// Name of the signing Lease.
     lease: String,
     /// Whether that is the Lease of its hotkey. The Secret may have changed since the pod was made.
     signs: bool,
@@ -88,6 +91,8 @@ pub(super) struct Cluster {
     addresses: u16,
     /// Without the chain, no sidecar is ready.
     pub(super) chain_stalled: bool,
+    /// Image of the sidecar of an earlier release.
+    earlier_image: Option<&'static str>,
     /// What must never happen, and did.
     pub(super) problem: Option<String>,
 }
@@ -112,9 +117,7 @@ impl Cluster {
         for (path, object) in pods {
             self.step_pod(server, rng, &path, &object);
         }
-        for sidecar in self.pods.values_mut().filter_map(|pod| pod.sidecar.as_mut()) {
-            sidecar.has_lease = sidecar.signs && server.get(&sidecar.lease).is_some();
-        }
+        self.renew_leases(server);
         self.step_group(server);
         self.check_signers();
     }
@@ -230,13 +233,45 @@ impl Cluster {
     }
 
     fn check_signers(&mut self) {
-        let mut signers: BTreeMap<Hotkey, &str> = BTreeMap::new();
-        for sidecar in self.pods.values().filter_map(|pod| pod.sidecar.as_ref()).filter(|sidecar| sidecar.signs) {
-            if let Some(other) = signers.insert(sidecar.hotkey, &sidecar.node) {
-                let problem = format!("hotkey {} runs in the pods of {other} and {}", sidecar.hotkey, sidecar.node);
+        let signers = self.pods.values().filter_map(|pod| Some((pod, pod.sidecar.as_ref().filter(|one| one.signs)?)));
+        for (pod, one) in signers.clone() {
+            // The kubelet stops a container as soon as its image changes.
+            let is_earlier = pod.ready && pod.images.first().and_then(Value::as_str) == self.earlier_image;
+            let collides = |other: &Sidecar| {
+                let both_sign = one.has_lease && other.has_lease;
+                other.netuid == one.netuid || (both_sign && (is_earlier || other.lease == one.lease))
+            };
+            let mut others = signers.clone().filter(|(other, _)| other.ip != pod.ip).map(|(_, other)| other);
+            if let Some(other) = others.find(|other| other.hotkey == one.hotkey && collides(other)) {
+                let problem = format!("hotkey {} runs in the pods of {} and {}", one.hotkey, one.node, other.node);
                 self.problem.get_or_insert(problem);
             }
         }
+    }
+
+    /// Restarts all sidecars with the flags that their pods have now. From now on, `image` tolerates no other signer on any subnet.
+    pub(super) fn restart_as_earlier_release(&mut self, server: &ApiServer, image: &'static str) {
+        for object in server.all(&format!("{NAMESPACE}/pods/")) {
+            self.pods.get_mut(object["metadata"]["uid"].as_str().unwrap()).unwrap().sidecar = sidecar(server, &object);
+        }
+        self.earlier_image = Some(image);
+        self.renew_leases(server);
+    }
+
+    fn renew_leases(&mut self, server: &ApiServer) {
+        for sidecar in self.pods.values_mut().filter_map(|pod| pod.sidecar.as_mut()) {
+            let role = server.get(&format!("{ROLES}/{}", sidecar.node)).unwrap_or_default();
+            let right = &role["rules"][0];
+            let may_update = right["resourceNames"][0] == sidecar.lease && right["verbs"][1] == "update";
+            sidecar.has_lease =
+                sidecar.signs && may_update && server.get(&format!("{LEASES}/{}", sidecar.lease)).is_some();
+        }
+    }
+
+    /// Uids of the pods whose sidecars hold their Leases.
+    pub(super) fn lease_holders(&self) -> BTreeSet<String> {
+        let holders = self.pods.iter().filter(|(_, pod)| pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.has_lease));
+        holders.map(|(uid, _)| uid.clone()).collect()
     }
 
     /// Whether the sidecar of a pod can sign.
@@ -372,13 +407,15 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
     let lease = sidecar?["args"].as_array()?.iter().find_map(|arg| arg.as_str()?.strip_prefix("--lease=default/"))?;
     let claim = object("persistentvolumeclaims", &volume("mycelium-state")["persistentVolumeClaim"]["claimName"])?;
     let hotkey = public_hotkey(&secret.data?.get("hotkey")?.0).unwrap();
+    let netuid = NetUid(if labels["mycelium.network/network"] == "default" { 1 } else { 2 });
     Some(Sidecar {
-        node: labels["mycelium.network/node"].as_str()?.to_owned(),
+        node: pod["metadata"]["name"].as_str()?.to_owned(),
         kind: if labels["mycelium.network/kind"] == "validator" { NodeKind::Validator } else { NodeKind::Miner },
         hotkey,
+        netuid,
         volume: claim["metadata"]["uid"].as_str()?.to_owned(),
-        lease: format!("/apis/coordination.k8s.io/v1/namespaces/default/leases/{lease}"),
-        signs: lease == lease::name(GENESIS, &hotkey),
+        lease: lease.to_owned(),
+        signs: [Some(netuid), None].into_iter().any(|netuid| lease == lease::name(GENESIS, netuid, &hotkey)),
         has_lease: true,
     })
 }

@@ -1,4 +1,4 @@
-//! Of two sidecars with the same hotkey, only the holder of the Lease signs.
+//! Of two sidecars with the same hotkey on a subnet, only the holder of the Lease signs. Messages are also signed if nobody holds it.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::cluster::daemon;
@@ -6,8 +6,8 @@ use e2e::wait::wait_until;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{hotkey, secret};
-use crate::signing::{POST_JSON, lease_of};
+use super::{hotkey, lease_of, secret};
+use crate::signing::POST_JSON;
 use crate::world::{PATIENCE, World, condition_of};
 
 /// Name of the second pod.
@@ -15,21 +15,26 @@ const TWIN: &str = "twin";
 /// Name of the pod that the operator created.
 const FIRST: &str = "miner-one";
 
-/// Requests a signature ten times per second and prints the time of each request.
+/// Reads the signer's state and then requests a signature, ten times per second. Prints each change of the two results, and the time
+/// and lease epoch of each signature under the Lease.
 const SIGN_ALL_THE_TIME: &str = r#"
 previous = None
 while True:
     begun = time.time()
     try:
+        connection = Socket("sidecar")
+        connection.request("GET", "/v1/status")
+        signer = json.loads(connection.getresponse().read()).get("signer") or {}
         status, answer = post_json("/v1/sign", {"domain": "bytes", "text": str(begun)})
         word = "signed" if status == 200 else answer.get("reason", answer["type"])
-    except OSError as error:
-        word = "silent"
-    if word == "signed":
-        print("signed", begun, answer["epoch"], flush=True)
-    elif word != previous:
-        print("refused", word, flush=True)
-    previous = word
+        result = f"{signer.get('state')} {word}"
+    except (OSError, http.client.HTTPException):
+        result = "silent"
+    if result == "held signed":
+        print("signed", begun, signer["epoch"], flush=True)
+    elif result != previous:
+        print(result, flush=True)
+    previous = result
     time.sleep(0.1)
 "#;
 
@@ -67,7 +72,7 @@ impl Pair<'_> {
         self.world.run(&["--namespace", self.namespace, "logs", pod, "--container=main"])
     }
 
-    /// Lease epoch and request time of each signature of a pod.
+    /// Lease epoch and request time of each signature that a pod made while it held the Lease.
     fn signatures(&self, pod: &str) -> Result<Vec<(u64, f64)>> {
         let log = self.log(pod)?;
         let signed = log.lines().filter_map(|line| line.strip_prefix("signed "));
@@ -115,12 +120,17 @@ impl Pair<'_> {
         })
     }
 
-    fn is_refused(&self, pod: &str) -> Result<()> {
-        wait_until(PATIENCE, &format!("{pod} to be refused"), || {
+    /// Waits until the last line of the pod's log is this state of the signer and this result of a request.
+    fn reports(&self, pod: &str, result: &str) -> Result<()> {
+        wait_until(PATIENCE, &format!("{pod} to report `{result}`"), || {
             let log = self.log(pod)?;
-            ensure!(log.lines().next_back() == Some("refused HeldByAnother"), "{:?}", log.lines().next_back());
+            ensure!(log.lines().next_back() == Some(result), "{:?}", log.lines().next_back());
             Ok(())
         })
+    }
+
+    fn is_refused(&self, pod: &str) -> Result<()> {
+        self.reports(pod, "waiting HeldByAnother")
     }
 
     fn holder(&self, lease: &str) -> Result<String> {
@@ -221,7 +231,7 @@ fn sidecar_can_only_renew_its_own_lease() -> Result<()> {
     let manifest = json!({ "apiVersion": "v1", "kind": "List", "items": [secret(ns, "hotkey", 64), miner(ns)] });
     world.kubectl.apply(manifest.to_string().as_bytes())?;
     let pair = Pair { world: &world, namespace: ns };
-    let epoch = pair.signs_after(FIRST, 0)?;
+    pair.signs_after(FIRST, 0)?;
     let lease = lease_of(&world, ns, &hotkey(64))?;
     let may = |verb: &str, object: &str| -> Result<bool> {
         let account = format!("--as=system:serviceaccount:{ns}:{FIRST}");
@@ -244,20 +254,27 @@ fn sidecar_can_only_renew_its_own_lease() -> Result<()> {
         ensure!(may(verb, object)? == expected, "the permission to {verb} {object} is not {expected}");
     }
 
-    // Without its permission or its Lease, the sidecar stops signing and reports the reason. The operator then creates
-    // the missing object again.
-    for object in [format!("role/{FIRST}"), format!("rolebinding/{FIRST}"), format!("lease/{lease}")] {
-        let uid = || -> Result<Value> { Ok(pair.get(&object)?["metadata"]["uid"].clone()) };
-        let before = uid()?;
-        world.run(&["--namespace", ns, "delete", &object])?;
-        wait_until(PATIENCE, &format!("{object} to be created again"), || {
-            ensure!(uid()? != before, "still the old one");
-            Ok(())
-        })?;
-    }
-    // The Lease is new, but the sidecar continues its own epoch count.
-    pair.signs_after(FIRST, epoch)?;
-    ensure!(pair.holder(&lease)? == FIRST, "the Lease names {}", pair.holder(&lease)?);
+    // Without its permission and its Lease, the sidecar still signs messages. The pause keeps the operator from creating them again.
+    let pause = |paused: bool| {
+        let patch = format!("--patch={}", json!({ "spec": { "paused": paused } }));
+        world.run(&["--namespace", ns, "patch", "miner", "one", "--type=merge", &patch])
+    };
+    pause(true)?;
+    wait_until(PATIENCE, "the operator to pause", || {
+        let (_, reason, _) = condition_of(&pair.get("miner/one")?, "UpToDate")?;
+        ensure!(reason == "Paused", "{reason}");
+        Ok(())
+    })?;
+    world.run(&["--namespace", ns, "delete", &format!("role/{FIRST}"), &format!("rolebinding/{FIRST}"), &own])?;
+    pair.reports(FIRST, "unreachable signed")?;
+    let signed = pair.signatures(FIRST)?.len();
+    pause(false)?;
+    wait_until(PATIENCE, "the sidecar to hold the new Lease", || {
+        ensure!(pair.holder(&lease)? == FIRST, "the Lease names {}", pair.holder(&lease)?);
+        ensure!(pair.signatures(FIRST)?.len() > signed, "{:?}", pair.log(FIRST)?.lines().next_back());
+        Ok(())
+    })?;
+    let epoch = pair.epoch(FIRST)?;
 
     // The API server rejects the token of a pod after its ServiceAccount was deleted, so the pod is replaced.
     let uid = || -> Result<Value> { Ok(pair.get(&format!("pod/{FIRST}"))?["metadata"]["uid"].clone()) };

@@ -1,10 +1,10 @@
-//! A hotkey has one node, and one signer.
+//! A hotkey has one node on each subnet.
 
 use anyhow::{Result, ensure};
 use e2e::wait::wait_until;
 use serde_json::{Value, json};
 
-use super::{secret, validator};
+use super::{hotkey, lease_of, secret, validator};
 use crate::world::{PATIENCE, World, condition_of};
 
 /// A Secret with the hotkey of a seed, and a Validator of it.
@@ -62,7 +62,7 @@ fn deleted_validator_frees_its_hotkey_and_keeps_its_volume() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster"]
-fn hotkey_on_two_subnets_has_one_signer() -> Result<()> {
+fn hotkey_signs_on_two_subnets() -> Result<()> {
     let world = World::at_rest()?;
     let chain = world.kubectl.json(&["get", "network", "default"])?["spec"]["chain"].clone();
     let network = json!({
@@ -70,13 +70,13 @@ fn hotkey_on_two_subnets_has_one_signer() -> Result<()> {
         "spec": { "netuid": 0, "chain": chain, "allowPrivateAddresses": true },
     });
     world.kubectl.apply(network.to_string().as_bytes())?;
-    let (first, second) = (world.kubectl.namespace("one-signer")?, world.kubectl.namespace("no-signer")?);
+    let (first, second) = (world.kubectl.namespace("first-subnet")?, world.kubectl.namespace("second-subnet")?);
     let result = (|| {
-        let signing = |namespace: &str, expected: (&str, &str)| {
+        let signing = |namespace: &str| {
             wait_until(PATIENCE, &format!("Signing of {namespace}"), || {
                 let node = world.kubectl.json(&["--namespace", namespace, "get", "validator", "v"])?;
                 let (status, reason, message) = condition_of(&node, "Signing")?;
-                ensure!((&*status, &*reason) == expected, "{status} {reason}: {message}");
+                ensure!(status == "True", "{status} {reason}: {message}");
                 Ok(())
             })
         };
@@ -89,11 +89,21 @@ fn hotkey_on_two_subnets_has_one_signer() -> Result<()> {
             world.kubectl.apply(manifest.to_string().as_bytes())
         };
         on(first.name(), "default")?;
-        signing(first.name(), ("True", "AsExpected"))?;
         on(second.name(), "second-subnet")?;
-        signing(second.name(), ("False", "HotkeyShared"))?;
+        signing(first.name())?;
+        signing(second.name())?;
+        let lease = lease_of(&world, second.name(), &hotkey(62))?;
+        ensure!(lease_of(&world, first.name(), &hotkey(62))? != lease, "both subnets use {lease}");
+
+        let signer = || -> Result<Value> {
+            let path = format!("/api/v1/namespaces/{}/pods/validator-v:9100/proxy/v1/status", second.name());
+            Ok(serde_json::from_str::<Value>(&world.run(&["get", "--raw", &path])?)?["signer"].take())
+        };
+        let before = signer()?;
         world.run(&["--namespace", first.name(), "delete", "validator", "v"])?;
-        signing(second.name(), ("True", "AsExpected"))
+        let after = signer()?;
+        ensure!(after["state"] == "held" && after["epoch"] == before["epoch"], "{after} after {before}");
+        Ok(())
     })();
     drop((first, second));
     world.run(&["delete", "network", "second-subnet", "--wait=false"])?;

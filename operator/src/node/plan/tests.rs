@@ -14,6 +14,7 @@ use crate::probes::sidecars::PollResult;
 use crate::resources::pod::DefaultImage;
 
 mod programs;
+mod upgrade;
 
 const IMAGE: &str = "example/sidecar:1";
 
@@ -80,7 +81,7 @@ fn invalid(node: &NodeObject, observed: &Observed) -> (&'static str, String) {
 
 #[test]
 fn a_free_hotkey_is_reserved_on_its_subnet_before_anything_else() {
-    let observed = Observed { reservation: Reservation::Free, signing: Reservation::Free, ..observed() };
+    let observed = Observed { reservation: Reservation::Free, ..observed() };
     let steps = steps(&validator(|_| {}), &observed);
     let [Step::Reserve(reservation)] = steps.as_slice() else { panic!("{steps:?}") };
     assert_eq!(reservation.spec.holder.uid, "validator-uid");
@@ -133,11 +134,11 @@ fn the_one_right_of_a_pod_is_the_lease_of_its_hotkey() {
 }
 
 #[test]
-fn each_hotkey_of_each_chain_has_a_lease_of_its_own() {
-    let of = |genesis: &str, number: u8| lease::name(genesis, &hotkey(number));
-    assert_eq!(of(GENESIS, 1), of(GENESIS, 1));
-    assert_ne!(of(GENESIS, 1), of(GENESIS, 2));
-    assert_ne!(of(GENESIS, 1), of("0x02", 1));
+fn each_hotkey_on_each_subnet_of_each_chain_has_a_lease_of_its_own() {
+    let of = |genesis: &str, netuid: u16, number: u8| lease::name(genesis, Some(NetUid(netuid)), &hotkey(number));
+    for other in [of(GENESIS, 1, 2), of(GENESIS, 2, 1), of("0x02", 1, 1)] {
+        assert_ne!(of(GENESIS, 1, 1), other);
+    }
 }
 
 #[test]
@@ -637,7 +638,6 @@ fn a_pod_can_sign_until_the_pod_with_the_next_hotkey_replaces_it() {
         hotkey: Some(Ok(hotkey(2))),
         old_hotkey: Some(hotkey(1)),
         reservation: Reservation::Free,
-        signing: Reservation::Free,
         ..observed()
     };
     let all = steps(&node, &changing);
@@ -651,7 +651,7 @@ fn a_pod_can_sign_until_the_pod_with_the_next_hotkey_replaces_it() {
 #[test]
 fn a_suspended_node_releases_a_hotkey_that_it_does_not_ask_for_any_more() {
     let node = validator(|value| value["spec"]["suspend"] = json!(true));
-    let old = reservation::reservation(&node, GENESIS, None, &hotkey(7));
+    let old = reservation::reservation(&node, GENESIS, NetUid(1), &hotkey(7));
     let holder =
         ReservationHolder { kind: "Validator".into(), namespace: "a".into(), name: "b".into(), uid: "c".into() };
     // The other node waits for the hotkey of this one.
@@ -936,25 +936,6 @@ fn templates_that_reach_the_hotkey_or_take_the_ports_of_the_sidecar_are_refused(
         spec["containers"][0]["ports"] = json!([{ "containerPort": 8091 }]);
     });
     assert_eq!(blocked_reason(&harmless, &observed()), None);
-}
-
-#[test]
-fn a_hotkey_that_signs_for_another_node_does_not_sign_for_this_one() {
-    let holder =
-        ReservationHolder { kind: "Validator".into(), namespace: "a".into(), name: "b".into(), uid: "c".into() };
-    let shared = Observed { signing: Reservation::Taken(holder), ..observed() };
-    let node = validator(|_| {});
-    let all = steps(&node, &shared);
-    assert!(!kinds(&all).contains(&"lease") && kinds(&all).contains(&"create pod"), "{all:?}");
-    let role = all.iter().find_map(|step| match step {
-        Step::Role(role) => role.rules.as_ref(),
-        _ => None,
-    });
-    assert_eq!(role.unwrap()[0].verbs, ["get"]);
-    let status = crate::node::status::node_status(&node, &shared, &crate::node::apply::Outcome::default(), now());
-    let signing = status.conditions.iter().find(|condition| condition.type_ == "Signing").unwrap();
-    assert_eq!((&*signing.status, &*signing.reason), ("False", "HotkeyShared"));
-    assert!(signing.message.contains("Validator a/b"), "{}", signing.message);
 }
 
 #[test]

@@ -29,6 +29,8 @@ use crate::rollout::disruptions::Disruptions;
 use crate::rollout::ended_pods::EndedPods;
 use crate::telemetry::metrics::Metrics;
 
+mod subnets;
+
 const VALIDATOR: &str = "/apis/mycelium.network/v1alpha1/namespaces/default/validators/v1";
 const OTHER: &str = "/apis/mycelium.network/v1alpha1/namespaces/default/validators/other";
 const POD: &str = "/api/v1/namespaces/default/pods/validator-v1";
@@ -159,8 +161,7 @@ async fn a_validator_is_reserved_then_made_and_then_left_alone() {
     );
 
     let (finalizer, reserve) = (format!("PATCH {VALIDATOR}"), format!("POST {RESERVATIONS}"));
-    assert_eq!(world.reconcile(&world.stored()).await, [finalizer, reserve.clone()]);
-    assert_eq!(world.reconcile(&world.stored()).await, [reserve], "the right to sign");
+    assert_eq!(world.reconcile(&world.stored()).await, [finalizer, reserve]);
     let mut made = world.reconcile(&world.stored()).await;
     // These are written concurrently.
     made[..5].sort();
@@ -199,10 +200,8 @@ async fn role_binding_and_pod_wait_for_the_role() {
     let world = World::new().with_secret();
     world.server.put(VALIDATOR, written(|_| {}));
     world.server.refuse("POST /apis/rbac.authorization.k8s.io/v1/namespaces/default/roles", 503, "busy");
-    // The two reservations.
-    for _ in 0..2 {
-        world.reconcile(&world.stored()).await;
-    }
+    // The reservation.
+    world.reconcile(&world.stored()).await;
     let node: Guarded<Validator> = serde_json::from_value(world.stored()).unwrap();
     reconcile(&node, &world.ctx).await.unwrap_err();
     let writes = world.server.take_writes();
@@ -262,9 +261,7 @@ async fn a_deleted_validator_frees_its_hotkey_after_its_pod_is_gone() {
     assert_eq!(world.reconcile(&deleted).await, [format!("PATCH {VALIDATOR}/status"), format!("DELETE {POD}")]);
     assert_eq!(world.condition("Ready"), ("False".into(), "Deleting".into()));
     let last = world.reconcile(&deleted).await;
-    let is_release = |write: &String| write.starts_with("DELETE /apis/mycelium.network/v1alpha1/hotkeyreservations/");
-    assert!(last[..2].iter().all(is_release), "{last:?}");
-    assert_eq!(last[2..], [format!("PATCH {VALIDATOR}")]);
+    assert_eq!(last, [format!("DELETE {}", reservation()), format!("PATCH {VALIDATOR}")]);
 }
 
 const PODS: &str = "POST /api/v1/namespaces/default/pods";
@@ -714,7 +711,7 @@ impl World {
     /// The hotkeys that a node has reserved.
     fn reserved(&self, uid: &str) -> Vec<String> {
         let mut held = self.server.all(RESERVATIONS);
-        held.retain(|held| held["spec"]["holder"]["uid"] == uid && held["spec"]["netuid"].is_number());
+        held.retain(|held| held["spec"]["holder"]["uid"] == uid);
         held.iter().map(|held| held["spec"]["hotkey"].as_str().unwrap().to_owned()).collect()
     }
 }
@@ -726,10 +723,9 @@ async fn another_hotkey_has_a_volume_of_its_own_and_the_old_one_finds_its_volume
     world.ask_for(2);
     let reserve = format!("POST {RESERVATIONS}");
     let writes = world.reconcile(&world.stored()).await;
-    assert_eq!(writes[..2], [format!("{PODS}?dryRun"), reserve.clone()], "the new hotkey is reserved first");
-    assert_eq!(world.reconcile(&world.stored()).await[0], reserve, "the right to sign");
-    assert_eq!(world.condition("HotkeyReserved").0, "True");
+    assert_eq!(writes[..2], [format!("{PODS}?dryRun"), reserve], "the new hotkey is reserved first");
     let writes = world.reconcile(&world.stored()).await;
+    assert_eq!(world.condition("HotkeyReserved").0, "True");
     assert_eq!(writes[0], format!("DELETE {POD}"), "{writes:?}");
     assert_eq!(world.reserved("validator-uid").len(), 2, "the old hotkey is not free before its pod is gone");
     assert_eq!(world.stored()["status"]["hotkey"], hotkey(1).to_string());

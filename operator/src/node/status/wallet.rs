@@ -76,7 +76,7 @@ fn bounded(text: &str, bytes_max: usize) -> String {
     fitting.map(|(_, sign)| if sign.is_control() { ' ' } else { sign }).collect()
 }
 
-/// The condition `Signing` of a pod whose program has the hotkey. It needs no Lease, so one hotkey can run on many subnets.
+/// The condition `Signing` of a pod whose program has the hotkey. It needs no Lease.
 pub(super) fn signing(observed: &Observed) -> Option<Verdict> {
     let is_mounted = mode_of(observed.pod.as_ref()?) == Some(WalletMode::Mounted);
     is_mounted.then(|| Verdict::yes("the program has the hotkey and signs by itself"))

@@ -176,7 +176,7 @@ fn a_mounted_wallet_has_no_hook_and_may_use_the_secret() {
     let node = |mode: &str| program(&json!({ "wallet": { "mode": mode } }), &from_secret);
     assert!(invalid(&node("Sidecar"), &observed()).1.contains("set wallet.mode to Mounted"));
     let pod = running(&node("Mounted"), &observed());
-    assert!(args_of(&pod).ends_with("--wallet-mode=mounted") && !json!(pod).to_string().contains("mycelium-hook"));
+    assert!(args_of(&pod).contains("--wallet-mode=mounted") && !json!(pod).to_string().contains("mycelium-hook"));
     let wallet = pod.spec.unwrap().volumes.unwrap().into_iter().find(|volume| volume.name == "mycelium-wallet");
     assert_eq!(wallet.unwrap().empty_dir.unwrap().medium.as_deref(), Some("Memory"));
 }

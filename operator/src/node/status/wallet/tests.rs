@@ -147,13 +147,13 @@ fn the_status_shows_the_mode_of_the_running_pod() {
 }
 
 #[test]
-fn program_with_a_mounted_key_signs_although_another_subnet_has_the_lease() {
+fn program_with_a_mounted_key_signs_although_another_subnet_has_the_shared_lease() {
     let signing = |volumes: Value| {
         let World { node, mut pod, .. } = World::new();
         pod["spec"]["volumes"] = volumes;
         let holder = json!({ "kind": "Validator", "namespace": "other", "name": "first", "uid": "1" });
-        let signing = Reservation::Taken(serde_json::from_value(holder).unwrap());
-        let observed = Observed { pod: serde_json::from_value(pod).unwrap(), signing, ..observed() };
+        let shared_reservation = Reservation::Taken(serde_json::from_value(holder).unwrap());
+        let observed = Observed { pod: serde_json::from_value(pod).unwrap(), shared_reservation, ..observed() };
         let status = node_status(&node, &observed, &Outcome::default(), at(0));
         status.conditions.into_iter().find(|condition| condition.type_ == c::SIGNING).unwrap().status
     };
