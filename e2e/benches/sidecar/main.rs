@@ -7,6 +7,7 @@
 #![expect(clippy::unwrap_used, reason = "a benchmark stops at the first error")]
 
 mod client;
+mod fleet;
 mod gate;
 mod load;
 mod peer;
@@ -28,6 +29,7 @@ fn main() -> ExitCode {
         Bench::new(&process::MEMORY, process::memory),
         Bench::new(&process::LARGE_MEMORY, process::large_memory),
         Bench::new(&submission::NAMES, submission::overhead),
+        Bench::new(&fleet::NAMES, fleet::submit_at_once),
         Bench::new(&process::IDLE, process::idle),
         python::ratio(&["py_first_nodes_sdk_ratio"], "bittensor 11.3.0", 3.0),
         python::ratio(&["py_first_nodes_fiber_ratio"], "the libraries of Fiber 2.5", 10.0),

@@ -62,6 +62,11 @@ impl Sidecar {
 
     /// Starts a sidecar with more flags.
     pub(crate) fn start_with(chain: &Chain, flags: &[&str]) -> anyhow::Result<Self> {
+        Self::start_on(chain, NETUID, flags)
+    }
+
+    /// Starts a sidecar for a subnet.
+    pub(crate) fn start_on(chain: &Chain, netuid: u16, flags: &[&str]) -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
         let (pair, seed) = Pair::from_string_with_seed("//Bench//hot0", None)?;
         let hotkey = sp_core::crypto::Ss58Codec::to_ss58check(&pair.public());
@@ -69,7 +74,7 @@ impl Sidecar {
         let network = json!({
             "network": "bench",
             "endpoints": [chain.endpoint()],
-            "netuid": NETUID,
+            "netuid": netuid,
             "genesis_hash": chain.genesis_hash,
             "allow_private_addresses": true,
             "minimum_stake": "1000",

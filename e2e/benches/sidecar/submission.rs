@@ -13,7 +13,7 @@ use crate::process::{Sidecar, program};
 /// Results of [`overhead`].
 pub(crate) const NAMES: [&str; 1] = ["submission_overhead_ms"];
 
-/// Number of measured submissions. Each one needs a few blocks, because the sidecar has one extrinsic in flight.
+/// Number of measured submissions. Each one needs a few blocks, because the next one waits until it is final.
 const SUBMISSIONS: u32 = 9;
 
 /// Time until the signer has its lease, and for one response.
