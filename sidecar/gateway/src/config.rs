@@ -1,0 +1,70 @@
+//! Settings of a gateway.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use sidecar_util::{BlockHash, Endpoint, ValueError};
+
+use crate::StartError;
+
+/// With a lower rate, a call waits longer than any client does.
+const RATE_MIN: f64 = 0.1;
+
+/// Settings of a gateway.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// Address for JSON-RPC, health and metrics.
+    pub listen: SocketAddr,
+    /// Endpoints in order of preference.
+    pub endpoints: Vec<Endpoint>,
+    /// Genesis hash of the chain. Without it, the first endpoint that answers decides.
+    pub genesis_hash: Option<BlockHash>,
+    /// Maximum number of calls a second to each endpoint. Without it, only refusals slow the gateway down.
+    pub rate: Option<f64>,
+    /// Number of calls that may exceed the rate after an idle time.
+    pub burst: u32,
+    /// Maximum size of all cached results.
+    pub cache_bytes: usize,
+    /// Time between two comparisons of the endpoint in use with the other ones.
+    pub probe_interval: Duration,
+}
+
+impl Config {
+    /// The defaults. They have no endpoint.
+    pub const DEFAULT: Self = Self {
+        listen: SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9944),
+        endpoints: Vec::new(),
+        genesis_hash: None,
+        rate: None,
+        burst: 20,
+        cache_bytes: 32 << 20,
+        probe_interval: Duration::from_secs(30),
+    };
+
+    pub(crate) fn check(&self) -> Result<(), StartError> {
+        if self.endpoints.is_empty() {
+            return Err(StartError::NoEndpoint);
+        }
+        self.endpoints.iter().try_for_each(Endpoint::check)?;
+        if let Some(rate) = self.rate.filter(|rate| !(RATE_MIN..f64::INFINITY).contains(rate)) {
+            return Err(ValueError::new("--rate", rate, format!("must be a number from {RATE_MIN}")).into());
+        }
+        if self.burst == 0 {
+            return Err(ValueError::new("--burst", self.burst, "must be at least 1").into());
+        }
+        Ok(())
+    }
+}
+
+/// Reads a file with one endpoint in each line. Empty lines, and lines that start with `#`, are ignored.
+pub fn read_endpoints(path: &Path) -> Result<Vec<Endpoint>, StartError> {
+    let text = std::fs::read_to_string(path).map_err(|source| StartError::Read { path: path.into(), source })?;
+    let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let parse = |(line, url): (usize, &str)| {
+        let endpoint = Endpoint::from(url);
+        // The error must not quote the line, which could be a bare API key.
+        endpoint.check().map(|()| endpoint).map_err(|_| StartError::Line { path: path.into(), line })
+    };
+    lines.map(parse).collect()
+}

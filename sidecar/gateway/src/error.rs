@@ -1,0 +1,54 @@
+//! Errors of the start, and the errors that the gateway itself sends to clients.
+
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use jsonrpsee::types::ErrorObjectOwned;
+use jsonrpsee::types::error::INVALID_PARAMS_CODE;
+use sidecar_util::ValueError;
+
+/// The gateway cannot start.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum StartError {
+    #[error("no endpoint: set --endpoint or --endpoints-file")]
+    NoEndpoint,
+    #[error(transparent)]
+    Value(#[from] ValueError),
+    #[error("cannot read the endpoints in {}", path.display())]
+    Read { path: PathBuf, source: std::io::Error },
+    #[error("line {line} of {} is not a WebSocket URL such as wss://host:443", path.display())]
+    Line { path: PathBuf, line: usize },
+    #[error("cannot listen on {address}: choose another address with --listen")]
+    Listen { address: SocketAddr, source: std::io::Error },
+}
+
+/// The answer to a client.
+pub(crate) type RpcResult<T> = Result<T, ErrorObjectOwned>;
+
+/// The call was not executed because of a limit. Public endpoints use the same code, so clients know it.
+pub(crate) fn busy(reason: &str) -> ErrorObjectOwned {
+    error(-32005, format_args!("The gateway is busy: {reason}"))
+}
+
+/// No endpoint has answered. A submission with this error was not sent.
+pub(crate) fn unavailable(reason: impl Display) -> ErrorObjectOwned {
+    error(-32090, format_args!("The gateway cannot reach the chain: {reason}"))
+}
+
+/// A submission was sent, but not answered.
+pub(crate) fn outcome_unknown() -> ErrorObjectOwned {
+    error(
+        -32091,
+        "The endpoint did not answer the submission. It can still be included: look for it in the next blocks",
+    )
+}
+
+pub(crate) fn invalid_params(reason: impl Display) -> ErrorObjectOwned {
+    error(INVALID_PARAMS_CODE, format_args!("Invalid params: {reason}"))
+}
+
+fn error(code: i32, message: impl Display) -> ErrorObjectOwned {
+    ErrorObjectOwned::owned(code, message.to_string(), None::<()>)
+}

@@ -1,0 +1,180 @@
+//! A connection with its two subscriptions, from which all heads in memory come.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use serde_json::json;
+use serde_json::value::RawValue;
+use sidecar_util::BlockHash;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::blocks::{Blocks, Heads};
+use crate::header::Header;
+use crate::upstream::{CallError, Connection, Provider, Subscription};
+
+/// Time limit for the handshake and three calls, also at one call a second.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Limits for fetching the headers that a subscription has skipped. A gap that stays costs one more read of the
+/// metadata, so it is not worth many calls or a late head.
+const GAP_BLOCKS_MAX: u32 = 8;
+const GAP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Time without a head after which the gateway asks for it. That is more than two blocks.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Pause before the question is repeated, if the end of a round has cancelled it.
+const ASK_PAUSE: Duration = Duration::from_secs(3);
+
+const BEST_HEADS: [&str; 3] = ["chain_subscribeNewHeads", "chain_unsubscribeNewHeads", "chain_getHead"];
+const FINAL_HEADS: [&str; 3] =
+    ["chain_subscribeFinalizedHeads", "chain_unsubscribeFinalizedHeads", "chain_getFinalizedHead"];
+
+pub(super) struct Session {
+    pub(super) connection: Arc<Connection>,
+    pub(super) genesis: BlockHash,
+    pub(super) best: Feed,
+    pub(super) finalized: Feed,
+}
+
+/// A subscription with its last header.
+pub(super) struct Feed {
+    subscription: Subscription,
+    /// The method that returns the hash of the same head.
+    ask: &'static str,
+    ask_at: Instant,
+    pub(super) last: Header,
+}
+
+impl Feed {
+    async fn open(connection: &Connection, [method, unsubscribe, ask]: [&'static str; 3]) -> Result<Self, String> {
+        let mut subscription = paced(connection, || connection.subscribe(method, &[], unsubscribe)).await?;
+        let last = header(connection, subscription.next().await).await?;
+        Ok(Self { subscription, ask, ask_at: Instant::now() + SILENCE_MAX, last })
+    }
+
+    async fn next(&mut self, connection: &Connection) -> Result<(), String> {
+        let item = loop {
+            if let Ok(item) = timeout_at(self.ask_at, self.subscription.next()).await {
+                break item;
+            }
+            self.ask_at = Instant::now() + ASK_PAUSE;
+            // Either the chain has stalled, or a proxy has lost the subscription and still answers pings.
+            let head = timeout(OPEN_TIMEOUT, paced(connection, || connection.call(self.ask, &[]))).await;
+            let head = head.ok().and_then(|head| serde_json::from_str::<BlockHash>(head.ok()?.get()).ok());
+            if head.is_some_and(|head| head != self.last.hash) {
+                break self.subscription.next().now_or_never().ok_or("it no longer announces its heads")?;
+            }
+            self.ask_at = Instant::now() + SILENCE_MAX;
+        };
+        self.ask_at = Instant::now() + SILENCE_MAX;
+        self.last = header(connection, item).await?;
+        Ok(())
+    }
+}
+
+impl Session {
+    /// The error is the reason, without the API key.
+    pub(super) async fn open(provider: Arc<Provider>) -> Result<Self, String> {
+        let opening = async {
+            let connection = Arc::new(Connection::open(provider).await?);
+            let params = [json!(0)];
+            let genesis = paced(&connection, || connection.call("chain_getBlockHash", &params)).await?;
+            let genesis = serde_json::from_str(genesis.get()).map_err(|_| "its genesis hash is not a hash")?;
+            let finalized = Feed::open(&connection, FINAL_HEADS).await?;
+            let best = Feed::open(&connection, BEST_HEADS).await?;
+            Ok(Self { connection, genesis, best, finalized })
+        };
+        timeout(OPEN_TIMEOUT, opening).await.map_err(|_| format!("it sent no head within {OPEN_TIMEOUT:?}"))?
+    }
+
+    /// Skips to the newest heads that have arrived, so that sessions can be compared.
+    pub(super) fn catch_up(&mut self) {
+        for feed in [&mut self.best, &mut self.finalized] {
+            while feed.next(&self.connection).now_or_never() == Some(Ok(())) {}
+        }
+    }
+
+    /// Writes the last heads to memory.
+    pub(super) async fn publish(&self, blocks: &watch::Sender<Blocks>) {
+        self.fill_gap(&self.finalized.last, blocks).await;
+        blocks.send_modify(|blocks| {
+            let finalized = blocks.insert(self.finalized.last.clone());
+            blocks.heads.get_or_insert(Heads { genesis: self.genesis, best: finalized.clone(), finalized });
+        });
+        self.fill_gap(&self.best.last, blocks).await;
+        blocks.send_modify(|blocks| {
+            blocks.advance(self.best.last.clone(), false);
+            blocks.advance(self.finalized.last.clone(), true);
+        });
+    }
+
+    /// Writes each new head to memory until the session fails, and returns the reason.
+    pub(super) async fn follow(&mut self, blocks: &watch::Sender<Blocks>) -> String {
+        loop {
+            let (received, is_final) = tokio::select! {
+                biased;
+                reason = self.connection.closed() => return reason,
+                received = self.best.next(&self.connection) => (received, false),
+                received = self.finalized.next(&self.connection) => (received, true),
+            };
+            if let Err(reason) = received {
+                return reason;
+            }
+            let header = if is_final { &self.finalized.last } else { &self.best.last };
+            self.fill_gap(header, blocks).await;
+            blocks.send_modify(|blocks| blocks.advance(header.clone(), is_final));
+        }
+    }
+
+    /// Fetches the unknown ancestors of a header, back to the final block.
+    async fn fill_gap(&self, header: &Header, blocks: &watch::Sender<Blocks>) {
+        let Some(heads) = blocks.borrow().heads.clone() else { return };
+        if header.number > heads.best.header.number.saturating_add(GAP_BLOCKS_MAX) {
+            return;
+        }
+        let mut missing: Vec<Header> = Vec::new();
+        let fetching = async {
+            for _ in 0..GAP_BLOCKS_MAX {
+                let child = missing.last().unwrap_or(header);
+                if child.number <= heads.finalized.header.number || blocks.borrow().get(child.parent).is_some() {
+                    break;
+                }
+                let params = [json!(child.parent)];
+                let parent = paced(&self.connection, || self.connection.call("chain_getHeader", &params)).await;
+                let Some(parent) = parent.ok().and_then(Header::parse) else { break };
+                missing.push(parent);
+            }
+        };
+        let _ = timeout(GAP_TIMEOUT, fetching).await;
+        for header in missing.into_iter().rev() {
+            blocks.send_modify(|blocks| drop(blocks.insert(header)));
+        }
+    }
+}
+
+/// Makes a call of the gateway itself, and repeats it after a refusal with a short pause. The caller has a time limit.
+async fn paced<T, F>(connection: &Connection, call: impl Fn() -> F) -> Result<T, String>
+where
+    F: Future<Output = Result<T, CallError>>,
+{
+    loop {
+        connection.provider.pace().await;
+        match call().await {
+            Err(CallError::NotExecuted(_)) if !connection.is_impaired() => {}
+            answer => return answer.map_err(|error| connection.provider.reason(error)),
+        }
+    }
+}
+
+async fn header(connection: &Connection, item: Option<serde_json::Result<Box<RawValue>>>) -> Result<Header, String> {
+    if item.is_none() && !connection.is_open() {
+        return Err(connection.closed().await);
+    }
+    let item = item.ok_or("it ended the subscription of heads")?;
+    item.ok()
+        .and_then(|json| Header::parse(json.into()))
+        .ok_or_else(|| "it sent a head that is not a header".to_owned())
+}

@@ -1,0 +1,91 @@
+//! Block headers. Subscriptions announce a header without its hash, so the gateway computes the hash and saves a call.
+
+use serde::Deserialize;
+use sidecar_util::BlockHash;
+
+use crate::Json;
+
+/// Encoding of the digest item `RuntimeEnvironmentUpdated`.
+const RUNTIME_UPDATED: [u8; 1] = [8];
+
+/// Headers stay in memory. A real one has less than 1 KiB.
+const HEADER_BYTES_MAX: usize = 16 << 10;
+
+/// A header, with the values that the gateway needs from it.
+#[derive(Debug, Clone)]
+pub(crate) struct Header {
+    pub(crate) hash: BlockHash,
+    pub(crate) parent: BlockHash,
+    pub(crate) number: u32,
+    /// Whether the state of this block has another runtime than that of its parent.
+    pub(crate) upgrades: bool,
+    pub(crate) json: Json,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Fields {
+    parent_hash: BlockHash,
+    number: String,
+    state_root: BlockHash,
+    extrinsics_root: BlockHash,
+    digest: Digest,
+}
+
+#[derive(Deserialize)]
+struct Digest {
+    logs: Vec<String>,
+}
+
+impl Header {
+    /// `None` if the JSON is not a header.
+    pub(crate) fn parse(json: Json) -> Option<Self> {
+        let text = Some(json.get()).filter(|text| text.len() <= HEADER_BYTES_MAX)?;
+        let fields: Fields = serde_json::from_str(text).ok()?;
+        let number = hex_number(&fields.number)?;
+        let logs = fields.digest.logs.iter().map(hex::decode).collect::<Result<Vec<_>, _>>().ok()?;
+
+        let mut encoded = fields.parent_hash.0.to_vec();
+        encoded.extend(compact(number));
+        encoded.extend(fields.state_root.0);
+        encoded.extend(fields.extrinsics_root.0);
+        encoded.extend(compact(u32::try_from(logs.len()).ok()?));
+        encoded.extend(logs.iter().flatten());
+
+        let upgrades = logs.iter().any(|log| *log == RUNTIME_UPDATED);
+        Some(Self { hash: BlockHash(blake2(&encoded)), parent: fields.parent_hash, number, upgrades, json })
+    }
+}
+
+pub(crate) fn hex_number(text: &str) -> Option<u32> {
+    u32::from_str_radix(text.strip_prefix("0x")?, 16).ok()
+}
+
+/// The hash function of blocks and extrinsics.
+pub(crate) fn blake2(bytes: &[u8]) -> [u8; 32] {
+    let hash = blake2b_simd::Params::new().hash_length(32).hash(bytes);
+    hash.as_bytes().try_into().expect("the hash has the requested length")
+}
+
+/// SCALE's compact encoding.
+fn compact(number: u32) -> Vec<u8> {
+    let shifted = u64::from(number) << 2;
+    let (value, length) = match number {
+        0..0x40 => (shifted, 1),
+        0x40..0x4000 => (shifted | 1, 2),
+        0x4000..0x4000_0000 => (shifted | 2, 4),
+        _ => (shifted << 6 | 3, 5),
+    };
+    value.to_le_bytes()[..length].to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compact_numbers_have_four_forms() {
+        let encoded = [63, 64, 16_383, 16_384, (1 << 30) - 1, 1 << 30].map(|number| hex::encode(compact(number)));
+        assert_eq!(encoded, ["fc", "0101", "fdff", "02000100", "feffffff", "0300000040"]);
+    }
+}

@@ -1,0 +1,81 @@
+//! A JSON-RPC gateway through which many clients share the endpoints of one chain.
+//!
+//! A public endpoint allows about one call a second for each address, and all pods of a cluster have one address. The
+//! gateway keeps one connection to one endpoint, answers what it can from memory, and spends the endpoint's budget on
+//! submissions first. `docs/gateway.md` is the manual.
+//!
+//! Imports point from left to right: `server` → `methods` → `failover` → `upstream`, `blocks`.
+//!
+//! The gateway does not decode state and needs no metadata, so a runtime upgrade cannot break it. It stores nothing on
+//! disk.
+
+mod blocks;
+mod config;
+mod error;
+mod failover;
+mod header;
+mod methods;
+mod metrics;
+mod server;
+mod upstream;
+mod weak_map;
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+pub use config::{Config, read_endpoints};
+pub use error::StartError;
+
+use blocks::Blocks;
+use failover::Failover;
+use methods::Backend;
+use metrics::Metrics;
+use upstream::Upstream;
+
+/// Directives that a log filter must end with. The libraries' own logs show whole URLs with their API keys, and have a
+/// warning for each bad request of a client.
+pub const LOG_DIRECTIVES: &str = "jsonrpsee=error,jsonrpsee-client=error,soketto=error";
+
+/// A result as the endpoint has encoded it. The cache and all callers share one copy.
+type Json = Arc<serde_json::value::RawValue>;
+
+/// A gateway with an open port.
+pub struct Gateway {
+    config: Config,
+    listener: TcpListener,
+    address: SocketAddr,
+}
+
+impl Gateway {
+    /// Checks the settings and opens the port. No endpoint has to be available yet.
+    pub async fn bind(config: Config) -> Result<Self, StartError> {
+        config.check()?;
+        let failed = |source| StartError::Listen { address: config.listen, source };
+        let listener = TcpListener::bind(config.listen).await.map_err(failed)?;
+        let address = listener.local_addr().map_err(failed)?;
+        Ok(Self { config, listener, address })
+    }
+
+    /// The address on which the gateway listens.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Serves clients. Dropping the future closes the port and the connections of all clients.
+    pub async fn run(self) -> Infallible {
+        let metrics = Arc::new(Metrics::default());
+        let upstream = Arc::new(Upstream::new(metrics.clone()));
+        let blocks = watch::Sender::new(Blocks::default());
+        let backend = Backend::new(upstream.clone(), blocks.subscribe(), self.config.cache_bytes, metrics.clone());
+        let failover = Failover::new(&self.config, upstream.clone(), blocks, metrics);
+        tokio::select! {
+            never = upstream.dispatch() => never,
+            never = failover.run() => never,
+            never = server::serve(self.listener, Arc::new(backend)) => never,
+        }
+    }
+}

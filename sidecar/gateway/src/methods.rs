@@ -1,0 +1,206 @@
+//! The methods that the gateway offers, and how it answers each one.
+//!
+//! These are Substrate's legacy methods. Clients that also know `chainHead_v1_*` look at `rpc_methods` first.
+
+mod cache;
+mod reads;
+mod submissions;
+mod subscriptions;
+mod turns;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jsonrpsee::core::RegisterMethodError;
+use jsonrpsee::types::Params;
+use jsonrpsee::{ConnectionId, Extensions, RpcModule};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use crate::Json;
+use crate::blocks::{Blocks, Heads};
+use crate::error::{self, RpcResult};
+use crate::metrics::Metrics;
+use crate::upstream::{Lane, Upstream};
+use subscriptions::Topic;
+
+/// Pause before the gateway repeats a failed read of its own.
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy)]
+enum Call {
+    /// A read whose parameter at this position is a block hash.
+    At(usize),
+    Property,
+    Now,
+    BlockHash,
+    FinalHead,
+    NextIndex,
+    Pool,
+    Submit,
+}
+
+/// Each method with its aliases.
+const CALLS: &[(&str, &[&str], Call)] = &[
+    ("author_pendingExtrinsics", &[], Call::Pool),
+    ("author_submitExtrinsic", &[], Call::Submit),
+    ("chain_getBlock", &[], Call::At(0)),
+    ("chain_getBlockHash", &["chain_getHead"], Call::BlockHash),
+    ("chain_getFinalizedHead", &["chain_getFinalisedHead"], Call::FinalHead),
+    ("chain_getHeader", &[], Call::At(0)),
+    ("payment_queryFeeDetails", &[], Call::At(1)),
+    ("payment_queryInfo", &[], Call::At(1)),
+    ("state_call", &["state_callAt"], Call::At(2)),
+    ("state_getKeys", &[], Call::At(1)),
+    ("state_getKeysPaged", &["state_getKeysPagedAt"], Call::At(3)),
+    ("state_getMetadata", &[], Call::At(0)),
+    ("state_getReadProof", &[], Call::At(1)),
+    ("state_getRuntimeVersion", &["chain_getRuntimeVersion"], Call::At(0)),
+    ("state_getStorage", &["state_getStorageAt"], Call::At(1)),
+    ("state_getStorageHash", &["state_getStorageHashAt"], Call::At(1)),
+    ("state_getStorageSize", &["state_getStorageSizeAt"], Call::At(1)),
+    ("state_queryStorageAt", &[], Call::At(1)),
+    ("system_accountNextIndex", &["account_nextIndex"], Call::NextIndex),
+    ("system_chain", &[], Call::Property),
+    ("system_chainType", &[], Call::Property),
+    ("system_health", &[], Call::Now),
+    ("system_name", &[], Call::Property),
+    ("system_properties", &[], Call::Property),
+    ("system_syncState", &[], Call::Now),
+    ("system_version", &[], Call::Property),
+];
+
+/// The names for subscribing, for notifications and for unsubscribing.
+const SUBSCRIPTIONS: &[([&str; 3], Topic)] = &[
+    (["chain_subscribeNewHeads", "chain_newHead", "chain_unsubscribeNewHeads"], Topic::BestHeads),
+    (["chain_subscribeNewHead", "chain_newHead", "chain_unsubscribeNewHead"], Topic::BestHeads),
+    (["chain_subscribeFinalizedHeads", "chain_finalizedHead", "chain_unsubscribeFinalizedHeads"], Topic::FinalHeads),
+    (["chain_subscribeFinalisedHeads", "chain_finalizedHead", "chain_unsubscribeFinalisedHeads"], Topic::FinalHeads),
+    (
+        ["state_subscribeRuntimeVersion", "state_runtimeVersion", "state_unsubscribeRuntimeVersion"],
+        Topic::RuntimeVersion,
+    ),
+    (["state_subscribeStorage", "state_storage", "state_unsubscribeStorage"], Topic::Storage),
+];
+
+/// What all methods share. The modules below add the methods of their subject.
+pub(crate) struct Backend {
+    pub(crate) upstream: Arc<Upstream>,
+    pub(crate) metrics: Arc<Metrics>,
+    blocks: watch::Receiver<Blocks>,
+    reads: reads::Reads,
+    submissions: submissions::Submissions,
+    turns: turns::Turns,
+}
+
+impl Backend {
+    pub(crate) fn new(
+        upstream: Arc<Upstream>,
+        blocks: watch::Receiver<Blocks>,
+        cache_bytes: usize,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        let reads = reads::Reads::new(cache_bytes);
+        let (submissions, turns) = Default::default();
+        Self { upstream, metrics, blocks, reads, submissions, turns }
+    }
+
+    /// The metrics in the text format of Prometheus.
+    pub(crate) fn report(&self) -> String {
+        self.upstream.measure();
+        self.metrics.cache_bytes.set(self.reads.bytes().try_into().unwrap_or(i64::MAX));
+        if let Some(heads) = &self.blocks.borrow().heads {
+            for (status, block) in [("best", &heads.best), ("final", &heads.finalized)] {
+                self.metrics.block.get_or_create(&[("status", status)]).set(block.header.number.into());
+            }
+        }
+        self.metrics.encode()
+    }
+
+    /// The current heads. Without an endpoint this fails, because a client cannot see that a head is old.
+    async fn heads(&self) -> RpcResult<Heads> {
+        self.upstream.available().await?;
+        Ok(self.heads_when(|_| true).await)
+    }
+
+    async fn heads_when(&self, condition: impl Fn(&Heads) -> bool) -> Heads {
+        let mut blocks = self.blocks.clone();
+        let found = blocks.wait_for(|blocks| blocks.heads.as_ref().is_some_and(&condition)).await;
+        match found.ok().and_then(|blocks| blocks.heads.clone()) {
+            Some(heads) => heads,
+            // The gateway is stopping, and closes the connection of the caller.
+            None => std::future::pending().await,
+        }
+    }
+
+    async fn call(
+        self: &Arc<Self>,
+        method: &'static str,
+        call: Call,
+        params: Vec<Value>,
+        from: &Extensions,
+    ) -> RpcResult<Json> {
+        let address = address(from);
+        match call {
+            Call::At(position) => self.read_at(address, method, params, position).await,
+            Call::Property => self.read_property(address, method).await,
+            Call::Now => self.read_now(address, method, &params).await,
+            Call::BlockHash => self.block_hash(address, params.first().unwrap_or_default()).await,
+            Call::FinalHead => Ok(to_json(&self.heads().await?.finalized.header.hash)),
+            Call::NextIndex => {
+                let connection = *from.get::<ConnectionId>().expect("jsonrpsee adds the connection to each request");
+                self.next_index(address, connection, &params).await
+            }
+            Call::Pool => self.upstream.read((Lane::Urgent, address), &Arc::default(), method, &params).await,
+            Call::Submit => self.submit(address, &params).await,
+        }
+    }
+}
+
+/// All methods. The extensions of a request must contain the client's `IpAddr`.
+pub(crate) fn module(backend: Arc<Backend>) -> Result<RpcModule<Backend>, RegisterMethodError> {
+    let mut module = RpcModule::from_arc(backend);
+    for &(method, aliases, call) in CALLS {
+        module.register_async_method(method, move |params, backend, from| async move {
+            backend.call(method, call, list(&params)?, &from).await.map(|result| (*result).to_owned())
+        })?;
+        aliases.iter().try_for_each(|alias| module.register_alias(alias, method))?;
+    }
+    for &([subscribe, notify, unsubscribe], topic) in SUBSCRIPTIONS {
+        module.register_subscription(
+            subscribe,
+            notify,
+            unsubscribe,
+            move |params, pending, backend, from| async move {
+                backend.subscribe(address(&from), topic, &list(&params).unwrap_or_default(), pending).await
+            },
+        )?;
+    }
+    module.register_subscription(
+        "author_submitAndWatchExtrinsic",
+        "author_extrinsicUpdate",
+        "author_unwatchExtrinsic",
+        |params, pending, backend, from| async move {
+            backend.submit_and_watch(address(&from), &list(&params).unwrap_or_default(), pending).await
+        },
+    )?;
+    let mut names: Vec<&str> = module.method_names().chain(["rpc_methods"]).collect();
+    names.sort_unstable();
+    module.register_method("rpc_methods", move |_, _, _| json!({ "methods": names }))?;
+    Ok(module)
+}
+
+fn address(from: &Extensions) -> IpAddr {
+    *from.get().expect("the server adds the address to each request")
+}
+
+fn list(params: &Params<'_>) -> RpcResult<Vec<Value>> {
+    let list: Option<Vec<Value>> = params.parse().map_err(|_| error::invalid_params("the gateway needs a list"))?;
+    Ok(list.unwrap_or_default())
+}
+
+fn to_json(value: &impl Serialize) -> Json {
+    serde_json::value::to_raw_value(value).expect("the gateway's values have only strings as keys").into()
+}

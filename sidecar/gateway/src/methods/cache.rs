@@ -1,0 +1,72 @@
+//! Results by key, with a limit in bytes. The least recently used result is evicted first.
+
+use std::collections::{BTreeMap, HashMap};
+
+use crate::Json;
+
+/// Approximate memory of an entry without its result, so that many small results also reach the limit.
+const ENTRY_BYTES: usize = 256;
+
+/// Hash of a method and its parameters.
+pub(super) type Key = [u8; 32];
+
+#[derive(Default)]
+pub(super) struct Cache {
+    /// Each result with the number of its last use.
+    entries: HashMap<Key, (Json, u64)>,
+    by_use: BTreeMap<u64, Key>,
+    uses: u64,
+    pub(super) bytes: usize,
+    bytes_max: usize,
+}
+
+impl Cache {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
+    pub(super) fn get(&mut self, key: &Key) -> Option<Json> {
+        let (result, used) = self.entries.get_mut(key)?;
+        self.uses += 1;
+        self.by_use.remove(&std::mem::replace(used, self.uses));
+        self.by_use.insert(self.uses, *key);
+        Some(result.clone())
+    }
+
+    pub(super) fn insert(&mut self, key: Key, result: Json) {
+        if size(&result) > self.bytes_max || self.entries.contains_key(&key) {
+            return;
+        }
+        self.bytes += size(&result);
+        self.uses += 1;
+        self.entries.insert(key, (result, self.uses));
+        self.by_use.insert(self.uses, key);
+        while self.bytes > self.bytes_max
+            && let Some((evicted, _)) = self.by_use.pop_first().and_then(|(_, key)| self.entries.remove(&key))
+        {
+            self.bytes -= size(&evicted);
+        }
+    }
+}
+
+fn size(result: &Json) -> usize {
+    result.get().len() + ENTRY_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::methods::to_json;
+
+    #[test]
+    fn the_least_recently_used_results_make_room() {
+        let result = |bytes: usize| to_json(&"x".repeat(bytes - ENTRY_BYTES - 2));
+        let mut cache = Cache::new(3000);
+        (0..3).for_each(|key| cache.insert([key; 32], result(1000)));
+        cache.get(&[0; 32]);
+        cache.insert([3; 32], result(1500));
+        cache.insert([4; 32], result(3001));
+        let kept: Vec<u8> = (0..5).filter(|key| cache.get(&[*key; 32]).is_some()).collect();
+        assert_eq!((kept, cache.bytes), (vec![0, 3], 2500));
+    }
+}

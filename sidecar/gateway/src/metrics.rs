@@ -1,0 +1,53 @@
+//! Metrics for Prometheus. `docs/gateway.md` lists them.
+
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+/// A metric with one label. Its values come from the gateway's own tables and settings, never from a client.
+type Labelled<V, M> = Family<[(&'static str, V); 1], M>;
+
+#[derive(Default)]
+pub(crate) struct Metrics {
+    pub(crate) requests: Counter,
+    pub(crate) rejections: Labelled<&'static str, Counter>,
+    pub(crate) connections: Gauge,
+    pub(crate) upstream_calls: Labelled<&'static str, Counter>,
+    pub(crate) refusals: Counter,
+    pub(crate) rate: Gauge<f64, AtomicU64>,
+    pub(crate) queued: Gauge,
+    pub(crate) budget_short: Gauge,
+    pub(crate) cache_bytes: Gauge,
+    pub(crate) block: Labelled<&'static str, Gauge>,
+    pub(crate) in_use: Labelled<String, Gauge>,
+    pub(crate) failures: Labelled<String, Counter>,
+}
+
+impl Metrics {
+    /// Counts a call or a connection that exceeds one of the gateway's limits.
+    pub(crate) fn reject(&self, limit: &'static str) {
+        self.rejections.get_or_create(&[("limit", limit)]).inc();
+    }
+
+    pub(crate) fn encode(&self) -> String {
+        let mut all = Registry::with_prefix("mycelium_gateway");
+        all.register("requests", "Calls of clients", self.requests.clone());
+        all.register("rejections", "Calls and connections beyond a limit of the gateway", self.rejections.clone());
+        all.register("connections", "Open connections of clients", self.connections.clone());
+        all.register("upstream_calls", "Calls to endpoints", self.upstream_calls.clone());
+        all.register("upstream_refusals", "Refusals by the rate limit of an endpoint", self.refusals.clone());
+        all.register("upstream_rate", "Allowed calls a second, or 0 without pacing", self.rate.clone());
+        all.register("queued_calls", "Calls that wait for the endpoint", self.queued.clone());
+        all.register("budget_short", "1 if the rate limit is too low for the clients", self.budget_short.clone());
+        all.register("cache_bytes", "Size of the cached results", self.cache_bytes.clone());
+        all.register("block", "Numbers of the best and the final block", self.block.clone());
+        all.register("endpoint_in_use", "1 for the endpoint that gets the calls", self.in_use.clone());
+        all.register("endpoint_failures", "Failed connections and checks", self.failures.clone());
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &all).expect("writing to a string cannot fail");
+        text
+    }
+}

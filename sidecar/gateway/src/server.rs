@@ -1,0 +1,148 @@
+//! The listener: JSON-RPC over WebSocket and HTTP, and the routes for health and metrics.
+
+mod limits;
+mod socket;
+
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::{Method, Request, StatusCode, header};
+use jsonrpsee::Methods;
+use jsonrpsee::server::middleware::rpc::RpcServiceBuilder;
+use jsonrpsee::server::{
+    BatchRequestConfig, HttpResponse, RandomStringIdProvider, ServerConfig, StopHandle, TowerServiceBuilder,
+};
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tower::ServiceExt;
+use tower::layer::util::Identity;
+use tracing::warn;
+
+use crate::methods::{self, Backend};
+use crate::weak_map::WeakMap;
+use limits::Limits;
+use socket::{BUFFER_BYTES, Client, Socket};
+
+/// Maximum number of sockets. A pod has a few, but all programs of a machine share its loopback address.
+const SOCKETS_MAX: u32 = 4096;
+const SOCKETS_PER_ADDRESS_MAX: usize = 256;
+
+/// Maximum size of a request. It fits a read of 10,000 storage keys.
+const REQUEST_BYTES_MAX: u32 = 4 << 20;
+
+/// Maximum size of a response, a little above the default of a node.
+const RESPONSE_BYTES_MAX: u32 = 16 << 20;
+
+/// Maximum number of calls in a batch: one for each neuron of a usual subnet.
+const BATCH_CALLS_MAX: u32 = 256;
+
+/// Maximum number of subscriptions of a socket, and of the messages in its buffer.
+const SUBSCRIPTIONS_MAX: u32 = 128;
+const MESSAGES_MAX: u32 = 16;
+
+/// Pause after a failure to accept a socket, which usually means that no file descriptor is left.
+const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
+
+const TOO_MANY_SOCKETS: &[u8] =
+    b"HTTP/1.1 429 Too Many Requests\r\nRetry-After: 5\r\nConnection: close\r\n\r\nToo many connections to the gateway\n";
+
+#[derive(Clone)]
+struct Server {
+    backend: Arc<Backend>,
+    methods: Methods,
+    builder: TowerServiceBuilder<Identity, Identity>,
+    stop: StopHandle,
+}
+
+pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>) -> Infallible {
+    let config = ServerConfig::builder()
+        .max_connections(SOCKETS_MAX)
+        .max_request_body_size(REQUEST_BYTES_MAX)
+        .max_response_body_size(RESPONSE_BYTES_MAX)
+        .set_batch_request_config(BatchRequestConfig::Limit(BATCH_CALLS_MAX))
+        .max_subscriptions_per_connection(SUBSCRIPTIONS_MAX)
+        .set_message_buffer_capacity(MESSAGES_MAX)
+        // The SDKs expect strings, as nodes send them.
+        .set_id_provider(RandomStringIdProvider::new(16));
+    let builder = jsonrpsee::server::Server::builder().set_config(config.build()).to_service_builder();
+    let methods = methods::module(backend.clone()).expect("each method has one entry in the tables").into();
+    let (stop, _running) = jsonrpsee::server::stop_channel();
+    let server = Server { backend, methods, builder, stop };
+
+    let clients = WeakMap::<IpAddr, Client>::default();
+    let mut sockets = JoinSet::new();
+    loop {
+        let (mut stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        while sockets.try_join_next().is_some() {}
+        let client = clients.get(peer.ip());
+        if Arc::strong_count(&client) > SOCKETS_PER_ADDRESS_MAX || sockets.len() >= SOCKETS_MAX as usize {
+            server.backend.metrics.reject("connections");
+            // The buffer of a new socket is empty, so this does not wait for the client.
+            let _ = stream.write_all(TOO_MANY_SOCKETS).await;
+        } else {
+            sockets.spawn(server.clone().connection(stream, peer.ip(), Arc::new(Socket::new(client))));
+        }
+    }
+}
+
+impl Server {
+    async fn connection(self, stream: TcpStream, address: IpAddr, socket: Arc<Socket>) {
+        let metrics = self.backend.metrics.clone();
+        let limits = {
+            let (socket, metrics) = (socket.clone(), metrics.clone());
+            move |service| Limits { service, socket: socket.clone(), metrics: metrics.clone() }
+        };
+        let middleware = RpcServiceBuilder::new().layer_fn(limits);
+        let rpc = self.builder.set_rpc_middleware(middleware).build(self.methods, self.stop);
+        let service = tower::service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(address);
+            let (page, rpc) = (page(&self.backend, &request), rpc.clone());
+            async move {
+                match page {
+                    Some(page) => Ok(page),
+                    None => rpc.oneshot(request).await.map_err(io::Error::other),
+                }
+            }
+        });
+
+        metrics.connections.inc();
+        let (near, far) = tokio::io::duplex(BUFFER_BYTES);
+        // Errors of the protocol are the client's, and it gets them as responses.
+        let serving = async { drop(jsonrpsee::server::serve(far, service).await) };
+        let (relayed, ()) = tokio::join!(socket.relay(stream, near), serving);
+        if relayed.is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
+            metrics.reject("unread");
+            warn!(%address, "closed the connection of a client that does not read its responses");
+        }
+        metrics.connections.dec();
+    }
+}
+
+/// The response to a request for health or metrics.
+fn page(backend: &Backend, request: &Request<Incoming>) -> Option<HttpResponse> {
+    const TEXT: &str = "text/plain; charset=utf-8";
+    let problem = || backend.upstream.current.borrow().as_ref().err().cloned();
+    let (status, content_type, body) = match (request.method(), request.uri().path()) {
+        (&Method::GET, "/readyz") if let Some(problem) = problem() => {
+            (StatusCode::SERVICE_UNAVAILABLE, TEXT, problem + "\n")
+        }
+        (&Method::GET, "/healthz" | "/readyz") => (StatusCode::OK, TEXT, "ok\n".to_owned()),
+        (&Method::GET, "/metrics") => {
+            (StatusCode::OK, "application/openmetrics-text; version=1.0.0; charset=utf-8", backend.report())
+        }
+        _ => return None,
+    };
+    HttpResponse::builder().status(status).header(header::CONTENT_TYPE, content_type).body(body.into()).ok()
+}

@@ -1,0 +1,200 @@
+//! A connection to an endpoint. It reports each answer to the budget, and removes the API key from all errors.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use jsonrpsee::core::client::{ClientT, Error, SubscriptionClientT};
+use jsonrpsee::types::ErrorObjectOwned;
+use parking_lot::Mutex;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use sidecar_util::Endpoint;
+use tokio::time::{Instant, sleep_until};
+
+use super::budget::Budget;
+use super::handshake::{self, HandshakeError, WsClient};
+use crate::metrics::Metrics;
+use crate::{Json, error};
+
+/// Codes of a refusal by a rate limit: two of public endpoints, that of a node's own limiter, and that of some proxies.
+const LIMIT_CODES: [i32; 4] = [-32004, -32005, -32999, 429];
+
+/// One slow call can be the client's fault. This many timeouts in a row are the endpoint's.
+const TIMEOUTS_MAX: u32 = 3;
+
+/// Length to which the reason of a failure is cut, because it can quote whatever the endpoint has sent.
+const REASON_CHARS_MAX: usize = 200;
+
+pub(crate) type Subscription = jsonrpsee::core::client::Subscription<Box<RawValue>>;
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum CallError {
+    /// The call was not executed: a rate limit refused it, or it never left the gateway.
+    #[error("{}", .0.message())]
+    NotExecuted(ErrorObjectOwned),
+    /// The node's own answer.
+    #[error("{}", .0.message())]
+    Node(ErrorObjectOwned),
+    #[error("the endpoint did not answer in time")]
+    Timeout,
+    #[error("{0}")]
+    Lost(String),
+}
+
+impl From<CallError> for ErrorObjectOwned {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::NotExecuted(error) | CallError::Node(error) => error,
+            CallError::Timeout | CallError::Lost(_) => error::unavailable(error),
+        }
+    }
+}
+
+/// An endpoint with its budget, which outlives connections.
+pub(crate) struct Provider {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) budget: Mutex<Budget>,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
+impl Provider {
+    /// Waits for the budget, ahead of all calls of clients.
+    pub(crate) async fn pace(&self) {
+        let at = self.budget.lock().spend(Instant::now());
+        sleep_until(at).await;
+    }
+
+    /// A text from the endpoint, in a form that logs and clients may see.
+    pub(crate) fn reason(&self, text: impl Display) -> String {
+        self.endpoint
+            .redact(&text.to_string())
+            .chars()
+            .filter(|char| !char.is_control())
+            .take(REASON_CHARS_MAX)
+            .collect()
+    }
+
+    fn record_refused(&self, retry_after: Option<Duration>) {
+        self.metrics.refusals.inc();
+        self.budget.lock().record_refused(Instant::now(), retry_after);
+    }
+}
+
+pub(crate) struct Connection {
+    pub(crate) provider: Arc<Provider>,
+    client: WsClient,
+    timeouts_in_a_row: AtomicU32,
+}
+
+impl Connection {
+    pub(crate) async fn open(provider: Arc<Provider>) -> Result<Self, String> {
+        provider.pace().await;
+        match handshake::open(&provider.endpoint).await {
+            Ok(client) => Ok(Self { provider, client, timeouts_in_a_row: AtomicU32::new(0) }),
+            Err(HandshakeError::Limited(retry_after)) => {
+                provider.record_refused(retry_after);
+                Err("its rate limit refused the connection (HTTP 429)".to_owned())
+            }
+            Err(HandshakeError::Other(error)) => Err(provider.reason(error)),
+        }
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.client.is_connected()
+    }
+
+    /// Waits for the end of the connection, and returns the reason.
+    pub(crate) async fn closed(&self) -> String {
+        match self.client.on_disconnect().await {
+            Error::RestartNeeded(error) => self.provider.reason(error),
+            error => self.provider.reason(error),
+        }
+    }
+
+    /// Whether the connection is open, but of no use for calls.
+    pub(crate) fn is_impaired(&self) -> bool {
+        self.timeouts_in_a_row.load(Ordering::Relaxed) >= TIMEOUTS_MAX
+            || self.provider.budget.lock().is_blocked(Instant::now())
+    }
+
+    /// Sends a call at once. The caller has waited for the budget.
+    pub(crate) async fn call(&self, method: &'static str, params: &[Value]) -> Result<Json, CallError> {
+        self.count(method);
+        self.classify(self.client.request::<Box<RawValue>, _>(method, params).await).map(Json::from)
+    }
+
+    /// Like [`Self::call`]. Dropping the subscription sends `unsubscribe`.
+    pub(crate) async fn subscribe(
+        &self,
+        method: &'static str,
+        params: &[Value],
+        unsubscribe: &'static str,
+    ) -> Result<Subscription, CallError> {
+        self.count(method);
+        self.classify(self.client.subscribe(method, params, unsubscribe).await)
+    }
+
+    fn count(&self, method: &'static str) {
+        self.provider.metrics.upstream_calls.get_or_create(&[("method", method)]).inc();
+    }
+
+    fn classify<T>(&self, answer: Result<T, Error>) -> Result<T, CallError> {
+        let answer = match answer {
+            Ok(result) => Ok(result),
+            Err(Error::Call(error)) => Err(redact(&self.provider.endpoint, &error)),
+            Err(Error::RequestTimeout) => {
+                self.timeouts_in_a_row.fetch_add(1, Ordering::Relaxed);
+                return Err(CallError::Timeout);
+            }
+            Err(Error::RestartNeeded(error)) => return Err(CallError::Lost(self.provider.reason(error))),
+            Err(error) => return Err(CallError::Lost(self.provider.reason(error))),
+        };
+        self.timeouts_in_a_row.store(0, Ordering::Relaxed);
+        match answer {
+            Err(error) if LIMIT_CODES.contains(&error.code()) => {
+                self.provider.record_refused(retry_after(&error));
+                Err(CallError::NotExecuted(error))
+            }
+            answer => {
+                self.provider.budget.lock().record_accepted(Instant::now());
+                answer.map_err(CallError::Node)
+            }
+        }
+    }
+}
+
+fn redact(endpoint: &Endpoint, error: &ErrorObjectOwned) -> ErrorObjectOwned {
+    let data = error.data().and_then(|data| RawValue::from_string(endpoint.redact(data.get())).ok());
+    ErrorObjectOwned::owned(error.code(), endpoint.redact(error.message()), data)
+}
+
+/// The pause that a refusal names in its data.
+fn retry_after(error: &ErrorObjectOwned) -> Option<Duration> {
+    let data: Value = serde_json::from_str(error.data()?.get()).ok()?;
+    let fields = [("retry_after", 1.0), ("retryAfter", 1.0), ("retry_after_ms", 1e3), ("retryAfterMs", 1e3)];
+    fields.into_iter().find_map(|(name, per_second)| {
+        let value = data[name].as_f64().or_else(|| data[name].as_str()?.parse().ok())?;
+        Duration::try_from_secs_f64(value / per_second).ok()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn pauses_are_read_in_all_forms() {
+        let pause = |data| retry_after(&ErrorObjectOwned::owned(-32004, "", Some(data))).map(|pause| pause.as_millis());
+        assert_eq!(pause(json!({"retry_after": 30})), Some(30_000));
+        assert_eq!(pause(json!({"retryAfter": "1.5"})), Some(1500));
+        assert_eq!(pause(json!({"retry_after_ms": 250})), Some(250));
+        assert_eq!(pause(json!({"retryAfterMs": 2000})), Some(2000));
+        for data in [json!({"retry_after": -1}), json!({"retry_after": "NaN"}), json!("later"), json!([1])] {
+            assert_eq!(pause(data), None);
+        }
+    }
+}

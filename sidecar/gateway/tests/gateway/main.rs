@@ -1,0 +1,10 @@
+//! The gateway between real sockets: jsonrpsee's client on one side, and the development chain on the other.
+
+#![expect(clippy::unwrap_used, clippy::panic, reason = "the helpers of tests may fail")]
+
+mod clients;
+mod endpoints;
+mod lab;
+mod rate_limits;
+mod reads;
+mod submissions;

@@ -1,0 +1,100 @@
+//! An extrinsic reaches the node once, and the signers of an account take turns.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use serde_json::json;
+
+use crate::lab::{Chain, account, next, until};
+
+#[tokio::test]
+async fn equal_bytes_join_the_first_submission() {
+    let chain = Chain::start().await;
+    let client = chain.gateway().await.client().await;
+    let params = json!([chain.remark(0).await]);
+    let watch = || client.subscribe("author_submitAndWatchExtrinsic", params.clone());
+    let (first, second) = tokio::join!(watch(), watch());
+    client.call("author_submitExtrinsic", params.clone()).await;
+    chain.blocks(3).await;
+
+    let block = chain.server.client().await.call("chain_getBlockHash", json!([1])).await;
+    for mut statuses in [first, second, watch().await] {
+        assert_eq!(next(&mut statuses).await, "ready");
+        assert_eq!(next(&mut statuses).await, json!({ "inBlock": block }));
+        assert_eq!(client.call("chain_getBlockHash", json!([1])).await, block);
+        assert_eq!(next(&mut statuses).await, json!({ "finalized": block }));
+    }
+    assert_eq!(chain.calls("author_submit").await, 1);
+}
+
+#[tokio::test]
+async fn a_refusal_of_the_pool_is_passed_on_and_remembered() {
+    let chain = Chain::start().await;
+    let client = chain.gateway().await.client().await;
+    let params = json!([chain.remark(0).await]);
+    chain.fault(json!({"kind": "pool_error", "code": 1010, "custom": 6, "times": 1})).await;
+    for method in ["author_submitExtrinsic", "author_submitExtrinsic", "author_submitAndWatchExtrinsic"] {
+        let error = client.try_call(method, params.clone()).await.unwrap_err();
+        assert_eq!((error.code(), error.data().unwrap().get()), (1010, "\"Custom error: 6\""));
+    }
+}
+
+#[tokio::test]
+async fn a_submission_without_an_answer_is_not_sent_again() {
+    let chain = Chain::start().await;
+    let client = chain.gateway().await.client().await;
+    let params = json!([chain.remark(0).await]);
+    chain.fault(json!({"kind": "truncate", "methods": ["author_"], "times": 1})).await;
+    for _ in 0..2 {
+        assert_eq!(client.try_call("author_submitExtrinsic", params.clone()).await.unwrap_err().code(), -32091);
+    }
+    let mut statuses = client.subscribe("author_submitAndWatchExtrinsic", params).await;
+    chain.blocks(3).await;
+    assert_eq!(next(&mut statuses).await["inBlock"], client.call("chain_getBlockHash", json!([1])).await);
+    assert_eq!(chain.calls("author_submit").await, 1);
+}
+
+#[tokio::test]
+async fn a_watch_outlives_the_connection_to_the_endpoint() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway().await;
+    let client = gateway.client().await;
+    let mut statuses = client.subscribe("author_submitAndWatchExtrinsic", json!([chain.remark(0).await])).await;
+    assert_eq!(next(&mut statuses).await, "ready");
+    chain.fault(json!({"kind": "drop", "after_replies": 2})).await;
+    until("the connection is lost", async || gateway.metric(&["endpoint_failures"]).await > 0).await;
+    chain.admin(reqwest::Method::DELETE, "/faults", json!({})).await;
+    chain.blocks(3).await;
+
+    let block = chain.server.client().await.call("chain_getBlockHash", json!([1])).await;
+    assert_eq!(next(&mut statuses).await, json!({ "inBlock": block }));
+    assert_eq!(next(&mut statuses).await, json!({ "finalized": block }));
+    assert_eq!(chain.calls("author_submit").await, 1);
+}
+
+#[tokio::test]
+async fn signers_of_one_account_get_different_nonces() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway().await;
+    let remarks = join_all((0..8).map(|nonce| chain.remark(nonce))).await;
+    let sign = async |host| {
+        let client = gateway.client_at(host).await;
+        let nonce = client.call("account_nextIndex", json!([account()])).await.as_u64().unwrap();
+        client.call("author_submitExtrinsic", json!([remarks[usize::try_from(nonce).unwrap()]])).await;
+        nonce
+    };
+    let mut nonces = join_all([1, 1, 1, 1, 2, 3, 4, 5].map(sign)).await;
+    nonces.sort_unstable();
+    assert_eq!(nonces, [0, 1, 2, 3, 4, 5, 6, 7]);
+}
+
+#[tokio::test]
+async fn a_turn_without_a_submission_expires() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway().await;
+    let (idle, waiting) = (gateway.client().await, gateway.client().await);
+    let started = Instant::now();
+    idle.call("account_nextIndex", json!([account()])).await;
+    assert_eq!(waiting.call("account_nextIndex", json!([account()])).await, 0);
+    assert!(started.elapsed() >= Duration::from_secs(3));
+}
