@@ -7,6 +7,7 @@ mod can_i;
 mod client;
 mod consensus;
 mod exec;
+mod gateway;
 mod nodes;
 mod output;
 mod run;
@@ -96,6 +97,11 @@ pub(crate) enum Command {
     /// The store is in memory: it is empty after a restart. Without --access-file, everybody who can reach the address may read
     /// and change all keys. Connect with `etcdctl --endpoints=ADDRESS` or any client of etcd 3.
     Store(store::StoreArgs),
+    /// Run a JSON-RPC gateway through which many programs share the endpoints of one chain. It needs no hotkey
+    ///
+    /// The gateway answers what it can from memory, keeps to the rate limit of the endpoint, and sends submissions first. Everybody
+    /// who can reach the address may use it.
+    Gateway(gateway::GatewayArgs),
     /// Restore the keys of a store from a snapshot
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
@@ -119,6 +125,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Signer(command) => block_on(signer::run(command))?,
         Command::Watch(args) => block_on(watch::run(&args))?,
         Command::Store(args) => store::run(&args)?,
+        Command::Gateway(args) => gateway::run(args)?,
         Command::Snapshot(SnapshotCommand::Restore(args)) => block_on(snapshot::run(&args))?,
         Command::Openapi => client::show(http::description())?,
     }

@@ -1,0 +1,72 @@
+//! `gateway`: shares the endpoints of a chain between many programs.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use sidecar_gateway::{Config, Gateway, LOG_DIRECTIVES, read_endpoints};
+use sidecar_util::{BlockHash, Endpoint};
+use tokio::signal::unix::{SignalKind, signal};
+use tracing::info;
+
+use super::runtime;
+use crate::args::DEFAULTS;
+use crate::telemetry::{self, LogFormat};
+
+/// Arguments of `gateway`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct GatewayArgs {
+    /// Address for JSON-RPC over WebSocket and HTTP, and for `/healthz`, `/readyz` and `/metrics`
+    #[arg(long, env = "MYCELIUM_GATEWAY_LISTEN", default_value_t = Config::DEFAULT.listen)]
+    listen: SocketAddr,
+    /// WebSocket URL of a node. Can be repeated, in order of preference
+    #[arg(long = "endpoint", env = "MYCELIUM_GATEWAY_ENDPOINTS", hide_env_values = true, value_delimiter = ',')]
+    endpoints: Vec<Endpoint>,
+    /// File with one URL in each line, for URLs with an API key. They are preferred to those of --endpoint
+    #[arg(long, env = "MYCELIUM_GATEWAY_ENDPOINTS_FILE")]
+    endpoints_file: Option<PathBuf>,
+    /// Genesis hash of the chain. Default: that of the first endpoint that answers
+    #[arg(long, env = "MYCELIUM_GATEWAY_GENESIS_HASH")]
+    genesis_hash: Option<BlockHash>,
+    /// Maximum number of calls a second to each endpoint. Default: no limit until the endpoint refuses a call
+    #[arg(long, env = "MYCELIUM_GATEWAY_RATE")]
+    rate: Option<f64>,
+    /// Number of calls that may exceed the rate after an idle time
+    #[arg(long, env = "MYCELIUM_GATEWAY_BURST", default_value_t = Config::DEFAULT.burst)]
+    burst: u32,
+    /// Maximum size of the cache, in MiB
+    #[arg(long, env = "MYCELIUM_GATEWAY_CACHE_MIB", default_value_t = Config::DEFAULT.cache_bytes >> 20)]
+    cache_mib: usize,
+    /// Log format
+    #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
+    log_format: LogFormat,
+    /// Log filter in the syntax of `RUST_LOG`
+    #[arg(long, env = "MYCELIUM_LOG", default_value = DEFAULTS.log)]
+    log: String,
+}
+
+/// Runs `mycelium-sidecar gateway` until a signal.
+pub(super) fn run(args: GatewayArgs) -> anyhow::Result<()> {
+    let _telemetry = telemetry::start(args.log_format, &format!("{},{LOG_DIRECTIVES}", args.log), None)?;
+    let mut endpoints = args.endpoints_file.as_deref().map(read_endpoints).transpose()?.unwrap_or_default();
+    endpoints.extend(args.endpoints);
+    let config = Config {
+        listen: args.listen,
+        endpoints,
+        genesis_hash: args.genesis_hash,
+        rate: args.rate,
+        burst: args.burst,
+        cache_bytes: args.cache_mib.saturating_mul(1 << 20),
+        ..Config::DEFAULT
+    };
+    runtime::server()?.block_on(async {
+        let [mut terminate, mut interrupt] = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+        let gateway = Gateway::bind(config).await?;
+        info!(address = %gateway.address(), "gateway is open");
+        tokio::select! {
+            never = gateway.run() => match never {},
+            _ = terminate.recv() => Ok(()),
+            _ = interrupt.recv() => Ok(()),
+        }
+    })
+}
