@@ -143,9 +143,9 @@ seeds: ## Let random events happen on the running local cluster, and check that 
 	@SEEDS=$(or $(SEEDS),20) cargo test --quiet --profile $(PROFILE) --workspace --test suites -- --ignored --nocapture schedules
 
 .PHONY: conformance
-conformance: build ## Run unmodified clients against the development chain (ONLY=part of a name)
+conformance: build ## Run unmodified clients against the development chain (ONLY=part of a name, GATEWAY=1)
 	@$(BUILD) --bin conformance-subxt
-	@e2e/conformance/run.py $(if $(ONLY),--only "$(ONLY)")
+	@e2e/conformance/run.py $(if $(ONLY),--only "$(ONLY)") $(if $(GATEWAY),--gateway)
 
 .PHONY: fiber-tests
 fiber-tests: package ## Run the tests of Fiber against the Python package (FIBER_DIR=checkout of Fiber)

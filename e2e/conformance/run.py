@@ -9,6 +9,7 @@ packages in one file for all Python versions.
 
     run.py                    runs all clients
     run.py --only bittensor   runs the clients whose name contains a text
+    run.py --gateway          connects the clients through `mycelium-sidecar gateway`, and has a report of its own
     run.py --table            prints the table of the last report, as Markdown
     run.py --readme           writes this table into e2e/devchain/README.md
     run.py --python STEM      prints the Python of the environment `requirements-STEM.txt`, and creates it if needed
@@ -24,6 +25,7 @@ import hashlib
 import json
 import os
 import platform
+import re
 import shutil
 import signal
 import subprocess
@@ -42,7 +44,9 @@ ROOT = HERE.parent.parent
 CACHE = Path(os.environ.get("MYCELIUM_HOME", Path.home() / ".cache" / "mycelium")) / "conformance"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 DEVCHAIN = Path(os.environ.get("MYCELIUM_DEVCHAIN", TARGET / "release" / "mycelium-devchain"))
+SIDECAR = Path(os.environ.get("MYCELIUM_SIDECAR", DEVCHAIN.parent / "mycelium-sidecar"))
 REPORT = TARGET / "conformance" / "report.json"
+GATEWAY_REPORT = REPORT.with_name("report-gateway.json")
 README = ROOT / "e2e" / "devchain" / "README.md"
 # The table is between these lines of the README.
 README_MARKS = ("<!-- conformance: written by `run.py --readme` -->\n", "<!-- conformance: end -->\n")
@@ -80,6 +84,8 @@ class Client:
     netuid_types: tuple[str, ...] = ("u16", "newtype")
     # Value of `--spec`.
     spec: str = "497"
+    # False if the script needs methods that the gateway does not offer.
+    through_gateway: bool = True
 
     @property
     def title(self) -> str:
@@ -103,7 +109,7 @@ CLIENTS = (
     Client("async-substrate-interface", "1.1.1", "asi-1", "substrate.py", args=("asi",)),
     Client("async-substrate-interface", "2.2.1", "asi-2", "substrate.py", args=("asi",)),
     Client("@polkadot/api", "16.5.6", "npm", "polkadot.mjs"),
-    Client("polkadot-api", "2.2.2", "npm", "papi.mjs"),
+    Client("polkadot-api", "2.2.2", "npm", "papi.mjs", through_gateway=False),
     Client("subxt", "0.51.1", "cargo", "conformance-subxt"),
     Client(RECORDED, "461", "bittensor-11", "recorded.py", netuid_types=("newtype",), spec="461"),
 )
@@ -172,6 +178,7 @@ def main() -> int:
     """Runs the command line."""
     parser = argparse.ArgumentParser(description="Run unmodified clients against the development chain.")
     parser.add_argument("--only", metavar="TEXT", help="run only the clients whose name and version contain this text")
+    parser.add_argument("--gateway", action="store_true", help="connect the clients through a gateway")
     parser.add_argument("--table", action="store_true", help="print the table of the last report as Markdown")
     parser.add_argument("--readme", action="store_true", help="write the table of the last report to the README")
     parser.add_argument("--python", metavar="STEM", help="print the path of an environment's Python")
@@ -192,21 +199,23 @@ def main() -> int:
     if not os.access(DEVCHAIN, os.X_OK):
         print(f"no chain at `{DEVCHAIN}`: run `make build`, or set MYCELIUM_DEVCHAIN")
         return 1
-    chosen = [client for client in CLIENTS if not args.only or args.only in client.title]
+    offered = [client for client in CLIENTS if client.through_gateway or not args.gateway]
+    chosen = [client for client in offered if not args.only or args.only in client.title]
     if not chosen:
-        print(f"unknown client `{args.only}`: use one of {', '.join(client.title for client in CLIENTS)}")
+        print(f"unknown client `{args.only}`: use one of {', '.join(client.title for client in offered)}")
         return 1
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with ThreadPoolExecutor(CLIENTS_AT_ONCE) as pool:
         try:
             runs = [(client, netuid_type) for client in chosen for netuid_type in client.netuid_types]
-            outcomes = [outcome for of_run in pool.map(run_client, *zip(*runs, strict=True)) for outcome in of_run]
+            run = partial(run_client, through_gateway=args.gateway)
+            outcomes = [outcome for of_run in pool.map(run, *zip(*runs, strict=True)) for outcome in of_run]
         except BaseException:
             # The processes must end first, because the threads of the pool wait for them.
             pool.shutdown(wait=False, cancel_futures=True)
             processes.stop_all()
             raise
-    write_report(outcomes, whole=len(chosen) == len(CLIENTS))
+    write_report(GATEWAY_REPORT if args.gateway else REPORT, outcomes, whole=chosen == offered)
     for outcome in outcomes:
         if outcome.result == "failed":
             title = f"{outcome.client} {outcome.version} ({outcome.netuid_type})"
@@ -376,10 +385,31 @@ def chain(name: str, genesis: Path, netuid_type: str, spec: str) -> Iterator[dic
         processes.stop(process)
 
 
-def run_client(client: Client, netuid_type: str) -> list[Outcome]:
+@contextlib.contextmanager
+def gateway(name: str, endpoint: str) -> Iterator[str]:
+    """Runs a gateway for a chain on a free port and returns its URL."""
+    if not os.access(SIDECAR, os.X_OK):
+        raise RunError(f"no program at `{SIDECAR}`: run `make build`, or set MYCELIUM_SIDECAR")
+    log = logs() / f"{name}.gateway.log"
+    words = [str(SIDECAR), "gateway", "--listen=127.0.0.1:0", f"--endpoint={endpoint}", "--log-format=json"]
+    with log.open("w") as out:
+        process = subprocess.Popen(words, stdout=out, stderr=out, text=True, env={}, start_new_session=True)  # noqa: S603
+    processes.add(process)
+    try:
+        deadline = time.monotonic() + CHAIN_START_TIMEOUT_S
+        while not (address := re.search('"address":"([^"]+)"', log.read_text())):
+            if process.poll() is not None or time.monotonic() > deadline:
+                raise RunError(f"the gateway did not start: see {log}")
+            time.sleep(0.02)
+        yield f"ws://{address[1]}"
+    finally:
+        processes.stop(process)
+
+
+def run_client(client: Client, netuid_type: str, *, through_gateway: bool) -> list[Outcome]:
     """Runs a client on its own chain and returns the outcomes of its operations."""
     started = time.monotonic()
-    name = f"{client.slug}-{netuid_type}"
+    name = f"{client.slug}-{netuid_type}{'-gateway' if through_gateway else ''}"
     try:
         folder = environment(client)
         words = words_of(client, folder)
@@ -389,7 +419,10 @@ def run_client(client: Client, netuid_type: str) -> list[Outcome]:
         with (
             tempfile.TemporaryDirectory(prefix="conformance-") as home,
             chain(name, HERE / "genesis.json", netuid_type, client.spec) as addresses,
+            contextlib.ExitStack() as stack,
         ):
+            if through_gateway:
+                addresses["CONFORMANCE_URL"] = stack.enter_context(gateway(name, addresses["CONFORMANCE_URL"]))
             environ = settings(words, Path(home), {**variables, **addresses})
             lines, ended = drive(name, words, environ)
     except RunError as error:
@@ -478,12 +511,12 @@ def outcomes_of(client: Client, netuid_type: str, lines: list[dict[str, object]]
 # ---- report ------------------------------------------------------------------------------------------
 
 
-def write_report(outcomes: list[Outcome], *, whole: bool) -> None:
+def write_report(path: Path, outcomes: list[Outcome], *, whole: bool) -> None:
     """Writes the report. A run of some clients replaces only their results."""
     kept: list[dict[str, object]] = []
-    if not whole and REPORT.exists():
+    if not whole and path.exists():
         ran = {(outcome.client, outcome.version) for outcome in outcomes}
-        before = json.loads(REPORT.read_text())["operations"]
+        before = json.loads(path.read_text())["operations"]
         known = {(client.name, client.version) for client in CLIENTS} - ran
         kept = [line for line in before if (line["client"], line["version"]) in known]
     order = [(client.name, client.version) for client in CLIENTS]
@@ -493,10 +526,10 @@ def write_report(outcomes: list[Outcome], *, whole: bool) -> None:
     )
     totals = {result: sum(line["result"] == result for line in operations) for result in RESULTS}
     text = json.dumps({"totals": totals, "operations": operations}, indent=1)
-    REPORT.parent.mkdir(parents=True, exist_ok=True)
-    partial = REPORT.with_suffix(".partial")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    partial = path.with_suffix(".partial")
     partial.write_text(text + "\n")
-    partial.replace(REPORT)
+    partial.replace(path)
 
 
 def table(report: dict[str, list[dict[str, str]]]) -> str:
