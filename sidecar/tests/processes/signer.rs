@@ -352,7 +352,11 @@ fn signer_without_a_journal_signs_messages_only() {
 #[test]
 fn key_is_never_exposed_and_only_the_socket_can_sign() {
     let chain = Devchain::start(&[(1, 5000)]);
-    let mut pod = start(&chain, &["--log", "trace"]);
+    let mut pod = Pod::new("miner", 1);
+    let mut network = network(&chain);
+    network.endpoints = vec![format!("{}/v2/the-api-key", chain.endpoint()).into()];
+    pod.configure(&network);
+    pod.run_with(&["--log", "trace"]);
     pod.until("signing", |status| status.signer.as_ref().is_some_and(|signer| signer.state == SignerState::Held));
     let body = json!({"domain": "bytes", "text": "a very private message"});
     let signed = pod.post("/v1/sign", &[], &body).unwrap();
@@ -408,7 +412,7 @@ fn key_is_never_exposed_and_only_the_socket_can_sign() {
     shown.push(log);
     let seed = seed(1);
     let base64 = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE";
-    for needle in [seed.as_slice(), hex::encode(seed).as_bytes(), base64.as_bytes()] {
+    for needle in [seed.as_slice(), hex::encode(seed).as_bytes(), base64.as_bytes(), b"the-api-key"] {
         for haystack in &shown {
             assert!(!haystack.windows(needle.len()).any(|window| window == needle));
         }
