@@ -11,7 +11,7 @@ from mycelium._native import SidecarClient
 
 SOCKET_VARIABLE = "MYCELIUM_SOCKET"
 
-# Seconds. The sidecar's own timeout for requests to the chain is 15 seconds.
+# Seconds. The sidecar waits for up to 15 seconds for a new metagraph.
 TIMEOUT = 20.0
 
 # Chains of the public endpoints, so that a pod without access to the internet need not connect to them.

@@ -1,7 +1,7 @@
 //! Keeps the metagraph of one subnet current, with one task and one connection.
 //!
 //! The task follows the final blocks of one endpoint. After new final blocks it reads the metagraph, at most once per
-//! [`ChainConfig::min_interval`]. A reorganisation can therefore never revert published data. The task also follows the
+//! [`ChainConfig::min_interval`], and less often if the endpoint lets it wait. A reorganisation can therefore never revert published data. The task also follows the
 //! best blocks, to distinguish a chain without new blocks from a chain without finality.
 //!
 //! The most common failure is a socket that is open but no longer works. All waits therefore have a limit. If a node
@@ -27,7 +27,6 @@ use crate::client::{ChainConnection, SubxtConnect};
 use crate::endpoints::{EndpointHealth, Endpoints, FailureClass};
 use crate::reads::Reads;
 use crate::request_limiter::RequestLimiters;
-use crate::rpc::CALL_DEADLINE;
 use crate::source::{ChainSource, Connect, EndpointProbe, Head};
 use crate::{ChainError, ChainProblem};
 
@@ -58,6 +57,17 @@ const FAILURES_MAX: u32 = 3;
 
 /// Interval between probes of endpoints that are preferred to the one in use.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Time for which a caller waits for a refresh.
+const REFRESH_DEADLINE: Duration = Duration::from_secs(15);
+
+/// A refresh that takes longer than this has waited for a rate limit.
+const REFRESH_TIME_NORMAL: Duration = Duration::from_secs(2);
+
+/// Each second of that wait delays the next refresh by this many seconds. Sidecars that share an endpoint so keep its queue short,
+/// and leave room for submissions.
+const REST_FACTOR: u32 = 12;
+const REST_MAX: Duration = Duration::from_mins(3);
 
 /// Maximum number of callers that wait for a refresh. They share one query.
 const REQUESTS_MAX: usize = 256;
@@ -251,18 +261,18 @@ impl QuerierHandle {
     /// Reads the metagraph at the newest final block and returns the new view. Parallel callers share one query.
     ///
     /// # Errors
-    /// The current problem of the chain. The wait is at most as long as the time limit of one call.
+    /// The current problem of the chain. The wait is at most 15 seconds.
     pub async fn refresh(&self) -> RefreshResult {
         let (reply, answer) = oneshot::channel();
         let request = async {
             self.requests.send(reply).await.ok()?;
             answer.await.ok()
         };
-        match tokio::time::timeout(CALL_DEADLINE, request).await {
+        match tokio::time::timeout(REFRESH_DEADLINE, request).await {
             Ok(Some(answer)) => answer,
             _ => Err(self.view().problem.clone().unwrap_or_else(|| ChainProblem::EndpointDown {
                 endpoint: self.view().endpoint.clone().unwrap_or_default(),
-                error: ChainError::Timeout { operation: "the metagraph", after: CALL_DEADLINE }.to_string(),
+                error: ChainError::Timeout { operation: "the metagraph", after: REFRESH_DEADLINE }.to_string(),
             })),
         }
     }
@@ -340,6 +350,8 @@ struct Session {
     /// Time of the next refresh.
     refresh_at: Option<Instant>,
     last_refresh: Option<Instant>,
+    /// Only a caller starts a refresh before this time.
+    rest_until: Instant,
     refreshing: Option<Refreshing>,
     /// Block of the running refresh.
     refreshing_head: Option<Head>,
@@ -366,6 +378,7 @@ impl Session {
             checked_at: now,
             refresh_at: None,
             last_refresh: None,
+            rest_until: now,
             refreshing: None,
             refreshing_head: None,
             failures: 0,
@@ -605,7 +618,7 @@ impl Follower {
     fn record_finalized(&mut self, session: &mut Session, head: Head, missed: bool, config: &ChainConfig) {
         if session.finalized.record(head, missed) {
             let now = session.finalized.at;
-            let due = session.last_refresh.map_or(now, |last| last + config.min_interval);
+            let due = session.last_refresh.map_or(now, |last| last + config.min_interval).max(session.rest_until);
             session.refresh_at = Some(session.refresh_at.map_or(due, |at| at.min(due)));
             self.update_quietly(|view| view.finalized_block = Some(head.number));
         }
@@ -692,6 +705,14 @@ impl Follower {
         refreshed: &mut bool,
     ) -> Result<(), End> {
         let took = began.elapsed();
+        // Nothing can be signed before the first metagraph.
+        if answer.is_ok() || self.view.borrow().metagraph.is_some() {
+            session.rest_until =
+                Instant::now() + (took.saturating_sub(REFRESH_TIME_NORMAL) * REST_FACTOR).min(REST_MAX);
+        }
+        if session.waiting.is_empty() {
+            session.refresh_at = session.refresh_at.map(|at| at.max(session.rest_until));
+        }
         match answer {
             Ok(metagraph) => {
                 (session.failures, *refreshed) = (0, true);
@@ -715,7 +736,7 @@ impl Follower {
                         self.publish_problem(ChainProblem::of(endpoint, &error));
                     }
                     let wait = self.endpoints.limiter(session.index).wait().max(config.min_interval);
-                    session.refresh_at = Some(Instant::now() + wait);
+                    session.refresh_at = Some(session.rest_until.max(Instant::now() + wait));
                     return Ok(());
                 }
                 if error.is_connection_lost() || error.is_rate_limited() || failures >= FAILURES_MAX {

@@ -42,9 +42,12 @@ use crate::request_limiter::RequestLimiter;
 /// Time limit of the WebSocket handshake. A distant public endpoint needs about one second.
 pub const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Time limit of one call. The longest calls return the metadata or a subnet of 1024 neurons. A healthy node answers
-/// them in well under a second.
-pub const CALL_DEADLINE: Duration = Duration::from_secs(15);
+/// Time limit of one call. A healthy node answers in well under a second, but a gateway keeps calls in its queue for up to
+/// 40 seconds. A client that gives up earlier wastes the budget, and joins the queue again. Pings find a dead connection sooner.
+pub const CALL_DEADLINE: Duration = Duration::from_secs(45);
+
+/// Longest wait for the limiter. After a longer pause, another endpoint is the better choice.
+const ADMISSION_DEADLINE: Duration = Duration::from_secs(15);
 
 /// Interval between pings. After two intervals without a response the connection counts as lost.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -256,7 +259,7 @@ pub(crate) fn params<const N: usize>(values: [&str; N]) -> ArrayParams {
 }
 
 async fn admit(limiter: &RequestLimiter, operation: &'static str) -> Result<(), ChainError> {
-    limiter.admit(CALL_DEADLINE).await.map_err(|wait| ChainError::RateLimited {
+    limiter.admit(ADMISSION_DEADLINE).await.map_err(|wait| ChainError::RateLimited {
         operation,
         detail: "the endpoint has requested a pause".to_owned(),
         retry_after: Some(wait),

@@ -17,8 +17,8 @@ const CALM_BLOCKS: u64 = 8;
 /// the best block.
 const GRACE_BLOCKS: u64 = 8;
 
-/// Time limit of a check, which can need a new connection.
-const CHECK_DEADLINE: Duration = Duration::from_secs(30);
+/// Time limit of a check, which waits for submissions and for the endpoint's rate limit.
+const CHECK_DEADLINE: Duration = Duration::from_mins(2);
 
 /// Progress in one epoch of the lease.
 struct Progress {

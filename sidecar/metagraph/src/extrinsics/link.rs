@@ -45,7 +45,7 @@ use crate::source::{ChainSource as _, Head};
 const CALL_DEADLINE_MIN: Duration = Duration::from_secs(3);
 
 /// Time limit of a call, in blocks. After this time, another node is the better choice.
-const CALL_DEADLINE_BLOCKS: u32 = 3;
+const CALL_DEADLINE_BLOCKS: u32 = 4;
 
 /// Number of blocks whose extrinsics are remembered: twice the longest era, and the blocks that are not final.
 const BLOCKS_KEPT: usize = 512;

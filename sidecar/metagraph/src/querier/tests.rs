@@ -108,6 +108,26 @@ async fn a_quick_reconnect_is_not_reported_as_a_problem() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_refreshes_become_rare_until_the_endpoint_is_fast_again() {
+    let chain = chain();
+    let querier = spawn(&chain);
+    synced(&querier).await;
+    let refreshes_in_50_blocks = async |metagraph_delay| {
+        chain.set_faults(Faults { metagraph_delay, ..Faults::default() });
+        let before = chain.metagraph_calls();
+        for _ in 0..50 {
+            chain.advance();
+            tokio::time::sleep(Duration::from_secs(12)).await;
+        }
+        assert!(querier.view().is_synced());
+        chain.metagraph_calls() - before
+    };
+    // 10 seconds for each refresh, and 96 seconds of rest.
+    assert_eq!(refreshes_in_50_blocks(Duration::from_secs(10)).await, 6);
+    assert!(refreshes_in_50_blocks(Duration::from_secs(1)).await >= 45);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_half_open_socket_is_detected_after_three_block_times() {
     let chain = chain();
     let querier = spawn(&chain);

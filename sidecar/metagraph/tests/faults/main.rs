@@ -158,7 +158,7 @@ async fn ridges_507_a_call_without_a_response_ends_at_its_deadline() {
     let start = tokio::time::Instant::now();
     let error = source.metagraph(NETUID, head).await.unwrap_err();
     assert!(matches!(error, ChainError::Timeout { .. }), "{error}");
-    assert!(start.elapsed() < Duration::from_secs(17), "{:?}", start.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(47), "{:?}", start.elapsed());
 }
 
 #[tokio::test]

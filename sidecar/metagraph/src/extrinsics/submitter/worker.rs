@@ -443,10 +443,6 @@ impl Worker {
 
     /// Reads the chain and takes the next steps.
     async fn tick(&mut self, link: &Link) -> Result<(), End> {
-        match self.check_subnets(link).await {
-            Err(error) if error.is_connection_lost() => return Err(error.into()),
-            _ => {}
-        }
         let (mut position, mut may_begin) = (0, true);
         while let Some(mut job) = self.queue.remove(position) {
             job.retry_at.take_if(|at| *at <= Instant::now());
@@ -467,6 +463,13 @@ impl Worker {
                 position += 1;
             }
             turn?;
+        }
+        // Behind a rate limit, the calls of a check would delay a submission.
+        if may_begin
+            && let Err(error) = self.check_subnets(link).await
+            && error.is_connection_lost()
+        {
+            return Err(error.into());
         }
         Ok(())
     }
