@@ -339,10 +339,12 @@ impl State {
         while second == first {
             second = best.next().await.context("no second best block")??.number();
         }
-        equal("best blocks", &second, &(first + 1))?;
+        // A node that has several new blocks reports only the last one as the best.
+        ensure!(second > first, "best block {second} follows {first}");
         let mut final_ = self.client.stream_blocks().await?;
         let number = final_.next().await.context("no final block")??.number();
-        ensure!(number <= second + 1, "finality is ahead: {number}");
+        let latest = self.client.stream_best_blocks().await?.next().await.context("no best block")??.number();
+        ensure!(number <= latest, "final block {number} is ahead of best block {latest}");
         Ok(())
     }
 
