@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use crate::api_server::ApiServer;
 use crate::fleet::program;
 
-/// A sidecar that signs nothing renews its Lease less often after this time.
+/// After this time, the requests of the start are over, and a sidecar only renews its Lease.
 pub(crate) const TIME_TO_IDLE: Duration = Duration::from_mins(1);
 
 /// The node whose sidecar runs: a miner.
