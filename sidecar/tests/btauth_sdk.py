@@ -153,6 +153,7 @@ class Test:
         wait_for("the sidecar", lambda: send(UnixConnection(self.socket), "GET", "/readyz", b"", {})[0] == 200)
         signer = lambda: send(UnixConnection(self.socket), "GET", "/v1/signer", b"", {})[1]["state"] == "held"  # noqa: E731
         wait_for("the signer", signer)
+        self.ready_at = time.time()
 
     def post(self, headers: dict[str, str], target: str = TARGET, body: bytes = BODY) -> str:
         """Sends a request to the axon gate. Returns `accepted`, or the reason for which the gate rejects the request."""
@@ -192,6 +193,8 @@ class Test:
         assert self.program.requests.empty(), "the program received a rejected request"
 
     def gate_accepts_requests_from_10_s_ago_to_2_s_ahead(self) -> None:
+        # The gate refuses all nonces from before its start.
+        wait_for("a sidecar that is older than the requests", lambda: time.time() > self.ready_at + 8)
         # The request needs some time to arrive.
         for age_s, result in [(8, "accepted"), (10, OUTSIDE), (-1, "accepted"), (-4, OUTSIDE)]:
             expect(self.post(sign(ALICE, nonce_ns=time.time_ns() - age_s * 10**9)), result)
