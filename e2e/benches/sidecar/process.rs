@@ -55,7 +55,7 @@ pub(crate) struct Sidecar {
 }
 
 impl Sidecar {
-    /// Starts a sidecar for the chain and waits until it is ready.
+    /// Starts a sidecar for the chain and waits until it signs.
     pub(crate) fn start(chain: &Chain) -> anyhow::Result<Self> {
         Self::start_with(chain, &[])
     }
@@ -104,8 +104,8 @@ impl Sidecar {
             .spawn()?;
         let sidecar = Self { child, address, folder };
         let started = Instant::now();
-        while !http(&sidecar.address, "GET", "/readyz", "").is_ok_and(|body| body.contains("ready\"")) {
-            ensure!(started.elapsed() < PATIENCE, "the sidecar did not become ready");
+        while !http(&sidecar.address, "GET", "/v1/status", "").is_ok_and(|body| body.contains(r#""state":"held""#)) {
+            ensure!(started.elapsed() < PATIENCE, "the sidecar did not start to sign");
             std::thread::sleep(Duration::from_millis(50));
         }
         Ok(sidecar)
