@@ -10,8 +10,7 @@ use crate::args::{Args, LogFormat};
 /// Starts the log as the command line asks for it; a filter that cannot be read becomes `info`.
 pub(crate) fn init(args: &Args) {
     let filter = EnvFilter::try_new(&args.log).unwrap_or_else(|_| EnvFilter::new("info"));
-    // At the level `debug`, this library logs the URL of an endpoint with its API key.
-    let filter = filter.add_directive("jsonrpsee-client=error".parse().expect("the directive is valid"));
+    let filter = filter.add_directive(sidecar_transport::LOG_DIRECTIVE.parse().expect("the directive is valid"));
     let log = tracing_subscriber::fmt().with_env_filter(filter);
     match args.log_format {
         LogFormat::Json => log.json().flatten_event(true).init(),

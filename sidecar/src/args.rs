@@ -136,6 +136,9 @@ pub struct RunArgs {
     #[arg(long, env = "MYCELIUM_PEER_LISTEN", default_value = DEFAULTS.peer_listen)]
     #[arg(default_value_if("endpoints", ArgPredicate::IsPresent, DEFAULTS.local_listen))]
     pub peer_listen: String,
+    /// Address at which programs reach the chain through this sidecar's endpoints, such as `127.0.0.1:9944`. Default: none
+    #[arg(long, env = "MYCELIUM_CHAIN_LISTEN")]
+    pub chain_listen: Option<String>,
     /// Unix socket of the HTTP API, for the containers of this pod
     #[arg(long, env = "MYCELIUM_SOCKET", default_value = DEFAULTS.socket)]
     pub socket: PathBuf,

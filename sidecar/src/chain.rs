@@ -5,3 +5,4 @@
 pub(crate) mod ingest;
 pub(crate) mod node_status;
 pub(crate) mod reads;
+pub(crate) mod relay;

@@ -125,7 +125,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Signer(command) => block_on(signer::run(command))?,
         Command::Watch(args) => block_on(watch::run(&args))?,
         Command::Store(args) => store::run(&args)?,
-        Command::Gateway(args) => gateway::run(args)?,
+        Command::Gateway(args) => gateway::run(&args)?,
         Command::Snapshot(SnapshotCommand::Restore(args)) => block_on(snapshot::run(&args))?,
         Command::Openapi => client::show(http::description())?,
     }

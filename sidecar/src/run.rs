@@ -19,7 +19,7 @@ use tracing::{error, info, warn};
 use crate::app::App;
 use crate::axon::requests::Requests;
 use crate::axon::{self, AxonConfig, AxonParts};
-use crate::chain::{ingest, node_status};
+use crate::chain::{ingest, node_status, relay};
 use crate::config::{Config, parse_settings};
 use crate::group::{self, GroupMember, GroupParts};
 use crate::http;
@@ -80,7 +80,7 @@ impl Sidecar {
         let listeners = Listeners::open(&config).await?;
         listeners.log_start(&config, &keys)?;
         report_unused_files(&config.data_dir);
-        let Listeners { listener, sockets, peer_listener, axon_listener } = listeners;
+        let Listeners { listener, sockets, peer_listener, axon_listener, chain_listener } = listeners;
 
         let mut networks = file.network.clone();
         let querier = Querier::spawn(chain_config(&networks.borrow_and_update()));
@@ -134,6 +134,10 @@ impl Sidecar {
             serving.push(tokio::spawn(guarded(&ended_early, axon::run(subnet.clone(), parts, stop_serving.clone()))));
         }
         serving.push(tokio::spawn(guarded(&ended_early, publishing)));
+        if let Some(listener) = chain_listener {
+            let relaying = relay::run(listener, networks.clone(), querier.watch(), stop_serving.clone());
+            serving.push(tokio::spawn(guarded(&ended_early, relaying)));
+        }
         if let Some(interval) = config.probe_interval {
             let probing = axon::probe::run(subnet.clone(), requests, interval, stop_serving.clone());
             serving.push(tokio::spawn(guarded(&ended_early, probing)));
@@ -263,6 +267,7 @@ struct Listeners {
     sockets: Vec<UnixListener>,
     peer_listener: Option<TcpListener>,
     axon_listener: Option<(AxonConfig, TcpListener)>,
+    chain_listener: Option<TcpListener>,
 }
 
 impl Listeners {
@@ -280,7 +285,11 @@ impl Listeners {
             Some(axon) => Some((axon.clone(), bind("--axon-listen", axon.listen).await?)),
             None => None,
         };
-        Ok(Self { listener, sockets, peer_listener, axon_listener })
+        let chain_listener = match config.chain_listen {
+            Some(address) => Some(bind("--chain-listen", address).await?),
+            None => None,
+        };
+        Ok(Self { listener, sockets, peer_listener, axon_listener, chain_listener })
     }
 
     fn log_start(&self, config: &Config, keys: &Keys) -> anyhow::Result<()> {

@@ -75,8 +75,7 @@ impl Drop for Telemetry {
 /// The filter or the endpoint is invalid, or logging was started before.
 pub fn start(format: LogFormat, filter: &str, traces: Option<&Traces>) -> anyhow::Result<Telemetry> {
     let filter = EnvFilter::try_new(filter).map_err(|error| anyhow::anyhow!("--log: {error}"))?;
-    // At the level `debug`, this library logs the URL of an endpoint with its API key.
-    let filter = filter.add_directive("jsonrpsee-client=error".parse()?);
+    let filter = filter.add_directive(sidecar_transport::LOG_DIRECTIVE.parse()?);
     let ansi = std::io::stderr().is_terminal();
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(ansi);
     let lines = match format {

@@ -21,13 +21,13 @@ mod upstream;
 mod weak_map;
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-pub use config::{Config, read_endpoints};
+pub use config::{Config, parse_endpoints};
 pub use error::StartError;
 
 use blocks::Blocks;
@@ -36,9 +36,9 @@ use methods::Backend;
 use metrics::Metrics;
 use upstream::Upstream;
 
-/// Directives that a log filter must end with. The libraries' own logs show whole URLs with their API keys, and have a
-/// warning for each bad request of a client.
-pub const LOG_DIRECTIVES: &str = "jsonrpsee=error,jsonrpsee-client=error,soketto=error";
+/// Directives that a log filter must end with, besides [`sidecar_transport::LOG_DIRECTIVE`]. The libraries' own logs show
+/// whole URLs with their API keys, and have a warning for each bad request of a client.
+pub const LOG_DIRECTIVES: &str = "jsonrpsee=error,soketto=error";
 
 /// A result as the endpoint has encoded it. The cache and all callers share one copy.
 type Json = Arc<serde_json::value::RawValue>;
@@ -55,7 +55,14 @@ impl Gateway {
     pub async fn bind(config: Config) -> Result<Self, StartError> {
         config.check()?;
         let failed = |source| StartError::Listen { address: config.listen, source };
-        let listener = TcpListener::bind(config.listen).await.map_err(failed)?;
+        let listener = match TcpListener::bind(config.listen).await {
+            // `[::]` stands for all addresses, also on machines without IPv6.
+            Err(_) if config.listen.ip() == Ipv6Addr::UNSPECIFIED => {
+                TcpListener::bind((Ipv4Addr::UNSPECIFIED, config.listen.port())).await
+            }
+            bound => bound,
+        };
+        let listener = listener.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         Ok(Self { config, listener, address })
     }

@@ -2,7 +2,6 @@
 
 mod budget;
 mod connection;
-mod handshake;
 mod queue;
 
 use std::convert::Infallible;

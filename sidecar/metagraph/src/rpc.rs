@@ -6,34 +6,25 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
-use jsonrpsee::client_transport::ws::{Url, WsHandshakeError};
-use jsonrpsee::core::client::async_client::RpcService;
-use jsonrpsee::core::client::{Client, ClientT, Error as RpcError, SubscriptionClientT, SubscriptionKind};
+use jsonrpsee::core::client::{ClientT, Error as RpcError, SubscriptionClientT, SubscriptionKind};
 use jsonrpsee::core::params::ArrayParams;
 use jsonrpsee::core::traits::ToRpcParams;
 use jsonrpsee::types::SubscriptionId;
-use jsonrpsee::ws_client::{PingConfig, RpcServiceBuilder, WsClientBuilder};
+use jsonrpsee::ws_client::WsClientBuilder;
 use parking_lot::Mutex;
-use rustls_platform_verifier::ConfigVerifierExt as _;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Visitor};
 use serde_json::value::RawValue;
+use sidecar_transport::refusal::{self, requested_pause};
+use sidecar_transport::websocket::{self, Failure, WsClient};
 use sidecar_util::Endpoint;
 use subxt::rpcs::RpcClientT;
 use subxt::rpcs::client::{RawRpcFuture, RawRpcSubscription};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::ChainError;
 use crate::error::Cause;
@@ -49,25 +40,12 @@ pub const CALL_DEADLINE: Duration = Duration::from_secs(45);
 /// Longest wait for the limiter. After a longer pause, another endpoint is the better choice.
 const ADMISSION_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Interval between pings. After two intervals without a response the connection counts as lost.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
-
 /// Maximum number of unread notifications. A reader that falls further behind has to reconnect.
 const NOTIFICATIONS_BUFFER: usize = 64;
 
 /// Maximum size of a response. Today the metadata has 0.8 MB as hex, and all neurons of a subnet with weights have 1.5
 /// MB.
 const RESPONSE_BYTES_MAX: u32 = 32 << 20;
-
-/// Number of bytes of a handshake response that are searched for `Retry-After`.
-const HANDSHAKE_BYTES_KEPT: usize = 8 << 10;
-
-/// JSON-RPC error codes for too many requests: of the public endpoints, of other proxies, and of a node's own limiter.
-const RATE_LIMIT_CODES: [i32; 4] = [-32005, -32004, 429, -32999];
-
-/// Fields of an error's `data` that contain the requested pause, with their unit in seconds.
-const PAUSE_FIELDS: [(&str, f64); 4] =
-    [("retry_after", 1.0), ("retryAfter", 1.0), ("retry_after_ms", 0.001), ("retryAfterMs", 0.001)];
 
 /// Maximum number of retries after the endpoint's rate limit rejected a call. The limiter is slow by then, so a second
 /// rejection means that other clients use the same address.
@@ -86,9 +64,6 @@ pub(crate) struct Rpc {
     /// Time limit of one call. The time that a call waits for the limiter does not count.
     deadline: Duration,
 }
-
-/// A client without the library's logger, which encodes each response as JSON again, even if nothing is logged.
-type WsClient = Client<RpcService>;
 
 struct Inner {
     client: WsClient,
@@ -130,22 +105,22 @@ impl Rpc {
         endpoint.check().map_err(ChainError::Endpoint)?;
         let failed = |source: Cause| ChainError::Connect { endpoint: endpoint.clone(), source };
         admit(&limiter, "a connection").await?;
-        let handshake = Arc::new(Mutex::new(Some(Vec::new())));
-        let connecting = handshake_with(endpoint.url(), handshake.clone());
+        let limits = WsClientBuilder::new()
+            .request_timeout(CALL_DEADLINE)
+            .max_response_size(RESPONSE_BYTES_MAX)
+            .max_buffer_capacity_per_subscription(NOTIFICATIONS_BUFFER);
         // One deadline covers name resolution, TCP, TLS, and a peer that accepts the connection and sends nothing.
-        let client = tokio::time::timeout(CONNECT_DEADLINE, connecting)
+        let client = tokio::time::timeout(CONNECT_DEADLINE, websocket::open(endpoint, limits))
             .await
             .map_err(|_| failed(format!("no WebSocket handshake within {} s", CONNECT_DEADLINE.as_secs()).into()))?;
-        let response = handshake.lock().take().unwrap_or_default();
-        let client = client.map_err(|error| match rejection_status(error.as_ref()) {
+        let client = client.map_err(|Failure { status, retry_after, cause }| match status {
             Some(429) => {
-                let retry_after = retry_after(&response);
                 limiter.back_off(retry_after);
                 ChainError::RateLimited { operation: "a connection", detail: "HTTP 429".to_owned(), retry_after }
             }
             Some(status @ (401 | 403)) => ChainError::AccessDenied { endpoint: endpoint.clone(), status },
             Some(status @ 502..=504) => ChainError::NodeUnavailable { endpoint: endpoint.clone(), status },
-            _ => failed(error),
+            _ => failed(cause),
         })?;
         let inner = Inner { client, limiter, endpoint: endpoint.clone(), calls: AtomicU64::new(0) };
         Ok(Self { inner: Arc::new(inner), retries: 0, deadline: CALL_DEADLINE })
@@ -285,22 +260,13 @@ fn from_code(operation: &'static str, code: i32, message: &str, data: Option<&st
     if let Some(data) = data {
         let _ = write!(detail, ": {data}");
     }
-    if RATE_LIMIT_CODES.contains(&code) {
+    if refusal::CODES.contains(&code) {
         ChainError::RateLimited { operation, detail, retry_after: data.and_then(requested_pause) }
     } else if detail.contains(STATE_DISCARDED) {
         ChainError::StateDiscarded { operation, detail }
     } else {
         ChainError::Rpc { operation, source: detail.into() }
     }
-}
-
-/// The pause that the `data` of a refusal requests.
-fn requested_pause(data: &str) -> Option<Duration> {
-    let data: serde_json::Value = serde_json::from_str(data).ok()?;
-    PAUSE_FIELDS.iter().find_map(|(field, unit)| {
-        let number = data[field].as_f64().or_else(|| data[field].as_str()?.parse().ok())?;
-        Duration::try_from_secs_f64(number * unit).ok()
-    })
 }
 
 /// Classifies an error of subxt, which reports rejections and lost connections in the same variants.
@@ -399,7 +365,7 @@ impl Rpc {
             user.message = self.inner.endpoint.redact(&user.message);
             user.data =
                 user.data.take().and_then(|data| RawValue::from_string(self.inner.endpoint.redact(data.get())).ok());
-            if !RATE_LIMIT_CODES.contains(&user.code) {
+            if !refusal::CODES.contains(&user.code) {
                 return answer;
             }
             self.inner.limiter.back_off(user.data.as_deref().map(RawValue::get).and_then(requested_pause));
@@ -408,113 +374,6 @@ impl Rpc {
             }
             retries -= 1;
         }
-    }
-}
-
-type Handshake = Arc<Mutex<Option<Vec<u8>>>>;
-
-async fn handshake_with(endpoint: &str, handshake: Handshake) -> Result<WsClient, Cause> {
-    let url = Url::parse(endpoint)?;
-    let host = url.host_str().ok_or("the address has no host")?.trim_matches(['[', ']']).to_owned();
-    let port = url.port_or_known_default().ok_or("the address has no port")?;
-    let tcp = TcpStream::connect((host.as_str(), port)).await?;
-    tcp.set_nodelay(true)?;
-    let ping = PingConfig::new().ping_interval(PING_INTERVAL).inactive_limit(2 * PING_INTERVAL).max_failures(1);
-    let builder = WsClientBuilder::new()
-        .request_timeout(CALL_DEADLINE)
-        .max_response_size(RESPONSE_BYTES_MAX)
-        .max_buffer_capacity_per_subscription(NOTIFICATIONS_BUFFER)
-        .enable_ws_ping(ping)
-        .set_rpc_middleware(RpcServiceBuilder::new());
-    Ok(if url.scheme() == "wss" {
-        let name = ServerName::try_from(host)?;
-        let stream = tls().connect(name, tcp).await.map_err(untrusted)?;
-        builder.build_with_stream(endpoint, RecordedStream { stream, handshake }).await?
-    } else {
-        builder.build_with_stream(endpoint, RecordedStream { stream: tcp, handshake }).await?
-    })
-}
-
-/// Uses the certificate authorities that the system trusts.
-fn tls() -> TlsConnector {
-    // rustls needs a default crypto provider. An existing one stays.
-    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-    TlsConnector::from(Arc::new(ClientConfig::with_platform_verifier()))
-}
-
-/// The endpoint's certificate is not trusted by this system.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the endpoint's certificate is not trusted: use a certificate of a known authority, or set the environment \
-     variable `SSL_CERT_FILE` to a PEM file with your own authority"
-)]
-struct UntrustedCertificate(#[source] tokio_rustls::rustls::Error);
-
-/// Separates rejected certificates, which need a change of the configuration, from broken handshakes.
-fn untrusted(error: io::Error) -> Cause {
-    use tokio_rustls::rustls::Error;
-
-    match error.downcast::<Error>() {
-        // Without any authority the verifier returns a general error.
-        Ok(error @ (Error::InvalidCertificate(_) | Error::General(_))) => UntrustedCertificate(error).into(),
-        Ok(error) => error.into(),
-        Err(error) => error.into(),
-    }
-}
-
-/// The HTTP status that rejected a handshake.
-fn rejection_status(error: &(dyn std::error::Error + Send + Sync + 'static)) -> Option<u16> {
-    let Some(RpcError::Transport(transport)) = error.downcast_ref::<RpcError>() else { return None };
-    match transport.downcast_ref::<WsHandshakeError>() {
-        Some(WsHandshakeError::Rejected { status_code }) => Some(*status_code),
-        _ => None,
-    }
-}
-
-/// Seconds of the `Retry-After` header in an HTTP response. The header can also contain a date. Proxies in front of
-/// nodes do not use this form, and it needs synchronized clocks.
-fn retry_after(answer: &[u8]) -> Option<Duration> {
-    let text = String::from_utf8_lossy(answer);
-    let head = text.split("\r\n\r\n").next()?;
-    head.split("\r\n").skip(1).find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        if !name.trim().eq_ignore_ascii_case("retry-after") {
-            return None;
-        }
-        value.trim().parse().ok().map(Duration::from_secs)
-    })
-}
-
-/// A stream that records its first bytes, because the client library does not return the headers of a failed handshake.
-struct RecordedStream<S> {
-    stream: S,
-    /// `None` after the handshake.
-    handshake: Handshake,
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for RecordedStream<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if let Some(kept) = self.handshake.lock().as_mut() {
-            let room = HANDSHAKE_BYTES_KEPT.saturating_sub(kept.len());
-            kept.extend(buf.filled()[before..].iter().take(room));
-        }
-        polled
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for RecordedStream<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 
@@ -534,7 +393,7 @@ mod tests {
 
     #[test]
     fn node_errors_are_classified() {
-        for code in RATE_LIMIT_CODES {
+        for code in refusal::CODES {
             assert!(from_code("a call", code, "slow down", None).is_rate_limited());
         }
         let pruned = "Client error: UnknownBlock: State already discarded for 0x12";
@@ -545,16 +404,6 @@ mod tests {
         assert!(matches!(data, ChainError::StateDiscarded { .. }), "{data}");
         let error = from_code("a call", -32601, "Method not found", None);
         assert!(matches!(error, ChainError::Rpc { .. }) && error.chain().contains("Method not found"), "{error}");
-    }
-
-    #[test]
-    fn pause_of_a_refusal_is_read_in_all_its_forms() {
-        for data in [r#"{"retry_after":30}"#, r#"{"retryAfter":"30"}"#, r#"{"policy":"a","retryAfterMs":30000}"#] {
-            assert_eq!(requested_pause(data), Some(Duration::from_secs(30)), "{data}");
-        }
-        for data in [r#"{"retry_after":-1}"#, r#"{"retry_after":1e99}"#, r#""soon""#, "[", "{}"] {
-            assert_eq!(requested_pause(data), None, "{data}");
-        }
     }
 
     #[test]
@@ -570,15 +419,6 @@ mod tests {
         let ours = ChainError::Timeout { operation: "a call", after: CALL_DEADLINE };
         let through = subxt::error::BackendError::from(subxt::rpcs::Error::from(ours));
         assert!(matches!(refused("a call")(through), ChainError::Timeout { .. }));
-    }
-
-    #[test]
-    fn retry_after_is_read_from_headers_only() {
-        let answer = b"HTTP/1.1 429 Too Many Requests\r\nServer: x\r\nretry-after: 17\r\n\r\nRetry-After: 3";
-        assert_eq!(retry_after(answer), Some(Duration::from_secs(17)));
-        assert_eq!(retry_after(b"HTTP/1.1 429\r\n\r\nRetry-After: 3"), None);
-        assert_eq!(retry_after(b"HTTP/1.1 429\r\nRetry-After: Fri, 31 Dec 1999 23:59:59 GMT\r\n\r\n"), None);
-        assert_eq!(retry_after(b"\xff\xfe"), None);
     }
 
     #[tokio::test]

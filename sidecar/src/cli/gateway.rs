@@ -1,17 +1,20 @@
 //! `gateway`: shares the endpoints of a chain between many programs.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use sidecar_gateway::{Config, Gateway, LOG_DIRECTIVES, read_endpoints};
+use sidecar_gateway::{Config, Gateway, LOG_DIRECTIVES, parse_endpoints};
 use sidecar_util::{BlockHash, Endpoint};
 use tokio::signal::unix::{SignalKind, signal};
-use tracing::info;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{info, warn};
 
 use super::runtime;
 use crate::args::DEFAULTS;
 use crate::telemetry::{self, LogFormat};
+use crate::watched_file::open_optional;
 
 /// Arguments of `gateway`.
 #[derive(Debug, Clone, Args)]
@@ -22,7 +25,8 @@ pub(crate) struct GatewayArgs {
     /// WebSocket URL of a node. Can be repeated, in order of preference
     #[arg(long = "endpoint", env = "MYCELIUM_GATEWAY_ENDPOINTS", hide_env_values = true, value_delimiter = ',')]
     endpoints: Vec<Endpoint>,
-    /// File with one URL in each line, for URLs with an API key. They are preferred to those of --endpoint
+    /// File with one URL in each line, for URLs with an API key. They are preferred to those of --endpoint. The gateway
+    /// starts again when the file changes
     #[arg(long, env = "MYCELIUM_GATEWAY_ENDPOINTS_FILE")]
     endpoints_file: Option<PathBuf>,
     /// Genesis hash of the chain. Default: that of the first endpoint that answers
@@ -46,27 +50,51 @@ pub(crate) struct GatewayArgs {
 }
 
 /// Runs `mycelium-sidecar gateway` until a signal.
-pub(super) fn run(args: GatewayArgs) -> anyhow::Result<()> {
+pub(super) fn run(args: &GatewayArgs) -> anyhow::Result<()> {
     let _telemetry = telemetry::start(args.log_format, &format!("{},{LOG_DIRECTIVES}", args.log), None)?;
-    let mut endpoints = args.endpoints_file.as_deref().map(read_endpoints).transpose()?.unwrap_or_default();
-    endpoints.extend(args.endpoints);
-    let config = Config {
-        listen: args.listen,
-        endpoints,
-        genesis_hash: args.genesis_hash,
-        rate: args.rate,
-        burst: args.burst,
-        cache_bytes: args.cache_mib.saturating_mul(1 << 20),
-        ..Config::DEFAULT
-    };
     runtime::server()?.block_on(async {
         let [mut terminate, mut interrupt] = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
-        let gateway = Gateway::bind(config).await?;
-        info!(address = %gateway.address(), "gateway is open");
         tokio::select! {
-            never = gateway.run() => match never {},
+            failed = serve(args) => match failed? {},
             _ = terminate.recv() => Ok(()),
             _ = interrupt.recv() => Ok(()),
         }
     })
+}
+
+/// Runs a gateway for each version of the file with endpoints.
+async fn serve(args: &GatewayArgs) -> anyhow::Result<Infallible> {
+    let (file, watch) =
+        open_optional(args.endpoints_file.as_ref(), |path, read| Ok(parse_endpoints(path, read)?)).await?;
+    let _watch = watch.map(|watch| AbortOnDropHandle::new(tokio::spawn(watch.run())));
+    let mut of_file = file.content;
+    let mut listen = args.listen;
+    loop {
+        let endpoints = [of_file.borrow_and_update().as_slice(), &args.endpoints].concat();
+        let config = Config {
+            listen,
+            endpoints,
+            genesis_hash: args.genesis_hash,
+            rate: args.rate,
+            burst: args.burst,
+            cache_bytes: args.cache_mib.saturating_mul(1 << 20),
+            ..Config::DEFAULT
+        };
+        let gateway = Gateway::bind(config).await?;
+        listen = gateway.address();
+        info!(address = %listen, "gateway is open");
+        let changed = async {
+            while of_file.changed().await.is_ok() {
+                if !(of_file.borrow().is_empty() && args.endpoints.is_empty()) {
+                    return;
+                }
+                warn!("the file has no endpoint: the gateway keeps the previous ones");
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            never = gateway.run() => match never {},
+            () = changed => {}
+        }
+    }
 }

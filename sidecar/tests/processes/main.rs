@@ -7,6 +7,7 @@ mod aliases;
 mod axon;
 mod chain;
 mod cli;
+mod gateway;
 mod group;
 mod keys;
 mod monitoring;

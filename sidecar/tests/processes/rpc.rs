@@ -27,7 +27,7 @@ pub(crate) struct Rpc<'a> {
 pub(crate) type Row = Vec<(u16, u16)>;
 
 impl Rpc<'_> {
-    fn ask(&self, method: &str, params: &Value) -> Value {
+    pub(crate) fn ask(&self, method: &str, params: &Value) -> Value {
         let body = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).to_string();
         let stream = TcpStream::connect(self.address).unwrap();
         let headers = [("Content-Type".to_owned(), "application/json".to_owned())];

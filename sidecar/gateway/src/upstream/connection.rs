@@ -7,19 +7,24 @@ use std::time::Duration;
 
 use jsonrpsee::core::client::{ClientT, Error, SubscriptionClientT};
 use jsonrpsee::types::ErrorObjectOwned;
+use jsonrpsee::ws_client::WsClientBuilder;
 use parking_lot::Mutex;
 use serde_json::Value;
 use serde_json::value::RawValue;
+use sidecar_transport::refusal;
+use sidecar_transport::websocket::{self, Failure, WsClient};
 use sidecar_util::Endpoint;
 use tokio::time::{Instant, sleep_until};
 
 use super::budget::Budget;
-use super::handshake::{self, HandshakeError, WsClient};
 use crate::metrics::Metrics;
 use crate::{Json, error};
 
-/// Codes of a refusal by a rate limit: two of public endpoints, that of a node's own limiter, and that of some proxies.
-const LIMIT_CODES: [i32; 4] = [-32004, -32005, -32999, 429];
+/// Time limit of a call. Together with a usual wait in the queue, it stays below the 60 s that the SDKs wait.
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A larger message closes the connection, so this is well above the 15 MiB that nodes send by default.
+const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
 /// One slow call can be the client's fault. This many timeouts in a row are the endpoint's.
 const TIMEOUTS_MAX: u32 = 3;
@@ -91,13 +96,14 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) async fn open(provider: Arc<Provider>) -> Result<Self, String> {
         provider.pace().await;
-        match handshake::open(&provider.endpoint).await {
+        let limits = WsClientBuilder::new().request_timeout(CALL_TIMEOUT).max_response_size(MESSAGE_BYTES_MAX);
+        match websocket::open(&provider.endpoint, limits).await {
             Ok(client) => Ok(Self { provider, client, timeouts_in_a_row: AtomicU32::new(0) }),
-            Err(HandshakeError::Limited(retry_after)) => {
+            Err(Failure { status: Some(429), retry_after, .. }) => {
                 provider.record_refused(retry_after);
                 Err("its rate limit refused the connection (HTTP 429)".to_owned())
             }
-            Err(HandshakeError::Other(error)) => Err(provider.reason(error)),
+            Err(failure) => Err(provider.reason(failure.cause)),
         }
     }
 
@@ -153,8 +159,8 @@ impl Connection {
         };
         self.timeouts_in_a_row.store(0, Ordering::Relaxed);
         match answer {
-            Err(error) if LIMIT_CODES.contains(&error.code()) => {
-                self.provider.record_refused(retry_after(&error));
+            Err(error) if refusal::CODES.contains(&error.code()) => {
+                self.provider.record_refused(error.data().and_then(|data| refusal::requested_pause(data.get())));
                 Err(CallError::NotExecuted(error))
             }
             answer => {
@@ -168,33 +174,4 @@ impl Connection {
 fn redact(endpoint: &Endpoint, error: &ErrorObjectOwned) -> ErrorObjectOwned {
     let data = error.data().and_then(|data| RawValue::from_string(endpoint.redact(data.get())).ok());
     ErrorObjectOwned::owned(error.code(), endpoint.redact(error.message()), data)
-}
-
-/// The pause that a refusal names in its data.
-fn retry_after(error: &ErrorObjectOwned) -> Option<Duration> {
-    let data: Value = serde_json::from_str(error.data()?.get()).ok()?;
-    let fields = [("retry_after", 1.0), ("retryAfter", 1.0), ("retry_after_ms", 1e3), ("retryAfterMs", 1e3)];
-    fields.into_iter().find_map(|(name, per_second)| {
-        let value = data[name].as_f64().or_else(|| data[name].as_str()?.parse().ok())?;
-        Duration::try_from_secs_f64(value / per_second).ok()
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn pauses_are_read_in_all_forms() {
-        let pause = |data| retry_after(&ErrorObjectOwned::owned(-32004, "", Some(data))).map(|pause| pause.as_millis());
-        assert_eq!(pause(json!({"retry_after": 30})), Some(30_000));
-        assert_eq!(pause(json!({"retryAfter": "1.5"})), Some(1500));
-        assert_eq!(pause(json!({"retry_after_ms": 250})), Some(250));
-        assert_eq!(pause(json!({"retryAfterMs": 2000})), Some(2000));
-        for data in [json!({"retry_after": -1}), json!({"retry_after": "NaN"}), json!("later"), json!([1])] {
-            assert_eq!(pause(data), None);
-        }
-    }
 }

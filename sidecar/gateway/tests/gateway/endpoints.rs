@@ -1,7 +1,8 @@
 //! Endpoints that fail, lag, serve another chain or send garbage.
 
 use serde_json::{Value, json};
-use sidecar_gateway::{Config, Gateway, LOG_DIRECTIVES, read_endpoints};
+use sidecar_gateway::{Config, Gateway, LOG_DIRECTIVES, parse_endpoints};
+use sidecar_transport::LOG_DIRECTIVE;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -149,7 +150,8 @@ async fn a_subscription_that_falls_silent_is_renewed() {
 #[tokio::test]
 async fn garbage_is_logged_once_and_without_the_api_key() {
     let log = tempfile::NamedTempFile::new().unwrap();
-    let logger = tracing_subscriber::fmt().with_env_filter(format!("debug,hyper_util=off,{LOG_DIRECTIVES}"));
+    let logger =
+        tracing_subscriber::fmt().with_env_filter(format!("debug,hyper_util=off,{LOG_DIRECTIVE},{LOG_DIRECTIVES}"));
     tracing::subscriber::set_global_default(logger.with_ansi(false).with_writer(log.reopen().unwrap()).finish())
         .unwrap();
     let chain = Chain::start().await;
@@ -172,11 +174,12 @@ async fn garbage_is_logged_once_and_without_the_api_key() {
 
 #[tokio::test]
 async fn bad_settings_are_named_without_their_secrets() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, format!("# own node\n\n ws://node/{API_KEY}\r\n")).unwrap();
-    assert_eq!(read_endpoints(file.path()).unwrap(), [format!("ws://node/{API_KEY}").into()]);
-    std::fs::write(&file, format!("ws://node\n{API_KEY}")).unwrap();
-    let error = read_endpoints(file.path()).unwrap_err().to_string();
+    let parse = |text: String| parse_endpoints("endpoints".as_ref(), Ok(text.into()));
+    assert_eq!(
+        parse(format!("# own node\n\n ws://node/{API_KEY}\r\n")).unwrap(),
+        [format!("ws://node/{API_KEY}").into()]
+    );
+    let error = parse(format!("ws://node\n{API_KEY}")).unwrap_err().to_string();
     assert!(error.starts_with("line 2 ") && !error.contains(API_KEY), "{error}");
 
     let valid = || config(&["ws://node".to_owned()]);

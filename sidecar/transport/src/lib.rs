@@ -1,0 +1,17 @@
+//! Connections to the endpoints of a chain, for the chain client, the gateway and the relay.
+//!
+//! Each step uses the one before it: `stream` opens a socket, [`websocket`] makes a JSON-RPC client of it, and [`relay`]
+//! lends it to another program. [`refusal`] knows how endpoints report their rate limits.
+//!
+//! No function has a time limit for connecting. The caller's limit covers name resolution, proxy, TLS and handshake.
+
+pub mod refusal;
+pub mod relay;
+mod stream;
+pub mod websocket;
+
+/// Directive that every log filter needs. At the level `debug`, jsonrpsee logs the URL of an endpoint with its API key.
+pub const LOG_DIRECTIVE: &str = "jsonrpsee-client=error";
+
+/// The reason why there is no connection. Its text can contain the API key.
+pub type Cause = Box<dyn std::error::Error + Send + Sync>;

@@ -1,0 +1,125 @@
+//! Connects a client of a local port to an endpoint.
+//!
+//! The relay rewrites the head of the client's HTTP request for the endpoint's URL, and then copies bytes in both
+//! directions. So it needs no memory for messages, and all methods of the endpoint work.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use jsonrpsee::client_transport::ws::Url;
+use sidecar_util::Endpoint;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::Cause;
+use crate::stream::{self, Stream};
+
+/// Maximum size of the head of a request.
+const HEAD_BYTES_MAX: u64 = 16 << 10;
+
+/// Time for the client's request, and for each endpoint. SDK 11 gives up after 10 seconds, which leaves time for two endpoints.
+const STEP_DEADLINE: Duration = Duration::from_secs(4);
+
+/// A client that is connected to an endpoint.
+pub struct Relay {
+    client: BufReader<TcpStream>,
+    upstream: Stream,
+}
+
+impl Relay {
+    /// Sends the client's request to the first endpoint that accepts a connection. If there is none, the client gets HTTP 502
+    /// with the reasons.
+    pub async fn open(client: TcpStream, endpoints: &[Endpoint]) -> Option<(Self, &Endpoint)> {
+        client.set_nodelay(true).ok()?;
+        let mut client = BufReader::new(client);
+        let head = timeout(STEP_DEADLINE, read_head(&mut client)).await.ok()??;
+        let mut reasons = String::new();
+        for endpoint in endpoints {
+            match timeout(STEP_DEADLINE, send_head(&head, endpoint)).await.unwrap_or_else(|late| Err(late.into())) {
+                Ok(upstream) => return Some((Self { client, upstream }, endpoint)),
+                Err(cause) => {
+                    let _ = writeln!(reasons, "cannot reach `{endpoint}`: {}", endpoint.redact(&cause.to_string()));
+                }
+            }
+        }
+        let head = "HTTP/1.1 502 Bad Gateway\r\nConnection: close\r\nContent-Type: text/plain";
+        let _ =
+            client.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{reasons}", reasons.len()).as_bytes()).await;
+        None
+    }
+
+    /// Copies bytes until the connection ends. The client sees an error as the end of its connection.
+    pub async fn run(mut self) {
+        let _ = tokio::io::copy_bidirectional(&mut self.client, &mut self.upstream).await;
+    }
+}
+
+async fn read_head(client: &mut BufReader<TcpStream>) -> Option<String> {
+    let mut head = String::new();
+    let mut limited = client.take(HEAD_BYTES_MAX);
+    while !head.ends_with("\r\n\r\n") {
+        limited.read_line(&mut head).await.ok().filter(|length| *length > 0)?;
+    }
+    Some(head)
+}
+
+async fn send_head(head: &str, endpoint: &Endpoint) -> Result<Stream, Cause> {
+    let url = Url::parse(endpoint.url())?;
+    let mut upstream = stream::open(&url).await?;
+    upstream.write_all(rewrite(head, &url).as_bytes()).await?;
+    upstream.flush().await?;
+    Ok(upstream)
+}
+
+/// The head with the path, the host and the credentials of the URL.
+fn rewrite(head: &str, url: &Url) -> String {
+    let mut lines = head.lines().take_while(|line| !line.is_empty());
+    let method = lines.next().and_then(|line| line.split(' ').next()).unwrap_or_default();
+    let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+    let host = url.host_str().unwrap_or_default();
+    let mut rewritten = format!("{method} {}{query} HTTP/1.1\r\nHost: {host}{port}\r\n", url.path());
+    if let Some(password) = url.password() {
+        let credentials = BASE64_STANDARD.encode(format!("{}:{password}", url.username()));
+        let _ = write!(rewritten, "Authorization: Basic {credentials}\r\n");
+    }
+    // A second request on the same connection would not be rewritten.
+    let mut connection = "close";
+    for line in lines {
+        let name = line.split(':').next().unwrap_or_default().to_ascii_lowercase();
+        if name == "upgrade" {
+            connection = "Upgrade";
+        }
+        if !["host", "connection", "authorization"].contains(&name.as_str()) {
+            let _ = write!(rewritten, "{line}\r\n");
+        }
+    }
+    format!("{rewritten}Connection: {connection}\r\n\r\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn head_gets_the_path_the_host_and_the_credentials_of_the_endpoint() {
+        let head = "GET / HTTP/1.1\r\nhost: 127.0.0.1:9944\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n";
+        assert_eq!(
+            rewrite(head, &"wss://a:b@node.example:443/v2?key=k".parse().unwrap()),
+            "GET /v2?key=k HTTP/1.1\r\nHost: node.example\r\nAuthorization: Basic YTpi\r\nUpgrade: websocket\r\n\
+             Connection: Upgrade\r\n\r\n"
+        );
+    }
+
+    #[test]
+    fn plain_request_is_the_last_one_of_its_connection() {
+        let head = "POST /other HTTP/1.1\r\nConnection: keep-alive\r\nContent-Length: 2\r\n\r\n";
+        assert_eq!(
+            rewrite(head, &"ws://[::1]:9944".parse().unwrap()),
+            "POST / HTTP/1.1\r\nHost: [::1]:9944\r\nContent-Length: 2\r\nConnection: close\r\n\r\n"
+        );
+    }
+}

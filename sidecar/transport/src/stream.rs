@@ -1,0 +1,90 @@
+//! Opens the socket to an endpoint. A `wss` endpoint gets TLS, and is reached through `HTTPS_PROXY` if that is set.
+//!
+//! `ws` endpoints never use a proxy: they are in the same network, and a `NO_PROXY` that lacks them is a common mistake.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::Matcher;
+use jsonrpsee::client_transport::ws::Url;
+use rustls_platform_verifier::ConfigVerifierExt as _;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::{self, ClientConfig};
+use tokio_util::either::Either;
+use tower::ServiceExt as _;
+
+use crate::Cause;
+
+pub(crate) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
+
+/// The endpoint's certificate is not trusted by this system.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the endpoint's certificate is not trusted: use a certificate of a known authority, or set the environment \
+     variable `SSL_CERT_FILE` to a PEM file with your own authority"
+)]
+struct UntrustedCertificate(#[source] rustls::Error);
+
+pub(crate) async fn open(url: &Url) -> Result<Stream, Cause> {
+    let authority = url.host_str().ok_or("the address has no host")?;
+    let host = authority.trim_matches(['[', ']']);
+    let port = url.port_or_known_default().ok_or("the address has no port")?;
+    let has_tls = url.scheme() == "wss";
+    let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let tunnel = if has_tls && !is_loopback { tunnel(authority, port).await? } else { None };
+    let socket = match tunnel {
+        Some(socket) => socket,
+        None => TcpStream::connect((host, port)).await?,
+    };
+    socket.set_nodelay(true)?;
+    if !has_tls {
+        return Ok(Either::Left(socket));
+    }
+    // rustls needs a default crypto provider. An existing one stays.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let tls = TlsConnector::from(Arc::new(ClientConfig::with_platform_verifier()));
+    Ok(Either::Right(tls.connect(host.to_owned().try_into()?, socket).await.map_err(untrusted)?))
+}
+
+/// A socket through the proxy; `None` if the environment names no proxy for this host.
+async fn tunnel(host: &str, port: u16) -> Result<Option<TcpStream>, Cause> {
+    let variable = |name: &str| std::env::var(name).or_else(|_| std::env::var(name.to_lowercase())).unwrap_or_default();
+    let matcher = Matcher::builder().https(variable("HTTPS_PROXY")).no(variable("NO_PROXY")).build();
+    let target = format!("https://{host}:{port}").parse()?;
+    let Some(proxy) = matcher.intercept(&target) else { return Ok(None) };
+    // The library has removed user and password from this address.
+    let address = proxy.uri();
+    if address.scheme_str() != Some("http") {
+        return Err(
+            format!("HTTPS_PROXY: `{address}` is not supported: use a proxy whose URL starts with http://").into()
+        );
+    }
+    let mut tunnel = Tunnel::new(address.clone(), HttpConnector::new());
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
+    }
+    match tunnel.oneshot(target).await {
+        Ok(socket) => Ok(Some(socket.into_inner())),
+        Err(error) => {
+            Err(format!("the proxy `{address}` failed ({error}): correct HTTPS_PROXY, or add `{host}` to NO_PROXY")
+                .into())
+        }
+    }
+}
+
+/// Separates rejected certificates, which need a change of the configuration, from broken handshakes.
+fn untrusted(error: io::Error) -> Cause {
+    match error.downcast::<rustls::Error>() {
+        // Without any authority the verifier returns a general error.
+        Ok(error @ (rustls::Error::InvalidCertificate(_) | rustls::Error::General(_))) => {
+            UntrustedCertificate(error).into()
+        }
+        Ok(error) => error.into(),
+        Err(error) => error.into(),
+    }
+}

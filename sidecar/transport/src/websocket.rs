@@ -1,0 +1,66 @@
+//! Opens a JSON-RPC client on a WebSocket.
+//!
+//! jsonrpsee can open the socket itself, but it then resolves the name on the runtime's thread, follows redirects, uses no
+//! proxy, and hides the `Retry-After` header of a refusal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jsonrpsee::client_transport::ws::{Url, WsHandshakeError};
+use jsonrpsee::core::client::async_client::RpcService;
+use jsonrpsee::core::client::{Client, Error};
+use jsonrpsee::ws_client::{PingConfig, RpcServiceBuilder, WsClientBuilder};
+use parking_lot::Mutex;
+use sidecar_util::Endpoint;
+use tokio_util::io::InspectReader;
+
+use crate::{Cause, refusal, stream};
+
+/// Interval between pings. After two intervals without a response the connection counts as lost.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Number of bytes at the start of a connection that are searched for the headers of a refusal.
+const HEAD_BYTES: usize = 8 << 10;
+
+/// A client without the library's logger, which encodes each response as JSON again, even if nothing is logged.
+pub type WsClient = Client<RpcService>;
+
+/// A failed attempt to connect.
+#[derive(Debug)]
+pub struct Failure {
+    /// The HTTP status, if the endpoint has rejected the handshake.
+    pub status: Option<u16>,
+    /// The pause that the rejection requests.
+    pub retry_after: Option<Duration>,
+    /// The reason.
+    pub cause: Cause,
+}
+
+/// Connects to an endpoint. `limits` has the caller's limits of time and size.
+pub async fn open(endpoint: &Endpoint, limits: WsClientBuilder) -> Result<WsClient, Failure> {
+    let head = Arc::new(Mutex::new(Vec::new()));
+    connect(endpoint.url(), limits, head.clone()).await.map_err(|cause| Failure {
+        status: rejection_status(&cause),
+        retry_after: refusal::retry_after(&head.lock()),
+        cause,
+    })
+}
+
+async fn connect(url: &str, limits: WsClientBuilder, head: Arc<Mutex<Vec<u8>>>) -> Result<WsClient, Cause> {
+    let stream = InspectReader::new(stream::open(&Url::parse(url)?).await?, move |bytes| {
+        let mut head = head.lock();
+        let length = bytes.len().min(HEAD_BYTES - head.len());
+        head.extend_from_slice(&bytes[..length]);
+    });
+    let pings = PingConfig::new().ping_interval(PING_INTERVAL).inactive_limit(2 * PING_INTERVAL);
+    let builder = limits.enable_ws_ping(pings).set_rpc_middleware(RpcServiceBuilder::new());
+    Ok(builder.build_with_stream(url, stream).await?)
+}
+
+fn rejection_status(cause: &Cause) -> Option<u16> {
+    let Some(Error::Transport(transport)) = cause.downcast_ref() else { return None };
+    match transport.downcast_ref() {
+        Some(WsHandshakeError::Rejected { status_code }) => Some(*status_code),
+        _ => None,
+    }
+}
