@@ -29,13 +29,36 @@ sidecar:
 # namespace with validators or miners.
 imagePullSecrets: []
 
+# The gateway, through which all Networks without endpoints of their own share the endpoints of one chain. It runs if it has an
+# endpoint, or if `devchain.enabled` is true. docs/gateway.md describes it.
+gateway:
+  # WebSocket endpoints of the chain (`wss://` or `ws://`), at most 8, in order of preference. The pods use them directly while
+  # the gateway is down, so they are not secret.
+  endpoints: []
+  # Secret in the namespace of the release, with one endpoint in each line, for URLs with an API key. They are preferred to
+  # `endpoints`. Only the gateway reads them, so a second gateway runs as a standby.
+  endpointsSecret:
+    name: ""
+    key: endpoints
+  # Expected genesis hash of the chain. Default: that of the first endpoint that answers.
+  genesisHash: ""
+  # Maximum number of calls a second to each endpoint. Default: the gateway finds the limit from the endpoint's refusals.
+  rate: 0
+  # Environment variables, such as HTTPS_PROXY or those of `mycelium-sidecar gateway --help`.
+  env: []
+  resources:
+    requests: { cpu: 50m, memory: 96Mi }
+    limits: { memory: 512Mi }
+  nodeSelector: {}
+  tolerations: []
+
 # The Network `default`. A Validator or Miner without `networkRef` belongs to this Network.
 network:
   # Create the Network.
   create: true
   # Id of the subnet, 0 to 65535.
   netuid: 1
-  # WebSocket endpoints of the chain (`wss://` or `ws://`), at most 8. Required, unless `devchain.enabled` is true.
+  # WebSocket endpoints (`wss://` or `ws://`), at most 8, to which each pod of this Network connects by itself. Default: the gateway.
   endpoints: []
   # WebSocket endpoints of archive nodes, at most 8. Used only for old blocks, whose state other nodes have discarded.
   archiveEndpoints: []
@@ -80,6 +103,8 @@ devchain:
     pullPolicy: IfNotPresent
   # Time between two blocks, such as `250ms` or `12s`. `instant` makes a block as soon as an extrinsic arrives.
   blockTime: 250ms
+  # Type of netuids in the metadata: `u16`, which all clients support, or `newtype`, as on the public chain. Cannot be changed later.
+  netuidType: u16
   # Content of the genesis file. Default: the built-in genesis.
   genesis: ""
   # Keep the state of the chain when its pod restarts.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use clap::{Parser, ValueEnum};
+use sidecar_util::{Endpoint, ValueError};
 
 /// Run the validators and miners of Bittensor subnets on Kubernetes.
 #[derive(Debug, Clone, Parser)]
@@ -21,6 +22,11 @@ pub(crate) struct Args {
     /// Namespaces whose validators and miners the operator runs, separated by commas. Default: all namespaces.
     #[arg(long, env = "MYCELIUM_NAMESPACES", value_delimiter = ',')]
     pub(crate) namespaces: Vec<String>,
+
+    /// Chain endpoints of Networks that name none, separated by commas, in order of preference: usually the gateway, and then
+    /// those for the time in which it is down. They appear in the network file of each sidecar.
+    #[arg(long, env = "MYCELIUM_CHAIN_ENDPOINTS", hide_env_values = true, value_delimiter = ',', value_parser = endpoint)]
+    pub(crate) chain_endpoints: Vec<String>,
 
     /// Address of the HTTP endpoints /healthz, /readyz and /metrics.
     #[arg(long, env = "MYCELIUM_LISTEN", default_value = "[::]:8080")]
@@ -53,6 +59,10 @@ impl Args {
         let names = self.namespaces.iter().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty());
         names.collect::<BTreeSet<_>>().into_iter().collect()
     }
+}
+
+fn endpoint(url: &str) -> Result<String, ValueError> {
+    Endpoint::from(url).check().map(|()| url.to_owned())
 }
 
 /// Log format.

@@ -45,6 +45,8 @@ pub(crate) struct Context {
     pub(crate) cordoned: Arc<Cordoned>,
     /// Image of Networks that name none.
     pub(crate) default_image: DefaultImage,
+    /// Endpoints of Networks that name none.
+    pub(crate) default_endpoints: Vec<String>,
     /// By Network: what its nodes were made from last.
     pub(crate) versions: Mutex<HashMap<String, NetworkVersion>>,
 }

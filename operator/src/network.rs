@@ -1,6 +1,7 @@
 //! The reconcile of a Network. It follows the chain, records the identity of the validator group, and writes the
 //! status, the file `network.json` for the sidecars, and the disruption budgets.
 
+mod budget;
 mod file;
 mod group;
 mod observe;
@@ -66,6 +67,7 @@ pub(crate) fn forget(name: &str, ctx: &Context) {
 
 #[tracing::instrument(skip_all, fields(network = network.name_any()))]
 async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration, Error> {
+    let network = &with_endpoints(network, &ctx.default_endpoints);
     ctx.chains.follow(network);
     let now = clock::now();
     let observed = observe::observe(network, ctx, now);
@@ -82,6 +84,15 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
     write_budgets(ctx, network).await.and(written)?;
     let leaderless = status.group.is_some_and(|group| group.leader.is_none() && !group.members.is_empty());
     Ok(if leaderless { LEADERLESS_RECHECK } else { RESYNC })
+}
+
+/// The Network with the default endpoints, if it names none.
+fn with_endpoints(network: &Network, default: &[String]) -> Network {
+    let mut network = network.clone();
+    if network.spec.chain.endpoints.is_empty() {
+        network.spec.chain.endpoints = default.to_vec();
+    }
+    network
 }
 
 /// Writes the file into every namespace that has nodes of the Network, and triggers the nodes. A namespace that refuses

@@ -214,6 +214,7 @@ fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
             name: args.sidecar_image.clone(),
             pull_secrets: args.image_pull_secrets.iter().filter(|name| !name.is_empty()).cloned().collect(),
         },
+        default_endpoints: args.chain_endpoints.clone(),
         versions: Mutex::default(),
     }
 }

@@ -301,6 +301,15 @@ spec:
                     required:
                     - name
                     type: object
+                  chainPort:
+                    description: |-
+                      Port on 127.0.0.1 at which your containers reach the chain, 1024 to 65535. Default: none if the Network has endpoints of its
+                      own. Otherwise 9944, or 28473 if the pod has `hostNetwork` or uses port 9944 itself.
+                    format: uint16
+                    maximum: 65535.0
+                    minimum: 1024.0
+                    nullable: true
+                    type: integer
                   containers:
                     description: |-
                       Names of the containers in `template` that can use the sidecar, and so sign with the hotkey. Each of them has

@@ -65,7 +65,8 @@ spec:
                   internet. Default: false.
                 type: boolean
               chain:
-                description: Endpoints and identity of the chain.
+                default: {}
+                description: "Endpoints and identity of the chain. Default: the chain of the gateway."
                 properties:
                   archiveEndpoints:
                     description: |-
@@ -83,15 +84,14 @@ spec:
                         self.all(endpoint, endpoint.startsWith('ws://') ||
                         endpoint.startsWith('wss://'))
                   endpoints:
-                    description: >-
-                      WebSocket endpoints of the chain (`wss://` or `ws://`), 1 to 8, in order of
-                      preference.
+                    description: |-
+                      WebSocket endpoints of the chain (`wss://` or `ws://`), at most 8, in order of preference. Each pod connects to them
+                      by itself. Default: the gateway, which all Networks share (`gateway` in the chart).
                     items:
                       maxLength: 512
                       minLength: 6
                       type: string
                     maxItems: 8
-                    minItems: 1
                     type: array
                     x-kubernetes-validations:
                     - message: "chain.endpoints contains an invalid endpoint: each endpoint must start with ws:// or wss://"
@@ -105,8 +105,6 @@ spec:
                     nullable: true
                     pattern: ^0x[0-9a-f]{64}$
                     type: string
-                required:
-                - endpoints
                 type: object
               group:
                 default:
@@ -712,7 +710,6 @@ spec:
                 minimum: 1.0
                 type: integer
             required:
-            - chain
             - netuid
             type: object
           status:

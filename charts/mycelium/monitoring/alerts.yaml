@@ -156,6 +156,16 @@ groups:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not ready"
           description: "`kubectl describe` shows the first problem to fix in the condition Ready."
           runbook_url: docs/runbooks/MyceliumNotReady.md
+      - alert: MyceliumEndpointInsufficient
+        expr: >-
+          avg by (cluster) (avg_over_time(mycelium_network_endpoint_sufficient[1h])) < 0.5
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The rate limit of the chain endpoint is too low for the fleet"
+          description: "Metagraphs are old, and calls of programs can time out. The fleet needs its own node."
+          runbook_url: docs/runbooks/MyceliumEndpointInsufficient.md
       - alert: MyceliumOperatorDown
         expr: >-
           absent(mycelium_network_chain_synced)

@@ -19,6 +19,15 @@ scrape_configs:
       - { source_labels: [__meta_kubernetes_namespace], target_label: namespace }
       - { source_labels: [__meta_kubernetes_pod_name], target_label: pod }
 
+  - job_name: mycelium-gateway
+    kubernetes_sd_configs: [{ role: pod }]
+    relabel_configs:
+      - source_labels: [__meta_kubernetes_pod_label_app_kubernetes_io_name, __meta_kubernetes_pod_label_app_kubernetes_io_component]
+        regex: mycelium;gateway
+        action: keep
+      - { source_labels: [__meta_kubernetes_namespace], target_label: namespace }
+      - { source_labels: [__meta_kubernetes_pod_name], target_label: pod }
+
   # Each sidecar exports details of its node.
   - job_name: mycelium-sidecars
     kubernetes_sd_configs: [{ role: pod }]

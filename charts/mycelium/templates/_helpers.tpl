@@ -25,6 +25,41 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/component: devchain
 {{- end }}
 
+{{- define "mycelium.gateway.selector" -}}
+app.kubernetes.io/name: mycelium
+app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/component: gateway
+{{- end }}
+
+{{/* The gateway's endpoints that are not secret, separated by commas. After `--reuse-values`, `gateway` can be missing. */}}
+{{- define "mycelium.gateway.endpoints" -}}
+{{- $gateway := .Values.gateway | default dict }}
+{{- if $gateway.endpoints }}
+{{- join "," $gateway.endpoints }}
+{{- else if and .Values.devchain.enabled (not (dig "endpointsSecret" "name" "" $gateway)) }}
+{{- printf "ws://%s.%s.svc:9944" (include "mycelium.devchain.name" .) .Release.Namespace }}
+{{- end }}
+{{- end }}
+
+{{/* JSON list of the gateways. Sidecars cannot fall back on secret endpoints, so these get a standby. */}}
+{{- define "mycelium.gateway.names" -}}
+{{- $name := printf "%s-gateway" .Release.Name }}
+{{- if dig "endpointsSecret" "name" "" (.Values.gateway | default dict) }}
+{{- list $name (printf "%s-standby" $name) | toJson }}
+{{- else }}
+{{- include "mycelium.gateway.endpoints" . | empty | ternary list (list $name) | toJson }}
+{{- end }}
+{{- end }}
+
+{{/* Endpoints of Networks that name none, separated by commas: the gateways, and then their endpoints. */}}
+{{- define "mycelium.defaultEndpoints" -}}
+{{- $urls := list }}
+{{- range include "mycelium.gateway.names" . | fromJsonArray }}
+{{- $urls = append $urls (printf "ws://%s.%s.svc:9944" . $.Release.Namespace) }}
+{{- end }}
+{{- include "mycelium.gateway.endpoints" . | append $urls | compact | join "," }}
+{{- end }}
+
 {{- define "mycelium.operator.name" -}}
 {{ .Release.Name }}-operator
 {{- end }}

@@ -66,6 +66,9 @@ spec:
           args:
             - --listen=0.0.0.0:9944
             - --block-time={{ .Values.devchain.blockTime }}
+            {{- with .Values.devchain.netuidType }}
+            - --netuid-type={{ . }}
+            {{- end }}
             {{- if .Values.devchain.genesis }}
             - --genesis=/etc/devchain/genesis.json
             {{- end }}

@@ -15,6 +15,20 @@ spec:
       # The namespace of a series is that of its validator or miner, not that of the operator.
       honorLabels: true
 ---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $.Release.Name }}-gateway
+  namespace: {{ $.Release.Namespace }}
+  labels: {{- include "mycelium.monitoring.labels" $ | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {{- include "mycelium.gateway.selector" $ | nindent 6 }}
+  endpoints:
+    - port: rpc
+      # The gateway has its own label `endpoint`.
+      honorLabels: true
+---
 # Each sidecar exports details of its node.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

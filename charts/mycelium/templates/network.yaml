@@ -1,10 +1,6 @@
 {{- if .Values.network.create }}
-{{- $endpoints := .Values.network.endpoints }}
-{{- if and (not $endpoints) .Values.devchain.enabled }}
-{{- $endpoints = list (printf "ws://%s.%s.svc:9944" (include "mycelium.devchain.name" .) .Release.Namespace) }}
-{{- end }}
-{{- if not $endpoints }}
-{{- fail "network.endpoints is empty: set the WebSocket endpoints of the chain, or devchain.enabled=true for a development chain, or network.create=false" }}
+{{- if not (or .Values.network.endpoints (include "mycelium.defaultEndpoints" .)) }}
+{{- fail "gateway.endpoints and network.endpoints are empty: set the WebSocket endpoints of the chain, or devchain.enabled=true for a development chain, or network.create=false" }}
 {{- end }}
 apiVersion: mycelium.network/v1alpha1
 kind: Network
@@ -16,14 +12,11 @@ metadata:
     helm.sh/resource-policy: keep
 spec:
   netuid: {{ .Values.network.netuid }}
-  chain:
-    endpoints: {{- toYaml $endpoints | nindent 6 }}
-    {{- with .Values.network.archiveEndpoints }}
-    archiveEndpoints: {{- toYaml . | nindent 6 }}
-    {{- end }}
-    {{- with .Values.network.genesisHash }}
-    genesisHash: {{ . | quote }}
-    {{- end }}
+  {{- $chain := dict }}
+  {{- range $field, $value := pick .Values.network "endpoints" "archiveEndpoints" "genesisHash" }}
+  {{- if $value }}{{ $_ := set $chain $field $value }}{{ end }}
+  {{- end }}
+  chain: {{ toJson $chain }}
   allowPrivateAddresses: {{ or .Values.network.allowPrivateAddresses .Values.network.local .Values.devchain.enabled }}
   minimumStake: {{ .Values.network.minimumStake | quote }}
   {{- with .Values.network.tiers }}

@@ -43,6 +43,10 @@ spec:
             - name: MYCELIUM_NAMESPACES
               value: {{ join "," . | quote }}
             {{- end }}
+            {{- with include "mycelium.defaultEndpoints" . }}
+            - name: MYCELIUM_CHAIN_ENDPOINTS
+              value: {{ . | quote }}
+            {{- end }}
             - name: MYCELIUM_LOG
               value: {{ .Values.operator.log | quote }}
             - name: MYCELIUM_LEASE

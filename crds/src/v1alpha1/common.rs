@@ -206,6 +206,11 @@ pub struct SidecarOverrides {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1024, max = 65535))]
     pub peer_port: Option<u16>,
+    /// Port on 127.0.0.1 at which your containers reach the chain, 1024 to 65535. Default: none if the Network has endpoints of its
+    /// own. Otherwise 9944, or 28473 if the pod has `hostNetwork` or uses port 9944 itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1024, max = 65535))]
+    pub chain_port: Option<u16>,
 }
 
 /// Template of the user's pod. The operator adds the sidecar, its volumes and the socket.

@@ -33,6 +33,8 @@ pub const WALLET_HOOK: &str = "WalletHook";
 pub const WALLET_REQUESTS: &str = "WalletRequests";
 /// The running pod matches the spec. If not, reason and message show what the operator waits for, or what was rejected.
 pub const UP_TO_DATE: &str = "UpToDate";
+/// The endpoint answers without a long wait for its rate limit. If this stays false, the fleet needs its own node.
+pub const ENDPOINT_SUFFICIENT: &str = "EndpointSufficient";
 /// The Raft group of the validators has a leader.
 pub const LEADER_ELECTED: &str = "LeaderElected";
 /// `spec.suspend` is true.

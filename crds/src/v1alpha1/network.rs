@@ -39,7 +39,8 @@ use super::{KeyRef, PullPolicy, TaoAmount};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkSpec {
-    /// Endpoints and identity of the chain.
+    /// Endpoints and identity of the chain. Default: the chain of the gateway.
+    #[serde(default)]
     pub chain: ChainSpec,
     /// Id of the subnet, 0 to 65535. Cannot be changed: create a new Network for another subnet.
     #[x_kube(validation = Rule::new("self == oldSelf")
@@ -94,11 +95,13 @@ impl NetworkSpec {
 }
 
 /// Endpoints and identity of the chain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ChainSpec {
-    /// WebSocket endpoints of the chain (`wss://` or `ws://`), 1 to 8, in order of preference.
-    #[schemars(length(min = 1, max = 8))]
+    /// WebSocket endpoints of the chain (`wss://` or `ws://`), at most 8, in order of preference. Each pod connects to them
+    /// by itself. Default: the gateway, which all Networks share (`gateway` in the chart).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
     #[x_kube(validation = Rule::new("self.all(endpoint, endpoint.startsWith('ws://') || endpoint.startsWith('wss://'))")
         .message("chain.endpoints contains an invalid endpoint: each endpoint must start with ws:// or wss://"))]
     #[schemars(inner(length(min = 6, max = 512)))]

@@ -120,6 +120,18 @@ tests:
               description: For 10 minutes, no sidecar has held the signing lease of the hotkey. The node cannot set weights or publish its axon.
               runbook_url: docs/runbooks/MyceliumNotSigning.md
 
+  - name: An endpoint that is too slow most of the time fires one alert for all Networks
+    interval: 1m
+    input_series:
+      - { series: 'mycelium_network_endpoint_sufficient{network="a"}', values: 0x30 1x5 0x40 }
+      - { series: 'mycelium_network_endpoint_sufficient{network="b"}', values: 0x75 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MyceliumEndpointInsufficient", alertstate="firing"}', eval_time: 59m, exp_samples: [] }
+      - expr: 'count(ALERTS{alertname="MyceliumEndpointInsufficient", alertstate="firing"})'
+        eval_time: 61m
+        exp_samples:
+          - { labels: '{}', value: 1 }
+
   - name: Without an operator, only one alert can fire
     interval: 1m
     input_series:

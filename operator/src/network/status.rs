@@ -4,6 +4,7 @@ use crds::v1alpha1::{Network, NetworkChainStatus, NetworkGroupStatus, NetworkSta
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
+use super::budget::endpoint_sufficient;
 use super::file::store_problem;
 use super::group::{NO_LEADER, problem};
 use super::observe::ObservedNetwork;
@@ -38,8 +39,10 @@ pub(super) fn network_status(
         || Verdict::yes("the chain data is up to date and the group has a leader"),
         |verdict| Verdict::no(&verdict.reason, verdict.message.clone()),
     );
+    let budget = endpoint_sufficient(&observed.chain, &before.conditions);
     let generation = network.metadata.generation;
-    let verdicts = [(c::READY, ready), (c::CHAIN_SYNCED, synced), (c::LEADER_ELECTED, led)];
+    let verdicts =
+        [(c::READY, ready), (c::CHAIN_SYNCED, synced), (c::LEADER_ELECTED, led), (c::ENDPOINT_SUFFICIENT, budget)];
     NetworkStatus {
         observed_generation: generation,
         conditions: conditions(&before.conditions, verdicts, generation, now),

@@ -14,7 +14,7 @@ use sidecar_util::{Coldkey, Hotkey, check_public_ip};
 use crate::model::node::{File, NodeObject, NodeSpec};
 use crate::model::{labels, quantity};
 use crate::resources::mounts;
-use crate::resources::ports::SidecarPorts;
+use crate::resources::ports::{SidecarPorts, is_in_use};
 use crate::resources::sidecar::{DECRYPTION_MEMORY, VOLUME_PREFIX};
 
 /// What the API server's schema cannot check.
@@ -179,6 +179,11 @@ fn port_problem(node: &NodeObject) -> Option<String> {
     let SidecarPorts { http, peer } = SidecarPorts::of_spec(&node.spec);
     if http == peer {
         return Some(format!("sidecar.httpPort and sidecar.peerPort are both `{http}`: choose two different ports"));
+    }
+    if let Some(port) = node.spec.sidecar.chain_port.filter(|port| is_in_use(&node.spec, *port)) {
+        return Some(format!(
+            "sidecar.chainPort: `{port}` is in use by the sidecar or your container: choose another port"
+        ));
     }
     let of_sidecar = |port: i32| port == i32::from(http) || port == i32::from(peer);
     for (field, port) in [("axon.port", axon.port), ("axon.gate.upstreamPort", axon.program_port())] {

@@ -31,6 +31,8 @@ pub(crate) struct ChainState {
     pub(crate) problem: Option<Problem>,
     /// Time since the metagraph was read.
     pub(crate) age: Option<Duration>,
+    /// Duration of the last read.
+    pub(crate) refresh_time: Option<Duration>,
     /// Whether the first attempt to read the chain has ended, with or without success. Until then, the status keeps its
     /// values.
     pub(crate) attempted: bool,
@@ -51,6 +53,7 @@ impl From<&ChainView> for ChainState {
             spec_version: view.spec_version,
             metagraph: view.metagraph.clone(),
             age: view.age(),
+            refresh_time: view.refresh_time,
             attempted: view.problem != Some(ChainProblem::Connecting),
             problem: view
                 .problem

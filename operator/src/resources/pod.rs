@@ -6,7 +6,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use crds::v1alpha1::{AxonExposure, Network, NetworkSpec};
+use crds::v1alpha1::{AxonExposure, Network};
 use k8s_openapi::api::core::v1::{
     Container, ContainerPort, EnvVar, LocalObjectReference, Pod, PodSpec, TopologySpreadConstraint,
 };
@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::lease::{self, LeaseAccess};
+use super::ports::chain_port;
 use super::sidecar::{
     SIDECAR_ID, SOCKET_DIR, SOCKET_VOLUME, mount, own_socket, sidecar, sidecar_image, snapshot_claim, store_tls_secret,
     volumes,
@@ -118,6 +119,7 @@ fn asked(node: &NodeObject, context: PodContext<'_>) -> String {
         ("probeIntervalSeconds", json!(sidecar.probe_interval_seconds)),
         ("httpPort", json!(sidecar.http_port)),
         ("peerPort", json!(sidecar.peer_port)),
+        ("chainPort", json!(sidecar.chain_port)),
         ("wallet", json!(wallet.as_ref().map(|wallet| (wallet, axon.program_port())))),
         ("state", json!(state.as_ref().map(|state| &state.path))),
     ];
@@ -126,7 +128,7 @@ fn asked(node: &NodeObject, context: PodContext<'_>) -> String {
 
 fn made(node: &NodeObject, context: PodContext<'_>) -> String {
     let (own, of_network) = (&node.spec.sidecar, &context.network.spec.sidecar);
-    let NetworkSpec { chain, .. } = &context.network.spec;
+    let endpoint = variables::endpoint(node, context.network);
     let allow_private_addresses = context.network.spec.allows_private_addresses();
     let made = json!({
         "form": FORM,
@@ -146,7 +148,8 @@ fn made(node: &NodeObject, context: PodContext<'_>) -> String {
             json!(of_network.probe_interval_seconds.filter(|_| own.probe_interval_seconds.is_none())),
         ),
         // A program reads its variables only when it starts.
-        ("wallet", json!(node.spec.wallet.as_ref().map(|_| (chain.endpoints.first(), allow_private_addresses)))),
+        ("wallet", json!(node.spec.wallet.as_ref().map(|_| (endpoint, allow_private_addresses)))),
+        ("chainPort", json!(chain_port(&node.spec, context.network).filter(|_| own.chain_port.is_none()))),
     ];
     hash(with_present(made, later))
 }

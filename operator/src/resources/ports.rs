@@ -1,5 +1,6 @@
 //! The ports of the sidecar in the pod of a node.
 
+use crds::v1alpha1::Network;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 
 use crate::model::labels;
@@ -53,4 +54,28 @@ impl SidecarPorts {
         };
         vec![port(HTTP_NAME, self.http), port(PEER_NAME, self.peer)]
     }
+}
+
+/// Port of the network that the SDKs call `local`.
+const LOCAL_CHAIN: u16 = 9944;
+/// Its replacement in pods that use the port themselves, or that share it with a node on their machine.
+const OTHER_CHAIN: u16 = 28473;
+
+/// Port on 127.0.0.1 at which the sidecar relays connections to the chain. A Network with endpoints of its own has none by default.
+pub(crate) fn chain_port(spec: &NodeSpec, network: &Network) -> Option<u16> {
+    if spec.sidecar.chain_port.is_some() || !network.spec.chain.endpoints.is_empty() {
+        return spec.sidecar.chain_port;
+    }
+    let is_taken = spec.template.spec.read().host_network == Some(true) || is_in_use(spec, LOCAL_CHAIN);
+    Some(if is_taken { OTHER_CHAIN } else { LOCAL_CHAIN })
+}
+
+/// Whether the spec gives the port to a container, to the axon, or to the sidecar's API or group.
+pub(crate) fn is_in_use(spec: &NodeSpec, port: u16) -> bool {
+    let template = spec.template.spec.read();
+    let containers = template.containers.iter().chain(template.init_containers.iter().flatten());
+    let declared = containers.flat_map(|container| container.ports.iter().flatten()).map(|port| port.container_port);
+    let SidecarPorts { http, peer } = SidecarPorts::of_spec(spec);
+    let own = [http.into(), peer.into(), spec.axon.program_port(), spec.axon.pod_port()];
+    declared.chain(own).any(|used| used == i32::from(port))
 }

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::pod::{DefaultImage, PodContext};
-use super::ports::SidecarPorts;
+use super::ports::{SidecarPorts, chain_port};
 use super::{config_map, settings, wallet};
 use crate::model::labels;
 use crate::model::node::{
@@ -284,6 +284,7 @@ fn env(node: &NodeObject, network: &Network) -> Vec<EnvVar> {
         env.push(set("MYCELIUM_SNAPSHOT_DIR", format!("{SNAPSHOTS_DIR}/{}", node.key.name)));
     }
     env.extend(store_tls_secret(node, network).map(|_| set("MYCELIUM_STORE_TLS_DIR", STORE_TLS_DIR.into())));
+    env.extend(chain_port(&node.spec, network).map(|port| set("MYCELIUM_CHAIN_LISTEN", format!("127.0.0.1:{port}"))));
     let sockets: Vec<_> = node.spec.sidecar.containers.iter().flatten().skip(1).map(|name| own_socket(name)).collect();
     if !sockets.is_empty() {
         env.push(set("MYCELIUM_CONTAINER_SOCKETS", sockets.join(",")));

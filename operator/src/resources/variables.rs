@@ -15,6 +15,7 @@ use serde_json::json;
 use super::mounts::{HOME_DIR, WALLETS};
 use super::owned_meta;
 use super::pod::{hash, named};
+use super::ports::chain_port;
 use super::wallet::{HOOK_DIR, has_hook};
 use crate::model::node::NodeObject;
 
@@ -41,12 +42,21 @@ pub(crate) fn config_maps(node: &NodeObject, network: &Network) -> Vec<ConfigMap
     };
     // These variables must fit the mounts of their pod, also after a rollback. So other values get another ConfigMap.
     let of_wallet = of_wallet(node, wallet);
-    vec![config_map("chain", of_chain(network)), config_map(&format!("wallet-{}", hash(json!(of_wallet))), of_wallet)]
+    vec![
+        config_map("chain", of_chain(node, network)),
+        config_map(&format!("wallet-{}", hash(json!(of_wallet))), of_wallet),
+    ]
 }
 
-fn of_chain(network: &Network) -> BTreeMap<String, String> {
-    let endpoint = network.spec.chain.endpoints.iter().take(1);
-    let endpoint = endpoint.flat_map(|url| ENDPOINT.map(|name| (name.to_owned(), url.clone())));
+/// The address at which the program reaches the chain.
+pub(super) fn endpoint(node: &NodeObject, network: &Network) -> Option<String> {
+    let local = chain_port(&node.spec, network).map(|port| format!("ws://127.0.0.1:{port}"));
+    local.or_else(|| network.spec.chain.endpoints.first().cloned())
+}
+
+fn of_chain(node: &NodeObject, network: &Network) -> BTreeMap<String, String> {
+    let endpoint =
+        endpoint(node, network).into_iter().flat_map(|url| ENDPOINT.map(|name| (name.to_owned(), url.clone())));
     endpoint.chain([("NETUID".to_owned(), network.spec.netuid.to_string())]).collect()
 }
 

@@ -65,6 +65,7 @@ impl World {
             disruptions: Disruptions::default(),
             cordoned: Arc::default(),
             default_image: DefaultImage { name: "example/sidecar:1".into(), pull_secrets: Vec::new() },
+            default_endpoints: Vec::new(),
             versions: parking_lot::Mutex::default(),
         };
         let version = NetworkVersion {

@@ -158,12 +158,21 @@ const OF_NODES: [NodeGauge; 18] = [
     ),
 ];
 
-const OF_NETWORKS: [NetworkGauge; 4] = [
+const OF_NETWORKS: [NetworkGauge; 5] = [
     ("chain_synced", "1 if the operator reads the chain and the data is current, otherwise 0", |_, chain| {
         Some(flag(chain.problem.is_none() && chain.metagraph.is_some()))
     }),
     ("chain_age_seconds", "Time since the operator last read the metagraph", |_, chain| Some(chain.age?.as_secs_f64())),
     ("chain_block", "Block of the last metagraph", |_, chain| Some(number(chain.metagraph.as_ref()?.block))),
+    (
+        "endpoint_sufficient",
+        "0 if calls wait long for the rate limit of the endpoint, otherwise 1. Absent until the chain has been read",
+        |network, _| {
+            let found =
+                network.status.as_ref()?.conditions.iter().find(|found| found.type_ == c::ENDPOINT_SUFFICIENT)?;
+            (found.status != "Unknown").then(|| flag(found.status == "True"))
+        },
+    ),
     (
         "has_leader",
         "1 if the group of validators has a leader, or the Network has no validators, otherwise 0",
@@ -194,7 +203,7 @@ struct Chain {
 type Sample<L, const N: usize> = (L, [Option<f64>; N]);
 
 impl Fleet {
-    fn samples(&self) -> (Vec<Sample<NetworkLabels, 4>>, Vec<Sample<NodeLabels, 18>>) {
+    fn samples(&self) -> (Vec<Sample<NetworkLabels, 5>>, Vec<Sample<NodeLabels, 18>>) {
         let (mut networks, mut chains) = (Vec::new(), HashMap::new());
         for network in self.stores.all_networks() {
             let (name, state) = (network.name_any(), self.chains.state(&network));

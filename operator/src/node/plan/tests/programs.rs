@@ -292,6 +292,27 @@ fn a_program_with_a_wallet_can_use_port_9100_but_not_those_of_its_sidecar() {
 }
 
 #[test]
+fn programs_of_a_network_without_endpoints_reach_the_chain_through_their_sidecar() {
+    let shared = with_network(|spec| spec.chain.endpoints.clear());
+    let addresses = |spec: Value, container: Value, observed: &Observed| {
+        let node = program(&spec, &container);
+        let sidecar = running(&node, observed).spec.unwrap().init_containers.unwrap().remove(0);
+        let listen = sidecar.env.unwrap().into_iter().find(|variable| variable.name == "MYCELIUM_CHAIN_LISTEN");
+        (listen.and_then(|variable| variable.value), variables_of(&node, observed)["BT_CHAIN_ENDPOINT"].clone())
+    };
+    let local = |port: u16| (Some(format!("127.0.0.1:{port}")), format!("ws://127.0.0.1:{port}"));
+    let (wallet, none) = (|| json!({ "wallet": {} }), || json!({}));
+    assert_eq!(addresses(wallet(), none(), &shared), local(9944));
+    assert_eq!(addresses(wallet(), json!({ "ports": [{ "containerPort": 9944 }] }), &shared), local(28473));
+    let on_host = json!({ "wallet": {}, "template": { "spec": { "hostNetwork": true } } });
+    assert_eq!(addresses(on_host, none(), &shared), local(28473));
+    assert_eq!(addresses(wallet(), none(), &observed()), (None, "ws://chain:9944".into()));
+    assert_eq!(addresses(json!({ "wallet": {}, "sidecar": { "chainPort": 2000 } }), none(), &observed()), local(2000));
+    let taken = with(&json!({ "sidecar": { "chainPort": 9100 } }));
+    assert!(invalid(&taken, &shared).1.starts_with("sidecar.chainPort: `9100` is in use"));
+}
+
+#[test]
 fn a_pod_on_the_host_network_resolves_cluster_names_and_its_gate_has_the_public_port() {
     let node = |gate: Value| {
         let axon = json!({ "exposure": "HostPort", "gate": gate });

@@ -1,0 +1,119 @@
+{{- $gateway := .Values.gateway | default dict }}
+{{- $endpoints := include "mycelium.gateway.endpoints" . }}
+{{- $secret := dig "endpointsSecret" "name" "" $gateway }}
+{{- range $name := include "mycelium.gateway.names" . | fromJsonArray }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "mycelium.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: gateway
+spec:
+  # The budget of the endpoint and the turns of the accounts are in the memory of one process.
+  replicas: 1
+  selector:
+    matchLabels:
+      {{- include "mycelium.gateway.selector" $ | nindent 6 }}
+      mycelium.network/gateway: {{ $name }}
+  template:
+    metadata:
+      labels:
+        {{- include "mycelium.labels" $ | nindent 8 }}
+        app.kubernetes.io/component: gateway
+        mycelium.network/gateway: {{ $name }}
+      {{- if $.Values.devchain.enabled }}
+      annotations:
+        # A gateway stays on the first chain that it reads.
+        checksum/chain: {{ pick $.Values.devchain "genesis" "blockTime" "netuidType" | toJson | sha256sum }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      {{- include "mycelium.imagePullSecrets" $ | nindent 6 }}
+      securityContext: {{- include "mycelium.podSecurityContext" $ | nindent 8 }}
+      containers:
+        - name: gateway
+          image: {{ include "mycelium.image" (dict "image" $.Values.sidecar.image "root" $) }}
+          # `kubectl describe` and `make up` show the last log lines of a failed container.
+          terminationMessagePolicy: FallbackToLogsOnError
+          args:
+            - gateway
+            - --listen=[::]:9944
+            - --log-format=json
+            {{- with $endpoints }}
+            - {{ printf "--endpoint=%s" . | quote }}
+            {{- end }}
+            {{- if $secret }}
+            - --endpoints-file=/etc/mycelium-gateway/endpoints
+            {{- end }}
+            {{- with $gateway.genesisHash }}
+            - --genesis-hash={{ . }}
+            {{- end }}
+            {{- with $gateway.rate }}
+            - --rate={{ . }}
+            {{- end }}
+          {{- with $gateway.env }}
+          env: {{- toYaml . | nindent 12 }}
+          {{- end }}
+          ports:
+            - name: rpc
+              containerPort: 9944
+          livenessProbe:
+            httpGet: { path: /healthz, port: rpc }
+            periodSeconds: 10
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /readyz, port: rpc }
+            periodSeconds: 2
+            timeoutSeconds: 5
+          resources: {{- toYaml ($gateway.resources | default dict) | nindent 12 }}
+          securityContext: {{- include "mycelium.securityContext" $ | nindent 12 }}
+      {{- if $secret }}
+          volumeMounts:
+            - name: endpoints
+              mountPath: /etc/mycelium-gateway
+              readOnly: true
+      volumes:
+        - name: endpoints
+          secret:
+            secretName: {{ $secret | quote }}
+            items:
+              - key: {{ $gateway.endpointsSecret.key | default "endpoints" | quote }}
+                path: endpoints
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "mycelium.gateway.selector" $ | nindent 20 }}
+      {{- with $gateway.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $gateway.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+---
+# The gateway has no authentication, so the Service is for the cluster only.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "mycelium.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: gateway
+spec:
+  selector:
+    {{- include "mycelium.gateway.selector" $ | nindent 4 }}
+    mycelium.network/gateway: {{ $name }}
+  ports:
+    - name: rpc
+      port: 9944
+      targetPort: rpc
+---
+{{- end }}

@@ -1,0 +1,61 @@
+//! The condition `EndpointSufficient`. Pure.
+//!
+//! The operator waits in the same queue as the sidecars and the programs, so the time of its own reads shows the load.
+
+use std::time::Duration;
+
+use crds::v1alpha1::conditions::ENDPOINT_SUFFICIENT;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+
+use crate::model::conditions::Verdict;
+use crate::probes::chains::ChainState;
+
+/// Reason: calls wait long for the endpoint, or it refuses them.
+const BUDGET_SHORT: &str = "BudgetShort";
+
+/// A read that takes this long turns the condition false. The gateway's metric `budget_short` has the same limit.
+const SLOW: Duration = Duration::from_secs(10);
+/// A read must be this fast to turn it true again. The gap keeps it from changing with each read.
+const FAST: Duration = Duration::from_secs(2);
+
+pub(super) fn endpoint_sufficient(chain: &ChainState, before: &[Condition]) -> Verdict {
+    let on_record = before.iter().find(|condition| condition.type_ == ENDPOINT_SUFFICIENT).map(Verdict::on_record);
+    let is_refused = chain.problem.as_ref().is_some_and(|problem| problem.reason == "RateLimited");
+    if is_refused || chain.refresh_time >= Some(SLOW) {
+        let message = "calls wait for the rate limit of the endpoint, so metagraphs are old and programs can time out: \
+                       run your own node, or use an endpoint with a higher limit";
+        return Verdict::no(BUDGET_SHORT, message);
+    }
+    match (chain.refresh_time, on_record) {
+        (None, on_record) => on_record.unwrap_or_else(|| Verdict::unknown("the chain has not been read yet")),
+        (Some(took), Some(short)) if took > FAST && short.reason == BUDGET_SHORT => short,
+        (Some(_), _) => Verdict::yes("the endpoint answers in time"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sidecar_metagraph::{ChainProblem, ChainView};
+
+    use super::*;
+    use crate::model::conditions::conditions;
+
+    #[test]
+    fn slow_read_turns_the_condition_false_until_a_fast_one() {
+        let mut before = Vec::new();
+        let statuses = [None, Some(5), Some(10), Some(5), None, Some(1)].map(|seconds| {
+            let chain = ChainState { refresh_time: seconds.map(Duration::from_secs), ..ChainState::default() };
+            let verdict = endpoint_sufficient(&chain, &before);
+            before = conditions(&before, [(ENDPOINT_SUFFICIENT, verdict.clone())], None, jiff::Timestamp::MIN);
+            verdict.status
+        });
+        assert_eq!(statuses, ["Unknown", "True", "False", "False", "False", "True"]);
+    }
+
+    #[test]
+    fn refusals_turn_the_condition_false() {
+        let problem = ChainProblem::RateLimited { endpoint: "wss://host".into() };
+        let chain = ChainState::from(&ChainView { problem: Some(problem), ..ChainView::default() });
+        assert_eq!(endpoint_sufficient(&chain, &[]).reason, BUDGET_SHORT);
+    }
+}
