@@ -8,5 +8,6 @@ network:
 devchain:
   enabled: true
   blockTime: 250ms
+  netuidType: newtype
   persistence:
     size: 256Mi

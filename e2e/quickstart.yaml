@@ -1,4 +1,5 @@
-# Three validators and two miners on the development chain. Their hotkeys are public, so never use them on another chain.
+# Three validators and two miners on subnet 1 of the development chain. Two of their hotkeys also run on subnet 2.
+# The hotkeys are public, so never use them on another chain.
 # Their coldkeys are the development accounts //Alice to //Eve.
 # This chain is 48 times as fast as the public one, so the validators have a higher rate limit for weights than the default.
 apiVersion: v1
@@ -198,6 +199,77 @@ spec:
           command: [python3, /opt/mycelium/examples/miner.py]
           # This miner answers half of each request, and earns half as much.
           env: [{ name: EFFORT, value: "0.5" }]
+          resources:
+            requests: { cpu: 10m, memory: 32Mi }
+            limits: { memory: 128Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+            readOnlyRootFilesystem: true
+---
+# The chart has created the Network `default` for subnet 1. Both Networks reach the chain through the gateway.
+apiVersion: mycelium.network/v1alpha1
+kind: Network
+metadata:
+  name: subnet-2
+spec:
+  netuid: 2
+  allowPrivateAddresses: true
+---
+apiVersion: mycelium.network/v1alpha1
+kind: Validator
+metadata:
+  name: val-sn2
+  namespace: quickstart
+spec:
+  networkRef:
+    name: subnet-2
+  hotkeySecretRef:
+    name: val-1-hotkey
+  storage:
+    size: 256Mi
+  signer: { policy: { rates: { weights: { burst: 4, everySeconds: 10 } } } }
+  template:
+    spec:
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: { type: RuntimeDefault }
+      terminationGracePeriodSeconds: 5
+      containers:
+        - name: validator
+          image: mycelium/example:dev
+          command: [python3, /opt/mycelium/examples/validator.py]
+          resources:
+            requests: { cpu: 10m, memory: 32Mi }
+            limits: { memory: 128Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+            readOnlyRootFilesystem: true
+---
+apiVersion: mycelium.network/v1alpha1
+kind: Miner
+metadata:
+  name: miner-sn2
+  namespace: quickstart
+spec:
+  networkRef:
+    name: subnet-2
+  hotkeySecretRef:
+    name: miner-1-hotkey
+  axon: { exposure: ClusterIP, publish: true }
+  template:
+    spec:
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: { type: RuntimeDefault }
+      terminationGracePeriodSeconds: 5
+      containers:
+        - name: miner
+          image: mycelium/example:dev
+          command: [python3, /opt/mycelium/examples/miner.py]
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { memory: 128Mi }

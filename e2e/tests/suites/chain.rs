@@ -96,9 +96,11 @@ fn stopped_chain_is_reported_and_restarts_no_container() -> Result<()> {
         for (kind, name) in quickstart() {
             world.expect_condition(kind, name, "ChainSynced", "False")?;
         }
-        world.condition("validator", "val-1", "ChainSynced")
+        let (_, reason, message) = world.condition("validator", "val-1", "ChainSynced")?;
+        let (_, of_network, _) = world.condition("network", "default", "ChainSynced")?;
+        ensure!(of_network == reason, "the Network reports {of_network}, and val-1 {reason}");
+        Ok((reason, message))
     });
-    let network = world.run(&["get", "network", "default", "--output=jsonpath={.status.conditions}"]);
     // This outage is long enough for a failing liveness probe to restart a container.
     let outage = wait_until(2 * PATIENCE, "a minute without a block", || {
         let age = &world.sidecar("validator-val-1", "/v1/status")?["chain"]["age_s"];
@@ -108,10 +110,9 @@ fn stopped_chain_is_reported_and_restarts_no_container() -> Result<()> {
     let silent = stake(&world, "val-1");
     scale("1")?;
 
-    let (_, reason, message) = reported?;
+    let (reason, message) = reported?;
     outage?;
     ensure!(["EndpointDown", "NoNewBlock"].contains(&reason.as_str()), "{reason}: {message}");
-    ensure!(network?.contains(&reason), "the Network does not report the reason {reason}");
     ensure!(silent? >= stake_before, "the last known chain values are gone");
     wait_until(PATIENCE, "everything to recover", || {
         for (kind, name) in quickstart() {

@@ -5,6 +5,7 @@
 
 mod chain;
 mod fields;
+mod gateway;
 mod group;
 mod install;
 mod isolated;

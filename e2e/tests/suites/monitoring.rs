@@ -13,7 +13,7 @@ use e2e::{command, packages};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::world::{NAMESPACE, PATIENCE, World};
+use crate::world::{NAMESPACE, PATIENCE, World, quickstart};
 
 const ADDRESS: &str = "127.0.0.1:9090";
 /// More blocks than the sidecar's final block is behind the best one.
@@ -122,7 +122,7 @@ fn an_alert_fires_when_a_hotkey_stops_signing() -> Result<()> {
     wait_until(PATIENCE, "the metrics of all nodes", || {
         let nodes = prometheus.query(&format!("mycelium_node_signing{{namespace=\"{NAMESPACE}\"}} == 1"))?;
         let sidecars = prometheus.query(&format!("mycelium_sidecar_registered{{namespace=\"{NAMESPACE}\"}}"))?;
-        ensure!((nodes.len(), sidecars.len()) == (5, 5), "{nodes:#?} {sidecars:#?}");
+        ensure!((nodes.len(), sidecars.len()) == (quickstart().len(), quickstart().len()), "{nodes:#?} {sidecars:#?}");
         Ok(())
     })?;
     let alerts = || prometheus.query("ALERTS{alertname=\"MyceliumNotSigning\", alertstate=\"firing\"}");

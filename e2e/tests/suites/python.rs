@@ -43,8 +43,7 @@ if source == 'chain':
 for node in get_nodes_for_netuid(get_substrate(subtensor_address=endpoint), 1):
     print(node.node_id, node.hotkey, node.stake > 0)
 ";
-    let network = world.kubectl.json(&["get", "network", "default"])?;
-    let endpoint = network["spec"]["chain"]["endpoints"][0].as_str().context("the Network names no endpoint")?;
+    let endpoint = "ws://127.0.0.1:9944";
     let exec = |source: &str| {
         let pod = ["--namespace", NAMESPACE, "exec", "validator-val-1", "--container=validator"];
         world.run(&[&pod[..], &["--", "python3", "-c", script, endpoint, source]].concat())

@@ -131,8 +131,16 @@ impl World {
 }
 
 /// Kind and name of every node of the quickstart.
-pub(crate) fn quickstart() -> [(&'static str, &'static str); 5] {
-    [("validator", "val-1"), ("validator", "val-2"), ("validator", "val-3"), ("miner", "miner-1"), ("miner", "miner-2")]
+pub(crate) fn quickstart() -> [(&'static str, &'static str); 7] {
+    [
+        ("validator", "val-1"),
+        ("validator", "val-2"),
+        ("validator", "val-3"),
+        ("miner", "miner-1"),
+        ("miner", "miner-2"),
+        ("validator", "val-sn2"),
+        ("miner", "miner-sn2"),
+    ]
 }
 
 /// A condition of an object: status, reason and message.

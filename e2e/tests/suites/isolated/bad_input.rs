@@ -179,17 +179,11 @@ fn operator_reports_errors_that_the_schema_cannot_find() -> Result<()> {
 fn network_with_a_wrong_chain_reports_the_reason() -> Result<()> {
     let world = World::at_rest()?;
     let restarts = world.operator_restarts()?;
-    let endpoint = world.kubectl.json(&["get", "network", "default"])?["spec"]["chain"]["endpoints"][0].clone();
     let cases = [
-        (
-            "no-subnet",
-            json!({ "netuid": 77, "chain": { "endpoints": [endpoint] } }),
-            "SubnetMissing",
-            "no subnet with netuid 77",
-        ),
+        ("no-subnet", json!({ "netuid": 77 }), "SubnetMissing", "no subnet with netuid 77"),
         (
             "other-genesis",
-            json!({ "netuid": 1, "chain": { "endpoints": [endpoint], "genesisHash": format!("0x{}", "ab".repeat(32)) } }),
+            json!({ "netuid": 1, "chain": { "genesisHash": format!("0x{}", "ab".repeat(32)) } }),
             "GenesisMismatch",
             "0xabab",
         ),

@@ -22,7 +22,7 @@ impl<'a> OwnNetwork<'a> {
         let namespace = world.kubectl.namespace(name)?;
         let name = namespace.name().to_owned();
         let spec = &world.kubectl.json(&["get", "network", "default"])?["spec"];
-        let spec = json!({ "netuid": spec["netuid"], "chain": spec["chain"], "allowPrivateAddresses": true });
+        let spec = json!({ "netuid": spec["netuid"], "allowPrivateAddresses": true });
         let version = "mycelium.network/v1alpha1";
         let network = json!({ "apiVersion": version, "kind": "Network", "metadata": { "name": name }, "spec": spec });
         world.kubectl.apply(network.to_string().as_bytes())?;

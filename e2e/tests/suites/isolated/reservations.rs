@@ -64,10 +64,9 @@ fn deleted_validator_frees_its_hotkey_and_keeps_its_volume() -> Result<()> {
 #[ignore = "needs a cluster"]
 fn hotkey_signs_on_two_subnets() -> Result<()> {
     let world = World::at_rest()?;
-    let chain = world.kubectl.json(&["get", "network", "default"])?["spec"]["chain"].clone();
     let network = json!({
         "apiVersion": "mycelium.network/v1alpha1", "kind": "Network", "metadata": { "name": "second-subnet" },
-        "spec": { "netuid": 0, "chain": chain, "allowPrivateAddresses": true },
+        "spec": { "netuid": 0, "allowPrivateAddresses": true },
     });
     world.kubectl.apply(network.to_string().as_bytes())?;
     let (first, second) = (world.kubectl.namespace("first-subnet")?, world.kubectl.namespace("second-subnet")?);

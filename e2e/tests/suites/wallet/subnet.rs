@@ -63,7 +63,7 @@ impl Subnet {
         let chain = json!({
             "containers": [{
                 "name": "chain", "image": image,
-                "args": ["--listen=0.0.0.0:9944", "--block-time=500ms", "--genesis=/etc/chain/genesis.json"],
+                "args": ["--listen=0.0.0.0:9944", "--block-time=500ms", "--netuid-type=newtype", "--genesis=/etc/chain/genesis.json"],
                 "volumeMounts": [{ "name": "genesis", "mountPath": "/etc/chain" }],
             }],
             "volumes": [{ "name": "genesis", "configMap": { "name": "genesis" } }],
