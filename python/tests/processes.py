@@ -122,7 +122,8 @@ class Devchain(mycelium_devchain.Devchain):
 
     def __init__(self, folder: Path, genesis: dict[str, Any] | None = None, faults: Iterable[str] = ()) -> None:
         # Tests read block 0, also minutes after the start.
-        options = ["--history", "10000", *(option for fault in faults for option in ("--fault", fault))]
+        options = ["--history", "10000", "--netuid-type", "newtype"]
+        options += [option for fault in faults for option in ("--fault", fault)]
         super().__init__(
             genesis=genesis or GENESIS,
             block_time="250ms",

@@ -58,6 +58,7 @@ impl Chain {
             .args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--block-time", block_time, "--genesis"])
             .arg(genesis)
             .env("RUST_LOG", "warn")
+            .env("DEVCHAIN_NETUID_TYPE", "newtype")
             .stdout(Stdio::piped())
             .spawn()
             .with_context(|| format!("cannot start `{}`: run `make build`", program.display()))?;

@@ -279,7 +279,8 @@ class World:
             ],
         }
         self.devchain = os.environ.get("MYCELIUM_DEVCHAIN", ROOT / "target/debug/mycelium-devchain")
-        self.chain = Devchain(genesis=self.genesis, block_time=BLOCK_TIME, program=self.devchain)
+        wrapped = ["--netuid-type", "newtype"]
+        self.chain = Devchain(genesis=self.genesis, block_time=BLOCK_TIME, program=self.devchain, arguments=wrapped)
         # The first epoch gives the validator its permit.
         self.chain.make_blocks(12)
 

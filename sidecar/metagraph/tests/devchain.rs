@@ -64,6 +64,7 @@ impl Devchain {
         let (directory, listen) = (&home.directory, home.port.local_addr().unwrap().to_string());
         let program = program();
         let mut process = Command::new(&program)
+            .env("DEVCHAIN_NETUID_TYPE", "newtype")
             .args(["--listen", &listen, "--block-time", "250ms"])
             .arg("--genesis")
             .arg(directory.path().join("genesis.json"))

@@ -68,6 +68,7 @@ impl Devchain {
     pub(crate) fn run(&mut self) {
         let program = program();
         let mut process = Command::new(&program)
+            .env("DEVCHAIN_NETUID_TYPE", "newtype")
             .args(["--listen", &self.address, "--admin", &self.admin, "--block-time", self.block_time])
             // Tests read the first blocks, also minutes after the start.
             .args(["--history", "4096"])

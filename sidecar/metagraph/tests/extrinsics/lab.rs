@@ -101,6 +101,7 @@ impl Lab {
         let program = program();
         let fast: &[&str] = if args.contains(&"--block-time") { &[] } else { &["--block-time", "250ms"] };
         let mut process = Command::new(&program)
+            .env("DEVCHAIN_NETUID_TYPE", "newtype")
             .args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--history", "4096"])
             .args(fast)
             .arg("--genesis")

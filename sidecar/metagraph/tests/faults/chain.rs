@@ -74,6 +74,7 @@ impl Chain {
         std::fs::write(directory.path().join("genesis.json"), genesis.to_string()).unwrap();
         let program = program();
         let mut process = Command::new(&program)
+            .env("DEVCHAIN_NETUID_TYPE", "newtype")
             .args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--history", "4096"])
             .arg("--genesis")
             .arg(directory.path().join("genesis.json"))
