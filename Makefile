@@ -207,7 +207,7 @@ check: $(DENY) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks: form
 	@cd e2e/conformance && $(VENV)/bin/mypy --strict --ignore-missing-imports run.py clients/operations.py
 	@cd sidecar/hook && $(VENV)/bin/mypy --strict src
 	@cd e2e/subnet && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
-	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict hook.py
+	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict hook.py fleet.py
 
 # Clippy and rustdoc check the code as it is released. They do not optimise, and do not wait for the lock of a build.
 .PHONY: lint

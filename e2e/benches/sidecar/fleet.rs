@@ -1,4 +1,4 @@
-//! One hotkey on 30 subnets, with a sidecar for each.
+//! One hotkey on 30 subnets, with a sidecar for each. `fleet.py` runs the measurements with a gateway.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,9 +10,16 @@ use serde_json::{Value, json};
 use sidecar_client::{Address, Client};
 
 use crate::process::{Sidecar, program};
+use crate::python;
 
 /// Results of [`submit_at_once`].
 pub(crate) const NAMES: [&str; 1] = ["fleet_30_final_blocks"];
+
+/// Results of [`behind_a_limit`].
+pub(crate) const LIMITED: [&str; 3] = ["fleet_30_limited_weights", "fleet_30_limited_sync_blocks", "gateway_rss_mb"];
+
+/// Results of [`sdk_calls`].
+pub(crate) const SDK_CALLS: [&str; 1] = ["gateway_sdk_calls_ratio"];
 
 const SUBNETS: u16 = 30;
 
@@ -55,4 +62,20 @@ pub(crate) fn submit_at_once() -> anyhow::Result<Vec<Measured>> {
     runtime.block_on(futures::future::try_join_all(sidecars.iter().map(set_weights))).context("weights")?;
     let ours = f64::from(best_block(&chain)? - before);
     Ok(vec![Measured { name: NAMES[0], unit: "blocks", ours, baseline: None, bar: Some((Good::Below, 10.0)) }])
+}
+
+/// The fleet behind a gateway whose endpoint has the rate limit of the public ones.
+pub(crate) fn behind_a_limit() -> anyhow::Result<Vec<Measured>> {
+    let results: [f64; 3] = python::run("fleet.py", LIMITED[0])?.as_slice().try_into()?;
+    let bars =
+        [("subnets", Good::Above, f64::from(SUBNETS)), ("blocks", Good::Below, 25.0), ("MB", Good::Below, 150.0)];
+    let row = |((name, ours), (unit, good, bar))| Measured { name, unit, ours, baseline: None, bar: Some((good, bar)) };
+    Ok(LIMITED.into_iter().zip(results).zip(bars).map(row).collect())
+}
+
+/// Calls that the endpoint gets from a program of SDK 10.5 through a new gateway, divided by those without it.
+pub(crate) fn sdk_calls() -> anyhow::Result<Vec<Measured>> {
+    let [name] = SDK_CALLS;
+    let [with, without]: [f64; 2] = python::run("fleet.py", name)?.as_slice().try_into()?;
+    Ok(vec![Measured { name, unit: "", ours: with / without, baseline: None, bar: Some((Good::Below, 0.5)) }])
 }

@@ -30,6 +30,8 @@ fn main() -> ExitCode {
         Bench::new(&process::LARGE_MEMORY, process::large_memory),
         Bench::new(&submission::NAMES, submission::overhead),
         Bench::new(&fleet::NAMES, fleet::submit_at_once),
+        Bench::new(&fleet::LIMITED, fleet::behind_a_limit),
+        Bench::new(&fleet::SDK_CALLS, fleet::sdk_calls),
         Bench::new(&process::IDLE, process::idle),
         python::ratio(&["py_first_nodes_sdk_ratio"], "bittensor 11.3.0", 1.8),
         python::ratio(&["py_first_nodes_fiber_ratio"], "the libraries of Fiber 2.5", 10.0),

@@ -55,7 +55,8 @@ fn with_and_without_hook(name: &str) -> anyhow::Result<(f64, f64)> {
     Ok((results[0], results[1]))
 }
 
-fn run(script: &str, name: &str) -> anyhow::Result<Vec<f64>> {
+/// Runs a script of this directory, and returns the numbers that it prints.
+pub(crate) fn run(script: &str, name: &str) -> anyhow::Result<Vec<f64>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/sidecar").join(script);
     let output = Command::new("python3").arg(path).arg(name).output().context("cannot start `python3`")?;
     let errors = String::from_utf8_lossy(&output.stderr);
