@@ -162,7 +162,7 @@ silent_extension!(
     CheckShieldedTxValidity
 );
 silent_extension!(
-    /// Takes the place of the public chain's priority for transactions of the drand beacon, which this chain does not
-    /// have.
+    /// Takes the place of the public chain's priority for transactions of the drand beacon. This chain imports rounds
+    /// without transactions.
     DrandPriority
 );

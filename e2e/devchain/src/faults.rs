@@ -1,8 +1,8 @@
 //! Injected faults: failures of public endpoints and chains, on demand.
 //!
 //! This module applies the faults of sockets, responses and the pool to each request. Faults of the chain (reorg,
-//! upgrade, stall, pruned state) are only stored here, and the block author reads them for each block. Faults come from
-//! `--fault` or the admin endpoint only. Nothing is random: the same requests get the same faults.
+//! upgrade, stall, pruned state, late beacon) are only stored here, and the block author reads them for each block.
+//! Faults come from `--fault` or the admin endpoint only. Nothing is random: the same requests get the same faults.
 
 mod socket;
 mod spec;
@@ -18,8 +18,8 @@ use serde::Serialize;
 
 pub(crate) use socket::{FaultyStream, SocketState};
 pub use spec::{
-    AtBlock, Fault, FaultError, FaultKind, FinalityStall, PoolFault, Prune, RateLimit, Reorg, ReplyFault, Slow,
-    SocketFault,
+    AtBlock, Fault, FaultError, FaultKind, FinalityStall, LateBeacon, PoolFault, Prune, RateLimit, Reorg, ReplyFault,
+    Slow, SocketFault,
 };
 
 use crate::node::PoolError;
@@ -239,6 +239,14 @@ impl Faults {
         match self.inner.lock().active.get(&FaultKind::FinalityStall).map(|active| &active.fault) {
             Some(Fault::FinalityStall(stall)) => Some(stall.at_block.unwrap_or(0)),
             _ => None,
+        }
+    }
+
+    /// Time by which the rounds of the beacon are late.
+    pub(crate) fn beacon_delay_ms(&self) -> u64 {
+        match self.inner.lock().active.get(&FaultKind::LateBeacon).map(|active| &active.fault) {
+            Some(Fault::LateBeacon(late)) => late.delay_ms.unwrap_or(u64::MAX),
+            _ => 0,
         }
     }
 

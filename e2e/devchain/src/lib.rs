@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod args;
+pub mod beacon;
 pub mod client;
 pub mod extensions;
 pub mod faults;

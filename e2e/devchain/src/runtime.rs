@@ -226,6 +226,10 @@ impl subtensor::Config for Runtime {
         drand::LastStoredRound::<Runtime>::get()
     }
 
+    fn drand_signature(round: u64) -> Option<Vec<u8>> {
+        Drand::signature(round)
+    }
+
     fn hotkeys_pay() -> Pays {
         fees::hotkeys_pay()
     }

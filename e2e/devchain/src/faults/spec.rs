@@ -50,6 +50,8 @@ pub enum Fault {
     Upgrade(AtBlock),
     /// Replaces the newest blocks with a longer fork.
     Reorg(Reorg),
+    /// Delays the rounds of the drand beacon, so that timelocked weights are revealed late or lost.
+    LateBeacon(LateBeacon),
 }
 
 /// Kind of a fault. At most one fault of each kind is enabled.
@@ -68,6 +70,7 @@ pub enum FaultKind {
     Prune,
     Upgrade,
     Reorg,
+    LateBeacon,
 }
 
 /// Selects sockets for `drop` and `half_open`.
@@ -158,6 +161,14 @@ pub struct FinalityStall {
     pub at_block: Option<u32>,
 }
 
+/// Fields of `late_beacon`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LateBeacon {
+    /// Delay of each round, in the time of the chain. Default: no round arrives.
+    pub delay_ms: Option<u64>,
+}
+
 /// Fields of `prune`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -243,6 +254,7 @@ impl Fault {
             Self::Prune(_) => FaultKind::Prune,
             Self::Upgrade(_) => FaultKind::Upgrade,
             Self::Reorg(_) => FaultKind::Reorg,
+            Self::LateBeacon(_) => FaultKind::LateBeacon,
         }
     }
 
@@ -256,7 +268,7 @@ impl Fault {
             Self::PoolError(fault) => fault.times,
             Self::Upgrade(_) => Some(1),
             Self::Reorg(fault) => fault.every.is_none().then_some(1),
-            Self::Stall(_) | Self::FinalityStall(_) | Self::Prune(_) => None,
+            Self::Stall(_) | Self::FinalityStall(_) | Self::Prune(_) | Self::LateBeacon(_) => None,
         }
     }
 
@@ -307,6 +319,7 @@ impl FaultKind {
             Self::Prune => "prune",
             Self::Upgrade => "upgrade",
             Self::Reorg => "reorg",
+            Self::LateBeacon => "late_beacon",
         }
     }
 }

@@ -281,7 +281,8 @@ impl Author {
     /// Time and author of the block after a state.
     fn authorship(&self, state: &StateMap, options: BlockOptions) -> Result<Authorship, MakeBlockError> {
         let (timestamp_ms, slot) = inspect(state, || next_time(options.fork)).map_err(|error| failed(&error))?;
-        Ok(Authorship { timestamp_ms, slot, author: self.key.clone(), upgrade: options.upgrade })
+        let beacon_delay_ms = self.node.faults.beacon_delay_ms();
+        Ok(Authorship { timestamp_ms, slot, author: self.key.clone(), upgrade: options.upgrade, beacon_delay_ms })
     }
 
     /// Builds a block. If an extrinsic makes the runtime panic, the caller bans the extrinsic and tries again.

@@ -18,7 +18,7 @@ use sp_state_machine::{Ext, OverlayedChanges};
 
 use super::state::{Changes, STATE_VERSION, StateBackend, TipTrie};
 use super::state_map::StateMap;
-use crate::runtime::{Block, Executive, Hash, Header, RuntimeCall, UncheckedExtrinsic, api};
+use crate::runtime::{Block, Drand, Executive, Hash, Header, RuntimeCall, UncheckedExtrinsic, api};
 use crate::upgrade;
 
 /// A runtime call failed.
@@ -126,6 +126,8 @@ pub(super) struct Authorship {
     pub(super) author: sr25519::Pair,
     /// Whether the block upgrades the runtime.
     pub(super) upgrade: bool,
+    /// Time by which the rounds of the beacon are late.
+    pub(super) beacon_delay_ms: u64,
 }
 
 /// A new block that is not part of the chain yet.
@@ -184,6 +186,8 @@ pub(super) fn build_block(
                 break;
             }
         }
+        // After the extrinsics, so that a commit is checked against the round that the pool has seen.
+        Drand::import_rounds(authorship.timestamp_ms.saturating_sub(authorship.beacon_delay_ms));
         let mut header = Executive::finalize_block();
         if upgrade::conclude(authorship.upgrade) {
             let root = sp_io::storage::root(STATE_VERSION);

@@ -1,5 +1,7 @@
-//! `Drand`: rounds of the beacon that opens timelocked commits. This chain does not read the beacon. The storage exists
-//! for clients that read the newest round, and for tests that write a round with `System.set_storage`.
+//! `Drand`: rounds of the [`beacon`] that opens timelocked weights.
+//!
+//! The public chain stores every round. A signature costs more than an empty block, so this chain only counts the
+//! rounds, and signs and stores one when a commit needs it.
 
 pub use pallet::*;
 
@@ -8,7 +10,7 @@ pub use pallet::*;
 pub mod pallet {
     use frame_support::pallet_prelude::*;
 
-    use super::Pulse;
+    use super::{BeaconConfiguration, Pulse};
 
     #[pallet::pallet]
     #[pallet::without_storage_info]
@@ -17,11 +19,15 @@ pub mod pallet {
     #[pallet::config]
     pub trait Config: frame_system::Config {}
 
-    /// Stored rounds.
+    /// Key and clock of the beacon.
+    #[pallet::storage]
+    pub type BeaconConfig<T: Config> = StorageValue<_, BeaconConfiguration, ValueQuery>;
+
+    /// Rounds that commits have needed recently.
     #[pallet::storage]
     pub type Pulses<T: Config> = StorageMap<_, Blake2_128Concat, u64, Pulse, OptionQuery>;
 
-    /// Newest stored round.
+    /// Newest round that has reached the chain.
     #[pallet::storage]
     pub type LastStoredRound<T: Config> = StorageValue<_, u64, ValueQuery>;
 
@@ -34,6 +40,91 @@ use codec::{Decode, Encode};
 use frame_support::BoundedVec;
 use frame_support::traits::ConstU32;
 use scale_info::TypeInfo;
+use sp_io::hashing::sha2_256;
+
+use crate::beacon;
+
+/// Number of rounds for which a pulse stays in the state: ten minutes, so that clients can read it after a reveal.
+const KEPT_ROUNDS: u64 = 200;
+
+impl<T: Config> Pallet<T> {
+    /// Imports the rounds up to a time in milliseconds since 1970.
+    pub(crate) fn import_rounds(unix_ms: u64) {
+        // The genesis state does not have the value, because another genesis hash would invalidate state directories.
+        if !BeaconConfig::<T>::exists() {
+            BeaconConfig::<T>::put(BeaconConfiguration::default());
+        }
+        let round = beacon::round_at(unix_ms);
+        if round > LastStoredRound::<T>::get() {
+            LastStoredRound::<T>::put(round);
+        }
+    }
+
+    /// The signature of a round, if the round has reached the chain.
+    pub(crate) fn signature(round: u64) -> Option<Vec<u8>> {
+        if let Some(pulse) = Pulses::<T>::get(round) {
+            return Some(pulse.signature.into_inner());
+        }
+        let last = LastStoredRound::<T>::get();
+        if round > last {
+            return None;
+        }
+        let (kept, old): (Vec<u64>, _) =
+            Pulses::<T>::iter_keys().partition(|at| last.saturating_sub(*at) < KEPT_ROUNDS);
+        old.into_iter().for_each(Pulses::<T>::remove);
+        OldestStoredRound::<T>::put(kept.into_iter().fold(round, u64::min));
+
+        let signature = beacon::sign(round);
+        let pulse = Pulse { round, randomness: bounded(&sha2_256(&signature)), signature: bounded(&signature) };
+        Pulses::<T>::insert(round, pulse);
+        Some(signature)
+    }
+}
+
+fn bounded<const N: u32>(bytes: &[u8]) -> BoundedVec<u8, ConstU32<N>> {
+    BoundedVec::truncate_from(bytes.to_vec())
+}
+
+/// Description of a drand beacon.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, TypeInfo)]
+pub struct BeaconConfiguration {
+    /// Key for which clients encrypt.
+    pub public_key: BoundedVec<u8, ConstU32<96>>,
+    /// Seconds between two rounds.
+    pub period: u32,
+    /// Time of the first round, in seconds since 1970.
+    pub genesis_time: u32,
+    /// Identifies the beacon.
+    pub hash: BoundedVec<u8, ConstU32<32>>,
+    /// Identifies the signers.
+    pub group_hash: BoundedVec<u8, ConstU32<32>>,
+    /// Name of the signature scheme.
+    pub scheme_id: BoundedVec<u8, ConstU32<32>>,
+    /// Name of the beacon.
+    pub metadata: Metadata,
+}
+
+impl Default for BeaconConfiguration {
+    fn default() -> Self {
+        let key = beacon::public_key();
+        Self {
+            public_key: bounded(&key),
+            period: beacon::PERIOD_SECONDS,
+            genesis_time: beacon::GENESIS_SECONDS,
+            hash: bounded(&sha2_256(&key)),
+            group_hash: bounded(&sha2_256(&key)),
+            scheme_id: bounded(b"bls-unchained-g1-rfc9380"),
+            metadata: Metadata { beacon_id: bounded(b"devchain") },
+        }
+    }
+}
+
+/// Name of a beacon.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, TypeInfo)]
+#[expect(missing_docs, reason = "the field name is clear")]
+pub struct Metadata {
+    pub beacon_id: BoundedVec<u8, ConstU32<32>>,
+}
 
 /// A round of the beacon.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, TypeInfo)]

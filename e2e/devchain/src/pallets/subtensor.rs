@@ -123,6 +123,9 @@ pub mod pallet {
         /// Newest known round of the drand beacon, from another pallet.
         fn last_drand_round() -> u64;
 
+        /// Signature of a round that has reached the chain, from another pallet.
+        fn drand_signature(round: u64) -> Option<Vec<u8>>;
+
         /// Whether the calls of hotkeys cost a fee.
         fn hotkeys_pay() -> Pays;
     }
@@ -1661,6 +1664,9 @@ pub mod pallet {
         /// Timelocked weights were committed: hotkey, table index, hash, drand round.
         #[codec(index = 108)]
         TimelockedWeightsCommitted(T::AccountId, NetUidStorageIndex, H256, u64),
+        /// Timelocked weights were decrypted and set: table index, hotkey.
+        #[codec(index = 109)]
+        TimelockedWeightsRevealed(NetUidStorageIndex, T::AccountId),
         /// The minimum value of the maximum number of neurons changed.
         #[codec(index = 112)]
         MinAllowedUidsSet(NetUid, u16),

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use codec::{Decode, Encode};
 use e2e_devchain::client::sign;
+use e2e_devchain::pallets::drand;
 use e2e_devchain::pallets::subtensor::{self, NetUid};
-use e2e_devchain::runtime::Hash;
+use e2e_devchain::runtime::{Hash, Runtime};
 use frame_metadata::{RuntimeMetadata, RuntimeMetadataPrefixed};
 use futures::FutureExt as _;
 use jsonrpsee::core::client::{ClientT, Subscription, SubscriptionClientT};
@@ -161,6 +162,29 @@ async fn pool_error_fault_ends_after_its_times() {
 }
 
 #[tokio::test]
+async fn beacon_follows_the_time_of_the_chain_unless_it_is_late() {
+    let chain = start(&["--block-time", "3600s"]);
+    let connection = chain.connect().await;
+    let read = async |key: [u8; 32]| connection.storage::<u64>(&key, None).await.unwrap().unwrap();
+    let rounds_behind_after_a_block = async || {
+        make_blocks(&chain, 1);
+        let now_ms = read(pallet_timestamp::Now::<Runtime>::hashed_key()).await;
+        (now_ms - 1_692_803_367_000) / 3000 - read(drand::LastStoredRound::<Runtime>::hashed_key()).await
+    };
+    assert_eq!(rounds_behind_after_a_block().await, 0);
+    chain.fault(&json!({ "kind": "late_beacon", "delay_ms": 30_000 }));
+    assert_eq!(rounds_behind_after_a_block().await, 10);
+    chain.fault(&json!({ "kind": "late_beacon" }));
+    assert!(rounds_behind_after_a_block().await >= 10 + 600, "half an hour passes at least");
+    chain.disable_fault("late_beacon");
+    assert_eq!(rounds_behind_after_a_block().await, 0);
+
+    let key = drand::BeaconConfig::<Runtime>::hashed_key();
+    let config: drand::BeaconConfiguration = connection.storage(&key, None).await.unwrap().unwrap();
+    assert_eq!(config.public_key.into_inner(), e2e_devchain::beacon::public_key());
+}
+
+#[tokio::test]
 async fn stalled_chain_continues_after_the_fault() {
     let chain = start(&["--block-time", "50ms", "--fault", "stall:at_block=5"]);
     let client = chain.client().await;
@@ -241,7 +265,7 @@ async fn events(client: &WsClient, block: Hash, runtime: Hash) -> Result<String,
 
 /// Submits a call that is signed for the current spec version. [`e2e_devchain::client::DevchainClient`] rejects unknown
 /// runtimes.
-async fn submit(chain: &Chain, client: &WsClient, call: subtensor::Call<e2e_devchain::runtime::Runtime>) -> Hash {
+async fn submit(chain: &Chain, client: &WsClient, call: subtensor::Call<Runtime>) -> Hash {
     let genesis: Hash = client.request("chain_getBlockHash", rpc_params![0]).await.unwrap();
     let version: RuntimeVersion = client.request("state_getRuntimeVersion", rpc_params![]).await.unwrap();
     let account = e2e_devchain::keys::address(&id("Bob"));

@@ -1,4 +1,4 @@
-//! Start of each block: lowers prices, distributes emission, and runs epochs that are due.
+//! Start of each block: lowers prices, distributes emission, reveals weights, and runs epochs that are due.
 
 use frame_support::ensure;
 use sp_runtime::DispatchResult;
@@ -110,6 +110,7 @@ impl<T: Config> Pallet<T> {
         let alone = netuids.iter().find(|netuid| Self::is_null(**netuid) && Self::epoch_due(**netuid));
         for netuid in netuids {
             if !Self::epoch_due(*netuid) {
+                Self::reveal_timelocked(*netuid);
                 BlocksSinceLastStep::<T>::mutate(netuid, |blocks| *blocks += 1);
             } else if left == 0 || alone.is_some_and(|alone| alone != netuid) {
                 let block = Self::block();
@@ -118,6 +119,7 @@ impl<T: Config> Pallet<T> {
                 Self::deposit_event(Event::EpochDeferred { netuid: *netuid, from_block: block, to_block: block + 1 });
             } else {
                 left -= 1;
+                Self::reveal_timelocked(*netuid);
                 Self::run_epoch(*netuid);
                 Self::start_next_epoch(*netuid);
             }
@@ -130,7 +132,6 @@ impl<T: Config> Pallet<T> {
         BlocksSinceLastStep::<T>::insert(netuid, 0);
         PendingEpochAt::<T>::remove(netuid);
         SubnetEpochIndex::<T>::mutate(netuid, |index| *index += 1);
-        Self::drop_expired_timelocked(netuid);
     }
 
     /// Sets a tempo and restarts its count, so that a shorter tempo does not trigger an epoch immediately.

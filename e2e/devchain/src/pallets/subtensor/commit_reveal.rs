@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use codec::{Compact, Encode};
+use codec::{Compact, Decode, Encode};
 use frame_support::traits::ConstU32;
 use frame_support::{BoundedVec, ensure};
 use sp_core::H256;
@@ -13,6 +13,7 @@ use super::MAX_COMMIT_BYTES;
 use super::pallet::*;
 use super::registration::set;
 use super::types::{MechId, NetUid, NetUidStorageIndex};
+use crate::beacon;
 
 /// Maximum number of unrevealed commits of a hotkey.
 const MAX_UNREVEALED_COMMITS: usize = 10;
@@ -220,20 +221,48 @@ impl<T: Config> Pallet<T> {
         blocks
     }
 
-    /// Drops timelocked commits of past epochs.
+    /// Reveals the timelocked commits whose epoch has come, and drops older ones. Runs in each block, before the epoch.
     ///
-    /// This chain cannot reveal them, because it does not read the drand network, which publishes the keys. The public
-    /// chain also drops commits that were not revealed.
-    pub(super) fn drop_expired_timelocked(netuid: NetUid) {
-        let current = SubnetEpochIndex::<T>::get(netuid);
-        let period = RevealPeriodEpochs::<T>::get(netuid);
+    /// A commit waits for its round until its epoch ends. As on the public chain, no event reports a lost commit.
+    pub(super) fn reveal_timelocked(netuid: NetUid) {
+        let Some(due) = Self::commit_epoch(netuid).checked_sub(RevealPeriodEpochs::<T>::get(netuid)) else { return };
         for mecid in 0..MechanismCountCurrent::<T>::get(netuid) {
             let index = netuid.index(mecid);
-            let expired: Vec<u64> =
-                TimelockedWeightCommits::<T>::iter_key_prefix(index).filter(|epoch| epoch + period < current).collect();
-            for epoch in expired {
-                TimelockedWeightCommits::<T>::remove(index, epoch);
+            let epochs: Vec<u64> = TimelockedWeightCommits::<T>::iter_key_prefix(index).collect();
+            for epoch in epochs.into_iter().filter(|epoch| *epoch <= due) {
+                let mut commits = TimelockedWeightCommits::<T>::take(index, epoch);
+                if epoch < due {
+                    continue;
+                }
+                commits.retain(|(hotkey, _, commit, round)| {
+                    let Some(signature) = T::drand_signature(*round) else { return true };
+                    if Self::apply_timelocked(hotkey, netuid, mecid, commit, &signature).is_some() {
+                        Self::deposit_event(Event::TimelockedWeightsRevealed(index, hotkey.clone()));
+                    }
+                    false
+                });
+                if !commits.is_empty() {
+                    TimelockedWeightCommits::<T>::insert(index, epoch, commits);
+                }
             }
         }
+    }
+
+    /// Decrypts a commit and sets its weights. Returns `None` if one of the steps fails.
+    fn apply_timelocked(
+        hotkey: &T::AccountId,
+        netuid: NetUid,
+        mecid: MechId,
+        commit: &[u8],
+        signature: &[u8],
+    ) -> Option<()> {
+        let payload = beacon::decrypt(commit, signature)?;
+        let (author, uids, values, version_key) =
+            <(Vec<u8>, Vec<u16>, Vec<u16>, u64)>::decode(&mut payload.as_slice()).ok()?;
+        // Otherwise a validator could submit a copy of another validator's commit.
+        if author != hotkey.encode() {
+            return None;
+        }
+        Self::do_set_weights(hotkey, netuid, mecid, &uids, &values, version_key).ok()
     }
 }

@@ -5,6 +5,7 @@ mod moving;
 mod null;
 mod owner;
 mod swaps;
+mod timelocked;
 mod weight_delegates;
 
 use frame_support::assert_ok;
