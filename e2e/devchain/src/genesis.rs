@@ -165,7 +165,7 @@ pub struct Hyperparameters {
     pub max_validators: Option<u16>,
     /// Minimum number of weights per validator.
     pub min_allowed_weights: Option<u16>,
-    /// Maximum share of one weight, in 65535ths.
+    /// Value of the storage item `MaxWeightsLimit`. As on the public chain, it limits nothing.
     pub max_weights_limit: Option<u16>,
     /// Minimum version key of weights.
     pub weights_version: Option<u64>,

@@ -439,7 +439,7 @@ pub mod pallet {
     #[pallet::storage]
     pub type MinAllowedWeights<T: Config> = StorageMap<_, Identity, NetUid, u16, ValueQuery, ConstU16<1024>>;
 
-    /// Maximum share of one weight. 65535 means no limit.
+    /// Former maximum share of one weight. Nothing reads it, and the limit is always 65535.
     #[pallet::storage]
     pub type MaxWeightsLimit<T: Config> = StorageMap<_, Identity, NetUid, u16, ValueQuery, ConstU16<65_535>>;
 

@@ -84,7 +84,6 @@ fn weights_are_checked_in_the_order_of_the_public_chain() {
         WeightsVersionKey::<Runtime>::insert(NET, 7);
         WeightsSetRateLimit::<Runtime>::insert(NET, 100);
         MinAllowedWeights::<Runtime>::insert(NET, 2);
-        MaxWeightsLimit::<Runtime>::insert(NET, 40_000);
         LastUpdate::<Runtime>::insert(NET.index(0), vec![1, 1, 1]);
         ValidatorPermit::<Runtime>::insert(NET, vec![false; 3]);
         refused(set("Nobody", &[0, 0, 9, 9], &[1], 0), Error::WeightVecNotEqualSize);
@@ -102,11 +101,24 @@ fn weights_are_checked_in_the_order_of_the_public_chain() {
         refused(set("Val", &[0, 0, 9], &[1; 3], 7), Error::DuplicateUids);
         refused(set("Val", &[0, 1, 9], &[1; 3], 7), Error::UidVecContainInvalidOne);
         refused(set("Val", &[1], &[1], 7), Error::WeightVecLengthIsLow);
-        refused(set("Val", &[1, 2], &[1, 9], 7), Error::MaxWeightExceeded);
         assert_ok!(set("Val", &[1, 2], &[4, 5], 7));
         assert_eq!(Weights::<Runtime>::get(NET.index(0), 0), [(1, 52_428), (2, 65_535)]);
         assert_eq!(LastUpdate::<Runtime>::get(NET.index(0)), [101, 1, 1]);
         System::assert_last_event(Event::<Runtime>::WeightsSet(NET.index(0), 0).into());
+    });
+}
+
+#[test]
+fn stored_weight_limit_has_no_effect() {
+    with_subnet(|| {
+        MaxWeightsLimit::<Runtime>::insert(NET, 32_768);
+        assert_ok!(set("Val", &[1, 2], &[1, 9], 0));
+        let shown = [
+            Subtensor::get_mechagraph(NET, 0).unwrap().max_weights_limit,
+            Subtensor::get_subnet_info(NET).unwrap().max_weights_limit,
+            Subtensor::get_subnet_hyperparams(NET).unwrap().max_weights_limit,
+        ];
+        assert_eq!(shown.map(|limit| limit.0), [u16::MAX; 3]);
     });
 }
 

@@ -45,8 +45,6 @@ impl<T: Config> Pallet<T> {
         ensure!(distinct.last().is_none_or(|last| *last < n), Error::<T>::UidVecContainInvalidOne);
         let least = usize::from(MinAllowedWeights::<T>::get(netuid).min(n)).min(most);
         ensure!(only_self || uids.len() >= least, Error::<T>::WeightVecLengthIsLow);
-        let limit = MaxWeightsLimit::<T>::get(netuid);
-        ensure!(only_self || within_limit(values, limit), Error::<T>::MaxWeightExceeded);
 
         let values = if is_null { values.to_vec() } else { max_upscale(values) };
         let row: Vec<(u16, u16)> = uids.iter().copied().zip(values).collect();
@@ -138,13 +136,6 @@ pub(super) fn max_upscale(values: &[u16]) -> Vec<u16> {
     values.iter().copied().map(scale).collect()
 }
 
-/// Whether the share of each weight is within the limit.
-fn within_limit(values: &[u16], limit: u16) -> bool {
-    let sum: u64 = values.iter().copied().map(u64::from).sum();
-    let largest = u64::from(values.iter().copied().max().unwrap_or(0));
-    limit == u16::MAX || largest * u64::from(u16::MAX) <= u64::from(limit) * sum
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -156,12 +147,5 @@ mod tests {
         assert_eq!(max_upscale(&[10_000, 30_000, 40_000]), [16_384, 49_151, 65_535]);
         assert_eq!(max_upscale(&[0, 0]), [0, 0]);
         assert_eq!(max_upscale(&[]), Vec::<u16>::new());
-    }
-
-    #[test]
-    fn share_above_the_limit_is_detected() {
-        assert!(within_limit(&[1, 1], 32_768));
-        assert!(!within_limit(&[1, 1], 32_767));
-        assert!(within_limit(&[7], u16::MAX));
     }
 }

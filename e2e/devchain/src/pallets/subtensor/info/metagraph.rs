@@ -181,7 +181,7 @@ metagraph! {
     /// Minimum number of weights.
     24 min_allowed_weights: Compact<u16> = |v| Compact(MinAllowedWeights::<T>::get(v.netuid));
     /// Maximum share of one weight.
-    25 max_weights_limit: Compact<u16> = |v| Compact(MaxWeightsLimit::<T>::get(v.netuid));
+    25 max_weights_limit: Compact<u16> = |_v| Compact(u16::MAX);
     /// Minimum version key.
     26 weights_version: Compact<u64> = |v| Compact(WeightsVersionKey::<T>::get(v.netuid));
     /// Minimum number of blocks between two weight updates of a neuron.
