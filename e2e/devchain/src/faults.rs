@@ -4,6 +4,7 @@
 //! upgrade, stall, pruned state, late beacon) are only stored here, and the block author reads them for each block.
 //! Faults come from `--fault` or the admin endpoint only. Nothing is random: the same requests get the same faults.
 
+mod limit;
 mod socket;
 mod spec;
 
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde::Serialize;
 
+pub(crate) use limit::{Refusal, Work};
 pub(crate) use socket::{FaultyStream, SocketState};
 pub use spec::{
     AtBlock, Fault, FaultError, FaultKind, FinalityStall, LateBeacon, PoolFault, Prune, RateLimit, Reorg, ReplyFault,
@@ -23,6 +25,7 @@ pub use spec::{
 };
 
 use crate::node::PoolError;
+use limit::{Budget, TOO_MANY_REQUESTS, TOO_MUCH_STORAGE_WORK};
 
 /// Maximum number of clients with a request count. Beyond it, the counts of idle clients are removed.
 const MAX_CLIENTS: usize = 4096;
@@ -63,8 +66,8 @@ pub struct Faults {
 struct Inner {
     active: BTreeMap<FaultKind, ActiveFault>,
     sockets: BTreeMap<u64, Weak<SocketState>>,
-    /// Start of the current second and number of requests in it, per client.
-    clients: BTreeMap<IpAddr, (Instant, u32)>,
+    /// Budgets by limit and client.
+    clients: BTreeMap<(FaultKind, IpAddr), Budget>,
 }
 
 impl Faults {
@@ -80,7 +83,7 @@ impl Faults {
         let sockets: Vec<Arc<SocketState>>;
         let mut inner = self.inner.lock();
         inner.active.insert(kind, ActiveFault { fault, triggered: 0 });
-        inner.clients.clear();
+        inner.clients.retain(|(limit, _), _| *limit != kind);
         if matches!(kind, FaultKind::Drop | FaultKind::HalfOpen) {
             sockets = inner.sockets.values().filter_map(Weak::upgrade).collect();
             for socket in &sockets {
@@ -161,27 +164,33 @@ impl Faults {
         false
     }
 
-    /// Counts an HTTP request or a WebSocket message of a client. Returns the allowed rate if the client exceeds it.
-    pub(crate) fn rate_limited(&self, peer: IpAddr) -> Option<u32> {
+    /// Counts the work of a client. Returns the refusal if the work exceeds a limit.
+    pub(crate) fn rate_limited(&self, peer: IpAddr, work: Work) -> Option<Refusal> {
+        let (kind, usual_code) = match work {
+            Work::Keys(_) => (FaultKind::StorageLimit, TOO_MUCH_STORAGE_WORK),
+            Work::Http | Work::Message { .. } => (FaultKind::RateLimit, TOO_MANY_REQUESTS),
+        };
         let mut inner = self.inner.lock();
-        let per_second = match inner.active.get(&FaultKind::RateLimit).map(|active| &active.fault) {
-            Some(Fault::RateLimit(limit)) => limit.per_second,
+        let limit = match &inner.active.get(&kind)?.fault {
+            Fault::RateLimit(limit) | Fault::StorageLimit(limit) => limit.clone(),
             _ => return None,
         };
+        let code = limit.code.unwrap_or(usual_code);
         let now = Instant::now();
-        if inner.clients.len() >= MAX_CLIENTS && !inner.clients.contains_key(&peer) {
-            inner.clients.retain(|_, (start, _)| now.duration_since(*start) < Duration::from_secs(1));
+        if inner.clients.len() >= MAX_CLIENTS && !inner.clients.contains_key(&(kind, peer)) {
+            inner.clients.retain(|_, budget| !budget.is_idle(now));
         }
-        let (start, requests) = inner.clients.entry(peer).or_insert((now, 0));
-        if now.duration_since(*start) >= Duration::from_secs(1) {
-            (*start, *requests) = (now, 0);
-        }
-        *requests = requests.saturating_add(1);
-        if *requests <= per_second {
+        let budget = inner.clients.entry((kind, peer)).or_insert_with(|| Budget::new(now));
+        if budget.spend(&limit, work.cost(code), now) {
             return None;
         }
-        self.count(&mut inner, FaultKind::RateLimit);
-        Some(per_second)
+        self.count(&mut inner, kind);
+        Some(Refusal { code, per_second: limit.per_second, retry_after: limit.retry_after })
+    }
+
+    /// Whether a kind of fault is enabled.
+    pub(crate) fn is_enabled(&self, kind: FaultKind) -> bool {
+        self.inner.lock().active.contains_key(&kind)
     }
 
     /// Effect of the faults on one request, which may be a batch of several methods.
@@ -342,8 +351,8 @@ mod tests {
     fn rate_limit_is_per_client() {
         let faults = faults(&["rate_limit:per_second=2"]);
         let other = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 2));
-        assert_eq!([(); 3].map(|()| faults.rate_limited(CLIENT)), [None, None, Some(2)]);
-        assert_eq!(faults.rate_limited(other), None);
+        assert_eq!([(); 3].map(|()| faults.rate_limited(CLIENT, Work::Http).is_some()), [false, false, true]);
+        assert_eq!(faults.rate_limited(other, Work::Http), None);
     }
 
     #[test]

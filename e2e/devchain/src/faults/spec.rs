@@ -3,9 +3,10 @@
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 use sp_runtime::transaction_validity::InvalidTransaction;
 
+use super::limit::{NODE_LIMIT, TOO_MANY_REQUESTS, TOO_MUCH_STORAGE_WORK};
 use crate::node::PoolError;
 
 /// Maximum delay of a response. No client waits longer.
@@ -20,7 +21,7 @@ pub enum FaultError {
     Shape { text: String, why: String },
     /// A value is out of range.
     #[error("invalid value {value} for `{kind}.{field}`: must be {rule}")]
-    Value { kind: &'static str, field: &'static str, value: u64, rule: &'static str },
+    Value { kind: &'static str, field: &'static str, value: i128, rule: &'static str },
 }
 
 /// A fault: `{"kind": "slow", "delay_ms": 500}`.
@@ -31,8 +32,10 @@ pub enum Fault {
     Drop(SocketFault),
     /// Keeps sockets open, but neither reads nor sends.
     HalfOpen(SocketFault),
-    /// Answers clients that exceed the rate with HTTP 429, or with error -32005 on an open WebSocket.
+    /// Answers clients that exceed the rate with HTTP 429, or with a JSON-RPC error on an open WebSocket.
     RateLimit(RateLimit),
+    /// Answers clients that read too many storage keys with a JSON-RPC error.
+    StorageLimit(RateLimit),
     /// Delays responses.
     Slow(Slow),
     /// Cuts responses in the middle and closes the socket. Responses that open a subscription are not affected.
@@ -62,6 +65,7 @@ pub enum FaultKind {
     Drop,
     HalfOpen,
     RateLimit,
+    StorageLimit,
     Slow,
     Truncate,
     PoolError,
@@ -83,19 +87,29 @@ pub struct SocketFault {
     pub times: Option<u32>,
 }
 
-/// Fields of `rate_limit`.
+/// Fields of `rate_limit` and `storage_limit`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RateLimit {
-    /// Allowed requests per second and address; 0 rejects all. The public endpoints allow 1.
+    /// Allowed requests or keys per second and address; 0 rejects all. The public endpoints allow 1 request.
     pub per_second: u32,
+    /// Size of a token bucket that `per_second` refills. Default: each second has its own count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub burst: Option<u32>,
+    /// Error code: -32005 or -32004 as public endpoints send them, or -32999 as a node does. Default: -32005 for
+    /// requests, and -32004 for keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<i32>,
+    /// Pause that a refusal demands, in seconds. Default: 1, and none in an error with code -32005.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_after: Option<u32>,
     /// Number of rejected requests after which the fault ends. Default: unlimited.
     pub times: Option<u32>,
 }
 
 impl Default for RateLimit {
     fn default() -> Self {
-        Self { per_second: 1, times: None }
+        Self { per_second: 1, burst: None, code: None, retry_after: None, times: None }
     }
 }
 
@@ -246,6 +260,7 @@ impl Fault {
             Self::Drop(_) => FaultKind::Drop,
             Self::HalfOpen(_) => FaultKind::HalfOpen,
             Self::RateLimit(_) => FaultKind::RateLimit,
+            Self::StorageLimit(_) => FaultKind::StorageLimit,
             Self::Slow(_) => FaultKind::Slow,
             Self::Truncate(_) => FaultKind::Truncate,
             Self::PoolError(_) => FaultKind::PoolError,
@@ -262,7 +277,7 @@ impl Fault {
     pub(super) fn times(&self) -> Option<u32> {
         match self {
             Self::Drop(fault) | Self::HalfOpen(fault) => fault.times,
-            Self::RateLimit(fault) => fault.times,
+            Self::RateLimit(fault) | Self::StorageLimit(fault) => fault.times,
             Self::Slow(fault) => fault.times,
             Self::Truncate(fault) => fault.times,
             Self::PoolError(fault) => fault.times,
@@ -274,7 +289,7 @@ impl Fault {
 
     /// Rejects values that are out of range.
     pub(super) fn check(&self) -> Result<(), FaultError> {
-        let ensure = |right: bool, kind, field, value: u64, rule| {
+        let ensure = |right: bool, kind, field, value: i128, rule| {
             if right { Ok(()) } else { Err(FaultError::Value { kind, field, value, rule }) }
         };
         if let Some(0) = self.times() {
@@ -283,7 +298,7 @@ impl Fault {
         match self {
             Self::Slow(slow) => {
                 let range = 1..=MAX_DELAY_MS;
-                ensure(range.contains(&slow.delay_ms), "slow", "delay_ms", slow.delay_ms, "from 1 to 600000")
+                ensure(range.contains(&slow.delay_ms), "slow", "delay_ms", slow.delay_ms.into(), "from 1 to 600000")
             }
             Self::PoolError(fault) => {
                 let known = matches!(fault.code, 1010 | 1012 | 1014);
@@ -291,6 +306,16 @@ impl Fault {
                 let custom = fault.custom.unwrap_or_default();
                 let fits = fault.custom.is_none() || fault.code == 1010;
                 ensure(fits, "pool_error", "custom", custom.into(), "absent unless `code` is 1010")
+            }
+            Self::RateLimit(limit) | Self::StorageLimit(limit) => {
+                let kind = self.kind().name();
+                ensure(limit.burst != Some(0), kind, "burst", 0, "at least 1")?;
+                let code = limit.code.unwrap_or(TOO_MANY_REQUESTS);
+                let known = matches!(code, TOO_MANY_REQUESTS | TOO_MUCH_STORAGE_WORK | NODE_LIMIT);
+                ensure(known, kind, "code", code.into(), "-32005, -32004 or -32999")?;
+                let pause = limit.retry_after.unwrap_or_default();
+                let fits = limit.retry_after.is_none() || code != NODE_LIMIT;
+                ensure(fits, kind, "retry_after", pause.into(), "absent if `code` is -32999")
             }
             Self::Prune(prune) => ensure(prune.keep > 0, "prune", "keep", prune.keep.into(), "at least 1"),
             Self::Reorg(reorg) => {
@@ -311,6 +336,7 @@ impl FaultKind {
             Self::Drop => "drop",
             Self::HalfOpen => "half_open",
             Self::RateLimit => "rate_limit",
+            Self::StorageLimit => "storage_limit",
             Self::Slow => "slow",
             Self::Truncate => "truncate",
             Self::PoolError => "pool_error",
@@ -334,8 +360,8 @@ impl FromStr for Fault {
         let mut object = Map::from_iter([("kind".to_owned(), Value::from(kind))]);
         for pair in fields.split(',').filter(|pair| !pair.is_empty()) {
             let (field, word) = pair.split_once('=').ok_or_else(|| wrong(format!("`{pair}` has no `=`")))?;
-            let value = match word.parse::<u64>() {
-                Ok(number) => Value::from(number),
+            let value = match word.parse::<Number>() {
+                Ok(number) => Value::Number(number),
                 Err(_) if field == "methods" => word.split('+').collect(),
                 Err(_) => Value::from(word),
             };
@@ -368,6 +394,7 @@ mod tests {
         );
         check("pool_error:code=1010,custom=6,times=3", r#"{"kind":"pool_error","code":1010,"custom":6,"times":3}"#);
         check("reorg:blocks=2,at_block=9", r#"{"kind":"reorg","blocks":2,"at_block":9}"#);
+        check("rate_limit:code=-32004,burst=20", r#"{"kind":"rate_limit","code":-32004,"burst":20}"#);
         check("stall", r#"{"kind":"stall"}"#);
     }
 
@@ -386,6 +413,9 @@ mod tests {
         check("pool_error:code=1011", "invalid value 1011 for `pool_error.code`: must be 1010, 1012 or 1014");
         check("pool_error:code=1014,custom=6", "pool_error.custom");
         check("reorg:blocks=3,every=3", "reorg.every");
+        check("rate_limit:code=-1", "invalid value -1 for `rate_limit.code`: must be -32005, -32004 or -32999");
+        check("storage_limit:burst=0", "invalid value 0 for `storage_limit.burst`: must be at least 1");
+        check("rate_limit:code=-32999,retry_after=5", "invalid value 5 for `rate_limit.retry_after`");
         check("prune:keep=0", "prune.keep");
         check("drop:times=1,times=2", "duplicate field `times`");
     }

@@ -8,25 +8,24 @@ use hyper::body::Incoming;
 use hyper::{Method, Request as HttpRequest, StatusCode, header};
 use jsonrpsee::Methods;
 use jsonrpsee::server::middleware::rpc::{
-    Batch, BatchEntry, MethodResponse, Notification, Request, RpcServiceBuilder, RpcServiceT,
+    Batch, MethodResponse, Notification, Request, RpcServiceBuilder, RpcServiceT,
 };
 use jsonrpsee::server::{
     HttpBody, HttpResponse, Server, ServerConfig, ServerHandle, StopHandle, serve_with_graceful_shutdown, stop_channel,
     ws,
 };
-use jsonrpsee::types::ErrorObjectOwned;
+use jsonrpsee::types::{ErrorCode, ErrorObjectOwned};
+use serde_json::Value;
+use serde_json::value::RawValue;
 use tokio::net::{TcpListener, TcpStream};
 use tower::Service;
 
 use super::session::Session;
-use crate::faults::{FaultAction, FaultyStream, SocketState};
+use crate::faults::{FaultAction, FaultKind, FaultyStream, Refusal, SocketState, Work};
 use crate::node::Node;
 
 /// Pause when the process has no file descriptors left for new sockets.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-/// Error code of public endpoints when a client on an open WebSocket exceeds the rate limit.
-const RATE_LIMITED: i32 = -32005;
 
 /// Approximate size of the head of an HTTP response. A truncated response ends in its body.
 const HTTP_HEAD_BYTES: u64 = 140;
@@ -126,14 +125,25 @@ fn local_response(
             _ => None,
         };
     }
-    let per_second = shared.node.faults().rate_limited(connection.peer)?;
-    let mut rejected = response(StatusCode::TOO_MANY_REQUESTS, "text/plain", rate_limit_text(per_second));
-    rejected.headers_mut().insert(header::RETRY_AFTER, header::HeaderValue::from_static("1"));
+    let refusal = shared.node.faults().rate_limited(connection.peer, Work::Http)?;
+    let mut rejected = response(StatusCode::TOO_MANY_REQUESTS, "text/plain", refusal.message());
+    rejected.headers_mut().insert(header::RETRY_AFTER, refusal.pause_seconds().into());
     Some(rejected)
 }
 
-fn rate_limit_text(per_second: u32) -> String {
-    format!("Too many requests: the limit is {per_second} per second")
+/// Number of storage keys that a call asks for.
+fn storage_keys(method: &str, params: Option<&str>) -> usize {
+    let params = || params.and_then(|params| serde_json::from_str::<Value>(params).ok()).unwrap_or_default();
+    let keys = match method {
+        "state_queryStorage" | "state_queryStorageAt" | "state_subscribeStorage" => {
+            params()[0].as_array().map(Vec::len)
+        }
+        "chainHead_v1_storage" => params()[2].as_array().map(Vec::len),
+        "state_getKeysPaged" | "state_getKeysPagedAt" => params()[1].as_u64().and_then(|count| count.try_into().ok()),
+        "state_getKeys" | "state_getPairs" => Some(1),
+        _ => method.starts_with("state_getStorage").then_some(1),
+    };
+    keys.unwrap_or(0)
 }
 
 fn response(status: StatusCode, kind: &'static str, text: String) -> HttpResponse {
@@ -164,15 +174,13 @@ enum Decision {
 }
 
 impl Watch {
-    async fn decide(&self, methods: &[&str]) -> Decision {
-        let faults = self.shared.node.faults();
-        // HTTP requests are counted on arrival.
-        if self.is_websocket
-            && let Some(per_second) = faults.rate_limited(self.connection.peer)
-        {
-            return Decision::Reject(ErrorObjectOwned::owned(RATE_LIMITED, rate_limit_text(per_second), None::<()>));
+    /// Decides on the calls of a message, each with its method and its parameters.
+    async fn decide(&self, calls: &[(&str, Option<&str>)]) -> Decision {
+        if let Some(refusal) = self.refusal(calls) {
+            return Decision::Reject(refusal.error());
         }
-        match faults.request(&self.connection, methods) {
+        let methods: Vec<&str> = calls.iter().map(|(method, _)| *method).collect();
+        match self.shared.node.faults().request(&self.connection, &methods) {
             FaultAction::Reply { delay, truncate } => {
                 if let Some(delay) = delay {
                     tokio::time::sleep(delay).await;
@@ -180,8 +188,19 @@ impl Watch {
                 Decision::Reply { truncate }
             }
             // The client never receives a response, so the method need not run.
-            FaultAction::NoReply => Decision::Reject(ErrorObjectOwned::owned(RATE_LIMITED, "dead socket", None::<()>)),
+            FaultAction::NoReply => Decision::Reject(ErrorCode::InternalError.into()),
         }
+    }
+
+    fn refusal(&self, calls: &[(&str, Option<&str>)]) -> Option<Refusal> {
+        let (faults, peer) = (self.shared.node.faults(), self.connection.peer);
+        let refusal = faults.rate_limited(peer, Work::Message { calls: calls.len(), is_websocket: self.is_websocket });
+        // The number of keys needs a second pass over the parameters.
+        if refusal.is_some() || !faults.is_enabled(FaultKind::StorageLimit) {
+            return refusal;
+        }
+        let keys = calls.iter().map(|(method, params)| storage_keys(method, *params)).fold(0, usize::saturating_add);
+        faults.rate_limited(peer, Work::Keys(keys))
     }
 
     fn finish(&self, response: &MethodResponse, truncate: bool) {
@@ -218,7 +237,8 @@ where
         async move {
             let started = Instant::now();
             let name = watch.name(request.method_name());
-            let response = match watch.decide(&[request.method_name()]).await {
+            let call = (request.method_name(), request.params.as_deref().map(RawValue::get));
+            let response = match watch.decide(&[call]).await {
                 Decision::Reject(error) => MethodResponse::error(request.id, error),
                 Decision::Reply { truncate } => {
                     let response = service.call(request).await;
@@ -235,9 +255,10 @@ where
         let (service, watch) = (self.service.clone(), Arc::clone(&self.watch));
         async move {
             let started = Instant::now();
-            let methods: Vec<&str> = batch.iter().flatten().map(BatchEntry::method_name).collect();
-            let names: Vec<Option<&'static str>> = methods.iter().map(|method| watch.name(method)).collect();
-            let response = match watch.decide(&methods).await {
+            let entries = batch.iter().flatten();
+            let calls: Vec<_> = entries.map(|call| (call.method_name(), call.params().map(|raw| raw.get()))).collect();
+            let names: Vec<Option<&'static str>> = calls.iter().map(|(method, _)| watch.name(method)).collect();
+            let response = match watch.decide(&calls).await {
                 Decision::Reject(error) => MethodResponse::error(jsonrpsee::types::Id::Null, error),
                 Decision::Reply { truncate } => {
                     let response = service.batch(batch).await;

@@ -11,10 +11,12 @@ use e2e_devchain::pallets::subtensor::{self, NetUid};
 use e2e_devchain::runtime::{Hash, Runtime};
 use frame_metadata::{RuntimeMetadata, RuntimeMetadataPrefixed};
 use futures::FutureExt as _;
+use jsonrpsee::core::ClientError;
 use jsonrpsee::core::client::{ClientT, Subscription, SubscriptionClientT};
 use jsonrpsee::rpc_params;
 use jsonrpsee::ws_client::{WsClient, WsClientBuilder};
 use scale_info::PortableRegistry;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use sp_core::OpaqueMetadata;
 use sp_runtime::generic::Era;
@@ -32,7 +34,7 @@ fn make_blocks(chain: &Chain, blocks: u32) {
     assert_eq!(chain.admin("POST", "/blocks", &json!({ "blocks": blocks })).0, 200);
 }
 
-async fn system_chain(client: &WsClient) -> Result<String, jsonrpsee::core::ClientError> {
+async fn system_chain(client: &WsClient) -> Result<String, ClientError> {
     client.request("system_chain", rpc_params![]).await
 }
 
@@ -103,6 +105,44 @@ async fn rate_limited_clients_get_429() {
     }
     // Monitoring is not limited.
     assert_eq!(http(&chain.address, "GET", "/metrics", &[], "").status, 200);
+}
+
+#[tokio::test]
+async fn rate_limit_has_the_forms_of_real_endpoints() {
+    let chain = start(&["--block-time", "instant"]);
+    let client = chain.client().await;
+    for (code, retry_after, data) in [
+        (-32005, None, None),
+        (-32005, Some(30), Some(r#"{"retry_after":30}"#)),
+        (-32004, None, Some(r#"{"retry_after":1}"#)),
+    ] {
+        chain.fault(&json!({ "kind": "rate_limit", "per_second": 0, "code": code, "retry_after": retry_after }));
+        let Err(ClientError::Call(error)) = system_chain(&client).await else { panic!("no refusal") };
+        assert_eq!((error.code(), error.data().map(RawValue::get)), (code, data));
+        let head = http(&chain.address, "POST", "/", &[], "{}").head.to_lowercase();
+        assert!(head.contains(&format!("retry-after: {}", retry_after.unwrap_or(1))), "{head}");
+    }
+
+    // A node accepts connections, and counts each call of a batch.
+    chain.fault(&json!({ "kind": "rate_limit", "per_second": 0, "burst": 2, "code": -32999 }));
+    let client = chain.client().await;
+    let call = |id: u8| json!({ "jsonrpc": "2.0", "id": id, "method": "system_chain" });
+    assert!(chain.post(&json!([call(1), call(2)]).to_string()).contains("Bittensor"));
+    assert!(system_chain(&client).await.unwrap_err().to_string().contains("-32999"));
+    assert_eq!(chain.call("system_chain", &json!([]))["error"]["message"], "RPC rate limit exceeded");
+}
+
+#[test]
+fn storage_limit_counts_keys() {
+    let chain = start(&["--block-time", "instant", "--fault", "storage_limit:per_second=0,burst=3,retry_after=7"]);
+    let error = |method: &str, params: Value| chain.call(method, &params)["error"].clone();
+    let refusal =
+        json!({ "code": -32004, "message": "Storage work rate limit exceeded", "data": { "retry_after": 7 } });
+    assert_eq!(error("state_queryStorageAt", json!([["0x01", "0x02"]])), Value::Null);
+    assert_eq!(error("state_getKeysPaged", json!(["0x", 2])), refusal);
+    assert_eq!(error("state_getStorage", json!(["0x01"])), Value::Null);
+    assert_eq!(error("state_getStorage", json!(["0x01"])), refusal);
+    assert_eq!(error("chain_getHeader", json!([])), Value::Null);
 }
 
 #[tokio::test]
