@@ -8,7 +8,9 @@ use arbitrary::{Arbitrary, Unstructured};
 use codec::{Decode, DecodeLimit, Encode};
 use e2e_devchain::faults::Faults;
 use e2e_devchain::genesis::{Genesis, author};
-use e2e_devchain::node::{AuthorHandle, BlockTime, Node, NodeConfig, PoolError, RUNTIME_STACK_BYTES, TxStatus};
+use e2e_devchain::node::{
+    AuthorHandle, BlockTime, Node, NodeConfig, NodeRole, PoolError, RUNTIME_STACK_BYTES, TxStatus,
+};
 use e2e_devchain::runtime::{Hash, Runtime, RuntimeCall, UncheckedExtrinsic, VERSION};
 use e2e_devchain::{client, keys, rpc};
 use e2e_fuzz::Fuzz;
@@ -53,7 +55,13 @@ struct World {
 fn world(cell: &'static OnceLock<World>) -> &'static World {
     cell.get_or_init(|| {
         let state = Genesis::localnet().build(BlockTime::Instant).unwrap();
-        let config = NodeConfig { block_time: BlockTime::Instant, finality_lag: 0, history: 64, state_dir: None };
+        let config = NodeConfig {
+            block_time: BlockTime::Instant,
+            finality_lag: 0,
+            history: 64,
+            state_dir: None,
+            gossip_blocks: None,
+        };
         let (node, author) = Node::start(state, author(), config, Arc::new(Faults::default())).unwrap();
         let module = rpc::methods(Arc::clone(&node)).unwrap();
         let methods = module.method_names().map(ToOwned::to_owned).collect();
@@ -76,7 +84,7 @@ impl World {
 
     fn bob(&self) -> (sr25519::Pair, u32) {
         let bob = keys::pair_from_uri("//Bob").unwrap();
-        let nonce = self.node.next_nonce(&keys::account_of(&bob)).unwrap();
+        let nonce = self.node.next_nonce(NodeRole::Author, &keys::account_of(&bob)).unwrap();
         (bob, nonce)
     }
 
@@ -88,7 +96,7 @@ impl World {
 
     /// Submits an extrinsic. If the pool accepts it, the extrinsic must get a final status.
     fn submit(&self, bytes: &[u8]) -> Result<TxStatus, PoolError> {
-        let (_, mut statuses) = self.node.submit_and_watch(bytes)?;
+        let (_, mut statuses) = self.node.submit_and_watch(NodeRole::Author, bytes)?;
         let started = Instant::now();
         loop {
             match statuses.try_recv() {

@@ -64,6 +64,13 @@ pub struct RunArgs {
     /// Address and port for JSON-RPC, over WebSocket and HTTP. Port 0 selects a free port.
     #[arg(long, env = "DEVCHAIN_LISTEN", default_value = "127.0.0.1:9944")]
     pub listen: SocketAddr,
+    /// Address and port for JSON-RPC of a second node, which has the same blocks but a pool of its own. Off by default.
+    #[arg(long, env = "DEVCHAIN_PEER_LISTEN")]
+    pub peer_listen: Option<SocketAddr>,
+    /// Number of blocks after which a ready extrinsic reaches the pool of the other node. Range: 1 to 1000.
+    #[arg(long, env = "DEVCHAIN_GOSSIP_BLOCKS", default_value_t = 1, requires = "peer_listen")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub gossip_blocks: u32,
     /// Time between blocks: `12s`, `250ms`, `fast` (250 ms), or `instant` (a block as soon as an extrinsic arrives).
     /// Range: 10ms to 3600s.
     #[arg(long, env = "DEVCHAIN_BLOCK_TIME", default_value = "12s", value_parser = parse_block_time)]

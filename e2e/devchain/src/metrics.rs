@@ -80,7 +80,7 @@ impl Default for Metrics {
         {
             let mut registry = metrics.registry.lock();
             registry.register("substrate_block_height", "Best and final block number", metrics.height.clone());
-            let help = "Extrinsics in the pool";
+            let help = "Ready extrinsics in the pool";
             registry.register("substrate_ready_transactions_number", help, metrics.ready.clone());
             registry.register("substrate_rpc_sessions", "Open sockets", metrics.sockets.clone());
             registry.register("devchain_spec_version", "Spec version of the runtime", metrics.spec_version.clone());
@@ -115,7 +115,7 @@ impl Metrics {
             Some(PoolError::Unknown(_)) => "unknown_validity",
             Some(PoolError::TemporarilyBanned) => "temporarily_banned",
             Some(PoolError::AlreadyImported(_)) => "already_imported",
-            Some(PoolError::TooLowPriority { .. }) => "priority_too_low",
+            Some(PoolError::TooLowPriority) => "priority_too_low",
             Some(PoolError::ImmediatelyDropped) => "dropped",
         };
         self.submitted.get_or_create(&ResultLabel { result }).inc();

@@ -8,6 +8,7 @@ mod chain;
 mod command;
 mod executor;
 mod pool;
+mod pools;
 mod state;
 mod state_map;
 mod store;
@@ -30,13 +31,15 @@ use crate::metrics::Metrics;
 use crate::runtime::{AccountId, Hash, UncheckedExtrinsic};
 use crate::upgrade::SpecVersion;
 use chain::Chain;
-use pool::{Candidate, Pool};
+use pool::Entry;
+use pools::Pools;
 
 pub use author::AuthorHandle;
 pub use chain::{BlockData, BlockError};
 pub use command::{BlockRef, CommandError, MAX_BLOCKS, MAX_SNAPSHOTS, ReorgDone, SnapshotRef, UpgradeDone};
 pub use executor::{CallError, call, inspect};
 pub use pool::{PoolError, TxStatus};
+pub use pools::NodeRole;
 pub(crate) use state::TipTrie;
 pub use state_map::StateMap;
 pub use store::StoreError;
@@ -66,6 +69,8 @@ pub struct NodeConfig {
     pub history: u32,
     /// Directory for final blocks and their state. Without it, the chain is in memory only.
     pub state_dir: Option<PathBuf>,
+    /// Number of blocks after which a ready extrinsic reaches the other node's pool. Without it, there is no peer.
+    pub gossip_blocks: Option<u32>,
 }
 
 /// A change of the chain.
@@ -92,7 +97,7 @@ type MetadataCache = HashMap<(u32, String, Vec<u8>), Arc<Vec<u8>>>;
 pub struct Node {
     config: NodeConfig,
     chain: RwLock<Chain>,
-    pool: Mutex<Pool>,
+    pools: Mutex<Pools>,
     /// Wakes the author for commands, for shutdown, and in instant mode for extrinsics.
     wake: Condvar,
     wake_flag: Mutex<author::Wake>,
@@ -116,9 +121,9 @@ impl Node {
         let opened = chain::open(genesis, &config)?;
         let (events, _) = broadcast::channel(EVENT_BUFFER);
         let node = Arc::new(Self {
+            pools: Mutex::new(Pools::new(config.gossip_blocks)),
             config,
             chain: RwLock::new(opened.chain),
-            pool: Mutex::new(Pool::default()),
             wake: Condvar::new(),
             wake_flag: Mutex::new(author::Wake::default()),
             events,
@@ -204,26 +209,30 @@ impl Node {
     ///
     /// # Errors
     /// Returns [`PoolError`] if the pool or the runtime rejects the extrinsic.
-    pub fn submit(&self, bytes: &[u8]) -> Result<Hash, PoolError> {
-        self.submit_with(bytes, None)
+    pub fn submit(&self, role: NodeRole, bytes: &[u8]) -> Result<Hash, PoolError> {
+        self.submit_with(role, bytes, None)
     }
 
     /// Adds an encoded extrinsic to the pool and reports its status from then on.
     ///
     /// # Errors
     /// Returns [`PoolError`] if the pool or the runtime rejects the extrinsic.
-    pub fn submit_and_watch(&self, bytes: &[u8]) -> Result<(Hash, mpsc::UnboundedReceiver<TxStatus>), PoolError> {
+    pub fn submit_and_watch(
+        &self,
+        role: NodeRole,
+        bytes: &[u8],
+    ) -> Result<(Hash, mpsc::UnboundedReceiver<TxStatus>), PoolError> {
         let (watcher, statuses) = mpsc::unbounded_channel();
-        self.submit_with(bytes, Some(watcher)).map(|hash| (hash, statuses))
+        self.submit_with(role, bytes, Some(watcher)).map(|hash| (hash, statuses))
     }
 
-    fn submit_with(&self, bytes: &[u8], watcher: Option<pool::Watcher>) -> Result<Hash, PoolError> {
-        let submitted = self.try_submit(bytes, watcher);
+    fn submit_with(&self, role: NodeRole, bytes: &[u8], watcher: Option<pool::Watcher>) -> Result<Hash, PoolError> {
+        let submitted = self.try_submit(role, bytes, watcher);
         self.metrics.submitted(submitted.as_ref().err());
         submitted
     }
 
-    fn try_submit(&self, bytes: &[u8], watcher: Option<pool::Watcher>) -> Result<Hash, PoolError> {
+    fn try_submit(&self, role: NodeRole, bytes: &[u8], watcher: Option<pool::Watcher>) -> Result<Hash, PoolError> {
         let extrinsic = executor::decode_extrinsic(bytes).map_err(|error| PoolError::BadFormat(error.to_string()))?;
         // Decoding accepts several encodings of a length, but blocks contain the canonical one.
         let bytes = extrinsic.encode();
@@ -231,20 +240,24 @@ impl Node {
         if let Some(error) = self.faults.pool_error() {
             return Err(error);
         }
-        self.pool.lock().check(hash)?;
+        self.pools.lock()[role].check(hash)?;
         loop {
             let (best, state) = {
                 let chain = self.chain.read();
                 (chain.best(), chain.best_state())
             };
-            let validity = validate(&state, &best, extrinsic.clone())?;
-            let mut pool = self.pool.lock();
+            let validity = validate(&state, &best, &extrinsic);
+            let mut pools = self.pools.lock();
             if self.best().hash != best.hash {
                 // A new block may have changed the nonce, so validate again.
                 continue;
             }
+            if let Err(PoolError::Invalid(_)) = validity {
+                pools[role].ban(hash, best.header.number);
+            }
             let watchers = watcher.into_iter().collect();
-            pool.insert(Candidate { hash, extrinsic, bytes, validity, watchers }, u64::from(best.header.number))?;
+            let entry = Entry { hash, extrinsic, bytes, validity: validity?, watchers, unsent_since: None };
+            pools[role].insert(entry, best.header.number)?;
             break;
         }
         self.wake_author();
@@ -302,9 +315,9 @@ impl Node {
         executor::inspect(&state, SpecVersion::get).map(|version| version.spec_version)
     }
 
-    /// Number of extrinsics in the pool.
+    /// Number of ready extrinsics in the author's pool.
     pub fn pool_len(&self) -> usize {
-        self.pool.lock().len()
+        self.pools.lock()[NodeRole::Author].ready_len()
     }
 
     /// Applies an extrinsic to the state after a block and returns the encoded result. The state does not change.
@@ -321,21 +334,22 @@ impl Node {
         Ok(executor::dry_run(&state, &block.header, slot, extrinsic)?)
     }
 
-    /// Encoded extrinsics in the pool.
-    pub fn pending(&self) -> Vec<Vec<u8>> {
-        self.pool.lock().pending()
+    /// Encoded ready extrinsics in the pool.
+    pub fn pending(&self, role: NodeRole) -> Vec<Vec<u8>> {
+        self.pools.lock()[role].pending()
     }
 
-    /// Next nonce of an account, after the extrinsics in the pool.
+    /// Next nonce of an account, after the ready extrinsics in the pool.
     ///
     /// # Errors
     /// Returns [`NodeError`] if the best state cannot be read.
-    pub fn next_nonce(&self, account: &AccountId) -> Result<u32, NodeError> {
+    pub fn next_nonce(&self, role: NodeRole, account: &AccountId) -> Result<u32, NodeError> {
+        // Locked first, so that no block moves an extrinsic from the pool to the state between the two reads.
+        let pools = self.pools.lock();
         let encoded = self.runtime_call(None, "AccountNonceApi_account_nonce", &account.encode())?;
         let mut nonce = u32::decode(&mut encoded.as_slice())
             .map_err(|error| NodeError::Call(CallError::Trapped(error.to_string())))?;
-        let pool = self.pool.lock();
-        while pool.provides(&(account, nonce).encode()) {
+        while pools[role].provides(&(account, nonce).encode()) {
             nonce += 1;
         }
         Ok(nonce)
@@ -348,29 +362,15 @@ impl Node {
 }
 
 /// Validates an extrinsic on the state after a block.
-fn validate(state: &StateMap, block: &BlockData, extrinsic: UncheckedExtrinsic) -> Result<ValidTransaction, PoolError> {
-    executor::validate(state, block.hash, extrinsic).map_err(|error| match error {
+fn validate(
+    state: &StateMap,
+    block: &BlockData,
+    extrinsic: &UncheckedExtrinsic,
+) -> Result<ValidTransaction, PoolError> {
+    executor::validate(state, block.hash, extrinsic.clone()).map_err(|error| match error {
         TransactionValidityError::Invalid(invalid) => PoolError::Invalid(invalid),
         TransactionValidityError::Unknown(unknown) => PoolError::Unknown(unknown),
     })
-}
-
-/// Adds extrinsics to the pool again after a reorg. Each extrinsic is validated on the new state.
-fn refill(pool: &mut Pool, state: &StateMap, best: &BlockData, extrinsics: Vec<(Vec<u8>, Vec<pool::Watcher>)>) {
-    for (bytes, watchers) in extrinsics {
-        let hash = BlakeTwo256::hash(&bytes);
-        let judged = executor::decode_extrinsic(&bytes)
-            .map_err(|error| PoolError::BadFormat(error.to_string()))
-            .and_then(|extrinsic| Ok((validate(state, best, extrinsic.clone())?, extrinsic)));
-        let kept = judged.and_then(|(validity, extrinsic)| {
-            let watchers = watchers.clone();
-            pool.insert(Candidate { hash, extrinsic, bytes, validity, watchers }, u64::from(best.header.number))
-        });
-        if let Err(error) = kept {
-            tracing::debug!(%error, extrinsic = ?hash, "extrinsic is not valid on the fork");
-            pool::notify(&watchers, TxStatus::Invalid);
-        }
-    }
 }
 
 /// A runtime call on a block failed.

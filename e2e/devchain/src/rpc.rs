@@ -22,7 +22,7 @@ use jsonrpsee::server::{RandomStringIdProvider, ServerConfig, ServerHandle};
 use jsonrpsee::types::ErrorObjectOwned;
 use tokio::net::TcpListener;
 
-use crate::node::{BlockError, Node, NodeError};
+use crate::node::{BlockError, Node, NodeError, NodeRole};
 
 /// Maximum size of a request. The longest extrinsic in hex fits.
 const MAX_REQUEST_BYTES: u32 = 16 * 1024 * 1024;
@@ -47,8 +47,9 @@ const CLIENT_ERROR: i32 = 4003;
 #[expect(missing_docs, reason = "the field names are clear")]
 pub enum RpcError {
     /// The address is in use, or does not belong to this machine.
-    #[error("cannot listen on {address}: choose another address with --listen")]
+    #[error("cannot listen on {address}: choose another address with {flag}")]
     Listen {
+        flag: &'static str,
         address: SocketAddr,
         #[source]
         source: std::io::Error,
@@ -70,8 +71,9 @@ pub struct RpcServer {
 ///
 /// # Errors
 /// Returns [`RpcError`] if the address cannot be used.
-pub async fn serve(node: Arc<Node>, address: SocketAddr) -> Result<RpcServer, RpcError> {
-    let wrap = |source| RpcError::Listen { address, source };
+pub async fn serve(node: Arc<Node>, role: NodeRole, address: SocketAddr) -> Result<RpcServer, RpcError> {
+    let flag = if role == NodeRole::Author { "--listen" } else { "--peer-listen" };
+    let wrap = |source| RpcError::Listen { flag, address, source };
     let config = ServerConfig::builder()
         .max_request_body_size(MAX_REQUEST_BYTES)
         .max_response_body_size(MAX_RESPONSE_BYTES)
@@ -83,7 +85,7 @@ pub async fn serve(node: Arc<Node>, address: SocketAddr) -> Result<RpcServer, Rp
     let listener = TcpListener::bind(address).await.map_err(wrap)?;
     let address = listener.local_addr().map_err(wrap)?;
     let methods = methods(Arc::clone(&node))?;
-    let handle = server::start(listener, node, methods.into(), config);
+    let handle = server::start(listener, node, role, methods.into(), config);
     Ok(RpcServer { address, handle })
 }
 

@@ -13,7 +13,7 @@ use crate::args::{LogFormat, RunArgs};
 use crate::faults::Faults;
 use crate::genesis::{Genesis, author};
 use crate::keys::{DEV_NAMES, account, address};
-use crate::node::{BlockTime, Node, NodeConfig};
+use crate::node::{BlockTime, Node, NodeConfig, NodeRole};
 use crate::rpc;
 
 /// Interval at which the program checks that the block author still runs.
@@ -45,18 +45,23 @@ pub async fn run(args: RunArgs) -> anyhow::Result<()> {
         finality_lag,
         history: args.history,
         state_dir: args.state_dir.clone(),
+        gossip_blocks: args.peer_listen.map(|_| args.gossip_blocks),
     };
     let faults = Arc::new(Faults::default());
     for fault in &args.faults {
         faults.set(fault.clone())?;
     }
     let (node, author) = Node::start(state, author(), config, faults)?;
-    let server = rpc::serve(Arc::clone(&node), args.listen).await?;
+    let server = rpc::serve(Arc::clone(&node), NodeRole::Author, args.listen).await?;
+    let peer = match args.peer_listen {
+        Some(address) => Some(rpc::serve(Arc::clone(&node), NodeRole::Peer, address).await?),
+        None => None,
+    };
     let admin = match args.admin {
         Some(address) => Some(admin::serve(Arc::clone(&node), address).await?),
         None => None,
     };
-    greet(&node, &server, admin.as_ref(), &args).context("cannot write to standard output")?;
+    greet(&node, &server, peer.as_ref(), admin.as_ref(), &args).context("cannot write to standard output")?;
 
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut input_end = pin!(input_end(args.stop_on_eof));
@@ -73,7 +78,9 @@ pub async fn run(args: RunArgs) -> anyhow::Result<()> {
         }
     }
     tracing::info!(number = node.best().header.number, "stopping");
-    let _ = server.handle.stop();
+    for server in peer.iter().chain([&server]) {
+        let _ = server.handle.stop();
+    }
     if let Some(admin) = admin {
         admin.stop().await;
     }
@@ -99,16 +106,23 @@ async fn input_end(wanted: bool) {
 }
 
 /// Prints endpoints, faults and funded accounts.
-fn greet(node: &Node, server: &rpc::RpcServer, admin: Option<&AdminServer>, args: &RunArgs) -> std::io::Result<()> {
+fn greet(
+    node: &Node,
+    server: &rpc::RpcServer,
+    peer: Option<&rpc::RpcServer>,
+    admin: Option<&AdminServer>,
+    args: &RunArgs,
+) -> std::io::Result<()> {
     let faults: Vec<&str> = args.faults.iter().map(|fault| fault.kind().name()).collect();
     let faults = faults.join(", ");
     let admin = admin.map(|admin| admin.address.to_string());
+    let peer = peer.map(|peer| peer.address.to_string());
     let mut out = std::io::stdout().lock();
     let (address_, genesis, best) = (server.address, node.genesis_hash(), node.best().header.number);
     if args.log_format() == LogFormat::Json {
         let accounts: Vec<String> = DEV_NAMES.iter().map(|name| dev_account(name).join(" ")).collect();
         let accounts = accounts.join(", ");
-        tracing::info!(listen = %address_, admin, faults, accounts, genesis = ?genesis, best, "started");
+        tracing::info!(listen = %address_, peer, admin, faults, accounts, genesis = ?genesis, best, "started");
         return Ok(());
     }
     let blocks = match args.block_time {
@@ -116,6 +130,9 @@ fn greet(node: &Node, server: &rpc::RpcServer, admin: Option<&AdminServer>, args
         BlockTime::Instant => "on demand".into(),
     };
     writeln!(out, "endpoint      ws://{address_}  http://{address_}")?;
+    if let Some(peer) = peer {
+        writeln!(out, "peer          ws://{peer}  http://{peer}")?;
+    }
     writeln!(out, "metrics       http://{address_}/metrics")?;
     if let Some(admin) = admin {
         writeln!(out, "admin         http://{admin}")?;

@@ -247,7 +247,7 @@ impl PoolFault {
     pub(super) fn error(&self) -> PoolError {
         match self.code {
             1012 => PoolError::TemporarilyBanned,
-            1014 => PoolError::TooLowPriority { old: 1, new: 1 },
+            1014 => PoolError::TooLowPriority,
             _ => PoolError::Invalid(self.custom.map_or(InvalidTransaction::Stale, InvalidTransaction::Custom)),
         }
     }

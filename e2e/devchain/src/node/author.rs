@@ -10,16 +10,18 @@ use sp_consensus_aura::Slot;
 use sp_core::sr25519;
 use sp_runtime::DigestItem;
 use sp_runtime::traits::{BlakeTwo256, Hash as _};
+use sp_runtime::transaction_validity::ValidTransaction;
 use sp_state_machine::StorageCollection;
 
 use super::chain::{BlockData, Chain, Included, Retracted};
 use super::command::{BlockRef, Command, CommandError, MAX_BLOCKS, MAX_SNAPSHOTS, ReorgDone, SnapshotRef, UpgradeDone};
-use super::executor::{Authorship, Built, build_block, inspect};
-use super::pool::{Pool, Queue, TxStatus, Watched, Watcher, notify, notify_all};
+use super::executor::{Authorship, Built, build_block, decode_extrinsic, inspect};
+use super::pool::{Entry, Pool, Queue, TxStatus, Watched, Watcher, notify_all};
+use super::pools::{NodeRole, Pools};
 use super::state::{TipTrie, apply_changes};
 use super::state_map::StateMap;
 use super::store::Store;
-use super::{BlockTime, ChainEvent, Node, RUNTIME_STACK_BYTES, refill};
+use super::{BlockTime, ChainEvent, Node, RUNTIME_STACK_BYTES, validate};
 use crate::runtime::{Hash, Header, ManyBlocksPerSlot, MinimumPeriod, Runtime, SlotDuration};
 use crate::upgrade::{SpecVersion, next_spec_version};
 
@@ -190,7 +192,11 @@ impl Author {
         let instant = self.node.config.block_time == BlockTime::Instant;
         loop {
             let best = self.best_number();
-            if self.node.faults.stalls_after(best) || (instant && !self.node.pool.lock().has_ready()) {
+            let pools = self.node.pools.lock();
+            let awaits_gossip = pools.awaits_gossip();
+            let has_work = awaits_gossip || pools[NodeRole::Author].ready_len() > 0;
+            drop(pools);
+            if self.node.faults.stalls_after(best) || (instant && !has_work) {
                 return Ok(());
             }
             let upgrade = self.node.faults.upgrades_in(best + 1);
@@ -200,8 +206,8 @@ impl Author {
             {
                 tracing::warn!(%error, "the injected reorg failed");
             }
-            // In instant mode, one call includes all extrinsics of the pool. A block without extrinsics ends the loop.
-            if !instant || included == 0 {
+            // In instant mode, one call includes all extrinsics of the pools. A block without progress ends the loop.
+            if !instant || (included == 0 && !awaits_gossip) {
                 return Ok(());
             }
         }
@@ -252,21 +258,23 @@ impl Author {
         let upgrade = upgrade && can_upgrade(&state)?;
         let authorship = self.authorship(&state, BlockOptions { upgrade, fork: false })?;
         let (built, queue) = loop {
-            let queue = self.node.pool.lock().queue();
+            let queue = self.node.pools.lock()[NodeRole::Author].queue();
             match self.build(&parent.header, &state, &authorship, queue) {
                 Ok(built) => break built,
-                Err(Failed { culprit: Some(culprit), .. }) => self.node.pool.lock().ban(culprit, parent.header.number),
+                Err(Failed { culprit: Some(culprit), .. }) => {
+                    self.node.pools.lock()[NodeRole::Author].ban(culprit, parent.header.number);
+                }
                 Err(Failed { error, .. }) => return Err(error),
             }
         };
-        let included = queue.included();
+        let included = queue.included.len();
         let (block, watched) = {
             // Both locks are held, because an extrinsic that was validated before this block must not enter the pool
             // after it.
             let node = Arc::clone(&self.node);
-            let mut pool = node.pool.lock();
+            let mut pools = node.pools.lock();
             let mut chain = node.chain.write();
-            self.append(&mut pool, &mut chain, built, queue)
+            self.append(&mut pools, &mut chain, built, &queue)
         };
         let took = started.elapsed();
         self.node.metrics.block_made(took, included);
@@ -309,17 +317,17 @@ impl Author {
     /// released.
     fn append(
         &mut self,
-        pool: &mut Pool,
+        pools: &mut Pools,
         chain: &mut Chain,
         built: Built,
-        queue: Queue,
+        queue: &Queue,
     ) -> (Arc<BlockData>, Vec<Watched>) {
         let Built { header, body, changes } = built;
         self.trie.apply(changes.transaction_storage_root, changes.transaction);
         let state = apply_changes(&chain.best_state(), changes.main_storage_changes.iter().cloned());
         let block = Arc::new(BlockData { hash: header.hash(), header, body });
         let number = block.header.number;
-        let watched = pool.after_block(number, queue);
+        let watched = pools.after_block(number, queue, &|extrinsic| validate(&state, &block, extrinsic));
         chain.push(Arc::clone(&block), state, watched.clone());
         if let Some(keep) = self.node.faults.kept_states(number) {
             chain.discard(keep);
@@ -333,7 +341,7 @@ impl Author {
     /// Replaces the newest blocks with a fork that is one block longer. Readers see either the old or the new chain.
     fn reorg(&mut self, blocks: u32) -> Result<Result<ReorgDone, CommandError>, MakeBlockError> {
         let node = Arc::clone(&self.node);
-        let mut pool = node.pool.lock();
+        let mut pools = node.pools.lock();
         let mut chain = node.chain.write();
         let (ancestor, state) = match fork_point(&chain, blocks) {
             Ok(point) => point,
@@ -345,7 +353,7 @@ impl Author {
         while self.unsaved.back().is_some_and(|(block, _)| block.header.number > number) {
             self.unsaved.pop_back();
         }
-        put_back(&mut pool, &state, &ancestor, &old, watchers);
+        put_back(&mut pools[NodeRole::Author], &state, &ancestor, &old, watchers);
 
         let mut upgrade = old.iter().any(|block| block.header.digest.logs.contains(&UPGRADED));
         let mut fork = Vec::new();
@@ -354,16 +362,18 @@ impl Author {
             let options = BlockOptions { upgrade: std::mem::take(&mut upgrade), fork: true };
             let authorship = self.authorship(&state, options)?;
             let (built, queue) = loop {
-                match self.build(&parent.header, &state, &authorship, pool.queue()) {
+                match self.build(&parent.header, &state, &authorship, pools[NodeRole::Author].queue()) {
                     Ok(built) => break built,
-                    Err(Failed { culprit: Some(culprit), .. }) => pool.ban(culprit, parent.header.number),
+                    Err(Failed { culprit: Some(culprit), .. }) => {
+                        pools[NodeRole::Author].ban(culprit, parent.header.number);
+                    }
                     Err(Failed { error, .. }) => return Err(error),
                 }
             };
-            fork.push(self.append(&mut pool, &mut chain, built, queue));
+            fork.push(self.append(&mut pools, &mut chain, built, &queue));
         }
         let best = chain.best();
-        drop((pool, chain));
+        drop((pools, chain));
 
         for (block, watched) in fork {
             notify_all(&watched, TxStatus::InBlock(block.hash));
@@ -422,12 +432,11 @@ impl Author {
         }
         self.unsaved.clear();
         self.trie = TipTrie::of(&state);
-        let (dropped, retracted) = {
-            let mut pool = self.node.pool.lock();
+        let retracted = {
+            let mut pools = self.node.pools.lock();
             let mut chain = self.node.chain.write();
-            let dropped = pool.drain();
-            pool.clear_bans();
-            (dropped, chain.restore(fork, Arc::clone(&block), state))
+            pools.clear();
+            chain.restore(fork, Arc::clone(&block), state)
         };
         for (included_in, watched) in &retracted.watchers {
             if fork.iter().any(|block| block.hash == *included_in) {
@@ -436,9 +445,6 @@ impl Author {
                 notify_all(watched, TxStatus::Retracted(*included_in));
                 notify_all(watched, TxStatus::Dropped);
             }
-        }
-        for (_, watchers) in &dropped {
-            notify(watchers, TxStatus::Dropped);
         }
         tracing::info!(snapshot = id, number = block.header.number, hash = ?block.hash, "reverted to a snapshot");
         let reference = self.snapshots[position].reference();
@@ -509,17 +515,25 @@ fn put_back(pool: &mut Pool, state: &StateMap, best: &BlockData, retracted: &[Ar
     let mut watching: HashMap<Hash, Vec<Watcher>> = HashMap::new();
     for (block, watched) in watchers {
         notify_all(&watched, TxStatus::Retracted(block));
-        watching.extend(watched.into_iter().map(|watched| (watched.extrinsic, watched.watchers)));
+        for Watched { extrinsic, watchers } in watched {
+            watching.entry(extrinsic).or_default().extend(watchers);
+        }
     }
     // The first extrinsic is the timestamp, which belongs to its block.
     let extrinsics = retracted.iter().flat_map(|block| block.body.iter().skip(1));
-    let watched = |bytes: &Vec<u8>| {
-        let watchers = watching.remove(&BlakeTwo256::hash(bytes)).unwrap_or_default();
-        (bytes.clone(), watchers)
+    let entry = |bytes: &Vec<u8>| {
+        let hash = BlakeTwo256::hash(bytes);
+        Some(Entry {
+            hash,
+            extrinsic: decode_extrinsic(bytes).ok()?,
+            bytes: bytes.clone(),
+            validity: ValidTransaction::default(),
+            watchers: watching.remove(&hash).unwrap_or_default(),
+            unsent_since: None,
+        })
     };
-    let mut waiting: Vec<(Vec<u8>, Vec<Watcher>)> = extrinsics.map(watched).collect();
-    waiting.extend(pool.drain());
-    refill(pool, state, best, waiting);
+    let entries = extrinsics.filter_map(entry).collect();
+    pool.revalidate(entries, best.header.number, &|extrinsic| validate(state, best, extrinsic));
 }
 
 /// Whether there is a newer runtime than that of a state.

@@ -1,9 +1,12 @@
-//! The transaction pool: submitted extrinsics that are not in a block yet.
+//! The transaction pool of one node: submitted extrinsics that are not in a block yet.
 //!
-//! As in Substrate, an extrinsic provides tags and may require tags of other extrinsics (the previous nonce).
-//! Extrinsics whose requirements are met are ready and ordered by priority. The others wait.
+//! As in Substrate, an extrinsic provides tags and may require a tag of another extrinsic (the previous nonce). It is
+//! ready if a ready extrinsic provides that tag, and waits in the future queue otherwise. The public chain gives all
+//! ordinary calls the same priority, so nothing replaces a ready extrinsic, and blocks take them in order.
+//!
+//! Substrate's own pool does not fit, because its license is the GPL.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 
 use sp_runtime::transaction_validity::{InvalidTransaction, TransactionTag, UnknownTransaction, ValidTransaction};
 use tokio::sync::mpsc;
@@ -11,14 +14,20 @@ use tokio::sync::mpsc;
 use super::executor::{Offered, Offers};
 use crate::runtime::{Hash, UncheckedExtrinsic};
 
-/// Maximum number of extrinsics in the pool, Substrate's default.
+/// Maximum number of ready extrinsics, Substrate's default.
 const MAX_TRANSACTIONS: usize = 8192;
 
-/// Maximum total size of the extrinsics in the pool.
+/// Maximum total size of the ready extrinsics.
 const MAX_BYTES: usize = 20 * 1024 * 1024;
 
-/// Number of blocks for which an extrinsic that failed in a block is rejected.
-const BAN_BLOCKS: u32 = 20;
+/// The limits of the future queue are this many times lower. All accounts share them.
+const FUTURE_DIVISOR: usize = 10;
+
+/// Number of blocks for which an invalid, dropped or included extrinsic is rejected: 30 minutes on the public chain.
+const BAN_BLOCKS: u32 = 150;
+
+/// Maximum number of bans. Beyond it, a new ban ends another one.
+const MAX_BANS: usize = 2 * MAX_TRANSACTIONS;
 
 /// The pool rejects an extrinsic. The texts and codes are Substrate's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -32,20 +41,15 @@ pub enum PoolError {
     /// The runtime cannot validate the extrinsic.
     #[error("Unknown Transaction Validity")]
     Unknown(UnknownTransaction),
-    /// The extrinsic failed in a recent block.
+    /// The extrinsic was recently invalid, dropped or included.
     #[error("Transaction is temporarily banned")]
     TemporarilyBanned,
     /// The extrinsic is in the pool already.
     #[error("Transaction Already Imported")]
     AlreadyImported(Hash),
-    /// An extrinsic with the same nonce has the same or a higher priority.
-    #[error("Priority is too low: ({old} vs {new})")]
-    TooLowPriority {
-        /// Priority of the extrinsic in the pool.
-        old: u64,
-        /// Priority of the new extrinsic.
-        new: u64,
-    },
+    /// A ready extrinsic has the same nonce, or commits weights for the same mechanism.
+    #[error("Priority is too low: (1 vs 1)")]
+    TooLowPriority,
     /// The pool is full.
     #[error("Immediately Dropped")]
     ImmediatelyDropped,
@@ -64,9 +68,9 @@ pub enum TxStatus {
     Retracted(Hash),
     /// The block of the extrinsic is final.
     Finalized(Hash),
-    /// Another extrinsic with the same nonce replaced this one.
+    /// Another extrinsic with the same nonce became ready first.
     Usurped(Hash),
-    /// The extrinsic can never be included.
+    /// The extrinsic, or one with an earlier nonce, became invalid.
     Invalid,
     /// The pool dropped the extrinsic.
     Dropped,
@@ -82,33 +86,34 @@ pub(super) struct Watched {
     pub(super) watchers: Vec<Watcher>,
 }
 
-struct Pooled {
-    extrinsic: UncheckedExtrinsic,
-    bytes: Vec<u8>,
-    validity: ValidTransaction,
-    /// Last block that may include the extrinsic.
-    valid_till: u64,
-    arrival: u64,
-    watchers: Vec<Watcher>,
-}
+/// Validates an extrinsic on the state after the best block.
+pub(super) type Validate<'a> = &'a dyn Fn(&UncheckedExtrinsic) -> Result<ValidTransaction, PoolError>;
 
-/// A validated extrinsic that may enter the pool.
-pub(super) struct Candidate {
+/// An extrinsic in the pool, or on its way into it.
+#[derive(Clone)]
+pub(super) struct Entry {
     pub(super) hash: Hash,
     pub(super) extrinsic: UncheckedExtrinsic,
     pub(super) bytes: Vec<u8>,
     pub(super) validity: ValidTransaction,
     pub(super) watchers: Vec<Watcher>,
+    /// Best block when the extrinsic became ready. `None` before that, and after the extrinsic was gossiped.
+    pub(super) unsent_since: Option<u32>,
 }
 
 /// The transaction pool.
 #[derive(Default)]
 pub(super) struct Pool {
-    all: BTreeMap<Hash, Pooled>,
+    /// Each extrinsic comes after those that it requires.
+    ready: Vec<Entry>,
+    ready_bytes: usize,
+    /// The tags of the ready extrinsics.
     providers: HashMap<TransactionTag, Hash>,
+    /// Oldest first.
+    future: VecDeque<Entry>,
+    /// Hashes of both queues.
+    known: HashSet<Hash>,
     banned_till: BTreeMap<Hash, u32>,
-    arrivals: u64,
-    bytes: usize,
 }
 
 impl Pool {
@@ -117,159 +122,202 @@ impl Pool {
         if self.banned_till.contains_key(&hash) {
             return Err(PoolError::TemporarilyBanned);
         }
-        if self.all.contains_key(&hash) {
+        if self.known.contains(&hash) {
             return Err(PoolError::AlreadyImported(hash));
         }
         Ok(())
     }
 
-    /// Adds a validated extrinsic. It replaces an extrinsic with the same nonce and a lower priority.
-    pub(super) fn insert(&mut self, candidate: Candidate, block: u64) -> Result<(), PoolError> {
-        self.check(candidate.hash)?;
-        let rivals: BTreeSet<Hash> =
-            candidate.validity.provides.iter().filter_map(|tag| self.providers.get(tag).copied()).collect();
-        let new = candidate.validity.priority;
-        let strongest = rivals.iter().filter_map(|rival| self.all.get(rival)).map(|tx| tx.validity.priority).max();
-        if let Some(old) = strongest.filter(|old| *old >= new) {
-            return Err(PoolError::TooLowPriority { old, new });
+    /// Adds an extrinsic that is valid after the block `best`.
+    pub(super) fn insert(&mut self, entry: Entry, best: u32) -> Result<(), PoolError> {
+        self.check(entry.hash)?;
+        if !self.has_requirements(&entry) {
+            return self.add_future(entry, best);
         }
-        for rival in rivals {
-            self.remove(rival, Some(TxStatus::Usurped(candidate.hash)));
+        if self.rival(&entry).is_some() {
+            return Err(PoolError::TooLowPriority);
         }
-        if self.all.len() >= MAX_TRANSACTIONS || self.bytes + candidate.bytes.len() > MAX_BYTES {
+        if !self.has_room(&entry) {
             return Err(PoolError::ImmediatelyDropped);
         }
-        let status = if self.is_ready(&candidate.validity) { TxStatus::Ready } else { TxStatus::Future };
-        notify(&candidate.watchers, status);
-        for tag in &candidate.validity.provides {
-            self.providers.insert(tag.clone(), candidate.hash);
-        }
-        self.bytes += candidate.bytes.len();
-        self.arrivals += 1;
-        let pooled = Pooled {
-            extrinsic: candidate.extrinsic,
-            bytes: candidate.bytes,
-            valid_till: block.saturating_add(candidate.validity.longevity),
-            validity: candidate.validity,
-            arrival: self.arrivals,
-            watchers: candidate.watchers,
-        };
-        self.all.insert(candidate.hash, pooled);
+        self.make_ready(entry, best);
+        self.promote(best);
         Ok(())
     }
 
-    /// Whether other extrinsics in the pool provide all requirements of an extrinsic, directly and indirectly.
-    fn is_ready(&self, validity: &ValidTransaction) -> bool {
-        let mut wanted: Vec<&TransactionTag> = validity.requires.iter().collect();
-        let mut seen = HashSet::new();
-        while let Some(tag) = wanted.pop() {
-            let Some(tx) = self.providers.get(tag).and_then(|hash| self.all.get(hash)) else { return false };
-            if seen.insert(tag) {
-                wanted.extend(&tx.validity.requires);
-            }
-        }
-        true
+    fn has_requirements(&self, entry: &Entry) -> bool {
+        entry.validity.requires.iter().all(|tag| self.provides(tag))
     }
 
-    fn remove(&mut self, hash: Hash, status: Option<TxStatus>) -> Option<Pooled> {
-        let tx = self.all.remove(&hash)?;
-        self.bytes -= tx.bytes.len();
-        for tag in &tx.validity.provides {
-            if self.providers.get(tag) == Some(&hash) {
-                self.providers.remove(tag);
-            }
-        }
-        if let Some(status) = status {
-            notify(&tx.watchers, status);
-        }
-        Some(tx)
+    /// The ready extrinsic that provides one of the same tags.
+    fn rival(&self, entry: &Entry) -> Option<Hash> {
+        entry.validity.provides.iter().find_map(|tag| self.providers.get(tag).copied())
     }
 
-    /// Encoded extrinsics, in the order of arrival.
+    fn has_room(&self, entry: &Entry) -> bool {
+        self.ready.len() < MAX_TRANSACTIONS && self.ready_bytes + entry.bytes.len() <= MAX_BYTES
+    }
+
+    /// Adds an extrinsic to the future queue, without a check for rivals. A full queue drops its oldest extrinsics.
+    fn add_future(&mut self, entry: Entry, best: u32) -> Result<(), PoolError> {
+        let room = (MAX_BYTES / FUTURE_DIVISOR).checked_sub(entry.bytes.len()).ok_or(PoolError::ImmediatelyDropped)?;
+        let mut bytes: usize = self.future.iter().map(|waiting| waiting.bytes.len()).sum();
+        while (self.future.len() >= MAX_TRANSACTIONS / FUTURE_DIVISOR || bytes > room)
+            && let Some(oldest) = self.future.pop_front()
+        {
+            bytes -= oldest.bytes.len();
+            self.ban(oldest.hash, best);
+            self.forget(&oldest, TxStatus::Dropped);
+        }
+        notify(&entry.watchers, TxStatus::Future);
+        self.known.insert(entry.hash);
+        self.future.push_back(entry);
+        Ok(())
+    }
+
+    fn make_ready(&mut self, entry: Entry, best: u32) {
+        notify(&entry.watchers, TxStatus::Ready);
+        self.push_ready(Entry { unsent_since: Some(best), ..entry });
+    }
+
+    fn push_ready(&mut self, entry: Entry) {
+        self.known.insert(entry.hash);
+        self.providers.extend(entry.validity.provides.iter().map(|tag| (tag.clone(), entry.hash)));
+        self.ready_bytes += entry.bytes.len();
+        self.ready.push(entry);
+    }
+
+    /// Moves extrinsics whose gap has closed out of the future queue. Of two rivals, the older one becomes ready.
+    fn promote(&mut self, best: u32) {
+        while let Some(position) = self.future.iter().position(|entry| self.has_requirements(entry))
+            && let Some(entry) = self.future.remove(position)
+        {
+            match self.rival(&entry) {
+                Some(rival) => self.forget(&entry, TxStatus::Usurped(rival)),
+                None if self.has_room(&entry) => self.make_ready(entry, best),
+                None => self.forget(&entry, TxStatus::Dropped),
+            }
+        }
+    }
+
+    /// Sends the last status of an extrinsic that was taken out of its queue.
+    fn forget(&mut self, entry: &Entry, status: TxStatus) {
+        self.known.remove(&entry.hash);
+        notify(&entry.watchers, status);
+    }
+
+    /// Rejects an extrinsic for [`BAN_BLOCKS`] blocks. If it is in the pool, the next block removes it.
+    pub(super) fn ban(&mut self, hash: Hash, best: u32) {
+        if self.banned_till.len() >= MAX_BANS {
+            self.banned_till.pop_first();
+        }
+        self.banned_till.insert(hash, best.saturating_add(BAN_BLOCKS));
+    }
+
+    /// Encoded ready extrinsics, in order.
     pub(super) fn pending(&self) -> Vec<Vec<u8>> {
-        let mut all: Vec<&Pooled> = self.all.values().collect();
-        all.sort_by_key(|tx| tx.arrival);
-        all.into_iter().map(|tx| tx.bytes.clone()).collect()
+        self.ready.iter().map(|entry| entry.bytes.clone()).collect()
     }
 
-    /// Number of extrinsics.
-    pub(super) fn len(&self) -> usize {
-        self.all.len()
+    /// Number of ready extrinsics.
+    pub(super) fn ready_len(&self) -> usize {
+        self.ready.len()
     }
 
-    /// Removes all extrinsics and returns them with their watchers, in the order of arrival.
-    pub(super) fn drain(&mut self) -> Vec<(Vec<u8>, Vec<Watcher>)> {
-        let mut all: Vec<Pooled> = std::mem::take(&mut self.all).into_values().collect();
-        all.sort_by_key(|tx| tx.arrival);
-        self.providers.clear();
-        self.bytes = 0;
-        all.into_iter().map(|tx| (tx.bytes, tx.watchers)).collect()
-    }
-
-    /// Allows banned extrinsics again.
-    pub(super) fn clear_bans(&mut self) {
-        self.banned_till.clear();
-    }
-
-    /// Whether an extrinsic in the pool provides a tag.
+    /// Whether a ready extrinsic provides a tag.
     pub(super) fn provides(&self, tag: &TransactionTag) -> bool {
         self.providers.contains_key(tag)
     }
 
-    /// Whether an extrinsic can be included now.
-    pub(super) fn has_ready(&self) -> bool {
-        self.all.values().any(|tx| tx.validity.requires.is_empty())
+    /// Drops all extrinsics and bans.
+    pub(super) fn clear(&mut self) {
+        let Self { ready, future, .. } = std::mem::take(self);
+        for entry in ready.iter().chain(&future) {
+            notify(&entry.watchers, TxStatus::Dropped);
+        }
     }
 
-    /// The extrinsics in the order in which a block tries them.
+    /// The extrinsics that a new block tries.
     pub(super) fn queue(&self) -> Queue {
-        let mut queue = Queue::default();
-        for (hash, tx) in &self.all {
-            let missing: BTreeSet<TransactionTag> = tx.validity.requires.iter().cloned().collect();
-            let rank = (std::cmp::Reverse(tx.validity.priority), tx.arrival, *hash);
-            if missing.is_empty() {
-                queue.ready.insert(rank);
-            } else {
-                queue.waiting.push((missing, rank));
+        let allowed = self.ready.iter().filter(|entry| !self.banned_till.contains_key(&entry.hash));
+        Queue { waiting: allowed.map(|entry| (entry.hash, entry.extrinsic.clone())).collect(), ..Queue::default() }
+    }
+
+    /// Removes and bans the extrinsics of a new block, and validates the others again. Returns the watched extrinsics
+    /// of the block.
+    pub(super) fn after_block(
+        &mut self,
+        number: u32,
+        included: &BTreeSet<Hash>,
+        validate: Validate<'_>,
+    ) -> Vec<Watched> {
+        let mut watched = Vec::new();
+        for entry in self.ready.iter_mut().chain(&mut self.future) {
+            if included.contains(&entry.hash) && !entry.watchers.is_empty() {
+                watched.push(Watched { extrinsic: entry.hash, watchers: std::mem::take(&mut entry.watchers) });
             }
-            queue.extrinsics.insert(*hash, (tx.extrinsic.clone(), tx.validity.provides.clone()));
         }
-        queue.waiting.sort_by_key(|(_, rank)| *rank);
-        queue
-    }
-
-    /// Removes an extrinsic and rejects it for [`BAN_BLOCKS`] blocks.
-    pub(super) fn ban(&mut self, hash: Hash, number: u32) {
-        self.remove(hash, Some(TxStatus::Invalid));
-        self.banned_till.insert(hash, number + BAN_BLOCKS);
-    }
-
-    /// Removes the extrinsics of a new block, and those that became invalid. Returns the watched extrinsics of the
-    /// block.
-    pub(super) fn after_block(&mut self, number: u32, queue: Queue) -> Vec<Watched> {
         self.banned_till.retain(|_, till| *till > number);
-        let mut watchers = Vec::new();
-        let mut provided = HashSet::new();
-        for hash in queue.included {
-            if let Some(tx) = self.remove(hash, None) {
-                provided.extend(tx.validity.provides);
-                if !tx.watchers.is_empty() {
-                    watchers.push(Watched { extrinsic: hash, watchers: tx.watchers });
-                }
+        for hash in included {
+            self.ban(*hash, number);
+        }
+        self.revalidate(Vec::new(), number, validate);
+        watched
+    }
+
+    /// Validates all extrinsics again. The extrinsics of retracted blocks come first, and lose their bans.
+    ///
+    /// A ready extrinsic that is invalid takes the later nonces of its account with it, as in Substrate's single-state
+    /// pool. These are not banned.
+    pub(super) fn revalidate(&mut self, retracted: Vec<Entry>, best: u32, validate: Validate<'_>) {
+        let Self { ready, future, banned_till, .. } = std::mem::take(self);
+        self.banned_till = banned_till;
+        for entry in &retracted {
+            self.banned_till.remove(&entry.hash);
+        }
+        let returning = retracted.len();
+        for (position, entry) in retracted.into_iter().chain(ready).enumerate() {
+            let Some(entry) = self.validated(entry, best, validate) else { continue };
+            match self.rival(&entry) {
+                _ if !self.has_requirements(&entry) => self.forget(&entry, TxStatus::Invalid),
+                Some(rival) => self.forget(&entry, TxStatus::Usurped(rival)),
+                None if position < returning => self.make_ready(entry, best),
+                None => self.push_ready(entry),
             }
         }
-        for hash in queue.invalid {
-            self.ban(hash, number);
+        for entry in future {
+            if let Some(entry) = self.validated(entry, best, validate) {
+                self.known.insert(entry.hash);
+                self.future.push_back(entry);
+            }
         }
-        for tx in self.all.values_mut() {
-            tx.validity.requires.retain(|tag| !provided.contains(tag));
+        self.promote(best);
+    }
+
+    /// The entry with its current tags, or `None` if it is banned or invalid.
+    fn validated(&mut self, entry: Entry, best: u32, validate: Validate<'_>) -> Option<Entry> {
+        if !self.banned_till.contains_key(&entry.hash)
+            && let Ok(validity) = validate(&entry.extrinsic)
+        {
+            return Some(Entry { validity, ..entry });
         }
-        let expired: Vec<Hash> =
-            self.all.iter().filter(|(_, tx)| tx.valid_till <= u64::from(number)).map(|(hash, _)| *hash).collect();
-        for hash in expired {
-            self.remove(hash, Some(TxStatus::Invalid));
-        }
-        watchers
+        self.ban(entry.hash, best);
+        self.forget(&entry, TxStatus::Invalid);
+        None
+    }
+
+    /// Whether a ready extrinsic was not gossiped yet.
+    pub(super) fn has_unsent(&self) -> bool {
+        self.ready.iter().any(|entry| entry.unsent_since.is_some())
+    }
+
+    /// Copies of the extrinsics that have been ready since the block `since` or longer. Each one is returned once.
+    pub(super) fn take_unsent(&mut self, since: u32) -> Vec<Entry> {
+        let due = |entry: &mut Entry| {
+            entry.unsent_since.take_if(|ready| *ready <= since)?;
+            Some(Entry { watchers: Vec::new(), ..entry.clone() })
+        };
+        self.ready.iter_mut().filter_map(due).collect()
     }
 }
 
@@ -286,17 +334,15 @@ pub(super) fn notify(watchers: &[Watcher], status: TxStatus) {
     }
 }
 
-type Rank = (std::cmp::Reverse<u64>, u64, Hash);
-
 /// The extrinsics that a new block can include.
 #[derive(Default)]
 pub(super) struct Queue {
-    ready: BTreeSet<Rank>,
-    waiting: Vec<(BTreeSet<TransactionTag>, Rank)>,
-    extrinsics: HashMap<Hash, (UncheckedExtrinsic, Vec<TransactionTag>)>,
+    waiting: VecDeque<(Hash, UncheckedExtrinsic)>,
     offered: Option<Hash>,
-    included: Vec<Hash>,
-    invalid: Vec<Hash>,
+    /// Extrinsics in the block.
+    pub(super) included: BTreeSet<Hash>,
+    /// Extrinsics that the runtime rejected.
+    pub(super) invalid: Vec<Hash>,
 }
 
 impl Queue {
@@ -304,35 +350,20 @@ impl Queue {
     pub(super) fn culprit(&self) -> Option<Hash> {
         self.offered
     }
-
-    /// Number of extrinsics in the block.
-    pub(super) fn included(&self) -> usize {
-        self.included.len()
-    }
 }
 
 impl Offers for Queue {
     fn next(&mut self) -> Option<UncheckedExtrinsic> {
-        let (_, _, hash) = self.ready.pop_first()?;
+        let (hash, extrinsic) = self.waiting.pop_front()?;
         self.offered = Some(hash);
-        self.extrinsics.get(&hash).map(|(extrinsic, _)| extrinsic.clone())
+        Some(extrinsic)
     }
 
     fn outcome(&mut self, outcome: Offered) {
-        let Some(hash) = self.offered.take() else { return };
+        let offered = self.offered.take();
         match outcome {
-            Offered::Included => {
-                self.included.push(hash);
-                let Some((_, provides)) = self.extrinsics.get(&hash) else { return };
-                for (missing, rank) in &mut self.waiting {
-                    missing.retain(|tag| !provides.contains(tag));
-                    if missing.is_empty() {
-                        self.ready.insert(*rank);
-                    }
-                }
-                self.waiting.retain(|(missing, _)| !missing.is_empty());
-            }
-            Offered::Invalid => self.invalid.push(hash),
+            Offered::Included => self.included.extend(offered),
+            Offered::Invalid => self.invalid.extend(offered),
             Offered::Later | Offered::Full => {}
         }
     }

@@ -11,8 +11,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::chain::send;
 use super::params::{Args, json as to_json, to_hex};
+use super::session::Session;
 use super::{RpcFailure, RpcResult};
-use crate::node::{Node, PoolError, TxStatus};
+use crate::node::{Node, NodeRole, PoolError, TxStatus};
 
 /// Code of a pool error, and its reason.
 pub(super) fn code_and_reason(error: &PoolError) -> (i32, Option<String>) {
@@ -23,7 +24,7 @@ pub(super) fn code_and_reason(error: &PoolError) -> (i32, Option<String>) {
         PoolError::Unknown(unknown) => (1011, Some(<&str>::from(*unknown).to_owned())),
         PoolError::TemporarilyBanned => (1012, None),
         PoolError::AlreadyImported(hash) => (1013, Some(format!("[{hash:?}]"))),
-        PoolError::TooLowPriority { .. } => {
+        PoolError::TooLowPriority => {
             let why = "The transaction has too low priority to replace another transaction already in the pool.";
             (1014, Some(why.to_owned()))
         }
@@ -58,20 +59,20 @@ fn is_last(status: TxStatus) -> bool {
 }
 
 pub(super) fn register(module: &mut RpcModule<Arc<Node>>) -> Result<(), RegisterMethodError> {
-    module.register_blocking_method("author_submitExtrinsic", |params, node, _| -> RpcResult<Value> {
+    module.register_blocking_method("author_submitExtrinsic", |params, node, extensions| -> RpcResult<Value> {
         let bytes = Args::new(&params).bytes()?;
-        Ok(to_json(&node.submit(&bytes)?))
+        Ok(to_json(&node.submit(Session::of(&extensions).role, &bytes)?))
     })?;
-    module.register_method("author_pendingExtrinsics", |_, node, _| {
-        node.pending().iter().map(to_hex).collect::<Vec<String>>()
+    module.register_method("author_pendingExtrinsics", |_, node, extensions| {
+        node.pending(Session::of(extensions).role).iter().map(to_hex).collect::<Vec<String>>()
     })?;
     module.register_subscription(
         "author_submitAndWatchExtrinsic",
         "author_extrinsicUpdate",
         "author_unwatchExtrinsic",
-        |params, pending, node, _| async move {
+        |params, pending, node, extensions| async move {
             match Args::new(&params).bytes() {
-                Ok(bytes) => submit_and_watch(pending, Arc::clone(&node), bytes).await,
+                Ok(bytes) => submit_and_watch(pending, Arc::clone(&node), Session::of(&extensions).role, bytes).await,
                 Err(failure) => pending.reject(failure.0).await,
             }
         },
@@ -79,9 +80,9 @@ pub(super) fn register(module: &mut RpcModule<Arc<Node>>) -> Result<(), Register
     Ok(())
 }
 
-async fn submit_and_watch(pending: PendingSubscriptionSink, node: Arc<Node>, bytes: Vec<u8>) {
+async fn submit_and_watch(pending: PendingSubscriptionSink, node: Arc<Node>, role: NodeRole, bytes: Vec<u8>) {
     // Validation checks a signature, which would block the threads that serve sockets.
-    let submitted = tokio::task::spawn_blocking(move || node.submit_and_watch(&bytes)).await;
+    let submitted = tokio::task::spawn_blocking(move || node.submit_and_watch(role, &bytes)).await;
     let statuses = match submitted {
         Ok(Ok((_, statuses))) => statuses,
         Ok(Err(error)) => return pending.reject(RpcFailure::from(error).0).await,

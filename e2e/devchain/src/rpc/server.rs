@@ -22,7 +22,7 @@ use tower::Service;
 
 use super::session::Session;
 use crate::faults::{FaultAction, FaultKind, FaultyStream, Refusal, SocketState, Work};
-use crate::node::Node;
+use crate::node::{Node, NodeRole};
 
 /// Pause when the process has no file descriptors left for new sockets.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -33,6 +33,7 @@ const HTTP_HEAD_BYTES: u64 = 140;
 /// State that all sockets share.
 struct Shared {
     node: Arc<Node>,
+    role: NodeRole,
     methods: Methods,
     /// Names of all methods, for metrics.
     names: BTreeSet<&'static str>,
@@ -40,9 +41,15 @@ struct Shared {
 }
 
 /// Accepts sockets until the handle stops the server.
-pub(super) fn start(listener: TcpListener, node: Arc<Node>, methods: Methods, config: ServerConfig) -> ServerHandle {
+pub(super) fn start(
+    listener: TcpListener,
+    node: Arc<Node>,
+    role: NodeRole,
+    methods: Methods,
+    config: ServerConfig,
+) -> ServerHandle {
     let names = methods.method_names().collect();
-    let shared = Arc::new(Shared { node, methods, names, config });
+    let shared = Arc::new(Shared { node, role, methods, names, config });
     let (stop, handle) = stop_channel();
     tokio::spawn(accept(listener, shared, stop));
     handle
@@ -83,7 +90,7 @@ async fn serve(
     let _ = stream.set_nodelay(true);
     let stream = FaultyStream::new(stream, Arc::clone(&connection));
     let stopped = stop.clone().shutdown();
-    let session = Arc::new(Session::default());
+    let session = Arc::new(Session { role: shared.role, ..Session::default() });
     let service = tower::service_fn(move |mut request: HttpRequest<Incoming>| {
         request.extensions_mut().insert(Arc::clone(&session));
         let is_websocket = ws::is_upgrade_request(&request);

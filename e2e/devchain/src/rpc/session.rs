@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use super::chain_head::Follow;
+use crate::node::NodeRole;
 
 /// Maximum number of `chainHead_v1_follow` subscriptions per connection. The specification requires at least 2.
 pub(super) const MAX_FOLLOWS: usize = 4;
@@ -16,6 +17,8 @@ pub(super) const MAX_FOLLOWS: usize = 4;
 /// State of a connection, which its methods share.
 #[derive(Default)]
 pub(super) struct Session {
+    /// The node whose pool the connection uses.
+    pub(super) role: NodeRole,
     /// `chainHead_v1_follow` subscriptions by id. Empty for those that the client does not know yet.
     pub(super) follows: Mutex<HashMap<String, Option<Arc<Follow>>>>,
     /// Extrinsics of `transaction_v1_broadcast` by operation id.

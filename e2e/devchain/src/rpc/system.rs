@@ -8,9 +8,10 @@ use jsonrpsee::types::ErrorObjectOwned;
 use serde_json::{Value, json};
 
 use super::params::{Args, json as to_json, to_hex};
+use super::session::Session;
 use super::{RpcFailure, RpcResult};
 use crate::keys;
-use crate::node::Node;
+use crate::node::{Node, NodeRole};
 
 /// Name of the chain, as on the public localnet.
 const CHAIN_NAME: &str = "Bittensor";
@@ -30,7 +31,10 @@ pub(super) fn register(module: &mut RpcModule<Arc<Node>>) -> Result<(), Register
     module.register_method("system_name", |_, _, _| "mycelium-devchain")?;
     module.register_method("system_version", |_, _, _| env!("CARGO_PKG_VERSION"))?;
     module.register_method("system_chainType", |_, _, _| "Development")?;
-    module.register_method("system_nodeRoles", |_, _, _| json!(["Authority"]))?;
+    module.register_method("system_nodeRoles", |_, _, extensions| match Session::of(extensions).role {
+        NodeRole::Author => json!(["Authority"]),
+        NodeRole::Peer => json!(["Full"]),
+    })?;
     module.register_method("system_localPeerId", |_, _, _| LOCAL_PEER_ID)?;
     module.register_method("system_localListenAddresses", |_, _, _| json!([]))?;
     module.register_method("system_peers", |_, _, _| json!([]))?;
@@ -43,14 +47,14 @@ pub(super) fn register(module: &mut RpcModule<Arc<Node>>) -> Result<(), Register
         let best = node.best().header.number;
         json!({ "startingBlock": 0, "currentBlock": best, "highestBlock": best })
     })?;
-    module.register_blocking_method("system_accountNextIndex", |params, node, _| -> RpcResult<Value> {
+    module.register_blocking_method("system_accountNextIndex", |params, node, extensions| -> RpcResult<Value> {
         let text: String = Args::new(&params).required()?;
         let wrong = |error: keys::KeyError| {
             let why = format!("Invalid params: {error}");
             RpcFailure(ErrorObjectOwned::owned(jsonrpsee::types::error::INVALID_PARAMS_CODE, why, None::<()>))
         };
         let account = keys::account(&text).map_err(wrong)?;
-        Ok(node.next_nonce(&account)?.into())
+        Ok(node.next_nonce(Session::of(&extensions).role, &account)?.into())
     })?;
     module.register_alias("account_nextIndex", "system_accountNextIndex")?;
     module.register_blocking_method("system_dryRun", |params, node, _| -> RpcResult<String> {

@@ -17,7 +17,7 @@ use super::chain::send;
 use super::params::Args;
 use super::session::{AbortOnDrop, Session};
 use super::{RpcFailure, RpcResult};
-use crate::node::{ChainEvent, Node, PoolError, TxStatus};
+use crate::node::{ChainEvent, Node, NodeRole, PoolError, TxStatus};
 use crate::runtime::Hash;
 
 /// Maximum number of broadcast extrinsics per connection, as in Substrate. The specification requires at least 4.
@@ -40,9 +40,9 @@ pub(super) fn register(module: &mut RpcModule<Arc<Node>>) -> Result<(), Register
         "transactionWatch_v1_submitAndWatch",
         "transactionWatch_v1_watchEvent",
         "transactionWatch_v1_unwatch",
-        |params, pending, node, _| async move {
+        |params, pending, node, extensions| async move {
             match Args::new(&params).bytes() {
-                Ok(bytes) => submit_and_watch(pending, Arc::clone(&node), bytes).await,
+                Ok(bytes) => submit_and_watch(pending, Arc::clone(&node), Session::of(&extensions).role, bytes).await,
                 Err(failure) => pending.reject(failure.0).await,
             }
         },
@@ -59,7 +59,7 @@ async fn broadcast(node: Arc<Node>, session: &Session, bytes: Vec<u8>) -> Option
         if broadcasts.len() >= MAX_BROADCASTS {
             return None;
         }
-        let task = tokio::spawn(submit_repeatedly(node, bytes, submitted));
+        let task = tokio::spawn(submit_repeatedly(node, session.role, bytes, submitted));
         broadcasts.insert(id.clone(), AbortOnDrop(task.abort_handle()));
     }
     // The broadcast ends with the connection, and HTTP clients may disconnect after the response.
@@ -68,15 +68,14 @@ async fn broadcast(node: Arc<Node>, session: &Session, bytes: Vec<u8>) -> Option
 }
 
 /// Submits an extrinsic until the pool accepts it or rejects it for good. The client gets no errors.
-async fn submit_repeatedly(node: Arc<Node>, bytes: Vec<u8>, submitted: oneshot::Sender<()>) {
+async fn submit_repeatedly(node: Arc<Node>, role: NodeRole, bytes: Vec<u8>, submitted: oneshot::Sender<()>) {
     let (mut events, bytes) = (node.subscribe(), Arc::new(bytes));
     let mut submitted = Some(submitted);
     loop {
         let (submitting, bytes) = (Arc::clone(&node), Arc::clone(&bytes));
-        let result = tokio::task::spawn_blocking(move || submitting.submit(&bytes)).await;
+        let result = tokio::task::spawn_blocking(move || submitting.submit(role, &bytes)).await;
         let _ = submitted.take().map(|submitted| submitted.send(()));
-        let Ok(Err(PoolError::TemporarilyBanned | PoolError::ImmediatelyDropped | PoolError::TooLowPriority { .. })) =
-            result
+        let Ok(Err(PoolError::TemporarilyBanned | PoolError::ImmediatelyDropped | PoolError::TooLowPriority)) = result
         else {
             return;
         };
@@ -91,10 +90,10 @@ async fn submit_repeatedly(node: Arc<Node>, bytes: Vec<u8>, submitted: oneshot::
 }
 
 /// Submits an extrinsic and reports its status. An extrinsic that the pool rejects is a status as well.
-async fn submit_and_watch(pending: PendingSubscriptionSink, node: Arc<Node>, bytes: Vec<u8>) {
+async fn submit_and_watch(pending: PendingSubscriptionSink, node: Arc<Node>, role: NodeRole, bytes: Vec<u8>) {
     let Ok(sink) = pending.accept().await else { return };
     let submitting = Arc::clone(&node);
-    match tokio::task::spawn_blocking(move || submitting.submit_and_watch(&bytes)).await {
+    match tokio::task::spawn_blocking(move || submitting.submit_and_watch(role, &bytes)).await {
         Ok(Ok((hash, statuses))) => {
             send_statuses(&sink, statuses, |status| status_json(&node, hash, status)).await;
         }

@@ -438,7 +438,8 @@ async fn watched_extrinsic_reports_its_place_in_the_block() {
     assert_eq!(names, ["validated", "bestChainBlockIncluded", "finalized"]);
     assert_eq!((&seen[1]["block"], &seen[2]["block"]["index"]), (&seen[2]["block"], &json!(1)));
 
-    let stale = watch(extrinsic).await;
+    assert_eq!(watch(extrinsic).await[0]["error"], "Transaction is temporarily banned");
+    let stale = watch(transfer(&chain, 0).await).await;
     assert_eq!(stale[0]["event"], "invalid");
     assert!(stale[0]["error"].as_str().unwrap().contains("outdated"), "{stale:?}");
     assert_eq!(watch("0x00".into()).await[0]["event"], "invalid");

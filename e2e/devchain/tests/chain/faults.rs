@@ -30,10 +30,6 @@ fn start(args: &[&str]) -> Chain {
     Chain::start(&[&ADMIN, args].concat())
 }
 
-fn make_blocks(chain: &Chain, blocks: u32) {
-    assert_eq!(chain.admin("POST", "/blocks", &json!({ "blocks": blocks })).0, 200);
-}
-
 async fn system_chain(client: &WsClient) -> Result<String, ClientError> {
     client.request("system_chain", rpc_params![]).await
 }
@@ -207,7 +203,7 @@ async fn beacon_follows_the_time_of_the_chain_unless_it_is_late() {
     let connection = chain.connect().await;
     let read = async |key: [u8; 32]| connection.storage::<u64>(&key, None).await.unwrap().unwrap();
     let rounds_behind_after_a_block = async || {
-        make_blocks(&chain, 1);
+        chain.make_blocks(1);
         let now_ms = read(pallet_timestamp::Now::<Runtime>::hashed_key()).await;
         (now_ms - 1_692_803_367_000) / 3000 - read(drand::LastStoredRound::<Runtime>::hashed_key()).await
     };
@@ -256,7 +252,7 @@ async fn finality_can_stall_without_stopping_blocks() {
 async fn pruned_state_gives_the_error_that_clients_match() {
     let chain = start(&["--block-time", "3600s"]);
     let client = chain.client().await;
-    make_blocks(&chain, 6);
+    chain.make_blocks(6);
     let old: Hash = client.request("chain_getBlockHash", rpc_params![2]).await.unwrap();
     let read = async |at: Hash| client.request::<Value, _>("state_getStorage", rpc_params!["0x00", at]).await;
     read(old).await.unwrap();
@@ -370,7 +366,7 @@ async fn upgrade_shifts_indices_from_the_next_block() {
 #[tokio::test]
 async fn reorg_keeps_the_extrinsics_of_replaced_blocks() {
     let chain = start(&["--block-time", "3600s", "--finality-lag", "20"]);
-    make_blocks(&chain, 2);
+    chain.make_blocks(2);
     let (client, connection) = (chain.client().await, chain.connect().await);
     let mut all_heads: Subscription<Value> =
         client.subscribe("chain_subscribeAllHeads", rpc_params![], "chain_unsubscribeAllHeads").await.unwrap();
@@ -382,7 +378,7 @@ async fn reorg_keeps_the_extrinsics_of_replaced_blocks() {
         client.subscribe("author_submitAndWatchExtrinsic", rpc_params![&hex], "author_unwatchExtrinsic").await.unwrap();
     let mut next = async || tokio::time::timeout(PATIENCE, updates.next()).await.unwrap().unwrap().unwrap();
     assert_eq!(next().await, "ready");
-    make_blocks(&chain, 1);
+    chain.make_blocks(1);
     let first: Hash = serde_json::from_value(next().await["inBlock"].clone()).unwrap();
     let included_at = number_of(&client, first).await;
 
@@ -429,7 +425,7 @@ async fn reorg_keeps_the_extrinsics_of_replaced_blocks() {
     assert_eq!(status, 409);
     assert!(refused["error"].as_str().unwrap().contains("not final yet"), "{refused}");
     // The chain continues, and the fork becomes final.
-    make_blocks(&chain, 21);
+    chain.make_blocks(21);
     loop {
         let update = next().await;
         if let Some(block) = update.get("finalized") {

@@ -23,6 +23,8 @@ pub(crate) struct Chain {
     child: Child,
     /// Address of JSON-RPC.
     pub(crate) address: String,
+    /// Address of the second node, if it is enabled.
+    pub(crate) peer: Option<String>,
     /// Address of the admin endpoint, if it is enabled.
     pub(crate) admin: Option<String>,
 }
@@ -36,11 +38,14 @@ impl Chain {
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let (mut address, mut admin) = (None, None);
+        let (mut address, mut peer, mut admin) = (None, None, None);
         loop {
             let line = lines.next().expect("the chain printed no endpoint").unwrap();
             let url = |scheme: &str| line.split_once(scheme)?.1.split_whitespace().next().map(ToOwned::to_owned);
             address = address.or_else(|| url("ws://"));
+            if line.starts_with("peer") {
+                peer = url("ws://");
+            }
             if line.starts_with("admin") {
                 admin = url("http://");
             }
@@ -52,7 +57,7 @@ impl Chain {
         let address = address.unwrap();
         // A thread reads the rest of the output, so that the chain does not block on a full pipe.
         std::thread::spawn(move || lines.map_while(Result::ok).for_each(|line| eprintln!("chain: {line}")));
-        Self { child, address, admin }
+        Self { child, address, peer, admin }
     }
 
     pub(crate) fn url(&self) -> String {
@@ -99,6 +104,10 @@ impl Chain {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let answer = http(self.admin.as_ref().unwrap(), method, path, &[], &body);
         (answer.status, serde_json::from_str(&answer.body).unwrap_or_default())
+    }
+
+    pub(crate) fn make_blocks(&self, blocks: u32) {
+        assert_eq!(self.admin("POST", "/blocks", &json!({ "blocks": blocks })).0, 200);
     }
 
     /// Enables a fault.

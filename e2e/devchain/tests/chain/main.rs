@@ -7,4 +7,5 @@ mod chain_head;
 mod faults;
 mod harness;
 mod operation;
+mod pool;
 mod specs;

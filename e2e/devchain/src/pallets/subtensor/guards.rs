@@ -13,12 +13,13 @@ use frame_support::traits::{IsSubType, OriginTrait};
 use scale_info::TypeInfo;
 use sp_runtime::impl_tx_ext_default;
 use sp_runtime::traits::{DispatchInfoOf, Dispatchable, Implication, TransactionExtension, ValidateResult};
-use sp_runtime::transaction_validity::{InvalidTransaction, TransactionSource, ValidTransaction};
+use sp_runtime::transaction_validity::{InvalidTransaction, TransactionSource, TransactionTag, ValidTransaction};
 
 use super::commit_reveal::Reveal;
 use super::pallet::*;
 use super::serving::Endpoint;
 use super::types::{MechId, NetUid};
+use crate::upgrade::{NEWEST_SPEC_VERSION, StateSpecVersion};
 
 /// Number of an error in `InvalidTransaction::Custom`.
 fn custom_code<T>(error: &Error<T>) -> u8 {
@@ -171,6 +172,21 @@ fn weights_target<T: Config>(call: &Call<T>) -> Option<(NetUid, MechId)> {
     }
 }
 
+/// Pool tag of a timelocked commit on a subnet with a rate limit, since the newer spec. Only one such commit can
+/// succeed, so the pool rejects a second one, also with another nonce.
+fn commit_tag<T: Config>(who: &T::AccountId, call: &Call<T>) -> Option<TransactionTag> {
+    let (netuid, mecid) = weights_target(call)?;
+    let is_timelocked = matches!(
+        call,
+        Call::commit_timelocked_weights { .. }
+            | Call::commit_timelocked_mechanism_weights { .. }
+            | Call::commit_crv3_mechanism_weights { .. }
+    );
+    let is_exclusive =
+        is_timelocked && WeightsSetRateLimit::<T>::get(netuid) > 0 && StateSpecVersion::get() >= NEWEST_SPEC_VERSION;
+    is_exclusive.then(|| (b"commit", who, netuid.index(mecid)).encode())
+}
+
 fn revealed<T: Config>(call: &Call<T>) -> Option<(NetUid, MechId, Reveal)> {
     let (netuid, mecid) = weights_target(call)?;
     match call {
@@ -222,13 +238,15 @@ where
         _inherited_implication: &impl Implication,
         _source: TransactionSource,
     ) -> ValidateResult<Self::Val, T::RuntimeCall> {
+        let mut validity = ValidTransaction::default();
         if let Some(who) = origin.as_signer() {
             let call = call.is_sub_type();
             Pallet::<T>::check_coldkey_swap(who, call)
                 .and_then(|()| call.map_or(Ok(()), |call| Pallet::<T>::check_before_dispatch(who, call)))
                 .map_err(|error| InvalidTransaction::Custom(custom_code(&error)))?;
+            validity.provides.extend(call.and_then(|call| commit_tag(who, call)));
         }
-        Ok((ValidTransaction::default(), (), origin))
+        Ok((validity, (), origin))
     }
 
     impl_tx_ext_default!(T::RuntimeCall; weight prepare);
