@@ -294,12 +294,14 @@ def _(s: State) -> None:
 @operation("set weights with time-locked commits")
 def _(s: State) -> None:
     who = wallet("Alice")
-    response = done(s.chain.set_weights(who, netuid=2, uids=[0, 2], weights=[0.5, 0.5], block_time=0.25))
-    commits = s.chain.get_timelocked_weight_commits(2)
+    # With its default block time, the SDK chooses a round that cannot pass before the chain includes the commit.
+    response = done(s.chain.set_weights(who, netuid=2, uids=[0, 2], weights=[0.5, 0.5]))
+    block = s.chain.substrate.get_block_number(response.extrinsic_receipt.block_hash)
+    commits = s.chain.get_timelocked_weight_commits(2, block=block)
     that(key("//Alice//hot") in [commit[0] for commit in commits], f"no commit of Alice: {commits}")
     commit = next(commit for commit in commits if commit[0] == key("//Alice//hot"))
     equal("reveal round", commit[3], response.data["reveal_round"])
-    equal("block", commit[1], s.chain.substrate.get_block_number(response.extrinsic_receipt.block_hash))
+    equal("block", commit[1], block)
 
 
 @operation("set weights with hashed commits")

@@ -245,9 +245,12 @@ def _(s: State) -> None:
 def _(s: State) -> None:
     # The subnet uses commit-reveal, so the intent encrypts the weights.
     intent = bt.SetWeights(netuid=2, uids=[0, 2], weights=[0.5, 0.5])
+    # Shortly before an epoch, the round of the commit could pass before the chain includes it.
+    until("start of an epoch", lambda: s.chain.read("blocks_until_next_epoch", netuid=2) >= 15)
     result = s.chain.execute(intent, wallet("Alice")).raise_for_failure()
     that("TimelockedWeightsCommitted" in event_ids(result), f"no event of it among {event_ids(result)}")
-    commits = s.chain.read("timelocked_weight_commits", netuid=2)
+    block = int(result.extrinsic_id.partition("-")[0])
+    commits = s.chain.at(block).read("timelocked_weight_commits", netuid=2)
     that(key("//Alice//hot") in str(commits), f"no commit of Alice: {commits}")
 
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from world import COMMITMENTS, SIDECAR, TIMELOCKED_WEIGHTS, VALIDATOR_IP, Key, Node, World, output, until
+from world import COMMITMENTS, SIDECAR, VALIDATOR_IP, Key, Node, World, output, until
 
 long = pytest.mark.long
 LIBRARIES = [
@@ -82,7 +82,7 @@ def test_library_works_with_ed25519(make_world: Callable[..., World], environmen
 def test_asynchronous_sdk_commits(make_world: Callable[..., World], environment: str) -> None:
     world = make_world(commit_reveal=True)
     assert world.node(world.validator).driver(environment, "blocking")("with_asynchronous_sdk()") == [True, True]
-    assert world.stored(TIMELOCKED_WEIGHTS)
+    assert world.committed_weights()
     assert world.stored(COMMITMENTS)
 
 

@@ -10,7 +10,6 @@ from world import (
     MINER_IP,
     SIDECAR,
     SUBNET,
-    TIMELOCKED_WEIGHTS,
     VALIDATOR_IP,
     Node,
     Process,
@@ -72,7 +71,7 @@ def test_subnet_runs_without_keys(make_world: Callable[..., World], environment:
     if weights == "plain":
         assert world.chain.weights()[0] == {1: 65535}
     else:
-        assert world.stored(TIMELOCKED_WEIGHTS)
+        assert world.committed_weights()
         assert not world.chain.weights().get(0)
     sdk, _, version = environment.partition("@")
     assert validator.libraries()["bittensor"].startswith(SDKS[sdk])
@@ -124,7 +123,7 @@ def test_subnet_runs_with_a_remote_signer(make_world: Callable[..., World]) -> N
         remote = ("--remote-signer", address, "--remote-signer-id", signers_id, "--identity-file", own)
         nodes.append(world.node(key, "--hotkey", key.address, *remote))
     run_subnet(*nodes, "bittensor-10")
-    assert world.stored(TIMELOCKED_WEIGHTS)
+    assert world.committed_weights()
 
 
 @long

@@ -294,10 +294,15 @@ class World:
         self.processes.append(process)
         return process
 
-    def stored(self, prefix: str) -> bytes:
-        """All values of a storage item of the chain."""
-        keys = self.chain.rpc("state_getKeysPaged", prefix, 100)
-        return b"".join(bytes.fromhex(self.chain.rpc("state_getStorage", key)[2:]) for key in keys)
+    def stored(self, prefix: str, block: int | None = None) -> bytes:
+        """All values of a storage item of the chain, at a block or at the best one."""
+        at = self.chain.rpc("chain_getBlockHash", block)
+        keys = self.chain.rpc("state_getKeysPaged", prefix, 100, None, at)
+        return b"".join(bytes.fromhex(self.chain.rpc("state_getStorage", key, at)[2:]) for key in keys)
+
+    def committed_weights(self) -> bytes:
+        """The time-locked commits at the validator's last update. The chain drops those of an SDK soon."""
+        return self.stored(TIMELOCKED_WEIGHTS, self.chain.neurons()[0].last_update)
 
     def extrinsics(self, key: Key) -> int:
         """Number of extrinsics of a key, in blocks and in the pool."""
