@@ -1,4 +1,4 @@
-"""btcli of bittensor 11: all `btcli query` commands, and a transfer.
+"""btcli of bittensor 11: all `btcli query` commands, the views of a wallet, and a transfer.
 
 The program is loaded once and forked for each command, because loading takes longer than most commands.
 """
@@ -299,6 +299,17 @@ def _(s: State) -> None:
         "auto_stake_all": lambda got: not got,
     }
     check_reads(s, checks, netuids="1")
+
+
+@operation("wallet balance, wallet overview and stake list")
+def _(_: State) -> None:
+    Wallet("dave").regenerate_coldkeypub(ss58_address=key("//Dave"))
+    balance = json.loads(btcli("wallet", "balance", "--wallet", "dave", "--json"))
+    equal("balance", [balance[name] for name in ("free_tao", "stake_value_tao", "beta_value_tao")], [1e6, 103, 0])
+    (overview,) = json.loads(btcli("wallet", "overview", "--wallet", "dave", "--json"))
+    equal("UIDs", {stake["netuid"]: stake["uid"] for stake in overview["stakes"]}, {0: None, 1: 3})
+    stakes = json.loads(btcli("stake", "list", "--wallet", "dave", "--json"))
+    equal("stakes", {stake["netuid"]: stake["stake_amount"] for stake in stakes}, {0: 100, 1: 3})
 
 
 @operation("prices")

@@ -652,6 +652,23 @@ impl_runtime_apis! {
         }
     }
 
+    impl subtensor::runtime_api::BetaBasketRuntimeApi<Block> for Runtime {
+        fn get_root_basket_owed(coldkey: AccountId) -> u64 {
+            let _ = coldkey;
+            0
+        }
+
+        fn get_root_basket_positions(coldkey: AccountId) -> Vec<(AccountId, u64, u64)> {
+            let _ = coldkey;
+            Vec::new()
+        }
+
+        fn get_basket_payout(hotkey: AccountId, coldkey: AccountId) -> u64 {
+            let _ = (hotkey, coldkey);
+            0
+        }
+    }
+
     impl subtensor::runtime_api::SwapRuntimeApi<Block> for Runtime {
         fn current_alpha_price(netuid: NetUid) -> u64 {
             SubtensorModule::alpha_price(netuid)

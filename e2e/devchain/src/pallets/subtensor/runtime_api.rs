@@ -160,6 +160,16 @@ sp_api::decl_runtime_apis! {
         ) -> Option<Vec<u8>>;
     }
 
+    /// Baskets of root dividends. This chain pays root dividends in alpha, so all baskets are empty.
+    pub trait BetaBasketRuntimeApi {
+        /// TAO that a coldkey can claim from all baskets.
+        fn get_root_basket_owed(coldkey: AccountId32) -> TaoBalance;
+        /// Hotkey, shares and value of each basket in which a coldkey has shares.
+        fn get_root_basket_positions(coldkey: AccountId32) -> Vec<(AccountId32, u64, TaoBalance)>;
+        /// TAO that a coldkey can claim from the basket of a hotkey.
+        fn get_basket_payout(hotkey: AccountId32, coldkey: AccountId32) -> TaoBalance;
+    }
+
     /// Prices and swaps.
     pub trait SwapRuntimeApi {
         /// Price of one alpha in rao of TAO.
