@@ -223,7 +223,7 @@ impl subtensor::Config for Runtime {
     }
 
     fn last_drand_round() -> u64 {
-        drand::LastStoredRound::<Runtime>::get()
+        Drand::oldest_open_round()
     }
 
     fn drand_signature(round: u64) -> Option<Vec<u8>> {

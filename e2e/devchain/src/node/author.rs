@@ -290,7 +290,14 @@ impl Author {
     fn authorship(&self, state: &StateMap, options: BlockOptions) -> Result<Authorship, MakeBlockError> {
         let (timestamp_ms, slot) = inspect(state, || next_time(options.fork)).map_err(|error| failed(&error))?;
         let beacon_delay_ms = self.node.faults.beacon_delay_ms();
-        Ok(Authorship { timestamp_ms, slot, author: self.key.clone(), upgrade: options.upgrade, beacon_delay_ms })
+        Ok(Authorship {
+            timestamp_ms,
+            now_ms: now_ms(),
+            slot,
+            author: self.key.clone(),
+            upgrade: options.upgrade,
+            beacon_delay_ms,
+        })
     }
 
     /// Builds a block. If an extrinsic makes the runtime panic, the caller bans the extrinsic and tries again.
@@ -560,15 +567,19 @@ struct Failed {
 /// Time and slot of the next block, from the state of its parent: the current time, but not too close to the parent. A
 /// block of a fork gets the earliest possible time, because it replaces an older block.
 pub(super) fn next_time(fork: bool) -> (u64, Slot) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
     let slot_duration = SlotDuration::get();
     let last_slot = u64::from(pallet_aura::CurrentSlot::<Runtime>::get());
     let last_time = pallet_timestamp::Now::<Runtime>::get();
     let next_slot = if ManyBlocksPerSlot::get() { 0 } else { (last_slot + 1) * slot_duration };
     let earliest = next_slot.max(last_time + MinimumPeriod::get());
-    let timestamp = if fork { earliest } else { now.max(earliest) };
+    let timestamp = if fork { earliest } else { now_ms().max(earliest) };
     (timestamp, Slot::from(timestamp / slot_duration))
+}
+
+/// The real time in milliseconds since 1970.
+fn now_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
+    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Logs a block. Empty blocks are logged at debug level.

@@ -18,6 +18,8 @@ use sp_state_machine::{Ext, OverlayedChanges};
 
 use super::state::{Changes, STATE_VERSION, StateBackend, TipTrie};
 use super::state_map::StateMap;
+use crate::beacon::round_at;
+use crate::pallets::drand::RoundsAhead;
 use crate::runtime::{Block, Drand, Executive, Hash, Header, RuntimeCall, UncheckedExtrinsic, api};
 use crate::upgrade;
 
@@ -122,6 +124,8 @@ pub(super) fn validate(state: &StateMap, block: Hash, extrinsic: UncheckedExtrin
 /// Time and author of a block.
 pub(super) struct Authorship {
     pub(super) timestamp_ms: u64,
+    /// The real time, which can be earlier than the timestamp.
+    pub(super) now_ms: u64,
     pub(super) slot: Slot,
     pub(super) author: sr25519::Pair,
     /// Whether the block upgrades the runtime.
@@ -188,6 +192,7 @@ pub(super) fn build_block(
         }
         // After the extrinsics, so that a commit is checked against the round that the pool has seen.
         Drand::import_rounds(authorship.timestamp_ms.saturating_sub(authorship.beacon_delay_ms));
+        RoundsAhead::set(&round_at(authorship.timestamp_ms).saturating_sub(round_at(authorship.now_ms)));
         let mut header = Executive::finalize_block();
         if upgrade::conclude(authorship.upgrade) {
             let root = sp_io::storage::root(STATE_VERSION);

@@ -47,7 +47,18 @@ use crate::beacon;
 /// Number of rounds for which a pulse stays in the state: ten minutes, so that clients can read it after a reveal.
 const KEPT_ROUNDS: u64 = 200;
 
+frame_support::parameter_types! {
+    /// Number of rounds by which the time of the chain is ahead of the real time, after blocks were made on request.
+    pub(crate) storage RoundsAhead: u64 = 0;
+}
+
 impl<T: Config> Pallet<T> {
+    /// Oldest round that a new commit may use. The SDKs compute the round from the real time, and their commits must
+    /// stay valid after a test has skipped blocks.
+    pub(crate) fn oldest_open_round() -> u64 {
+        LastStoredRound::<T>::get().saturating_sub(RoundsAhead::get())
+    }
+
     /// Imports the rounds up to a time in milliseconds since 1970.
     pub(crate) fn import_rounds(unix_ms: u64) {
         // The genesis state does not have the value, because another genesis hash would invalidate state directories.

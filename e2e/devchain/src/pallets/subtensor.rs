@@ -120,7 +120,7 @@ pub mod pallet {
         /// Fee of swaps on a subnet in 65535ths, from another pallet.
         fn swap_fee_rate(netuid: NetUid) -> u16;
 
-        /// Newest known round of the drand beacon, from another pallet.
+        /// Oldest round of the drand beacon that a commit may use, from another pallet.
         fn last_drand_round() -> u64;
 
         /// Signature of a round that has reached the chain, from another pallet.

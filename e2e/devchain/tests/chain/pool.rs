@@ -1,6 +1,9 @@
 //! The rules of the transaction pool, on one node and on two.
 
+use std::time::UNIX_EPOCH;
+
 use codec::Encode;
+use e2e_devchain::beacon;
 use e2e_devchain::client::sign;
 use e2e_devchain::keys;
 use e2e_devchain::pallets::subtensor::{self, NetUid};
@@ -35,9 +38,12 @@ fn remark() -> RuntimeCall {
 }
 
 fn commit(netuid: u16) -> RuntimeCall {
+    commit_for_round(netuid, u64::MAX)
+}
+
+fn commit_for_round(netuid: u16, reveal_round: u64) -> RuntimeCall {
     let (netuid, commit) = (NetUid(netuid), vec![1].try_into().unwrap());
-    subtensor::Call::commit_timelocked_weights { netuid, commit, reveal_round: u64::MAX, commit_reveal_version: 4 }
-        .into()
+    subtensor::Call::commit_timelocked_weights { netuid, commit, reveal_round, commit_reveal_version: 4 }.into()
 }
 
 fn hex_of(extrinsic: &UncheckedExtrinsic) -> String {
@@ -195,6 +201,17 @@ async fn commits_of_one_subnet_conflict_if_it_has_a_rate_limit() {
     for (netuid, nonce, refusal) in [(1, 0, None), (1, 1, Some(1014)), (2, 1, None), (3, 2, None), (3, 3, None)] {
         assert_eq!(client.refusal(&client.sign(commit(netuid), nonce)).await, refusal, "{netuid} {nonce}");
     }
+}
+
+#[tokio::test]
+async fn round_of_a_commit_must_not_have_passed_in_real_time() {
+    let chain = start(&[]);
+    let client = Client::open(&chain.address).await;
+    let now = beacon::round_at(UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap());
+    // The time of the chain is now hours ahead.
+    chain.make_blocks(5);
+    assert_eq!(client.refusal(&client.sign(commit_for_round(1, now - 1), 0)).await, Some(1010));
+    assert_eq!(client.refusal(&client.sign(commit_for_round(1, now + 100), 0)).await, None);
 }
 
 #[tokio::test]
