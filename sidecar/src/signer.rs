@@ -33,8 +33,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use sidecar_metagraph::QuerierHandle;
 use sidecar_metagraph::extrinsics::SubmitError;
+use sidecar_metagraph::{ChainProblem, QuerierHandle};
 use sidecar_peer::handshake::UnixTime;
 use sidecar_util::config::{NetworkConfig, NodeSettings};
 use sidecar_util::http::{SignerState, SignerStatus};
@@ -141,6 +141,9 @@ pub(crate) enum Refusal {
     /// The chain has not been read yet.
     #[error("{0}")]
     ChainNotChecked(String),
+    /// An extrinsic would be made from the wrong state of the chain.
+    #[error("no extrinsic is signed: {0}")]
+    Chain(ChainProblem),
     /// The lease.
     #[error("{0}")]
     NotHeld(NotHeld),
@@ -176,7 +179,7 @@ impl Refusal {
             Self::Policy(_) => "policy_denied",
             Self::Rate { .. } => "rate_limited",
             Self::Foreign(_) => "foreign_signer",
-            Self::ChainNotChecked(_) => "chain_not_checked",
+            Self::ChainNotChecked(_) | Self::Chain(_) => "chain_not_checked",
             Self::NotHeld(_) => "not_held",
             Self::Key(_) => "key_unavailable",
             Self::NoGrant(_) => "grant_missing",
@@ -192,6 +195,7 @@ impl Refusal {
             Self::Rate { .. } => "RateLimited",
             Self::Foreign(_) => "ForeignSigner",
             Self::ChainNotChecked(_) => "ChainNotChecked",
+            Self::Chain(problem) => problem.reason(),
             Self::NotHeld(cause) => cause.reason(),
             Self::Key(cause) => cause.reason(),
             Self::NoGrant(_) => "GrantMissing",
@@ -449,6 +453,14 @@ impl Signer {
         Err(Refusal::ChainNotChecked(format!("nothing is signed before the chain has been read: {problem}")))
     }
 
+    /// The chain has no problem that would make an extrinsic wrong. Messages do not depend on the state of the chain.
+    fn check_chain(&self) -> Result<(), Refusal> {
+        match &self.chain.view().problem {
+            Some(problem @ ChainProblem::Behind { .. }) => Err(Refusal::Chain(problem.clone())),
+            _ => Ok(()),
+        }
+    }
+
     /// Counts each request, and logs each signature and each reason for a rejection once per minute. The log never
     /// contains what was signed.
     fn account(&self, kind: Kind, caller: Caller, purpose: &str, bytes: usize, outcome: Result<u64, &Refusal>) {
@@ -498,7 +510,7 @@ impl Signer {
         let state = match &refusal {
             None => SignerState::Held,
             Some(Refusal::Foreign(_)) => SignerState::ForeignSigner,
-            Some(Refusal::NoSubmitter { .. } | Refusal::Memory { .. } | Refusal::NoGrant(_)) => {
+            Some(Refusal::NoSubmitter { .. } | Refusal::Memory { .. } | Refusal::NoGrant(_) | Refusal::Chain(_)) => {
                 SignerState::MessagesOnly
             }
             Some(Refusal::NotHeld(NotHeld::Unreachable { .. } | NotHeld::Expired)) => SignerState::Unreachable,
@@ -522,6 +534,7 @@ impl Signer {
             return Ok(());
         }
         self.with_submitter(|_| ())?;
+        self.check_chain()?;
         self.missing_grant.lock().clone().map_or(Ok(()), |cause| Err(Refusal::NoGrant(cause)))
     }
 

@@ -18,6 +18,7 @@ use subxt::rpcs::RpcClient;
 use tokio::task::JoinHandle;
 
 use crate::ChainError;
+use crate::block_age::BlockAge;
 use crate::convert::to_metagraph;
 use crate::decode_plan::PlanError;
 use crate::error::Cause;
@@ -70,6 +71,7 @@ struct Inner {
     hasher: Hasher,
     /// The newest final block that a subscription of this connection has received.
     finalized: Mutex<Option<Head>>,
+    best_age: BlockAge,
     /// Follows the runtime versions that the node announces. The task ends with the connection.
     versions: JoinHandle<()>,
 }
@@ -112,6 +114,7 @@ impl ChainConnection {
             block_time: runtime.block_time(),
             hasher: runtime.hasher(),
             finalized: Mutex::default(),
+            best_age: BlockAge::default(),
             versions,
             runtimes,
         };
@@ -276,9 +279,13 @@ impl ChainConnection {
         let heads = headers.map(move |header| {
             let header = header?;
             let head = head_of(&header, hasher);
-            if finalized && let Some(inner) = inner.upgrade() {
-                inner.runtimes.record_finalized(head.hash, &header);
-                *inner.finalized.lock() = Some(head);
+            match inner.upgrade() {
+                Some(inner) if finalized => {
+                    inner.runtimes.record_finalized(head.hash, &header);
+                    *inner.finalized.lock() = Some(head);
+                }
+                Some(inner) => inner.best_age.record(&header),
+                None => {}
             }
             Ok(head)
         });
@@ -302,7 +309,16 @@ impl ChainSource for ChainConnection {
 
     async fn head(&self) -> Result<Head, ChainError> {
         let header = header(&self.inner.rpc, "the best block", None).await?;
+        self.inner.best_age.record(&header);
         Ok(head_of(&header, self.inner.hasher))
+    }
+
+    async fn check_current(&self) -> Result<(), ChainError> {
+        let Inner { best_age, rpc, block_time, .. } = &*self.inner;
+        if best_age.is_too_old(rpc, *block_time).await? {
+            return Err(ChainError::Behind { endpoint: self.endpoint().clone() });
+        }
+        Ok(())
     }
 
     async fn finalized_head(&self) -> Result<Head, ChainError> {

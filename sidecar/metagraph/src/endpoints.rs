@@ -23,9 +23,8 @@ const LATENCY_WEIGHT: f64 = 0.2;
 /// First and longest pause after a failure. The pause doubles with each failure.
 pub(crate) const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 
-/// Pause before an endpoint of another chain, or one that denies access, is tried again. Usually only a new configuration
-/// solves these problems.
-const CONFIGURATION_PAUSE: Duration = Duration::from_secs(30);
+/// Pause before an endpoint is tried again that serves another chain, denies access, or is behind. These problems last.
+const LONG_PAUSE: Duration = Duration::from_secs(30);
 
 /// Maximum age of a block number for comparisons. The chain may have created more blocks since.
 const HEAD_FRESH: Duration = Duration::from_mins(1);
@@ -49,7 +48,7 @@ pub enum EndpointState {
     Healthy,
     /// Available, but its rate limit was exceeded.
     RateLimited,
-    /// Available, but behind the other endpoints.
+    /// Available, but behind the other endpoints or the clock.
     Lagging,
     /// The last attempt failed.
     Failing,
@@ -97,6 +96,8 @@ pub enum FailureClass {
     Undecodable,
     /// The node has no new blocks.
     Stale,
+    /// The node's best block is minutes old.
+    Behind,
     /// New blocks do not become final.
     FinalityStalled,
     /// The genesis hash is wrong.
@@ -275,8 +276,8 @@ impl Endpoints {
     /// Records a failure. Returns whether all endpoints have failed since the last success.
     pub(crate) fn record_failure(&mut self, index: usize, class: FailureClass, now: Instant) -> bool {
         let entry = &mut self.entries[index];
-        let pause = if matches!(class, FailureClass::WrongChain | FailureClass::AccessDenied) {
-            CONFIGURATION_PAUSE
+        let pause = if matches!(class, FailureClass::WrongChain | FailureClass::AccessDenied | FailureClass::Behind) {
+            LONG_PAUSE
         } else {
             let (first, last) = BACKOFF;
             first.saturating_mul(2_u32.saturating_pow(entry.failures)).min(last)
@@ -347,6 +348,7 @@ impl Endpoints {
                 () if entry.wrong_chain => EndpointState::WrongChain,
                 () if limited => EndpointState::RateLimited,
                 () if self.in_use == Some(index) => EndpointState::InUse,
+                () if entry.failures > 0 && entry.last_failure == Some(FailureClass::Behind) => EndpointState::Lagging,
                 () if entry.failures > 0 => EndpointState::Failing,
                 () if self.lag(index, now) > LAG_TOLERATED => EndpointState::Lagging,
                 () if entry.worked || entry.probes > 0 => EndpointState::Healthy,
@@ -406,11 +408,11 @@ mod tests {
     fn an_endpoint_on_another_genesis_is_excluded() {
         let (mut endpoints, now) = (endpoints(2), Instant::now());
         endpoints.record_failure(0, FailureClass::WrongChain, now);
-        for second in 0..CONFIGURATION_PAUSE.as_secs() {
+        for second in 0..LONG_PAUSE.as_secs() {
             assert_eq!(chosen(&endpoints, now + Duration::from_secs(second)), 1);
         }
         // The endpoint also stays excluded after the pause, if there is another one.
-        assert_eq!(chosen(&endpoints, now + CONFIGURATION_PAUSE), 1);
+        assert_eq!(chosen(&endpoints, now + LONG_PAUSE), 1);
         let health = &endpoints.health(now)[0];
         assert_eq!((health.state, health.score), (EndpointState::WrongChain, 0.0));
     }
@@ -496,7 +498,7 @@ mod tests {
     fn event() -> impl Strategy<Value = Event> {
         let index = 0..4_usize;
         prop_oneof![
-            (index.clone(), 0..10_u8).prop_map(|(index, class)| Event::Failed(index, class)),
+            (index.clone(), 0..11_u8).prop_map(|(index, class)| Event::Failed(index, class)),
             index.clone().prop_map(Event::Succeeded),
             (index.clone(), any::<u16>()).prop_map(|(index, ms)| Event::Responded(index, ms)),
             (index.clone(), any::<u16>()).prop_map(|(index, block)| Event::Announced(index, block)),
@@ -505,7 +507,7 @@ mod tests {
         ]
     }
 
-    const CLASSES: [FailureClass; 10] = [
+    const CLASSES: [FailureClass; 11] = [
         FailureClass::Unreachable,
         FailureClass::NodeUnavailable,
         FailureClass::AccessDenied,
@@ -514,6 +516,7 @@ mod tests {
         FailureClass::Refused,
         FailureClass::Undecodable,
         FailureClass::Stale,
+        FailureClass::Behind,
         FailureClass::FinalityStalled,
         FailureClass::WrongChain,
     ];
@@ -540,7 +543,7 @@ mod tests {
                 match endpoints.choose(now).unwrap() {
                     Ok(index) => prop_assert!(endpoints.entries[index].retry_at.is_none_or(|at| at <= now)),
                     Err(at) => {
-                        prop_assert!(at > now && at <= now + CONFIGURATION_PAUSE);
+                        prop_assert!(at > now && at <= now + LONG_PAUSE);
                         prop_assert!(endpoints.choose(at).unwrap().is_ok());
                     }
                 }

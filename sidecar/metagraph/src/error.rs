@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use sidecar_util::{BlockHash, Endpoint, NetUid, ValueError};
 
+use crate::block_age::BLOCK_AGE_MAX;
+
 /// Cause of a [`ChainError`], as the client library returned it.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 
@@ -29,6 +31,9 @@ pub enum ChainError {
     /// A proxy has no node that can respond.
     #[error("the node behind `{endpoint}` is unavailable (HTTP {status}): it restarts or is overloaded")]
     NodeUnavailable { endpoint: Endpoint, status: u16 },
+    /// The node's best block is too old.
+    #[error("{}", ChainProblem::Behind { endpoint: endpoint.clone() })]
+    Behind { endpoint: Endpoint },
     /// The connection was lost during a request, or a subscription ended.
     #[error("the connection was lost during the request for {operation}")]
     Disconnected { operation: &'static str },
@@ -107,6 +112,7 @@ impl ChainError {
                 | Self::Connect { .. }
                 | Self::AccessDenied { .. }
                 | Self::NodeUnavailable { .. }
+                | Self::Behind { .. }
                 | Self::Disconnected { .. }
                 | Self::Timeout { .. }
         )
@@ -171,6 +177,8 @@ pub enum ChainProblem {
     FinalityStalled { block: u64 },
     /// The node answers, but has had no block after `block` for three block times.
     Stale { block: u64 },
+    /// The node's best block is minutes old. It may still announce new blocks.
+    Behind { endpoint: Endpoint },
 }
 
 impl ChainProblem {
@@ -189,6 +197,7 @@ impl ChainProblem {
             Self::RateLimited { .. } => "RateLimited",
             Self::FinalityStalled { .. } => "FinalityStalled",
             Self::Stale { .. } => "NoNewBlock",
+            Self::Behind { .. } => "NodeBehind",
         }
     }
 
@@ -208,6 +217,7 @@ impl ChainProblem {
             | ChainError::NoBlock { .. }
             | ChainError::Unsupported { .. } => Self::Refused { error: error.chain() },
             ChainError::RateLimited { .. } => Self::RateLimited { endpoint },
+            ChainError::Behind { .. } => Self::Behind { endpoint },
             ChainError::AccessDenied { status, .. } => Self::AccessDenied { endpoint, status: *status },
             _ => Self::EndpointDown { endpoint, error: error.chain() },
         }
@@ -259,6 +269,12 @@ impl std::fmt::Display for ChainProblem {
             Self::Stale { block } => write!(
                 f,
                 "no new block after block {block}: check the node and its peers; if they work, the chain has stopped"
+            ),
+            Self::Behind { endpoint } => write!(
+                f,
+                "chain endpoint `{endpoint}` is behind: its newest block is more than {} minutes old; wait until the node \
+                 has caught up, or add another endpoint; if the node is current, correct the clock of this machine",
+                BLOCK_AGE_MAX.as_secs() / 60
             ),
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
-use sidecar_util::{Alpha, BlockHash, EpochConsensus, Hotkey, Metagraph, NetUid, Neuron, Score, Tao, Uid};
+use sidecar_util::{Alpha, BlockHash, Endpoint, EpochConsensus, Hotkey, Metagraph, NetUid, Neuron, Score, Tao, Uid};
 use tokio::sync::watch;
 
 use crate::ChainError;
@@ -53,6 +53,8 @@ pub struct Faults {
     pub rate_limit: bool,
     /// Final blocks are not announced, although calls return them.
     pub silent_finality: bool,
+    /// The best block is hours old.
+    pub behind: bool,
     /// Duration of a metagraph call.
     pub metagraph_delay: Duration,
 }
@@ -189,6 +191,7 @@ pub fn head(number: u64) -> Head {
 
 struct FakeConnection {
     chain: FakeChain,
+    endpoint: Endpoint,
     generation: u64,
 }
 
@@ -235,7 +238,7 @@ impl Connect for FakeChain {
         }
         let generation = self.heads.borrow().1;
         self.check_faults(generation, "a connection").await?;
-        Ok(Arc::new(FakeConnection { chain: self.clone(), generation }))
+        Ok(Arc::new(FakeConnection { chain: self.clone(), endpoint: endpoint.into(), generation }))
     }
 }
 
@@ -267,6 +270,13 @@ impl ChainSource for FakeConnection {
     async fn head(&self) -> Result<Head, ChainError> {
         self.chain.check_faults(self.generation, "the best block").await?;
         Ok(self.chain.heads.borrow().0)
+    }
+
+    async fn check_current(&self) -> Result<(), ChainError> {
+        if self.chain.state.lock().faults.behind {
+            return Err(ChainError::Behind { endpoint: self.endpoint.clone() });
+        }
+        Ok(())
     }
 
     async fn finalized_head(&self) -> Result<Head, ChainError> {

@@ -6,6 +6,7 @@
 //! There are no static types of the chain, because indices and layouts change with each runtime. Names are resolved with the
 //! metadata of the runtime that created the block.
 
+mod block_age;
 mod client;
 mod convert;
 mod decode_plan;

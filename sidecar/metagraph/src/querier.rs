@@ -6,9 +6,9 @@
 //!
 //! The most common failure is a socket that is open but no longer works. All waits therefore have a limit. If a node
 //! announces no new best or final block for too long, the task queries the newest blocks. It closes the connection if
-//! the node does not respond, if the node has blocks that it does not announce, or if the chain has stopped and another
-//! endpoint may know more. [`Endpoints`] selects the endpoint. [`ChainView::problem`] describes the current problem, and
-//! the last good metagraph stays available.
+//! the node does not respond, if the node has blocks that it does not announce, if it is far behind, or if the chain has
+//! stopped and another endpoint may know more. [`Endpoints`] selects the endpoint. [`ChainView::problem`] describes the
+//! current problem, and the last good metagraph stays available.
 //!
 //! Block numbers are never compared, so a development chain can restart from genesis.
 
@@ -433,7 +433,16 @@ impl Session {
         let (source, now) = (self.source.clone(), Instant::now());
         (self.refresh_at, self.last_refresh, self.refreshing_head) = (None, Some(now), Some(head));
         self.callers.append(&mut self.waiting);
-        self.refreshing = Some(Box::pin(async move { (head, now, source.metagraph(netuid, head).await) }));
+        let has_best = self.best.head.is_some();
+        let refresh = async move {
+            // The two subscriptions start in any order.
+            if !has_best {
+                source.head().await?;
+            }
+            source.check_current().await?;
+            source.metagraph(netuid, head).await
+        };
+        self.refreshing = Some(Box::pin(async move { (head, now, refresh.await) }));
     }
 }
 
@@ -730,6 +739,11 @@ impl Follower {
                 debug!(%endpoint, error = error.chain(), failures, "metagraph refresh failed");
                 reject(session.callers.drain(..).chain(session.waiting.drain(..)), &ChainProblem::of(endpoint, &error));
                 self.update_endpoint_health();
+                if matches!(error, ChainError::Behind { .. }) {
+                    // A new connection would not help.
+                    *refreshed = false;
+                    return Err(session.failed(&error));
+                }
                 if error.is_rate_limited() && self.endpoints.len() == 1 {
                     // A new connection would only cause more requests.
                     if failures >= FAILURES_MAX {
@@ -888,6 +902,7 @@ fn class_of(error: &ChainError) -> FailureClass {
         ChainError::RateLimited { .. } => FailureClass::RateLimited,
         ChainError::AccessDenied { .. } => FailureClass::AccessDenied,
         ChainError::NodeUnavailable { .. } => FailureClass::NodeUnavailable,
+        ChainError::Behind { .. } => FailureClass::Behind,
         ChainError::Decode { .. } => FailureClass::Undecodable,
         error if error.is_connection_lost() => FailureClass::Unreachable,
         _ => FailureClass::Refused,

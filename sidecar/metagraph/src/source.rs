@@ -42,6 +42,10 @@ pub trait ChainSource: Send + Sync {
     /// The newest block, which may still be reverted.
     async fn head(&self) -> Result<Head, ChainError>;
 
+    /// Fails with [`ChainError::Behind`] if the last best block of [`Self::head`] or [`Self::heads`] is minutes old. For a
+    /// current node this makes no call.
+    async fn check_current(&self) -> Result<(), ChainError>;
+
     /// The last final block.
     async fn finalized_head(&self) -> Result<Head, ChainError>;
 

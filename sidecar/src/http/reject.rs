@@ -335,7 +335,7 @@ impl SignerProblem {
                 | Refusal::Memory { .. }
                 | Refusal::Key(_)
                 | Refusal::NoGrant(_) => NOT_HELD,
-                Refusal::NoSubmitter { .. } => unavailable(),
+                Refusal::NoSubmitter { .. } | Refusal::Chain(_) => unavailable(),
                 Refusal::Submission(error) => match **error {
                     SubmitError::Argument { .. } => Problem::InvalidParameters(vec![]).kind(),
                     SubmitError::KeyReused { .. } => KEY_REUSED,

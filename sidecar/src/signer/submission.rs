@@ -138,6 +138,7 @@ impl Signer {
         let check = if self.has_public_wallet() { Policy::wallet_permit } else { Policy::call };
         check(&self.policy(), call, netuid, own).map_err(Refusal::Policy)?;
         self.clear()?;
+        self.check_chain()?;
         let permit = match attempt {
             Some(attempt) => self.lease.permit_extrinsic(attempt).await,
             None => self.lease.held(),
@@ -158,6 +159,7 @@ impl Signer {
             policy.call(request.name(), request.netuid(), request.netuid()).map_err(Refusal::Policy)?;
         }
         self.clear()?;
+        self.check_chain()?;
         self.lease.held().map_err(Refusal::NotHeld)?;
         self.take(caller, operation)
     }

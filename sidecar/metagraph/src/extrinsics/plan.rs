@@ -15,6 +15,7 @@ use super::submitter::GateError;
 use super::timelock::{RevealClock, timelocked_commit};
 use crate::ChainError;
 use crate::reads::block::Block;
+use crate::source::ChainSource as _;
 
 /// What to do for a request.
 #[derive(Debug)]
@@ -31,6 +32,8 @@ pub(crate) type Planned<T> = Result<Result<T, SubmitError>, ChainError>;
 
 /// Makes the call for a request, for inclusion in one of the next blocks.
 pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request) -> Planned<Plan> {
+    // Uids, limits and the round of a commit would be those of an old block.
+    block.connection.check_current().await?;
     let hotkey = &signatory.hotkey;
     let planned = async {
         match request {

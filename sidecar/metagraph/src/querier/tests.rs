@@ -455,3 +455,37 @@ async fn a_refresh_that_is_slower_than_a_block_still_answers() {
     })
     .await;
 }
+
+/// A querier with two endpoints, whose neurons have the stakes 1 and 2.
+fn spawn_with_two() -> (Querier, FakeChain, FakeChain) {
+    let (first, second) = (chain(), FakeChain::new(NETUID, neurons(2)));
+    let network = BTreeMap::from([("ws://a".to_owned(), first.clone()), ("ws://b".to_owned(), second.clone())]);
+    (Querier::spawn_with(config(&["ws://a", "ws://b"]), Arc::new(network)), first, second)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_behind_is_replaced_before_its_state_is_published() {
+    let (querier, first, _second) = spawn_with_two();
+    first.set_faults(Faults { behind: true, ..Faults::default() });
+    let view = synced(&querier).await;
+    assert_eq!((stake(&view), first.metagraph_calls()), (2, 0));
+    assert_eq!(view.endpoints[0].state, crate::EndpointState::Lagging);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_node_is_a_problem_until_it_has_caught_up() {
+    let chain = chain();
+    let querier = spawn(&chain);
+    synced(&querier).await;
+    chain.set_faults(Faults { behind: true, ..Faults::default() });
+    chain.set_neurons(Some(neurons(2)));
+    with_blocks(&chain, Duration::from_secs(1), async {
+        let view = problem(&querier, "NodeBehind").await;
+        assert_eq!((stake(&view), chain.connections()), (1, 1));
+        tokio::time::sleep(Duration::from_mins(5)).await;
+        assert!(chain.connections() <= 11, "{}", chain.connections());
+        chain.set_faults(Faults::default());
+        assert_eq!(stake(&*synced(&querier).await), 2);
+    })
+    .await;
+}

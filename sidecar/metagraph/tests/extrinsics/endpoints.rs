@@ -15,10 +15,14 @@ use crate::lab::{Lab, alice, intent, set_weights, submit};
 
 /// A proxy that replaces a text in the responses of the chain by another one of the same length.
 async fn rewriting(lab: &Lab, from: &str, to: &str) -> Endpoint {
+    rewriting_of(&lab.endpoint, from, to).await
+}
+
+async fn rewriting_of(chain: &str, from: &str, to: &str) -> Endpoint {
     assert_eq!(from.len(), to.len());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("ws://{}", listener.local_addr().unwrap());
-    let texts = Arc::new((lab.endpoint.trim_start_matches("ws://").to_owned(), from.to_owned(), to.to_owned()));
+    let texts = Arc::new((chain.trim_start_matches("ws://").to_owned(), from.to_owned(), to.to_owned()));
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
             let texts = texts.clone();
@@ -112,4 +116,22 @@ async fn missing_entry_that_weights_need_is_named_at_once() {
         assert!(matches!(error, SubmitError::NotOffered { .. }) && error.to_string().contains(entry), "{error}");
         submitter.shutdown().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_planned_from_the_state_of_a_node_that_is_behind() {
+    let lab = Lab::start(&json!({}), &[]);
+    // Block 0 has no time.
+    submit(&lab.submitter(), "first", set_weights(&[1], &[1])).await.unwrap();
+    let connection = ChainConnection::open(&lab.endpoint.as_str().into(), Arc::default()).await.unwrap();
+    let slot_ms = u64::try_from(connection.block_time().unwrap().as_millis()).unwrap();
+    // A shorter slot in the metadata makes all blocks seem old.
+    let constant = |slot_ms: u64| format!("20{}", hex::encode(slot_ms.to_le_bytes()));
+    let old = rewriting(&lab, &constant(slot_ms), &constant(slot_ms - 1)).await;
+    let behind = rewriting_of(old.url(), r#""isSyncing":false"#, r#""isSyncing":true "#).await;
+    let journal = tempfile::tempdir().unwrap();
+    let config = SubmitConfig { patience: Duration::from_secs(10), ..SubmitConfig::new(vec![behind], journal.path()) };
+    let submitter = Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap();
+    let error = submit(&submitter, "second", set_weights(&[1], &[1])).await.unwrap_err();
+    assert!(matches!(error, SubmitError::Unreachable { .. }) && error.to_string().contains("is behind"), "{error}");
 }
