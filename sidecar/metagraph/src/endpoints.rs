@@ -1,10 +1,11 @@
 //! Health of the endpoints, and the choice between them.
 //!
-//! Endpoints are listed in the order of preference. Each has a smoothed latency, a number of consecutive failures, a
-//! lag behind the newest known block, and a last failure. These values give a score, and the endpoint with the highest
-//! score is used. After a failure, a preferred endpoint is used again only after several successful probes in a row.
-//! Otherwise an unstable endpoint would interrupt the connection each time. An endpoint of another chain is not tried
-//! for a while.
+//! Endpoints are listed in the order of preference. The number of consecutive failures and the lag behind the newest
+//! known block give a score, and the endpoint with the highest score is used. After a failure, a preferred endpoint is
+//! used again only after several successful probes in a row. Otherwise an unstable endpoint would interrupt the
+//! connection each time. An endpoint of another chain is not tried for a while.
+//!
+//! Latency is only reported. A gateway is slow when its clients need it most, and all of them would leave it together.
 //!
 //! This module is pure: the time is an argument, and the caller connects and waits.
 
@@ -158,16 +159,14 @@ impl Entry {
         }
     }
 
-    /// A score from 0 to 1. One failure, one second of latency, or ten blocks of lag each halve it.
-    fn score(&self, lag: u64, limited: bool) -> f64 {
+    /// A score from 0 to 1. One failure or ten blocks of lag each halve it.
+    fn score(&self, lag: u64) -> f64 {
         if self.wrong_chain {
             return 0.0;
         }
         let failures = 0.5_f64.powi(i32::try_from(self.failures.min(32)).unwrap_or(32));
-        let latency = 1.0 / (1.0 + self.latency.unwrap_or_default());
         let lag = 10.0 / (10.0 + f64::from(u32::try_from(lag).unwrap_or(u32::MAX)));
-        let limited = if limited { 0.5 } else { 1.0 };
-        failures * latency * lag * limited
+        failures * lag
     }
 }
 
@@ -337,8 +336,7 @@ impl Endpoints {
     fn score(&self, index: usize, now: Instant) -> f64 {
         let lag = self.lag(index, now);
         let lag = if lag <= LAG_TOLERATED { 0 } else { lag };
-        let entry = &self.entries[index];
-        entry.score(lag, entry.limiter.limited_until().is_some())
+        self.entries[index].score(lag)
     }
 
     pub(crate) fn health(&self, now: Instant) -> Vec<EndpointHealth> {
@@ -418,16 +416,11 @@ mod tests {
     }
 
     #[test]
-    fn a_much_slower_endpoint_loses_its_preference() {
+    fn a_slow_endpoint_keeps_its_preference() {
         let (mut endpoints, now) = (endpoints(2), Instant::now());
-        let ms = Duration::from_millis;
-        endpoints.record_latency(0, ms(110));
-        endpoints.record_latency(1, ms(100));
-        assert_eq!(chosen(&endpoints, now), 0, "small differences are ignored");
-        for _ in 0..50 {
-            endpoints.record_latency(0, ms(900));
-        }
-        assert_eq!(chosen(&endpoints, now), 1);
+        endpoints.record_latency(0, Duration::from_secs(30));
+        endpoints.record_latency(1, Duration::from_millis(100));
+        assert_eq!(chosen(&endpoints, now), 0);
     }
 
     #[test]

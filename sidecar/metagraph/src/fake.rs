@@ -11,6 +11,7 @@ use sidecar_util::{Alpha, BlockHash, Endpoint, EpochConsensus, Hotkey, Metagraph
 use tokio::sync::watch;
 
 use crate::ChainError;
+use crate::rpc::CALL_DEADLINE;
 use crate::source::{ChainSource, Connect, Head, Heads};
 
 /// A chain with one subnet. Clones are the same chain.
@@ -55,7 +56,9 @@ pub struct Faults {
     pub silent_finality: bool,
     /// The best block is hours old.
     pub behind: bool,
-    /// Duration of a metagraph call.
+    /// Connections and metagraph calls are rejected after 40 seconds, as by a gateway whose queue is full.
+    pub queue_full: bool,
+    /// Duration of a metagraph call. It fails if this is above the time limit of calls.
     pub metagraph_delay: Duration,
 }
 
@@ -147,9 +150,17 @@ impl FakeChain {
         self.state.lock().metagraph_calls
     }
 
+    async fn wait_in_queue(&self, operation: &'static str) -> Result<(), ChainError> {
+        if self.state.lock().faults.queue_full {
+            tokio::time::sleep(Duration::from_secs(40)).await;
+            return Err(ChainError::RateLimited { operation, detail: "-32005".into(), retry_after: None });
+        }
+        Ok(())
+    }
+
     async fn check_faults(&self, generation: u64, operation: &'static str) -> Result<(), ChainError> {
         if self.state.lock().faults.hang {
-            let after = crate::rpc::CALL_DEADLINE;
+            let after = CALL_DEADLINE;
             tokio::time::sleep(after).await;
             return Err(ChainError::Timeout { operation, after });
         }
@@ -238,6 +249,7 @@ impl Connect for FakeChain {
         }
         let generation = self.heads.borrow().1;
         self.check_faults(generation, "a connection").await?;
+        self.wait_in_queue("a connection").await?;
         Ok(Arc::new(FakeConnection { chain: self.clone(), endpoint: endpoint.into(), generation }))
     }
 }
@@ -297,7 +309,11 @@ impl ChainSource for FakeConnection {
     async fn metagraph(&self, netuid: NetUid, at: Head) -> Result<Option<Metagraph>, ChainError> {
         self.chain.check_faults(self.generation, "the metagraph").await?;
         let delay = self.chain.state.lock().faults.metagraph_delay;
-        tokio::time::sleep(delay).await;
+        self.chain.wait_in_queue("the metagraph").await?;
+        tokio::time::sleep(delay.min(CALL_DEADLINE)).await;
+        if delay > CALL_DEADLINE {
+            return Err(ChainError::Timeout { operation: "the metagraph", after: CALL_DEADLINE });
+        }
         let mut state = self.chain.state.lock();
         state.metagraph_calls += 1;
         if state.faults.fail_calls > 0 {

@@ -10,6 +10,8 @@
 //! stopped and another endpoint may know more. [`Endpoints`] selects the endpoint. [`ChainView::problem`] describes the
 //! current problem, and the last good metagraph stays available.
 //!
+//! An endpoint that is only busy is kept. It is usually a gateway, and the next endpoint the one whose rate limit it shares out.
+//!
 //! Block numbers are never compared, so a development chain can restart from genesis.
 
 use std::sync::Arc;
@@ -54,6 +56,13 @@ const POLL_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Number of failed refreshes in a row after which the connection is closed.
 const FAILURES_MAX: u32 = 3;
+
+/// A rate limit that rejects a call after this time has kept it in a queue, so it also serves calls. The gateway rejects after
+/// 40 seconds, and the limiter of this process waits for at most 15.
+const QUEUE_TIME: Duration = Duration::from_secs(20);
+
+/// Time without a refresh after which a busy endpoint counts as failed. With the longest rest, these are four attempts.
+const BUSY_MAX: Duration = Duration::from_mins(15);
 
 /// Interval between probes of endpoints that are preferred to the one in use.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -357,6 +366,10 @@ struct Session {
     refreshing_head: Option<Head>,
     /// Number of failed refreshes in a row.
     failures: u32,
+    /// Number of the last of them that did not fail because the endpoint was busy.
+    hard_failures: u32,
+    /// Time of the last successful refresh, or of the connection.
+    served_at: Instant,
     /// Callers that get the result of the running refresh.
     callers: Vec<Reply>,
     /// Callers that came after a newer final block, and need the next refresh.
@@ -382,6 +395,8 @@ impl Session {
             refreshing: None,
             refreshing_head: None,
             failures: 0,
+            hard_failures: 0,
+            served_at: now,
             callers: Vec::new(),
             waiting: Vec::new(),
             probing: None,
@@ -391,6 +406,12 @@ impl Session {
 
     fn failed(&self, error: &ChainError) -> End {
         End::Failed { problem: ChainProblem::of(&self.endpoint, error), class: class_of(error) }
+    }
+
+    /// Whether a refresh has failed only because the endpoint has too much work.
+    fn is_busy(&self, error: &ChainError, began: Instant) -> bool {
+        let is_slow = matches!(error, ChainError::Timeout { .. }) && self.best.at > began;
+        (is_slow || was_queued(error, began)) && self.served_at.elapsed() < BUSY_MAX
     }
 
     /// Time without a new final block that counts as a problem.
@@ -551,7 +572,7 @@ impl Follower {
         let of =
             |error: ChainError| End::Failed { problem: ChainProblem::of(endpoint, &error), class: class_of(&error) };
         let began = Instant::now();
-        let source = self.connect.connect_limited(endpoint.url(), self.endpoints.limiter(index)).await.map_err(of)?;
+        let source = self.connect_through_queue(endpoint, index).await.map_err(of)?;
         let found = source.genesis_hash();
         if let Some(expected) = config.genesis_hash.filter(|expected| *expected != found) {
             let problem = ChainProblem::GenesisMismatch { endpoint: endpoint.clone(), expected, found };
@@ -608,6 +629,25 @@ impl Follower {
                     self.checked(&mut session, config, queried_at, answer, refreshed)?;
                 }
                 () = sleep_until(check_at), if session.checking.is_none() => session.start_check(),
+            }
+        }
+    }
+
+    /// Connects, and tries again while the endpoint's queue is full.
+    async fn connect_through_queue(
+        &mut self,
+        endpoint: &Endpoint,
+        index: usize,
+    ) -> Result<Arc<dyn ChainSource>, ChainError> {
+        let (first, limiter) = (Instant::now(), self.endpoints.limiter(index));
+        loop {
+            let began = Instant::now();
+            match self.connect.connect_limited(endpoint.url(), limiter.clone()).await {
+                Err(error) if was_queued(&error, began) && first.elapsed() < BUSY_MAX => {
+                    self.publish_problem(ChainProblem::of(endpoint, &error));
+                    tokio::time::sleep(limiter.wait()).await;
+                }
+                connected => return connected,
             }
         }
     }
@@ -724,7 +764,8 @@ impl Follower {
         }
         match answer {
             Ok(metagraph) => {
-                (session.failures, *refreshed) = (0, true);
+                (session.failures, session.hard_failures, session.served_at) = (0, 0, Instant::now());
+                *refreshed = true;
                 self.endpoints.record_latency(session.index, took);
                 self.endpoints.record_success(session.index);
                 self.worst_problem = None;
@@ -733,7 +774,9 @@ impl Follower {
                 Ok(())
             }
             Err(error) => {
+                let is_busy = session.is_busy(&error, began);
                 session.failures += 1;
+                session.hard_failures = if is_busy { 0 } else { session.hard_failures + 1 };
                 let failures = session.failures;
                 let endpoint = &session.endpoint;
                 debug!(%endpoint, error = error.chain(), failures, "metagraph refresh failed");
@@ -744,7 +787,8 @@ impl Follower {
                     *refreshed = false;
                     return Err(session.failed(&error));
                 }
-                if error.is_rate_limited() && self.endpoints.len() == 1 {
+                let is_broken = session.hard_failures >= FAILURES_MAX;
+                if is_busy || (error.is_rate_limited() && (!is_broken || self.endpoints.len() == 1)) {
                     // A new connection would only cause more requests.
                     if failures >= FAILURES_MAX {
                         self.publish_problem(ChainProblem::of(endpoint, &error));
@@ -753,7 +797,7 @@ impl Follower {
                     session.refresh_at = Some(session.rest_until.max(Instant::now() + wait));
                     return Ok(());
                 }
-                if error.is_connection_lost() || error.is_rate_limited() || failures >= FAILURES_MAX {
+                if error.is_connection_lost() || is_broken {
                     // A node that fails three times in a row is as useless as a lost connection.
                     *refreshed &= error.is_connection_lost() || error.is_rate_limited();
                     return Err(session.failed(&error));
@@ -893,6 +937,11 @@ async fn next_if_some<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
 
 fn disconnected<T>(operation: &'static str) -> impl FnOnce() -> Result<T, ChainError> {
     move || Err(ChainError::Disconnected { operation })
+}
+
+/// Whether a rate limit has rejected a call after it waited in the endpoint's queue.
+fn was_queued(error: &ChainError, began: Instant) -> bool {
+    error.is_rate_limited() && began.elapsed() >= QUEUE_TIME
 }
 
 /// The type of a failed call.

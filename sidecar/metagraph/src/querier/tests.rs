@@ -489,3 +489,53 @@ async fn the_only_node_is_a_problem_until_it_has_caught_up() {
     })
     .await;
 }
+
+const BLOCK_TIME: Duration = Duration::from_secs(12);
+
+fn busy_faults() -> [Faults; 2] {
+    [
+        Faults { queue_full: true, ..Faults::default() },
+        Faults { metagraph_delay: Duration::from_mins(1), ..Faults::default() },
+    ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_endpoint_is_kept() {
+    for faults in busy_faults() {
+        let (querier, first, second) = spawn_with_two();
+        synced(&querier).await;
+        with_blocks(&first, BLOCK_TIME, async {
+            for _ in 0..3 {
+                first.set_faults(faults);
+                tokio::time::sleep(Duration::from_mins(10)).await;
+                assert!(!querier.view().is_synced(), "{faults:?}");
+                first.set_faults(Faults::default());
+                synced(&querier).await;
+            }
+        })
+        .await;
+        assert_eq!((first.connections(), second.connections()), (1, 0), "{faults:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_endpoint_that_stays_busy_is_replaced_in_the_end() {
+    for faults in busy_faults() {
+        let (querier, first, _second) = spawn_with_two();
+        synced(&querier).await;
+        first.set_faults(faults);
+        let start = Instant::now();
+        with_blocks(&first, BLOCK_TIME, until(&querier, "at b", |view| stake(view) == 2)).await;
+        assert!(start.elapsed() >= BUSY_MAX, "{faults:?}: {:?}", start.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_connection_waits_for_a_full_queue() {
+    let (querier, first, second) = spawn_with_two();
+    first.set_faults(Faults { queue_full: true, ..Faults::default() });
+    problem(&querier, "RateLimited").await;
+    tokio::time::sleep(Duration::from_mins(10)).await;
+    first.set_faults(Faults::default());
+    assert_eq!((stake(&*synced(&querier).await), second.connections()), (1, 0));
+}
