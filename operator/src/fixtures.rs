@@ -106,6 +106,7 @@ pub(crate) fn status_body() -> StatusBody {
             block: Some(100),
             age_s: Some(0),
             epoch_consensus: None,
+            hotkey_successor: None,
         },
         neuron: None,
         registry: RegistryStatus::default(),

@@ -5,6 +5,8 @@ mod file;
 mod group;
 mod observe;
 mod status;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -73,6 +73,9 @@ pub struct RunArgs {
     /// Subnet, with --endpoint
     #[arg(long, env = "MYCELIUM_NETUID", requires = "endpoints")]
     pub netuid: Option<u16>,
+    /// Block in which the subnet was registered, with --endpoint. Accepts a new subnet that has got the netuid
+    #[arg(long, env = "MYCELIUM_SUBNET_REGISTERED_AT", requires = "endpoints")]
+    pub subnet_registered_at: Option<u64>,
     /// Minimum stake weight of an accepted validator, in alpha, with --endpoint. Default: 0
     #[arg(long, env = "MYCELIUM_MINIMUM_STAKE", requires = "endpoints")]
     pub minimum_stake: Option<Tao>,

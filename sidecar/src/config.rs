@@ -110,6 +110,7 @@ fn network_source(args: &RunArgs) -> Result<NetworkSource, ValueError> {
         archive_endpoints: Vec::new(),
         netuid: NetUid(netuid),
         genesis_hash: None,
+        subnet_registered_at: args.subnet_registered_at,
         allow_private_addresses: args.allow_private_addresses,
         minimum_stake: args.minimum_stake.unwrap_or_default(),
         verification_ttl_s: VERIFICATION_TTL_S,

@@ -9,7 +9,7 @@
 //! - `group` is the connection to the other validators.
 //! - `subnet` has the registry that these parts share, and `telemetry` their logs, metrics and traces.
 //! - `wallet` serves programs that know nothing of Mycelium, and `signer` uses the hotkey.
-//! - `net`, `network_file` and `watched_file` have listeners and files.
+//! - `net`, `network_file`, `subnet_file` and `watched_file` have listeners and files.
 
 mod app;
 mod axon;
@@ -24,6 +24,7 @@ mod run;
 mod signer;
 mod store;
 mod subnet;
+mod subnet_file;
 mod wallet;
 mod watched_file;
 

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
-use sidecar_metagraph::{ChainConfig, Querier};
+use sidecar_metagraph::{ChainConfig, Querier, SubxtConnect};
 use sidecar_util::config::{NetworkConfig, NodeSettings};
 use sidecar_util::http::NodeKind;
-use sidecar_util::{NetUid, Sign};
+use sidecar_util::{Hotkey, NetUid, Sign};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -29,6 +29,7 @@ use crate::signer::keys::Keys;
 use crate::signer::{LeaseLocation, Policy, Signer, SignerParts};
 use crate::store::{remote, snapshots};
 use crate::subnet::Subnet;
+use crate::subnet_file::SubnetFile;
 use crate::wallet::Wallet;
 use crate::wallet::files::{self, ColdkeyFile};
 use crate::watched_file::open_optional;
@@ -77,13 +78,18 @@ impl Sidecar {
         let (file, file_watch) = NetworkFile::of(&config.network).await?;
         let (settings, settings_watch) = open_optional(config.settings.as_ref(), parse_settings).await?;
         let (policy, policy_watch) = open_optional(config.signer_policy.as_ref(), Policy::parse).await?;
+        let subnet_file = SubnetFile::open(&config.data_dir)?;
         let listeners = Listeners::open(&config).await?;
         listeners.log_start(&config, &keys)?;
         report_unused_files(&config.data_dir);
         let Listeners { listener, sockets, peer_listener, axon_listener } = listeners;
 
         let mut networks = file.network.clone();
-        let querier = Querier::spawn(chain_config(&networks.borrow_and_update()));
+        let querier = Querier::resume(
+            chain_config(&networks.borrow_and_update(), keys.hotkey()),
+            Arc::new(SubxtConnect),
+            subnet_file.registration,
+        );
         let (member, group) = watch::channel(GroupMember::default());
         let app = Arc::new(App::new(config.kind, keys.hotkey(), file, querier.handle(), group));
 
@@ -108,6 +114,7 @@ impl Sidecar {
         let [stop_serving, stop_group, stop_core] = std::array::from_fn(|_| CancellationToken::new());
         let ended_early = CancellationToken::new();
         let mut file_watches = vec![tokio::spawn(guarded(&ended_early, file_watch))];
+        file_watches.push(tokio::spawn(guarded(&ended_early, subnet_file.follow(querier.handle()))));
         file_watches.extend(settings_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         file_watches.extend(policy_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         let coldkey_file = start_wallet(&config, &keys, &app, &settings.content).await?;
@@ -172,7 +179,7 @@ impl Sidecar {
                 _ = interrupt.recv() => break Ok(()),
                 () = self.ended_early.cancelled() => break Err(anyhow!("a task of the sidecar has ended: check the log")),
                 Ok(()) = self.networks.changed() => {
-                    self.querier.reconfigure(chain_config(&self.networks.borrow_and_update()));
+                    self.querier.reconfigure(chain_config(&self.networks.borrow_and_update(), self.api.app.subnet.hotkey));
                 }
             }
         };
@@ -314,12 +321,14 @@ fn guarded<F: Future>(ended: &CancellationToken, part: F) -> impl Future<Output 
     }
 }
 
-fn chain_config(network: &NetworkConfig) -> ChainConfig {
+fn chain_config(network: &NetworkConfig, hotkey: Hotkey) -> ChainConfig {
     ChainConfig {
         endpoints: network.endpoints.clone(),
         archive_endpoints: network.archive_endpoints.clone(),
         netuid: network.netuid,
         genesis_hash: network.genesis_hash,
+        registered_at: network.subnet_registered_at,
+        hotkey: Some(hotkey),
         min_interval: ChainConfig::MIN_INTERVAL,
     }
 }

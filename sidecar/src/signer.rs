@@ -37,7 +37,7 @@ use sidecar_metagraph::extrinsics::SubmitError;
 use sidecar_metagraph::{ChainProblem, QuerierHandle};
 use sidecar_peer::handshake::UnixTime;
 use sidecar_util::config::{NetworkConfig, NodeSettings};
-use sidecar_util::http::{SignerState, SignerStatus};
+use sidecar_util::http::{HotkeySwapped, SignerState, SignerStatus};
 use sidecar_util::wallet::WalletMode;
 use sidecar_util::{BlockHash, Coldkey, CryptoType, Hotkey, SignError, ValueError};
 use tokio::sync::watch;
@@ -144,6 +144,9 @@ pub(crate) enum Refusal {
     /// An extrinsic would be made from the wrong state of the chain.
     #[error("no extrinsic is signed: {0}")]
     Chain(ChainProblem),
+    /// The neuron has another hotkey now.
+    #[error(transparent)]
+    Swapped(HotkeySwapped),
     /// The lease.
     #[error("{0}")]
     NotHeld(NotHeld),
@@ -183,6 +186,7 @@ impl Refusal {
             Self::NotHeld(_) => "not_held",
             Self::Key(_) => "key_unavailable",
             Self::NoGrant(_) => "grant_missing",
+            Self::Swapped(_) => "hotkey_swapped",
             Self::Memory { .. } | Self::NoSubmitter { .. } => "storage_unavailable",
             Self::Submission(_) => "submission_failed",
         }
@@ -199,6 +203,7 @@ impl Refusal {
             Self::NotHeld(cause) => cause.reason(),
             Self::Key(cause) => cause.reason(),
             Self::NoGrant(_) => "GrantMissing",
+            Self::Swapped(_) => "HotkeySwapped",
             Self::Memory { .. } | Self::NoSubmitter { .. } => "StorageUnavailable",
             Self::Submission(error) => error.reason(),
         }
@@ -455,9 +460,14 @@ impl Signer {
 
     /// The chain has no problem that would make an extrinsic wrong. Messages do not depend on the state of the chain.
     fn check_chain(&self) -> Result<(), Refusal> {
-        match &self.chain.view().problem {
-            Some(problem @ ChainProblem::Behind { .. }) => Err(Refusal::Chain(problem.clone())),
-            _ => Ok(()),
+        let view = self.chain.view();
+        match &view.problem {
+            Some(
+                problem @ (ChainProblem::Behind { .. }
+                | ChainProblem::SubnetMissing { .. }
+                | ChainProblem::SubnetReplaced { .. }),
+            ) => Err(Refusal::Chain(problem.clone())),
+            _ => view.successor.map_or(Ok(()), |successor| Err(Refusal::Swapped(HotkeySwapped { successor }))),
         }
     }
 
@@ -510,9 +520,13 @@ impl Signer {
         let state = match &refusal {
             None => SignerState::Held,
             Some(Refusal::Foreign(_)) => SignerState::ForeignSigner,
-            Some(Refusal::NoSubmitter { .. } | Refusal::Memory { .. } | Refusal::NoGrant(_) | Refusal::Chain(_)) => {
-                SignerState::MessagesOnly
-            }
+            Some(
+                Refusal::NoSubmitter { .. }
+                | Refusal::Memory { .. }
+                | Refusal::NoGrant(_)
+                | Refusal::Chain(_)
+                | Refusal::Swapped(_),
+            ) => SignerState::MessagesOnly,
             Some(Refusal::NotHeld(NotHeld::Unreachable { .. } | NotHeld::Expired)) => SignerState::Unreachable,
             Some(Refusal::NotHeld(NotHeld::Released)) => SignerState::Released,
             Some(Refusal::NotHeld(NotHeld::Starting) | Refusal::ChainNotChecked(_)) => SignerState::Starting,

@@ -68,6 +68,10 @@ pub mod reason {
 
     /// The hotkey has no uid on the subnet.
     pub const NOT_REGISTERED: &str = "NotRegistered";
+    /// `swap_hotkey` has given the neuron to another hotkey.
+    pub const HOTKEY_SWAPPED: &str = "HotkeySwapped";
+    /// The chain has given the netuid to another subnet. Also a reason of `ChainSynced`.
+    pub const SUBNET_REPLACED: &str = "SubnetReplaced";
     /// Another coldkey than `spec.coldkey` owns the hotkey.
     pub const COLDKEY_MISMATCH: &str = "ColdkeyMismatch";
     /// The stake weight is below the Network's minimum.

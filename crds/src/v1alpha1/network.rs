@@ -116,6 +116,10 @@ pub struct ChainSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^0x[0-9a-f]{64}$"))]
     pub genesis_hash: Option<String>,
+    /// Block in which the subnet was registered. If the chain gives the netuid to another subnet, the nodes submit nothing until
+    /// this field has the block that the condition `ChainSynced` names. Default: the first subnet that the operator reads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subnet_registered_at: Option<u64>,
 }
 
 /// A stake tier. A validator belongs to the tier with the highest weight whose minimum stake it reaches.
@@ -432,6 +436,9 @@ pub struct NetworkChainStatus {
     /// Genesis hash of the chain that the Network uses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis_hash: Option<String>,
+    /// Block in which the subnet of this Network was registered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subnet_registered_at: Option<u64>,
     /// Spec version of the chain's runtime.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec_version: Option<u32>,

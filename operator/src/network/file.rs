@@ -2,14 +2,14 @@
 
 use crds::v1alpha1::{
     BindingSpec, DenialSpec, GroupTiming, LimitSpec, Network, NetworkGroupStatus, RemoteStoreSpec, RemoteValidatorSpec,
-    StoreSpec,
+    StoreSpec, conditions,
 };
 use kube::ResourceExt as _;
 use sidecar_util::access::{Binding, Denial, Grantee, LimitRule, StoreAccess};
 use sidecar_util::config::{GroupConfig, Member, NetworkConfig, RemoteStore, SnapshotSchedule, Tier, TimingProfile};
 use sidecar_util::{Hotkey, NetUid, ValueError};
 
-use crate::model::genesis::genesis;
+use crate::model::genesis::{confirmed_registration, genesis};
 
 /// The file that the Network's sidecars read.
 pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> NetworkConfig {
@@ -20,6 +20,7 @@ pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> Net
         archive_endpoints: spec.chain.archive_endpoints.iter().map(|url| url.as_str().into()).collect(),
         netuid: NetUid(spec.netuid),
         genesis_hash: genesis(network).and_then(|genesis| genesis.parse().ok()),
+        subnet_registered_at: subnet_registered_at(network),
         allow_private_addresses: spec.allows_private_addresses(),
         minimum_stake: spec.minimum_stake.0,
         verification_ttl_s: spec.verification_ttl_seconds.into(),
@@ -37,6 +38,15 @@ pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> Net
             .as_ref()
             .map(|schedule| SnapshotSchedule { interval_s: schedule.interval_seconds.into(), keep: schedule.keep }),
     }
+}
+
+/// Sidecars remember their subnet themselves, and those of earlier releases refuse this field. So the file has it only after the
+/// netuid was reused: first with the old subnet, for sidecars on new volumes, and then with the accepted one.
+fn subnet_registered_at(network: &Network) -> Option<u64> {
+    let mut recorded = network.status.iter().flat_map(|status| &status.conditions);
+    let is_replaced = recorded.any(|condition| condition.reason == conditions::reason::SUBNET_REPLACED);
+    let is_needed = is_replaced || network.spec.chain.subnet_registered_at.is_some();
+    confirmed_registration(network).filter(|_| is_needed).map(|registration| registration.block)
 }
 
 /// The store of other validators, without those with an invalid hotkey. [`store_problem`] reports these.

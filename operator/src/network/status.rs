@@ -92,6 +92,7 @@ fn chain_status(chain: &ChainState, before: Option<&NetworkChainStatus>, pinned:
         },
         // A Network never moves to another chain by itself. A hash in the spec moves it, once that chain serves the subnet.
         genesis_hash: if pinned { served.or(before.genesis_hash) } else { before.genesis_hash.or(served) },
+        subnet_registered_at: chain.registered_at.or(before.subnet_registered_at),
         spec_version: chain.spec_version.or(before.spec_version),
         block: metagraph.map(|metagraph| metagraph.block).or(before.block),
         tempo: metagraph.map(|metagraph| metagraph.tempo).or(before.tempo),

@@ -27,6 +27,7 @@ use crate::node::signing_lease::SigningLeases;
 use crate::probes::sidecars::PollResult;
 
 mod ready;
+mod unregistered;
 pub(crate) mod wallet;
 
 /// The status of a node.
@@ -220,9 +221,15 @@ fn chain_synced(observed: &Observed) -> Verdict {
 }
 
 fn registered(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
+    if let Some(verdict) = unregistered::subnet_replaced(observed) {
+        return verdict;
+    }
     let Some(metagraph) = &observed.chain.metagraph else { return Verdict::unknown("the chain has not been read yet") };
     let netuid = metagraph.netuid;
     let Some(neuron) = neuron else {
+        if let Some(verdict) = unregistered::hotkey_swapped(observed, hotkey(node, observed)) {
+            return verdict;
+        }
         let hotkey = hotkey(node, observed).map_or_else(|| "the hotkey".into(), |hotkey| hotkey.to_string());
         let message = format!("{hotkey} is not registered on subnet {netuid}: register the hotkey with its coldkey");
         return Verdict::no(reason::NOT_REGISTERED, message);

@@ -15,7 +15,7 @@ use sidecar_util::{BlockHash, Endpoint, Metagraph, NetUid};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::model::genesis::expected_genesis;
+use crate::model::genesis::{confirmed_registration, expected_genesis};
 
 /// Status is written once a tempo at the most often, so reading each block of a fast chain would be waste.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,6 +25,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct ChainState {
     pub(crate) endpoint: Option<Endpoint>,
     pub(crate) genesis_hash: Option<BlockHash>,
+    /// Block in which the subnet of `metagraph` was registered.
+    pub(crate) registered_at: Option<u64>,
     pub(crate) spec_version: Option<u32>,
     /// The last one read. It stays while there is a problem, so the status keeps the last known values.
     pub(crate) metagraph: Option<Arc<Metagraph>>,
@@ -48,6 +50,7 @@ impl From<&ChainView> for ChainState {
         Self {
             endpoint: view.endpoint.clone(),
             genesis_hash: view.genesis_hash,
+            registered_at: view.metagraph.as_ref().and(view.registration).map(|registration| registration.block),
             spec_version: view.spec_version,
             metagraph: view.metagraph.clone(),
             age: view.age(),
@@ -66,6 +69,7 @@ struct Source {
     endpoints: Vec<Endpoint>,
     netuid: NetUid,
     genesis_hash: Option<BlockHash>,
+    registered_at: Option<u64>,
 }
 
 impl Source {
@@ -74,6 +78,7 @@ impl Source {
             endpoints: network.spec.chain.endpoints.iter().map(|url| url.as_str().into()).collect(),
             netuid: NetUid(network.spec.netuid),
             genesis_hash: expected_genesis(network).and_then(|genesis| genesis.parse().ok()),
+            registered_at: network.spec.chain.subnet_registered_at,
         }
     }
 }
@@ -116,9 +121,11 @@ impl Chains {
             archive_endpoints: Vec::new(),
             netuid: source.netuid,
             genesis_hash: source.genesis_hash,
+            registered_at: source.registered_at,
+            hotkey: None,
             min_interval: REFRESH_INTERVAL,
         };
-        let querier = Querier::spawn_with(config, Arc::clone(&self.connect));
+        let querier = Querier::resume(config, Arc::clone(&self.connect), confirmed_registration(network));
         let view = querier.watch();
         let notifier =
             AbortOnDropHandle::new(tokio::spawn(notify(name.clone(), view.clone(), Arc::clone(&self.on_change))));

@@ -119,7 +119,10 @@ impl Sidecars {
         let before = std::mem::replace(&mut sidecar.result, after);
         match (&before, &sidecar.result) {
             (PollResult::Unreachable, PollResult::Unreachable) => false,
-            (PollResult::Status(before), PollResult::Status(after)) => digest(before) != digest(after),
+            (PollResult::Status(before), PollResult::Status(after)) => {
+                let registration = |body: &StatusBody| (body.neuron.is_some(), body.chain.hotkey_successor);
+                digest(before) != digest(after) || registration(before) != registration(after)
+            }
             _ => true,
         }
     }

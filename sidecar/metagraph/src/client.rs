@@ -12,7 +12,7 @@ use jsonrpsee::core::params::ArrayParams;
 use parking_lot::Mutex;
 use scale_decode::DecodeAsType;
 use serde_json::Value as Json;
-use sidecar_util::{BlockHash, Endpoint, EpochConsensus, Metagraph, NetUid};
+use sidecar_util::{BlockHash, Endpoint, EpochConsensus, Hotkey, Metagraph, NetUid};
 use subxt::config::substrate::H256;
 use subxt::rpcs::RpcClient;
 use tokio::task::JoinHandle;
@@ -23,10 +23,12 @@ use crate::convert::to_metagraph;
 use crate::decode_plan::PlanError;
 use crate::error::Cause;
 use crate::queries::{METAGRAPH_API, RawEpochConsensus, RawMetagraph, VALIDATOR_TRUST};
+use crate::reads::block::Block;
 use crate::request_limiter::RequestLimiter;
 use crate::rpc::{Rpc, params};
 use crate::runtime::{Hasher, Header, Runtimes, RuntimesOfBlock, Versions, follow_versions, head_of};
 use crate::source::{ChainSource, Connect, EndpointProbe, Head, Heads};
+use crate::subnet_state::{ExtraEntries, SubnetState};
 
 /// Connects over a WebSocket.
 #[derive(Debug, Clone, Copy, Default)]
@@ -208,6 +210,7 @@ impl ChainConnection {
         runtimes: &RuntimesOfBlock,
         netuid: NetUid,
         head: Head,
+        extra: &mut ExtraEntries,
     ) -> Result<Option<Metagraph>, ChainError> {
         let (api, method) = METAGRAPH_API;
         let (calls, storage) = (&runtimes.calls, &runtimes.storage);
@@ -226,7 +229,7 @@ impl ChainConnection {
         let rpc = &self.inner.rpc;
         let (answer, values) = futures::try_join!(
             rpc.runtime_call("the metagraph", &function, &arguments, &hash),
-            rpc.storage("the validator trust", &storage_keys, &hash),
+            extra.read_with(rpc, &storage_keys, &hash),
         )?;
         let mut values = values.into_iter();
         let (trust, consensus) = (values.next().flatten(), values.next().flatten());
@@ -257,13 +260,18 @@ impl ChainConnection {
             .map_err(|error| ChainError::Decode { what: "the metagraph", source: error.into() })
     }
 
-    async fn metagraph_once(&self, netuid: NetUid, head: Head) -> Result<Option<Metagraph>, ChainError> {
+    async fn subnet_once(
+        &self,
+        netuid: NetUid,
+        hotkey: Option<Hotkey>,
+        head: Head,
+    ) -> Result<Option<SubnetState>, ChainError> {
         let runtimes = if self.inner.runtimes.is_recent(head.hash) {
             self.inner.runtimes.at_head(head).await?
         } else {
             self.block(head.hash).await?.1
         };
-        self.metagraph_with(&runtimes, netuid, head).await
+        Block { connection: self.clone(), head, runtimes }.subnet(netuid, hotkey).await
     }
 
     async fn headers(
@@ -341,13 +349,18 @@ impl ChainSource for ChainConnection {
         self.headers("final blocks", subscribe, unsubscribe, true).await
     }
 
-    async fn metagraph(&self, netuid: NetUid, at: Head) -> Result<Option<Metagraph>, ChainError> {
-        match self.metagraph_once(netuid, at).await {
+    async fn subnet(
+        &self,
+        netuid: NetUid,
+        hotkey: Option<Hotkey>,
+        at: Head,
+    ) -> Result<Option<SubnetState>, ChainError> {
+        match self.subnet_once(netuid, hotkey, at).await {
             // The runtime may have changed without an announcement. Query the runtime version of this block and try
             // once more.
             Err(error) if error.is_decode() => {
                 self.inner.runtimes.invalidate();
-                self.metagraph_once(netuid, at).await
+                self.subnet_once(netuid, hotkey, at).await
             }
             answer => answer,
         }

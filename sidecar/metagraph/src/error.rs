@@ -167,6 +167,8 @@ pub enum ChainProblem {
     GenesisMismatch { endpoint: Endpoint, expected: BlockHash, found: BlockHash },
     /// The chain has no such subnet.
     SubnetMissing { netuid: NetUid },
+    /// The netuid belongs to another subnet than the expected one. The numbers are the blocks of their registrations.
+    SubnetReplaced { netuid: NetUid, expected: u64, found: u64 },
     /// The node rejected a request.
     Refused { error: String },
     /// A response could not be decoded.
@@ -192,6 +194,7 @@ impl ChainProblem {
             Self::AccessDenied { .. } => "AccessDenied",
             Self::GenesisMismatch { .. } => "GenesisMismatch",
             Self::SubnetMissing { .. } => "SubnetMissing",
+            Self::SubnetReplaced { .. } => "SubnetReplaced",
             Self::Refused { .. } => "RequestRefused",
             Self::Decode { .. } => "DecodeFailed",
             Self::RateLimited { .. } => "RateLimited",
@@ -203,7 +206,10 @@ impl ChainProblem {
 
     /// Whether only a change of the configuration can solve the problem.
     pub fn is_configuration(&self) -> bool {
-        matches!(self, Self::NoEndpoint | Self::GenesisMismatch { .. } | Self::SubnetMissing { .. })
+        matches!(
+            self,
+            Self::NoEndpoint | Self::GenesisMismatch { .. } | Self::SubnetMissing { .. } | Self::SubnetReplaced { .. }
+        )
     }
 
     /// The problem that a failed request causes.
@@ -249,6 +255,12 @@ impl std::fmt::Display for ChainProblem {
             Self::SubnetMissing { netuid } => {
                 write!(f, "the chain has no subnet with netuid {netuid}: correct the netuid or register the subnet")
             }
+            Self::SubnetReplaced { netuid, expected, found } => write!(
+                f,
+                "netuid {netuid} belongs to another subnet, which was registered in block {found}, expected block \
+                 {expected}: stop this node, or accept that subnet by setting `spec.chain.subnetRegisteredAt` of the Network \
+                 to {found} (without Kubernetes: `subnet_registered_at` in the network file, or --subnet-registered-at)"
+            ),
             Self::Refused { error } => {
                 write!(f, "the chain's node does not provide the required data: {error}; use another node")
             }

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use crate::ChainError;
 use crate::rpc::CALL_DEADLINE;
 use crate::source::{ChainSource, Connect, Head, Heads};
+use crate::subnet_state::SubnetState;
 
 /// A chain with one subnet. Clones are the same chain.
 #[derive(Debug, Clone)]
@@ -31,6 +32,8 @@ struct State {
     block_time: Option<Duration>,
     netuid: NetUid,
     neurons: Option<Vec<Neuron>>,
+    registered_at: u64,
+    successors: BTreeMap<Hotkey, Hotkey>,
     faults: Faults,
     connections: u64,
     metagraph_calls: u64,
@@ -71,6 +74,8 @@ impl FakeChain {
             block_time: Some(Duration::from_secs(12)),
             netuid,
             neurons: Some(neurons),
+            registered_at: 0,
+            successors: BTreeMap::new(),
             faults: Faults::default(),
             connections: 0,
             metagraph_calls: 0,
@@ -128,6 +133,22 @@ impl FakeChain {
     /// Changes the neurons of the subnet. `None` removes the subnet. The next call returns the change.
     pub fn set_neurons(&self, neurons: Option<Vec<Neuron>>) {
         self.state.lock().neurons = neurons;
+    }
+
+    /// Gives the netuid to a new subnet with these neurons, in the next block.
+    pub fn replace_subnet(&self, neurons: Vec<Neuron>) {
+        self.set_neurons(Some(neurons));
+        self.state.lock().registered_at = self.heads.borrow().0.number + 1;
+        self.advance();
+    }
+
+    /// Gives the neuron of a hotkey to another hotkey, in the next block.
+    pub fn swap_hotkey(&self, old: Hotkey, new: Hotkey) {
+        let mut state = self.state.lock();
+        state.neurons.iter_mut().flatten().filter(|neuron| neuron.hotkey == old).for_each(|neuron| neuron.hotkey = new);
+        state.successors.insert(old, new);
+        drop(state);
+        self.advance();
     }
 
     /// Replaces the active faults.
@@ -306,7 +327,12 @@ impl ChainSource for FakeConnection {
         Ok(self.follow(|chain| *chain.finalized.borrow(), |faults| faults.hang || faults.silent_finality))
     }
 
-    async fn metagraph(&self, netuid: NetUid, at: Head) -> Result<Option<Metagraph>, ChainError> {
+    async fn subnet(
+        &self,
+        netuid: NetUid,
+        hotkey: Option<Hotkey>,
+        at: Head,
+    ) -> Result<Option<SubnetState>, ChainError> {
         self.chain.check_faults(self.generation, "the metagraph").await?;
         let delay = self.chain.state.lock().faults.metagraph_delay;
         self.chain.wait_in_queue("the metagraph").await?;
@@ -324,7 +350,7 @@ impl ChainSource for FakeConnection {
             return Err(ChainError::Decode { what: "the metagraph", source: "field `hotkeys` is missing".into() });
         }
         let neurons = state.neurons.clone().filter(|_| state.netuid == netuid);
-        Ok(neurons.map(|neurons| Metagraph {
+        let metagraph = neurons.map(|neurons| Metagraph {
             netuid,
             block: at.number,
             block_hash: at.hash,
@@ -334,6 +360,8 @@ impl ChainSource for FakeConnection {
             epoch_consensus: EpochConsensus::Yuma,
             limits: sidecar_util::SubnetLimits::default(),
             neurons,
-        }))
+        });
+        let successor = hotkey.and_then(|hotkey| state.successors.get(&hotkey).copied());
+        Ok(metagraph.map(|metagraph| SubnetState { metagraph, registered_at: Some(state.registered_at), successor }))
     }
 }

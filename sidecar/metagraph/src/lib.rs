@@ -16,10 +16,12 @@ mod json;
 mod querier;
 mod queries;
 mod reads;
+mod registration;
 mod request_limiter;
 mod rpc;
 mod runtime;
 mod source;
+mod subnet_state;
 
 #[cfg(feature = "signing")]
 pub mod extrinsics;
@@ -32,6 +34,8 @@ pub use endpoints::{EndpointHealth, EndpointState, FailureClass};
 pub use error::{Cause, ChainError, ChainProblem};
 pub use querier::{ChainConfig, ChainView, Querier, QuerierHandle};
 pub use reads::{At, READ_DEADLINE, Reads};
+pub use registration::Registration;
 pub use request_limiter::{RequestLimiter, RequestLimiters, Usage, with_purpose};
 pub use rpc::{CALL_DEADLINE, CONNECT_DEADLINE};
 pub use source::{ChainSource, Connect, EndpointProbe, Head, Heads};
+pub use subnet_state::SubnetState;

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use sidecar_util::{BlockHash, Endpoint, Metagraph, NetUid};
+use sidecar_util::{BlockHash, Endpoint, Hotkey, Metagraph, NetUid};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
@@ -28,8 +28,10 @@ use tracing::{debug, info, warn};
 use crate::client::{ChainConnection, SubxtConnect};
 use crate::endpoints::{EndpointHealth, Endpoints, FailureClass};
 use crate::reads::Reads;
+use crate::registration::Registration;
 use crate::request_limiter::RequestLimiters;
 use crate::source::{ChainSource, Connect, EndpointProbe, Head};
+use crate::subnet_state::SubnetState;
 use crate::{ChainError, ChainProblem};
 
 /// Number of block times without a new block after which the connection is closed.
@@ -92,6 +94,10 @@ pub struct ChainConfig {
     pub netuid: NetUid,
     /// Required genesis hash of the chain. `None` accepts all chains.
     pub genesis_hash: Option<BlockHash>,
+    /// Required block of the subnet's registration. With `None`, the querier keeps the subnet that it has followed so far.
+    pub registered_at: Option<u64>,
+    /// The hotkey of [`ChainView::successor`].
+    pub hotkey: Option<Hotkey>,
     /// Minimum time between two refreshes.
     pub min_interval: Duration,
 }
@@ -99,6 +105,19 @@ pub struct ChainConfig {
 impl ChainConfig {
     /// Default of `min_interval`. The public chain creates a block every 12 s.
     pub const MIN_INTERVAL: Duration = Duration::from_secs(1);
+
+    /// Follows a netuid on any chain.
+    pub fn new(endpoints: Vec<Endpoint>, netuid: NetUid) -> Self {
+        Self {
+            endpoints,
+            archive_endpoints: Vec::new(),
+            netuid,
+            genesis_hash: None,
+            registered_at: None,
+            hotkey: None,
+            min_interval: Self::MIN_INTERVAL,
+        }
+    }
 }
 
 /// Current data of the chain and one of its subnets.
@@ -119,8 +138,12 @@ pub struct ChainView {
     pub best_block: Option<u64>,
     /// Number of the newest final block.
     pub finalized_block: Option<u64>,
-    /// The last good metagraph. It is older than `block` if the subnet was removed.
+    /// The last good metagraph. It is older than `block` if the subnet was removed or replaced.
     pub metagraph: Option<Arc<Metagraph>>,
+    /// The subnet that the querier follows. `None` if the runtime has no blocks of registration.
+    pub registration: Option<Registration>,
+    /// The hotkey that has replaced [`ChainConfig::hotkey`] with `swap_hotkey`. `None` while the hotkey is registered.
+    pub successor: Option<Hotkey>,
     /// Time of the last refresh.
     pub refreshed_at: Option<Instant>,
     /// Duration of the last refresh.
@@ -132,6 +155,10 @@ pub struct ChainView {
 }
 
 impl ChainView {
+    fn connecting(registration: Option<Registration>) -> Self {
+        Self { problem: Some(ChainProblem::Connecting), registration, ..Self::default() }
+    }
+
     /// Whether the last refresh succeeded and there is no problem.
     pub fn is_synced(&self) -> bool {
         self.problem.is_none() && self.metagraph.is_some()
@@ -172,7 +199,13 @@ impl Querier {
 
     /// Like [`Self::spawn`], with another way to connect.
     pub fn spawn_with(config: ChainConfig, connect: Arc<dyn Connect>) -> Self {
-        let first = ChainView { problem: Some(ChainProblem::Connecting), ..ChainView::default() };
+        Self::resume(config, connect, None)
+    }
+
+    /// Like [`Self::spawn_with`], with [`ChainView::registration`] of an earlier querier. It counts only for the same chain and
+    /// netuid.
+    pub fn resume(config: ChainConfig, connect: Arc<dyn Connect>, remembered: Option<Registration>) -> Self {
+        let first = ChainView::connecting(remembered);
         let (view, view_rx) = watch::channel(Arc::new(first));
         let (requests, requests_rx) = mpsc::channel(REQUESTS_MAX);
         let (connection, connection_rx) = watch::channel(None);
@@ -314,7 +347,7 @@ enum End {
     Preferred,
 }
 
-type Refreshing = BoxFuture<'static, (Head, Instant, Result<Option<Metagraph>, ChainError>)>;
+type Refreshing = BoxFuture<'static, (Head, Instant, Result<Option<SubnetState>, ChainError>)>;
 /// Time of the query, and the best and the final block of the node.
 type Checking = BoxFuture<'static, (Instant, Result<(Head, Head), ChainError>)>;
 type Probing = BoxFuture<'static, (usize, Duration, Result<EndpointProbe, ChainError>)>;
@@ -449,7 +482,8 @@ impl Session {
         }));
     }
 
-    fn start_refresh(&mut self, netuid: NetUid) {
+    fn start_refresh(&mut self, config: &ChainConfig) {
+        let ChainConfig { netuid, hotkey, .. } = *config;
         let Some(head) = self.finalized.head else { return };
         let (source, now) = (self.source.clone(), Instant::now());
         (self.refresh_at, self.last_refresh, self.refreshing_head) = (None, Some(now), Some(head));
@@ -461,7 +495,7 @@ impl Session {
                 source.head().await?;
             }
             source.check_current().await?;
-            source.metagraph(netuid, head).await
+            source.subnet(netuid, hotkey, head).await
         };
         self.refreshing = Some(Box::pin(async move { (head, now, refresh.await) }));
     }
@@ -521,9 +555,11 @@ impl Follower {
         info!(endpoints = ?new.endpoints, netuid = %new.netuid, "chain configuration changed");
         self.endpoints.set(&new.endpoints);
         self.worst_problem = None;
-        if (old.netuid, old.genesis_hash) != (new.netuid, new.genesis_hash) {
+        let followed = self.view.borrow().registration;
+        let is_other_subnet = new.registered_at.zip(followed).is_some_and(|(block, followed)| block != followed.block);
+        if is_other_subnet || (old.netuid, old.genesis_hash) != (new.netuid, new.genesis_hash) {
             (self.stalled, self.finality_stalled) = (None, None);
-            let view = ChainView { problem: Some(ChainProblem::Connecting), ..ChainView::default() };
+            let view = ChainView::connecting(followed);
             self.view.send_replace(Arc::new(view));
         }
     }
@@ -616,7 +652,7 @@ impl Follower {
                 () = sleep_until(session.refresh_at.unwrap_or(began)),
                     if session.refresh_at.is_some() && session.refreshing.is_none() && session.finalized.head.is_some() =>
                 {
-                    session.start_refresh(config.netuid);
+                    session.start_refresh(config);
                 }
                 (index, took, probe) = next_if_some(&mut session.probing) => {
                     session.probing = None;
@@ -750,7 +786,7 @@ impl Follower {
         config: &ChainConfig,
         head: Head,
         began: Instant,
-        answer: Result<Option<Metagraph>, ChainError>,
+        answer: Result<Option<SubnetState>, ChainError>,
         refreshed: &mut bool,
     ) -> Result<(), End> {
         let took = began.elapsed();
@@ -763,13 +799,13 @@ impl Follower {
             session.refresh_at = session.refresh_at.map(|at| at.max(session.rest_until));
         }
         match answer {
-            Ok(metagraph) => {
+            Ok(subnet) => {
                 (session.failures, session.hard_failures, session.served_at) = (0, 0, Instant::now());
                 *refreshed = true;
                 self.endpoints.record_latency(session.index, took);
                 self.endpoints.record_success(session.index);
                 self.worst_problem = None;
-                self.publish(config.netuid, session, head, took, metagraph);
+                self.publish(config, session, head, took, subnet);
                 self.reply_with_view(session.callers.drain(..));
                 Ok(())
             }
@@ -853,9 +889,23 @@ impl Follower {
         view.problem.is_none() && view.metagraph.as_ref().is_some_and(|metagraph| metagraph.block_hash == head.hash)
     }
 
-    fn publish(&mut self, netuid: NetUid, session: &Session, head: Head, took: Duration, metagraph: Option<Metagraph>) {
-        let problem = if metagraph.is_none() {
-            Some(ChainProblem::SubnetMissing { netuid })
+    fn publish(
+        &mut self,
+        config: &ChainConfig,
+        session: &Session,
+        head: Head,
+        took: Duration,
+        subnet: Option<SubnetState>,
+    ) {
+        let (netuid, genesis_hash) = (config.netuid, session.source.genesis_hash());
+        let old = self.view.borrow().clone();
+        let accepted = subnet.ok_or(ChainProblem::SubnetMissing { netuid }).and_then(|subnet| {
+            let found = subnet.registered_at.map(|block| Registration { genesis_hash, netuid, block });
+            let found = found.map(|found| found.check(config.registered_at, old.registration)).transpose()?;
+            Ok((subnet, found))
+        });
+        let problem = if let Err(problem) = &accepted {
+            Some(problem.clone())
         } else if let Some(stalled) = self.stalled.filter(|stalled| session.best.head == Some(*stalled)) {
             Some(ChainProblem::Stale { block: stalled.number })
         } else if self.finality_stalled == Some(head) {
@@ -866,17 +916,25 @@ impl Follower {
         if problem.is_none() {
             (self.stalled, self.finality_stalled) = (None, None);
         }
-        let old = self.view.borrow().clone();
         log_change(old.problem.as_ref(), problem.as_ref(), &session.endpoint, head);
-        let metagraph = metagraph.map(Arc::new);
+        let (metagraph, registration, successor) = match accepted {
+            Ok((SubnetState { metagraph, successor, .. }, registration)) => {
+                let successor =
+                    successor.filter(|_| config.hotkey.is_some_and(|own| metagraph.by_hotkey(&own).is_none()));
+                (Some(Arc::new(metagraph)), registration.or(old.registration), successor)
+            }
+            Err(_) => (old.metagraph.clone(), old.registration, None),
+        };
         self.view.send_replace(Arc::new(ChainView {
             endpoint: Some(session.endpoint.clone()),
-            genesis_hash: Some(session.source.genesis_hash()),
+            genesis_hash: Some(genesis_hash),
             spec_version: session.source.spec_version().or(old.spec_version),
             block: Some(head.number),
             best_block: session.best.head.map(|best| best.number),
             finalized_block: session.finalized.head.map(|finalized| finalized.number),
-            metagraph: metagraph.or_else(|| old.metagraph.clone()),
+            metagraph,
+            registration,
+            successor,
             refreshed_at: Some(Instant::now()),
             refresh_time: Some(took),
             problem,
@@ -899,7 +957,9 @@ impl Follower {
 
     fn publish_problem(&mut self, problem: ChainProblem) {
         self.view.send_if_modified(|view| {
-            let changed = view.problem.as_ref() != Some(&problem);
+            // Only a refresh ends this problem. Otherwise an outage would make the old metagraph valid again.
+            let is_replaced = matches!(view.problem, Some(ChainProblem::SubnetReplaced { .. }));
+            let changed = !is_replaced && view.problem.as_ref() != Some(&problem);
             if changed {
                 warn!(problem = %problem, reason = problem.reason(), "chain out of sync");
                 *view = Arc::new(ChainView { problem: Some(problem), ..ChainView::clone(view) });

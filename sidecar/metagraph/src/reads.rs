@@ -79,13 +79,7 @@ impl Reads {
 
     /// Reads over one connection, without a querier. After the connection is lost, all reads fail.
     pub fn over(connection: ChainConnection) -> Self {
-        let config = ChainConfig {
-            endpoints: Vec::new(),
-            archive_endpoints: Vec::new(),
-            netuid: NetUid(0),
-            genesis_hash: None,
-            min_interval: ChainConfig::MIN_INTERVAL,
-        };
+        let config = ChainConfig::new(Vec::new(), NetUid(0));
         let (connection, config) = (watch::channel(Some(connection)).1, watch::channel(config).1);
         Self::new(connection, config, watch::channel(Arc::default()).1, RequestLimiters::default())
     }
@@ -105,10 +99,8 @@ impl Reads {
 
     /// All neurons of a subnet, or `None` if the chain has no such subnet.
     pub async fn metagraph(&self, netuid: NetUid, at: At) -> Result<Option<Metagraph>, ChainError> {
-        let read = move |block: Block| async move {
-            block.connection.metagraph_with(&block.runtimes, netuid, block.head).await
-        };
-        Ok(self.read(at, read).await?.value)
+        let read = move |block: Block| async move { block.subnet(netuid, None).await };
+        Ok(self.read(at, read).await?.value.map(|subnet| subnet.metagraph))
     }
 
     /// Weights that the validators set in one mechanism of a subnet.

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use sidecar_util::{BlockHash, Metagraph, NetUid};
+use sidecar_util::{BlockHash, Hotkey, Metagraph, NetUid};
 
 use crate::ChainError;
 use crate::client::ChainConnection;
 use crate::request_limiter::RequestLimiter;
+use crate::subnet_state::SubnetState;
 
 /// A block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -55,8 +56,14 @@ pub trait ChainSource: Send + Sync {
     /// Subscribes to final blocks. If several blocks become final at once, the stream may skip some of them.
     async fn finalized_heads(&self) -> Result<Heads, ChainError>;
 
-    /// The subnet at a block, or `None` if the chain has no such subnet.
-    async fn metagraph(&self, netuid: NetUid, at: Head) -> Result<Option<Metagraph>, ChainError>;
+    /// The subnet at a block with the successor of a hotkey, or `None` if the chain has no such subnet.
+    async fn subnet(&self, netuid: NetUid, hotkey: Option<Hotkey>, at: Head)
+    -> Result<Option<SubnetState>, ChainError>;
+
+    /// The metagraph of [`Self::subnet`].
+    async fn metagraph(&self, netuid: NetUid, at: Head) -> Result<Option<Metagraph>, ChainError> {
+        Ok(self.subnet(netuid, None, at).await?.map(|subnet| subnet.metagraph))
+    }
 
     /// The connection of this source, for reads and extrinsics outside this trait. Sources in memory have none.
     fn connection(&self) -> Option<ChainConnection> {

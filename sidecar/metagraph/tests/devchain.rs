@@ -105,11 +105,9 @@ impl Devchain {
 
     fn config(&self) -> ChainConfig {
         ChainConfig {
-            endpoints: vec![self.endpoint.as_str().into()],
-            archive_endpoints: vec![],
-            netuid: NETUID,
             genesis_hash: Some(self.genesis_hash),
             min_interval: Duration::from_millis(100),
+            ..ChainConfig::new(vec![self.endpoint.as_str().into()], NETUID)
         }
     }
 }

@@ -17,7 +17,7 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use sha2::{Digest as _, Sha256};
 use sidecar_client::{Address, Client};
-use sidecar_util::http::StatusBody;
+use sidecar_util::http::{HotkeySwapped, StatusBody};
 use sidecar_util::wallet::WalletMode;
 use sidecar_util::{CryptoType, Hotkey};
 use tokio::time::{Instant, sleep};
@@ -76,9 +76,11 @@ pub(super) async fn prepare(args: &ExecArgs) -> anyhow::Result<Command> {
     };
     let wallet = wallets.join(&wallet_name);
     files::write_hotkey(&wallet, &hotkey_name, (status.hotkey, crypto), None)?;
-    match &status.neuron {
-        Some(neuron) => files::write_coldkey(&wallet, neuron.coldkey)?,
-        None => eprintln!(
+    match (&status.neuron, status.chain.hotkey_successor, &status.chain.error) {
+        (Some(neuron), ..) => files::write_coldkey(&wallet, neuron.coldkey)?,
+        (None, Some(successor), _) => eprintln!("warning: {}", HotkeySwapped { successor }),
+        (None, None, Some(error)) => eprintln!("warning: the coldkey of hotkey {} is unknown: {error}", status.hotkey),
+        (None, None, None) => eprintln!(
             "warning: hotkey {} is not registered on subnet {}, so its coldkey is unknown: register it, and start again",
             status.hotkey, status.netuid
         ),

@@ -42,6 +42,7 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         block: held.map(|metagraph| metagraph.block),
         age_s: view.age().map(|age| age.as_secs()),
         epoch_consensus: held.map(|metagraph| metagraph.epoch_consensus),
+        hotkey_successor: view.successor,
     };
     let own = held.and_then(|metagraph| metagraph.by_hotkey(&app.subnet.hotkey));
     let body = StatusBody {

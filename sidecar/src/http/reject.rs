@@ -334,6 +334,7 @@ impl SignerProblem {
                 | Refusal::ChainNotChecked(_)
                 | Refusal::Memory { .. }
                 | Refusal::Key(_)
+                | Refusal::Swapped(_)
                 | Refusal::NoGrant(_) => NOT_HELD,
                 Refusal::NoSubmitter { .. } | Refusal::Chain(_) => unavailable(),
                 Refusal::Submission(error) => match **error {

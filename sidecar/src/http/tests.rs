@@ -82,6 +82,7 @@ impl Bench {
             archive_endpoints: vec![],
             netuid: NetUid(1),
             genesis_hash: None,
+            subnet_registered_at: None,
             allow_private_addresses: true,
             minimum_stake: tao("1000"),
             verification_ttl_s: 60,
@@ -91,13 +92,7 @@ impl Bench {
             remote_store: None,
             snapshots: None,
         };
-        let config = ChainConfig {
-            endpoints: network.endpoints.clone(),
-            archive_endpoints: vec![],
-            netuid: network.netuid,
-            genesis_hash: None,
-            min_interval: ChainConfig::MIN_INTERVAL,
-        };
+        let config = ChainConfig::new(network.endpoints.clone(), network.netuid);
         let querier = Querier::spawn_with(config, Arc::new(chain.clone()));
         let (network, error) = (watch::Sender::new(Arc::new(network)), watch::Sender::new(None));
         let file = NetworkFile { network: network.subscribe(), error: error.subscribe() };

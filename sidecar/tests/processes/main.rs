@@ -14,6 +14,7 @@ mod monitoring;
 mod pod;
 mod proxy;
 mod reads;
+mod reused_netuid;
 mod rpc;
 mod settings;
 mod signer;

@@ -261,6 +261,7 @@ pub(crate) fn network(chain: &Devchain) -> NetworkConfig {
         archive_endpoints: vec![],
         netuid: NetUid(1),
         genesis_hash: chain.genesis_hash,
+        subnet_registered_at: None,
         allow_private_addresses: true,
         minimum_stake: "1000".parse().unwrap(),
         verification_ttl_s: 60,

@@ -9,7 +9,7 @@ use sidecar_util::{BlockHash, Hotkey};
 use super::pod::exchange;
 
 /// Index of the pallet `SubtensorModule`, as on the public chain.
-const SUBTENSOR: u8 = 7;
+pub(crate) const SUBTENSOR: u8 = 7;
 
 /// Storage prefix of `SubtensorModule.LastUpdate`.
 const LAST_UPDATE: &str = "658faa385070e074c85bf6b568cf0555696e262a16e52255a69d8acd79354146";
@@ -101,13 +101,22 @@ impl Rpc<'_> {
 
     /// Changes `LastUpdate` of the only neuron, without an extrinsic of its hotkey.
     pub(crate) fn set_last_update(&self, block: u64) {
-        // `Sudo.sudo` with `System.set_storage`, signed by the development account Alice.
-        let alice = hex::decode("e5be9a5092b81bca64be81d212e7f2f9eba183bb7a90954f7b76361f6edb5c0a").unwrap();
-        let alice = HotkeyPair::from_seed(&alice.try_into().unwrap()).unwrap();
         let key = [hex::decode(LAST_UPDATE).unwrap(), 1_u16.to_le_bytes().to_vec()].concat();
         let value = [compact(1), block.to_le_bytes().to_vec()].concat();
+        self.set_storage(key, value);
+    }
+
+    /// Submits `System.set_storage`.
+    pub(crate) fn set_storage(&self, key: Vec<u8>, value: Vec<u8>) {
         let item = [compact(key.len() as u64), key, compact(value.len() as u64), value].concat();
-        self.submit_call(&alice, &[&[12, 0, 0, 4][..], &compact(1), &item].concat());
+        self.sudo(&[&[0, 4][..], &compact(1), &item].concat());
+    }
+
+    /// Submits a call with `Sudo.sudo`, signed by the development account Alice.
+    pub(crate) fn sudo(&self, call: &[u8]) {
+        let alice = hex::decode("e5be9a5092b81bca64be81d212e7f2f9eba183bb7a90954f7b76361f6edb5c0a").unwrap();
+        let alice = HotkeyPair::from_seed(&alice.try_into().unwrap()).unwrap();
+        self.submit_call(&alice, &[&[12, 0], call].concat());
     }
 
     fn submit_call(&self, pair: &HotkeyPair, call: &[u8]) {

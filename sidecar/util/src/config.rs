@@ -29,6 +29,10 @@ pub struct NetworkConfig {
     pub netuid: NetUid,
     /// Genesis hash of the chain. Sidecars do not use chains with another one. If absent, any chain is accepted.
     pub genesis_hash: Option<BlockHash>,
+    /// Block in which the subnet was registered. Sidecars do not use another subnet with the same netuid. If absent, a sidecar
+    /// keeps the first subnet that it reads. Earlier releases refuse a file with this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subnet_registered_at: Option<u64>,
     /// Accept private and loopback axon addresses, and short probe intervals. For networks that are not on the
     /// internet. `local` is a deprecated alias. A file with both names is refused.
     #[serde(default, alias = "local")]

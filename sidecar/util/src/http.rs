@@ -18,7 +18,7 @@ pub use registry::{
     VerifyBody,
 };
 pub use signer::{AcknowledgeRequest, SignBody, SignRequest, SignerBody, SignerState, SignerStatus};
-pub use status::{ChainStatus, LimitsStatus, SnapshotsStatus, StatusBody, SubmissionsStatus};
+pub use status::{ChainStatus, HotkeySwapped, LimitsStatus, SnapshotsStatus, StatusBody, SubmissionsStatus};
 pub use submission::{
     AxonRequest, CommitmentRequest, SubmissionBody, SubmissionState, SubmissionsBody, WaitFor, WeightsRequest,
 };

@@ -16,13 +16,7 @@ fn chain() -> FakeChain {
 }
 
 fn config(endpoints: &[&str]) -> ChainConfig {
-    ChainConfig {
-        endpoints: endpoints.iter().map(|endpoint| (*endpoint).into()).collect(),
-        archive_endpoints: vec![],
-        netuid: NETUID,
-        genesis_hash: None,
-        min_interval: ChainConfig::MIN_INTERVAL,
-    }
+    ChainConfig::new(endpoints.iter().map(|endpoint| (*endpoint).into()).collect(), NETUID)
 }
 
 fn spawn(chain: &FakeChain) -> Querier {
@@ -538,4 +532,54 @@ async fn the_first_connection_waits_for_a_full_queue() {
     tokio::time::sleep(Duration::from_mins(10)).await;
     first.set_faults(Faults::default());
     assert_eq!((stake(&*synced(&querier).await), second.connections()), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reused_netuid_is_a_problem_until_it_is_accepted() {
+    let chain = chain();
+    let querier = spawn(&chain);
+    synced(&querier).await;
+    chain.replace_subnet(neurons(2));
+    let view = problem(&querier, "SubnetReplaced").await;
+    let replaced = Some(ChainProblem::SubnetReplaced { netuid: NETUID, expected: 0, found: 2 });
+    assert_eq!((&view.problem, stake(&view)), (&replaced, 1));
+
+    chain.set_faults(Faults { refuse: true, ..Faults::default() });
+    chain.drop_connections();
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    assert_eq!(querier.view().problem, replaced, "an outage does not hide the problem");
+    chain.set_faults(Faults::default());
+
+    querier.reconfigure(ChainConfig { registered_at: Some(2), ..config(&["ws://a"]) });
+    assert_eq!(stake(&*synced(&querier).await), 2);
+    querier.reconfigure(config(&["ws://a"]));
+    chain.advance();
+    assert!(until(&querier, "at block 3", |view| view.block == Some(3)).await.is_synced(), "the acceptance stays");
+
+    querier.reconfigure(ChainConfig { registered_at: Some(0), ..config(&["ws://a"]) });
+    assert_eq!(problem(&querier, "SubnetReplaced").await.metagraph, None, "these neurons are strangers now");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_remembered_registration_counts_on_its_own_chain_and_netuid() {
+    let chain = chain();
+    let old = synced(&spawn(&chain)).await.registration.unwrap();
+    chain.replace_subnet(neurons(2));
+    let restart = |remembered| Querier::resume(config(&["ws://a"]), Arc::new(chain.clone()), Some(remembered));
+    assert_eq!(problem(&restart(old), "SubnetReplaced").await.metagraph, None);
+    for other in [Registration { netuid: NetUid(9), ..old }, Registration { genesis_hash: BlockHash([1; 32]), ..old }] {
+        assert_eq!(synced(&restart(other)).await.registration, Some(Registration { block: 2, ..old }));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_swapped_hotkey_has_a_successor_while_it_is_not_registered() {
+    let (chain, old, new) = (chain(), Hotkey::from([1; 32]), Hotkey::from([2; 32]));
+    let querier =
+        Querier::spawn_with(ChainConfig { hotkey: Some(old), ..config(&["ws://a"]) }, Arc::new(chain.clone()));
+    chain.swap_hotkey(old, new);
+    assert_eq!(synced(&querier).await.successor, Some(new));
+    chain.set_neurons(Some(neurons(1)));
+    chain.advance();
+    assert_eq!(until(&querier, "at block 3", |view| view.block == Some(3)).await.successor, None);
 }

@@ -130,7 +130,8 @@ async fn nothing_is_planned_from_the_state_of_a_node_that_is_behind() {
     let old = rewriting(&lab, &constant(slot_ms), &constant(slot_ms - 1)).await;
     let behind = rewriting_of(old.url(), r#""isSyncing":false"#, r#""isSyncing":true "#).await;
     let journal = tempfile::tempdir().unwrap();
-    let config = SubmitConfig { patience: Duration::from_secs(10), ..SubmitConfig::new(vec![behind], journal.path()) };
+    let config =
+        SubmitConfig { patience: Duration::from_secs(10), ..SubmitConfig::new(vec![behind], journal.path().into()) };
     let submitter = Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap();
     let error = submit(&submitter, "second", set_weights(&[1], &[1])).await.unwrap_err();
     assert!(matches!(error, SubmitError::Unreachable { .. }) && error.to_string().contains("is behind"), "{error}");

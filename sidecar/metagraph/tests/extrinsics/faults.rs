@@ -162,11 +162,8 @@ async fn a_rate_limited_endpoint_gets_each_submission_once() {
 async fn submission_at_a_distant_endpoint_needs_few_round_trips() {
     let lab = Lab::start(&json!({}), &["--block-time", "4s"]);
     let querier = Querier::spawn(ChainConfig {
-        endpoints: vec![lab.endpoint.as_str().into()],
-        archive_endpoints: vec![],
-        netuid: NETUID,
         genesis_hash: Some(lab.genesis_hash),
-        min_interval: ChainConfig::MIN_INTERVAL,
+        ..ChainConfig::new(vec![lab.endpoint.as_str().into()], NETUID)
     });
     querier.watch().wait_for(|view| view.is_synced()).await.unwrap();
     let config = SubmitConfig { reader: Some(querier.handle()), ..lab.config() };
@@ -517,11 +514,9 @@ async fn reaches_the_node_with_new_blocks(has_reader: bool) {
     let endpoints = vec![stalled.endpoint.as_str().into(), lab.endpoint.as_str().into()];
     let querier = has_reader.then(|| {
         Querier::spawn(ChainConfig {
-            endpoints: endpoints.clone(),
-            archive_endpoints: vec![],
-            netuid: NETUID,
             genesis_hash: Some(lab.genesis_hash),
             min_interval: Duration::from_millis(100),
+            ..ChainConfig::new(endpoints.clone(), NETUID)
         })
     });
     let reader = querier.as_ref().map(Querier::handle);

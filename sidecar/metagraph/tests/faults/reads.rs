@@ -279,13 +279,7 @@ async fn a_read_continues_on_the_next_connection() {
 
 #[tokio::test]
 async fn fiber_5_3_9_a_read_without_a_connection_returns_the_reason() {
-    let config = ChainConfig {
-        endpoints: vec!["ws://127.0.0.1:1".into()],
-        archive_endpoints: vec![],
-        netuid: NETUID,
-        genesis_hash: None,
-        min_interval: ChainConfig::MIN_INTERVAL,
-    };
+    let config = ChainConfig::new(vec!["ws://127.0.0.1:1".into()], NETUID);
     let querier = Querier::spawn(config);
     let handle = querier.handle();
     // The read does not wait for its deadline.

@@ -69,6 +69,17 @@ pub struct ChainStatus {
     /// validator trust.
     #[serde(default)]
     pub epoch_consensus: Option<EpochConsensus>,
+    /// The hotkey that has replaced the node's hotkey on the subnet with `swap_hotkey`; absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hotkey_successor: Option<Hotkey>,
+}
+
+/// The advice for a node with [`ChainStatus::hotkey_successor`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the hotkey was swapped for {successor} on this subnet: give this node the new hotkey")]
+pub struct HotkeySwapped {
+    /// The new hotkey.
+    pub successor: Hotkey,
 }
 
 /// Limits of the chain for a node.

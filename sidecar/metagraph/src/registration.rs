@@ -1,0 +1,29 @@
+//! Which subnet a netuid stands for. The chain dissolves subnets and gives their netuids to new ones, so the block of the
+//! registration belongs to the identity of a subnet, as the genesis hash does to that of a chain.
+
+use sidecar_util::{BlockHash, NetUid};
+
+use crate::ChainProblem;
+
+/// The identity of a subnet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Registration {
+    /// Genesis hash of its chain.
+    pub genesis_hash: BlockHash,
+    /// Its netuid.
+    pub netuid: NetUid,
+    /// Block in which it got the netuid.
+    pub block: u64,
+}
+
+impl Registration {
+    /// Compares this registration with the configured block or, without one, with the registration that was followed so far.
+    pub(crate) fn check(self, configured: Option<u64>, followed: Option<Self>) -> Result<Self, ChainProblem> {
+        let Self { genesis_hash, netuid, block: found } = self;
+        let followed = followed.filter(|followed| (followed.genesis_hash, followed.netuid) == (genesis_hash, netuid));
+        match configured.or(followed.map(|followed| followed.block)) {
+            Some(expected) if expected != found => Err(ChainProblem::SubnetReplaced { netuid, expected, found }),
+            _ => Ok(self),
+        }
+    }
+}
