@@ -56,8 +56,8 @@ use policy::{Operation, Rates};
 pub(crate) use policy::{Policy, innermost};
 pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, create_identity};
 pub(crate) use remote::{ServerConfig, serve_signer};
-pub(crate) use submission::SubmissionRequest;
 use submission::{LeaseGate, Running};
+pub(crate) use submission::{SubmissionRequest, WeightTargets};
 
 use crate::net::client::Caller;
 use crate::watched_file::FileContent;

@@ -24,6 +24,7 @@ mod decide;
 mod decoded;
 mod facts;
 mod failure;
+mod hotkey_weights;
 mod inspect;
 mod journal;
 mod link;

@@ -14,7 +14,7 @@ use super::parameters::Segment;
 use super::reject::SignerProblem;
 use super::sign::{IdempotencyKey, KeyHeader, Outcome, bytes_of, check_key, held, key};
 use super::{Call, Problem, json};
-use crate::signer::SubmissionRequest;
+use crate::signer::{SubmissionRequest, WeightTargets};
 
 /// Responses of all submissions, in addition to the result.
 #[derive(IntoResponses)]
@@ -113,11 +113,29 @@ pub(crate) async fn one(key: Segment<IdempotencyKey>, call: Call) -> Outcome<Sub
 )]
 pub(crate) async fn weights(call: Call) -> Outcome<SubmissionBody> {
     let request: WeightsRequest = call.json()?;
-    let WeightsRequest { uids, weights, mechanism, version_key, idempotency_key, wait } = request;
+    let WeightsRequest { uids, hotkeys, weights, mechanism, version_key, idempotency_key, wait } = request;
     let wait = wait_of(wait.as_deref())?;
     let key = key_or_new(&call.headers, idempotency_key)?;
-    let wanted = SubmissionRequest::Weights { uids, values: weights, mechanism, version_key };
+    let wanted =
+        SubmissionRequest::Weights { targets: targets(uids, hotkeys)?, values: weights, mechanism, version_key };
     submit(&call, key, wanted, wait).await
+}
+
+fn targets(uids: Option<Vec<u16>>, hotkeys: Option<Vec<String>>) -> Result<WeightTargets, ValueError> {
+    let parse = |(i, text): (usize, &String)| {
+        text.parse().map_err(|error: ValueError| error.of_field(&format!("hotkeys[{i}]")))
+    };
+    match (uids, hotkeys) {
+        (Some(uids), None) => Ok(WeightTargets::Uids(uids)),
+        (None, Some(hotkeys)) => {
+            hotkeys.iter().enumerate().map(parse).collect::<Result<_, _>>().map(WeightTargets::Hotkeys)
+        }
+        _ => Err(ValueError::new(
+            "uids",
+            "",
+            "must be given exactly once: as UIDs in `uids`, or as addresses in `hotkeys`",
+        )),
+    }
 }
 
 /// Publish an axon

@@ -19,7 +19,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use sidecar_metagraph::extrinsics::CallPurpose;
 use sidecar_peer::handshake::{UnixTime, encrypted};
-use sidecar_util::{BlockHash, Hotkey, NetUid, ValueError};
+use sidecar_util::{BlockHash, Hotkey, Metagraph, NetUid, ValueError};
 
 pub(crate) use wallet::innermost;
 use wallet::{OtherCall, Pattern};
@@ -501,6 +501,31 @@ impl Policy {
                 return Err(ValueError::new(&format!("weights[{i}]"), weight, expected));
             }
         }
+        self.weight_limits(weights, version_key)
+    }
+
+    /// Like [`Self::weights`], for valid weights of hotkeys.
+    ///
+    /// # Errors
+    /// Field, value and rule.
+    pub(crate) fn hotkey_weights(
+        &self,
+        hotkeys: &[Hotkey],
+        weights: &[f64],
+        version_key: Option<u64>,
+        metagraph: Option<&Metagraph>,
+    ) -> Result<(), ValueError> {
+        self.weight_limits(weights, version_key)?;
+        // Hotkeys without a uid are left out at the signature, so they must not help to meet a limit.
+        let has_limits = self.weights.min_count > 1 || self.weights.max_share < 1.0;
+        let Some(metagraph) = metagraph.filter(|_| has_limits) else { return Ok(()) };
+        let registered = hotkeys.iter().zip(weights).filter(|(hotkey, _)| metagraph.by_hotkey(hotkey).is_some());
+        let weights: Vec<f64> = registered.map(|(_, weight)| *weight).collect();
+        self.weight_limits(&weights, version_key)
+            .map_err(|error| ValueError { expected: error.expected + "; only registered hotkeys count", ..error })
+    }
+
+    fn weight_limits(&self, weights: &[f64], version_key: Option<u64>) -> Result<(), ValueError> {
         let WeightLimits { min_count, max_count, max_share, version_key: only } = self.weights;
         let count = weights.iter().filter(|weight| **weight > 0.0).count();
         if count < min_count.max(1) || count > max_count {

@@ -11,7 +11,7 @@ use sidecar_metagraph::extrinsics::{
 };
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::SubmissionState;
-use sidecar_util::{AxonProtocol, BlockHash, Endpoint, NetUid, ValueError};
+use sidecar_util::{AxonProtocol, BlockHash, Endpoint, Hotkey, NetUid, ValueError};
 
 use super::guard::ERA_BLOCKS;
 use super::policy::CallKind;
@@ -20,9 +20,16 @@ use super::{Caller, Kind, NotHeld, Operation, Policy, Refusal, Signer};
 /// A change of the chain, as a container requests it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum SubmissionRequest {
-    Weights { uids: Vec<u16>, values: Vec<f64>, mechanism: Option<u8>, version_key: Option<u64> },
+    Weights { targets: WeightTargets, values: Vec<f64>, mechanism: Option<u8>, version_key: Option<u64> },
     Axon { ip: IpAddr, port: u16, protocol: AxonProtocol, version: u32 },
     Commitment(Vec<u8>),
+}
+
+/// The neurons that receive weights.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum WeightTargets {
+    Uids(Vec<u16>),
+    Hotkeys(Vec<Hotkey>),
 }
 
 /// The running submitter.
@@ -229,11 +236,21 @@ impl Signer {
             (network.netuid, network.allow_private_addresses)
         };
         Ok(match wanted {
-            SubmissionRequest::Weights { uids, values, mechanism, version_key } => {
-                let neurons = self.chain.view().metagraph.as_ref().map(|metagraph| metagraph.neurons.len());
-                self.policy().weights(&uids, &values, version_key, neurons).map_err(Refusal::Policy)?;
-                let version_key = version_key.or(self.policy().weights.version_key).unwrap_or_default();
-                let weights = Weights::from_scores(netuid, mechanism, &uids, &values, version_key);
+            SubmissionRequest::Weights { targets, values, mechanism, version_key: given } => {
+                let (policy, metagraph) = (self.policy(), self.chain.view().metagraph.clone());
+                let version_key = given.or(policy.weights.version_key).unwrap_or_default();
+                let weights = match targets {
+                    WeightTargets::Uids(uids) => policy
+                        .weights(&uids, &values, given, metagraph.map(|metagraph| metagraph.neurons.len()))
+                        .and_then(|()| Weights::from_scores(netuid, mechanism, &uids, &values, version_key)),
+                    WeightTargets::Hotkeys(hotkeys) => {
+                        Weights::from_hotkey_scores(netuid, mechanism, &hotkeys, &values, version_key).and_then(
+                            |weights| {
+                                policy.hotkey_weights(&hotkeys, &values, given, metagraph.as_deref()).map(|()| weights)
+                            },
+                        )
+                    }
+                };
                 Request::Weights(weights.map_err(Refusal::Policy)?)
             }
             SubmissionRequest::Axon { ip, port, protocol, version } => {

@@ -9,6 +9,7 @@ mod chain;
 mod cli;
 mod endpoints;
 mod group;
+mod hotkey_weights;
 mod keys;
 mod monitoring;
 mod pod;

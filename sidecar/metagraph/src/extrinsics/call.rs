@@ -191,7 +191,14 @@ mod tests {
             assert_eq!((payload.call_name(), names.as_slice()), (name, expected));
         };
         for mecid in [None, Some(1)] {
-            let weights = Weights { netuid: NetUid(1), mecid, uids: vec![1], values: vec![1], version_key: 0 };
+            let weights = Weights {
+                netuid: NetUid(1),
+                mecid,
+                uids: vec![1],
+                hotkeys: Vec::new(),
+                values: vec![1],
+                version_key: 0,
+            };
             let names = ["dests", "hotkey", "mecid", "netuid", "version_key", "weights"];
             check(&Call::set_weights(&weights), "set_mechanism_weights_for", &names);
             let names = ["commit", "commit_reveal_version", "hotkey", "mecid", "netuid", "reveal_round"];

@@ -498,7 +498,7 @@ mod tests {
 
     fn entry(key: &str) -> Entry {
         let (uids, values) = (vec![1, 2], vec![3, 4]);
-        let weights = Weights { netuid: NetUid(1), mecid: None, uids, values, version_key: 0 };
+        let weights = Weights { netuid: NetUid(1), mecid: None, uids, hotkeys: Vec::new(), values, version_key: 0 };
         Entry::new(key, SIGNER, Request::Weights(weights))
     }
 
@@ -560,6 +560,23 @@ mod tests {
         assert_eq!(serde_json::to_value(&entry).unwrap(), serde_json::from_slice::<serde_json::Value>(sample).unwrap());
         assert_eq!((entry.submission().call.as_str(), entry.is_open()), ("set_weights", false));
         assert_eq!((Entry::new("a", SIGNER, entry.request).version, self::entry("a").version), (2, 1));
+    }
+
+    #[test]
+    fn weights_for_hotkeys_are_stored_so_that_earlier_releases_cannot_sign_them() {
+        let weights = Weights::from_hotkey_scores(NetUid(1), None, &[SIGNER], &[1.0], 0).unwrap();
+        let request = format!(r#""uids":[],"hotkeys":["{SIGNER}"],"values":[65535]"#);
+        is_opened_but_not_repeated_without("hotkeys", Request::Weights(weights), &request);
+    }
+
+    /// Earlier releases ignore an unknown field of a request.
+    fn is_opened_but_not_repeated_without(field: &str, request: Request, stored: &str) {
+        let entry = Entry::new("a", SIGNER, request);
+        let text = serde_json::to_string(&entry).unwrap();
+        assert!(entry.version == VERSION && text.contains(stored), "{text}");
+        assert_eq!(parse(text.as_bytes()).unwrap(), entry);
+        let earlier = parse(text.replace(field, "unknown").as_bytes()).unwrap();
+        assert!(entry.request.check().is_ok() && earlier.request.check().is_err());
     }
 
     #[tokio::test]

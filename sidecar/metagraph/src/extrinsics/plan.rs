@@ -75,6 +75,10 @@ async fn plan_weights(block: &Block, hotkey: &Hotkey, weights: &Weights) -> Plan
         let text = "the subnet has no neuron with this hotkey";
         return Ok(Err(rejected("set_weights", "HotKeyNotRegisteredInSubNet", text, None, None)));
     };
+    let weights = &match weights.with_uids(block).await? {
+        Ok(weights) => weights,
+        Err(error) => return Ok(Err(error)),
+    };
     if let Err(error) = check_weights(&facts, weights) {
         return Ok(Err(error));
     }
@@ -221,7 +225,7 @@ mod tests {
 
     fn weights(uids: &[u16], values: &[u16]) -> Weights {
         let (uids, values) = (uids.to_vec(), values.to_vec());
-        Weights { netuid: NetUid(1), mecid: None, uids, values, version_key: 5 }
+        Weights { netuid: NetUid(1), mecid: None, uids, hotkeys: Vec::new(), values, version_key: 5 }
     }
 
     #[test]

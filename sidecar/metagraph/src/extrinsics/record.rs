@@ -69,7 +69,14 @@ mod tests {
     use crate::extrinsics::request::{Request, Weights};
 
     fn entry(signer: u8, key: &str, uid: u16) -> Entry {
-        let weights = Weights { netuid: NetUid(1), mecid: None, uids: vec![uid], values: vec![1], version_key: 0 };
+        let weights = Weights {
+            netuid: NetUid(1),
+            mecid: None,
+            uids: vec![uid],
+            hotkeys: Vec::new(),
+            values: vec![1],
+            version_key: 0,
+        };
         Entry::new(key, Hotkey::from([signer; 32]), Request::Weights(weights))
     }
 

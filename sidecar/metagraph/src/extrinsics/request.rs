@@ -2,12 +2,15 @@
 //!
 //! The journal stores requests, not calls: each encryption of the same weights gives another commit, so calls cannot be
 //! compared.
+//!
+//! A request with an optional field leaves the older field empty that it replaces. So an earlier release opens its file and follows
+//! its extrinsic, but can never take it for a request of its own clients and sign it again.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sidecar_util::{AxonProtocol, NetUid, ValueError, check_port, check_public_ip};
+use sidecar_util::{AxonProtocol, Hotkey, NetUid, ValueError, check_port, check_public_ip};
 
 use super::decoded::DecodedCall;
 
@@ -59,6 +62,9 @@ pub struct Weights {
     pub mecid: Option<u8>,
     /// Neurons that receive a weight.
     pub uids: Vec<u16>,
+    /// Hotkeys that receive a weight, instead of `uids`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hotkeys: Vec<Hotkey>,
     /// One weight for each neuron.
     pub values: Vec<u16>,
     /// Version of the validator's software, as the subnet numbers it.
@@ -127,7 +133,7 @@ impl Weights {
         }
         let kept = uids.iter().zip(scores).filter(|(_, score)| **score > 0.0);
         let (uids, values) = kept.map(|(uid, score)| (*uid, quantize(score / highest))).unzip();
-        Ok(Self { netuid, mecid, uids, values, version_key })
+        Ok(Self { netuid, mecid, uids, hotkeys: Vec::new(), values, version_key })
     }
 
     fn check(&self) -> Result<(), ValueError> {
@@ -135,11 +141,12 @@ impl Weights {
             let expected = "is the root network, which has no weights: use another subnet";
             return Err(ValueError::new("netuid", self.netuid, expected));
         }
-        if self.uids.is_empty() {
+        let neurons = self.uids.len() + self.hotkeys.len();
+        if neurons == 0 {
             return Err(ValueError::new("uids", "[]", "is empty: set a weight for at least one uid"));
         }
-        if self.uids.len() != self.values.len() {
-            let expected = format!("numbers do not match {} uids: set one weight for each uid", self.uids.len());
+        if neurons != self.values.len() {
+            let expected = format!("numbers do not match {neurons} uids: set one weight for each uid");
             return Err(ValueError::new("values", self.values.len(), expected));
         }
         if self.values.iter().all(|value| *value == 0) {
@@ -290,7 +297,7 @@ mod tests {
 
     fn weights(uids: &[u16], values: &[u16]) -> Request {
         let (uids, values) = (uids.to_vec(), values.to_vec());
-        Request::Weights(Weights { netuid: NetUid(1), mecid: None, uids, values, version_key: 0 })
+        Request::Weights(Weights { netuid: NetUid(1), mecid: None, uids, hotkeys: Vec::new(), values, version_key: 0 })
     }
 
     #[test]
@@ -305,7 +312,7 @@ mod tests {
         check(&weights(&[1, 2], &[0, 0]), "at least one weight above 0");
         let of = |netuid, mecid| {
             let (netuid, uids, values) = (NetUid(netuid), vec![1], vec![1]);
-            Request::Weights(Weights { netuid, mecid, uids, values, version_key: 0 })
+            Request::Weights(Weights { netuid, mecid, uids, hotkeys: Vec::new(), values, version_key: 0 })
         };
         check(&of(0, None), "root network");
         check(&of(1, Some(16)), "mecid: `16`");

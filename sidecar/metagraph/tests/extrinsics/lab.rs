@@ -306,7 +306,7 @@ fn program() -> PathBuf {
 
 pub(crate) fn set_weights(uids: &[u16], values: &[u16]) -> Request {
     let (uids, values) = (uids.to_vec(), values.to_vec());
-    Request::Weights(Weights { netuid: NETUID, mecid: None, uids, values, version_key: 0 })
+    Request::Weights(Weights { netuid: NETUID, mecid: None, uids, hotkeys: Vec::new(), values, version_key: 0 })
 }
 
 pub(crate) fn commit(text: &str) -> Request {

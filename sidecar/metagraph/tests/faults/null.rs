@@ -45,7 +45,7 @@ async fn null_subnets_accept_2500_weights_which_their_mechanisms_share() {
         let submitter = Submitter::spawn(config, parse_hotkey(ALICE).unwrap(), Arc::new(OpenGate)).unwrap();
         let set = async |count: u16| {
             let (uids, values) = ((0..count).collect(), vec![u16::MAX; count.into()]);
-            let weights = Weights { netuid: NETUID, mecid: None, uids, values, version_key: 0 };
+            let weights = Weights { netuid: NETUID, mecid: None, uids, hotkeys: Vec::new(), values, version_key: 0 };
             submitter
                 .handle()
                 .submit(Intent { key: count.to_string(), request: Request::Weights(weights), wait: Wait::Finalized })

@@ -40,14 +40,20 @@ impl FromStr for WaitFor {
     }
 }
 
-/// Request of `POST /v1/weights`.
+/// Request of `POST /v1/weights`. Give either `uids` or `hotkeys`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(examples(json!({"uids": [1, 2], "weights": [0.6, 0.4], "wait": "inclusion"})))]
 pub struct WeightsRequest {
     /// UIDs that receive the weights.
-    pub uids: Vec<u16>,
-    /// One weight for each UID, in the same order. Minimum 0, on any scale.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uids: Option<Vec<u16>>,
+    /// Hotkeys that receive the weights. The sidecar reads their UIDs right before each signature, and leaves out hotkeys
+    /// that are not registered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<crate::Hotkey>>)]
+    pub hotkeys: Option<Vec<String>>,
+    /// One weight for each UID or hotkey, in the same order. Minimum 0, on any scale.
     pub weights: Vec<f64>,
     /// Mechanism of the subnet. Without it, the sidecar uses the calls for the whole subnet, such as `set_weights`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

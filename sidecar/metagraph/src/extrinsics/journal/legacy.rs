@@ -115,7 +115,7 @@ impl LegacyCall {
             Self::CommitWeights { netuid, mecid, hash } => {
                 weights_call("commit", netuid, mecid, json!({ "commit_hash": hash }))
             }
-            Self::RevealWeights { weights: Weights { netuid, mecid, uids, values, version_key }, salt } => {
+            Self::RevealWeights { weights: Weights { netuid, mecid, uids, values, version_key, .. }, salt } => {
                 let arguments = json!({ "uids": uids, "values": values, "salt": salt, "version_key": version_key });
                 weights_call("reveal", netuid, mecid, arguments)
             }
@@ -219,7 +219,14 @@ mod tests {
         let is_for = |key: &str, request: Request| journal.get(key).unwrap().is_for(&request);
         let netuid = NetUid(1);
         let weights = |mecid, first| {
-            Request::Weights(Weights { netuid, mecid, uids: vec![1, 3], values: vec![first, 65535], version_key: 0 })
+            Request::Weights(Weights {
+                netuid,
+                mecid,
+                uids: vec![1, 3],
+                hotkeys: Vec::new(),
+                values: vec![first, 65535],
+                version_key: 0,
+            })
         };
         assert!(is_for("weights:1000:plain", weights(None, 21845)));
         assert!(!is_for("weights:1000:plain", weights(None, 1)));
