@@ -15,6 +15,7 @@
 
 mod admin;
 mod chain;
+mod commitments;
 mod consensus;
 mod cursor;
 mod nodes;

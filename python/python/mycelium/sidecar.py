@@ -755,7 +755,7 @@ class Sidecar:
         wait: Wait = "finalization",
         timeout: float = _SUBMISSION_TIMEOUT,
     ) -> Submission:
-        """Publish at most 128 bytes on the chain."""
+        """Publish at most 512 bytes on the chain."""
         request = {"text": data} if isinstance(data, str) else {"data": b64encode(data).decode()}
         return self._submit("/v1/commitments", request, idempotency_key, wait, timeout)
 

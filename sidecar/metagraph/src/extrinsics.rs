@@ -36,6 +36,7 @@ mod second_signer;
 mod simulated_chain;
 mod submitter;
 mod timelock;
+mod timelocked_commitment;
 mod unsigned;
 
 pub use authority::{Authority, Grant, GrantScope, Signatory};
@@ -55,4 +56,5 @@ pub use submitter::{
     Gate, GateError, Intent, OpenGate, Probe, Step, SubmitConfig, Submitter, SubmitterHandle, SubnetCheck, Wait,
 };
 pub use timelock::{TimelockError, drand_round_at, encrypt_for_round, timelocked_commit};
+pub use timelocked_commitment::TimelockedCommitment;
 pub use unsigned::{Signed, Unsigned};

@@ -34,6 +34,7 @@ use crate::{ChainError, ChainProblem};
 
 pub(crate) mod block;
 mod by_name;
+mod revealed;
 
 /// Time limit of one read. A whole matrix has a few pages of a thousand rows. Each page also has the time limit of a
 /// call.
@@ -281,12 +282,7 @@ impl Reads {
                 self.value(what, (COMMITMENTS, "ChannelRevealedCommitments"), keys, at).await?
             }
         };
-        let revealed = |(bytes, block): (Vec<u8>, u64)| RevealedCommitment {
-            block,
-            bytes: hex::encode_prefixed(&bytes),
-            text: String::from_utf8(bytes).ok(),
-        };
-        Ok(raw.map(|raw: Option<Vec<_>>| raw.unwrap_or_default().into_iter().map(revealed).collect()))
+        Ok(raw.map(|raw: Option<Vec<_>>| raw.unwrap_or_default().into_iter().map(revealed::revealed).collect()))
     }
 
     /// The published axon of a neuron.

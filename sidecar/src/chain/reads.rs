@@ -16,7 +16,7 @@ use sidecar_util::{Coldkey, NetUid, Uid};
 use tokio::sync::watch;
 
 /// Label of these calls in the metrics.
-const PURPOSE: &str = "read";
+pub(crate) const PURPOSE: &str = "read";
 
 /// Reads the chain at a block. Without a block, the last final block is used.
 #[async_trait]

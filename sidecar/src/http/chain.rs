@@ -54,7 +54,7 @@ struct BlockParameter {
 /// Why something is not read.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "describes what a `ReadFailure` becomes, for OpenAPI")]
-enum ReadErrors {
+pub(super) enum ReadErrors {
     /// `urn:mycelium:invalid-parameter`: `errors` lists all invalid parameters
     #[response(status = 400)]
     Invalid,
@@ -75,7 +75,7 @@ impl From<ReadFailure> for Problem {
     }
 }
 
-fn block(query: &mut Query) -> Option<u64> {
+pub(super) fn block(query: &mut Query) -> Option<u64> {
     query.one("block", |value| {
         value.parse().ok().filter(|block| *block > 0).ok_or_else(|| "is not a block number (minimum 1)".to_owned())
     })

@@ -8,7 +8,10 @@ use serde_json::{Value, json};
 use utoipa::OpenApi;
 
 use super::principal::Role;
-use super::{admin, chain, consensus, nodes, read, reject, requests, routes, sign, store, submissions, wallet, watch};
+use super::{
+    admin, chain, commitments, consensus, nodes, read, reject, requests, routes, sign, store, submissions, wallet,
+    watch,
+};
 
 /// What is described.
 #[derive(OpenApi)]
@@ -34,6 +37,8 @@ use super::{admin, chain, consensus, nodes, read, reject, requests, routes, sign
         chain::hyperparameters,
         chain::identities,
         chain::balance,
+        commitments::commitments,
+        commitments::revealed_commitments,
         requests::sign,
         requests::verify,
         sign::sign,

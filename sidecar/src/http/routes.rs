@@ -17,7 +17,8 @@ use warp::{Filter, Rejection, path};
 use super::parameters::{Segment, query};
 use super::principal::Role::{self, Anonymous, Owner};
 use super::{
-    Call, Exchange, Problem, admin, chain, consensus, nodes, read, requests, sign, store, submissions, wallet, watch,
+    Call, Exchange, Problem, admin, chain, commitments, consensus, nodes, read, requests, sign, store, submissions,
+    wallet, watch,
 };
 use crate::signer::WALLET_BODY_BYTES_MAX;
 
@@ -83,6 +84,8 @@ fn router() -> Router {
         json(path!("v1" / "hyperparameters").and(get("/v1/hyperparameters", Owner)).and(query()).then(chain::hyperparameters)),
         json(path!("v1" / "identities").and(get("/v1/identities", Owner)).and(query()).then(chain::identities)),
         json(path!("v1" / "balances" / ColdkeySegment).and(get("/v1/balances/{coldkey}", Owner)).and(query()).then(chain::balance)),
+        json(path!("v1" / "commitments").and(get("/v1/commitments", Owner)).and(query()).then(commitments::commitments)),
+        json(path!("v1" / "commitments" / "revealed").and(get("/v1/commitments/revealed", Owner)).and(query()).then(commitments::revealed_commitments)),
         // These routes use the hotkey.
         json(path!("v1" / "requests" / "sign").and(post("/v1/requests/sign", HTTP_BODY_BYTES_MAX)).then(requests::sign)),
         json(path!("v1" / "requests" / "verify").and(post("/v1/requests/verify", HTTP_BODY_BYTES_MAX)).then(requests::verify)),

@@ -178,7 +178,7 @@ pub(crate) async fn commitment(call: Call) -> Outcome<SubmissionBody> {
     let wait = wait_of(request.wait.as_deref())?;
     let key = key_or_new(&call.headers, request.idempotency_key)?;
     let data = bytes_of("data", request.data.as_deref(), request.text)?;
-    submit(&call, key, SubmissionRequest::Commitment(data), wait).await
+    submit(&call, key, SubmissionRequest::Commitment { data, reveal_round: request.reveal_round }, wait).await
 }
 
 async fn submit(call: &Call, key: String, wanted: SubmissionRequest, wait: Wait) -> Outcome<SubmissionBody> {

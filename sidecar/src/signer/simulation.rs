@@ -290,7 +290,7 @@ impl Clients {
     /// Makes one request, and repeats it until the result is known.
     async fn request(self, key: String, is_late: bool) -> Ended {
         let fields = vec![CommitmentField::Raw(key.clone().into_bytes())];
-        let request = Request::Commitment { netuid: self.netuid, fields };
+        let request = Request::Commitment { netuid: self.netuid, fields, timelocked: None };
         let wait = match self.line.random(0..3) {
             0 if !is_late => Wait::Sent,
             1 if !is_late => Wait::Included,

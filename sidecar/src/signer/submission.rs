@@ -22,7 +22,7 @@ use super::{Caller, Kind, NotHeld, Operation, Policy, Refusal, Signer};
 pub(crate) enum SubmissionRequest {
     Weights { targets: WeightTargets, values: Vec<f64>, mechanism: Option<u8>, version_key: Option<u64> },
     Axon { ip: IpAddr, port: u16, protocol: AxonProtocol, version: u32 },
-    Commitment(Vec<u8>),
+    Commitment { data: Vec<u8>, reveal_round: Option<u64> },
 }
 
 /// The neurons that receive weights.
@@ -185,7 +185,7 @@ impl Signer {
         let operation = match &wanted {
             SubmissionRequest::Weights { .. } => Operation::Weights,
             SubmissionRequest::Axon { .. } => Operation::Axon,
-            SubmissionRequest::Commitment(_) => Operation::Commitment,
+            SubmissionRequest::Commitment { .. } => Operation::Commitment,
         };
         let request = self.request_of(wanted);
         let request = request.inspect_err(|refusal| self.count_refusal(caller, refusal))?;
@@ -256,8 +256,12 @@ impl Signer {
             SubmissionRequest::Axon { ip, port, protocol, version } => {
                 Request::Axon(AxonInfo { netuid, ip, port, protocol, version, allow_private })
             }
-            SubmissionRequest::Commitment(data) => {
-                Request::Commitment { netuid, fields: vec![CommitmentField::Raw(data)] }
+            SubmissionRequest::Commitment { data, reveal_round: None } => {
+                Request::Commitment { netuid, fields: vec![CommitmentField::Raw(data)], timelocked: None }
+            }
+            SubmissionRequest::Commitment { data, reveal_round: Some(round) } => {
+                let timelocked = Some(sidecar_metagraph::extrinsics::TimelockedCommitment { data, round });
+                Request::Commitment { netuid, fields: Vec::new(), timelocked }
             }
         })
     }

@@ -7,6 +7,7 @@ mod aliases;
 mod axon;
 mod chain;
 mod cli;
+mod commitments;
 mod endpoints;
 mod group;
 mod hotkey_weights;

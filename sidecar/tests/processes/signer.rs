@@ -381,7 +381,7 @@ fn key_is_never_exposed_and_only_the_socket_can_sign() {
     refused("/v1/sign", json!({"domain": "bytes", "text": "x", "more": 1}), 400, "unknown field `more`");
     refused("/v1/weights", json!({"uids": [0, 0], "weights": [1, 1]}), 403, "uids[1]: `0` is in the list twice");
     refused("/v1/weights", json!({"uids": [7], "weights": [1]}), 403, "is not a UID of the subnet");
-    refused("/v1/commitments", json!({"text": "x".repeat(200)}), 400, "128");
+    refused("/v1/commitments", json!({"text": "x".repeat(513)}), 400, "at most 512 bytes");
     let axon = pod.post("/v1/axon", &[], &json!({"ip": "10.1.2.3", "port": 8091})).unwrap();
     assert_eq!((axon.status, &axon.body["state"]), (200, &json!("finalized")), "{}", axon.body);
     let axon = pod.post("/v1/axon", &[], &json!({"ip": "10.1.2.3", "port": 8091})).unwrap();

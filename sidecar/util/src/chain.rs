@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use utoipa::ToSchema;
 
 use crate::{Alpha, BlockHash, Coldkey, Hotkey, NetUid, Tao, Uid};
 
@@ -175,7 +176,7 @@ pub struct Channel {
 }
 
 /// Data that a neuron has published.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Commitment {
     /// Hotkey of the neuron.
     pub hotkey: Hotkey,
@@ -188,7 +189,7 @@ pub struct Commitment {
 }
 
 /// A field of a commitment.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum CommitmentField {
     /// An empty field.
@@ -200,7 +201,7 @@ pub enum CommitmentField {
         /// The bytes as text, if they are valid UTF-8.
         text: Option<String>,
     },
-    /// A hash of data that is published elsewhere, or an unknown kind of field.
+    /// A hash of data that is published elsewhere, timelocked data, or an unknown kind of field.
     Other {
         /// Name of the kind on the chain.
         form: String,
@@ -210,7 +211,7 @@ pub enum CommitmentField {
 }
 
 /// Data that the chain has decrypted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RevealedCommitment {
     /// Block in which the chain decrypted the data.
     pub block: u64,

@@ -2,6 +2,7 @@
 //! package and the tests read them.
 
 mod chain;
+mod commitments;
 mod group;
 mod problem;
 mod registry;
@@ -11,6 +12,7 @@ mod submission;
 mod watch;
 
 pub use chain::{BalanceBody, HyperparametersBody, IdentitiesBody, MatrixBody, MatrixRow, MatrixValue};
+pub use commitments::{CommitmentsBody, RevealedCommitmentsBody};
 pub use group::{GroupRole, GroupStatus, WeightBody};
 pub use problem::{FieldError, ProblemBody, ProblemClass};
 pub use registry::{

@@ -10,6 +10,9 @@ use super::authority::{Authority, Signatory};
 use super::decoded::CallName;
 use super::request::{AxonInfo, CommitmentField, Weights};
 
+/// Maximum length of the commitment fields `Raw0` to `Raw128`.
+const SHORT_BYTES_MAX: usize = 128;
+
 /// When the chain reveals timelocked weights.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reveal {
@@ -85,8 +88,16 @@ impl Call {
     }
 
     pub(crate) fn set_commitment(netuid: NetUid, fields: &[CommitmentField]) -> Self {
-        let fields = Value::unnamed_composite(fields.iter().map(commitment_field));
-        let info = Value::named_composite([("fields", fields)]);
+        Self::commitment(netuid, fields.iter().map(commitment_field))
+    }
+
+    pub(crate) fn set_timelocked_commitment(netuid: NetUid, encrypted: &[u8], round: u64) -> Self {
+        let content = [("encrypted", Value::from_bytes(encrypted)), ("reveal_round", number(round))];
+        Self::commitment(netuid, [Value::named_variant("TimelockEncrypted", content)])
+    }
+
+    fn commitment(netuid: NetUid, fields: impl IntoIterator<Item = Value>) -> Self {
+        let info = Value::named_composite([("fields", Value::unnamed_composite(fields))]);
         Self { pallet: "Commitments", ..Self::new("set_commitment", netuid, vec![("info", info)]) }
     }
 
@@ -160,6 +171,7 @@ fn numbers(values: &[u16]) -> Value {
 
 fn commitment_field(field: &CommitmentField) -> Value {
     let (name, bytes): (String, &[u8]) = match field {
+        CommitmentField::Raw(bytes) if bytes.len() > SHORT_BYTES_MAX => ("BigRaw".into(), bytes),
         // The name of the variant contains the length.
         CommitmentField::Raw(bytes) => (format!("Raw{}", bytes.len()), bytes),
         CommitmentField::BlakeTwo256(hash) => ("BlakeTwo256".into(), hash),

@@ -569,6 +569,13 @@ mod tests {
         is_opened_but_not_repeated_without("hotkeys", Request::Weights(weights), &request);
     }
 
+    #[test]
+    fn timelocked_commitment_is_stored_so_that_earlier_releases_cannot_publish_it() {
+        let timelocked = Some(crate::extrinsics::TimelockedCommitment { data: vec![7], round: 9 });
+        let request = Request::Commitment { netuid: NetUid(1), fields: Vec::new(), timelocked };
+        is_opened_but_not_repeated_without("timelocked", request, r#""fields":[],"timelocked":{"data":[7],"round":9}"#);
+    }
+
     /// Earlier releases ignore an unknown field of a request.
     fn is_opened_but_not_repeated_without(field: &str, request: Request, stored: &str) {
         let entry = Entry::new("a", SIGNER, request);

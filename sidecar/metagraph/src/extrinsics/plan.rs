@@ -39,7 +39,10 @@ pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request
         match request {
             Request::Weights(weights) => Ok(plan_weights(block, hotkey, weights).await?.map(Plan::Submit)),
             Request::Axon(axon) => plan_axon(block, hotkey, axon).await,
-            Request::Commitment { netuid, fields } => Ok(Ok(Plan::Submit(Call::set_commitment(*netuid, fields)))),
+            Request::Commitment { netuid, timelocked: Some(timelocked), .. } => {
+                Ok(timelocked.plan(block, *netuid).await?.map(Plan::Submit))
+            }
+            Request::Commitment { netuid, fields, .. } => Ok(Ok(Plan::Submit(Call::set_commitment(*netuid, fields)))),
             Request::Call { call, .. } => Ok(plan_decoded(block, call).map(Plan::Submit)),
         }
     };

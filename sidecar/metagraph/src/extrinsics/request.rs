@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use sidecar_util::{AxonProtocol, Hotkey, NetUid, ValueError, check_port, check_public_ip};
 
 use super::decoded::DecodedCall;
+use super::timelocked_commitment::TimelockedCommitment;
 
 /// Distance between the mechanisms of a subnet in the chain's maps: the maximum number of subnets.
 const MECHANISM_STRIDE: u16 = 4096;
@@ -22,7 +23,7 @@ pub(super) const MECHANISMS: u8 = 16;
 
 /// The chain's limits for a commitment: number of fields, and bytes of a raw field.
 const COMMITMENT_FIELDS_MAX: usize = 3;
-const RAW_BYTES_MAX: usize = 128;
+const RAW_BYTES_MAX: usize = 512;
 
 /// Index of a subnet's mechanism in the chain's maps of weights and updates.
 pub fn mechanism_index(netuid: NetUid, mecid: u8) -> u16 {
@@ -43,6 +44,9 @@ pub enum Request {
         netuid: NetUid,
         /// Content.
         fields: Vec<CommitmentField>,
+        /// Content that the chain reveals later, instead of `fields`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        timelocked: Option<TimelockedCommitment>,
     },
     /// Submit a call of another program as it is.
     Call {
@@ -92,7 +96,7 @@ pub struct AxonInfo {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CommitmentField {
-    /// Up to 128 bytes.
+    /// Up to 512 bytes.
     Raw(Vec<u8>),
     /// A BLAKE2-256 hash.
     BlakeTwo256([u8; 32]),
@@ -210,6 +214,7 @@ impl Request {
         match self {
             Self::Weights(weights) => weights.check(),
             Self::Axon(axon) => axon.check(),
+            Self::Commitment { timelocked: Some(timelocked), .. } => check_length("data", &timelocked.data),
             Self::Commitment { fields, .. } => check_commitment(fields),
             Self::Call { .. } => Ok(()),
         }
@@ -234,13 +239,19 @@ fn check_commitment(fields: &[CommitmentField]) -> Result<(), ValueError> {
         return Err(ValueError::new("fields", fields.len(), expected));
     }
     for (i, field) in fields.iter().enumerate() {
-        if let CommitmentField::Raw(bytes) = field
-            && bytes.len() > RAW_BYTES_MAX
-        {
-            let expected =
-                format!("bytes are too long for a raw field: use at most {RAW_BYTES_MAX} bytes, or commit to a hash");
-            return Err(ValueError::new(&format!("fields[{i}]"), bytes.len(), expected));
+        if let CommitmentField::Raw(bytes) = field {
+            // The HTTP API calls its only field `data`.
+            check_length(&if fields.len() == 1 { "data".to_owned() } else { format!("fields[{i}]") }, bytes)?;
         }
+    }
+    Ok(())
+}
+
+fn check_length(field: &str, bytes: &[u8]) -> Result<(), ValueError> {
+    if bytes.len() > RAW_BYTES_MAX {
+        let expected =
+            format!("bytes are too long for a commitment: use at most {RAW_BYTES_MAX} bytes, or commit to a hash");
+        return Err(ValueError::new(field, bytes.len(), expected));
     }
     Ok(())
 }
@@ -327,10 +338,10 @@ mod tests {
         check(&axon("10.0.0.1", 8091, false), "ip: `10.0.0.1`");
         check(&axon("10.0.0.1", 0, true), "port: `0`");
         axon("10.0.0.1", 8091, true).check().unwrap();
-        let commitment = |fields| Request::Commitment { netuid: NetUid(1), fields };
+        let commitment = |fields| Request::Commitment { netuid: NetUid(1), fields, timelocked: None };
         check(&commitment(vec![]), "fields: `0`");
-        check(&commitment(vec![CommitmentField::Raw(vec![0; 129])]), "fields[0]: `129` bytes are too long");
-        commitment(vec![CommitmentField::Raw(vec![0; 128])]).check().unwrap();
+        check(&commitment(vec![CommitmentField::Raw(vec![0; 513])]), "data: `513` bytes are too long");
+        commitment(vec![CommitmentField::Raw(vec![0; 512])]).check().unwrap();
     }
 
     #[test]

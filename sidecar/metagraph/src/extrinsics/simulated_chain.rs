@@ -398,7 +398,7 @@ impl State {
         let ahead = if !self.is_calm && self.rng.random_ratio(1, 4) { self.rng.random_range(1..4) } else { 0 };
         let nonce = self.pool_nonce(node) + ahead;
         self.extrinsics.push(Extrinsic {
-            request: Request::Commitment { netuid: NetUid(0), fields: Vec::new() },
+            request: Request::Commitment { netuid: NetUid(0), fields: Vec::new(), timelocked: None },
             signer: "the foreign program".to_owned(),
             nonce,
             birth: self.finalized,
@@ -663,7 +663,7 @@ impl ChainLink for SimulatedLink {
         Ok(Ok(Plan::Submit(match request {
             Request::Weights(weights) => Call::set_weights(weights),
             Request::Axon(axon) => Call::serve_axon(axon),
-            Request::Commitment { netuid, fields } => Call::set_commitment(*netuid, fields),
+            Request::Commitment { netuid, fields, .. } => Call::set_commitment(*netuid, fields),
             Request::Call { call, .. } => {
                 Call::decoded(call.name, Vec::<(String, subxt::dynamic::Value)>::new().into())
             }

@@ -30,7 +30,7 @@ async fn weights_are_set(netuid_type: &str) {
     let error = submit(&submitter, "no mechanism", scores(Some(2))).await.unwrap_err();
     assert_eq!(error.chain_error(), Some("MechanismDoesNotExist"), "{error}");
 
-    let commitment = |fields| Request::Commitment { netuid: NETUID, fields };
+    let commitment = |fields| Request::Commitment { netuid: NETUID, fields, timelocked: None };
     let raw = CommitmentField::Raw(b"model v1".to_vec());
     submit(&submitter, "one field", commitment(vec![raw.clone()])).await.unwrap();
     let keys = || vec![Value::u128(1), account(&alice().hotkey())];

@@ -310,7 +310,7 @@ pub(crate) fn set_weights(uids: &[u16], values: &[u16]) -> Request {
 }
 
 pub(crate) fn commit(text: &str) -> Request {
-    Request::Commitment { netuid: NETUID, fields: vec![CommitmentField::Raw(text.into())] }
+    Request::Commitment { netuid: NETUID, fields: vec![CommitmentField::Raw(text.into())], timelocked: None }
 }
 
 pub(crate) fn intent(key: &str, request: Request) -> Intent {

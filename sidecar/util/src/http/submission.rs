@@ -102,7 +102,7 @@ pub struct AxonRequest {
     pub wait: Option<String>,
 }
 
-/// Request of `POST /v1/commitments`. Give at most 128 bytes, as text or as base64.
+/// Request of `POST /v1/commitments`. Give at most 512 bytes, as text or as base64.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(examples(json!({"text": "https://example.org/model-7"})))]
@@ -114,6 +114,11 @@ pub struct CommitmentRequest {
     /// Commitment as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
+    /// Future round of the drand beacon quicknet. The sidecar encrypts the commitment, and the chain reveals it after this round.
+    /// Default: the commitment is public at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(format = "uint64")]
+    pub reveal_round: Option<u64>,
     /// Requests with the same key are executed once. Alternative to the header `Idempotency-Key`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 128, pattern = "^[!-~]+$")]

@@ -123,7 +123,7 @@ impl LegacyCall {
                 // The address was checked before the file was written.
                 Ok(Request::Axon(AxonInfo { netuid, ip, port, protocol, version, allow_private: true }))
             }
-            Self::SetCommitment { netuid, fields } => Ok(Request::Commitment { netuid, fields }),
+            Self::SetCommitment { netuid, fields } => Ok(Request::Commitment { netuid, fields, timelocked: None }),
         }
     }
 }
