@@ -77,6 +77,8 @@ pub(crate) fn to_metagraph(
             weights_rate_limit: raw.weights_rate_limit.ok_or(ConvertError::Missing("weights_rate_limit"))?,
             immunity_period: raw.immunity_period.ok_or(ConvertError::Missing("immunity_period"))?,
             max_uids: raw.max_uids.ok_or(ConvertError::Missing("max_uids"))?,
+            // The chain's metagraph lacks this value.
+            min_non_immune_uids: 0,
         },
         neurons,
     })
@@ -226,8 +228,13 @@ mod tests {
         let new = to_metagraph(NetUid(1), HEAD, new, &[9, 8], Yuma).unwrap();
         assert_eq!(old, new);
         assert_eq!((new.tempo, new.last_step, new.blocks_since_last_step), (360, 5, 2));
-        let limits =
-            SubnetLimits { activity_cutoff: 5000, weights_rate_limit: 100, immunity_period: 4096, max_uids: 256 };
+        let limits = SubnetLimits {
+            activity_cutoff: 5000,
+            weights_rate_limit: 100,
+            immunity_period: 4096,
+            max_uids: 256,
+            min_non_immune_uids: 0,
+        };
         assert_eq!(new.limits, limits);
         let [first, second] = &new.neurons[..] else { panic!("{new:?}") };
         assert_eq!((first.uid, first.hotkey), (Uid(0), [1; 32].into()));

@@ -15,6 +15,7 @@ use crate::runtime::Runtime;
 
 const PALLET: &str = "SubtensorModule";
 const REGISTERED_AT: &str = "NetworkRegisteredAt";
+const MIN_NON_IMMUNE: &str = "MinNonImmuneUids";
 const SUCCESSOR: &str = "HotkeySuccessor";
 
 /// A subnet at one block.
@@ -67,7 +68,8 @@ impl Block {
         let runtime = &self.runtimes.storage;
         let subnet = Value::u128(netuid.0.into());
         let successor = hotkey.map(|hotkey| (SUCCESSOR, vec![subnet.clone(), Value::from_bytes(hotkey.as_bytes())]));
-        let entries = [REGISTERED_AT].map(|name| (name, vec![subnet.clone()])).into_iter().chain(successor);
+        let entries =
+            [REGISTERED_AT, MIN_NON_IMMUNE].map(|name| (name, vec![subnet.clone()])).into_iter().chain(successor);
 
         let at = runtime.at(self.head).await?;
         let (storage, mut extra) = (at.storage(), ExtraEntries::default());
@@ -75,7 +77,10 @@ impl Block {
             let entry = storage.entry(dynamic::storage::<Vec<Value>, ()>(PALLET, name));
             extra.keys.extend(entry.and_then(|entry| entry.fetch_key(keys)).ok().map(|key| (name, key)));
         }
-        let metagraph = self.connection.metagraph_with(&self.runtimes, netuid, self.head, &mut extra).await?;
+        let mut metagraph = self.connection.metagraph_with(&self.runtimes, netuid, self.head, &mut extra).await?;
+        if let Some(metagraph) = &mut metagraph {
+            metagraph.limits.min_non_immune_uids = extra.get(runtime, MIN_NON_IMMUNE).unwrap_or(0);
+        }
         Ok(metagraph.map(|metagraph| SubnetState {
             metagraph,
             registered_at: extra.get(runtime, REGISTERED_AT),

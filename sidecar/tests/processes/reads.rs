@@ -43,6 +43,7 @@ fn genesis() -> Value {
             "hyperparameters": {
                 "tempo": 10, "immunity_period": 77, "kappa": 30000, "min_allowed_weights": 2, "weights_version": 3,
                 "max_validators": 5, "commit_reveal": false, "bonds_moving_avg": 800_000, "min_burn": "0.25",
+                "min_non_immune_uids": 7,
             },
             "neurons": [
                 neuron(1, "5000", &[(2, 65535), (3, 13107)]),
@@ -154,6 +155,7 @@ fn hyperparameters_match_the_genesis_until_they_change() {
     for (name, value) in &expected {
         assert_eq!(&first["hyperparameters"][name], value, "{name}: {first}");
     }
+    assert_eq!(read(&pod, "/v1/metagraph")["limits"]["min_non_immune_uids"], 7);
     chain.transact(&["sudo-set", "kappa", "40000", "--netuid", "1"]);
     chain.transact(&["sudo-set", "immunity_period", "78", "--netuid", "1"]);
     let mut changed = first["hyperparameters"].clone();

@@ -107,6 +107,9 @@ pub struct SubnetLimits {
     pub immunity_period: u64,
     /// Maximum number of neurons. If the subnet is full, a new neuron replaces another one.
     pub max_uids: u16,
+    /// With this number of neurons outside their immunity period or fewer, a new neuron replaces an immune one.
+    #[serde(default)]
+    pub min_non_immune_uids: u16,
 }
 
 /// All neurons of a subnet at one block. `neurons[i].uid == i` for every `i`.
@@ -140,17 +143,24 @@ impl Metagraph {
         self.neurons.iter().find(|neuron| neuron.hotkey == *hotkey)
     }
 
-    /// Number of registrations that replace other neurons before this one: the chain replaces the neuron with the lowest
-    /// emission, then the oldest. `None` if no registration replaces the neuron now, because it is immune or the subnet has a
-    /// free UID. The chain also protects some hotkeys of the subnet's owner, which the metagraph does not show.
+    /// Number of the current neurons that registrations replace before this one. The chain replaces the neuron with the lowest
+    /// emission, then the oldest. It takes neurons outside their immunity period until only
+    /// [`SubnetLimits::min_non_immune_uids`] of them remain, and then immune ones.
+    ///
+    /// `None` if no registration replaces the neuron now, because it is among those that remain, or the subnet has a free UID. The
+    /// chain also protects some hotkeys of the subnet's owner, which the metagraph does not show.
     pub fn replaced_after(&self, neuron: &Neuron) -> Option<usize> {
-        let SubnetLimits { immunity_period, max_uids, .. } = self.limits;
+        let SubnetLimits { immunity_period, max_uids, min_non_immune_uids, .. } = self.limits;
         let immune = |other: &Neuron| self.block.saturating_sub(other.registered_at) < immunity_period;
-        if max_uids == 0 || self.neurons.len() < usize::from(max_uids) || immune(neuron) {
+        if max_uids == 0 || self.neurons.len() < usize::from(max_uids) {
             return None;
         }
         let rank = |other: &Neuron| (other.emission, other.registered_at, other.uid);
-        Some(self.neurons.iter().filter(|other| !immune(other) && rank(other) < rank(neuron)).count())
+        let lower =
+            self.neurons.iter().filter(|other| immune(other) == immune(neuron) && rank(other) < rank(neuron)).count();
+        let not_immune = self.neurons.iter().filter(|other| !immune(other)).count();
+        let surplus = not_immune.saturating_sub(min_non_immune_uids.into());
+        if immune(neuron) { Some(surplus + lower) } else { (lower < surplus).then_some(lower) }
     }
 }
 
@@ -159,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_subnet_replaces_the_neuron_with_the_lowest_emission_that_is_not_immune() {
+    fn a_full_subnet_replaces_the_neuron_with_the_lowest_emission_and_immune_ones_last() {
         let neuron = |(uid, (emission, registered_at)): (u8, (u64, u64))| Neuron {
             uid: Uid(uid.into()),
             hotkey: [uid; 32].into(),
@@ -186,13 +196,17 @@ mod tests {
             last_step: 0,
             blocks_since_last_step: 0,
             epoch_consensus: EpochConsensus::Yuma,
-            limits: SubnetLimits { activity_cutoff: 5000, weights_rate_limit: 0, immunity_period: 100, max_uids: 4 },
+            limits: SubnetLimits { immunity_period: 100, max_uids: 4, ..SubnetLimits::default() },
             neurons: (0..).zip([(7, 5), (0, 950), (0, 9), (0, 8)]).map(neuron).collect(),
         };
         let order = |metagraph: &Metagraph| -> Vec<_> {
             metagraph.neurons.iter().map(|neuron| metagraph.replaced_after(neuron)).collect()
         };
-        assert_eq!(order(&metagraph), [Some(2), None, Some(1), Some(0)]);
+        assert_eq!(order(&metagraph), [Some(2), Some(3), Some(1), Some(0)]);
+        metagraph.limits.min_non_immune_uids = 2;
+        assert_eq!(order(&metagraph), [None, Some(1), None, Some(0)]);
+        metagraph.limits.min_non_immune_uids = 3;
+        assert_eq!(order(&metagraph), [None, Some(0), None, None], "too few neurons are outside their immunity");
         metagraph.limits.max_uids = 5;
         assert_eq!(order(&metagraph), [None; 4], "the next neuron gets the free UID");
     }

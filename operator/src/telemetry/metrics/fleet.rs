@@ -120,8 +120,8 @@ const OF_NODES: [NodeGauge; 18] = [
     }),
     (
         "replaced_after_registrations",
-        "Registrations that replace other neurons of the subnet first. Absent while the neuron is immune or the subnet has a \
-         free UID",
+        "Registrations that replace other neurons of the subnet first. Absent while no registration can replace the \
+         neuron",
         |node| Some(number(node.chain?.0.replaced_after(node.neuron()?)? as u64)),
     ),
     (
