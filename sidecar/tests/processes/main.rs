@@ -21,6 +21,7 @@ mod rpc;
 mod settings;
 mod signer;
 mod single;
+mod subnet_keys;
 mod subnets;
 mod support;
 mod takeover;

@@ -40,7 +40,7 @@ fn wait_for(pod: &Pod, wanted: SignerState) {
 }
 
 /// Waits until the sidecar has checked all blocks so far.
-fn pass_blocks(chain: &Devchain, pod: &Pod) {
+pub(crate) fn pass_blocks(chain: &Devchain, pod: &Pod) {
     for _ in 0..3 {
         let seen = pod.status().unwrap().chain.block.unwrap();
         chain.make_blocks(10);
