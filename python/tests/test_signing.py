@@ -76,6 +76,17 @@ def test_error_contains_the_key_and_the_kind(sidecar: Sidecar) -> None:
     assert (raised.value.status, raised.value.class_) == (404, None)
 
 
+def test_commitments_are_read_back(sidecar: Sidecar) -> None:
+    hotkey = sidecar.status().hotkey
+    block = sidecar.publish_commitment("x" * 512).block
+    (commitment,) = sidecar.commitments(hotkey, block).commitments
+    assert (commitment.hotkey, commitment.fields[0].text) == (hotkey, "x" * 512)
+
+    block = sidecar.publish_commitment("secret", reveal_round=1_000_000_000).block
+    assert sidecar.commitments(hotkey, block).commitments[0].fields[0].form == "TimelockEncrypted"
+    assert sidecar.revealed_commitments(hotkey).hotkeys == {}
+
+
 def test_axon_is_published(sidecar: Sidecar) -> None:
     assert sidecar.publish_axon("10.1.2.3", 8091, version=3, wait="inclusion").block is not None
     axon = until("the axon", lambda: neuron.axon if (neuron := sidecar.status().neuron) else None)

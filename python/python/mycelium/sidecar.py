@@ -513,6 +513,57 @@ class Balance(_Response):
     frozen: float
 
 
+class CommitmentField(_Response):
+    """A field of a commitment."""
+
+    # `raw`, `other` or `none`.
+    kind: str
+    # Content of a raw field, as hex with `0x`, and as text if it is valid UTF-8.
+    bytes: str | None = None
+    text: str | None = None
+    # The chain's name of another kind, such as `Sha256` or `TimelockEncrypted`, and its content.
+    form: str | None = None
+    content: object = None
+
+
+class Commitment(_Response):
+    """Data that a neuron has published."""
+
+    hotkey: str
+    # Block of the publication.
+    block: int
+    fields: list[CommitmentField]
+
+
+class Commitments(_Response):
+    """Current commitments of the subnet at one block."""
+
+    netuid: int
+    block: int
+    block_hash: str
+    commitments: list[Commitment]
+
+
+class RevealedCommitment(_Response):
+    """A timelocked commitment that the chain has decrypted."""
+
+    # Block of the reveal.
+    block: int
+    # The data as hex with `0x`, and as text if it is valid UTF-8.
+    bytes: str
+    text: str | None
+
+
+class RevealedCommitments(_Response):
+    """Revealed commitments of the subnet at one block."""
+
+    netuid: int
+    block: int
+    block_hash: str
+    # By hotkey, oldest first.
+    hotkeys: dict[str, list[RevealedCommitment]]
+
+
 class RegistryEntry(_Response):
     """A validator or miner in the sidecar's registry."""
 
@@ -666,6 +717,14 @@ class Sidecar:
         """Read the balance of `coldkey`, now or at a `block`."""
         return self._get(Balance, f"/v1/balances/{quote(coldkey, safe='')}", block=block)
 
+    def commitments(self, hotkey: str | None = None, block: int | None = None) -> Commitments:
+        """Read the commitments of the subnet, or that of one `hotkey`, now or at a `block`."""
+        return self._get(Commitments, "/v1/commitments", hotkey=hotkey, block=block)
+
+    def revealed_commitments(self, hotkey: str | None = None, block: int | None = None) -> RevealedCommitments:
+        """Read the timelocked commitments that the chain has revealed, or those of one `hotkey`."""
+        return self._get(RevealedCommitments, "/v1/commitments/revealed", hotkey=hotkey, block=block)
+
     def signer(self) -> Signer:
         """Return the state and the policy of the signer."""
         return self._get(Signer, "/v1/signer")
@@ -751,13 +810,16 @@ class Sidecar:
         self,
         data: str | bytes,
         *,
+        reveal_round: int | None = None,
         idempotency_key: str | None = None,
         wait: Wait = "finalization",
         timeout: float = _SUBMISSION_TIMEOUT,
     ) -> Submission:
-        """Publish at most 512 bytes on the chain."""
+        """Publish at most 512 bytes on the chain. With `reveal_round`, they are encrypted until that drand round."""
         request = {"text": data} if isinstance(data, str) else {"data": b64encode(data).decode()}
-        return self._submit("/v1/commitments", request, idempotency_key, wait, timeout)
+        return self._submit(
+            "/v1/commitments", request | _given(reveal_round=reveal_round), idempotency_key, wait, timeout
+        )
 
     def can_i(
         self,
