@@ -33,11 +33,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use sidecar_metagraph::QuerierHandle;
 use sidecar_metagraph::extrinsics::SubmitError;
+use sidecar_metagraph::{ChainProblem, QuerierHandle};
 use sidecar_peer::handshake::UnixTime;
 use sidecar_util::config::{NetworkConfig, NodeSettings};
-use sidecar_util::http::{SignerState, SignerStatus};
+use sidecar_util::http::{HotkeySwapped, SignerState, SignerStatus};
 use sidecar_util::wallet::WalletMode;
 use sidecar_util::{BlockHash, Coldkey, CryptoType, Hotkey, SignError, ValueError};
 use tokio::sync::watch;
@@ -56,8 +56,8 @@ use policy::{Operation, Rates};
 pub(crate) use policy::{Policy, innermost};
 pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, create_identity};
 pub(crate) use remote::{ServerConfig, serve_signer};
-pub(crate) use submission::SubmissionRequest;
 use submission::{LeaseGate, Running};
+pub(crate) use submission::{SubmissionRequest, WeightTargets};
 
 use crate::net::client::Caller;
 use crate::watched_file::FileContent;
@@ -141,6 +141,12 @@ pub(crate) enum Refusal {
     /// The chain has not been read yet.
     #[error("{0}")]
     ChainNotChecked(String),
+    /// An extrinsic would be made from the wrong state of the chain.
+    #[error("no extrinsic is signed: {0}")]
+    Chain(ChainProblem),
+    /// The neuron has another hotkey now.
+    #[error(transparent)]
+    Swapped(HotkeySwapped),
     /// The lease.
     #[error("{0}")]
     NotHeld(NotHeld),
@@ -176,10 +182,11 @@ impl Refusal {
             Self::Policy(_) => "policy_denied",
             Self::Rate { .. } => "rate_limited",
             Self::Foreign(_) => "foreign_signer",
-            Self::ChainNotChecked(_) => "chain_not_checked",
+            Self::ChainNotChecked(_) | Self::Chain(_) => "chain_not_checked",
             Self::NotHeld(_) => "not_held",
             Self::Key(_) => "key_unavailable",
             Self::NoGrant(_) => "grant_missing",
+            Self::Swapped(_) => "hotkey_swapped",
             Self::Memory { .. } | Self::NoSubmitter { .. } => "storage_unavailable",
             Self::Submission(_) => "submission_failed",
         }
@@ -192,9 +199,11 @@ impl Refusal {
             Self::Rate { .. } => "RateLimited",
             Self::Foreign(_) => "ForeignSigner",
             Self::ChainNotChecked(_) => "ChainNotChecked",
+            Self::Chain(problem) => problem.reason(),
             Self::NotHeld(cause) => cause.reason(),
             Self::Key(cause) => cause.reason(),
             Self::NoGrant(_) => "GrantMissing",
+            Self::Swapped(_) => "HotkeySwapped",
             Self::Memory { .. } | Self::NoSubmitter { .. } => "StorageUnavailable",
             Self::Submission(error) => error.reason(),
         }
@@ -449,6 +458,19 @@ impl Signer {
         Err(Refusal::ChainNotChecked(format!("nothing is signed before the chain has been read: {problem}")))
     }
 
+    /// The chain has no problem that would make an extrinsic wrong. Messages do not depend on the state of the chain.
+    fn check_chain(&self) -> Result<(), Refusal> {
+        let view = self.chain.view();
+        match &view.problem {
+            Some(
+                problem @ (ChainProblem::Behind { .. }
+                | ChainProblem::SubnetMissing { .. }
+                | ChainProblem::SubnetReplaced { .. }),
+            ) => Err(Refusal::Chain(problem.clone())),
+            _ => view.successor.map_or(Ok(()), |successor| Err(Refusal::Swapped(HotkeySwapped { successor }))),
+        }
+    }
+
     /// Counts each request, and logs each signature and each reason for a rejection once per minute. The log never
     /// contains what was signed.
     fn account(&self, kind: Kind, caller: Caller, purpose: &str, bytes: usize, outcome: Result<u64, &Refusal>) {
@@ -498,9 +520,13 @@ impl Signer {
         let state = match &refusal {
             None => SignerState::Held,
             Some(Refusal::Foreign(_)) => SignerState::ForeignSigner,
-            Some(Refusal::NoSubmitter { .. } | Refusal::Memory { .. } | Refusal::NoGrant(_)) => {
-                SignerState::MessagesOnly
-            }
+            Some(
+                Refusal::NoSubmitter { .. }
+                | Refusal::Memory { .. }
+                | Refusal::NoGrant(_)
+                | Refusal::Chain(_)
+                | Refusal::Swapped(_),
+            ) => SignerState::MessagesOnly,
             Some(Refusal::NotHeld(NotHeld::Unreachable { .. } | NotHeld::Expired)) => SignerState::Unreachable,
             Some(Refusal::NotHeld(NotHeld::Released)) => SignerState::Released,
             Some(Refusal::NotHeld(NotHeld::Starting) | Refusal::ChainNotChecked(_)) => SignerState::Starting,
@@ -522,6 +548,7 @@ impl Signer {
             return Ok(());
         }
         self.with_submitter(|_| ())?;
+        self.check_chain()?;
         self.missing_grant.lock().clone().map_or(Ok(()), |cause| Err(Refusal::NoGrant(cause)))
     }
 

@@ -24,6 +24,7 @@ mod decide;
 mod decoded;
 mod facts;
 mod failure;
+mod hotkey_weights;
 mod inspect;
 mod journal;
 mod link;
@@ -35,6 +36,7 @@ mod second_signer;
 mod simulated_chain;
 mod submitter;
 mod timelock;
+mod timelocked_commitment;
 mod unsigned;
 
 pub use authority::{Authority, Grant, GrantScope, Signatory};
@@ -54,4 +56,5 @@ pub use submitter::{
     Gate, GateError, Intent, OpenGate, Probe, Step, SubmitConfig, Submitter, SubmitterHandle, SubnetCheck, Wait,
 };
 pub use timelock::{TimelockError, drand_round_at, encrypt_for_round, timelocked_commit};
+pub use timelocked_commitment::TimelockedCommitment;
 pub use unsigned::{Signed, Unsigned};

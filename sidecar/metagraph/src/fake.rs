@@ -7,11 +7,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
-use sidecar_util::{Alpha, BlockHash, EpochConsensus, Hotkey, Metagraph, NetUid, Neuron, Score, Tao, Uid};
+use sidecar_util::{Alpha, BlockHash, Endpoint, EpochConsensus, Hotkey, Metagraph, NetUid, Neuron, Score, Tao, Uid};
 use tokio::sync::watch;
 
 use crate::ChainError;
+use crate::rpc::CALL_DEADLINE;
 use crate::source::{ChainSource, Connect, Head, Heads};
+use crate::subnet_state::SubnetState;
 
 /// A chain with one subnet. Clones are the same chain.
 #[derive(Debug, Clone)]
@@ -30,6 +32,8 @@ struct State {
     block_time: Option<Duration>,
     netuid: NetUid,
     neurons: Option<Vec<Neuron>>,
+    registered_at: u64,
+    successors: BTreeMap<Hotkey, Hotkey>,
     faults: Faults,
     connections: u64,
     metagraph_calls: u64,
@@ -53,7 +57,11 @@ pub struct Faults {
     pub rate_limit: bool,
     /// Final blocks are not announced, although calls return them.
     pub silent_finality: bool,
-    /// Duration of a metagraph call.
+    /// The best block is hours old.
+    pub behind: bool,
+    /// Connections and metagraph calls are rejected after 40 seconds, as by a gateway whose queue is full.
+    pub queue_full: bool,
+    /// Duration of a metagraph call. It fails if this is above the time limit of calls.
     pub metagraph_delay: Duration,
 }
 
@@ -66,6 +74,8 @@ impl FakeChain {
             block_time: Some(Duration::from_secs(12)),
             netuid,
             neurons: Some(neurons),
+            registered_at: 0,
+            successors: BTreeMap::new(),
             faults: Faults::default(),
             connections: 0,
             metagraph_calls: 0,
@@ -125,6 +135,22 @@ impl FakeChain {
         self.state.lock().neurons = neurons;
     }
 
+    /// Gives the netuid to a new subnet with these neurons, in the next block.
+    pub fn replace_subnet(&self, neurons: Vec<Neuron>) {
+        self.set_neurons(Some(neurons));
+        self.state.lock().registered_at = self.heads.borrow().0.number + 1;
+        self.advance();
+    }
+
+    /// Gives the neuron of a hotkey to another hotkey, in the next block.
+    pub fn swap_hotkey(&self, old: Hotkey, new: Hotkey) {
+        let mut state = self.state.lock();
+        state.neurons.iter_mut().flatten().filter(|neuron| neuron.hotkey == old).for_each(|neuron| neuron.hotkey = new);
+        state.successors.insert(old, new);
+        drop(state);
+        self.advance();
+    }
+
     /// Replaces the active faults.
     pub fn set_faults(&self, faults: Faults) {
         self.state.lock().faults = faults;
@@ -145,9 +171,17 @@ impl FakeChain {
         self.state.lock().metagraph_calls
     }
 
+    async fn wait_in_queue(&self, operation: &'static str) -> Result<(), ChainError> {
+        if self.state.lock().faults.queue_full {
+            tokio::time::sleep(Duration::from_secs(40)).await;
+            return Err(ChainError::RateLimited { operation, detail: "-32005".into(), retry_after: None });
+        }
+        Ok(())
+    }
+
     async fn check_faults(&self, generation: u64, operation: &'static str) -> Result<(), ChainError> {
         if self.state.lock().faults.hang {
-            let after = crate::rpc::CALL_DEADLINE;
+            let after = CALL_DEADLINE;
             tokio::time::sleep(after).await;
             return Err(ChainError::Timeout { operation, after });
         }
@@ -189,6 +223,7 @@ pub fn head(number: u64) -> Head {
 
 struct FakeConnection {
     chain: FakeChain,
+    endpoint: Endpoint,
     generation: u64,
 }
 
@@ -235,7 +270,8 @@ impl Connect for FakeChain {
         }
         let generation = self.heads.borrow().1;
         self.check_faults(generation, "a connection").await?;
-        Ok(Arc::new(FakeConnection { chain: self.clone(), generation }))
+        self.wait_in_queue("a connection").await?;
+        Ok(Arc::new(FakeConnection { chain: self.clone(), endpoint: endpoint.into(), generation }))
     }
 }
 
@@ -269,6 +305,13 @@ impl ChainSource for FakeConnection {
         Ok(self.chain.heads.borrow().0)
     }
 
+    async fn check_current(&self) -> Result<(), ChainError> {
+        if self.chain.state.lock().faults.behind {
+            return Err(ChainError::Behind { endpoint: self.endpoint.clone() });
+        }
+        Ok(())
+    }
+
     async fn finalized_head(&self) -> Result<Head, ChainError> {
         self.chain.check_faults(self.generation, "the final block").await?;
         Ok(*self.chain.finalized.borrow())
@@ -284,10 +327,19 @@ impl ChainSource for FakeConnection {
         Ok(self.follow(|chain| *chain.finalized.borrow(), |faults| faults.hang || faults.silent_finality))
     }
 
-    async fn metagraph(&self, netuid: NetUid, at: Head) -> Result<Option<Metagraph>, ChainError> {
+    async fn subnet(
+        &self,
+        netuid: NetUid,
+        hotkey: Option<Hotkey>,
+        at: Head,
+    ) -> Result<Option<SubnetState>, ChainError> {
         self.chain.check_faults(self.generation, "the metagraph").await?;
         let delay = self.chain.state.lock().faults.metagraph_delay;
-        tokio::time::sleep(delay).await;
+        self.chain.wait_in_queue("the metagraph").await?;
+        tokio::time::sleep(delay.min(CALL_DEADLINE)).await;
+        if delay > CALL_DEADLINE {
+            return Err(ChainError::Timeout { operation: "the metagraph", after: CALL_DEADLINE });
+        }
         let mut state = self.chain.state.lock();
         state.metagraph_calls += 1;
         if state.faults.fail_calls > 0 {
@@ -298,7 +350,7 @@ impl ChainSource for FakeConnection {
             return Err(ChainError::Decode { what: "the metagraph", source: "field `hotkeys` is missing".into() });
         }
         let neurons = state.neurons.clone().filter(|_| state.netuid == netuid);
-        Ok(neurons.map(|neurons| Metagraph {
+        let metagraph = neurons.map(|neurons| Metagraph {
             netuid,
             block: at.number,
             block_hash: at.hash,
@@ -308,6 +360,8 @@ impl ChainSource for FakeConnection {
             epoch_consensus: EpochConsensus::Yuma,
             limits: sidecar_util::SubnetLimits::default(),
             neurons,
-        }))
+        });
+        let successor = hotkey.and_then(|hotkey| state.successors.get(&hotkey).copied());
+        Ok(metagraph.map(|metagraph| SubnetState { metagraph, registered_at: Some(state.registered_at), successor }))
     }
 }

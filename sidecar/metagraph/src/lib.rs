@@ -6,6 +6,7 @@
 //! There are no static types of the chain, because indices and layouts change with each runtime. Names are resolved with the
 //! metadata of the runtime that created the block.
 
+mod block_age;
 mod client;
 mod convert;
 mod decode_plan;
@@ -15,10 +16,12 @@ mod json;
 mod querier;
 mod queries;
 mod reads;
+mod registration;
 mod request_limiter;
 mod rpc;
 mod runtime;
 mod source;
+mod subnet_state;
 
 #[cfg(feature = "signing")]
 pub mod extrinsics;
@@ -31,6 +34,8 @@ pub use endpoints::{EndpointHealth, EndpointState, FailureClass};
 pub use error::{Cause, ChainError, ChainProblem};
 pub use querier::{ChainConfig, ChainView, Querier, QuerierHandle};
 pub use reads::{At, READ_DEADLINE, Reads};
+pub use registration::Registration;
 pub use request_limiter::{RequestLimiter, RequestLimiters, Usage, with_purpose};
 pub use rpc::{CALL_DEADLINE, CONNECT_DEADLINE};
 pub use source::{ChainSource, Connect, EndpointProbe, Head, Heads};
+pub use subnet_state::SubnetState;

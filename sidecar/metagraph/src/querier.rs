@@ -6,9 +6,11 @@
 //!
 //! The most common failure is a socket that is open but no longer works. All waits therefore have a limit. If a node
 //! announces no new best or final block for too long, the task queries the newest blocks. It closes the connection if
-//! the node does not respond, if the node has blocks that it does not announce, or if the chain has stopped and another
-//! endpoint may know more. [`Endpoints`] selects the endpoint. [`ChainView::problem`] describes the current problem, and
-//! the last good metagraph stays available.
+//! the node does not respond, if the node has blocks that it does not announce, if it is far behind, or if the chain has
+//! stopped and another endpoint may know more. [`Endpoints`] selects the endpoint. [`ChainView::problem`] describes the
+//! current problem, and the last good metagraph stays available.
+//!
+//! An endpoint that is only busy is kept. It is usually a gateway, and the next endpoint the one whose rate limit it shares out.
 //!
 //! Block numbers are never compared, so a development chain can restart from genesis.
 
@@ -17,7 +19,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use sidecar_util::{BlockHash, Endpoint, Metagraph, NetUid};
+use sidecar_util::{BlockHash, Endpoint, Hotkey, Metagraph, NetUid};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
@@ -26,8 +28,10 @@ use tracing::{debug, info, warn};
 use crate::client::{ChainConnection, SubxtConnect};
 use crate::endpoints::{EndpointHealth, Endpoints, FailureClass};
 use crate::reads::Reads;
+use crate::registration::Registration;
 use crate::request_limiter::RequestLimiters;
 use crate::source::{ChainSource, Connect, EndpointProbe, Head};
+use crate::subnet_state::SubnetState;
 use crate::{ChainError, ChainProblem};
 
 /// Number of block times without a new block after which the connection is closed.
@@ -54,6 +58,13 @@ const POLL_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Number of failed refreshes in a row after which the connection is closed.
 const FAILURES_MAX: u32 = 3;
+
+/// A rate limit that rejects a call after this time has kept it in a queue, so it also serves calls. The gateway rejects after
+/// 40 seconds, and the limiter of this process waits for at most 15.
+const QUEUE_TIME: Duration = Duration::from_secs(20);
+
+/// Time without a refresh after which a busy endpoint counts as failed. With the longest rest, these are four attempts.
+const BUSY_MAX: Duration = Duration::from_mins(15);
 
 /// Interval between probes of endpoints that are preferred to the one in use.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -83,6 +94,10 @@ pub struct ChainConfig {
     pub netuid: NetUid,
     /// Required genesis hash of the chain. `None` accepts all chains.
     pub genesis_hash: Option<BlockHash>,
+    /// Required block of the subnet's registration. With `None`, the querier keeps the subnet that it has followed so far.
+    pub registered_at: Option<u64>,
+    /// The hotkey of [`ChainView::successor`].
+    pub hotkey: Option<Hotkey>,
     /// Minimum time between two refreshes.
     pub min_interval: Duration,
 }
@@ -90,6 +105,19 @@ pub struct ChainConfig {
 impl ChainConfig {
     /// Default of `min_interval`. The public chain creates a block every 12 s.
     pub const MIN_INTERVAL: Duration = Duration::from_secs(1);
+
+    /// Follows a netuid on any chain.
+    pub fn new(endpoints: Vec<Endpoint>, netuid: NetUid) -> Self {
+        Self {
+            endpoints,
+            archive_endpoints: Vec::new(),
+            netuid,
+            genesis_hash: None,
+            registered_at: None,
+            hotkey: None,
+            min_interval: Self::MIN_INTERVAL,
+        }
+    }
 }
 
 /// Current data of the chain and one of its subnets.
@@ -110,8 +138,12 @@ pub struct ChainView {
     pub best_block: Option<u64>,
     /// Number of the newest final block.
     pub finalized_block: Option<u64>,
-    /// The last good metagraph. It is older than `block` if the subnet was removed.
+    /// The last good metagraph. It is older than `block` if the subnet was removed or replaced.
     pub metagraph: Option<Arc<Metagraph>>,
+    /// The subnet that the querier follows. `None` if the runtime has no blocks of registration.
+    pub registration: Option<Registration>,
+    /// The hotkey that has replaced [`ChainConfig::hotkey`] with `swap_hotkey`. `None` while the hotkey is registered.
+    pub successor: Option<Hotkey>,
     /// Time of the last refresh.
     pub refreshed_at: Option<Instant>,
     /// Duration of the last refresh.
@@ -123,6 +155,10 @@ pub struct ChainView {
 }
 
 impl ChainView {
+    fn connecting(registration: Option<Registration>) -> Self {
+        Self { problem: Some(ChainProblem::Connecting), registration, ..Self::default() }
+    }
+
     /// Whether the last refresh succeeded and there is no problem.
     pub fn is_synced(&self) -> bool {
         self.problem.is_none() && self.metagraph.is_some()
@@ -163,7 +199,13 @@ impl Querier {
 
     /// Like [`Self::spawn`], with another way to connect.
     pub fn spawn_with(config: ChainConfig, connect: Arc<dyn Connect>) -> Self {
-        let first = ChainView { problem: Some(ChainProblem::Connecting), ..ChainView::default() };
+        Self::resume(config, connect, None)
+    }
+
+    /// Like [`Self::spawn_with`], with [`ChainView::registration`] of an earlier querier. It counts only for the same chain and
+    /// netuid.
+    pub fn resume(config: ChainConfig, connect: Arc<dyn Connect>, remembered: Option<Registration>) -> Self {
+        let first = ChainView::connecting(remembered);
         let (view, view_rx) = watch::channel(Arc::new(first));
         let (requests, requests_rx) = mpsc::channel(REQUESTS_MAX);
         let (connection, connection_rx) = watch::channel(None);
@@ -305,7 +347,7 @@ enum End {
     Preferred,
 }
 
-type Refreshing = BoxFuture<'static, (Head, Instant, Result<Option<Metagraph>, ChainError>)>;
+type Refreshing = BoxFuture<'static, (Head, Instant, Result<Option<SubnetState>, ChainError>)>;
 /// Time of the query, and the best and the final block of the node.
 type Checking = BoxFuture<'static, (Instant, Result<(Head, Head), ChainError>)>;
 type Probing = BoxFuture<'static, (usize, Duration, Result<EndpointProbe, ChainError>)>;
@@ -357,6 +399,10 @@ struct Session {
     refreshing_head: Option<Head>,
     /// Number of failed refreshes in a row.
     failures: u32,
+    /// Number of the last of them that did not fail because the endpoint was busy.
+    hard_failures: u32,
+    /// Time of the last successful refresh, or of the connection.
+    served_at: Instant,
     /// Callers that get the result of the running refresh.
     callers: Vec<Reply>,
     /// Callers that came after a newer final block, and need the next refresh.
@@ -382,6 +428,8 @@ impl Session {
             refreshing: None,
             refreshing_head: None,
             failures: 0,
+            hard_failures: 0,
+            served_at: now,
             callers: Vec::new(),
             waiting: Vec::new(),
             probing: None,
@@ -391,6 +439,12 @@ impl Session {
 
     fn failed(&self, error: &ChainError) -> End {
         End::Failed { problem: ChainProblem::of(&self.endpoint, error), class: class_of(error) }
+    }
+
+    /// Whether a refresh has failed only because the endpoint has too much work.
+    fn is_busy(&self, error: &ChainError, began: Instant) -> bool {
+        let is_slow = matches!(error, ChainError::Timeout { .. }) && self.best.at > began;
+        (is_slow || was_queued(error, began)) && self.served_at.elapsed() < BUSY_MAX
     }
 
     /// Time without a new final block that counts as a problem.
@@ -428,12 +482,22 @@ impl Session {
         }));
     }
 
-    fn start_refresh(&mut self, netuid: NetUid) {
+    fn start_refresh(&mut self, config: &ChainConfig) {
+        let ChainConfig { netuid, hotkey, .. } = *config;
         let Some(head) = self.finalized.head else { return };
         let (source, now) = (self.source.clone(), Instant::now());
         (self.refresh_at, self.last_refresh, self.refreshing_head) = (None, Some(now), Some(head));
         self.callers.append(&mut self.waiting);
-        self.refreshing = Some(Box::pin(async move { (head, now, source.metagraph(netuid, head).await) }));
+        let has_best = self.best.head.is_some();
+        let refresh = async move {
+            // The two subscriptions start in any order.
+            if !has_best {
+                source.head().await?;
+            }
+            source.check_current().await?;
+            source.subnet(netuid, hotkey, head).await
+        };
+        self.refreshing = Some(Box::pin(async move { (head, now, refresh.await) }));
     }
 }
 
@@ -491,9 +555,11 @@ impl Follower {
         info!(endpoints = ?new.endpoints, netuid = %new.netuid, "chain configuration changed");
         self.endpoints.set(&new.endpoints);
         self.worst_problem = None;
-        if (old.netuid, old.genesis_hash) != (new.netuid, new.genesis_hash) {
+        let followed = self.view.borrow().registration;
+        let is_other_subnet = new.registered_at.zip(followed).is_some_and(|(block, followed)| block != followed.block);
+        if is_other_subnet || (old.netuid, old.genesis_hash) != (new.netuid, new.genesis_hash) {
             (self.stalled, self.finality_stalled) = (None, None);
-            let view = ChainView { problem: Some(ChainProblem::Connecting), ..ChainView::default() };
+            let view = ChainView::connecting(followed);
             self.view.send_replace(Arc::new(view));
         }
     }
@@ -542,7 +608,7 @@ impl Follower {
         let of =
             |error: ChainError| End::Failed { problem: ChainProblem::of(endpoint, &error), class: class_of(&error) };
         let began = Instant::now();
-        let source = self.connect.connect_limited(endpoint.url(), self.endpoints.limiter(index)).await.map_err(of)?;
+        let source = self.connect_through_queue(endpoint, index).await.map_err(of)?;
         let found = source.genesis_hash();
         if let Some(expected) = config.genesis_hash.filter(|expected| *expected != found) {
             let problem = ChainProblem::GenesisMismatch { endpoint: endpoint.clone(), expected, found };
@@ -586,7 +652,7 @@ impl Follower {
                 () = sleep_until(session.refresh_at.unwrap_or(began)),
                     if session.refresh_at.is_some() && session.refreshing.is_none() && session.finalized.head.is_some() =>
                 {
-                    session.start_refresh(config.netuid);
+                    session.start_refresh(config);
                 }
                 (index, took, probe) = next_if_some(&mut session.probing) => {
                     session.probing = None;
@@ -599,6 +665,25 @@ impl Follower {
                     self.checked(&mut session, config, queried_at, answer, refreshed)?;
                 }
                 () = sleep_until(check_at), if session.checking.is_none() => session.start_check(),
+            }
+        }
+    }
+
+    /// Connects, and tries again while the endpoint's queue is full.
+    async fn connect_through_queue(
+        &mut self,
+        endpoint: &Endpoint,
+        index: usize,
+    ) -> Result<Arc<dyn ChainSource>, ChainError> {
+        let (first, limiter) = (Instant::now(), self.endpoints.limiter(index));
+        loop {
+            let began = Instant::now();
+            match self.connect.connect_limited(endpoint.url(), limiter.clone()).await {
+                Err(error) if was_queued(&error, began) && first.elapsed() < BUSY_MAX => {
+                    self.publish_problem(ChainProblem::of(endpoint, &error));
+                    tokio::time::sleep(limiter.wait()).await;
+                }
+                connected => return connected,
             }
         }
     }
@@ -701,7 +786,7 @@ impl Follower {
         config: &ChainConfig,
         head: Head,
         began: Instant,
-        answer: Result<Option<Metagraph>, ChainError>,
+        answer: Result<Option<SubnetState>, ChainError>,
         refreshed: &mut bool,
     ) -> Result<(), End> {
         let took = began.elapsed();
@@ -714,23 +799,32 @@ impl Follower {
             session.refresh_at = session.refresh_at.map(|at| at.max(session.rest_until));
         }
         match answer {
-            Ok(metagraph) => {
-                (session.failures, *refreshed) = (0, true);
+            Ok(subnet) => {
+                (session.failures, session.hard_failures, session.served_at) = (0, 0, Instant::now());
+                *refreshed = true;
                 self.endpoints.record_latency(session.index, took);
                 self.endpoints.record_success(session.index);
                 self.worst_problem = None;
-                self.publish(config.netuid, session, head, took, metagraph);
+                self.publish(config, session, head, took, subnet);
                 self.reply_with_view(session.callers.drain(..));
                 Ok(())
             }
             Err(error) => {
+                let is_busy = session.is_busy(&error, began);
                 session.failures += 1;
+                session.hard_failures = if is_busy { 0 } else { session.hard_failures + 1 };
                 let failures = session.failures;
                 let endpoint = &session.endpoint;
                 debug!(%endpoint, error = error.chain(), failures, "metagraph refresh failed");
                 reject(session.callers.drain(..).chain(session.waiting.drain(..)), &ChainProblem::of(endpoint, &error));
                 self.update_endpoint_health();
-                if error.is_rate_limited() && self.endpoints.len() == 1 {
+                if matches!(error, ChainError::Behind { .. }) {
+                    // A new connection would not help.
+                    *refreshed = false;
+                    return Err(session.failed(&error));
+                }
+                let is_broken = session.hard_failures >= FAILURES_MAX;
+                if is_busy || (error.is_rate_limited() && (!is_broken || self.endpoints.len() == 1)) {
                     // A new connection would only cause more requests.
                     if failures >= FAILURES_MAX {
                         self.publish_problem(ChainProblem::of(endpoint, &error));
@@ -739,7 +833,7 @@ impl Follower {
                     session.refresh_at = Some(session.rest_until.max(Instant::now() + wait));
                     return Ok(());
                 }
-                if error.is_connection_lost() || error.is_rate_limited() || failures >= FAILURES_MAX {
+                if error.is_connection_lost() || is_broken {
                     // A node that fails three times in a row is as useless as a lost connection.
                     *refreshed &= error.is_connection_lost() || error.is_rate_limited();
                     return Err(session.failed(&error));
@@ -795,9 +889,23 @@ impl Follower {
         view.problem.is_none() && view.metagraph.as_ref().is_some_and(|metagraph| metagraph.block_hash == head.hash)
     }
 
-    fn publish(&mut self, netuid: NetUid, session: &Session, head: Head, took: Duration, metagraph: Option<Metagraph>) {
-        let problem = if metagraph.is_none() {
-            Some(ChainProblem::SubnetMissing { netuid })
+    fn publish(
+        &mut self,
+        config: &ChainConfig,
+        session: &Session,
+        head: Head,
+        took: Duration,
+        subnet: Option<SubnetState>,
+    ) {
+        let (netuid, genesis_hash) = (config.netuid, session.source.genesis_hash());
+        let old = self.view.borrow().clone();
+        let accepted = subnet.ok_or(ChainProblem::SubnetMissing { netuid }).and_then(|subnet| {
+            let found = subnet.registered_at.map(|block| Registration { genesis_hash, netuid, block });
+            let found = found.map(|found| found.check(config.registered_at, old.registration)).transpose()?;
+            Ok((subnet, found))
+        });
+        let problem = if let Err(problem) = &accepted {
+            Some(problem.clone())
         } else if let Some(stalled) = self.stalled.filter(|stalled| session.best.head == Some(*stalled)) {
             Some(ChainProblem::Stale { block: stalled.number })
         } else if self.finality_stalled == Some(head) {
@@ -808,17 +916,25 @@ impl Follower {
         if problem.is_none() {
             (self.stalled, self.finality_stalled) = (None, None);
         }
-        let old = self.view.borrow().clone();
         log_change(old.problem.as_ref(), problem.as_ref(), &session.endpoint, head);
-        let metagraph = metagraph.map(Arc::new);
+        let (metagraph, registration, successor) = match accepted {
+            Ok((SubnetState { metagraph, successor, .. }, registration)) => {
+                let successor =
+                    successor.filter(|_| config.hotkey.is_some_and(|own| metagraph.by_hotkey(&own).is_none()));
+                (Some(Arc::new(metagraph)), registration.or(old.registration), successor)
+            }
+            Err(_) => (old.metagraph.clone(), old.registration, None),
+        };
         self.view.send_replace(Arc::new(ChainView {
             endpoint: Some(session.endpoint.clone()),
-            genesis_hash: Some(session.source.genesis_hash()),
+            genesis_hash: Some(genesis_hash),
             spec_version: session.source.spec_version().or(old.spec_version),
             block: Some(head.number),
             best_block: session.best.head.map(|best| best.number),
             finalized_block: session.finalized.head.map(|finalized| finalized.number),
-            metagraph: metagraph.or_else(|| old.metagraph.clone()),
+            metagraph,
+            registration,
+            successor,
             refreshed_at: Some(Instant::now()),
             refresh_time: Some(took),
             problem,
@@ -841,7 +957,9 @@ impl Follower {
 
     fn publish_problem(&mut self, problem: ChainProblem) {
         self.view.send_if_modified(|view| {
-            let changed = view.problem.as_ref() != Some(&problem);
+            // Only a refresh ends this problem. Otherwise an outage would make the old metagraph valid again.
+            let is_replaced = matches!(view.problem, Some(ChainProblem::SubnetReplaced { .. }));
+            let changed = !is_replaced && view.problem.as_ref() != Some(&problem);
             if changed {
                 warn!(problem = %problem, reason = problem.reason(), "chain out of sync");
                 *view = Arc::new(ChainView { problem: Some(problem), ..ChainView::clone(view) });
@@ -881,6 +999,11 @@ fn disconnected<T>(operation: &'static str) -> impl FnOnce() -> Result<T, ChainE
     move || Err(ChainError::Disconnected { operation })
 }
 
+/// Whether a rate limit has rejected a call after it waited in the endpoint's queue.
+fn was_queued(error: &ChainError, began: Instant) -> bool {
+    error.is_rate_limited() && began.elapsed() >= QUEUE_TIME
+}
+
 /// The type of a failed call.
 fn class_of(error: &ChainError) -> FailureClass {
     match error {
@@ -888,6 +1011,7 @@ fn class_of(error: &ChainError) -> FailureClass {
         ChainError::RateLimited { .. } => FailureClass::RateLimited,
         ChainError::AccessDenied { .. } => FailureClass::AccessDenied,
         ChainError::NodeUnavailable { .. } => FailureClass::NodeUnavailable,
+        ChainError::Behind { .. } => FailureClass::Behind,
         ChainError::Decode { .. } => FailureClass::Undecodable,
         error if error.is_connection_lost() => FailureClass::Unreachable,
         _ => FailureClass::Refused,

@@ -334,8 +334,9 @@ impl SignerProblem {
                 | Refusal::ChainNotChecked(_)
                 | Refusal::Memory { .. }
                 | Refusal::Key(_)
+                | Refusal::Swapped(_)
                 | Refusal::NoGrant(_) => NOT_HELD,
-                Refusal::NoSubmitter { .. } => unavailable(),
+                Refusal::NoSubmitter { .. } | Refusal::Chain(_) => unavailable(),
                 Refusal::Submission(error) => match **error {
                     SubmitError::Argument { .. } => Problem::InvalidParameters(vec![]).kind(),
                     SubmitError::KeyReused { .. } => KEY_REUSED,

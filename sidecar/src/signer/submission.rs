@@ -11,7 +11,7 @@ use sidecar_metagraph::extrinsics::{
 };
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::SubmissionState;
-use sidecar_util::{AxonProtocol, BlockHash, Endpoint, NetUid, ValueError};
+use sidecar_util::{AxonProtocol, BlockHash, Endpoint, Hotkey, NetUid, ValueError};
 
 use super::guard::ERA_BLOCKS;
 use super::policy::CallKind;
@@ -20,9 +20,16 @@ use super::{Caller, Kind, NotHeld, Operation, Policy, Refusal, Signer};
 /// A change of the chain, as a container requests it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum SubmissionRequest {
-    Weights { uids: Vec<u16>, values: Vec<f64>, mechanism: Option<u8>, version_key: Option<u64> },
+    Weights { targets: WeightTargets, values: Vec<f64>, mechanism: Option<u8>, version_key: Option<u64> },
     Axon { ip: IpAddr, port: u16, protocol: AxonProtocol, version: u32 },
-    Commitment(Vec<u8>),
+    Commitment { data: Vec<u8>, reveal_round: Option<u64> },
+}
+
+/// The neurons that receive weights.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum WeightTargets {
+    Uids(Vec<u16>),
+    Hotkeys(Vec<Hotkey>),
 }
 
 /// The running submitter.
@@ -138,6 +145,7 @@ impl Signer {
         let check = if self.has_public_wallet() { Policy::wallet_permit } else { Policy::call };
         check(&self.policy(), call, netuid, own).map_err(Refusal::Policy)?;
         self.clear()?;
+        self.check_chain()?;
         let permit = match attempt {
             Some(attempt) => self.lease.permit_extrinsic(attempt).await,
             None => self.lease.held(),
@@ -158,6 +166,7 @@ impl Signer {
             policy.call(request.name(), request.netuid(), request.netuid()).map_err(Refusal::Policy)?;
         }
         self.clear()?;
+        self.check_chain()?;
         self.lease.held().map_err(Refusal::NotHeld)?;
         self.take(caller, operation)
     }
@@ -176,7 +185,7 @@ impl Signer {
         let operation = match &wanted {
             SubmissionRequest::Weights { .. } => Operation::Weights,
             SubmissionRequest::Axon { .. } => Operation::Axon,
-            SubmissionRequest::Commitment(_) => Operation::Commitment,
+            SubmissionRequest::Commitment { .. } => Operation::Commitment,
         };
         let request = self.request_of(wanted);
         let request = request.inspect_err(|refusal| self.count_refusal(caller, refusal))?;
@@ -227,18 +236,32 @@ impl Signer {
             (network.netuid, network.allow_private_addresses)
         };
         Ok(match wanted {
-            SubmissionRequest::Weights { uids, values, mechanism, version_key } => {
-                let neurons = self.chain.view().metagraph.as_ref().map(|metagraph| metagraph.neurons.len());
-                self.policy().weights(&uids, &values, version_key, neurons).map_err(Refusal::Policy)?;
-                let version_key = version_key.or(self.policy().weights.version_key).unwrap_or_default();
-                let weights = Weights::from_scores(netuid, mechanism, &uids, &values, version_key);
+            SubmissionRequest::Weights { targets, values, mechanism, version_key: given } => {
+                let (policy, metagraph) = (self.policy(), self.chain.view().metagraph.clone());
+                let version_key = given.or(policy.weights.version_key).unwrap_or_default();
+                let weights = match targets {
+                    WeightTargets::Uids(uids) => policy
+                        .weights(&uids, &values, given, metagraph.map(|metagraph| metagraph.neurons.len()))
+                        .and_then(|()| Weights::from_scores(netuid, mechanism, &uids, &values, version_key)),
+                    WeightTargets::Hotkeys(hotkeys) => {
+                        Weights::from_hotkey_scores(netuid, mechanism, &hotkeys, &values, version_key).and_then(
+                            |weights| {
+                                policy.hotkey_weights(&hotkeys, &values, given, metagraph.as_deref()).map(|()| weights)
+                            },
+                        )
+                    }
+                };
                 Request::Weights(weights.map_err(Refusal::Policy)?)
             }
             SubmissionRequest::Axon { ip, port, protocol, version } => {
                 Request::Axon(AxonInfo { netuid, ip, port, protocol, version, allow_private })
             }
-            SubmissionRequest::Commitment(data) => {
-                Request::Commitment { netuid, fields: vec![CommitmentField::Raw(data)] }
+            SubmissionRequest::Commitment { data, reveal_round: None } => {
+                Request::Commitment { netuid, fields: vec![CommitmentField::Raw(data)], timelocked: None }
+            }
+            SubmissionRequest::Commitment { data, reveal_round: Some(round) } => {
+                let timelocked = Some(sidecar_metagraph::extrinsics::TimelockedCommitment { data, round });
+                Request::Commitment { netuid, fields: Vec::new(), timelocked }
             }
         })
     }

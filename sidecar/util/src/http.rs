@@ -2,6 +2,7 @@
 //! package and the tests read them.
 
 mod chain;
+mod commitments;
 mod group;
 mod problem;
 mod registry;
@@ -11,6 +12,7 @@ mod submission;
 mod watch;
 
 pub use chain::{BalanceBody, HyperparametersBody, IdentitiesBody, MatrixBody, MatrixRow, MatrixValue};
+pub use commitments::{CommitmentsBody, RevealedCommitmentsBody};
 pub use group::{GroupRole, GroupStatus, WeightBody};
 pub use problem::{FieldError, ProblemBody, ProblemClass};
 pub use registry::{
@@ -18,7 +20,7 @@ pub use registry::{
     VerifyBody,
 };
 pub use signer::{AcknowledgeRequest, SignBody, SignRequest, SignerBody, SignerState, SignerStatus};
-pub use status::{ChainStatus, LimitsStatus, SnapshotsStatus, StatusBody, SubmissionsStatus};
+pub use status::{ChainStatus, HotkeySwapped, LimitsStatus, SnapshotsStatus, StatusBody, SubmissionsStatus};
 pub use submission::{
     AxonRequest, CommitmentRequest, SubmissionBody, SubmissionState, SubmissionsBody, WaitFor, WeightsRequest,
 };

@@ -15,6 +15,7 @@ use super::submitter::GateError;
 use super::timelock::{RevealClock, timelocked_commit};
 use crate::ChainError;
 use crate::reads::block::Block;
+use crate::source::ChainSource as _;
 
 /// What to do for a request.
 #[derive(Debug)]
@@ -31,12 +32,17 @@ pub(crate) type Planned<T> = Result<Result<T, SubmitError>, ChainError>;
 
 /// Makes the call for a request, for inclusion in one of the next blocks.
 pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request) -> Planned<Plan> {
+    // Uids, limits and the round of a commit would be those of an old block.
+    block.connection.check_current().await?;
     let hotkey = &signatory.hotkey;
     let planned = async {
         match request {
             Request::Weights(weights) => Ok(plan_weights(block, hotkey, weights).await?.map(Plan::Submit)),
             Request::Axon(axon) => plan_axon(block, hotkey, axon).await,
-            Request::Commitment { netuid, fields } => Ok(Ok(Plan::Submit(Call::set_commitment(*netuid, fields)))),
+            Request::Commitment { netuid, timelocked: Some(timelocked), .. } => {
+                Ok(timelocked.plan(block, *netuid).await?.map(Plan::Submit))
+            }
+            Request::Commitment { netuid, fields, .. } => Ok(Ok(Plan::Submit(Call::set_commitment(*netuid, fields)))),
             Request::Call { call, .. } => Ok(plan_decoded(block, call).map(Plan::Submit)),
         }
     };
@@ -71,6 +77,10 @@ async fn plan_weights(block: &Block, hotkey: &Hotkey, weights: &Weights) -> Plan
     let Some(facts) = weights_facts(block, weights.netuid, weights.mecid.unwrap_or(0), hotkey).await? else {
         let text = "the subnet has no neuron with this hotkey";
         return Ok(Err(rejected("set_weights", "HotKeyNotRegisteredInSubNet", text, None, None)));
+    };
+    let weights = &match weights.with_uids(block).await? {
+        Ok(weights) => weights,
+        Err(error) => return Ok(Err(error)),
     };
     if let Err(error) = check_weights(&facts, weights) {
         return Ok(Err(error));
@@ -218,7 +228,7 @@ mod tests {
 
     fn weights(uids: &[u16], values: &[u16]) -> Weights {
         let (uids, values) = (uids.to_vec(), values.to_vec());
-        Weights { netuid: NetUid(1), mecid: None, uids, values, version_key: 5 }
+        Weights { netuid: NetUid(1), mecid: None, uids, hotkeys: Vec::new(), values, version_key: 5 }
     }
 
     #[test]

@@ -2,14 +2,18 @@
 //!
 //! The journal stores requests, not calls: each encryption of the same weights gives another commit, so calls cannot be
 //! compared.
+//!
+//! A request with an optional field leaves the older field empty that it replaces. So an earlier release opens its file and follows
+//! its extrinsic, but can never take it for a request of its own clients and sign it again.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sidecar_util::{AxonProtocol, NetUid, ValueError, check_port, check_public_ip};
+use sidecar_util::{AxonProtocol, Hotkey, NetUid, ValueError, check_port, check_public_ip};
 
 use super::decoded::DecodedCall;
+use super::timelocked_commitment::TimelockedCommitment;
 
 /// Distance between the mechanisms of a subnet in the chain's maps: the maximum number of subnets.
 const MECHANISM_STRIDE: u16 = 4096;
@@ -19,7 +23,7 @@ pub(super) const MECHANISMS: u8 = 16;
 
 /// The chain's limits for a commitment: number of fields, and bytes of a raw field.
 const COMMITMENT_FIELDS_MAX: usize = 3;
-const RAW_BYTES_MAX: usize = 128;
+const RAW_BYTES_MAX: usize = 512;
 
 /// Index of a subnet's mechanism in the chain's maps of weights and updates.
 pub fn mechanism_index(netuid: NetUid, mecid: u8) -> u16 {
@@ -40,6 +44,9 @@ pub enum Request {
         netuid: NetUid,
         /// Content.
         fields: Vec<CommitmentField>,
+        /// Content that the chain reveals later, instead of `fields`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        timelocked: Option<TimelockedCommitment>,
     },
     /// Submit a call of another program as it is.
     Call {
@@ -59,6 +66,9 @@ pub struct Weights {
     pub mecid: Option<u8>,
     /// Neurons that receive a weight.
     pub uids: Vec<u16>,
+    /// Hotkeys that receive a weight, instead of `uids`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hotkeys: Vec<Hotkey>,
     /// One weight for each neuron.
     pub values: Vec<u16>,
     /// Version of the validator's software, as the subnet numbers it.
@@ -86,7 +96,7 @@ pub struct AxonInfo {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CommitmentField {
-    /// Up to 128 bytes.
+    /// Up to 512 bytes.
     Raw(Vec<u8>),
     /// A BLAKE2-256 hash.
     BlakeTwo256([u8; 32]),
@@ -127,7 +137,7 @@ impl Weights {
         }
         let kept = uids.iter().zip(scores).filter(|(_, score)| **score > 0.0);
         let (uids, values) = kept.map(|(uid, score)| (*uid, quantize(score / highest))).unzip();
-        Ok(Self { netuid, mecid, uids, values, version_key })
+        Ok(Self { netuid, mecid, uids, hotkeys: Vec::new(), values, version_key })
     }
 
     fn check(&self) -> Result<(), ValueError> {
@@ -135,11 +145,12 @@ impl Weights {
             let expected = "is the root network, which has no weights: use another subnet";
             return Err(ValueError::new("netuid", self.netuid, expected));
         }
-        if self.uids.is_empty() {
+        let neurons = self.uids.len() + self.hotkeys.len();
+        if neurons == 0 {
             return Err(ValueError::new("uids", "[]", "is empty: set a weight for at least one uid"));
         }
-        if self.uids.len() != self.values.len() {
-            let expected = format!("numbers do not match {} uids: set one weight for each uid", self.uids.len());
+        if neurons != self.values.len() {
+            let expected = format!("numbers do not match {neurons} uids: set one weight for each uid");
             return Err(ValueError::new("values", self.values.len(), expected));
         }
         if self.values.iter().all(|value| *value == 0) {
@@ -203,6 +214,7 @@ impl Request {
         match self {
             Self::Weights(weights) => weights.check(),
             Self::Axon(axon) => axon.check(),
+            Self::Commitment { timelocked: Some(timelocked), .. } => check_length("data", &timelocked.data),
             Self::Commitment { fields, .. } => check_commitment(fields),
             Self::Call { .. } => Ok(()),
         }
@@ -227,13 +239,19 @@ fn check_commitment(fields: &[CommitmentField]) -> Result<(), ValueError> {
         return Err(ValueError::new("fields", fields.len(), expected));
     }
     for (i, field) in fields.iter().enumerate() {
-        if let CommitmentField::Raw(bytes) = field
-            && bytes.len() > RAW_BYTES_MAX
-        {
-            let expected =
-                format!("bytes are too long for a raw field: use at most {RAW_BYTES_MAX} bytes, or commit to a hash");
-            return Err(ValueError::new(&format!("fields[{i}]"), bytes.len(), expected));
+        if let CommitmentField::Raw(bytes) = field {
+            // The HTTP API calls its only field `data`.
+            check_length(&if fields.len() == 1 { "data".to_owned() } else { format!("fields[{i}]") }, bytes)?;
         }
+    }
+    Ok(())
+}
+
+fn check_length(field: &str, bytes: &[u8]) -> Result<(), ValueError> {
+    if bytes.len() > RAW_BYTES_MAX {
+        let expected =
+            format!("bytes are too long for a commitment: use at most {RAW_BYTES_MAX} bytes, or commit to a hash");
+        return Err(ValueError::new(field, bytes.len(), expected));
     }
     Ok(())
 }
@@ -290,7 +308,7 @@ mod tests {
 
     fn weights(uids: &[u16], values: &[u16]) -> Request {
         let (uids, values) = (uids.to_vec(), values.to_vec());
-        Request::Weights(Weights { netuid: NetUid(1), mecid: None, uids, values, version_key: 0 })
+        Request::Weights(Weights { netuid: NetUid(1), mecid: None, uids, hotkeys: Vec::new(), values, version_key: 0 })
     }
 
     #[test]
@@ -305,7 +323,7 @@ mod tests {
         check(&weights(&[1, 2], &[0, 0]), "at least one weight above 0");
         let of = |netuid, mecid| {
             let (netuid, uids, values) = (NetUid(netuid), vec![1], vec![1]);
-            Request::Weights(Weights { netuid, mecid, uids, values, version_key: 0 })
+            Request::Weights(Weights { netuid, mecid, uids, hotkeys: Vec::new(), values, version_key: 0 })
         };
         check(&of(0, None), "root network");
         check(&of(1, Some(16)), "mecid: `16`");
@@ -320,10 +338,10 @@ mod tests {
         check(&axon("10.0.0.1", 8091, false), "ip: `10.0.0.1`");
         check(&axon("10.0.0.1", 0, true), "port: `0`");
         axon("10.0.0.1", 8091, true).check().unwrap();
-        let commitment = |fields| Request::Commitment { netuid: NetUid(1), fields };
+        let commitment = |fields| Request::Commitment { netuid: NetUid(1), fields, timelocked: None };
         check(&commitment(vec![]), "fields: `0`");
-        check(&commitment(vec![CommitmentField::Raw(vec![0; 129])]), "fields[0]: `129` bytes are too long");
-        commitment(vec![CommitmentField::Raw(vec![0; 128])]).check().unwrap();
+        check(&commitment(vec![CommitmentField::Raw(vec![0; 513])]), "data: `513` bytes are too long");
+        commitment(vec![CommitmentField::Raw(vec![0; 512])]).check().unwrap();
     }
 
     #[test]

@@ -16,13 +16,7 @@ fn chain() -> FakeChain {
 }
 
 fn config(endpoints: &[&str]) -> ChainConfig {
-    ChainConfig {
-        endpoints: endpoints.iter().map(|endpoint| (*endpoint).into()).collect(),
-        archive_endpoints: vec![],
-        netuid: NETUID,
-        genesis_hash: None,
-        min_interval: ChainConfig::MIN_INTERVAL,
-    }
+    ChainConfig::new(endpoints.iter().map(|endpoint| (*endpoint).into()).collect(), NETUID)
 }
 
 fn spawn(chain: &FakeChain) -> Querier {
@@ -454,4 +448,138 @@ async fn a_refresh_that_is_slower_than_a_block_still_answers() {
         }
     })
     .await;
+}
+
+/// A querier with two endpoints, whose neurons have the stakes 1 and 2.
+fn spawn_with_two() -> (Querier, FakeChain, FakeChain) {
+    let (first, second) = (chain(), FakeChain::new(NETUID, neurons(2)));
+    let network = BTreeMap::from([("ws://a".to_owned(), first.clone()), ("ws://b".to_owned(), second.clone())]);
+    (Querier::spawn_with(config(&["ws://a", "ws://b"]), Arc::new(network)), first, second)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_behind_is_replaced_before_its_state_is_published() {
+    let (querier, first, _second) = spawn_with_two();
+    first.set_faults(Faults { behind: true, ..Faults::default() });
+    let view = synced(&querier).await;
+    assert_eq!((stake(&view), first.metagraph_calls()), (2, 0));
+    assert_eq!(view.endpoints[0].state, crate::EndpointState::Lagging);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_node_is_a_problem_until_it_has_caught_up() {
+    let chain = chain();
+    let querier = spawn(&chain);
+    synced(&querier).await;
+    chain.set_faults(Faults { behind: true, ..Faults::default() });
+    chain.set_neurons(Some(neurons(2)));
+    with_blocks(&chain, Duration::from_secs(1), async {
+        let view = problem(&querier, "NodeBehind").await;
+        assert_eq!((stake(&view), chain.connections()), (1, 1));
+        tokio::time::sleep(Duration::from_mins(5)).await;
+        assert!(chain.connections() <= 11, "{}", chain.connections());
+        chain.set_faults(Faults::default());
+        assert_eq!(stake(&*synced(&querier).await), 2);
+    })
+    .await;
+}
+
+const BLOCK_TIME: Duration = Duration::from_secs(12);
+
+fn busy_faults() -> [Faults; 2] {
+    [
+        Faults { queue_full: true, ..Faults::default() },
+        Faults { metagraph_delay: Duration::from_mins(1), ..Faults::default() },
+    ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_endpoint_is_kept() {
+    for faults in busy_faults() {
+        let (querier, first, second) = spawn_with_two();
+        synced(&querier).await;
+        with_blocks(&first, BLOCK_TIME, async {
+            for _ in 0..3 {
+                first.set_faults(faults);
+                tokio::time::sleep(Duration::from_mins(10)).await;
+                assert!(!querier.view().is_synced(), "{faults:?}");
+                first.set_faults(Faults::default());
+                synced(&querier).await;
+            }
+        })
+        .await;
+        assert_eq!((first.connections(), second.connections()), (1, 0), "{faults:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_endpoint_that_stays_busy_is_replaced_in_the_end() {
+    for faults in busy_faults() {
+        let (querier, first, _second) = spawn_with_two();
+        synced(&querier).await;
+        first.set_faults(faults);
+        let start = Instant::now();
+        with_blocks(&first, BLOCK_TIME, until(&querier, "at b", |view| stake(view) == 2)).await;
+        assert!(start.elapsed() >= BUSY_MAX, "{faults:?}: {:?}", start.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_connection_waits_for_a_full_queue() {
+    let (querier, first, second) = spawn_with_two();
+    first.set_faults(Faults { queue_full: true, ..Faults::default() });
+    problem(&querier, "RateLimited").await;
+    tokio::time::sleep(Duration::from_mins(10)).await;
+    first.set_faults(Faults::default());
+    assert_eq!((stake(&*synced(&querier).await), second.connections()), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reused_netuid_is_a_problem_until_it_is_accepted() {
+    let chain = chain();
+    let querier = spawn(&chain);
+    synced(&querier).await;
+    chain.replace_subnet(neurons(2));
+    let view = problem(&querier, "SubnetReplaced").await;
+    let replaced = Some(ChainProblem::SubnetReplaced { netuid: NETUID, expected: 0, found: 2 });
+    assert_eq!((&view.problem, stake(&view)), (&replaced, 1));
+
+    chain.set_faults(Faults { refuse: true, ..Faults::default() });
+    chain.drop_connections();
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    assert_eq!(querier.view().problem, replaced, "an outage does not hide the problem");
+    chain.set_faults(Faults::default());
+
+    querier.reconfigure(ChainConfig { registered_at: Some(2), ..config(&["ws://a"]) });
+    assert_eq!(stake(&*synced(&querier).await), 2);
+    querier.reconfigure(config(&["ws://a"]));
+    chain.advance();
+    assert!(until(&querier, "at block 3", |view| view.block == Some(3)).await.is_synced(), "the acceptance stays");
+
+    querier.reconfigure(ChainConfig { registered_at: Some(0), ..config(&["ws://a"]) });
+    assert_eq!(problem(&querier, "SubnetReplaced").await.metagraph, None, "these neurons are strangers now");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_remembered_registration_counts_on_its_own_chain_and_netuid() {
+    let chain = chain();
+    let old = synced(&spawn(&chain)).await.registration.unwrap();
+    chain.replace_subnet(neurons(2));
+    let restart = |remembered| Querier::resume(config(&["ws://a"]), Arc::new(chain.clone()), Some(remembered));
+    assert_eq!(problem(&restart(old), "SubnetReplaced").await.metagraph, None);
+    for other in [Registration { netuid: NetUid(9), ..old }, Registration { genesis_hash: BlockHash([1; 32]), ..old }] {
+        assert_eq!(synced(&restart(other)).await.registration, Some(Registration { block: 2, ..old }));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_swapped_hotkey_has_a_successor_while_it_is_not_registered() {
+    let (chain, old, new) = (chain(), Hotkey::from([1; 32]), Hotkey::from([2; 32]));
+    let querier =
+        Querier::spawn_with(ChainConfig { hotkey: Some(old), ..config(&["ws://a"]) }, Arc::new(chain.clone()));
+    chain.swap_hotkey(old, new);
+    assert_eq!(synced(&querier).await.successor, Some(new));
+    chain.set_neurons(Some(neurons(1)));
+    chain.advance();
+    assert_eq!(until(&querier, "at block 3", |view| view.block == Some(3)).await.successor, None);
 }

@@ -307,11 +307,11 @@ fn program() -> PathBuf {
 
 pub(crate) fn set_weights(uids: &[u16], values: &[u16]) -> Request {
     let (uids, values) = (uids.to_vec(), values.to_vec());
-    Request::Weights(Weights { netuid: NETUID, mecid: None, uids, values, version_key: 0 })
+    Request::Weights(Weights { netuid: NETUID, mecid: None, uids, hotkeys: Vec::new(), values, version_key: 0 })
 }
 
 pub(crate) fn commit(text: &str) -> Request {
-    Request::Commitment { netuid: NETUID, fields: vec![CommitmentField::Raw(text.into())] }
+    Request::Commitment { netuid: NETUID, fields: vec![CommitmentField::Raw(text.into())], timelocked: None }
 }
 
 pub(crate) fn intent(key: &str, request: Request) -> Intent {

@@ -40,14 +40,20 @@ impl FromStr for WaitFor {
     }
 }
 
-/// Request of `POST /v1/weights`.
+/// Request of `POST /v1/weights`. Give either `uids` or `hotkeys`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(examples(json!({"uids": [1, 2], "weights": [0.6, 0.4], "wait": "inclusion"})))]
 pub struct WeightsRequest {
     /// UIDs that receive the weights.
-    pub uids: Vec<u16>,
-    /// One weight for each UID, in the same order. Minimum 0, on any scale.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uids: Option<Vec<u16>>,
+    /// Hotkeys that receive the weights. The sidecar reads their UIDs right before each signature, and leaves out hotkeys
+    /// that are not registered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<crate::Hotkey>>)]
+    pub hotkeys: Option<Vec<String>>,
+    /// One weight for each UID or hotkey, in the same order. Minimum 0, on any scale.
     pub weights: Vec<f64>,
     /// Mechanism of the subnet. Without it, the sidecar uses the calls for the whole subnet, such as `set_weights`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -96,7 +102,7 @@ pub struct AxonRequest {
     pub wait: Option<String>,
 }
 
-/// Request of `POST /v1/commitments`. Give at most 128 bytes, as text or as base64.
+/// Request of `POST /v1/commitments`. Give at most 512 bytes, as text or as base64.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(examples(json!({"text": "https://example.org/model-7"})))]
@@ -108,6 +114,11 @@ pub struct CommitmentRequest {
     /// Commitment as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
+    /// Future round of the drand beacon quicknet. The sidecar encrypts the commitment, and the chain reveals it after this round.
+    /// Default: the commitment is public at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(format = "uint64")]
+    pub reveal_round: Option<u64>,
     /// Requests with the same key are executed once. Alternative to the header `Idempotency-Key`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 128, pattern = "^[!-~]+$")]
