@@ -11,8 +11,8 @@ use pyo3::prelude::*;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sidecar_metagraph::extrinsics::{
-    Authority, Connector, FailureClass, Intent, JournalError, OpenGate, Probe, Request, Signatory, Step, Submission,
-    SubmitConfig, SubmitError, Submitter, Wait, Weights,
+    Authority, Beacon, Connector, FailureClass, Intent, JournalError, OpenGate, Probe, Request, Signatory, Step,
+    Submission, SubmitConfig, SubmitError, Submitter, Wait, Weights,
 };
 use sidecar_metagraph::{ChainSource as _, Reads};
 use sidecar_util::{CryptoType, Hotkey, NetUid, Sign, SignError, ValueError};
@@ -27,6 +27,9 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Time that the submitter needs to report a timeout itself.
 const REPORT_TIME: Duration = Duration::from_secs(2);
+
+/// Variable with which the user declares the chain local, so that weights are encrypted for the chain's own beacon.
+const LOCAL_CHAIN_VARIABLE: &str = "MYCELIUM_LOCAL_CHAIN";
 
 /// Weights with everything that decides how they are submitted.
 #[derive(Deserialize)]
@@ -120,6 +123,7 @@ pub(crate) fn submit_weights(
     let key = Arc::new(Keypair { account, crypto, sign: Arc::new(sign) });
     let connection = client.run(py, (), |reads: &Reads, ()| reads.connection().boxed())?;
     let endpoints = client.connection.endpoints().to_vec();
+    let beacon = Beacon::of_chain(std::env::var_os(LOCAL_CHAIN_VARIABLE).is_some_and(|value| value == "1"));
     let (sender, steps) = channel();
     // A thread of its own, so that a slow function neither delays the submission nor changes the order.
     let reporter = std::thread::spawn(move || {
@@ -138,6 +142,7 @@ pub(crate) fn submit_weights(
         let patience = Duration::try_from_secs_f64(request.timeout).unwrap_or(Duration::MAX);
         let config = SubmitConfig {
             genesis_hash: Some(genesis_hash),
+            beacon,
             patience,
             connector: Some(Connector::starting_with(connection)),
             probe: Some(Arc::new(Progress(sender))),

@@ -46,8 +46,8 @@ pub struct NetworkSpec {
         .message("netuid cannot be changed: create a new Network for another subnet"))]
     #[schemars(range(max = 65535))]
     pub netuid: u16,
-    /// Accept private and loopback axon addresses, and short probe intervals. For networks that are not on the
-    /// internet. Default: false.
+    /// Accept private and loopback axon addresses, short probe intervals, and the chain's own key for timelocked weights. For
+    /// networks that are not on the internet. Default: false.
     #[serde(default)]
     pub allow_private_addresses: bool,
     /// Deprecated: use `allowPrivateAddresses`. Private addresses are accepted if one of the two fields is true.

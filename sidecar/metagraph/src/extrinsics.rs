@@ -17,6 +17,7 @@
 //! upgrade.
 
 mod authority;
+mod beacon;
 mod call;
 mod chain_link;
 mod client;
@@ -38,6 +39,7 @@ mod timelock;
 mod unsigned;
 
 pub use authority::{Authority, Grant, GrantScope, Signatory};
+pub use beacon::{Beacon, BeaconKey};
 pub use call::Reveal;
 pub use chain_link::Connector;
 pub use client::{CallFailure, Executed, ExtrinsicClient};

@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use sidecar_metagraph::extrinsics::{
-    AttemptRecord, Authority, AxonInfo, CommitmentField, ExtrinsicHash, FailureClass, Gate, GateError, Intent, Request,
-    Submission, SubmitConfig, SubmitError, Submitter, SubmitterHandle, Wait, Weights,
+    AttemptRecord, Authority, AxonInfo, Beacon, CommitmentField, ExtrinsicHash, FailureClass, Gate, GateError, Intent,
+    Request, Submission, SubmitConfig, SubmitError, Submitter, SubmitterHandle, Wait, Weights,
 };
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::SubmissionState;
@@ -37,11 +37,13 @@ pub(super) struct Running {
 struct Started {
     endpoints: Vec<Endpoint>,
     genesis_hash: Option<BlockHash>,
+    beacon: Beacon,
 }
 
 impl Started {
     fn of(network: &NetworkConfig) -> Self {
-        Self { endpoints: network.endpoints.clone(), genesis_hash: network.genesis_hash }
+        let beacon = Beacon::of_chain(network.allow_private_addresses);
+        Self { endpoints: network.endpoints.clone(), genesis_hash: network.genesis_hash, beacon }
     }
 }
 
@@ -61,6 +63,7 @@ impl Running {
         };
         let mut config = SubmitConfig::new(network.endpoints.clone(), folder.join(journal));
         config.genesis_hash = network.genesis_hash;
+        config.beacon = started_for.beacon;
         config.era_blocks = ERA_BLOCKS;
         config.limiters = signer.chain.request_limiters();
         config.reader = Some(signer.chain.clone());

@@ -31,6 +31,8 @@ pub struct NetworkConfig {
     pub genesis_hash: Option<BlockHash>,
     /// Accept private and loopback axon addresses, and short probe intervals. For networks that are not on the
     /// internet. `local` is a deprecated alias. A file with both names is refused.
+    ///
+    /// This also lets the chain name the key for timelocked weights, unless it is a known public chain.
     #[serde(default, alias = "local")]
     pub allow_private_addresses: bool,
     /// Minimum stake weight of an accepted validator, in alpha.

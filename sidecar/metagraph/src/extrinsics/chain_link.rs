@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use sidecar_util::{BlockHash, Coldkey, Endpoint, Hotkey, NetUid, Tao};
 
 use super::authority::Signatory;
+use super::beacon::Beacon;
 use super::call::Call;
 use super::failure::{Pause, Refusal};
 use super::journal::{CallResult, ChainEvent, ExtrinsicHash};
@@ -93,7 +94,7 @@ pub(crate) trait ChainLink: Send + Sync {
     ) -> Result<Option<u64>, ChainError>;
 
     /// Makes the call for a request, for inclusion in one of the next blocks.
-    async fn plan(&self, tips: Tips, signatory: &Signatory, request: &Request) -> Planned<Plan>;
+    async fn plan(&self, tips: Tips, signatory: &Signatory, request: &Request, beacon: Beacon) -> Planned<Plan>;
 
     /// The number of blocks after which a request can succeed.
     async fn pause(&self, tips: Tips, request: &Request, hotkey: &Hotkey, pause: Pause) -> Result<u64, ChainError>;

@@ -25,6 +25,7 @@ use subxt::utils::AccountId32;
 use tokio::time::Instant;
 
 use super::authority::{self, Signatory};
+use super::beacon::Beacon;
 use super::call::Call;
 use super::chain_link::ChainLink;
 use super::facts;
@@ -284,8 +285,8 @@ impl ChainLink for RpcLink {
         second_signer::find(self, &self.block(at).await?, signatory, watched, known).await
     }
 
-    async fn plan(&self, tips: Tips, signatory: &Signatory, request: &Request) -> Planned<Plan> {
-        plan::plan(&self.block(tips.best).await?, signatory, request).await
+    async fn plan(&self, tips: Tips, signatory: &Signatory, request: &Request, beacon: Beacon) -> Planned<Plan> {
+        plan::plan(&self.block(tips.best).await?, signatory, request, beacon).await
     }
 
     async fn pause(&self, tips: Tips, request: &Request, hotkey: &Hotkey, pause: Pause) -> Result<u64, ChainError> {

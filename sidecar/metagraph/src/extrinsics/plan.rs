@@ -6,6 +6,7 @@
 use sidecar_util::{EpochConsensus, Hotkey, ValueError, ip_to_chain};
 
 use super::authority::{Signatory, missing_grant};
+use super::beacon::{Beacon, BeaconKey};
 use super::call::{Call, Reveal, delegate_call, protocol_byte};
 use super::decoded::DecodedCall;
 use super::facts::{COMMIT_REVEAL_VERSION, WeightsFacts, axon, block_interval, weights_facts};
@@ -30,11 +31,11 @@ pub(crate) enum Plan {
 pub(crate) type Planned<T> = Result<Result<T, SubmitError>, ChainError>;
 
 /// Makes the call for a request, for inclusion in one of the next blocks.
-pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request) -> Planned<Plan> {
+pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request, beacon: Beacon) -> Planned<Plan> {
     let hotkey = &signatory.hotkey;
     let planned = async {
         match request {
-            Request::Weights(weights) => Ok(plan_weights(block, hotkey, weights).await?.map(Plan::Submit)),
+            Request::Weights(weights) => Ok(plan_weights(block, hotkey, weights, beacon).await?.map(Plan::Submit)),
             Request::Axon(axon) => plan_axon(block, hotkey, axon).await,
             Request::Commitment { netuid, fields } => Ok(Ok(Plan::Submit(Call::set_commitment(*netuid, fields)))),
             Request::Call { call, .. } => Ok(plan_decoded(block, call).map(Plan::Submit)),
@@ -67,7 +68,7 @@ fn plan_decoded(block: &Block, DecodedCall { name, arguments }: &DecodedCall) ->
     Ok(Call::decoded(*name, arguments))
 }
 
-async fn plan_weights(block: &Block, hotkey: &Hotkey, weights: &Weights) -> Planned<Call> {
+async fn plan_weights(block: &Block, hotkey: &Hotkey, weights: &Weights, beacon: Beacon) -> Planned<Call> {
     let Some(facts) = weights_facts(block, weights.netuid, weights.mecid.unwrap_or(0), hotkey).await? else {
         let text = "the subnet has no neuron with this hotkey";
         return Ok(Err(rejected("set_weights", "HotKeyNotRegisteredInSubNet", text, None, None)));
@@ -91,7 +92,7 @@ async fn plan_weights(block: &Block, hotkey: &Hotkey, weights: &Weights) -> Plan
         block_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
     };
     let reveal = Reveal { round: clock.round(), block: clock.reveal_block() };
-    Ok(commit(hotkey, weights, reveal, facts.commit_bytes_max()))
+    Ok(commit(&beacon.key(block).await?, hotkey, weights, reveal, facts.commit_bytes_max()))
 }
 
 async fn plan_axon(block: &Block, hotkey: &Hotkey, requested: &AxonInfo) -> Planned<Plan> {
@@ -112,9 +113,15 @@ async fn plan_axon(block: &Block, hotkey: &Hotkey, requested: &AxonInfo) -> Plan
     Ok(Ok(Plan::Submit(Call::serve_axon(requested))))
 }
 
-fn commit(hotkey: &Hotkey, weights: &Weights, reveal: Reveal, bytes_max: usize) -> Result<Call, SubmitError> {
+fn commit(
+    key: &BeaconKey,
+    hotkey: &Hotkey,
+    weights: &Weights,
+    reveal: Reveal,
+    bytes_max: usize,
+) -> Result<Call, SubmitError> {
     let Weights { uids, values, version_key, .. } = weights;
-    let commit = timelocked_commit(hotkey, uids, values, *version_key, reveal.round)
+    let commit = timelocked_commit(key, hotkey, uids, values, *version_key, reveal.round)
         .map_err(|error| SubmitError::NotOffered { call: "set_weights", why: error.to_string() })?;
     if commit.len() > bytes_max {
         let expected = format!("uids need a commit of {} bytes, the maximum is {bytes_max}", commit.len());
@@ -255,7 +262,9 @@ mod tests {
     fn a_commit_above_the_chains_limit_is_rejected_with_its_length() {
         let many: Vec<u16> = (0..2000).collect();
         let (weights, reveal) = (weights(&many, &many), Reveal { round: 1, block: 1 });
-        let error = commit(&Hotkey::from([1; 32]), &weights, reveal, facts().commit_bytes_max()).unwrap_err();
+        let error =
+            commit(&BeaconKey::quicknet(), &Hotkey::from([1; 32]), &weights, reveal, facts().commit_bytes_max())
+                .unwrap_err();
         assert!(error.to_string().contains("uids: `2000` uids need a commit of"), "{error}");
     }
 
@@ -277,7 +286,7 @@ mod tests {
             let longest = first(maximum);
             check_weights(&facts, &longest).unwrap();
             let reveal = Reveal { round: 1, block: 1 };
-            commit(&Hotkey::from([1; 32]), &longest, reveal, facts.commit_bytes_max()).unwrap();
+            commit(&BeaconKey::quicknet(), &Hotkey::from([1; 32]), &longest, reveal, facts.commit_bytes_max()).unwrap();
             if maximum < 2500 {
                 let error = check_weights(&facts, &first(maximum + 1)).unwrap_err();
                 assert_eq!(error.chain_error(), Some("TooManyWeightsForNullMechanism"), "{error}");

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::authority::Signatory;
+use super::beacon::Beacon;
 use super::call::Call;
 use super::chain_link::{ChainLink, Connector, Link};
 use super::failure::{FailureClass, Pause, Refusal, SubmitError};
@@ -652,7 +653,7 @@ impl ChainLink for SimulatedLink {
         Ok(None)
     }
 
-    async fn plan(&self, _tips: Tips, _signatory: &Signatory, request: &Request) -> Planned<Plan> {
+    async fn plan(&self, _tips: Tips, _signatory: &Signatory, request: &Request, _: Beacon) -> Planned<Plan> {
         let is_too_fast = self.call(|state| !state.is_calm && state.rng.random_ratio(1, 40)).await?;
         if is_too_fast {
             let (name, text, class) = ("RateLimitExceeded", String::new(), FailureClass::WaitBlocks(1));

@@ -16,8 +16,7 @@ use timelock::ibe::fullident::Identity;
 use timelock::tlock::{TLECiphertext, tle};
 use zeroize::Zeroizing;
 
-/// Public key of the drand network "quicknet", which the chain follows.
-const QUICKNET_KEY: &str = "83cf0f2896adee7eb8b5f01fcad3912212c437e0073e911fb90022d3e760183c8c4b450b6a0a6c3ac6a5776a2d1064510d1fec758c921cc22b0e17e63aaf4bcb5ed66304de9cf809bd274ca73bab4af5a6e9c76a4bc09e76eae8991ef5ece45a";
+use super::beacon::BeaconKey;
 
 /// Time of quicknet's first round, and between two rounds.
 const QUICKNET_GENESIS_MS: u64 = 1_692_803_367_000;
@@ -74,15 +73,18 @@ impl RevealClock {
     }
 }
 
-/// Encrypts a message for a round, as `bittensor-drand` does.
+/// Encrypts a message for a round of quicknet, as `bittensor-drand` does.
 ///
 /// # Errors
 /// The cryptography refused its input.
 pub fn encrypt_for_round(message: &[u8], round: u64) -> Result<Vec<u8>, TimelockError> {
+    encrypt(&BeaconKey::quicknet(), message, round)
+}
+
+fn encrypt(key: &BeaconKey, message: &[u8], round: u64) -> Result<Vec<u8>, TimelockError> {
     let failed = |why: String| TimelockError::Encrypt { round, why };
-    let key = hex::decode(QUICKNET_KEY).map_err(|error| failed(error.to_string()))?;
-    let key = <TinyBLS381 as EngineBLS>::PublicKeyGroup::deserialize_compressed(key.as_slice())
-        .map_err(|error| failed(error.to_string()))?;
+    let key = <TinyBLS381 as EngineBLS>::PublicKeyGroup::deserialize_compressed(key.0.as_slice())
+        .map_err(|error| failed(format!("the key of the beacon is invalid: {error}")))?;
     let identity = Identity::new(b"", &Sha256::digest(round.to_be_bytes()));
     let mut secret = Zeroizing::new([0; 32]);
     OsRng.fill_bytes(secret.as_mut_slice());
@@ -108,13 +110,14 @@ pub fn encrypt_for_round(message: &[u8], round: u64) -> Result<Vec<u8>, Timelock
 /// # Errors
 /// The cryptography refused its input.
 pub fn timelocked_commit(
+    key: &BeaconKey,
     hotkey: &Hotkey,
     uids: &[u16],
     values: &[u16],
     version_key: u64,
     round: u64,
 ) -> Result<Vec<u8>, TimelockError> {
-    encrypt_for_round(&payload(hotkey, uids, values, version_key), round)
+    encrypt(key, &payload(hotkey, uids, values, version_key), round)
 }
 
 fn payload(hotkey: &Hotkey, uids: &[u16], values: &[u16], version_key: u64) -> Vec<u8> {
@@ -184,7 +187,7 @@ mod tests {
         let payload = payload(&hotkey, &[0, 1, 2], &[1, 2, 65535], 7);
         let expected = "80000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f0c0000010002000c01000200ffff0700000000000000";
         assert_eq!(hex::encode(payload), expected);
-        let commit = timelocked_commit(&hotkey, &[0, 1, 2], &[1, 2, 65535], 7, ROUND).unwrap();
+        let commit = timelocked_commit(&BeaconKey::quicknet(), &hotkey, &[0, 1, 2], &[1, 2, 65535], 7, ROUND).unwrap();
         // As long as `get_encrypted_commit_v2` of bittensor-drand 2.0.0 makes it for the same weights.
         assert_eq!(commit.len(), 299);
         assert_eq!(hex::encode(open(&commit).unwrap()), expected);

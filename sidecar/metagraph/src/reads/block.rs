@@ -44,6 +44,14 @@ impl Encoded {
         V::decode_as_type(&mut &*self.bytes, self.type_id, self.metadata.types()).map_err(undecodable(what))
     }
 
+    /// Decodes a storage value that may be absent.
+    pub(crate) fn or_default<V: DecodeAsType + Default>(
+        value: Option<&Self>,
+        what: &'static str,
+    ) -> Result<V, ChainError> {
+        value.map_or_else(|| Ok(V::default()), |value| value.decode(what))
+    }
+
     pub(crate) fn json(&self, what: &'static str) -> Result<Json, ChainError> {
         json::decode(&self.bytes, self.type_id, self.metadata.types()).map_err(undecodable(what))
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use sidecar_util::{BlockHash, Endpoint};
 
+use crate::extrinsics::beacon::Beacon;
 use crate::extrinsics::chain_link::Connector;
 use crate::request_limiter::RequestLimiters;
 use crate::source::ChainSource as _;
@@ -25,6 +26,8 @@ pub struct SubmitConfig {
     pub endpoints: Vec<Endpoint>,
     /// Required genesis hash of the chain.
     pub genesis_hash: Option<BlockHash>,
+    /// Who chooses the key for which weights are encrypted.
+    pub beacon: Beacon,
     /// Folder of the journal, for this hotkey only.
     pub journal_dir: PathBuf,
     /// Number of blocks in which an extrinsic can be included: a power of two from 4 to 128.
@@ -47,6 +50,7 @@ impl SubmitConfig {
         Self {
             endpoints,
             genesis_hash: None,
+            beacon: Beacon::default(),
             journal_dir,
             era_blocks: ERA_BLOCKS,
             patience: PATIENCE,

@@ -630,7 +630,7 @@ impl Worker {
             let trouble = job.trouble.clone().unwrap_or_else(|| "no block included the extrinsic".to_owned());
             return Ok(self.reject(job, SubmitError::GivenUp { call, signatures, trouble }).await);
         }
-        let planned = match link.plan(tips, &self.signatory, &job.entry.request).await? {
+        let planned = match link.plan(tips, &self.signatory, &job.entry.request, self.config.beacon).await? {
             Ok(Plan::Submit(planned)) => planned,
             Ok(Plan::Unchanged { .. }) if job.is_out() => return Ok(Turn::Wait),
             Ok(Plan::Unchanged { block }) => {

@@ -1,0 +1,85 @@
+//! The public key of the drand beacon, for which weights are encrypted.
+//!
+//! Whoever chooses this key can read a commit at once, and can make the chain drop it. So the key of drand's network
+//! "quicknet" is built in. Only a chain that the user has declared local may name another one, as the development chain does.
+
+use scale_decode::DecodeAsType;
+use sidecar_util::BlockHash;
+
+use crate::ChainError;
+use crate::reads::block::{Block, Encoded, Name};
+use crate::source::ChainSource as _;
+
+const QUICKNET_KEY: &str = "83cf0f2896adee7eb8b5f01fcad3912212c437e0073e911fb90022d3e760183c8c4b450b6a0a6c3ac6a5776a2d1064510d1fec758c921cc22b0e17e63aaf4bcb5ed66304de9cf809bd274ca73bab4af5a6e9c76a4bc09e76eae8991ef5ece45a";
+
+/// Genesis hashes of the main network and the test network.
+const PUBLIC_CHAINS: [&str; 2] = [
+    "0x2f0555cc76fc2840a25a6ea3b9637146806f1f44b090c175ffde2a7e5ab36c03",
+    "0x8f9cf856bf558a14440e75569c9e58594757048d7b3a84b5d25f6bd978263105",
+];
+
+const BEACON_CONFIG: Name<'_> = ("Drand", "BeaconConfig");
+
+/// Who chooses the key of the beacon.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Beacon {
+    /// The key is that of quicknet, whatever the endpoint says.
+    #[default]
+    Quicknet,
+    /// The user has declared the chain local. The key comes from `Drand.BeaconConfig`, unless the chain is a known public one.
+    OfLocalChain,
+}
+
+/// A compressed BLS public key with quicknet's scheme.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BeaconKey(pub(super) Vec<u8>);
+
+/// The chain's `BeaconConfiguration`.
+#[derive(Default, DecodeAsType)]
+struct RawBeaconConfig {
+    public_key: Vec<u8>,
+}
+
+impl BeaconKey {
+    /// The key of the beacon that the public chains follow.
+    pub fn quicknet() -> Self {
+        Self(hex::decode(QUICKNET_KEY).unwrap_or_default())
+    }
+}
+
+impl Beacon {
+    /// The choice for a chain that the user has declared local, or has not.
+    pub fn of_chain(is_local: bool) -> Self {
+        if is_local { Self::OfLocalChain } else { Self::Quicknet }
+    }
+
+    fn is_chosen_by(self, genesis_hash: BlockHash) -> bool {
+        self == Self::OfLocalChain && !PUBLIC_CHAINS.contains(&&*genesis_hash.to_string())
+    }
+
+    /// The key for a commit at this block.
+    pub(super) async fn key(self, block: &Block) -> Result<BeaconKey, ChainError> {
+        const WHAT: &str = "the key of the beacon";
+        if !self.is_chosen_by(block.connection.genesis_hash()) || !block.has_entry(BEACON_CONFIG) {
+            return Ok(BeaconKey::quicknet());
+        }
+        let config = block.storage(WHAT, BEACON_CONFIG, &[]).await?;
+        let RawBeaconConfig { public_key } = Encoded::or_default(config.as_ref(), WHAT)?;
+        Ok(if public_key.is_empty() { BeaconKey::quicknet() } else { BeaconKey(public_key) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn public_chain_never_chooses_the_key() {
+        let other = BlockHash([7; 32]);
+        assert!(Beacon::OfLocalChain.is_chosen_by(other));
+        assert!(!Beacon::Quicknet.is_chosen_by(other));
+        for public in PUBLIC_CHAINS {
+            assert!(!Beacon::OfLocalChain.is_chosen_by(public.parse().unwrap()));
+        }
+    }
+}
