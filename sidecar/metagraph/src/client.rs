@@ -22,6 +22,7 @@ use crate::convert::to_metagraph;
 use crate::decode_plan::PlanError;
 use crate::error::Cause;
 use crate::queries::{METAGRAPH_API, RawEpochConsensus, RawMetagraph, VALIDATOR_TRUST};
+use crate::reads::block::Block;
 use crate::request_limiter::RequestLimiter;
 use crate::rpc::{Rpc, params};
 use crate::runtime::{Hasher, Header, Runtimes, RuntimesOfBlock, Versions, follow_versions, head_of};
@@ -199,7 +200,7 @@ impl ChainConnection {
         self.inner.rpc.call("a call", method, array).await
     }
 
-    /// Reads the metagraph with two parallel calls.
+    /// Reads the metagraph with two parallel calls. A subnet with several mechanisms needs a third one.
     pub(crate) async fn metagraph_with(
         &self,
         runtimes: &RuntimesOfBlock,
@@ -226,7 +227,9 @@ impl ChainConnection {
             rpc.storage("the validator trust", &storage_keys, &hash),
         )?;
         let mut values = values.into_iter();
-        let (trust, consensus) = (values.next().flatten(), values.next().flatten());
+        let trust = values.next().flatten();
+        let consensus = storage.epoch_consensus.and_then(|of_type| Some((of_type, values.next()??)));
+        let mechanisms = storage.mechanism_count.and_then(|of_type| Some((of_type, values.next()??)));
 
         let types = calls.metadata.types();
         // If the decode plan fails, decoding by name takes over. Its errors name the field that does not fit.
@@ -245,13 +248,19 @@ impl ChainConnection {
         };
         // A subnet without a value uses Yuma. So does one with a consensus that this version does not know, because the
         // limits of Yuma are the strictest.
-        let consensus = storage.epoch_consensus.zip(consensus).and_then(|(of_type, value)| {
+        let consensus = consensus.and_then(|(of_type, value)| {
             RawEpochConsensus::decode_as_type(&mut &*value, of_type, storage.metadata.types()).ok()
         });
         let consensus = consensus.map_or(EpochConsensus::Yuma, Into::into);
-        raw.map(|raw| to_metagraph(netuid, head, raw, &trust, consensus))
-            .transpose()
-            .map_err(|error| ChainError::Decode { what: "the metagraph", source: error.into() })
+        let Some(raw) = raw else { return Ok(None) };
+        let metagraph = to_metagraph(netuid, head, raw, &trust, consensus).map_err(undecodable("the metagraph"))?;
+
+        let count =
+            mechanisms.map(|(of_type, value)| u8::decode_as_type(&mut &*value, of_type, storage.metadata.types()));
+        let count = count.transpose().map_err(undecodable("the number of mechanisms"))?;
+        let block = Block { connection: self.clone(), head, runtimes: runtimes.clone() };
+        let other_mechanisms = block.other_mechanisms(netuid, count.unwrap_or(1)).await?;
+        Ok(Some(Metagraph { other_mechanisms, ..metagraph }))
     }
 
     async fn metagraph_once(&self, netuid: NetUid, head: Head) -> Result<Option<Metagraph>, ChainError> {

@@ -71,6 +71,7 @@ pub(crate) fn to_metagraph(
         tempo: raw.tempo.ok_or(ConvertError::Missing("tempo"))?,
         last_step: raw.last_step.ok_or(ConvertError::Missing("last_step"))?,
         blocks_since_last_step: raw.blocks_since_last_step.ok_or(ConvertError::Missing("blocks_since_last_step"))?,
+        other_mechanisms: Vec::new(),
         epoch_consensus,
         limits: SubnetLimits {
             activity_cutoff: raw.activity_cutoff.ok_or(ConvertError::Missing("activity_cutoff"))?,

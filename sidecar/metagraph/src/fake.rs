@@ -305,6 +305,7 @@ impl ChainSource for FakeConnection {
             tempo: 360,
             last_step: 0,
             blocks_since_last_step: at.number,
+            other_mechanisms: Vec::new(),
             epoch_consensus: EpochConsensus::Yuma,
             limits: sidecar_util::SubnetLimits::default(),
             neurons,

@@ -30,6 +30,7 @@ pub use client::{ChainConnection, SubxtConnect};
 pub use endpoints::{EndpointHealth, EndpointState, FailureClass};
 pub use error::{Cause, ChainError, ChainProblem};
 pub use querier::{ChainConfig, ChainView, Querier, QuerierHandle};
+pub use reads::commits::{CommitQueue, Committer, EpochClock, QueuedCommit};
 pub use reads::{At, READ_DEADLINE, Reads};
 pub use request_limiter::{RequestLimiter, RequestLimiters, Usage, with_purpose};
 pub use rpc::{CALL_DEADLINE, CONNECT_DEADLINE};

@@ -15,6 +15,9 @@ pub(crate) const VALIDATOR_TRUST: (&str, &str) = ("SubtensorModule", "ValidatorT
 /// Consensus of a subnet. Runtimes before spec version 474 have only Yuma, and not this entry.
 pub(crate) const EPOCH_CONSENSUS: (&str, &str) = ("SubtensorModule", "SubnetEpochConsensus");
 
+/// Number of mechanisms of a subnet.
+pub(crate) const MECHANISM_COUNT: (&str, &str) = ("SubtensorModule", "MechanismCountCurrent");
+
 /// Milliseconds of an Aura slot, which is the time between two blocks.
 pub(crate) const SLOT_DURATION: (&str, &str) = ("Aura", "SlotDuration");
 

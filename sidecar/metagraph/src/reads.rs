@@ -34,6 +34,8 @@ use crate::{ChainError, ChainProblem};
 
 pub(crate) mod block;
 mod by_name;
+pub(crate) mod commits;
+mod mechanisms;
 
 /// Time limit of one read. A whole matrix has a few pages of a thousand rows. Each page also has the time limit of a
 /// call.

@@ -27,7 +27,9 @@ use subxt::metadata::{ArcMetadata, Metadata, StorageEntryMetadata};
 use subxt::utils::MultiAddress;
 
 use crate::decode_plan::{MetagraphPlan, SharesPlan};
-use crate::queries::{EPOCH_CONSENSUS, METAGRAPH_API, METAGRAPH_FIELDS, SLOT_DURATION, VALIDATOR_TRUST};
+use crate::queries::{
+    EPOCH_CONSENSUS, MECHANISM_COUNT, METAGRAPH_API, METAGRAPH_FIELDS, SLOT_DURATION, VALIDATOR_TRUST,
+};
 use crate::rpc::{HexBytes, Rpc, params, refused};
 use crate::source::Head;
 use crate::{ChainError, error::Cause};
@@ -94,13 +96,15 @@ pub(crate) struct Runtime {
     pub(crate) trust: Option<(u32, Vec<u8>, Option<SharesPlan>)>,
     /// Type of a value of [`EPOCH_CONSENSUS`].
     pub(crate) epoch_consensus: Option<u32>,
+    /// Type of a value of [`MECHANISM_COUNT`].
+    pub(crate) mechanism_count: Option<u32>,
 }
 
 /// Encoded arguments of a refresh. They are the same at every block of a runtime.
 pub(crate) struct RefreshArguments {
     /// Arguments of [`METAGRAPH_API`].
     pub(crate) arguments: Vec<u8>,
-    /// Keys of [`VALIDATOR_TRUST`] and, if the runtime has it, [`EPOCH_CONSENSUS`].
+    /// Keys of [`VALIDATOR_TRUST`] and, if the runtime has them, [`EPOCH_CONSENSUS`] and [`MECHANISM_COUNT`].
     pub(crate) storage_keys: Vec<Vec<u8>>,
 }
 
@@ -113,6 +117,7 @@ impl Runtime {
         let metagraph = answer.map(|answer| (answer.output_ty(), MetagraphPlan::of(types, answer.output_ty())));
         let storage = |name| storage_entry(&metadata, name);
         let epoch_consensus = storage(EPOCH_CONSENSUS).map(StorageEntryMetadata::value_ty);
+        let mechanism_count = storage(MECHANISM_COUNT).map(StorageEntryMetadata::value_ty);
         let trust = storage(VALIDATOR_TRUST).map(|entry| {
             let default = entry.default_value().unwrap_or_default().to_vec();
             (entry.value_ty(), default, SharesPlan::of(types, entry.value_ty()))
@@ -122,7 +127,7 @@ impl Runtime {
         let client = OnlineClient::from_backend_with_config(config, Arc::new(backend))
             .await
             .map_err(refused("the genesis hash"))?;
-        Ok(Self { spec_version: versions.0, client, metagraph, trust, epoch_consensus, metadata })
+        Ok(Self { spec_version: versions.0, client, metagraph, trust, epoch_consensus, mechanism_count, metadata })
     }
 
     /// Description of a storage entry.
@@ -151,6 +156,7 @@ impl Runtime {
             entry.fetch_key((netuid.0,))
         };
         let entries = [VALIDATOR_TRUST].into_iter().chain(self.epoch_consensus.map(|_| EPOCH_CONSENSUS));
+        let entries = entries.chain(self.mechanism_count.map(|_| MECHANISM_COUNT));
         let storage_keys: Result<_, StorageError> = entries.map(key).collect();
         Ok(RefreshArguments { arguments, storage_keys: storage_keys.map_err(|error| undecodable(error.into()))? })
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
@@ -15,8 +15,8 @@ use sidecar_peer::Registry;
 use sidecar_util::access::StoreRole;
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::consensus::ElectionReason;
-use sidecar_util::http::{EntryState, GroupRole, SubmissionsStatus};
-use sidecar_util::{Hotkey, Tao};
+use sidecar_util::http::{EntryState, GroupRole, MechanismStatus, SubmissionsStatus};
+use sidecar_util::{Hotkey, Metagraph, Tao};
 use tokio::sync::watch;
 
 use crate::chain::node_status::NodeStatus;
@@ -44,6 +44,7 @@ impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         self.chain(&mut encoder)?;
         self.neuron(&mut encoder)?;
+        self.mechanisms(&mut encoder)?;
         self.submissions(&mut encoder)?;
         self.snapshots(&mut encoder)?;
         self.registry(&mut encoder)?;
@@ -96,8 +97,8 @@ impl Gauges {
         let own = metagraph.and_then(|metagraph| metagraph.by_hotkey(&self.hotkey));
         let help = "1 if the hotkey is registered on the subnet, otherwise 0";
         gauge(encoder, "registered", help, metagraph.map(|_| u64::from(own.is_some())))?;
-        let help = "Blocks since this hotkey last set weights";
-        let age = metagraph.zip(own).map(|(metagraph, own)| metagraph.block.saturating_sub(own.last_update));
+        let help = "Blocks since this hotkey last set weights, in the mechanism with its oldest weights";
+        let age = metagraph.zip(own).map(|(metagraph, own)| metagraph.weights_age(own));
         gauge(encoder, "weights_age_blocks", help, age)?;
         let help = "1 if the hotkey has a validator permit, otherwise 0";
         gauge(encoder, "validator_permit", help, own.map(|own| u64::from(own.validator_permit)))?;
@@ -105,22 +106,39 @@ impl Gauges {
         measure(encoder, "stake_weight", help, None, own.map(|own| own.total_stake.as_f64()))?;
         let help = "Share of the validators' emission, from 0 to 1";
         measure(encoder, "dividends", help, None, own.map(|own| own.dividends.as_f64()))?;
-        let help = "Share of the miners' emission, from 0 to 1";
+        let help = "Share of the miners' emission in mechanism 0, from 0 to 1";
         measure(encoder, "incentive", help, None, own.map(|own| own.incentive.as_f64()))?;
         let help = "Validator trust, from 0 to 1. Always 0 on subnets with Null consensus";
         measure(encoder, "vtrust", help, None, own.map(|own| own.vtrust.as_f64()))?;
         let limits = metagraph.map(|metagraph| self.node.borrow().limits(metagraph, own));
         let help = "Blocks after which weights no longer count without an update";
         gauge(encoder, "activity_cutoff_blocks", help, limits.as_ref().map(|limits| limits.activity_cutoff_blocks))?;
-        let help = "First block in which the chain accepts new weights";
+        let help = "First block in which the chain accepts new weights for mechanism 0";
         gauge(encoder, "next_weights_block", help, limits.as_ref().and_then(|limits| limits.next_weights_block))?;
         let help = "Free balance of the account that pays the fees, in TAO";
         let balance = limits.and_then(|limits| limits.fee_balance).map(Tao::as_f64);
         measure(encoder, "fee_balance", help, None, balance)
     }
 
+    fn mechanisms(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let view = self.chain.view();
+        let of_own = |metagraph: &Metagraph| {
+            Some(self.node.borrow().commits.mechanisms(metagraph, metagraph.by_hotkey(&self.hotkey)?))
+        };
+        let all = view.metagraph.as_deref().and_then(of_own).unwrap_or_default();
+        let help = "Blocks since this hotkey last set weights in a mechanism. Absent if it has set none there";
+        by_mechanism(encoder, "mechanism_weights_age_blocks", help, &all, |one| one.weights_age_blocks)?;
+        let help = "First block in which the chain accepts new weights for a mechanism";
+        by_mechanism(encoder, "mechanism_next_weights_block", help, &all, |one| Some(one.next_weights_block))?;
+        let help = "Share of the miners' emission in a mechanism, from 0 to 1";
+        by_mechanism(encoder, "mechanism_incentive", help, &all, |one| Some(one.incentive.as_f64()))?;
+        let help =
+            "1 if the chain has dropped committed weights of a mechanism and has applied no newer ones, otherwise 0";
+        by_mechanism(encoder, "commit_lost", help, &all, |one| Some(u64::from(one.lost_commit.is_some())))
+    }
+
     fn submissions(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let submissions = self.node.borrow().submissions.clone();
+        let submissions = self.node.borrow().submissions(self.chain.view().metagraph.as_deref());
         let submissions = submissions.as_ref();
         let help = "Submissions without a final result";
         gauge(encoder, "submissions_open", help, submissions.map(|all| all.open as u64))?;
@@ -241,6 +259,23 @@ impl Gauges {
         }
         Ok(())
     }
+}
+
+/// Encodes a gauge with one series for each mechanism that has a value.
+fn by_mechanism<N: EncodeGaugeValue>(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    mechanisms: &[MechanismStatus],
+    value: impl Fn(&MechanismStatus) -> Option<N>,
+) -> fmt::Result {
+    let mut descriptor = encoder.encode_descriptor(name, help, None, ConstGauge::new(0_u64).metric_type())?;
+    for one in mechanisms {
+        if let Some(value) = value(one) {
+            ConstGauge::new(value).encode(descriptor.encode_family(&[("mechanism", one.mechanism.to_string())])?)?;
+        }
+    }
+    Ok(())
 }
 
 /// Endpoints are labelled with their position in the configuration, because URLs of paid endpoints contain a key.

@@ -5,25 +5,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sidecar_metagraph::At;
 use sidecar_metagraph::extrinsics::Submission;
 use sidecar_util::http::{LimitsStatus, SnapshotsStatus, SubmissionState, SubmissionsStatus};
 use sidecar_util::{Metagraph, Neuron, Tao};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
+use tracing::warn;
 
+use super::commits::{self, Commits};
 use super::reads::ChainReads;
 use crate::signer::Signer;
 use crate::subnet::Subnet;
 
-/// Blocks between two reads of the balance, or of weights that the chain has not revealed: five minutes on the public chain. Public
+/// Blocks between two reads of a value that seldom changes, or after a failed read: five minutes on the public chain. Public
 /// endpoints allow one call per second.
 const READ_BLOCKS: u64 = 25;
-
-/// Blocks after which a reveal is overdue. The chain reveals weights when it has the signature of the drand beacon, which can be
-/// some blocks late.
-const REVEAL_BLOCKS: u64 = 10;
 
 /// Reason of a submission whose fee the account cannot pay.
 const FEE_UNPAID: &str = "Payment";
@@ -33,7 +29,10 @@ const FEE_UNPAID: &str = "Payment";
 pub(crate) struct NodeStatus {
     fee_balance: Option<Tao>,
     /// `None` until the submitter has started.
-    pub(crate) submissions: Option<SubmissionsStatus>,
+    submissions: Option<SubmissionsStatus>,
+    /// Why the runtime allows no weights.
+    unsupported: Option<String>,
+    pub(crate) commits: Commits,
     /// Kept current by [`crate::store::snapshots::run`].
     pub(crate) snapshots: Option<SnapshotsStatus>,
 }
@@ -41,15 +40,28 @@ pub(crate) struct NodeStatus {
 impl NodeStatus {
     /// The limits for this node, whose neuron is `own`.
     pub(crate) fn limits(&self, metagraph: &Metagraph, own: Option<&Neuron>) -> LimitsStatus {
-        let limits = metagraph.limits;
-        // Block 0 stands for never, and then there is no limit.
-        let next = |last: u64| if last == 0 { 0 } else { last.saturating_add(limits.weights_rate_limit) };
         LimitsStatus {
-            next_weights_block: own.map(|own| next(own.last_update)),
-            activity_cutoff_blocks: limits.activity_cutoff,
+            next_weights_block: own.map(|own| next_weights_block(metagraph, own.last_update)),
+            activity_cutoff_blocks: metagraph.limits.activity_cutoff,
             fee_balance: self.fee_balance,
         }
     }
+
+    /// The submissions and commits of this node. `None` until the submitter has started.
+    pub(crate) fn submissions(&self, metagraph: Option<&Metagraph>) -> Option<SubmissionsStatus> {
+        Some(SubmissionsStatus {
+            next_reveal_block: metagraph.and_then(|metagraph| self.commits.next_reveal_block(metagraph.block)),
+            overdue_reveal_block: self.commits.overdue_reveal_block(),
+            unsupported: self.unsupported.clone(),
+            ..self.submissions.clone()?
+        })
+    }
+}
+
+/// First block in which the chain accepts new weights after this update.
+pub(super) fn next_weights_block(metagraph: &Metagraph, last_update: u64) -> u64 {
+    // Block 0 stands for never, and then there is no limit.
+    if last_update == 0 { 0 } else { last_update.saturating_add(metagraph.limits.weights_rate_limit) }
 }
 
 /// Keeps the status current until `stop`.
@@ -60,34 +72,65 @@ pub(crate) async fn run(
     node: watch::Sender<NodeStatus>,
     stop: CancellationToken,
 ) {
+    let following = async {
+        tokio::join!(
+            follow(&subnet, &signer, &*reads, &node),
+            commits::follow(&subnet, &node),
+            follow_runtime(&subnet, &node)
+        )
+    };
     // Cancelling a read has no effect on others.
-    stop.run_until_cancelled(Box::pin(follow(&subnet, &signer, &*reads, &node))).await;
+    stop.run_until_cancelled(Box::pin(following)).await;
 }
 
 async fn follow(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, node: &watch::Sender<NodeStatus>) {
     let mut chain = subnet.chain.watch();
     // Block and last update of the neuron at the last read of the balance.
-    let mut read_at: Option<(u64, u64)> = None;
-    let (mut known, mut reveals) = (None, Reveals::default());
+    let mut read_at: Option<(u64, Option<u64>)> = None;
+    let mut known = None;
     loop {
         let view = chain.borrow_and_update().clone();
-        let metagraph = view.metagraph.as_ref().filter(|_| view.is_synced());
-        let own = metagraph.and_then(|metagraph| metagraph.by_hotkey(&subnet.hotkey).map(|own| (&**metagraph, own)));
-        if let Some((metagraph, own)) = own
-            && read_at.is_none_or(|(block, update)| update != own.last_update || !is_recent(block, metagraph.block))
+        if let Some(metagraph) = view.metagraph.as_ref().filter(|_| view.is_synced())
+            && let Some(own) = metagraph.by_hotkey(&subnet.hotkey)
+            && let last_update = metagraph.mechanisms_of(own).map(|values| values.last_update).max()
+            && read_at.is_none_or(|(block, update)| update != last_update || !is_recent(block, metagraph.block))
             && let Ok(balance) = reads.balance(signer.payer(Some(own.coldkey)), None).await
         {
-            read_at = Some((metagraph.block, own.last_update));
+            read_at = Some((metagraph.block, last_update));
             node.send_modify(|node| node.fee_balance = Some(balance.free));
         }
         if let Ok(submissions) = signer.submissions().await {
             count_results(subnet, &mut known, &submissions);
-            let block = view.metagraph.as_ref().map_or(0, |metagraph| metagraph.block);
-            if let Some((metagraph, own)) = own {
-                reveals.check(subnet, &submissions, metagraph, own).await;
+            node.send_modify(|node| node.submissions = Some(summary(&submissions)));
+        }
+        if chain.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Checks each runtime for the names that weights need. The check repeats, because a subnet can switch to commit-reveal.
+async fn follow_runtime(subnet: &Subnet, node: &watch::Sender<NodeStatus>) {
+    let mut chain = subnet.chain.watch();
+    // Block and runtime of the last check.
+    let mut checked: Option<(u64, u32)> = None;
+    loop {
+        let view = chain.borrow_and_update().clone();
+        if let Some((metagraph, spec)) = view.metagraph.as_ref().zip(view.spec_version).filter(|_| view.is_synced())
+            && checked.is_none_or(|(block, checked)| checked != spec || !is_recent(block, metagraph.block))
+            && let Ok(missing) = subnet.chain.reads().missing_for_weights(metagraph.netuid).await
+        {
+            checked = Some((metagraph.block, spec));
+            let problem = missing.map(|name| {
+                format!(
+                    "the chain's runtime (spec version {spec}) has no {name}, so the sidecar cannot set weights: upgrade \
+                     Mycelium to a version that supports this runtime"
+                )
+            });
+            if problem.is_some() && problem != node.borrow().unsupported {
+                warn!(problem, "the runtime is not supported");
             }
-            let summary = SubmissionsStatus { overdue_reveal_block: reveals.overdue, ..summary(&submissions, block) };
-            node.send_modify(|node| node.submissions = Some(summary));
+            node.send_modify(|node| node.unsupported = problem);
         }
         if chain.changed().await.is_err() {
             return;
@@ -96,44 +139,8 @@ async fn follow(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, node: 
 }
 
 /// Whether a value of block `read` is recent enough. A development chain can restart at block 0.
-fn is_recent(read: u64, now: u64) -> bool {
+pub(super) fn is_recent(read: u64, now: u64) -> bool {
     (read..read + READ_BLOCKS).contains(&now)
-}
-
-/// Checks that the chain reveals committed weights. A commit that is not revealed in its epoch is lost.
-#[derive(Debug, Default)]
-struct Reveals {
-    /// Block at which the last due reveal should have happened, if it did not.
-    overdue: Option<u64>,
-    /// Key of the last checked submission, and block of the check.
-    checked: Option<(String, u64)>,
-}
-
-impl Reveals {
-    async fn check(&mut self, subnet: &Subnet, submissions: &[Submission], metagraph: &Metagraph, own: &Neuron) {
-        let Some((submission, reveal_block)) = last_due(submissions, metagraph.block) else {
-            self.overdue = None;
-            return;
-        };
-        let checked = self.checked.as_ref().filter(|(key, _)| *key == submission.key);
-        let is_done = |(_, block): &(String, u64)| self.overdue.is_none() || is_recent(*block, metagraph.block);
-        let Some(committed) = submission.committed.as_ref().filter(|_| !checked.is_some_and(is_done)) else { return };
-        let mechanism = committed.mecid.unwrap_or_default();
-        let row = subnet.chain.reads().weights_of(committed.netuid, mechanism, own.uid, At::Head).await;
-        let Ok(row) = row.inspect_err(|error| debug!(?error, "cannot read the revealed weights")) else { return };
-        let on_chain: BTreeMap<u16, u16> = row.value.targets.iter().map(|(uid, value)| (uid.0, *value)).collect();
-        let expected: BTreeMap<u16, u16> =
-            committed.uids.iter().copied().zip(committed.values.iter().copied()).collect();
-        self.overdue = (on_chain != expected).then_some(reveal_block);
-        self.checked = Some((submission.key.clone(), metagraph.block));
-    }
-}
-
-/// The last submission that the chain should have revealed, and the block of the reveal.
-fn last_due(submissions: &[Submission], block: u64) -> Option<(&Submission, u64)> {
-    let committed = submissions.iter().filter(|one| one.state == SubmissionState::Finalized);
-    let reveals = committed.filter_map(|one| Some((one, one.reveal?.block)));
-    reveals.filter(|(_, reveal)| reveal + REVEAL_BLOCKS <= block).max_by_key(|(one, reveal)| (*reveal, one.made_at_s))
 }
 
 fn is_open(state: SubmissionState) -> bool {
@@ -151,19 +158,17 @@ fn count_results(subnet: &Subnet, known: &mut Option<BTreeMap<String, Submission
     *known = Some(states);
 }
 
-fn summary(submissions: &[Submission], block: u64) -> SubmissionsStatus {
+fn summary(submissions: &[Submission]) -> SubmissionsStatus {
     let open = submissions.iter().filter(|one| is_open(one.state));
-    let reveals = submissions.iter().filter(|one| one.receipt.is_some()).filter_map(|one| one.reveal);
     SubmissionsStatus {
         open: open.clone().count(),
         open_since_s: open.map(|one| one.made_at_s).min(),
-        next_reveal_block: reveals.map(|reveal| reveal.block).filter(|at| *at > block).min(),
-        overdue_reveal_block: None,
         fee_unpaid: submissions
             .iter()
             .filter(|one| !is_open(one.state))
             .max_by_key(|one| one.made_at_s)
             .is_some_and(|last| last.problem.as_ref().is_some_and(|(reason, _)| reason == FEE_UNPAID)),
+        ..SubmissionsStatus::default()
     }
 }
 
@@ -172,17 +177,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn oldest_open_submission_and_next_reveal_are_reported() {
+    fn oldest_open_submission_is_reported() {
         let all = [
-            submission(SubmissionState::Finalized, 1, None),
-            submission(SubmissionState::Sent, 5, Some(90)),
-            submission(SubmissionState::Queued, 9, None),
+            submission(SubmissionState::Finalized, 1),
+            submission(SubmissionState::Sent, 5),
+            submission(SubmissionState::Queued, 9),
         ];
-        // Nothing is revealed that no block contains.
         let expected = SubmissionsStatus { open: 2, open_since_s: Some(5), ..SubmissionsStatus::default() };
-        assert_eq!(summary(&all, 10), expected);
+        assert_eq!(summary(&all), expected);
     }
-    fn submission(state: SubmissionState, made_at_s: u64, reveal_block: Option<u64>) -> Submission {
+
+    fn submission(state: SubmissionState, made_at_s: u64) -> Submission {
         Submission {
             key: made_at_s.to_string(),
             state,
@@ -190,8 +195,8 @@ mod tests {
             extrinsic_hash: None,
             receipt: None,
             block: None,
-            reveal: reveal_block.map(|block| sidecar_metagraph::extrinsics::Reveal { block, round: 1 }),
-            committed: None,
+            reveal: None,
+            mechanism: 0,
             problem: None,
             made_at_s,
         }
@@ -200,22 +205,10 @@ mod tests {
     #[test]
     fn an_unpaid_fee_is_reported_until_a_later_submission_succeeds() {
         let problem = Some((FEE_UNPAID.to_owned(), "the account cannot pay the fee".to_owned()));
-        let unpaid = Submission { problem, ..submission(SubmissionState::Failed, 2, None) };
-        let first = submission(SubmissionState::Finalized, 1, None);
-        assert!(summary(&[first.clone(), unpaid.clone()], 10).fee_unpaid);
-        assert!(summary(&[unpaid.clone(), submission(SubmissionState::Queued, 3, None)], 10).fee_unpaid);
-        assert!(!summary(&[unpaid, submission(SubmissionState::Finalized, 3, None)], 10).fee_unpaid);
-    }
-
-    #[test]
-    fn only_final_commits_are_revealed_and_the_last_one_counts() {
-        let all = [
-            submission(SubmissionState::Finalized, 1, Some(50)),
-            submission(SubmissionState::Finalized, 2, Some(90)),
-            submission(SubmissionState::Failed, 3, Some(95)),
-            submission(SubmissionState::Finalized, 4, Some(130)),
-        ];
-        let due = |block| last_due(&all, block).map(|(_, reveal)| reveal);
-        assert_eq!((due(59), due(60), due(99), due(139), due(140)), (None, Some(50), Some(50), Some(90), Some(130)));
+        let unpaid = Submission { problem, ..submission(SubmissionState::Failed, 2) };
+        let first = submission(SubmissionState::Finalized, 1);
+        assert!(summary(&[first.clone(), unpaid.clone()]).fee_unpaid);
+        assert!(summary(&[unpaid.clone(), submission(SubmissionState::Queued, 3)]).fee_unpaid);
+        assert!(!summary(&[unpaid, submission(SubmissionState::Finalized, 3)]).fee_unpaid);
     }
 }

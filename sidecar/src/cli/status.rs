@@ -1,6 +1,6 @@
 //! `status`: shows the status of the sidecar.
 
-use sidecar_util::http::StatusBody;
+use sidecar_util::http::{MechanismStatus, StatusBody};
 use sidecar_util::wallet::WalletMode;
 
 use super::client::{ClientArgs, Output, connect, get, read, show, show_json};
@@ -57,6 +57,12 @@ fn render(body: &StatusBody, output: Output) -> String {
     }
     if let Some(submissions) = &body.submissions {
         rows.push(("SUBMISSIONS", format!("{} open", submissions.open)));
+        rows.extend(submissions.unsupported.clone().map(|problem| ("RUNTIME PROBLEM", problem)));
+    }
+    for mechanism in &body.mechanisms {
+        rows.push(("MECHANISM", summary(mechanism)));
+        let problem = mechanism.lost_commit.as_ref().and_then(|lost| lost.problem.clone());
+        rows.extend(problem.map(|problem| ("LOST COMMIT", problem)));
     }
     if let Some(group) = &body.group {
         rows.extend([
@@ -75,4 +81,11 @@ fn render(body: &StatusBody, output: Output) -> String {
         ]);
     }
     list(&rows)
+}
+
+fn summary(status: &MechanismStatus) -> String {
+    let weights =
+        status.weights_age_blocks.map_or_else(|| "no weights".to_owned(), |age| format!("weights {age} blocks old"));
+    let commit = status.last_commit.as_ref().map(|commit| format!(" ({})", word(commit.state))).unwrap_or_default();
+    format!("{}: {weights}{commit}, incentive {}", status.mechanism, share(status.incentive))
 }

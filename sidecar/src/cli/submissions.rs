@@ -44,7 +44,7 @@ fn render_all(body: &SubmissionsBody, output: Output) -> String {
             one.call.clone(),
             word(one.state),
             or_none(one.block),
-            or_none(one.reveal_block),
+            reveal(one),
             or_none(one.reason.as_ref()),
         ];
         if output == Output::Wide {
@@ -62,10 +62,17 @@ fn render_one(body: &SubmissionBody) -> String {
         ("CALL", body.call.clone()),
         ("STATE", word(body.state)),
         ("BLOCK", or_none(body.block)),
-        ("REVEAL", or_none(body.reveal_block)),
+        ("REVEAL", reveal(body)),
         ("EXTRINSIC", or_none(body.extrinsic.as_ref())),
     ];
     rows.extend(body.reason.clone().map(|reason| ("REASON", reason)));
     rows.extend(body.detail.clone().map(|detail| ("DETAIL", detail)));
+    rows.extend(body.reveal_problem.clone().map(|problem| ("PROBLEM", problem)));
     list(&rows)
+}
+
+/// The reveal block, and the result of the commit.
+fn reveal(body: &SubmissionBody) -> String {
+    let state = body.reveal_state.map(|state| format!(" ({})", word(state))).unwrap_or_default();
+    or_none(body.reveal_block) + &state
 }

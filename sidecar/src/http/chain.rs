@@ -82,14 +82,8 @@ fn block(query: &mut Query) -> Option<u64> {
 }
 
 async fn matrix(call: Call, mut query: Query, matrix: Matrix) -> Result<MatrixBody, Problem> {
-    let mechanism =
-        query.one("mechanism", |value| value.parse().map_err(|_| "is not a whole number from 0 to 255".to_owned()));
-    let request = MatrixQuery {
-        matrix,
-        mechanism: mechanism.unwrap_or_default(),
-        uid: query.one("uid", parse),
-        block: block(&mut query),
-    };
+    let request =
+        MatrixQuery { matrix, mechanism: query.mechanism(), uid: query.one("uid", parse), block: block(&mut query) };
     query.finish()?;
     Ok(call.app.reads.matrix(request).await?)
 }

@@ -119,6 +119,12 @@ impl Query {
         None
     }
 
+    /// The parameter `mechanism`, or 0.
+    pub(crate) fn mechanism(&mut self) -> u8 {
+        self.one("mechanism", |value| value.parse().map_err(|_| "is not a whole number from 0 to 255".to_owned()))
+            .unwrap_or(0)
+    }
+
     /// One of a few words.
     pub(crate) fn word<T: Copy>(&mut self, name: &'static str, words: &[(&str, T)]) -> Option<T> {
         self.one(name, |value| {

@@ -4,12 +4,13 @@ use http::StatusCode;
 use serde::Serialize;
 use sidecar_peer::Entry;
 use sidecar_util::http::{ChainStatus, NodeKind, StatusBody, ValidatorBody, ValidatorsBody, VerifyBody};
-use sidecar_util::{Hotkey, Metagraph};
-use utoipa::ToSchema;
+use sidecar_util::{Hotkey, ValueError};
+use utoipa::{IntoParams, ToSchema};
 use warp::reply::Response;
 
-use super::parameters::Segment;
+use super::parameters::{Query, Segment};
 use super::principal::Role;
+use super::recent::MetagraphBody;
 use super::{Call, Problem, held, json, typed, unread};
 
 /// Response of `GET /v1/status`.
@@ -53,15 +54,29 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         netuid: network.netuid,
         chain,
         neuron: own.cloned(),
+        mechanisms: held
+            .zip(own)
+            .map(|(held, own)| app.node.borrow().commits.mechanisms(held, own))
+            .unwrap_or_default(),
         registry: app.subnet.registry.status(),
         group: app.group.borrow().status(),
         signer: app.signer.get().map(|signer| signer.status()),
         limits: held.map(|metagraph| app.node.borrow().limits(metagraph, own)),
-        submissions: app.node.borrow().submissions.clone(),
+        submissions: app.node.borrow().submissions(held.map(|metagraph| &**metagraph)),
         snapshots: app.node.borrow().snapshots.clone(),
         wallet: app.wallet.get().map(|wallet| wallet.status()),
     };
     Ok(Status { body, network_file_error: app.network_error.borrow().clone() })
+}
+
+/// Parameters of `GET /v1/metagraph`.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "describes what `metagraph` reads, for OpenAPI")]
+struct MetagraphParameters {
+    /// Mechanism whose `incentive` and `last_update` the neurons have. All mechanisms share the other values
+    #[param(default = 0, minimum = 0, maximum = 255)]
+    mechanism: Option<u8>,
 }
 
 /// Get the metagraph: all neurons of the subnet at one block
@@ -69,15 +84,26 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
     get,
     path = "/v1/metagraph",
     tag = "subnet",
+    params(MetagraphParameters),
     responses(
-        (status = 200, description = "Metagraph. Its age is `chain.age_s` of `/v1/status`", body = Metagraph),
+        (status = 200, description = "Metagraph. Its age is `chain.age_s` of `/v1/status`", body = MetagraphBody),
         (status = 304, description = "Not modified since the client's `ETag`"),
+        (status = 400, description = "`urn:mycelium:invalid-parameter`: `errors` lists all invalid parameters"),
+        (status = 404, description = "`urn:mycelium:not-on-chain`: the subnet has no such mechanism"),
         (status = 503, description = "`urn:mycelium:chain-unavailable`: the chain has not been read yet"),
     )
 )]
-pub(crate) async fn metagraph(call: Call) -> Result<Response, Problem> {
+pub(crate) async fn metagraph(call: Call, mut query: Query) -> Result<Response, Problem> {
+    let mechanism = query.mechanism();
+    query.finish()?;
     let metagraph = held(&call.app)?;
-    let bytes = call.api.recent.encoded(&metagraph).await.map_err(Problem::Internal)?;
+    let count = metagraph.mechanism_count();
+    if usize::from(mechanism) >= count {
+        let expected =
+            format!("is not a mechanism of subnet {}, which has {count}: use a number below {count}", metagraph.netuid);
+        return Err(Problem::Absent(ValueError::new("mechanism", mechanism, expected).to_string()));
+    }
+    let bytes = call.api.recent.encoded(&metagraph, mechanism).await.map_err(Problem::Internal)?;
     Ok(call.tagged(&format!("W/\"{}\"", metagraph.block_hash), || typed(StatusCode::OK, "application/json", bytes)))
 }
 

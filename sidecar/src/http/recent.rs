@@ -1,22 +1,37 @@
 //! Data that several responses share: the encoded metagraph of a block, and the nodes with their state in the registry.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use serde::Serialize;
 use sidecar_peer::{Entry, Reachability, Snapshot};
 use sidecar_util::http::{EntryReason, EntryState, NodeBody, NodeKind};
 use sidecar_util::{BlockHash, Hotkey, Metagraph, Neuron};
 use tokio::sync::OnceCell;
+use utoipa::ToSchema;
 
 use crate::app::App;
 
 /// The last shared data. The first request after a change creates it again.
 #[derive(Default)]
 pub(crate) struct Recent {
-    encoded: Mutex<Option<(BlockHash, Arc<OnceCell<Bytes>>)>>,
+    encoded: Mutex<BTreeMap<u8, Encoded>>,
     listing: Mutex<Option<Arc<NodeListing>>>,
+}
+
+/// The metagraph of one mechanism as JSON, with the hash of its block.
+type Encoded = (BlockHash, Arc<OnceCell<Bytes>>);
+
+/// Response of `GET /v1/metagraph`.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MetagraphBody {
+    #[serde(flatten)]
+    metagraph: Metagraph,
+    /// Mechanism whose `incentive` and `last_update` the neurons have.
+    mechanism: u8,
 }
 
 /// The neurons of a metagraph, with their state in the registry at one time.
@@ -45,19 +60,22 @@ pub(crate) struct NodeState {
 }
 
 impl Recent {
-    /// The metagraph as JSON.
-    pub(crate) async fn encoded(&self, metagraph: &Arc<Metagraph>) -> Result<Bytes, String> {
+    /// The metagraph of an existing mechanism as JSON.
+    pub(crate) async fn encoded(&self, metagraph: &Arc<Metagraph>, mechanism: u8) -> Result<Bytes, String> {
         let encoded = {
             let mut held = self.encoded.lock();
-            match &*held {
-                Some((hash, encoded)) if *hash == metagraph.block_hash => encoded.clone(),
-                _ => held.insert((metagraph.block_hash, Arc::default())).1.clone(),
+            let held = held.entry(mechanism).or_default();
+            if held.0 != metagraph.block_hash {
+                *held = (metagraph.block_hash, Arc::default());
             }
+            held.1.clone()
         };
         let encode = || async {
             let metagraph = metagraph.clone();
             // This takes milliseconds, which must not delay other requests.
-            let bytes = tokio::task::spawn_blocking(move || serde_json::to_vec(&*metagraph)).await;
+            let body =
+                move || metagraph.of_mechanism(mechanism).map(|metagraph| MetagraphBody { metagraph, mechanism });
+            let bytes = tokio::task::spawn_blocking(move || serde_json::to_vec(&body())).await;
             bytes.map_err(|error| error.to_string())?.map(Bytes::from).map_err(|error| error.to_string())
         };
         encoded.get_or_try_init(encode).await.cloned()

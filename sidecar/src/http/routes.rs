@@ -68,7 +68,7 @@ fn router() -> Router {
         raw(path!("metrics").and(get("/metrics", Anonymous)).map(admin::metrics)),
         raw(path!("v1" / "openapi.json").and(get("/v1/openapi.json", Anonymous)).map(|_| admin::openapi())),
         json(path!("v1" / "status").and(get("/v1/status", Anonymous)).map(read::status)),
-        raw(path!("v1" / "metagraph").and(get("/v1/metagraph", Anonymous)).then(read::metagraph)),
+        raw(path!("v1" / "metagraph").and(get("/v1/metagraph", Anonymous)).and(query()).then(read::metagraph)),
         raw(path!("v1" / "validators").and(get("/v1/validators", Anonymous)).map(read::validators)),
         json(path!("v1" / "validators" / HotkeySegment / "verify").and(get("/v1/validators/{hotkey}/verify", Anonymous)).then(read::verify)),
         json(path!("v1" / "consensus").and(get("/v1/consensus", Owner)).then(consensus::ranking)),

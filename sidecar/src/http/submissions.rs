@@ -67,7 +67,7 @@ pub(super) enum SubmissionResponses {
 )]
 pub(crate) async fn list(call: Call) -> Outcome<SubmissionsBody> {
     let submissions = held(&call.app)?.submissions().await?;
-    Ok(SubmissionsBody { submissions: submissions.into_iter().map(body_of).collect() })
+    Ok(SubmissionsBody { submissions: submissions.into_iter().map(|one| body_of(&call, one)).collect() })
 }
 
 /// Get the result of a submission
@@ -94,7 +94,7 @@ pub(crate) async fn list(call: Call) -> Outcome<SubmissionsBody> {
 pub(crate) async fn one(key: Segment<IdempotencyKey>, call: Call) -> Outcome<SubmissionBody> {
     let IdempotencyKey(key) = key.value("key")?;
     let found = held(&call.app)?.submission(call.principal.caller(), &key).await?;
-    found.map(body_of).ok_or(Problem::UnknownSubmission(key))
+    found.map(|one| body_of(&call, one)).ok_or(Problem::UnknownSubmission(key))
 }
 
 /// Set weights
@@ -165,16 +165,16 @@ pub(crate) async fn commitment(call: Call) -> Outcome<SubmissionBody> {
 
 async fn submit(call: &Call, key: String, wanted: SubmissionRequest, wait: Wait) -> Outcome<SubmissionBody> {
     match held(&call.app)?.submit(call.principal.caller(), &key, wanted, wait).await {
-        Ok(submission) => Ok(body_of(submission)),
+        Ok(submission) => Ok(body_of(call, submission)),
         // With the key, the client can find the result later, also if it did not choose the key.
         Err(refusal) => Err(SignerProblem::Refused { refusal, key: Some(key) }.into()),
     }
 }
 
-pub(super) fn body_of(submission: Submission) -> SubmissionBody {
+pub(super) fn body_of(Call { app, .. }: &Call, submission: Submission) -> SubmissionBody {
     let (reason, detail) = submission.problem.unzip();
     let requested_at = i64::try_from(submission.made_at_s).ok().and_then(|at| Timestamp::from_second(at).ok());
-    SubmissionBody {
+    let mut body = SubmissionBody {
         finalized: matches!(submission.state, SubmissionState::Finalized | SubmissionState::Unchanged),
         method: method_of(&submission.call, submission.state).to_owned(),
         idempotency_key: submission.key,
@@ -185,10 +185,15 @@ pub(super) fn body_of(submission: Submission) -> SubmissionBody {
         extrinsic: submission.extrinsic_hash.map(|hash| hash.to_string()),
         reveal_block: submission.reveal.map(|reveal| reveal.block),
         reveal_round: submission.reveal.map(|reveal| reveal.round),
+        reveal_state: None,
+        reveal_problem: None,
         reason,
         detail,
         requested_at: requested_at.unwrap_or_default().to_string(),
-    }
+    };
+    let tempo = app.subnet.chain.view().metagraph.as_ref().map(|metagraph| metagraph.tempo);
+    app.node.borrow().commits.describe(&mut body, submission.mechanism, tempo);
+    body
 }
 
 /// The deprecated field `method` of a submission.

@@ -820,6 +820,7 @@ fn is_known_label(name: &str, value: &str) -> bool {
         "endpoint" => value == "0",
         "version" => value == env!("CARGO_PKG_VERSION"),
         "kind" => words("validator miner"),
+        "mechanism" => value.parse::<u8>().is_ok_and(|mechanism| mechanism < 16),
         "le" => value == "+Inf" || value.parse::<f64>().is_ok(),
         _ => false,
     }

@@ -83,7 +83,7 @@ pub(crate) async fn submit(call: Call) -> Outcome<SubmissionBody> {
         if wallet.takes_axon(&decoded).map_err(Refusal::Policy)? {
             return Ok(unchanged(&key, &decoded));
         }
-        signer.submit_for_wallet(caller, &key, &decoded, wait).await.map(body_of)
+        signer.submit_for_wallet(caller, &key, &decoded, wait).await.map(|one| body_of(&call, one))
     };
     let submitted = submitted.await.inspect_err(|refusal| record(wallet, Refused::Extrinsic, refusal));
     submitted.map_err(|refusal| SignerProblem::Refused { refusal, key: Some(key) }.into())
@@ -175,6 +175,8 @@ fn unchanged(key: &str, call: &DecodedCall) -> SubmissionBody {
         extrinsic: None,
         reveal_block: None,
         reveal_round: None,
+        reveal_state: None,
+        reveal_problem: None,
         reason: None,
         detail: Some(
             "the sidecar publishes the address of the axon, with the version and protocol of this call".into(),

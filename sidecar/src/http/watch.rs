@@ -172,6 +172,7 @@ mod tests {
             tempo: 360,
             last_step: 0,
             blocks_since_last_step: 0,
+            other_mechanisms: Vec::new(),
             epoch_consensus: sidecar_util::EpochConsensus::Yuma,
             limits: sidecar_util::SubnetLimits::default(),
             neurons: neurons

@@ -55,7 +55,8 @@ impl Signer {
 
     async fn check_if_due(&self, progress: &mut Progress, metagraph: &Metagraph) {
         let neuron = metagraph.by_hotkey(&self.hotkey());
-        let changes = neuron.map_or((0, 0), |own| (own.last_update, own.axon.as_ref().map_or(0, |axon| axon.block)));
+        let weights = |own| metagraph.mechanisms_of(own).map(|values| values.last_update).max().unwrap_or(0);
+        let changes = neuron.map_or((0, 0), |own| (weights(own), own.axon.as_ref().map_or(0, |axon| axon.block)));
         if progress.changes == Some(changes) && metagraph.block < progress.watched.checked + CALM_BLOCKS {
             return;
         }

@@ -107,7 +107,8 @@ impl Devchain {
         self.administer("PUT", "/faults", fault);
     }
 
-    fn administer(&self, method: &str, path: &str, body: &Value) {
+    /// Sends a request to the admin endpoint.
+    pub(crate) fn administer(&self, method: &str, path: &str, body: &Value) {
         let stream = TcpStream::connect(&self.admin).unwrap();
         let (status, head, _) = exchange(stream, method, path, &[], body.to_string().as_bytes()).unwrap();
         assert_eq!(status / 100, 2, "{head}");

@@ -13,6 +13,7 @@ mod monitoring;
 mod pod;
 mod reads;
 mod rpc;
+mod runtime;
 mod settings;
 mod signer;
 mod single;
@@ -22,6 +23,7 @@ mod takeover;
 mod tls;
 mod traces;
 mod wallet;
+mod weights;
 mod wire;
 
 use support::{free_address, pair, seed, until};

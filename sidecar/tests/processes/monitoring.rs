@@ -1,7 +1,7 @@
 //! Tests that metrics and status answer the questions of `docs/monitoring.md`.
 
 use serde_json::json;
-use sidecar_util::http::{SignerState, StatusBody};
+use sidecar_util::http::SignerState;
 
 use super::chain::Devchain;
 use super::pod::{Pod, network};
@@ -9,7 +9,7 @@ use super::signer::submit;
 use super::{pair, until};
 
 /// Value of a metric without the prefix, with its labels.
-fn value(metrics: &str, name: &str) -> Option<f64> {
+pub(crate) fn value(metrics: &str, name: &str) -> Option<f64> {
     let line = metrics.lines().find_map(|line| line.strip_prefix("mycelium_sidecar_")?.strip_prefix(name))?;
     line.strip_prefix(' ')?.parse().ok()
 }
@@ -68,26 +68,4 @@ fn metrics_and_status_show_the_result_of_the_last_weights_and_the_next_chance() 
     assert_eq!((refused.status, &refused.body["class"]), (409, &json!("wait_blocks")), "{}", refused.body);
     let failed = "submissions_total{call=\"set_weights\",outcome=\"failed\"}";
     until("the failed submission", || pod.text("/metrics").filter(|text| value(text, failed) == Some(1.0)));
-}
-
-/// The development chain accepts encrypted weights, and cannot decrypt them.
-#[test]
-fn committed_weights_that_the_chain_does_not_reveal_are_reported() {
-    let neuron = json!({"hotkey": pair(1).hotkey().to_string(), "coldkey": "//Ferdie", "stake": "5000"});
-    let hyperparameters = json!({"tempo": 10, "commit_reveal": true});
-    let subnet = json!({"netuid": 1, "hyperparameters": hyperparameters, "neurons": [neuron]});
-    let mut chain = Devchain::with_genesis(&json!({"subnets": [subnet]}));
-    chain.run();
-    let mut pod = Pod::new("miner", 1);
-    pod.configure(&network(&chain));
-    pod.run();
-    pod.until("signing", |status| status.signer.as_ref().is_some_and(|signer| signer.state == SignerState::Held));
-    let answer = submit(&pod, "/v1/weights", "first", &json!({"uids": [0], "weights": [1.0]}));
-    assert_eq!(answer.status, 200, "{}", answer.body);
-    let reveal_block = answer.body["reveal_block"].as_u64().unwrap();
-    let overdue = |status: &StatusBody| status.submissions.as_ref().and_then(|all| all.overdue_reveal_block);
-    let status = pod.until("the overdue reveal", |status| overdue(status).is_some());
-    assert_eq!(overdue(&status), Some(reveal_block));
-    assert!(status.chain.block >= Some(reveal_block), "reported too early: {:?}", status.chain);
-    assert_eq!(value(&pod.text("/metrics").unwrap(), "reveal_overdue"), Some(1.0));
 }

@@ -52,7 +52,7 @@ fn signature(answer: &Answer) -> [u8; 64] {
     hex::decode(text).unwrap().try_into().unwrap()
 }
 
-fn submit(pod: &Pod, key: &str, call: &[u8]) -> Answer {
+pub(crate) fn submit(pod: &Pod, key: &str, call: &[u8]) -> Answer {
     pod.post("/v1/wallet/calls", &[], &json!({"call": BASE64.encode(call), "idempotency_key": key})).unwrap()
 }
 
@@ -62,26 +62,26 @@ fn assert_refused(answer: &Answer, part: &str) {
 }
 
 /// The program's own connection to the chain.
-struct Program {
+pub(crate) struct Program {
     runtime: Runtime,
     connection: ChainConnection,
 }
 
 impl Program {
-    fn connect(chain: &Devchain) -> Self {
+    pub(crate) fn connect(chain: &Devchain) -> Self {
         let (runtime, endpoint) = (Runtime::new().unwrap(), Endpoint::from(chain.endpoint()));
         let limiter = RequestLimiters::default().of(&endpoint);
         let connection = runtime.block_on(ChainConnection::open(&endpoint, limiter)).unwrap();
         Self { runtime, connection }
     }
 
-    fn encode(&self, name: &str, arguments: &Value) -> Vec<u8> {
+    pub(crate) fn encode(&self, name: &str, arguments: &Value) -> Vec<u8> {
         let reads = Reads::over(self.connection.clone());
         let encoded = self.runtime.block_on(reads.encode_call(name.split_once('.').unwrap(), arguments, At::Best));
         encoded.unwrap().value
     }
 
-    fn storage(&self, name: &str, keys: &[Value]) -> Value {
+    pub(crate) fn storage(&self, name: &str, keys: &[Value]) -> Value {
         let reads = Reads::over(self.connection.clone());
         self.runtime.block_on(reads.storage(name.split_once('.').unwrap(), keys, At::Best)).unwrap().value
     }

@@ -3,6 +3,7 @@
 
 mod chain;
 mod group;
+mod mechanism;
 mod problem;
 mod registry;
 mod signer;
@@ -12,6 +13,7 @@ mod watch;
 
 pub use chain::{BalanceBody, HyperparametersBody, IdentitiesBody, MatrixBody, MatrixRow, MatrixValue};
 pub use group::{GroupRole, GroupStatus, WeightBody};
+pub use mechanism::{CommitStatus, MechanismStatus, RevealState};
 pub use problem::{FieldError, ProblemBody, ProblemClass};
 pub use registry::{
     EntryEvent, EntryReason, EntryState, NodeBody, NodeKind, NodesBody, RegistryStatus, ValidatorBody, ValidatorsBody,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Alpha, Axon, BlockHash, Coldkey, Hotkey, NetUid, Tao, Uid};
+use crate::{Alpha, Axon, BlockHash, Coldkey, Hotkey, MechanismColumns, NetUid, Tao, Uid};
 
 /// A score from 0 to 1. The chain stores it as an integer from 0 to 65535, and JSON contains the number from 0 to 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -66,7 +66,7 @@ pub struct Neuron {
     pub alpha_stake: Alpha,
     /// Stake on the root network, in TAO and without the chain's weighting factor.
     pub tao_stake: Tao,
-    /// Share of the miners' emission, from 0 to 1.
+    /// Share of the miners' emission in one mechanism, from 0 to 1. This is mechanism 0, unless the request names another one.
     pub incentive: Score,
     /// Stake-weighted median of the weights that the neuron receives, from 0 to 1.
     pub consensus: Score,
@@ -76,7 +76,7 @@ pub struct Neuron {
     pub vtrust: Score,
     /// Emission in the last epoch, in alpha.
     pub emission: Alpha,
-    /// Block at which the neuron last set weights.
+    /// Block at which the neuron last set or committed weights, in the same mechanism as `incentive`.
     pub last_update: u64,
     /// Block at which the neuron was registered.
     pub registered_at: u64,
@@ -132,6 +132,9 @@ pub struct Metagraph {
     pub limits: SubnetLimits,
     /// Neurons, sorted by UID.
     pub neurons: Vec<Neuron>,
+    /// Values of the mechanisms 1, 2 and so on. The neurons have those of mechanism 0.
+    #[serde(skip)]
+    pub other_mechanisms: Vec<MechanismColumns>,
 }
 
 impl Metagraph {
@@ -188,6 +191,7 @@ mod tests {
             epoch_consensus: EpochConsensus::Yuma,
             limits: SubnetLimits { activity_cutoff: 5000, weights_rate_limit: 0, immunity_period: 100, max_uids: 4 },
             neurons: (0..).zip([(7, 5), (0, 950), (0, 9), (0, 8)]).map(neuron).collect(),
+            other_mechanisms: Vec::new(),
         };
         let order = |metagraph: &Metagraph| -> Vec<_> {
             metagraph.neurons.iter().map(|neuron| metagraph.replaced_after(neuron)).collect()

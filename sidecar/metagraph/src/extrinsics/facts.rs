@@ -10,10 +10,10 @@ use tracing::warn;
 
 use super::failure::Pause;
 use super::request::{Request, mechanism_index};
-use crate::ChainError;
 use crate::queries::{EPOCH_CONSENSUS, RawAxon, RawEpochConsensus};
 use crate::reads::block::{Block, Encoded, Name};
 use crate::source::{ChainSource as _, Head};
+use crate::{At, ChainError, Reads};
 
 const PALLET: &str = "SubtensorModule";
 
@@ -36,6 +36,12 @@ const OF_SUBNET: [&str; 10] = [
 
 /// Runtime API that knows when the next epoch starts, whatever the subnet's owner changed since the last.
 const NEXT_EPOCH: (&str, &str) = ("SubnetInfoRuntimeApi", "get_next_epoch_start_block");
+
+/// Storage entries without which [`weights_facts`] fails: on all subnets, and on those with commit-reveal.
+const NEEDED: [Name<'_>; 2] = [(PALLET, "Uids"), COMMIT_REVEAL];
+const NEEDED_FOR_COMMITS: [Name<'_>; 3] = [("Timestamp", "Now"), (PALLET, "RevealPeriodEpochs"), (PALLET, "Tempo")];
+
+const COMMIT_REVEAL: Name<'_> = (PALLET, "CommitRevealWeightsEnabled");
 
 /// The chain's limits for a subnet with Null consensus, which its mechanisms share: weights in a row, and bytes of a
 /// timelocked commit.
@@ -191,6 +197,30 @@ pub(crate) async fn weights_facts(
         facts.next_epoch = next_epoch?.unwrap_or(block.head.number.saturating_add(facts.tempo.into()));
     }
     Ok(Some(facts))
+}
+
+impl Reads {
+    /// The storage entry or API that weights for this subnet need, and that the current runtime lacks. If the runtime has all of
+    /// them, this makes no call.
+    pub async fn missing_for_weights(&self, netuid: NetUid) -> Result<Option<String>, ChainError> {
+        const WHAT: &str = "the limits of the subnet";
+        let read = move |block: Block| async move {
+            let runtime = &block.runtimes.calls;
+            let missing =
+                |names: &[Name<'static>]| names.iter().copied().find(|name| runtime.storage_entry(*name).is_none());
+            let api = runtime.metadata.runtime_api_trait_by_name(NEXT_EPOCH.0);
+            let missing_api = api.and_then(|api| api.method_by_name(NEXT_EPOCH.1)).is_none().then_some(NEXT_EPOCH);
+            let name = match (missing(&NEEDED), missing(&NEEDED_FOR_COMMITS).or(missing_api)) {
+                (None, Some(name)) => {
+                    let commit_reveal = block.storage(WHAT, COMMIT_REVEAL, &[json!(netuid)]).await?;
+                    Encoded::or_default::<bool>(commit_reveal.as_ref(), WHAT)?.then_some(name)
+                }
+                (name, _) => name,
+            };
+            Ok(name.map(|(pallet, name)| format!("{pallet}.{name}")))
+        };
+        Ok(self.read(At::Head, read).await?.value)
+    }
 }
 
 /// The axon that a hotkey has published, and the subnet's rate limit for axons.

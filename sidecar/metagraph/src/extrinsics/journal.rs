@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 
 use super::call::Reveal;
 use super::failure::SubmitError;
-use super::request::{Request, Weights};
+use super::request::Request;
 
 /// Version of the files with weights, axons and commitments.
 const VERSION: u32 = 1;
@@ -201,8 +201,8 @@ pub struct Submission {
     pub block: Option<u64>,
     /// When the chain reveals timelocked weights.
     pub reveal: Option<Reveal>,
-    /// Weights that the chain reveals.
-    pub committed: Option<Weights>,
+    /// Mechanism of weights, and 0 for other requests.
+    pub mechanism: u8,
     /// Why there is no success, as one word in `CamelCase`, and as a sentence with the fix.
     pub problem: Option<(String, String)>,
     /// Time of the request, in seconds since 1970.
@@ -287,10 +287,7 @@ impl Entry {
             block: receipt.as_ref().map(|receipt| receipt.block).or(unchanged_since),
             receipt,
             reveal: attempt.and_then(|attempt| attempt.reveal),
-            committed: match &self.request {
-                Request::Weights(weights) => attempt.and_then(|attempt| attempt.reveal).map(|_| weights.clone()),
-                _ => None,
-            },
+            mechanism: self.request.mecid(),
             problem,
             made_at_s: self.made_at_s,
         }
@@ -493,6 +490,7 @@ mod tests {
     use sidecar_util::NetUid;
 
     use super::*;
+    use crate::extrinsics::Weights;
 
     const SIGNER: Hotkey = Hotkey(sidecar_util::AccountId([1; 32]));
 

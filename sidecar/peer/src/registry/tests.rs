@@ -57,6 +57,7 @@ fn metagraph(block: u64, neurons: &[(u8, u64)]) -> Metagraph {
         tempo: 360,
         last_step: 0,
         blocks_since_last_step: 0,
+        other_mechanisms: Vec::new(),
         epoch_consensus,
         limits: sidecar_util::SubnetLimits::default(),
         neurons,

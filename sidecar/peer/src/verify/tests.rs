@@ -46,6 +46,7 @@ fn metagraph(block: u64, neurons: Vec<Neuron>) -> Arc<Metagraph> {
         epoch_consensus,
         limits: sidecar_util::SubnetLimits::default(),
         neurons,
+        other_mechanisms: Vec::new(),
     })
 }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{GroupStatus, NodeKind, RegistryStatus, SignerStatus};
+use super::{GroupStatus, MechanismStatus, NodeKind, RegistryStatus, SignerStatus};
 use crate::wallet::WalletStatus;
 use crate::{BlockHash, EpochConsensus, Hotkey, NetUid, Neuron, Tao};
 
@@ -27,6 +27,9 @@ pub struct StatusBody {
     pub chain: ChainStatus,
     /// Neuron of the hotkey; null if the hotkey is not registered.
     pub neuron: Option<Neuron>,
+    /// Weights, commits and incentive of the hotkey in each mechanism of the subnet; empty if the hotkey is not registered.
+    #[serde(default)]
+    pub mechanisms: Vec<MechanismStatus>,
     /// Number of validators and miners in the registry.
     pub registry: RegistryStatus,
     /// Raft group of the validators; null for a miner, and until the Network has a group.
@@ -74,7 +77,7 @@ pub struct ChainStatus {
 /// Limits of the chain for a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LimitsStatus {
-    /// First block in which the chain accepts new weights of the hotkey; null if the hotkey is not registered.
+    /// First block in which the chain accepts new weights of the hotkey for mechanism 0; null if the hotkey is not registered.
     pub next_weights_block: Option<u64>,
     /// Number of blocks after which weights no longer count, if the validator sets no new ones.
     pub activity_cutoff_blocks: u64,
@@ -98,6 +101,9 @@ pub struct SubmissionsStatus {
     /// Whether the last submission failed because the account cannot pay the fee.
     #[serde(default)]
     pub fee_unpaid: bool,
+    /// Why the sidecar cannot set weights with the chain's current runtime, and the fix; null if it can.
+    #[serde(default)]
+    pub unsupported: Option<String>,
 }
 
 /// Scheduled snapshots of the store.

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::RevealState;
 use crate::{AxonProtocol, BlockHash, ValueError};
 
 /// Event after which the request returns.
@@ -157,6 +158,12 @@ pub struct SubmissionBody {
     pub reveal_block: Option<u64>,
     /// Drand round whose signature decrypts the weights; null without commit-reveal.
     pub reveal_round: Option<u64>,
+    /// Result of a timelocked commit, whose `state` stays `finalized`; null until a block contains the commit, and for other calls.
+    #[serde(default)]
+    pub reveal_state: Option<RevealState>,
+    /// Why the commit is lost, and the fix; null otherwise.
+    #[serde(default)]
+    pub reveal_problem: Option<String>,
     /// Reason for `failed` or `unknown`, as one word in `CamelCase`.
     pub reason: Option<String>,
     /// Description of the error, and the fix.

@@ -1,0 +1,145 @@
+//! The timelocked commits of weights that wait on the chain, and the events of their reveals.
+//!
+//! The chain has one queue for each mechanism and epoch, with the commits of all validators.
+
+use serde_json::{Value as Json, json};
+use sidecar_util::{Hotkey, NetUid};
+
+use super::block::{Block, Encoded, Name, unsupported};
+use super::{At, PALLET, Reads, index_of};
+use crate::ChainError;
+use crate::source::Head;
+
+const WHAT: &str = "the commits of weights";
+const QUEUE: Name<'_> = (PALLET, "TimelockedWeightCommits");
+const REVEALED: Name<'_> = (PALLET, "TimelockedWeightsRevealed");
+
+/// Storage entries of [`EpochClock`], in the order of its fields.
+const CLOCK: [&str; 5] =
+    ["SubnetEpochIndex", "LastEpochBlock", "Tempo", "RevealPeriodEpochs", "CommitRevealWeightsEnabled"];
+
+/// The chain's maximum of `RevealPeriodEpochs`. It limits the number of queues in a call.
+const PERIOD_MAX: u64 = 100;
+
+/// The chain's entry of a queue: hotkey, block, ciphertext and drand round.
+type RawCommit = ([u8; 32], u64, Vec<u8>, u64);
+
+/// A hotkey in one mechanism of a subnet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the field names are clear")]
+pub struct Committer {
+    pub netuid: NetUid,
+    pub mechanism: u8,
+    pub hotkey: Hotkey,
+}
+
+/// The epochs of a subnet at one block.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EpochClock {
+    /// Number of the current epoch.
+    pub epoch: u64,
+    /// First block of the current epoch.
+    pub start: u64,
+    /// Number of blocks in an epoch.
+    pub tempo: u16,
+    /// Number of epochs from a commit to its reveal.
+    pub period: u64,
+    /// Whether the subnet uses commit-reveal.
+    pub commit_reveal: bool,
+}
+
+/// A commit in a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QueuedCommit {
+    /// Epoch of the queue.
+    pub epoch: u64,
+    /// Block that contains the commit.
+    pub block: u64,
+    /// Drand round whose signature decrypts it.
+    pub round: u64,
+}
+
+/// The commits of a [`Committer`] that wait at one block.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommitQueue {
+    /// The block that was read.
+    pub block: u64,
+    /// The epochs at this block.
+    pub clock: EpochClock,
+    /// The commits, oldest first.
+    pub commits: Vec<QueuedCommit>,
+}
+
+impl Reads {
+    /// The commits of one epoch that wait at a final block, or without `epoch` all of them.
+    ///
+    /// This needs one call with `epoch`, at most two without it, and another one for a block other than `known`.
+    pub async fn commit_queue(
+        &self,
+        committer: Committer,
+        epoch: Option<u64>,
+        number: u64,
+        known: Head,
+    ) -> Result<CommitQueue, ChainError> {
+        let read = move |newest: Block| async move {
+            let hash = if number == known.number { known.hash } else { newest.connection.block_hash(number).await? };
+            // These entries keep their types in an upgrade, so the runtime of the block is not worth two more calls.
+            queue(&Block { head: Head { number, hash }, ..newest }, committer, epoch).await
+        };
+        Ok(self.read(At::Head, read).await?.value)
+    }
+
+    /// The number of commits whose weights the chain has applied in a block.
+    ///
+    /// # Errors
+    /// [`ChainError::Unsupported`] if the runtime has no event for a reveal.
+    pub async fn reveals(&self, committer: Committer, block: u64) -> Result<usize, ChainError> {
+        let has_event = |newest: Block| async move {
+            let runtime = &newest.runtimes.storage;
+            let events = runtime.metadata.pallet_by_name(PALLET).and_then(|pallet| pallet.event_variants());
+            let found = events.into_iter().flatten().any(|event| event.name == REVEALED.1);
+            if found { Ok(()) } else { Err(unsupported(REVEALED, runtime)) }
+        };
+        self.read(At::Head, has_event).await?;
+        let wanted = [json!(index_of(committer.netuid, committer.mechanism)?), json!(committer.hotkey)];
+        let names = |fields: &Json, value: &Json| match fields {
+            Json::Object(fields) => fields.values().any(|field| field == value),
+            fields => fields.as_array().is_some_and(|fields| fields.contains(value)),
+        };
+        let events = self.events(At::Block(block)).await?.value;
+        let reveals = events.iter().filter(|event| (&*event.pallet, &*event.name) == REVEALED);
+        Ok(reveals.filter(|event| wanted.iter().all(|value| names(&event.fields, value))).count())
+    }
+}
+
+async fn queue(block: &Block, committer: Committer, epoch: Option<u64>) -> Result<CommitQueue, ChainError> {
+    let (subnet, index) = ([json!(committer.netuid)], index_of(committer.netuid, committer.mechanism)?);
+    let key = |epoch: u64| [json!(index), json!(epoch)];
+    let asked_for = epoch.map(key);
+    let entries = CLOCK.iter().map(|entry| ((PALLET, *entry), &subnet[..]));
+    let entries: Vec<_> = entries.chain(asked_for.iter().map(|key| (QUEUE, &key[..]))).collect();
+    let mut values = block.values(WHAT, &entries).await?;
+    let mut queues = values.split_off(CLOCK.len());
+    let clock = EpochClock {
+        epoch: Encoded::or_default(values[0].as_ref(), WHAT)?,
+        start: Encoded::or_default(values[1].as_ref(), WHAT)?,
+        tempo: Encoded::or_default(values[2].as_ref(), WHAT)?,
+        period: Encoded::or_default(values[3].as_ref(), WHAT)?,
+        commit_reveal: Encoded::or_default(values[4].as_ref(), WHAT)?,
+    };
+
+    // While the chain defers an epoch that is due, commits already belong to that epoch.
+    let all = clock.epoch.saturating_sub(clock.period.min(PERIOD_MAX))..=clock.epoch.saturating_add(1);
+    let epochs = epoch.map_or(all, |epoch| epoch..=epoch);
+    if epoch.is_none() && clock.commit_reveal {
+        let keys: Vec<_> = epochs.clone().map(key).collect();
+        queues = block.values(WHAT, &keys.iter().map(|key| (QUEUE, &key[..])).collect::<Vec<_>>()).await?;
+    }
+    let mut commits = Vec::new();
+    for (epoch, queue) in epochs.zip(queues) {
+        let queue: Vec<RawCommit> = Encoded::or_default(queue.as_ref(), WHAT)?;
+        let own = queue.into_iter().filter(|(hotkey, ..)| hotkey == committer.hotkey.as_bytes());
+        commits.extend(own.map(|(_, block, _, round)| QueuedCommit { epoch, block, round }));
+    }
+    Ok(CommitQueue { block: block.head.number, clock, commits })
+}

@@ -1,0 +1,232 @@
+//! Finds the result of each commit of one hotkey in one mechanism. Pure: the tracker names the next read, and gets its result.
+//!
+//! A commit leaves its queue in exactly one block. If that block has the event of a reveal, the chain has applied the weights.
+//! Otherwise it has dropped them in silence. The tracker keeps the last block with the commit and the first block without it,
+//! and closes the gap by bisection. So it needs no read for each block, and works if the sidecar skips blocks.
+
+use sidecar_metagraph::{CommitQueue, EpochClock};
+use sidecar_util::http::{CommitStatus, RevealState};
+
+/// Blocks from the start of an epoch to the first read of its commits. Their round is due after three blocks, and the chain
+/// needs two more to store and use it.
+const FIRST_READ_BLOCKS: u64 = 6;
+
+/// Blocks between two reads of a commit that waits for a late round. The pause grows with the delay. Its maximum is far below the
+/// 256 blocks whose state a node keeps.
+const PAUSE_BLOCKS_MIN: u64 = 4;
+const PAUSE_BLOCKS_MAX: u64 = 64;
+
+/// Blocks that a search reads before it bisects, relative to the start of an epoch. Most commits end between them.
+const LIKELY_BLOCKS: [i64; 6] = [4, 6, 2, -1, 0, -16];
+
+/// Blocks after which a commit that still waits is overdue.
+const OVERDUE_BLOCKS: u64 = 10;
+
+/// Maximum number of remembered commits: more than the public chain's rate limit allows in the 48 hours of the journal.
+const COMMITS_MAX: usize = 256;
+
+/// The next read of the chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Read {
+    /// The commits of one epoch, or of all epochs, that wait at this block.
+    Queue { block: u64, epoch: Option<u64> },
+    /// The number of reveals in this block.
+    Reveals { block: u64 },
+}
+
+/// What the newest metagraph says.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Latest {
+    pub(super) block: u64,
+    pub(super) tempo: u16,
+    /// Block of the last weights or commit, if the hotkey has set any.
+    pub(super) last_update: Option<u64>,
+}
+
+#[derive(Debug, Clone)]
+struct Commit {
+    status: CommitStatus,
+    epoch: u64,
+    /// The last known block at which the queue has the commit.
+    present_at: u64,
+    /// Tempo at that block, from which the reveal block follows.
+    tempo: u16,
+    /// The first known block at which the queue lacks it.
+    absent_at: Option<(u64, EpochClock)>,
+}
+
+/// See the module.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Tracker {
+    /// Oldest first.
+    commits: Vec<Commit>,
+    /// All commits that waited at this block are known.
+    scanned: u64,
+    /// The node no longer has the state of the blocks up to this one.
+    discarded: u64,
+    /// Block of the newest weights, or of their commit, that the chain has applied.
+    applied: Option<u64>,
+}
+
+impl Tracker {
+    /// The next read, if one is due.
+    pub(super) fn next(&self, latest: Latest) -> Option<Read> {
+        // The chain moves the last update in the block of each commit, whoever has signed it.
+        if let Some(block) = latest.last_update.filter(|block| *block > self.scanned && *block <= latest.block) {
+            return Some(Read::Queue { block: if block > self.discarded { block } else { latest.block }, epoch: None });
+        }
+        self.open().find_map(|commit| {
+            let queue = |block| Read::Queue { block, epoch: Some(commit.epoch) };
+            let Some((absent_at, clock)) = commit.absent_at else {
+                return commit.is_due(latest).then(|| queue(latest.block));
+            };
+            let gap = commit.present_at.max(self.discarded) + 1..absent_at;
+            if gap.is_empty() {
+                return Some(Read::Reveals { block: absent_at });
+            }
+            let mut likely = LIKELY_BLOCKS.iter().map(|offset| clock.start.saturating_add_signed(*offset));
+            Some(queue(likely.find(|block| gap.contains(block)).unwrap_or(gap.start.midpoint(gap.end))))
+        })
+    }
+
+    /// Takes the result of [`Read::Queue`].
+    pub(super) fn observe(&mut self, epoch: Option<u64>, queue: &CommitQueue, latest: Latest) {
+        let CommitQueue { block, clock, .. } = *queue;
+        for queued in &queue.commits {
+            if let Err(place) = self.commits.binary_search_by_key(&queued.block, |commit| commit.status.block) {
+                let (state, reveal_round) = (RevealState::Committed, queued.round);
+                let status = CommitStatus { block: queued.block, reveal_block: 0, reveal_round, state, problem: None };
+                let commit = Commit { status, epoch: queued.epoch, present_at: 0, tempo: 0, absent_at: None };
+                self.commits.insert(place, commit);
+            }
+        }
+        let newest = queue.commits.iter().find(|queued| queued.block == block);
+        if epoch.is_none() {
+            self.scanned = block;
+            // Weights without a time lock have no queue. The tracker does not follow commits by hash either.
+            if newest.is_none() && latest.last_update == Some(block) {
+                self.applied = Some(block);
+            }
+        }
+
+        // Without commit-reveal, a read of all epochs does not contain the queues.
+        let was_read = |commit: &Commit| epoch.map_or(clock.commit_reveal, |epoch| epoch == commit.epoch);
+        for commit in self.commits.iter_mut().filter(|commit| commit.is_open() && was_read(commit)) {
+            if queue.commits.iter().any(|queued| queued.block == commit.status.block) {
+                commit.record_present(block, clock);
+            } else if newest.is_some_and(|newest| newest.epoch == commit.epoch && block > commit.status.block) {
+                commit.status.state = RevealState::Replaced;
+            } else if block > commit.present_at && commit.absent_at.is_none_or(|(known, _)| block < known) {
+                commit.absent_at = Some((block, clock));
+            }
+        }
+        self.commits.drain(..self.commits.len().saturating_sub(COMMITS_MAX));
+    }
+
+    /// Takes the result of [`Read::Reveals`]. `None` means that the chain cannot tell.
+    pub(super) fn settle(&mut self, block: u64, reveals: Option<usize>) {
+        let mut due = Vec::new();
+        for commit in self.commits.iter_mut().filter(|commit| commit.is_open()) {
+            let Some((_, clock)) = commit.absent_at.filter(|(absent_at, _)| *absent_at == block) else { continue };
+            if commit.present_at + 1 < block {
+                // The commit may have left in a block whose state is gone.
+                if self.discarded + 1 >= block {
+                    commit.status.state = RevealState::Unknown;
+                }
+            } else if clock.epoch > commit.epoch.saturating_add(clock.period) {
+                commit.lose(expired(&commit.status, block));
+            } else {
+                due.push(commit);
+            }
+        }
+        // An event does not name its commit. If only some commits have one, the weights are as new as the oldest or newer.
+        let count = due.len();
+        let applied = reveals.and_then(|reveals| reveals.min(count).checked_sub(1));
+        self.applied = self.applied.max(applied.map(|place| due[place].status.block));
+        for commit in due {
+            match reveals {
+                Some(0) => commit.lose(dropped(&commit.status, block)),
+                Some(reveals) if reveals >= count => commit.status.state = RevealState::Revealed,
+                _ => commit.status.state = RevealState::Unknown,
+            }
+        }
+    }
+
+    /// Records that the node no longer has the state of this block.
+    pub(super) fn discard(&mut self, block: u64) {
+        self.discarded = self.discarded.max(block);
+    }
+
+    /// Whether the tracker has searched the commits up to this block.
+    pub(super) fn has_scanned(&self, block: u64) -> bool {
+        block <= self.scanned
+    }
+
+    pub(super) fn applied(&self) -> Option<u64> {
+        self.applied
+    }
+
+    /// All commits, oldest first.
+    pub(super) fn commits(&self) -> impl DoubleEndedIterator<Item = &CommitStatus> {
+        self.commits.iter().map(|commit| &commit.status)
+    }
+
+    /// The newest lost commit, unless the chain has applied newer weights.
+    pub(super) fn lost(&self) -> Option<&CommitStatus> {
+        self.commits().rfind(|commit| commit.state == RevealState::Lost && Some(commit.block) > self.applied)
+    }
+
+    /// The commit that is lost, or that still waits long after its reveal block.
+    pub(super) fn overdue(&self) -> Option<&CommitStatus> {
+        let is_late = |commit: &&Commit| commit.present_at >= commit.status.reveal_block.saturating_add(OVERDUE_BLOCKS);
+        self.lost().or_else(|| self.open().find(is_late).map(|commit| &commit.status))
+    }
+
+    fn open(&self) -> impl Iterator<Item = &Commit> {
+        self.commits.iter().filter(|commit| commit.is_open())
+    }
+}
+
+impl Commit {
+    fn is_open(&self) -> bool {
+        self.status.state == RevealState::Committed
+    }
+
+    fn is_due(&self, latest: Latest) -> bool {
+        let first = self.status.reveal_block.saturating_add(FIRST_READ_BLOCKS);
+        let again = |delay: u64| self.present_at + delay.clamp(PAUSE_BLOCKS_MIN, PAUSE_BLOCKS_MAX);
+        let due_at = self.present_at.checked_sub(first).map_or(first, again);
+        latest.block > self.present_at && (latest.block >= due_at || latest.tempo != self.tempo)
+    }
+
+    fn record_present(&mut self, block: u64, clock: EpochClock) {
+        if block > self.present_at {
+            let epochs = self.epoch.saturating_add(clock.period).saturating_sub(clock.epoch);
+            self.status.reveal_block = clock.start.saturating_add(epochs.saturating_mul(clock.tempo.into()));
+            (self.present_at, self.tempo) = (block, clock.tempo);
+        }
+    }
+
+    fn lose(&mut self, problem: String) {
+        (self.status.state, self.status.problem) = (RevealState::Lost, Some(problem));
+    }
+}
+
+fn expired(commit: &CommitStatus, block: u64) -> String {
+    format!(
+        "the commit of block {} expired in block {block}, because the chain did not get drand round {} in the epoch of the \
+         reveal: set weights again",
+        commit.block, commit.reveal_round
+    )
+}
+
+fn dropped(commit: &CommitStatus, block: u64) -> String {
+    format!(
+        "the chain dropped the commit of block {} in block {block}, because it could not decrypt the weights or rejected them: \
+         check the validator permit, the stake, the version key and the UIDs, then set weights again",
+        commit.block
+    )
+}
+
+#[cfg(test)]
+mod tests;

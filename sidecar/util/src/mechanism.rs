@@ -1,0 +1,80 @@
+//! Values that the chain keeps for each mechanism of a subnet.
+//!
+//! The mechanisms of a subnet share its neurons. Each has its own weights, and computes its own incentives from them.
+
+use crate::{Metagraph, Neuron, Score};
+
+/// The values of all neurons in one mechanism, by UID. A missing value is 0.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct MechanismColumns {
+    /// Blocks of the last weights.
+    pub last_update: Vec<u64>,
+    /// Shares of the miners' emission.
+    pub incentive: Vec<Score>,
+}
+
+/// The values of one neuron in one mechanism.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NeuronMechanism {
+    /// Number of the mechanism.
+    pub mechanism: u8,
+    /// Block of the last weights or commit. A registration sets it too.
+    pub last_update: u64,
+    /// Whether the neuron has set or committed weights since its registration.
+    pub has_set_weights: bool,
+    /// Whether `last_update` was recent enough in the last epoch.
+    pub active: bool,
+    /// Share of the miners' emission.
+    pub incentive: Score,
+}
+
+impl Metagraph {
+    /// Number of mechanisms of the subnet.
+    pub fn mechanism_count(&self) -> usize {
+        1 + self.other_mechanisms.len()
+    }
+
+    /// The values of a neuron in each mechanism, beginning with mechanism 0.
+    pub fn mechanisms_of<'a>(&'a self, neuron: &'a Neuron) -> impl Iterator<Item = NeuronMechanism> + 'a {
+        let others = self.other_mechanisms.iter().map(|columns| columns.of(neuron));
+        let all = [(neuron.last_update, neuron.incentive)].into_iter().chain(others);
+        (0..=u8::MAX).zip(all).map(|(mechanism, (last_update, incentive))| {
+            // The chain has one flag for all mechanisms, which recent weights in any of them set.
+            let is_recent = last_update.saturating_add(self.limits.activity_cutoff) >= self.last_step;
+            let active = neuron.active && (is_recent || self.other_mechanisms.is_empty());
+            let has_set_weights = last_update > neuron.registered_at;
+            NeuronMechanism { mechanism, last_update, has_set_weights, active, incentive }
+        })
+    }
+
+    /// Of the mechanisms in which a neuron has set weights, the one with the oldest weights.
+    pub fn oldest_weights(&self, neuron: &Neuron) -> Option<NeuronMechanism> {
+        self.mechanisms_of(neuron).filter(|values| values.has_set_weights).min_by_key(|values| values.last_update)
+    }
+
+    /// Blocks since [`Self::oldest_weights`], or since the registration if the neuron has set no weights.
+    pub fn weights_age(&self, neuron: &Neuron) -> u64 {
+        self.block.saturating_sub(self.oldest_weights(neuron).map_or(neuron.last_update, |oldest| oldest.last_update))
+    }
+
+    /// A copy whose neurons have `last_update` and `incentive` of this mechanism. `None` if the subnet has no such mechanism.
+    pub fn of_mechanism(&self, mechanism: u8) -> Option<Self> {
+        let of_mechanism = |neuron: &Neuron| {
+            let NeuronMechanism { last_update, incentive, .. } = self.mechanisms_of(neuron).nth(mechanism.into())?;
+            Some(Neuron { incentive, last_update, ..neuron.clone() })
+        };
+        let neurons = self.neurons.iter().filter_map(of_mechanism).collect();
+        (usize::from(mechanism) < self.mechanism_count()).then(|| Self {
+            neurons,
+            other_mechanisms: Vec::new(),
+            ..*self
+        })
+    }
+}
+
+impl MechanismColumns {
+    fn of(&self, neuron: &Neuron) -> (u64, Score) {
+        let slot = usize::from(neuron.uid.0);
+        (self.last_update.get(slot).copied().unwrap_or(0), self.incentive.get(slot).copied().unwrap_or_default())
+    }
+}
