@@ -32,6 +32,7 @@ from mycelium.errors import (
     WeightsTooSoonError,
     WeightsVersionError,
 )
+from mycelium.sidecar import Sidecar
 from processes import (
     ALICE,
     CHARLIE,
@@ -169,13 +170,28 @@ def test_hotkeys_that_have_left_get_no_weight(chain: Devchain, validator: Valida
         mycelium.set_weights(keypair, netuid=OPEN, weights={CHARLIE: 1.0, "2": 1.0}, url=chain.url)
 
 
-def test_weights_are_committed_if_the_subnet_requires_it(chain: Devchain, validator: Validator) -> None:
-    receipt = mycelium.set_weights(validator(COMMITTED), netuid=COMMITTED, weights={2: 1.0}, url=chain.url)
+def test_weights_are_committed_if_the_subnet_requires_it(
+    substrate: SubstrateInterface, chain: Devchain, validator: Validator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("MYCELIUM_LOCAL_CHAIN", "1")
+    keypair = validator(COMMITTED)
+    receipt = mycelium.set_weights(keypair, netuid=COMMITTED, weights={2: 1.0}, url=chain.url)
     assert receipt.method == "commit_timelocked_weights"
     assert receipt.block is not None
     assert receipt.reveal_block is not None
-    # The tempo is short, so the epoch of the reveal can begin with the block of the commit.
-    assert receipt.reveal_block >= receipt.block
+    assert receipt.reveal_block > receipt.block
+    row = until("the reveal", lambda: get_weights(substrate, COMMITTED).get(uid_of(keypair)) or None)
+    assert row == {2: 1.0}
+
+
+def test_sidecar_reports_the_result_of_a_commit(pods: Callable[[int], Path]) -> None:
+    sidecar = Sidecar(pods(COMMITTED))
+    done = sidecar.set_weights({2: 1.0})
+    until("the reveal", lambda: sidecar.submission(done.idempotency_key).reveal_state == "revealed" or None)
+    (mechanism,) = sidecar.status().mechanisms
+    assert (mechanism.applied_block, mechanism.lost_commit) == (done.block, None)
+    with pytest.raises(MyceliumError, match="mechanism: `1` is not a mechanism of subnet 2"):
+        sidecar.metagraph(mechanism=1)
 
 
 def test_same_key_submits_once(substrate: SubstrateInterface, chain: Devchain, validator: Validator) -> None:

@@ -102,6 +102,8 @@ class Metagraph(NeuronTable, _Response):
     last_step: int
     blocks_since_last_step: int
     neurons: list[Neuron]
+    # Mechanism whose `incentive` and `last_update` the neurons have.
+    mechanism: int = 0
 
     def by_hotkey(self, hotkey: str) -> Neuron | None:
         """Find the neuron with this hotkey."""
@@ -238,6 +240,37 @@ class Signer(SignerStatus):
     calls: list[str]
 
 
+class CommitStatus(_Response):
+    """A timelocked commit of weights."""
+
+    # Block that contains the commit.
+    block: int
+    # Block and drand round at which the chain reveals the weights.
+    reveal_block: int
+    reveal_round: int
+    # `committed`, `revealed`, `lost`, `replaced` or `unknown`.
+    state: str
+    # Why the commit is lost, and the fix.
+    problem: str | None
+
+
+class MechanismStatus(_Response):
+    """The neuron of the hotkey in one mechanism of the subnet."""
+
+    mechanism: int
+    # Blocks since the last weights or commit, or `None` if there are none.
+    weights_age_blocks: int | None
+    # First block in which the chain accepts new weights.
+    next_weights_block: int
+    # Share of the miners' emission.
+    incentive: float
+    # Block that contains the newest weights, or their commit, that the chain has applied.
+    applied_block: int | None
+    last_commit: CommitStatus | None
+    # Newest lost commit, unless the chain has applied newer weights.
+    lost_commit: CommitStatus | None
+
+
 class Status(_Response):
     """Status of the sidecar, its node, the chain and the group."""
 
@@ -252,6 +285,8 @@ class Status(_Response):
     chain: ChainStatus
     # Neuron of the hotkey, or `None` if the hotkey is not registered.
     neuron: Neuron | None
+    # Weights, commits and incentive of the hotkey in each mechanism.
+    mechanisms: tuple[MechanismStatus, ...] = ()
     registry: RegistryStatus
     # `None` for a miner, and until the Network has a group.
     group: GroupStatus | None
@@ -320,6 +355,10 @@ class Submission(_Response):
     # Block and drand round at which the chain reveals the weights, or `None` without commit-reveal.
     reveal_block: int | None
     reveal_round: int | None
+    # Result of a commit in a block: `committed`, `revealed`, `lost`, `replaced` or `unknown`.
+    reveal_state: str | None = None
+    # Why the commit is lost, and the fix.
+    reveal_problem: str | None = None
     # Reason for `failed` or `unknown`, with a description.
     reason: str | None
     detail: str | None
@@ -607,9 +646,12 @@ class Sidecar:
         """Return who votes, campaigns first and leads in the group of validators, with the reasons."""
         return self._get(Consensus, "/v1/consensus")
 
-    def metagraph(self) -> Metagraph:
-        """Return the last metagraph of the sidecar. `status().chain.age_s` is its age."""
-        return self._get(Metagraph, "/v1/metagraph")
+    def metagraph(self, *, mechanism: int = 0) -> Metagraph:
+        """Return the last metagraph of the sidecar, with the values of one mechanism.
+
+        `status().chain.age_s` is its age.
+        """
+        return self._get(Metagraph, "/v1/metagraph", mechanism=mechanism)
 
     def validators(self) -> list[Validator]:
         """Return the validators in the sidecar's registry, sorted by UID."""

@@ -276,9 +276,17 @@ def _submit(substrate: SubstrateInterface, hotkey: KeypairLike, submission: _Sub
         done["finalized"],
         dict(done["values"]),
         done["idempotency_key"],
-        done["reveal_block"],
+        _reveal_block(substrate, submission.netuid, done["reveal_block"], done["block"]),
         submission.missing_hotkeys,
     )
+
+
+def _reveal_block(substrate: SubstrateInterface, netuid: int, expected: int | None, block: int | None) -> int | None:
+    # A commit that misses its epoch belongs to a later one.
+    if expected is None or block is None or block < expected:
+        return expected
+    tempo = max(int(substrate.query("SubtensorModule", "Tempo", [netuid])), 1)
+    return expected + ((block - expected) // tempo + 1) * tempo
 
 
 def _reporter(submission: _Submission) -> Callable[[str], None]:
