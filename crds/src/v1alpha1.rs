@@ -31,7 +31,10 @@ pub use signer::{
     SignedCall, SignerPolicy, SignerRate, SignerRates, SignerSpec, WeightLimits,
 };
 pub use state::StateSpec;
-pub use status::{AxonStatus, GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, SidecarStatus};
+pub use status::{
+    AxonStatus, GroupMemberStatus, LostCommitStatus, NeuronMechanismStatus, NeuronStatus, NodeStatus, PodStatus,
+    SidecarStatus,
+};
 pub use validator::{Validator, ValidatorSpec};
 pub use wallet::{WalletLibrary, WalletMode, WalletRefusal, WalletSpec, WalletStatus};
 

@@ -108,12 +108,13 @@ groups:
       - alert: MyceliumCommitNotRevealed
         expr: >-
           max by (cluster, network, kind, namespace, name) (mycelium_node_reveal_overdue) == 1
+          or max by (cluster, network, kind, namespace, name) (mycelium_node_commit_lost) == 1
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "The chain has not revealed the weights of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }}"
-          description: "The validator committed encrypted weights, and the chain does not show them after the epoch of the reveal."
+          description: "The chain has dropped committed weights, or reveals them late. Until it applies newer ones, the previous weights count."
           runbook_url: docs/runbooks/MyceliumCommitNotRevealed.md
       - alert: MyceliumFeeUnpaid
         expr: >-

@@ -15,7 +15,7 @@ pub const REGISTERED: &str = "Registered";
 pub const STAKE_SUFFICIENT: &str = "StakeSufficient";
 /// The validator has a validator permit, so its weights have an effect.
 pub const VALIDATOR_PERMIT: &str = "ValidatorPermit";
-/// The last weights are younger than the chain's activity cutoff.
+/// In each mechanism that the validator uses, the last weights are younger than the activity cutoff, and no commit is lost.
 pub const WEIGHTS_CURRENT: &str = "WeightsCurrent";
 /// The chain has an axon for the hotkey.
 pub const AXON_PUBLISHED: &str = "AxonPublished";
@@ -80,6 +80,10 @@ pub mod reason {
     pub const WEIGHTS_NEVER_SET: &str = "WeightsNeverSet";
     /// The last weights are too old to have an effect.
     pub const WEIGHTS_STALE: &str = "WeightsStale";
+    /// The chain has dropped committed weights, and has applied no newer ones.
+    pub const COMMIT_LOST: &str = "CommitLost";
+    /// The chain's runtime lacks a storage entry or API that the sidecar needs for weights.
+    pub const RUNTIME_UNSUPPORTED: &str = "RuntimeUnsupported";
     /// `spec.axon.exposure` is `None`.
     pub const NOT_EXPOSED: &str = "NotExposed";
     /// The chain has no axon for the hotkey.

@@ -27,6 +27,9 @@ pub struct NodeStatus {
     /// Neuron of the hotkey on the chain. Absent while the hotkey is not registered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub neuron: Option<NeuronStatus>,
+    /// Commits of weights that the chain has dropped, one for each mechanism in which it has applied no newer weights.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_commits: Vec<LostCommitStatus>,
     /// State of the sidecar. Absent while the sidecar does not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar: Option<SidecarStatus>,
@@ -65,22 +68,54 @@ pub struct NeuronStatus {
     pub vtrust: String,
     /// Consensus, 0 to 1.
     pub consensus: String,
-    /// Incentive, 0 to 1.
+    /// Incentive in mechanism 0, from 0 to 1.
     pub incentive: String,
     /// Dividends, 0 to 1.
     pub dividends: String,
     /// Alpha earned in the last epoch.
     pub emission: String,
-    /// Block at which the hotkey last set weights, 0 for never.
+    /// Block at which the hotkey last set weights, 0 for never. With several mechanisms, the one with the oldest weights counts.
     pub last_weights_block: u64,
     /// Number of blocks from `lastWeightsBlock` to `block`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_age_blocks: Option<u64>,
+    /// Values in each mechanism. Absent if the subnet has only one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mechanisms: Vec<NeuronMechanismStatus>,
     /// Published axon of the hotkey.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub axon: Option<AxonStatus>,
     /// Block at which these values were read. Updated at least once per tempo.
     pub block: u64,
+}
+
+/// A neuron in one mechanism of its subnet.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NeuronMechanismStatus {
+    /// Number of the mechanism.
+    pub mechanism: u8,
+    /// Whether the last weights are recent enough to have an effect.
+    pub active: bool,
+    /// Incentive, 0 to 1.
+    pub incentive: String,
+    /// Block at which the hotkey last set weights, 0 for never.
+    pub last_weights_block: u64,
+    /// Number of blocks since `lastWeightsBlock`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weights_age_blocks: Option<u64>,
+}
+
+/// Committed weights that the chain has dropped.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LostCommitStatus {
+    /// Mechanism of the weights.
+    pub mechanism: u8,
+    /// Block that contains the commit.
+    pub block: u64,
+    /// Cause and fix.
+    pub message: String,
 }
 
 /// An axon on the chain.

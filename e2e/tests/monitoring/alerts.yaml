@@ -18,6 +18,7 @@ tests:
       - { series: 'mycelium_node_replaced_after_registrations{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 5x60 }
       - { series: 'mycelium_node_axon_reachable{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 1x60 }
       - { series: 'mycelium_node_reveal_overdue{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 0x60 }
+      - { series: 'mycelium_node_commit_lost{network="default", kind="validator", namespace="a", name="v", mechanism="0", pod="o"}', values: 0x60 }
       - { series: 'mycelium_node_fee_unpaid{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 0x60 }
       - { series: 'mycelium_node_wallet_hook_missing{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 0x60 }
       - { series: 'mycelium_node_wallet_refused{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 0x60 }
@@ -67,6 +68,17 @@ tests:
         eval_time: 60m
         exp_samples:
           - { labels: '{alertname="MyceliumSnapshotFailed"}', value: 1 }
+
+  - name: A lost commit of one mechanism fires, also without a sidecar
+    interval: 1m
+    input_series:
+      - { series: 'mycelium_node_commit_lost{network="default", kind="validator", namespace="a", name="v", mechanism="0"}', values: 0x10 }
+      - { series: 'mycelium_node_commit_lost{network="default", kind="validator", namespace="a", name="v", mechanism="1"}', values: 1x10 }
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing", alertname="MyceliumCommitNotRevealed"})'
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="MyceliumCommitNotRevealed"}', value: 1 }
 
   - name: A refusal fires at once, and a missing hook after five minutes
     interval: 1m

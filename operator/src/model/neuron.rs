@@ -2,12 +2,21 @@
 
 use std::net::SocketAddr;
 
-use crds::v1alpha1::{AxonStatus, NeuronStatus};
-use sidecar_util::{Metagraph, Neuron, Score};
+use crds::v1alpha1::{AxonStatus, NeuronMechanismStatus, NeuronStatus};
+use sidecar_util::{Metagraph, Neuron, NeuronMechanism, Score};
 
 /// The chain's values as people read them.
 pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronStatus {
     let share = |score: Score| format!("{:.4}", score.as_f64());
+    let age = |values: NeuronMechanism| metagraph.block.saturating_sub(values.last_update);
+    let mechanism = |values: NeuronMechanism| NeuronMechanismStatus {
+        mechanism: values.mechanism,
+        active: values.active,
+        incentive: share(values.incentive),
+        last_weights_block: if values.has_set_weights { values.last_update } else { 0 },
+        weights_age_blocks: values.has_set_weights.then(|| age(values)),
+    };
+    let oldest = metagraph.oldest_weights(neuron);
     NeuronStatus {
         uid: neuron.uid.0,
         coldkey: neuron.coldkey.to_string(),
@@ -22,8 +31,13 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
         incentive: share(neuron.incentive),
         dividends: share(neuron.dividends),
         emission: neuron.emission.to_string(),
-        last_weights_block: if has_set_weights(neuron) { neuron.last_update } else { 0 },
-        weights_age_blocks: has_set_weights(neuron).then(|| metagraph.block.saturating_sub(neuron.last_update)),
+        last_weights_block: oldest.map_or(0, |oldest| oldest.last_update),
+        weights_age_blocks: oldest.map(age),
+        mechanisms: metagraph
+            .mechanisms_of(neuron)
+            .filter(|_| metagraph.mechanism_count() > 1)
+            .map(mechanism)
+            .collect(),
         axon: neuron.axon.as_ref().map(|axon| AxonStatus {
             endpoint: SocketAddr::new(axon.ip, axon.port).to_string(),
             published_at_block: axon.block,
@@ -31,9 +45,4 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
         }),
         block: metagraph.block,
     }
-}
-
-/// Registration counts as an update on chain; weights come after it.
-pub(crate) fn has_set_weights(neuron: &Neuron) -> bool {
-    neuron.last_update > neuron.registered_at
 }

@@ -18,7 +18,7 @@ use sidecar_util::http::{GroupRole, SignerState, StatusBody};
 use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron, Tao};
 
 use crate::model::conditions::{Verdict, conditions};
-use crate::model::neuron::{has_set_weights, neuron_status};
+use crate::model::neuron::neuron_status;
 use crate::model::node::{Kind, NodeObject};
 use crate::node::apply::Outcome;
 use crate::node::observe::{Observed, Reservation};
@@ -28,6 +28,7 @@ use crate::probes::sidecars::PollResult;
 
 mod ready;
 pub(crate) mod wallet;
+mod weights;
 
 /// The status of a node.
 pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outcome, now: Timestamp) -> NodeStatus {
@@ -45,6 +46,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             Some(metagraph) => neuron.map(|neuron| neuron_status(neuron, metagraph)),
             None => node.status.neuron.clone(),
         },
+        lost_commits: weights::lost_commits(node, observed, neuron),
         sidecar: match &observed.sidecar {
             PollResult::NotPolled => node.status.sidecar.clone(),
             answer => answer.body().map(sidecar_status),
@@ -126,7 +128,7 @@ fn verdicts(
         let consensus = observed.chain.metagraph.as_ref().map(|metagraph| metagraph.epoch_consensus);
         let consensus = consensus.unwrap_or_default();
         verdicts.push((c::VALIDATOR_PERMIT, permit(neuron, consensus)));
-        verdicts.push((c::WEIGHTS_CURRENT, weights_current(neuron, consensus)));
+        verdicts.push((c::WEIGHTS_CURRENT, weights::weights_current(node, observed, neuron)));
         verdicts.push((c::VOTER, voter(observed)));
         verdicts.extend(snapshots_written(observed).map(|verdict| (c::SNAPSHOTS_WRITTEN, verdict)));
     }
@@ -276,25 +278,6 @@ fn permit(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
                        add stake, because the hotkeys with the most stake get the permits";
         Verdict::no(reason::NO_VALIDATOR_PERMIT, message)
     })
-}
-
-fn weights_current(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
-    let Some(neuron) = neuron else {
-        return Verdict::unknown("the hotkey is not registered, or the chain has not been read yet");
-    };
-    if let Some(verdict) = stands_by(neuron, consensus) {
-        return verdict;
-    }
-    if !neuron.active {
-        let message =
-            format!("the last weights were set at block {} and are too old: set weights again", neuron.last_update);
-        return Verdict::no(reason::WEIGHTS_STALE, message);
-    }
-    if has_set_weights(neuron) {
-        Verdict::yes("the last weights are recent enough")
-    } else {
-        Verdict::no(reason::WEIGHTS_NEVER_SET, "the hotkey has not set weights since its registration: set weights")
-    }
 }
 
 fn axon_published(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
@@ -475,6 +458,9 @@ fn without_chain_drift(status: &NodeStatus) -> NodeStatus {
     let mut status = status.clone();
     if let Some(neuron) = &mut status.neuron {
         // What stays counts at once: uid, owner, permit, activity, axon, and that weights were set.
+        for mechanism in &mut neuron.mechanisms {
+            (mechanism.incentive, mechanism.weights_age_blocks) = (String::new(), None);
+        }
         *neuron = NeuronStatus {
             uid: neuron.uid,
             coldkey: std::mem::take(&mut neuron.coldkey),
@@ -482,6 +468,7 @@ fn without_chain_drift(status: &NodeStatus) -> NodeStatus {
             validator_permit: neuron.validator_permit,
             active: neuron.active,
             last_weights_block: neuron.last_weights_block,
+            mechanisms: std::mem::take(&mut neuron.mechanisms),
             axon: neuron.axon.take(),
             ..NeuronStatus::default()
         };

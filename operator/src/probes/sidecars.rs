@@ -146,7 +146,9 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
         let minute = wallet.last_refusal.as_ref().map(|refusal| refusal.time_s / 60);
         (wallet.python.is_some(), wallet.libraries.clone(), minute)
     });
-    (body.version.clone(), body.chain.synced, body.registry.total, group, signer, snapshots, wallet)
+    let results: Vec<_> = body.mechanisms.iter().map(|one| (one.applied_block, one.lost_commit.clone())).collect();
+    let weights = (results, body.submissions.as_ref().and_then(|all| all.unsupported.clone()));
+    (body.version.clone(), body.chain.synced, body.registry.total, group, signer, snapshots, wallet, weights)
 }
 
 #[cfg(test)]

@@ -14,7 +14,6 @@ use sidecar_util::{Hotkey, Metagraph, Neuron, Tao};
 
 use crate::cluster::stores::Stores;
 use crate::cluster::triggers::Triggers;
-use crate::model::neuron::has_set_weights;
 use crate::model::node::{Kind, NodeKey};
 use crate::probes::chains::Chains;
 use crate::probes::sidecars::{PollResult, Sidecars};
@@ -225,7 +224,8 @@ fn has_caught_up(newest: &GroupStatus, own: &GroupStatus) -> bool {
 
 /// Number of blocks until the end of the epoch, for a neuron that sets weights but has not done so in this epoch.
 fn due_in(metagraph: &Metagraph, neuron: &Neuron) -> Option<u64> {
-    let due = neuron.active && has_set_weights(neuron) && neuron.last_update < metagraph.last_step;
+    let mut mechanisms = metagraph.mechanisms_of(neuron);
+    let due = mechanisms.any(|one| one.active && one.has_set_weights && one.last_update < metagraph.last_step);
     due.then(|| u64::from(metagraph.tempo).saturating_sub(metagraph.blocks_since_last_step))
 }
 

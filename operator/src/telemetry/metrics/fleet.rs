@@ -12,7 +12,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric as _};
 use prometheus_client::metrics::gauge::ConstGauge;
 use sidecar_util::http::StatusBody;
-use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron};
+use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron, NeuronMechanism};
 
 use crate::cluster::stores::Stores;
 use crate::model::node::{Kind, NodeKey};
@@ -34,6 +34,13 @@ struct NodeLabels {
     kind: &'static str,
     namespace: String,
     name: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct MechanismLabels {
+    mechanism: u8,
+    #[prometheus(flatten)]
+    node: NodeLabels,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -62,6 +69,12 @@ impl NodeFacts<'_> {
         self.neuron().filter(|_| self.kind == Kind::Validator)
     }
 
+    /// Whether another validator has the only permit of the subnet, so that the chain drops the commits of this one.
+    fn stands_by(&self) -> bool {
+        let is_null = self.chain.is_some_and(|(metagraph, _)| metagraph.epoch_consensus == EpochConsensus::Null);
+        is_null && self.neuron().is_some_and(|neuron| !neuron.validator_permit)
+    }
+
     /// `None` if the node has no such condition.
     fn is_false(&self, type_: &str) -> Option<f64> {
         let condition = self.status.conditions.iter().find(|condition| condition.type_ == type_)?;
@@ -75,6 +88,7 @@ impl NodeFacts<'_> {
 
 /// Name, description and value of a metric. Without a value there is no series.
 type NodeGauge = (&'static str, &'static str, fn(&NodeFacts<'_>) -> Option<f64>);
+type MechanismGauge = (&'static str, &'static str, fn(&NodeFacts<'_>, NeuronMechanism) -> Option<f64>);
 type NetworkGauge = (&'static str, &'static str, fn(&Network, &ChainState) -> Option<f64>);
 
 const OF_NODES: [NodeGauge; 18] = [
@@ -101,10 +115,14 @@ const OF_NODES: [NodeGauge; 18] = [
             (permit || is_expected).then(|| flag(permit))
         },
     ),
-    ("weights_age_blocks", "Blocks since the validator last set weights. Absent without a validator permit", |node| {
-        let neuron = node.validator().filter(|neuron| neuron.validator_permit)?;
-        Some(number(node.chain?.0.block.saturating_sub(neuron.last_update)))
-    }),
+    (
+        "weights_age_blocks",
+        "Blocks since the validator last set weights, in the mechanism with its oldest weights. Absent without a validator permit",
+        |node| {
+            let neuron = node.validator().filter(|neuron| neuron.validator_permit)?;
+            Some(number(node.chain?.0.weights_age(neuron)))
+        },
+    ),
     (
         "activity_cutoff_blocks",
         "Blocks after which the weights of the validator no longer count without an update",
@@ -114,7 +132,9 @@ const OF_NODES: [NodeGauge; 18] = [
         Some(node.neuron()?.total_stake.as_f64())
     }),
     ("dividends", "Share of the validators' emission, from 0 to 1", |node| Some(node.neuron()?.dividends.as_f64())),
-    ("incentive", "Share of the miners' emission, from 0 to 1", |node| Some(node.neuron()?.incentive.as_f64())),
+    ("incentive", "Share of the miners' emission in mechanism 0, from 0 to 1", |node| {
+        Some(node.neuron()?.incentive.as_f64())
+    }),
     ("vtrust", "Validator trust, from 0 to 1. Always 0 on subnets with Null consensus", |node| {
         Some(node.validator()?.vtrust.as_f64())
     }),
@@ -133,7 +153,7 @@ const OF_NODES: [NodeGauge; 18] = [
         "reveal_overdue",
         "1 if the chain has not revealed the last committed weights in time, otherwise 0. Absent while the sidecar does not \
          respond",
-        |node| Some(flag(node.sidecar?.submissions.as_ref()?.overdue_reveal_block.is_some())),
+        |node| Some(flag(node.sidecar?.submissions.as_ref()?.overdue_reveal_block.is_some() && !node.stands_by())),
     ),
     (
         "fee_unpaid",
@@ -155,6 +175,28 @@ const OF_NODES: [NodeGauge; 18] = [
         "wallet_refused",
         "1 if a message or call of the program was refused in the last 90 minutes, otherwise 0. Only with a wallet in mode Sidecar",
         |node| node.is_false(c::WALLET_REQUESTS),
+    ),
+];
+
+const OF_MECHANISMS: [MechanismGauge; 3] = [
+    (
+        "mechanism_weights_age_blocks",
+        "Blocks since the validator last set weights in a mechanism. Absent if it has set none there",
+        |node, values| {
+            node.validator().filter(|_| values.has_set_weights)?;
+            Some(number(node.chain?.0.block.saturating_sub(values.last_update)))
+        },
+    ),
+    ("mechanism_incentive", "Share of the miners' emission in a mechanism, from 0 to 1", |_, values| {
+        Some(values.incentive.as_f64())
+    }),
+    (
+        "commit_lost",
+        "1 if the chain has dropped committed weights of a mechanism and has applied no newer ones, otherwise 0",
+        |node, values| {
+            node.validator()?;
+            Some(flag(node.status.lost_commits.iter().any(|lost| lost.mechanism == values.mechanism)))
+        },
     ),
 ];
 
@@ -193,12 +235,19 @@ struct Chain {
 /// Labels of a resource, and one value for each of its metrics.
 type Sample<L, const N: usize> = (L, [Option<f64>; N]);
 
+#[derive(Default)]
+struct Samples {
+    networks: Vec<Sample<NetworkLabels, 4>>,
+    nodes: Vec<Sample<NodeLabels, 18>>,
+    mechanisms: Vec<Sample<MechanismLabels, 3>>,
+}
+
 impl Fleet {
-    fn samples(&self) -> (Vec<Sample<NetworkLabels, 4>>, Vec<Sample<NodeLabels, 18>>) {
-        let (mut networks, mut chains) = (Vec::new(), HashMap::new());
+    fn samples(&self) -> Samples {
+        let (mut samples, mut chains) = (Samples::default(), HashMap::new());
         for network in self.stores.all_networks() {
             let (name, state) = (network.name_any(), self.chains.state(&network));
-            networks.push((
+            samples.networks.push((
                 NetworkLabels { network: name.clone() },
                 OF_NETWORKS.map(|(.., value)| value(&network, &state)),
             ));
@@ -208,13 +257,12 @@ impl Fleet {
                 chains.insert(name, Chain { metagraph, places });
             }
         }
-        let mut nodes = Vec::new();
         self.stores
-            .visit_nodes(|key, network, status| nodes.push(self.node(key, network, status, chains.get(network))));
-        (networks, nodes)
+            .visit_nodes(|key, network, status| self.node(key, network, status, chains.get(network), &mut samples));
+        samples
     }
 
-    fn node(&self, key: &NodeKey, network: &str, status: &NodeStatus, chain: Option<&Chain>) -> Sample<NodeLabels, 18> {
+    fn node(&self, key: &NodeKey, network: &str, status: &NodeStatus, chain: Option<&Chain>, samples: &mut Samples) {
         let hotkey = status.hotkey.as_ref().and_then(|hotkey| hotkey.parse::<Hotkey>().ok());
         let neuron = |chain: &Chain, hotkey: &Hotkey| chain.places.get(hotkey).copied();
         let answer = self.sidecars.last_poll(key);
@@ -233,7 +281,13 @@ impl Fleet {
             namespace: key.namespace.clone(),
             name: key.name.clone(),
         };
-        (labels, OF_NODES.map(|(.., value)| value(&facts)))
+        if let Some((metagraph, Some(neuron))) = facts.chain {
+            samples.mechanisms.extend(metagraph.mechanisms_of(neuron).map(|values| {
+                let labels = MechanismLabels { mechanism: values.mechanism, node: labels.clone() };
+                (labels, OF_MECHANISMS.map(|(.., value)| value(&facts, values)))
+            }));
+        }
+        samples.nodes.push((labels, OF_NODES.map(|(.., value)| value(&facts))));
     }
 }
 
@@ -249,9 +303,10 @@ impl fmt::Debug for FleetCollector {
 
 impl Collector for FleetCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (networks, nodes) = self.0.get().map(Fleet::samples).unwrap_or_default();
+        let Samples { networks, nodes, mechanisms } = self.0.get().map(Fleet::samples).unwrap_or_default();
         encode(&mut encoder, "network", OF_NETWORKS.map(|(name, help, _)| (name, help)), &networks)?;
-        encode(&mut encoder, "node", OF_NODES.map(|(name, help, _)| (name, help)), &nodes)
+        encode(&mut encoder, "node", OF_NODES.map(|(name, help, _)| (name, help)), &nodes)?;
+        encode(&mut encoder, "node", OF_MECHANISMS.map(|(name, help, _)| (name, help)), &mechanisms)
     }
 }
 
@@ -276,9 +331,10 @@ fn encode<L: EncodeLabelSet, const N: usize>(
 
 #[cfg(test)]
 mod tests {
-    use crds::v1alpha1::Validator;
+    use crds::v1alpha1::{LostCommitStatus, Validator};
     use serde_json::json;
     use sidecar_metagraph::SubxtConnect;
+    use sidecar_util::MechanismColumns;
 
     use super::*;
     use crate::fixtures::{condition, hotkey, metagraph, network, watched};
@@ -317,6 +373,20 @@ mod tests {
             ["mycelium_node_ready 1.0", "mycelium_node_signing 0.0", "mycelium_node_leader 0.0"]
         );
         assert_eq!(series(Vec::new()), Vec::<String>::new());
+    }
+
+    #[test]
+    fn each_mechanism_has_its_own_age_and_lost_commit() {
+        let mut metagraph = metagraph(&[(1, 1000)]);
+        metagraph.other_mechanisms = vec![MechanismColumns { last_update: vec![40], incentive: Vec::new() }];
+        let lost_commits = vec![LostCommitStatus { mechanism: 1, ..LostCommitStatus::default() }];
+        let status = NodeStatus { lost_commits, ..NodeStatus::default() };
+        let neuron = &metagraph.neurons[0];
+        let chain = Some((&metagraph, Some(neuron)));
+        let facts = NodeFacts { kind: Kind::Validator, status: &status, chain, sidecar: None, axon_reachable: None };
+        let values = |values| OF_MECHANISMS.map(|(.., value)| value(&facts, values));
+        let values: Vec<_> = metagraph.mechanisms_of(neuron).map(values).collect();
+        assert_eq!(values, [[10.0, 0.0, 0.0].map(Some), [60.0, 0.0, 1.0].map(Some)]);
     }
 
     #[test]

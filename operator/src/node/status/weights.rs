@@ -1,0 +1,78 @@
+//! The condition `WeightsCurrent`, and the lost commits that it reports. Pure.
+
+use crds::v1alpha1::LostCommitStatus;
+use crds::v1alpha1::conditions::reason;
+use sidecar_util::http::MechanismStatus;
+use sidecar_util::{Metagraph, Neuron};
+
+use super::{Verdict, hotkey, stands_by};
+use crate::model::node::NodeObject;
+use crate::node::observe::Observed;
+
+/// The newest lost commit of each mechanism in which the chain has applied no newer weights.
+///
+/// A sidecar that restarts cannot always find an earlier loss, because nodes delete the state of old blocks. So a loss stays on
+/// record until the sidecar reports newer weights.
+pub(super) fn lost_commits(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron>) -> Vec<LostCommitStatus> {
+    let Some(metagraph) = &observed.chain.metagraph else { return node.status.lost_commits.clone() };
+    let Some(neuron) = neuron.filter(|neuron| stands_by(neuron, metagraph.epoch_consensus).is_none()) else {
+        return Vec::new();
+    };
+    let reported =
+        observed.sidecar.body().filter(|sidecar| sidecar.neuron.is_some()).map(|sidecar| &sidecar.mechanisms);
+    // A sidecar of an earlier release would never report newer weights.
+    if reported.is_some_and(Vec::is_empty) {
+        return Vec::new();
+    }
+    let is_same_node =
+        node.status.netuid == Some(metagraph.netuid.0) && node.recorded_hotkey() == hotkey(node, observed);
+    let lost = |mechanism: u8| {
+        let reported = reported.and_then(|all| all.iter().find(|one| one.mechanism == mechanism));
+        let applied = reported.and_then(|reported| reported.applied_block).unwrap_or(neuron.registered_at);
+        let mut recorded = node.status.lost_commits.iter().filter(|lost| is_same_node && lost.block > applied);
+        reported.and_then(lost_commit).or_else(|| recorded.find(|lost| lost.mechanism == mechanism).cloned())
+    };
+    metagraph.mechanisms_of(neuron).filter_map(|values| lost(values.mechanism)).collect()
+}
+
+fn lost_commit(reported: &MechanismStatus) -> Option<LostCommitStatus> {
+    let lost = reported.lost_commit.as_ref()?;
+    let message = lost.problem.clone().unwrap_or_default();
+    Some(LostCommitStatus { mechanism: reported.mechanism, block: lost.block, message })
+}
+
+pub(super) fn weights_current(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
+    let (Some(metagraph), Some(neuron)) = (&observed.chain.metagraph, neuron) else {
+        return Verdict::unknown("the hotkey is not registered, or the chain has not been read yet");
+    };
+    if let Some(verdict) = stands_by(neuron, metagraph.epoch_consensus) {
+        return verdict;
+    }
+    // A program with a wallet makes its own calls.
+    let submissions = observed.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref());
+    if let Some(problem) = submissions.and_then(|all| all.unsupported.as_ref()).filter(|_| node.spec.wallet.is_none()) {
+        return Verdict::no(reason::RUNTIME_UNSUPPORTED, problem.clone());
+    }
+    if let Some(lost) = lost_commits(node, observed, Some(neuron)).first() {
+        return Verdict::no(reason::COMMIT_LOST, of_mechanism(metagraph, lost.mechanism, &lost.message));
+    }
+    let stale = |block: u64| format!("the last weights were set at block {block} and are too old: set weights again");
+    match metagraph.oldest_weights(neuron) {
+        Some(oldest) if oldest.active => Verdict::yes("the last weights are recent enough"),
+        Some(oldest) => {
+            Verdict::no(reason::WEIGHTS_STALE, of_mechanism(metagraph, oldest.mechanism, &stale(oldest.last_update)))
+        }
+        None if neuron.active => {
+            Verdict::no(reason::WEIGHTS_NEVER_SET, "the hotkey has not set weights since its registration: set weights")
+        }
+        None => Verdict::no(reason::WEIGHTS_STALE, stale(neuron.last_update)),
+    }
+}
+
+/// Names the mechanism, if the subnet has several.
+fn of_mechanism(metagraph: &Metagraph, mechanism: u8, message: &str) -> String {
+    if metagraph.mechanism_count() > 1 { format!("mechanism {mechanism}: {message}") } else { message.to_owned() }
+}
+
+#[cfg(test)]
+mod tests;
