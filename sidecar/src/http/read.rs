@@ -45,6 +45,8 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         epoch_consensus: held.map(|metagraph| metagraph.epoch_consensus),
     };
     let own = held.and_then(|metagraph| metagraph.by_hotkey(&app.subnet.hotkey));
+    // Only one borrow: a writer that waits between two of them would block the second one, and so itself.
+    let node = app.node.borrow();
     let body = StatusBody {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         network: network.network.clone(),
@@ -54,16 +56,13 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         netuid: network.netuid,
         chain,
         neuron: own.cloned(),
-        mechanisms: held
-            .zip(own)
-            .map(|(held, own)| app.node.borrow().commits.mechanisms(held, own))
-            .unwrap_or_default(),
+        mechanisms: held.zip(own).map(|(held, own)| node.commits.mechanisms(held, own)).unwrap_or_default(),
         registry: app.subnet.registry.status(),
         group: app.group.borrow().status(),
         signer: app.signer.get().map(|signer| signer.status()),
-        limits: held.map(|metagraph| app.node.borrow().limits(metagraph, own)),
-        submissions: app.node.borrow().submissions(held.map(|metagraph| &**metagraph)),
-        snapshots: app.node.borrow().snapshots.clone(),
+        limits: held.map(|metagraph| node.limits(metagraph, own)),
+        submissions: node.submissions(held.map(|metagraph| &**metagraph)),
+        snapshots: node.snapshots.clone(),
         wallet: app.wallet.get().map(|wallet| wallet.status()),
     };
     Ok(Status { body, network_file_error: app.network_error.borrow().clone() })

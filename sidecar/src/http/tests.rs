@@ -868,6 +868,23 @@ async fn the_list_of_metrics_is_current() {
     assert_eq!(found, std::fs::read_to_string(path).unwrap(), "run this test with UPDATE_GOLDEN=1");
 }
 
+/// A writer that waits between two read locks of one request would block both forever.
+#[tokio::test(start_paused = true)]
+async fn status_responds_while_the_node_changes() {
+    let bench = Bench::synced().await;
+    let (node, stop) = (bench.app.node.clone(), bench.stop.clone());
+    let writer = std::thread::spawn(move || {
+        while !stop.is_cancelled() {
+            node.send_modify(|_| {});
+        }
+    });
+    for number in 0..=255 {
+        assert_eq!(bench.get("/v1/status").await.0, 200, "request {number}");
+    }
+    bench.stop.cancel();
+    writer.join().unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn metrics_pass_a_strict_reading() {
     let bench = Bench::synced().await;
