@@ -815,6 +815,7 @@ fn is_known_label(name: &str, value: &str) -> bool {
         "endpoint" => value == "0",
         "version" => value == env!("CARGO_PKG_VERSION"),
         "kind" => words("validator miner"),
+        "mechanism" => value.parse::<u8>().is_ok_and(|mechanism| mechanism < 16),
         "le" => value == "+Inf" || value.parse::<f64>().is_ok(),
         _ => false,
     }
@@ -860,6 +861,23 @@ async fn the_list_of_metrics_is_current() {
         std::fs::write(path, &found).unwrap();
     }
     assert_eq!(found, std::fs::read_to_string(path).unwrap(), "run this test with UPDATE_GOLDEN=1");
+}
+
+/// A writer that waits between two read locks of one request would block both forever.
+#[tokio::test(start_paused = true)]
+async fn status_responds_while_the_node_changes() {
+    let bench = Bench::synced().await;
+    let (node, stop) = (bench.app.node.clone(), bench.stop.clone());
+    let writer = std::thread::spawn(move || {
+        while !stop.is_cancelled() {
+            node.send_modify(|_| {});
+        }
+    });
+    for number in 0..=255 {
+        assert_eq!(bench.get("/v1/status").await.0, 200, "request {number}");
+    }
+    bench.stop.cancel();
+    writer.join().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

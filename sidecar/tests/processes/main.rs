@@ -19,6 +19,7 @@ mod proxy;
 mod reads;
 mod reused_netuid;
 mod rpc;
+mod runtime;
 mod settings;
 mod signer;
 mod single;
@@ -29,6 +30,7 @@ mod takeover;
 mod tls;
 mod traces;
 mod wallet;
+mod weights;
 mod wire;
 
 use support::{free_address, pair, seed, until};

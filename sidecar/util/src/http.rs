@@ -4,6 +4,7 @@
 mod chain;
 mod commitments;
 mod group;
+mod mechanism;
 mod problem;
 mod registry;
 mod signer;
@@ -14,6 +15,7 @@ mod watch;
 pub use chain::{BalanceBody, HyperparametersBody, IdentitiesBody, MatrixBody, MatrixRow, MatrixValue};
 pub use commitments::{CommitmentsBody, RevealedCommitmentsBody};
 pub use group::{GroupRole, GroupStatus, WeightBody};
+pub use mechanism::{CommitStatus, MechanismStatus, RevealState};
 pub use problem::{FieldError, ProblemBody, ProblemClass};
 pub use registry::{
     EntryEvent, EntryReason, EntryState, NodeBody, NodeKind, NodesBody, RegistryStatus, ValidatorBody, ValidatorsBody,

@@ -21,14 +21,17 @@ use tokio::task::JoinHandle;
 
 use super::call::Reveal;
 use super::failure::SubmitError;
-use super::request::{Request, Weights};
+use super::request::Request;
 
 /// Version of the files with weights, axons and commitments.
 const VERSION: u32 = 1;
 
 /// Version of the files with [`Request::Call`]. Only these files have it, so an older sidecar can still read a journal without
-/// such calls. Files with a higher version are rejected.
+/// such calls.
 const VERSION_OF_CALLS: u32 = 2;
+
+/// Version of the files with weights for hotkeys or with a timelocked commitment. Files with a higher version are rejected.
+const VERSION_NEWEST: u32 = 3;
 
 /// Time for which a result is remembered. No client repeats a key for longer.
 pub(super) const KEEP: Duration = Duration::from_hours(48);
@@ -201,8 +204,8 @@ pub struct Submission {
     pub block: Option<u64>,
     /// When the chain reveals timelocked weights.
     pub reveal: Option<Reveal>,
-    /// Weights that the chain reveals.
-    pub committed: Option<Weights>,
+    /// Mechanism of weights, and 0 for other requests.
+    pub mechanism: u8,
     /// Why there is no success, as one word in `CamelCase`, and as a sentence with the fix.
     pub problem: Option<(String, String)>,
     /// Time of the request, in seconds since 1970.
@@ -212,7 +215,12 @@ pub struct Submission {
 impl Entry {
     pub(crate) fn new(key: &str, signer: Hotkey, request: Request) -> Self {
         Self {
-            version: if matches!(request, Request::Call { .. }) { VERSION_OF_CALLS } else { VERSION },
+            version: match &request {
+                Request::Weights(weights) if !weights.hotkeys.is_empty() => VERSION_NEWEST,
+                Request::Commitment { timelocked: Some(_), .. } => VERSION_NEWEST,
+                Request::Call { .. } => VERSION_OF_CALLS,
+                _ => VERSION,
+            },
             key: key.to_owned(),
             signer,
             genesis_hash: None,
@@ -287,10 +295,7 @@ impl Entry {
             block: receipt.as_ref().map(|receipt| receipt.block).or(unchanged_since),
             receipt,
             reveal: attempt.and_then(|attempt| attempt.reveal),
-            committed: match &self.request {
-                Request::Weights(weights) => attempt.and_then(|attempt| attempt.reveal).map(|_| weights.clone()),
-                _ => None,
-            },
+            mechanism: self.request.mecid(),
             problem,
             made_at_s: self.made_at_s,
         }
@@ -378,7 +383,7 @@ impl Journal {
             match path.extension().and_then(|extension| extension.to_str()) {
                 Some("json") => {
                     let bytes = std::fs::read(&path).map_err(io(&path))?;
-                    check_version(&path, &bytes, "version", VERSION_OF_CALLS)?;
+                    check_version(&path, &bytes, "version", VERSION_NEWEST)?;
                     let entry = parse(&bytes).map_err(|why| JournalError::Damaged { path: path.clone(), why })?;
                     if entry.signer != signer {
                         return Err(JournalError::OtherSigner { path: folder.to_owned(), found: entry.signer, signer });
@@ -493,6 +498,7 @@ mod tests {
     use sidecar_util::NetUid;
 
     use super::*;
+    use crate::extrinsics::Weights;
 
     const SIGNER: Hotkey = Hotkey(sidecar_util::AccountId([1; 32]));
 
@@ -563,27 +569,24 @@ mod tests {
     }
 
     #[test]
-    fn weights_for_hotkeys_are_stored_so_that_earlier_releases_cannot_sign_them() {
+    fn weights_for_hotkeys_are_stored_with_version_3() {
         let weights = Weights::from_hotkey_scores(NetUid(1), None, &[SIGNER], &[1.0], 0).unwrap();
         let request = format!(r#""uids":[],"hotkeys":["{SIGNER}"],"values":[65535]"#);
-        is_opened_but_not_repeated_without("hotkeys", Request::Weights(weights), &request);
+        is_stored_as(Request::Weights(weights), &request);
     }
 
     #[test]
-    fn timelocked_commitment_is_stored_so_that_earlier_releases_cannot_publish_it() {
+    fn timelocked_commitment_is_stored_with_version_3() {
         let timelocked = Some(crate::extrinsics::TimelockedCommitment { data: vec![7], round: 9 });
         let request = Request::Commitment { netuid: NetUid(1), fields: Vec::new(), timelocked };
-        is_opened_but_not_repeated_without("timelocked", request, r#""fields":[],"timelocked":{"data":[7],"round":9}"#);
+        is_stored_as(request, r#""fields":[],"timelocked":{"data":[7],"round":9}"#);
     }
 
-    /// Earlier releases ignore an unknown field of a request.
-    fn is_opened_but_not_repeated_without(field: &str, request: Request, stored: &str) {
+    fn is_stored_as(request: Request, stored: &str) {
         let entry = Entry::new("a", SIGNER, request);
         let text = serde_json::to_string(&entry).unwrap();
-        assert!(entry.version == VERSION && text.contains(stored), "{text}");
+        assert!(entry.version == 3 && text.contains(stored), "{text}");
         assert_eq!(parse(text.as_bytes()).unwrap(), entry);
-        let earlier = parse(text.replace(field, "unknown").as_bytes()).unwrap();
-        assert!(entry.request.check().is_ok() && earlier.request.check().is_err());
     }
 
     #[tokio::test]
@@ -614,9 +617,9 @@ mod tests {
     fn newer_file_is_refused_and_kept() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.json");
-        std::fs::write(&path, r#"{"version": 3}"#).unwrap();
+        std::fs::write(&path, r#"{"version": 4}"#).unwrap();
         let error = Journal::open(folder.path(), SIGNER).unwrap_err().to_string();
-        assert!(error.contains("a.json` has version 3") && !error.contains("move the file away"), "{error}");
+        assert!(error.contains("a.json` has version 4") && !error.contains("move the file away"), "{error}");
         assert!(path.exists());
     }
 

@@ -2,9 +2,6 @@
 //!
 //! The journal stores requests, not calls: each encryption of the same weights gives another commit, so calls cannot be
 //! compared.
-//!
-//! A request with an optional field leaves the older field empty that it replaces. So an earlier release opens its file and follows
-//! its extrinsic, but can never take it for a request of its own clients and sign it again.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

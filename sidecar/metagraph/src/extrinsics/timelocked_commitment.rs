@@ -4,10 +4,11 @@ use serde::{Deserialize, Serialize};
 use sidecar_util::{NetUid, ValueError};
 use subxt::ext::codec::Encode as _;
 
+use super::beacon::Beacon;
 use super::call::Call;
 use super::failure::SubmitError;
 use super::plan::Planned;
-use super::timelock::{drand_round_at, encrypt_for_round};
+use super::timelock::{drand_round_at, encrypt};
 use crate::reads::block::Block;
 
 /// The content of a timelocked commitment. It is encrypted for each signature.
@@ -20,7 +21,7 @@ pub struct TimelockedCommitment {
 }
 
 impl TimelockedCommitment {
-    pub(super) async fn plan(&self, block: &Block, netuid: NetUid) -> Planned<Call> {
+    pub(super) async fn plan(&self, block: &Block, netuid: NetUid, beacon: Beacon) -> Planned<Call> {
         const WHAT: &str = "the time of the block";
         let (call, round) = ("set_commitment", self.round);
         let now_ms = block.storage(WHAT, ("Timestamp", "Now"), &[]).await?.map(|now| now.decode(WHAT)).transpose()?;
@@ -31,7 +32,7 @@ impl TimelockedCommitment {
             return Ok(Err(SubmitError::Argument { call, source: ValueError::new("reveal_round", round, expected) }));
         }
         // The SDKs encrypt the data with its length, and remove the length when they read it.
-        Ok(match encrypt_for_round(&self.data.encode(), round) {
+        Ok(match encrypt(&beacon.key(block).await?, &self.data.encode(), round) {
             Ok(encrypted) => Ok(Call::set_timelocked_commitment(netuid, &encrypted, round)),
             Err(error) => Err(SubmitError::NotOffered { call, why: error.to_string() }),
         })
