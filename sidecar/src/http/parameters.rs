@@ -156,6 +156,12 @@ impl Query {
         Some(parsed.collect())
     }
 
+    /// Like [`Self::finish`], for a route that has always ignored unknown parameters. Only a misspelt one is an error.
+    pub(crate) fn finish_tolerantly(mut self) -> Result<(), Problem> {
+        self.pairs.retain(|(name, _)| self.known.iter().any(|known| is_near(name, known)));
+        self.finish()
+    }
+
     /// Returns all errors, also those of unknown parameters.
     pub(crate) fn finish(mut self) -> Result<(), Problem> {
         for (name, value) in self.pairs.iter().filter(|(name, _)| !self.known.contains(&name.as_str())) {

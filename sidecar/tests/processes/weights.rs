@@ -113,6 +113,7 @@ fn weights_of_the_second_mechanism_are_revealed_with_few_calls() {
     for (query, status, part) in [
         ("mechanism=1", 200, "\"mechanism\":1"),
         ("mechanism=2", 404, "mechanism: `2` is not a mechanism of subnet 1, which has 2"),
+        ("netuid=1", 200, "neurons"),
         ("mechanism=-1", 400, "is not a whole number"),
         ("mechanisms=1", 400, "did you mean `mechanism`?"),
     ] {
