@@ -61,8 +61,8 @@ spec:
               allowPrivateAddresses:
                 default: false
                 description: |-
-                  Accept private and loopback axon addresses, and short probe intervals. For networks that are not on the
-                  internet. Default: false.
+                  Accept private and loopback axon addresses, short probe intervals, and the chain's own key for timelocked weights. For
+                  networks that are not on the internet. Default: false.
                 type: boolean
               chain:
                 default: {}
@@ -105,6 +105,14 @@ spec:
                     nullable: true
                     pattern: ^0x[0-9a-f]{64}$
                     type: string
+                  subnetRegisteredAt:
+                    description: |-
+                      Block in which the subnet was registered. If the chain gives the netuid to another subnet, the nodes submit nothing until
+                      this field has the block that the condition `ChainSynced` names. Default: the first subnet that the operator reads.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                 type: object
               group:
                 default:
@@ -743,6 +751,12 @@ spec:
                   specVersion:
                     description: Spec version of the chain's runtime.
                     format: uint32
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  subnetRegisteredAt:
+                    description: Block in which the subnet of this Network was registered.
+                    format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer

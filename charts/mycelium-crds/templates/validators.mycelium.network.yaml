@@ -4552,6 +4552,33 @@ spec:
                 description: SS58 address of the hotkey that the node runs.
                 nullable: true
                 type: string
+              lostCommits:
+                description: >-
+                  Commits of weights that the chain has dropped, one for each mechanism in which
+                  it has applied no newer weights.
+                items:
+                  description: Committed weights that the chain has dropped.
+                  properties:
+                    block:
+                      description: Block that contains the commit.
+                      format: uint64
+                      minimum: 0.0
+                      type: integer
+                    mechanism:
+                      description: Mechanism of the weights.
+                      format: uint8
+                      maximum: 255.0
+                      minimum: 0.0
+                      type: integer
+                    message:
+                      description: Cause and fix.
+                      type: string
+                  required:
+                  - block
+                  - mechanism
+                  - message
+                  type: object
+                type: array
               netuid:
                 description: Id of the subnet.
                 format: uint16
@@ -4609,13 +4636,50 @@ spec:
                     description: Alpha earned in the last epoch.
                     type: string
                   incentive:
-                    description: Incentive, 0 to 1.
+                    description: Incentive in mechanism 0, from 0 to 1.
                     type: string
                   lastWeightsBlock:
-                    description: Block at which the hotkey last set weights, 0 for never.
+                    description: >-
+                      Block at which the hotkey last set weights, 0 for never. With several
+                      mechanisms, the one with the oldest weights counts.
                     format: uint64
                     minimum: 0.0
                     type: integer
+                  mechanisms:
+                    description: Values in each mechanism. Absent if the subnet has only one.
+                    items:
+                      description: A neuron in one mechanism of its subnet.
+                      properties:
+                        active:
+                          description: Whether the last weights are recent enough to have an effect.
+                          type: boolean
+                        incentive:
+                          description: Incentive, 0 to 1.
+                          type: string
+                        lastWeightsBlock:
+                          description: Block at which the hotkey last set weights, 0 for never.
+                          format: uint64
+                          minimum: 0.0
+                          type: integer
+                        mechanism:
+                          description: Number of the mechanism.
+                          format: uint8
+                          maximum: 255.0
+                          minimum: 0.0
+                          type: integer
+                        weightsAgeBlocks:
+                          description: Number of blocks since `lastWeightsBlock`.
+                          format: uint64
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                      required:
+                      - active
+                      - incentive
+                      - lastWeightsBlock
+                      - mechanism
+                      type: object
+                    type: array
                   registeredAtBlock:
                     description: Block at which the hotkey was registered.
                     format: uint64
