@@ -198,7 +198,7 @@ check: $(DENY) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks: form
 	@$(VENV)/bin/python .ci/charts $(HELM)
 	@.ci/lint $(SHELLCHECK)
 	@$(VENV)/bin/mypy --strict .ci/test
-	@cd e2e/compatibility && MYPYPATH=../devchain/python $(VENV)/bin/mypy --strict .
+	@cd e2e/compatibility && MYPYPATH=../devchain/python:../../python/python $(VENV)/bin/mypy --strict --follow-imports=silent .
 	@cd python && $(VENV)/bin/mypy
 	@cd python && $(VENV)/bin/pyright --pythonpath $(VENV)/bin/python
 	@rm -rf $(SNIPPETS) && cd python && $(VENV)/bin/python tests/snippets.py $(SNIPPETS) && $(VENV)/bin/mypy $(SNIPPETS) && \
