@@ -195,8 +195,9 @@ def test_wrong_call_is_rejected_before_it_is_signed(substrate: SubstrateInterfac
         compose("System", "remark", {"remark": object()})
 
 
-def test_error_names_the_fix_if_the_node_rejects_an_extrinsic(substrate: SubstrateInterface) -> None:
-    call = substrate.compose_call("System", "remark", {"remark": "0x00"})
+def test_error_names_the_fix_if_the_node_rejects_an_extrinsic(substrate: SubstrateInterface, both: str) -> None:
+    # The node bans the bytes that it has rejected, and this key signs deterministically.
+    call = substrate.compose_call("System", "remark", {"remark": "0x" + both.encode().hex()})
     poor = Keypair(bytes([4] * 32))
     with pytest.raises(ChainError, match="transfer TAO to the account"):
         substrate.submit_extrinsic(substrate.create_signed_extrinsic(call, poor))
