@@ -169,6 +169,8 @@ def test_watches_survive_a_restart(
         put(3)
         server.stop()
         server.start()
+        # A write on the old connection would have an unknown outcome. A read is repeated on a new one.
+        wait_for_store(store)
         put(2)
         reader.join(DEADLINE_S)
         assert received == expected
