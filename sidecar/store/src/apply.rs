@@ -50,6 +50,10 @@ impl ReplicatedState {
                 self.record_election(election);
                 Ok(())
             }
+            Command::Upgrade => {
+                self.v2.get_or_insert_default();
+                Ok(())
+            }
         };
         result.map_or_else(Reply::Refused, |()| Reply::Done)
     }

@@ -3,8 +3,8 @@
 //! Commands are encoded by position, and newer versions replay the logs of older ones. New commands therefore go to the
 //! end, and no command is ever removed or moved.
 //!
-//! The members of a group get a new version one after the other. A version therefore proposes only commands that the previous one
-//! applies: a new command can be used one version after it was added. The same is true of the messages between members.
+//! The members of a group get a new release one after the other. The commands after [`Command::Upgrade`] may therefore be proposed
+//! only when the state has their [version](crate::VERSION).
 
 use std::{fmt, slice};
 
@@ -54,6 +54,8 @@ pub enum Command {
     ReplaceAccess(AccessTable),
     /// Records why the leadership has changed. Each new leader proposes this once.
     RecordElection(Election),
+    /// Raises the state to version 2. The leader proposes this when all members know that version.
+    Upgrade,
 }
 
 impl Command {
@@ -89,6 +91,7 @@ impl fmt::Display for Command {
             }
             Self::ReplaceAccess(table) => write!(f, "replace roles by those of block {}", table.block),
             Self::RecordElection(election) => write!(f, "record the election of term {}", election.term),
+            Self::Upgrade => f.write_str("upgrade to version 2"),
         }
     }
 }

@@ -24,5 +24,5 @@ pub mod weights;
 pub use command::{Command, KeysReply, MemberRecord, Reply};
 pub use error::{ApplyError, SnapshotError};
 pub use snapshot::FileReader;
-pub use state::{ReplicatedState, WEIGHTS_MAX};
+pub use state::{ReplicatedState, VERSION, WEIGHTS_MAX};
 pub use weights::{Observation, Weight, WeightTable};

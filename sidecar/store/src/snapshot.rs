@@ -1,5 +1,6 @@
 //! Encodes the state as bytes: `MYCS`, the format in two bytes, and blocks with their length in four bytes.
 //!
+//! The format is the [version](crate::VERSION) of the state, so members of an earlier release can read it during an upgrade.
 //! The first block has the SHA-256 and the data of the group. The other blocks are those of [`Keyspace::snapshot`].
 //!
 //! [`Keyspace::snapshot`]: crate::keyspace::Keyspace::snapshot
@@ -13,11 +14,9 @@ use sha2::{Digest, Sha256};
 use crate::access::AccessTable;
 use crate::keyspace::{Keyspace, KeyspaceError, Restore, SnapshotReader};
 use crate::state::append;
-use crate::{ReplicatedState, SnapshotError};
+use crate::{ReplicatedState, SnapshotError, VERSION};
 
 const MAGIC: &[u8; 4] = b"MYCS";
-/// The format that this version writes. Older formats stay readable while members may have such snapshots.
-const FORMAT: u16 = 1;
 
 /// Reads a file with all keys in parts, while the keys change. Only one part is in memory at a time.
 #[derive(Debug, Clone)]
@@ -67,8 +66,8 @@ impl ReplicatedState {
         let group = (weights, members, node_ids, alarms, elections, restored, access, writers);
         let prefix = MAGIC.len() + 2 + 4;
         // The length and the checksum follow from the content.
-        let head = [&MAGIC[..], &FORMAT.to_be_bytes(), &[0; 4 + 32]].concat();
-        let mut head = append(&group, head);
+        let head = [&MAGIC[..], &self.version().to_be_bytes(), &[0; 4 + 32]].concat();
+        let mut head = self.v2.iter().fold(append(&group, head), |head, v2| append(v2, head));
         let length = length(&head[prefix..]);
         head[prefix - 4..prefix].copy_from_slice(&length);
         let checksum = Sha256::digest(&head[prefix + 32..]);
@@ -100,26 +99,27 @@ impl ReplicatedState {
     /// # Errors
     /// The bytes are damaged, or a newer version encoded them.
     pub fn decode(mut bytes: impl Read) -> Result<Self, SnapshotError> {
-        read_format(&mut bytes)?;
+        let format = read_format(&mut bytes)?;
         let group = read_block(&mut bytes)?.ok_or(SnapshotError::Damaged)?;
         let (checksum, group) = group.split_first_chunk::<32>().ok_or(SnapshotError::Damaged)?;
         if Sha256::digest(group)[..] != checksum[..] {
             return Err(SnapshotError::Damaged);
         }
-        let (weights, members, node_ids, alarms, elections, restored, access, writers) =
-            postcard::from_bytes(group).map_err(SnapshotError::Decode)?;
+        let ((weights, members, node_ids, alarms, elections, restored, access, writers), rest) =
+            postcard::take_from_bytes(group).map_err(SnapshotError::Decode)?;
+        let v2 = (format >= 2).then(|| postcard::from_bytes(rest)).transpose().map_err(SnapshotError::Decode)?;
         let access: Option<AccessTable> = access;
         let mut restore = Restore::default();
         while let Some(block) = read_block(&mut bytes)? {
             restore.add(&block)?;
         }
         let (access, keyspace) = (access.map(Arc::new), restore.finish()?);
-        Ok(Self { weights, members, node_ids, alarms, elections, restored, access, writers, keyspace })
+        Ok(Self { weights, members, node_ids, alarms, elections, restored, access, writers, keyspace, v2 })
     }
 }
 
 /// Reads the first bytes of an encoded state.
-fn read_format(bytes: &mut impl Read) -> Result<(), SnapshotError> {
+fn read_format(bytes: &mut impl Read) -> Result<u16, SnapshotError> {
     let mut start = [0; 6];
     bytes.read_exact(&mut start).map_err(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof => SnapshotError::NotASnapshot,
@@ -127,10 +127,10 @@ fn read_format(bytes: &mut impl Read) -> Result<(), SnapshotError> {
     })?;
     let format = start.strip_prefix(MAGIC).ok_or(SnapshotError::NotASnapshot)?;
     let found = u16::from_be_bytes([format[0], format[1]]);
-    if found > FORMAT {
-        return Err(SnapshotError::TooNew { found, known: FORMAT });
+    if found > VERSION {
+        return Err(SnapshotError::TooNew { found, known: VERSION });
     }
-    Ok(())
+    Ok(found)
 }
 
 fn length(block: &[u8]) -> [u8; 4] {
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn damaged_foreign_and_newer_snapshots_are_rejected() {
-        let mut state = ReplicatedState::default();
+        let mut state = ReplicatedState::newest();
         let put = Put { key: b"k".to_vec(), value: b"v".to_vec(), ..Put::default() };
         state.apply(crate::Command::Keys(Command::from(Operation::Put(put))));
         let bytes = state.encode();
@@ -175,7 +175,7 @@ mod tests {
             assert!(ReplicatedState::decode(&damaged[..]).is_err(), "byte {at}");
         }
         let mut newer = bytes;
-        newer[5] = 2;
-        assert_eq!(ReplicatedState::decode(&newer[..]), Err(SnapshotError::TooNew { found: 2, known: 1 }));
+        newer[5] = 3;
+        assert_eq!(ReplicatedState::decode(&newer[..]), Err(SnapshotError::TooNew { found: 3, known: 2 }));
     }
 }

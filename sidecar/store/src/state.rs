@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use sidecar_util::Hotkey;
 use sidecar_util::consensus::Election;
@@ -17,6 +17,12 @@ use crate::{ApplyError, MemberRecord, WeightTable};
 pub const WEIGHTS_MAX: usize = 256;
 /// Number of elections that the group remembers.
 pub(crate) const ELECTIONS_MAX: usize = 10;
+
+/// The newest version of the state. The version decides which commands exist, and what they do.
+///
+/// Every state starts with version 1, and [`crate::Command::Upgrade`] raises it. So old log entries keep their results, and members of
+/// two releases agree. What changes the effect of a command must depend on [`ReplicatedState::version`].
+pub const VERSION: u16 = 2;
 
 /// All data that the group has agreed on.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -38,9 +44,25 @@ pub struct ReplicatedState {
     /// Current key of each caller.
     pub(crate) writers: BTreeMap<Hotkey, Writer>,
     pub(crate) keyspace: Keyspace,
+    /// `None` while the state has version 1.
+    pub(crate) v2: Option<Version2>,
 }
 
+/// The data that version 2 adds. Snapshots contain it by position.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Version2 {}
+
 impl ReplicatedState {
+    /// An empty state with the newest version.
+    pub fn newest() -> Self {
+        Self { v2: Some(Version2::default()), ..Self::default() }
+    }
+
+    /// Version of the state. See [`VERSION`].
+    pub fn version(&self) -> u16 {
+        if self.v2.is_some() { 2 } else { 1 }
+    }
+
     /// Current election weights. `None` before the first epoch.
     pub fn weights(&self) -> Option<&WeightTable> {
         self.weights.as_ref()
@@ -88,11 +110,11 @@ impl ReplicatedState {
     /// SHA-256 of the state in 64 hex digits. Replicas at the same log index have the same hash. The cost does not depend
     /// on the number and size of the values.
     pub fn hash(&self) -> String {
-        let Self { weights, members, node_ids, alarms, elections, restored, access, writers, keyspace } = self;
+        let Self { weights, members, node_ids, alarms, elections, restored, access, writers, keyspace, v2 } = self;
         let keys = (keyspace.compacted(), keyspace.digest());
         let access = access.as_deref();
         let all = encode(&(weights, members, node_ids, alarms, elections, restored.len(), access, writers, keys));
-        hex::encode(Sha256::digest(all))
+        hex::encode(Sha256::digest(v2.iter().fold(all, |all, v2| append(v2, all))))
     }
 }
 

@@ -134,7 +134,14 @@ mod tests {
 
     fn hello(incarnation: u64, initialized: bool) -> Hello {
         let hotkey = Hotkey::from([1; 32]);
-        Hello { hotkey, node_id: 1, incarnation, initialized, timing: TimingProfile::Test }
+        Hello {
+            hotkey,
+            node_id: 1,
+            incarnation,
+            initialized,
+            timing: TimingProfile::Test,
+            details: crate::rpc::wire::Details::default(),
+        }
     }
 
     #[test]

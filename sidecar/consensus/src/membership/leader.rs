@@ -15,7 +15,7 @@ use openraft::raft::ClientWriteResponse;
 use openraft::{ChangeMembers, Precondition, ServerState};
 use parking_lot::Mutex;
 use sidecar_store::weights::{Observation, next};
-use sidecar_store::{Command, Reply, access};
+use sidecar_store::{Command, Reply, VERSION, access};
 use sidecar_util::config::{GroupConfig, Member, Tier};
 use sidecar_util::consensus::{Election, ElectionReason};
 use sidecar_util::{Hotkey, Tao};
@@ -118,6 +118,7 @@ impl LeaderTask {
             let is_done = if leads {
                 // A caller that has lost its rights must not wait for the others.
                 self.replicate_access().await
+                    & self.upgrade().await
                     & self.replicate_weights().await
                     & self.record_election().await
                     & self.end_old_alarms().await
@@ -149,6 +150,30 @@ impl LeaderTask {
             tracing::info!(block, callers, "roles of the store replicated");
         }
         done
+    }
+
+    /// Raises the version of the state as soon as all nodes know the new one. Returns whether the state has it.
+    async fn upgrade(&self) -> bool {
+        if self.replica.live().state.version() >= VERSION {
+            return true;
+        }
+        let me = self.link.disk.identity();
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.membership().clone();
+        let nodes = membership.nodes().filter(|(id, _)| **id != me.node_id);
+        let nodes: Vec<Member> = nodes.map(|(_, node)| self.link.directory.resolve(node)).collect();
+        let mut listed = self.group.borrow().members.clone();
+        listed.retain(|member| member.hotkey != me.hotkey && !nodes.contains(member));
+        let replies = join_all(nodes.iter().chain(&listed).map(|member| self.link.hello(member))).await;
+        let knows = |hello: &Option<Hello>| hello.as_ref().map(|hello| hello.details.version >= VERSION);
+        let (nodes, listed) = replies.split_at(nodes.len());
+        // A listed member that has not joined and is silent may never start.
+        if nodes.iter().any(|hello| knows(hello) != Some(true))
+            || listed.iter().any(|hello| knows(hello) == Some(false))
+        {
+            return false;
+        }
+        tracing::info!(version = VERSION, "upgrading the state of the group");
+        self.propose(Command::Upgrade).await.is_some()
     }
 
     /// Writes into the log why this member leads. Returns whether the log contains this.

@@ -7,7 +7,9 @@ use sidecar_util::Hotkey;
 
 use crate::node::inner::Inner;
 use crate::rpc::guard;
-use crate::rpc::wire::{Hello, PeerRefusal, PeerRequest, ReplyBody, RequestBody, SNAPSHOT_BYTES_MAX, SnapshotChunk};
+use crate::rpc::wire::{
+    Details, Hello, PeerRefusal, PeerRequest, ReplyBody, RequestBody, SNAPSHOT_BYTES_MAX, SnapshotChunk,
+};
 use crate::storage::snapshot::Snapshot;
 
 impl Inner {
@@ -34,6 +36,7 @@ impl Inner {
                     incarnation: me.incarnation,
                     initialized,
                     timing: self.timing.profile,
+                    details: Details { version: sidecar_store::VERSION },
                 }))
             }
             RequestBody::Ping => Ok(ReplyBody::Pong),

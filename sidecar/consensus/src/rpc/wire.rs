@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use sidecar_util::Hotkey;
 use sidecar_util::config::TimingProfile;
 use sidecar_util::consensus::ElectionReason;
@@ -144,6 +144,22 @@ pub(crate) struct Hello {
     pub(crate) initialized: bool,
     /// All members need the same profile, because leases of different lengths are unsafe.
     pub(crate) timing: TimingProfile,
+    /// Members of version 1 do not send this, and ignore it.
+    #[serde(deserialize_with = "or_default")]
+    pub(crate) details: Details,
+}
+
+/// The part of a [`Hello`] that version 2 has added.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Details {
+    /// Newest version of the state that the member can apply. 0 for members that only know version 1.
+    pub(crate) version: u16,
+}
+
+/// Reads the last field of a message, if it is there.
+#[expect(clippy::unnecessary_wraps, reason = "serde needs this signature")]
+fn or_default<'de, T: Default + Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
+    Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
 /// The reason why a member refused a request.

@@ -90,6 +90,7 @@ impl Member {
         let mut random = rand::rng();
         let [cluster_id, id] = std::array::from_fn(|_| random.random_range(1..=u64::MAX));
         let replica = Arc::new(Replica::default());
+        replica.apply(0, Some(sidecar_store::Command::Upgrade));
         if let Clients::Users(users) = &settings.clients {
             replica.apply(0, Some(sidecar_store::Command::ReplaceAccess(users.table.clone())));
         }
