@@ -21,9 +21,9 @@ pub use common::{
 };
 pub use miner::{Miner, MinerSpec};
 pub use network::{
-    BindingSpec, ChainSpec, DenialSpec, GroupSpec, GroupTiming, LimitSpec, MemberStatus, Network, NetworkChainStatus,
-    NetworkGroupStatus, NetworkSpec, NetworkStatus, RemoteStoreSpec, RemoteValidatorSpec, RolloutSpec, SidecarSpec,
-    StoreSpec, TierSpec, VoterStatus,
+    BindingSpec, ChainSpec, DenialSpec, ExternalMemberSpec, GroupSpec, GroupTiming, JoinSpec, LimitSpec, MemberStatus,
+    Network, NetworkChainStatus, NetworkGroupStatus, NetworkSpec, NetworkStatus, RemoteStoreSpec, RemoteValidatorSpec,
+    RolloutSpec, SidecarSpec, StoreSpec, TierSpec, VoterStatus,
 };
 pub use reservation::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder};
 pub use signer::{

@@ -5,6 +5,7 @@ mod budget;
 mod file;
 mod group;
 mod observe;
+mod owners;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -75,6 +76,7 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
     let observed = observe::observe(network, ctx, now);
     let before = network.status.clone().unwrap_or_default();
     let group = group::next(before.group.as_ref(), &observed.members, &observed.group, now);
+    let group = group.map(|group| owners::with_founder(group, network));
     let status = status::network_status(network, &observed, group, now);
     // The identity of the group is on record before any sidecar reads it: founded twice is worse than founded late.
     if status::worth_writing(&before, &status) {

@@ -139,6 +139,10 @@ pub struct RunArgs {
     #[arg(long, env = "MYCELIUM_PEER_LISTEN", default_value = DEFAULTS.peer_listen)]
     #[arg(default_value_if("endpoints", ArgPredicate::IsPresent, DEFAULTS.local_listen))]
     pub peer_listen: String,
+    /// Number of this sidecar among those with the same hotkey in the group, 0 to 6. Each one has a copy of the store
+    #[arg(long, env = "MYCELIUM_REPLICA", default_value_t = 0)]
+    #[arg(value_parser = clap::value_parser!(u8).range(..=i64::from(sidecar_util::MemberId::REPLICA_MAX)))]
+    pub replica: u8,
     /// Address at which programs reach the chain through this sidecar's endpoints, such as `127.0.0.1:9944`. Default: none
     #[arg(long, env = "MYCELIUM_CHAIN_LISTEN")]
     pub chain_listen: Option<String>,

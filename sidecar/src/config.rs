@@ -42,6 +42,7 @@ pub struct Config {
     pub store_tls_dir: Option<PathBuf>,
     pub listen: SocketAddr,
     pub peer_listen: SocketAddr,
+    pub replica: u8,
     pub chain_listen: Option<SocketAddr>,
     /// `--socket` first, then `--container-sockets`.
     pub sockets: Vec<PathBuf>,
@@ -90,6 +91,7 @@ impl TryFrom<&RunArgs> for Config {
             store_tls_dir: args.store_tls_dir.clone(),
             listen,
             peer_listen,
+            replica: args.replica,
             chain_listen: args.chain_listen.as_ref().map(|text| socket_address("--chain-listen", text)).transpose()?,
             sockets: sockets(args)?,
             axon,

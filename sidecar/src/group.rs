@@ -16,6 +16,7 @@ mod store_clients;
 mod store_tls;
 
 pub(crate) mod rpc;
+pub(crate) mod store_socket;
 pub(crate) mod tls;
 
 use std::path::{Path, PathBuf};
@@ -29,21 +30,20 @@ use sidecar_consensus::{
     Consensus, ConsensusConfig, ConsensusError, PeerReply, PeerRequest, PeerTransport, TransportError,
 };
 use sidecar_etcd::{Clients, Member as StoreMember, Settings as StoreSettings};
-use sidecar_util::config::{GroupConfig, Member, NetworkConfig};
+use sidecar_util::config::{GroupConfig, Member, NetworkConfig, NodeSettings};
 use sidecar_util::http::GroupStatus;
-use sidecar_util::{Hotkey, Sign, SignError};
+use sidecar_util::{Hotkey, MemberId, Sign, SignError};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
-use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::net::socket::bind_socket;
 use crate::subnet::Subnet;
 use rpc::{PeerClient, PeerHandler};
+use store_socket::{BoundSocket, StoreSocket};
 use tls::{Accepts, IdentityError, PeerTls};
 
 /// Time between two probes of a member.
@@ -110,14 +110,16 @@ impl GroupMember {
 
 /// Arguments of [`run`].
 pub(crate) struct GroupParts {
-    /// Signs the TLS certificates.
+    /// Signs the TLS certificates and the charter.
     pub(crate) key: Arc<dyn Sign>,
+    pub(crate) replica: u8,
+    pub(crate) settings: watch::Receiver<Arc<NodeSettings>>,
     /// Directory of the sidecar. The group has its own folder there.
     pub(crate) data_dir: PathBuf,
     /// Accepts connections of the other members.
     pub(crate) listener: TcpListener,
-    /// Unix socket of the store. It exists while this member runs.
-    pub(crate) store_socket: PathBuf,
+    /// Unix socket of the store. It exists while this member runs, unless the containers use a remote store.
+    pub(crate) store_socket: StoreSocket,
     /// Directory with the certificate for clients of the store that have a token.
     pub(crate) store_tls_dir: Option<PathBuf>,
     /// Receives the state of this member.
@@ -150,6 +152,8 @@ async fn run_with_retries(
     while let Some(Ok(group)) = stop.run_until_cancelled(named_group(&mut networks)).await {
         let run = Run {
             key: &parts.key,
+            replica: parts.replica,
+            settings: &parts.settings,
             data_dir: &parts.data_dir,
             listener: &listener,
             store_socket: &parts.store_socket,
@@ -169,9 +173,11 @@ async fn run_with_retries(
 /// One run of the member.
 struct Run<'a> {
     key: &'a Arc<dyn Sign>,
+    replica: u8,
+    settings: &'a watch::Receiver<Arc<NodeSettings>>,
     data_dir: &'a Path,
     listener: &'a std::net::TcpListener,
-    store_socket: &'a Path,
+    store_socket: &'a StoreSocket,
     store_tls_dir: Option<&'a PathBuf>,
     state: &'a watch::Sender<GroupMember>,
     /// The runtime of the rest of the sidecar.
@@ -198,22 +204,21 @@ impl Run<'_> {
         let Some(tls) = stop.run_until_cancelled(creating).await else { return Ok(()) };
         let tls = tls.context("cannot create the TLS identity of the peer service")?;
         let listener = TcpListener::from_std(self.listener.try_clone()?)?;
-        let peers = Arc::new(Peers { subnet: subnet.clone(), client: PeerClient::new(tls.clone()) });
+        let me = MemberId { hotkey: subnet.hotkey, replica: self.replica };
+        let peers = Arc::new(Peers { me, subnet: subnet.clone(), client: PeerClient::new(tls.clone()) });
 
         let config = ConsensusConfig {
             folder: self.data_dir.join("group"),
-            hotkey: subnet.hotkey,
+            hotkey: me.hotkey,
+            replica: me.replica,
+            netuid: networks.borrow().netuid,
             reserve_bytes: RESERVE_BYTES,
         };
         let consensus = Consensus::start(config, peers.clone(), followed.clone()).await?;
         self.state.send_replace(GroupMember::Running(consensus.clone()));
-        let mut store = match Store::open(self.store_socket, self.key, &consensus) {
-            Ok(store) => store,
-            Err(error) => {
-                consensus.shutdown().await;
-                return Err(error);
-            }
-        };
+        let (restart, is_wanted) = watch::channel(false);
+        consensus.share(self.key.clone(), networks.clone(), is_wanted);
+        let mut store = None;
 
         let serving_stop = CancellationToken::new();
         let handler = Arc::new(Service { peers: peers.clone(), consensus: consensus.clone() });
@@ -228,13 +233,16 @@ impl Run<'_> {
             () = stop.cancelled() => Ok(()),
             cause = consensus.stopped() => Err(anyhow::anyhow!(cause).context("the member of the Raft group has stopped")),
             served = &mut serving => Err(cause(served).context("the peer service has ended")),
-            served = &mut store.serving => Err(cause(served.map(Ok)).context("the store has ended")),
+            error = self.offer_store(&mut store, &consensus, networks.clone()) => Err(error),
+            () = follow_restart(self.settings.clone(), &restart) => Ok(()),
             () = follow(networks, &group, &peers) => Ok(()),
             never = tls.keep_valid() => match never {},
         };
         // Clients outside the group then continue at another member.
         outside.stop();
-        store.close().await;
+        if let Some(store) = store {
+            store.close().await;
+        }
         // This must happen while the other members can still connect, so that this member can hand over leadership.
         consensus.shutdown().await;
         serving_stop.cancel();
@@ -244,6 +252,44 @@ impl Run<'_> {
             serving.abort();
         }
         outcome.and(probed)
+    }
+
+    /// Offers the store of the group to the containers, except while the Network gives them a remote one. Returns after a fault.
+    async fn offer_store(
+        &self,
+        store: &mut Option<Store>,
+        consensus: &Consensus,
+        mut networks: watch::Receiver<Arc<NetworkConfig>>,
+    ) -> anyhow::Error {
+        let mut until_remote = async |is_remote: bool| {
+            if networks.wait_for(|network| network.remote_store_of_validators().is_some() == is_remote).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        };
+        loop {
+            until_remote(false).await;
+            let open = match Store::open(self.store_socket, self.key, consensus).await {
+                Ok(open) => store.insert(open),
+                Err(error) => return error,
+            };
+            tokio::select! {
+                served = &mut open.serving => return cause(served.map(Ok)).context("the store has ended"),
+                () = until_remote(true) => {}
+            }
+            if let Some(store) = store.take() {
+                store.close().await;
+            }
+        }
+    }
+}
+
+/// Passes on whether the settings announce a restart. Never returns.
+async fn follow_restart(mut settings: watch::Receiver<Arc<NodeSettings>>, restart: &watch::Sender<bool>) {
+    loop {
+        restart.send_replace(settings.borrow_and_update().restart == Some(true));
+        if settings.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
     }
 }
 
@@ -261,20 +307,20 @@ fn settings(key: &Arc<dyn Sign>, client_urls: Vec<String>, clients: Clients) -> 
 }
 
 /// The store on its unix socket.
-struct Store<'a> {
-    socket: &'a Path,
+struct Store {
+    _socket: BoundSocket,
     member: Arc<StoreMember>,
     serving: JoinHandle<()>,
 }
 
-impl<'a> Store<'a> {
-    fn open(socket: &'a Path, key: &Arc<dyn Sign>, consensus: &Consensus) -> anyhow::Result<Self> {
-        let incoming = UnixListenerStream::new(bind_socket("--socket", socket)?);
+impl Store {
+    async fn open(socket: &StoreSocket, key: &Arc<dyn Sign>, consensus: &Consensus) -> anyhow::Result<Self> {
+        let (socket, incoming) = socket.bind().await?;
         let clients = Clients::Hotkey(consensus.writer(key.clone()));
-        let settings = settings(key, vec![format!("unix://{}", socket.display())], clients);
+        let settings = settings(key, vec![format!("unix://{}", socket.path().display())], clients);
         let member = Arc::new(StoreMember::of_group(settings, consensus.clone()));
         let serving = tokio::spawn(sidecar_etcd::serve(incoming, member.clone()));
-        Ok(Self { socket, member, serving })
+        Ok(Self { _socket: socket, member, serving })
     }
 
     /// Finishes open calls, and removes the socket.
@@ -283,9 +329,6 @@ impl<'a> Store<'a> {
         if !self.serving.is_finished() {
             // The group ends in any case.
             let _ = (&mut self.serving).await;
-        }
-        if let Err(error) = std::fs::remove_file(self.socket) {
-            warn!(%error, socket = %self.socket.display(), "cannot remove the socket of the store");
         }
     }
 }
@@ -343,6 +386,7 @@ async fn follow(networks: &mut watch::Receiver<Arc<NetworkConfig>>, group: &watc
 
 /// Connections to the other members.
 struct Peers {
+    me: MemberId,
     subnet: Arc<Subnet>,
     client: PeerClient,
 }
@@ -355,7 +399,7 @@ impl Peers {
     async fn probe(self: Arc<Self>, mut group: watch::Receiver<GroupConfig>, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(PROBE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let is_other = |member: &Member| member.hotkey != self.subnet.hotkey;
+        let is_other = |member: &Member| member.id() != self.me;
         loop {
             let due = async {
                 // Without other members there is nothing to probe.

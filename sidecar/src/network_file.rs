@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use sidecar_util::MemberId;
 use sidecar_util::ValueError;
-use sidecar_util::config::{GroupConfig, Member, NetworkConfig};
+use sidecar_util::config::{GroupConfig, Member, NetworkConfig, SharedGroup};
 use tokio::sync::watch;
 
 use crate::watched_file::{FileContent, WatchedFile};
@@ -109,14 +110,40 @@ fn check_group(group: &GroupConfig) -> Result<(), ValueError> {
     if !VOTERS.contains(&group.voters) {
         return Err(ValueError::new("group.voters", group.voters, "is not 3, 5 or 7"));
     }
-    check_members("group.members", &group.members)
+    let SharedGroup { external, addresses, join } = &group.shared;
+    let external: Vec<Member> = external.iter().map(Member::from).collect();
+    let lists = [
+        ("members", &group.members),
+        ("shared.external", &external),
+        ("shared.addresses", addresses),
+        ("shared.join", join),
+    ];
+    for (field, members) in lists {
+        check_members(&format!("group.{field}"), members)?;
+    }
+    if let (Some(first), false) = (external.first(), join.is_empty()) {
+        let expected =
+            "is listed in a group of another owner: only the founder lists members, so remove `external` or `join`";
+        return Err(ValueError::new("group.shared.external", first.hotkey, expected));
+    }
+    let is_own = |other: &&Member| group.members.iter().any(|own| own.hotkey == other.hotkey);
+    match external.iter().find(is_own) {
+        Some(own) => {
+            Err(ValueError::new("group.shared.external", own.hotkey, "is also in `members`: a hotkey has one owner"))
+        }
+        None => Ok(()),
+    }
 }
 
 fn check_members(field: &str, members: &[Member]) -> Result<(), ValueError> {
     for (i, member) in members.iter().enumerate() {
         check_peer(&member.address).map_err(|error| error.of_field(&format!("{field}[{i}].address")))?;
-        if members[..i].iter().any(|other| other.hotkey == member.hotkey) {
-            let expected = "is in the list twice: each hotkey has one sidecar";
+        if member.replica > MemberId::REPLICA_MAX {
+            let expected = format!("is too high: use 0 to {}", MemberId::REPLICA_MAX);
+            return Err(ValueError::new(&format!("{field}[{i}].replica"), member.replica, &expected));
+        }
+        if members[..i].iter().any(|other| other.id() == member.id()) {
+            let expected = "is in the list twice: give each sidecar of a hotkey its own `replica`";
             return Err(ValueError::new(&format!("{field}[{i}].hotkey"), member.hotkey, expected));
         }
     }

@@ -21,6 +21,7 @@ use crate::axon::requests::Requests;
 use crate::axon::{self, AxonConfig, AxonParts};
 use crate::chain::{ingest, node_status, relay};
 use crate::config::{Config, parse_settings};
+use crate::group::store_socket::StoreSocket;
 use crate::group::{self, GroupMember, GroupParts};
 use crate::http;
 use crate::net::socket::{bind_socket, listen};
@@ -126,7 +127,7 @@ impl Sidecar {
             node_status::run(subnet.clone(), signer.clone(), app.reads.clone(), app.node.clone(), stop_core.clone());
         let reading = tokio::spawn(guarded(&ended_early, reading));
         let (wallet, stop) = (app.wallet.get().cloned(), stop_serving.clone());
-        let publishing = axon::publish::run(subnet.clone(), signer.clone(), wallet, settings.content, stop);
+        let publishing = axon::publish::run(subnet.clone(), signer.clone(), wallet, settings.content.clone(), stop);
         let stop_signing = stop_core.clone();
         let signing = tokio::spawn(guarded(&ended_early, async move { signer.run(place, stop_signing).await }));
         let api = http::Api::new(app.clone());
@@ -155,7 +156,8 @@ impl Sidecar {
                 snapshots::run(networks.clone(), app.group.clone(), app.node.clone(), folder, stop_serving.clone());
             serving.push(tokio::spawn(guarded(&ended_early, writing)));
         }
-        let group = run_group(subnet.clone(), config.clone(), keys.hotkey, peer_listener, member, stop_group.clone());
+        let (stop, settings) = (stop_group.clone(), settings.content);
+        let group = run_group(subnet.clone(), config.clone(), keys.hotkey, settings, peer_listener, member, stop);
         let group = tokio::spawn(guarded(&ended_early, group));
         Ok(Self {
             serving,
@@ -217,17 +219,26 @@ async fn run_group(
     subnet: Arc<Subnet>,
     config: Config,
     key: Arc<dyn Sign>,
+    settings: watch::Receiver<Arc<NodeSettings>>,
     peer_listener: Option<TcpListener>,
     member: watch::Sender<GroupMember>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let store_socket = config.sockets[0].with_file_name("store.sock");
+    let store_socket = StoreSocket::new(config.sockets[0].with_file_name("store.sock"));
     let Some(listener) = peer_listener else {
-        remote::run(subnet.network.clone(), key, store_socket, stop).await;
+        remote::run(subnet.network.clone(), NetworkConfig::store_of_miners, key, store_socket, stop).await;
         return Ok(());
     };
-    let Config { data_dir, store_tls_dir, .. } = config;
-    group::run(subnet, GroupParts { key, data_dir, listener, store_socket, store_tls_dir, member }, stop).await
+    // The socket leads either to the group's store or to a remote one.
+    let Config { data_dir, store_tls_dir, replica, .. } = config;
+    let (networks, chosen) = (subnet.network.clone(), NetworkConfig::remote_store_of_validators);
+    let remote = remote::run(networks, chosen, key.clone(), store_socket.clone(), stop.clone());
+    let parts = GroupParts { key, replica, settings, data_dir, listener, store_socket, store_tls_dir, member };
+    let remote = async {
+        remote.await;
+        Ok(())
+    };
+    tokio::try_join!(group::run(subnet, parts, stop), remote).map(drop)
 }
 
 /// Sets up the wallet of the program, if it has one. The files exist before the sidecar answers the kubelet's first probe.

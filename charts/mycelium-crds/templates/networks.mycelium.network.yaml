@@ -125,10 +125,110 @@ spec:
                       Id of a group that has lost its majority for good, as in `status.group.clusterId`. The validator with the newest data
                       starts a new group with this data, and the others join it. Changes that only the lost validators have are gone.
                       The condition `LeaderElected` shows the complete command when this is necessary. Ignored while the group has a leader, and
-                      for all other ids. Default: none.
+                      for all other ids. After a change of `join`, it lets the validators leave a group whose store has keys. Default: none.
                     maxLength: 64
                     nullable: true
                     type: string
+                  addresses:
+                    description: >-
+                      Addresses at which the owners in `external` reach the Validators of this
+                      Network, at most 64. Each Validator needs one.
+                    items:
+                      description: Validator with its address for other clusters.
+                      properties:
+                        address:
+                          description: >-
+                            Host and port at which other clusters reach port 9101 of the validator, such as
+                            `store.example:9101`.
+                          maxLength: 260
+                          pattern: ^.+:[1-9][0-9]{0,4}$
+                          type: string
+                        hotkey:
+                          description: SS58 address of the hotkey. All other hotkeys at this address are rejected.
+                          pattern: ^[1-9A-HJ-NP-Za-km-z]{47,48}$
+                          type: string
+                      required:
+                      - address
+                      - hotkey
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - hotkey
+                    x-kubernetes-list-type: map
+                  external:
+                    description: |-
+                      Validators of other owners that may join this group, at most 32. Each of them can read all keys. Default: none.
+
+                      Example: `[{hotkey: 5FHneW46xGXgs5mUiveU4sbTyGBzmstUspZC92UhjJM694ty, address: "partner.example:9101"}]`
+                    items:
+                      description: Validator of another owner in the group.
+                      properties:
+                        address:
+                          description: >-
+                            Host and port at which all members reach port 9101 of the validator, such as
+                            `partner.example:9101`.
+                          maxLength: 260
+                          pattern: ^.+:[1-9][0-9]{0,4}$
+                          type: string
+                        hotkey:
+                          description: SS58 address of the hotkey.
+                          pattern: ^[1-9A-HJ-NP-Za-km-z]{47,48}$
+                          type: string
+                        vote:
+                          default: false
+                          description: |-
+                            Whether the validator may vote and lead. A voter can damage the store, so trust its owner. Default: false, so it only
+                            receives the data.
+                          type: boolean
+                      required:
+                      - address
+                      - hotkey
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - hotkey
+                    x-kubernetes-list-type: map
+                  join:
+                    description: |-
+                      Group of another owner that the Validators join. Its founder decides on members, votes, tiers, minimum stake and the rules of
+                      the store. Default: the Validators form their own group.
+                    nullable: true
+                    properties:
+                      id:
+                        description: "Id of the group: `status.group.clusterId` of the founder's Network."
+                        maxLength: 63
+                        minLength: 1
+                        pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
+                        type: string
+                      validators:
+                        description: "Validators of the founder, 1 to 64: its `group.addresses`. These hotkeys are trusted to sign the list of members."
+                        items:
+                          description: Validator with its address for other clusters.
+                          properties:
+                            address:
+                              description: >-
+                                Host and port at which other clusters reach port 9101 of the validator, such as
+                                `store.example:9101`.
+                              maxLength: 260
+                              pattern: ^.+:[1-9][0-9]{0,4}$
+                              type: string
+                            hotkey:
+                              description: SS58 address of the hotkey. All other hotkeys at this address are rejected.
+                              pattern: ^[1-9A-HJ-NP-Za-km-z]{47,48}$
+                              type: string
+                          required:
+                          - address
+                          - hotkey
+                          type: object
+                        maxItems: 64
+                        minItems: 1
+                        type: array
+                    required:
+                    - id
+                    - validators
+                    type: object
                   timing:
                     default: Lan
                     description: |-
@@ -137,14 +237,14 @@ spec:
                       - `Lan`: 1 second, for validators in one cluster or region.
                       - `Wan`: 5 seconds, for validators in several regions.
 
-                      Cannot be changed, because all validators must use the same timeouts. Default: `Lan`.
+                      Can only be changed to `Wan`. The store is then unavailable for some seconds. Default: `Lan`.
                     enum:
                     - Lan
                     - Wan
                     type: string
                     x-kubernetes-validations:
-                    - message: "group.timing cannot be changed: create a new Network with the other value"
-                      rule: self == oldSelf
+                    - message: "group.timing cannot be changed back to Lan: create a new Network with that value"
+                      rule: self == oldSelf || self == 'Wan'
                   voters:
                     default: 3
                     description: "Number of voters: 3, 5 or 7. The other validators are learners. Default: 3."
@@ -156,6 +256,13 @@ spec:
                     - message: group.voters must be 3, 5 or 7
                       rule: self in [3, 5, 7]
                 type: object
+                x-kubernetes-validations:
+                - message: "group has join and external: only the founder of a group lists members, so remove one of them"
+                  rule: "!has(self.join) || !has(self.external) || size(self.external) == 0"
+                - message: "a group with several owners needs more time for its messages: set group.timing to Wan"
+                  rule: >-
+                    self.timing == 'Wan' || (!has(self.join) && (!has(self.external) ||
+                    size(self.external) == 0))
               local:
                 description: "Deprecated: use `allowPrivateAddresses`. Private addresses are accepted if one of the two fields is true."
                 nullable: true
@@ -594,6 +701,9 @@ spec:
                       Network's own Validators.
                     nullable: true
                     properties:
+                      forValidators:
+                        description: "Whether the containers of the Validators use this store too, instead of that of their own group. Default: false."
+                        type: boolean
                       group:
                         description: "Id of the group: `status.group.clusterId` of the Network in the other cluster."
                         maxLength: 253
@@ -604,17 +714,17 @@ spec:
                           Validators of the group, 1 to 64. If one of them fails, the Miners use the next
                           one.
                         items:
-                          description: Validator in another cluster.
+                          description: Validator with its address for other clusters.
                           properties:
                             address:
                               description: >-
-                                Host and port at which the Miners reach port 9101 of the validator, such as
+                                Host and port at which other clusters reach port 9101 of the validator, such as
                                 `store.example:9101`.
                               maxLength: 260
                               pattern: ^.+:[1-9][0-9]{0,4}$
                               type: string
                             hotkey:
-                              description: SS58 address of the hotkey. The Miners reject all other hotkeys at this address.
+                              description: SS58 address of the hotkey. All other hotkeys at this address are rejected.
                               pattern: ^[1-9A-HJ-NP-Za-km-z]{47,48}$
                               type: string
                           required:
@@ -852,6 +962,28 @@ spec:
                       Whether the replicated store contains keys. A group without keys is replaced
                       without a question if it loses its majority.
                     type: boolean
+                  joinedThrough:
+                    description: Validators of the founder, if the group is that of another owner.
+                    items:
+                      description: Validator with its address for other clusters.
+                      properties:
+                        address:
+                          description: >-
+                            Host and port at which other clusters reach port 9101 of the validator, such as
+                            `store.example:9101`.
+                          maxLength: 260
+                          pattern: ^.+:[1-9][0-9]{0,4}$
+                          type: string
+                        hotkey:
+                          description: SS58 address of the hotkey. All other hotkeys at this address are rejected.
+                          pattern: ^[1-9A-HJ-NP-Za-km-z]{47,48}$
+                          type: string
+                      required:
+                      - address
+                      - hotkey
+                      type: object
+                    type: array
+                    x-kubernetes-list-type: atomic
                   leader:
                     description: SS58 address of the leader's hotkey.
                     nullable: true

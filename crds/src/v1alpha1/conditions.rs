@@ -37,6 +37,8 @@ pub const UP_TO_DATE: &str = "UpToDate";
 pub const ENDPOINT_SUFFICIENT: &str = "EndpointSufficient";
 /// The Raft group of the validators has a leader.
 pub const LEADER_ELECTED: &str = "LeaderElected";
+/// The validators of all owners are in the group. Only with `group.external` or `group.join`.
+pub const MEMBERS_JOINED: &str = "MembersJoined";
 /// `spec.suspend` is true.
 pub const SUSPENDED: &str = "Suspended";
 
@@ -116,6 +118,8 @@ pub mod reason {
     pub const SETTLING: &str = "Settling";
     /// The pod waits, because the group would lose its majority without this validator.
     pub const QUORUM_AT_RISK: &str = "QuorumAtRisk";
+    /// The group has voters of other owners, and the validator waits for its turn to restart.
+    pub const AWAITING_TURN: &str = "AwaitingTurn";
     /// The validator is being deleted, or gets another hotkey. Its pod runs until the other validators do not need it for the
     /// group.
     pub const LEAVING_GROUP: &str = "LeavingGroup";

@@ -82,6 +82,14 @@ pub struct NetworkSpec {
     pub rollout: Option<RolloutSpec>,
 }
 
+impl Network {
+    /// Whether the group has validators of other owners, or is to get them.
+    pub fn shares_group(&self) -> bool {
+        let group = self.status.as_ref().and_then(|status| status.group.as_ref());
+        !self.spec.group.external.is_empty() || group.is_some_and(|group| !group.joined_through.is_empty())
+    }
+}
+
 impl NetworkSpec {
     /// Whether `allow_private_addresses` or its deprecated alias is set.
     pub fn allows_private_addresses(&self) -> bool {
@@ -141,6 +149,10 @@ pub struct TierSpec {
 
 /// The Raft group of a Network's validators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = Rule::new("!has(self.join) || !has(self.external) || size(self.external) == 0")
+    .message("group has join and external: only the founder of a group lists members, so remove one of them"))]
+#[x_kube(validation = Rule::new("self.timing == 'Wan' || (!has(self.join) && (!has(self.external) || size(self.external) == 0))")
+    .message("a group with several owners needs more time for its messages: set group.timing to Wan"))]
 #[serde(rename_all = "camelCase")]
 pub struct GroupSpec {
     /// Number of voters: 3, 5 or 7. The other validators are learners. Default: 3.
@@ -152,18 +164,62 @@ pub struct GroupSpec {
     /// - `Lan`: 1 second, for validators in one cluster or region.
     /// - `Wan`: 5 seconds, for validators in several regions.
     ///
-    /// Cannot be changed, because all validators must use the same timeouts. Default: `Lan`.
+    /// Can only be changed to `Wan`. The store is then unavailable for some seconds. Default: `Lan`.
     #[serde(default)]
-    #[x_kube(validation = Rule::new("self == oldSelf")
-        .message("group.timing cannot be changed: create a new Network with the other value"))]
+    #[x_kube(validation = Rule::new("self == oldSelf || self == 'Wan'")
+        .message("group.timing cannot be changed back to Lan: create a new Network with that value"))]
     pub timing: GroupTiming,
     /// Id of a group that has lost its majority for good, as in `status.group.clusterId`. The validator with the newest data
     /// starts a new group with this data, and the others join it. Changes that only the lost validators have are gone.
     /// The condition `LeaderElected` shows the complete command when this is necessary. Ignored while the group has a leader, and
-    /// for all other ids. Default: none.
+    /// for all other ids. After a change of `join`, it lets the validators leave a group whose store has keys. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub abandon: Option<String>,
+    /// Validators of other owners that may join this group, at most 32. Each of them can read all keys. Default: none.
+    ///
+    /// Example: `[{hotkey: 5FHneW46xGXgs5mUiveU4sbTyGBzmstUspZC92UhjJM694ty, address: "partner.example:9101"}]`
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["hotkey".into()]))]
+    pub external: Vec<ExternalMemberSpec>,
+    /// Addresses at which the owners in `external` reach the Validators of this Network, at most 64. Each Validator needs one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["hotkey".into()]))]
+    pub addresses: Vec<RemoteValidatorSpec>,
+    /// Group of another owner that the Validators join. Its founder decides on members, votes, tiers, minimum stake and the rules of
+    /// the store. Default: the Validators form their own group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<JoinSpec>,
+}
+
+/// Validator of another owner in the group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ExternalMemberSpec {
+    /// SS58 address of the hotkey.
+    #[schemars(regex(pattern = r"^[1-9A-HJ-NP-Za-km-z]{47,48}$"))]
+    pub hotkey: String,
+    /// Host and port at which all members reach port 9101 of the validator, such as `partner.example:9101`.
+    #[schemars(length(max = 260), regex(pattern = r"^.+:[1-9][0-9]{0,4}$"))]
+    pub address: String,
+    /// Whether the validator may vote and lead. A voter can damage the store, so trust its owner. Default: false, so it only
+    /// receives the data.
+    #[serde(default)]
+    pub vote: bool,
+}
+
+/// Group of another owner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct JoinSpec {
+    /// Id of the group: `status.group.clusterId` of the founder's Network.
+    #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$"))]
+    pub id: String,
+    /// Validators of the founder, 1 to 64: its `group.addresses`. These hotkeys are trusted to sign the list of members.
+    #[schemars(length(min = 1, max = 64))]
+    pub validators: Vec<RemoteValidatorSpec>,
 }
 
 impl GroupSpec {
@@ -174,7 +230,14 @@ impl GroupSpec {
 
 impl Default for GroupSpec {
     fn default() -> Self {
-        Self { voters: Self::default_voters(), timing: GroupTiming::default(), abandon: None }
+        Self {
+            voters: Self::default_voters(),
+            timing: GroupTiming::default(),
+            abandon: None,
+            external: Vec::new(),
+            addresses: Vec::new(),
+            join: None,
+        }
     }
 }
 
@@ -238,16 +301,19 @@ pub struct RemoteStoreSpec {
     /// Validators of the group, 1 to 64. If one of them fails, the Miners use the next one.
     #[schemars(length(min = 1, max = 64))]
     pub validators: Vec<RemoteValidatorSpec>,
+    /// Whether the containers of the Validators use this store too, instead of that of their own group. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub for_validators: bool,
 }
 
-/// Validator in another cluster.
+/// Validator with its address for other clusters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemoteValidatorSpec {
-    /// SS58 address of the hotkey. The Miners reject all other hotkeys at this address.
+    /// SS58 address of the hotkey. All other hotkeys at this address are rejected.
     #[schemars(regex(pattern = r"^[1-9A-HJ-NP-Za-km-z]{47,48}$"))]
     pub hotkey: String,
-    /// Host and port at which the Miners reach port 9101 of the validator, such as `store.example:9101`.
+    /// Host and port at which other clusters reach port 9101 of the validator, such as `store.example:9101`.
     #[schemars(length(max = 260), regex(pattern = r"^.+:[1-9][0-9]{0,4}$"))]
     pub address: String,
 }
@@ -478,6 +544,10 @@ pub struct NetworkGroupStatus {
     /// Ids of the groups that this one replaces, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous: Vec<String>,
+    /// Validators of the founder, if the group is that of another owner.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub joined_through: Vec<RemoteValidatorSpec>,
     /// The last known voters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["hotkey".into()]))]

@@ -1,14 +1,15 @@
 //! Builds `network.json`, the file that the Network's sidecars read. Pure.
 
 use crds::v1alpha1::{
-    BindingSpec, DenialSpec, GroupTiming, LimitSpec, Network, NetworkGroupStatus, RemoteStoreSpec, RemoteValidatorSpec,
-    StoreSpec, conditions,
+    BindingSpec, DenialSpec, GroupTiming, LimitSpec, Network, NetworkGroupStatus, RemoteStoreSpec, StoreSpec,
+    conditions,
 };
 use kube::ResourceExt as _;
 use sidecar_util::access::{Binding, Denial, Grantee, LimitRule, StoreAccess};
 use sidecar_util::config::{GroupConfig, Member, NetworkConfig, RemoteStore, SnapshotSchedule, Tier, TimingProfile};
 use sidecar_util::{Hotkey, NetUid, ValueError};
 
+use super::owners;
 use crate::model::genesis::{confirmed_registration, genesis};
 
 /// The file that the Network's sidecars read.
@@ -51,10 +52,11 @@ fn subnet_registered_at(network: &Network) -> Option<u64> {
 
 /// The store of other validators, without those with an invalid hotkey. [`store_problem`] reports these.
 fn remote_store(spec: &RemoteStoreSpec) -> RemoteStore {
-    let validator = |validator: &RemoteValidatorSpec| {
-        Some(Member { hotkey: validator.hotkey.parse().ok()?, address: validator.address.clone() })
-    };
-    RemoteStore { group: spec.group.clone(), validators: spec.validators.iter().filter_map(validator).collect() }
+    RemoteStore {
+        group: spec.group.clone(),
+        validators: owners::members(&spec.validators),
+        for_validators: spec.for_validators,
+    }
 }
 
 /// The rules for the store, without those for an invalid hotkey. [`store_problem`] reports these.
@@ -105,10 +107,11 @@ fn group_config(network: &Network, group: &NetworkGroupStatus) -> Option<GroupCo
             GroupTiming::Lan => TimingProfile::Lan,
             GroupTiming::Wan => TimingProfile::Wan,
         },
+        shared: owners::shared(network, group),
         members: group
             .members
             .iter()
-            .filter_map(|member| Some(Member { hotkey: hotkey(&member.hotkey)?, address: member.address.clone() }))
+            .filter_map(|member| Some(Member::new(hotkey(&member.hotkey)?, member.address.clone())))
             .collect(),
     })
 }

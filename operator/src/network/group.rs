@@ -17,6 +17,7 @@ pub(crate) fn next(
     now: Timestamp,
 ) -> Option<NetworkGroupStatus> {
     let after = sidecar_util::group::next(before.and_then(record).as_ref(), seen, new_cluster_id)?;
+    let joined_through = before.filter(|_| after.joined).map_or_else(Vec::new, |before| before.joined_through.clone());
     let names_before = before.map_or(&[][..], |before| &before.voters);
     // Leader, term and times of an earlier group do not count.
     let before = before.filter(|before| before.cluster_id == after.cluster_id).cloned().unwrap_or_default();
@@ -41,6 +42,7 @@ pub(crate) fn next(
         members: members.to_vec(),
         voters: after.voters.iter().map(voter).collect(),
         has_keys: after.has_keys,
+        joined_through,
         bootstrap_member: after.bootstrap_member.to_string(),
         bootstrapped: after.bootstrapped,
         founder: Some(after.bootstrap_member.to_string()),
@@ -64,6 +66,7 @@ fn record(group: &NetworkGroupStatus) -> Option<GroupRecord> {
         previous: group.previous.clone(),
         voters: group.voters.iter().filter_map(|voter| voter.hotkey.parse().ok()).collect(),
         has_keys: group.has_keys,
+        joined: !group.joined_through.is_empty(),
     })
 }
 
@@ -91,7 +94,7 @@ pub(crate) fn problem(network: &str, group: &NetworkGroupStatus, seen: &Observat
             };
             (NO_LEADER, format!("Validator {name} is about to bootstrap the group{wait}"))
         }
-        State::Lost if record.has_keys => {
+        State::Lost if !record.is_replaceable(seen) => {
             let lost = names(&|hotkey| record.lost_voters(seen).any(|lost| lost == hotkey));
             let (count, all, lost) = (lost.len(), group.voters.len(), lost.join(", "));
             let message =
@@ -100,6 +103,13 @@ pub(crate) fn problem(network: &str, group: &NetworkGroupStatus, seen: &Observat
         }
         State::Lost => {
             (QUORUM_LOST, "most voters are gone: a new group starts as soon as a registered validator responds".into())
+        }
+        State::Formed if record.joined => {
+            let problem = seen.reports.values().flatten().find_map(|report| report.problem.clone());
+            (
+                NO_LEADER,
+                problem.unwrap_or_else(|| "the validators have not reached the leader of the founder's group".into()),
+            )
         }
         State::Formed => {
             let silent = names(&silent);

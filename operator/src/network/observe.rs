@@ -10,7 +10,7 @@ use kube::ResourceExt as _;
 use sidecar_util::Hotkey;
 use sidecar_util::group::Observation;
 
-use super::group;
+use super::{group, owners};
 use crate::context::Context;
 use crate::model::genesis::genesis;
 use crate::model::labels;
@@ -62,6 +62,8 @@ pub(super) fn observe(network: &Network, ctx: &Context, now: jiff::Timestamp) ->
         claimed: claims.iter().filter_map(|claim| claim.labels().get(labels::GROUP).cloned()).collect(),
         leaderless_for: group::leaderless_for(recorded, now),
         abandon: network.spec.group.abandon.clone(),
+        join: network.spec.group.join.as_ref().filter(|join| owners::is_usable(join)).map(|join| join.id.clone()),
+        external: network.spec.group.external.iter().filter_map(|member| member.hotkey.parse().ok()).collect(),
     };
     ObservedNetwork { chain, members, validators: count(validators.len()), miners: count(miners), group }
 }

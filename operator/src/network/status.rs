@@ -8,6 +8,7 @@ use super::budget::endpoint_sufficient;
 use super::file::store_problem;
 use super::group::{NO_LEADER, problem};
 use super::observe::ObservedNetwork;
+use super::owners::members_joined;
 use crate::model::conditions::{Verdict, conditions};
 use crate::probes::chains::ChainState;
 
@@ -35,6 +36,7 @@ pub(super) fn network_status(
         || Verdict::yes("the rules for the store are valid"),
         |problem| Verdict::no(c::reason::INVALID_FIELD, format!("store.{problem}. The rule has no effect")),
     );
+    let joined = members_joined(network, group.as_ref(), &observed.group);
     let ready = [&synced, &led, &store].into_iter().find(|verdict| verdict.status != "True").map_or_else(
         || Verdict::yes("the chain data is up to date and the group has a leader"),
         |verdict| Verdict::no(&verdict.reason, verdict.message.clone()),
@@ -45,7 +47,12 @@ pub(super) fn network_status(
         [(c::READY, ready), (c::CHAIN_SYNCED, synced), (c::LEADER_ELECTED, led), (c::ENDPOINT_SUFFICIENT, budget)];
     NetworkStatus {
         observed_generation: generation,
-        conditions: conditions(&before.conditions, verdicts, generation, now),
+        conditions: conditions(
+            &before.conditions,
+            verdicts.into_iter().chain(joined.map(|joined| (c::MEMBERS_JOINED, joined))),
+            generation,
+            now,
+        ),
         chain: Some(chain_status(&observed.chain, before.chain.as_ref(), network.spec.chain.genesis_hash.is_some())),
         validators: observed.validators,
         miners: observed.miners,

@@ -13,7 +13,7 @@ use sidecar_util::{Hotkey, NetUid};
 use crate::cluster::caches::Reserved;
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
-use crate::model::node::NodeObject;
+use crate::model::node::{Kind, NodeObject};
 use crate::model::pod_health;
 use crate::node::axon_address;
 use crate::probes::chains::ChainState;
@@ -63,6 +63,8 @@ pub(crate) struct Observed {
     pub(crate) program_claim: Option<PersistentVolumeClaim>,
     /// Whether there is a ConfigMap with settings that the sidecar applies while it runs.
     pub(crate) has_settings: bool,
+    /// Whether the validator waits for its turn to restart. `None` unless its group has several owners.
+    pub(crate) restart: Option<bool>,
     pub(crate) pod: Option<Pod>,
     /// Whether the pod's machine is being emptied, and another one can run the pod.
     pub(crate) must_move: bool,
@@ -139,6 +141,8 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
             .filter(|_| node.spec.failover_after.is_some())
             .and_then(drains::silent_since),
         has_settings: ctx.caches.config_maps.get(namespace, &settings::name(&node.key)).is_some(),
+        restart: (node.key.kind == Kind::Validator && network.as_deref().is_some_and(Network::shares_group))
+            .then(|| ctx.disruptions.awaits_turn(&node.key)),
         axon_service,
         network_problem: ctx.stores.network_problem(&node.spec.network),
         must_move: drains::must_move(

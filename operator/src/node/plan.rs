@@ -26,6 +26,7 @@ use crate::node::spec_check::spec_problem;
 use crate::resources::last_good::{self, Failure, LastGood};
 use crate::resources::pod::{DefaultImage, PodContext, Revision, config_version_of, pod};
 use crate::resources::ports::SidecarPorts;
+use crate::resources::settings::ObservedSettings;
 use crate::resources::sidecar::{TOKEN_LIFETIME, has_settings};
 use crate::resources::{
     claim, lease, reservation, role, role_binding, service, service_account, settings, variables, wallet,
@@ -235,7 +236,7 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
     steps.extend(claim::program_claim(node, observed.program_claim.as_ref()).map(|claim| Step::Claim(Box::new(claim))));
     steps.extend(variables::config_maps(node, network).into_iter().map(|map| Step::Variables(Box::new(map))));
     let axon = observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied());
-    let settings = settings::config_map(node, axon);
+    let settings = settings::config_map(node, ObservedSettings { axon, restart: observed.restart });
     // Settings that were removed from the spec must not stay in force.
     let settings = settings.or_else(|| observed.has_settings.then(|| settings::empty(node)));
     steps.extend(settings.map(|settings| Step::Settings(Box::new(settings))));
@@ -251,6 +252,7 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
         claim: &observed.claim_name,
         config_version: version,
         axon,
+        restart: observed.restart,
     };
     plan_pod(&mut plan, node, observed, &leases, &pod(node, context), now);
     plan
@@ -327,8 +329,8 @@ fn plan_pod(
     }
     let (is, should) = (Revision::of(live), Revision::of(&wanted));
     // Pods of an earlier version of the operator do not mount the settings.
-    let lacks_settings =
-        settings::config_map(node, None).is_some() || observed.axon.as_ref().is_some_and(Result::is_ok);
+    let lacks_settings = settings::config_map(node, ObservedSettings::default()).is_some()
+        || observed.axon.as_ref().is_some_and(Result::is_ok);
     let lacks_settings = lacks_settings && !has_settings(live) && has_settings(&wanted);
     let lacks_lease = leases.needs_new_pod();
     let replace = is.asked != should.asked || is.made != should.made || lacks_settings || lacks_lease;

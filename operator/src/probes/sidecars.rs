@@ -137,8 +137,22 @@ pub(crate) fn poll(address: SocketAddr) -> BoxFuture<'static, Option<StatusBody>
 /// The part of a status that conditions and columns are made of.
 fn digest(body: &StatusBody) -> impl PartialEq + use<> {
     let group = body.group.as_ref().map(
-        |GroupStatus { cluster_id, problem, node_id, role, term, leader, restored_index, .. }| {
-            (cluster_id.clone(), problem.clone(), *node_id, *role, *term, *leader, *restored_index)
+        |GroupStatus {
+             cluster_id,
+             problem,
+             node_id,
+             role,
+             term,
+             leader,
+             restored_index,
+             restart_turn,
+             not_joined,
+             voters,
+             learners,
+             ..
+         }| {
+            let owners = (*restart_turn, not_joined.clone(), voters.clone(), learners.clone());
+            (cluster_id.clone(), problem.clone(), *node_id, *role, *term, *leader, *restored_index, owners)
         },
     );
     // Without the detail, which counts blocks and seconds.

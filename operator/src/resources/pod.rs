@@ -51,6 +51,8 @@ pub(crate) struct PodContext<'a> {
     pub(crate) config_version: Option<&'a str>,
     /// Address of the axon that the sidecar publishes.
     pub(crate) axon: Option<SocketAddr>,
+    /// See `NodeSettings::restart`.
+    pub(crate) restart: Option<bool>,
 }
 
 /// What tells a pod of a node from another one of the same node.
@@ -198,7 +200,9 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     if let Some(version) = context.config_version {
         annotations.insert(labels::CONFIG_VERSION.into(), version.to_owned());
     }
-    if let Some(settings) = settings::version(node, context.axon) {
+    if let Some(settings) =
+        settings::version(node, settings::ObservedSettings { axon: context.axon, restart: context.restart })
+    {
         annotations.insert(labels::SETTINGS_VERSION.into(), settings);
     }
     metadata.annotations = Some(annotations);

@@ -16,14 +16,21 @@ use crate::model::node::{NodeKey, NodeObject, POLICY_FILE};
 /// Name of the file with [`NodeSettings`] in the ConfigMap and in the pod.
 pub(crate) const SETTINGS_FILE: &str = "settings.json";
 
+/// The settings that do not come from the spec. [`NodeSettings`] describes them.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ObservedSettings {
+    pub(crate) axon: Option<SocketAddr>,
+    pub(crate) restart: Option<bool>,
+}
+
 /// Name of the ConfigMap. A pod mounts it even if it does not exist yet.
 pub(crate) fn name(key: &NodeKey) -> String {
     format!("{}-settings", key.object_name())
 }
 
 /// The ConfigMap; `None` if the node has no such settings.
-pub(crate) fn config_map(node: &NodeObject, axon: Option<SocketAddr>) -> Option<ConfigMap> {
-    let data = data(node, axon);
+pub(crate) fn config_map(node: &NodeObject, observed: ObservedSettings) -> Option<ConfigMap> {
+    let data = data(node, observed);
     (!data.is_empty()).then(|| ConfigMap {
         metadata: owned_meta(node, name(&node.key)),
         data: Some(data),
@@ -38,14 +45,14 @@ pub(crate) fn empty(node: &NodeObject) -> ConfigMap {
 }
 
 /// Hash of the content, for an annotation of the pod.
-pub(crate) fn version(node: &NodeObject, axon: Option<SocketAddr>) -> Option<String> {
-    let data = data(node, axon);
+pub(crate) fn version(node: &NodeObject, observed: ObservedSettings) -> Option<String> {
+    let data = data(node, observed);
     (!data.is_empty()).then(|| hex::encode(&Sha256::digest(json!(data).to_string())[..8]))
 }
 
-fn data(node: &NodeObject, axon: Option<SocketAddr>) -> BTreeMap<String, String> {
+fn data(node: &NodeObject, ObservedSettings { axon, restart }: ObservedSettings) -> BTreeMap<String, String> {
     let signer = &node.spec.signer;
-    let settings = NodeSettings { accept_foreign_before: signer.accept_foreign_before, axon };
+    let settings = NodeSettings { accept_foreign_before: signer.accept_foreign_before, axon, restart };
     let settings = (settings != NodeSettings::default()).then(|| (SETTINGS_FILE, json!(settings)));
     let policy = signer.policy.as_ref().map(|policy| (POLICY_FILE, policy_file(policy)));
     settings.into_iter().chain(policy).map(|(file, content)| (file.to_owned(), format!("{content:#}"))).collect()
@@ -129,7 +136,10 @@ mod tests {
                 },
             });
         });
-        let data = config_map(&node, Some("203.0.113.7:8091".parse().unwrap())).unwrap().data.unwrap();
+        let data = config_map(&node, ObservedSettings { axon: "203.0.113.7:8091".parse().ok(), restart: None })
+            .unwrap()
+            .data
+            .unwrap();
         let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap();
         assert_eq!(parse(&data[SETTINGS_FILE]), json!({ "accept_foreign_before": 1200, "axon": "203.0.113.7:8091" }));
         assert_eq!(parse(&data[POLICY_FILE]), parse(include_str!("../../../crds/examples/signer-policy.json")));
@@ -148,6 +158,9 @@ mod tests {
 
     #[test]
     fn a_node_without_settings_has_no_config_map() {
-        assert_eq!((config_map(&validator(|_| {}), None), version(&validator(|_| {}), None)), (None, None));
+        assert_eq!(
+            (config_map(&validator(|_| {}), <_>::default()), version(&validator(|_| {}), <_>::default())),
+            (None, None)
+        );
     }
 }

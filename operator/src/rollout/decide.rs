@@ -131,6 +131,8 @@ pub(crate) struct NodeView {
     pub(crate) vote: Vote,
     /// Whether the sidecar responds, follows the leader and has the log.
     pub(crate) caught_up: bool,
+    /// Whether the group lets this validator restart now. `None` unless its voters have several owners.
+    pub(crate) has_turn: Option<bool>,
     pub(crate) stake: Tao,
     /// Number of blocks until weights are due; `None` if the node has set them in this epoch, or never does.
     pub(crate) weights_due_in: Option<u64>,
@@ -211,7 +213,7 @@ impl Round<'_> {
         let majority = || self.quorum_at_risk(node, request);
         if node.pod != PodState::Ready || request.reason.stops_node() {
             // There is nothing to disrupt but a vote: a sidecar can vote while the user's container fails.
-            return majority();
+            return majority().or_else(|| self.not_its_turn(node, request));
         }
         self.held_back(node, request)
             .or_else(|| self.other_disrupted(node))
@@ -219,6 +221,7 @@ impl Round<'_> {
             .or_else(majority)
             .or_else(|| self.settling(node))
             .or_else(|| self.weights_due(node))
+            .or_else(|| self.not_its_turn(node, request))
     }
 
     fn age(&self, since: Timestamp) -> Duration {
@@ -296,7 +299,8 @@ impl Round<'_> {
             return is_member.then(|| (reason::LEAVING_GROUP, message.to_owned()));
         }
         // Without a leader there is nothing to lose, and with one or two voters each disruption stops the group.
-        if !node.votes() || !node.caught_up || !self.group.led || self.group.voters < 3 {
+        // The voters of other owners are not among the nodes, so the group itself counts them.
+        if !self.is_needed(node) || node.has_turn.is_some() {
             return None;
         }
         let stays = |other: &&NodeView| other.votes() && other.caught_up && !self.is_going(other);
@@ -306,6 +310,17 @@ impl Round<'_> {
                 format!("without this validator only {staying} of {voters} voters of the group would be left");
             (reason::QUORUM_AT_RISK, message)
         })
+    }
+
+    fn is_needed(&self, node: &NodeView) -> bool {
+        node.votes() && node.caught_up && self.group.led && self.group.voters >= 3
+    }
+
+    /// This objection comes last, so that a validator does not keep the turn while it waits for something else.
+    fn not_its_turn(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+        let waits = node.has_turn == Some(false) && self.is_needed(node) && !request.reason.leaves_group();
+        let message = "the voters of all owners restart one after the other, and this validator waits for its turn";
+        waits.then(|| (reason::AWAITING_TURN, message.to_owned()))
     }
 
     fn settling(&self, node: &NodeView) -> Option<Objection> {

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use sidecar_util::http::{GroupRole, GroupStatus};
@@ -50,6 +51,8 @@ struct NodeState {
     request: Option<DisruptionRequest>,
     /// Time of the last [`Decision::Go`], until the pod shows its effect.
     allowed_at: Option<Timestamp>,
+    /// Whether only the turn in its group is missing.
+    awaits_turn: bool,
 }
 
 impl NodeState {
@@ -79,10 +82,8 @@ impl Disruptions {
         let since = report.ready_since.or(same.map(|before| before.since)).unwrap_or(now);
         let seen = |report: &Report| (report.pod, report.hotkey, report.cordoned, report.network.clone());
         let changed = before.as_ref().is_none_or(|before| seen(&before.report) != seen(&report));
-        nodes.insert(
-            key.clone(),
-            NodeState { report, since, request: before.and_then(|before| before.request), allowed_at },
-        );
+        let (request, awaits_turn) = before.map_or((None, false), |before| (before.request, before.awaits_turn));
+        nodes.insert(key.clone(), NodeState { report, since, request, allowed_at, awaits_turn });
         changed
     }
 
@@ -90,6 +91,11 @@ impl Disruptions {
     pub(crate) fn know(&self, keys: &[NodeKey]) -> bool {
         let nodes = self.0.lock();
         keys.iter().all(|key| nodes.contains_key(key))
+    }
+
+    /// Whether the node's sidecar should wait in line for a restart.
+    pub(crate) fn awaits_turn(&self, key: &NodeKey) -> bool {
+        self.0.lock().get(key).is_some_and(|node| node.awaits_turn && node.request.is_some())
     }
 
     /// Withdraws the node's request.
@@ -138,6 +144,9 @@ impl Rollout<'_> {
         let (group, views) = self.views(&nodes, &network);
         let mut decisions = decide(&Policy::of(self.stores.network(&network).as_deref()), group, &views, now);
         let decision = decisions.remove(key).unwrap_or(Decision::Go);
+        if let Some(node) = nodes.get_mut(key) {
+            node.awaits_turn = matches!(decision, Decision::Wait { reason: reason::AWAITING_TURN, .. });
+        }
         if decision == Decision::Go
             && let Some(node) = nodes.get_mut(key)
         {
@@ -194,6 +203,7 @@ impl Rollout<'_> {
                 since: node.since,
                 vote: newest.zip(hotkey).map_or(Vote::Outside, |(group, hotkey)| vote(group, &hotkey)),
                 caught_up: newest.zip(own).is_some_and(|(newest, own)| has_caught_up(newest, own)),
+                has_turn: own.and_then(|own| own.restart_turn),
                 stake: neuron.map_or(Tao::ZERO, |neuron| neuron.total_stake),
                 weights_due_in: metagraph
                     .as_ref()

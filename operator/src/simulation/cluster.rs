@@ -371,7 +371,7 @@ impl Cluster {
     /// Whether a member takes part in the group of the file, after it has dealt with the data on its disk.
     fn takes_part(&mut self, config: &GroupConfig, hotkey: Hotkey, volume: &str) -> bool {
         let disk = &mut self.volumes.get_mut(volume).unwrap().group;
-        match disk.as_ref().map(|id| disk_plan(config, &hotkey, id, true)) {
+        match disk.as_ref().map(|id| disk_plan(config, hotkey.into(), id, true)) {
             Some(DiskPlan::Refuse) => return false,
             Some(DiskPlan::SetAside | DiskPlan::Restore) => *disk = None,
             None | Some(DiskPlan::Keep | DiskPlan::Rename) => {}

@@ -178,6 +178,8 @@ class GroupStatus(_Response):
     weights: list[ElectionWeight]
     # Reason why this validator cannot take part in the group, and the fix.
     problem: str | None = None
+    # Number of this member among the sidecars with its hotkey.
+    replica: int = 0
 
 
 class RankedMember(ElectionWeight):
@@ -189,6 +191,8 @@ class RankedMember(ElectionWeight):
     health: str
     # Reason for the role, and what can change it.
     reason: str
+    # Number among the sidecars with this hotkey.
+    replica: int = 0
 
 
 class Election(_Response):

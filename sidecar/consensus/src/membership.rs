@@ -3,3 +3,6 @@
 pub(crate) mod bootstrap;
 pub(crate) mod changes;
 pub(crate) mod leader;
+pub(crate) mod owners;
+pub(crate) mod restarts;
+pub(crate) mod rules;

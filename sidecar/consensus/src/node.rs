@@ -14,7 +14,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use sidecar_store::{Command, KeysReply, Reply, access, keyspace};
-use sidecar_util::config::GroupConfig;
+use sidecar_util::config::{GroupConfig, NetworkConfig};
 use sidecar_util::consensus::{ConsensusBody, ElectionReason};
 use sidecar_util::http::GroupStatus;
 use sidecar_util::{Hotkey, Sign};
@@ -23,13 +23,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::client::requests::{ProposalTask, ReadTask, reads};
-use crate::client::writer::Group as _;
 use crate::client::writer::{COMMANDS_MAX, Writer};
 use crate::membership::leader::StakeObservation;
+use crate::membership::owners::OwnersTask;
+use crate::membership::restarts::RestartTask;
 use crate::node::inner::Inner;
+use crate::rpc::directory::Directory;
 use crate::rpc::external::{ExternalReply, ExternalRequest};
 use crate::rpc::guard::Transfers;
-use crate::rpc::network::{Directory, Link, Network};
+use crate::rpc::learners::Confirmed;
+use crate::rpc::network::{Link, Network};
 use crate::rpc::snapshot_receiver::SnapshotReceiver;
 use crate::rpc::transport::PeerTransport;
 use crate::rpc::wire::{PeerReply, PeerRequest};
@@ -82,10 +85,18 @@ impl Consensus {
         let disk = Arc::new(disk);
         disk.log.keep_free(config.reserve_bytes);
         let node_id = disk.identity().node_id;
-        let directory = Directory::new(group.clone());
-        let hand_over_reason = Mutex::new(ElectionReason::LeaderStopped);
-        let link = Arc::new(Link { disk: disk.clone(), directory, transport, timing, hand_over_reason });
         let (replica, proposals) = (machine.replica(), machine.proposals());
+        let directory = Directory::new(group.clone(), replica.charter.clone());
+        let link = Arc::new(Link {
+            me: config.id(),
+            netuid: config.netuid,
+            disk: disk.clone(),
+            directory: directory.clone(),
+            transport,
+            timing,
+            hand_over_reason: Mutex::new(ElectionReason::LeaderStopped),
+            confirmed: Confirmed::default(),
+        });
         let raft = Raft::new(
             node_id,
             Arc::new(timing.config(&described.cluster_id)),
@@ -99,7 +110,7 @@ impl Consensus {
         let (outbox, queue) = mpsc::unbounded_channel();
         let proposing = ProposalTask { raft: raft.clone(), link: link.clone(), proposals: proposals.clone(), queue };
         let inner = Inner {
-            hotkey: config.hotkey,
+            id: config.id(),
             node_id,
             raft,
             restored_index: replica.applied_index(),
@@ -109,6 +120,9 @@ impl Consensus {
             reads,
             timing,
             group,
+            directory,
+            obstacles: Arc::default(),
+            has_turn: Arc::default(),
             contact: Arc::default(),
             transfers: Arc::new(Transfers::new()),
             won: Arc::default(),
@@ -129,6 +143,40 @@ impl Consensus {
         let inner = Arc::new(inner);
         inner.spawn(inner.clone().report_space(link.disk.clone()));
         Ok(Self { inner })
+    }
+
+    /// Lets this member take part in a group with several owners. Call this once.
+    ///
+    /// On the founder's validators, `key` signs the members and rules in `network`. While `restart` is true, the member waits in line,
+    /// and [`Self::status`] shows when it has the turn.
+    pub fn share(
+        &self,
+        key: Arc<dyn Sign>,
+        network: watch::Receiver<Arc<NetworkConfig>>,
+        restart: watch::Receiver<bool>,
+    ) {
+        let inner = &self.inner;
+        let Ok(link) = inner.link() else { return };
+        let owners = OwnersTask {
+            raft: inner.raft.clone(),
+            link,
+            replica: inner.replica.clone(),
+            contact: inner.contact.clone(),
+            member: inner.clone(),
+            key,
+            network,
+            obstacles: inner.obstacles.clone(),
+        };
+        let restarts = RestartTask {
+            member: inner.clone(),
+            node_id: inner.node_id,
+            replica: inner.replica.clone(),
+            timing: inner.timing,
+            is_wanted: restart,
+            has_turn: inner.has_turn.clone(),
+        };
+        inner.spawn(owners.run());
+        inner.spawn(restarts.run());
     }
 
     /// Handles a request of another member. `from` is the hotkey of the sender, if the transport has verified one. The
@@ -179,8 +227,7 @@ impl Consensus {
     /// A validator that is being deleted leaves the list first. Until it has left the group, the others may need its vote, and it
     /// may have to hand over leadership.
     pub fn accepts(&self, hotkey: &Hotkey) -> bool {
-        let listed = self.inner.group.borrow().members.iter().any(|member| member.hotkey == *hotkey);
-        listed || self.inner.membership().nodes().any(|(_, node)| node.hotkey == *hotkey)
+        self.inner.directory.contains(hotkey) || self.inner.membership().nodes().any(|(_, node)| node.hotkey == *hotkey)
     }
 
     /// Executes a command of the store itself, on any member. The reply is the one of the keyspace.
@@ -226,8 +273,8 @@ impl Consensus {
     pub async fn handle_external(&self, request: ExternalRequest, from: Hotkey) -> Result<ExternalReply, RequestError> {
         let command = match request {
             ExternalRequest::Generation => {
-                let generation = self.until_stopped(self.inner.generation(&from)).await?;
-                return Ok(ExternalReply::Generation(generation));
+                self.confirm_read().await?;
+                return Ok(ExternalReply::Generation(self.replica().read_state(|state| state.generation(&from))));
             }
             ExternalRequest::Submit(command) => command,
         };

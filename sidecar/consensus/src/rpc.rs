@@ -2,8 +2,10 @@
 //!
 //! `external` has the messages of clients that are no members.
 
+pub(crate) mod directory;
 pub(crate) mod external;
 pub(crate) mod guard;
+pub(crate) mod learners;
 pub(crate) mod network;
 pub(crate) mod progress;
 pub(crate) mod snapshot_receiver;

@@ -1,5 +1,6 @@
 //! The replicated state in memory, and the watchers and proposals that wait for its changes.
 
+pub(crate) mod charter;
 pub(crate) mod proposals;
 pub(crate) mod replica;
 pub(crate) mod watchers;

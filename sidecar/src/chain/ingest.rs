@@ -62,12 +62,12 @@ fn take_in(subnet: &Subnet, metagraph: &Arc<Metagraph>, network: &NetworkConfig,
         if let Some(change) = subnet.registry.heard_from(&subnet.hotkey, None) {
             subnet.announce(&change);
         }
-        let of_group = metagraph.neurons.iter().filter(|neuron| members.contains(&neuron.hotkey));
+        // The charter can have members that the file does not name.
         group.observe_stakes(StakeObservation {
             block: metagraph.block,
             tempo: metagraph.tempo,
             tiers: network.tiers.clone(),
-            stakes: of_group.map(|neuron| (neuron.hotkey, neuron.total_stake)).collect(),
+            stakes: metagraph.neurons.iter().map(|neuron| (neuron.hotkey, neuron.total_stake)).collect(),
         });
     }
 }

@@ -1,6 +1,7 @@
 //! `consensus`: shows the ranking and the elections of the group.
 
 use jiff::Timestamp;
+use sidecar_util::MemberId;
 use sidecar_util::consensus::{ConsensusBody, Election, ElectionReason, RankedMember};
 use sidecar_util::http::{GroupRole, WeightBody};
 
@@ -27,11 +28,12 @@ fn render(body: &ConsensusBody, output: Output) -> String {
         rows.push(("SINCE", since(last)));
         rows.push(("REASON", cause(last, earlier.first())));
     }
-    let member = |RankedMember { weight, role, health, reason }: &RankedMember| {
+    let member = |RankedMember { weight, replica, role, health, reason }: &RankedMember| {
         let WeightBody { hotkey, tier, band, stake } = weight;
         let role = if *role == GroupRole::Follower { "voter".to_owned() } else { word(role) };
         let (tier, health) = (or_none(tier.as_ref()), word(health));
-        vec![hotkey.to_string(), role, tier, amount(*stake), band.to_string(), health, reason.clone()]
+        let member = MemberId { hotkey: *hotkey, replica: *replica };
+        vec![member.to_string(), role, tier, amount(*stake), band.to_string(), health, reason.clone()]
     };
     let heads = ["HOTKEY", "ROLE", "TIER", "STAKE", "BAND", "HEALTH", "REASON"];
     let mut text = format!("{}\n{}", list(&rows), table(&heads, body.members.iter().map(member)));

@@ -635,11 +635,12 @@ pub(crate) fn no_extrinsic(signed: &[u8], genesis: Option<&BlockHash>) -> Result
 }
 
 /// Beginnings of what a sidecar signs about itself.
-const OWN_STATEMENTS: [(&str, &str); 4] = [
+const OWN_STATEMENTS: [(&str, &str); 5] = [
     ("mycelium-record-v1\n", "peer record"),
     (encrypted::STATEMENT_PREFIX, "encryption key"),
     ("mycelium-peer-tls-v1:", "certificate"),
     ("mycelium-store-key-v1:", "key for the store"),
+    (sidecar_store::charter::STATEMENT_PREFIX, "members and rules of the group"),
 ];
 
 /// Whether a text is a request of this hotkey in the scheme `btauth/1`.

@@ -1,7 +1,6 @@
-//! The store of a group that this process is no member of: for the containers of a miner, and for the command `store connect`.
+//! The store of a group that this process is no member of: for the containers of a miner or a validator, and for the command `store connect`.
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,35 +11,38 @@ use sidecar_util::config::{NetworkConfig, RemoteStore};
 use sidecar_util::{Hotkey, Sign};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
-use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::transport::server::Connected;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use crate::group::identity;
 use crate::group::rpc::channel;
+use crate::group::store_socket::StoreSocket;
 use crate::group::tls::PeerTls;
-use crate::net::socket::bind_socket;
 
 /// Pause after a fault, before the socket is opened again.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Offers the store of the Network to the containers of a miner until `stop`. Waits first until the Network has one.
+/// Selects the store of another process for the containers of this pod.
+type Choice = fn(&NetworkConfig) -> Option<RemoteStore>;
+
+/// Offers the chosen store to the containers of this pod until `stop`. Waits while the Network has none.
 pub(crate) async fn run(
     mut networks: watch::Receiver<Arc<NetworkConfig>>,
+    choose: Choice,
     key: Arc<dyn Sign>,
-    socket: PathBuf,
+    socket: StoreSocket,
     stop: CancellationToken,
 ) {
-    let has_store = |network: &Arc<NetworkConfig>| network.store_of_miners().is_some();
+    let has_store = |network: &Arc<NetworkConfig>| choose(network).is_some();
     loop {
         let found = match stop.run_until_cancelled(networks.wait_for(has_store)).await {
-            Some(Ok(network)) => network.store_of_miners(),
+            Some(Ok(network)) => choose(&network),
             _ => return,
         };
         let Some(found) = found else { continue };
-        if let Err(error) = offer(found, &mut networks, &key, &socket, &stop).await {
+        if let Err(error) = offer(found, &mut networks, choose, &key, &socket, &stop).await {
             error!(error = format!("{error:#}"), "the containers of this pod cannot use the store: will retry");
             let _ = stop.run_until_cancelled(tokio::time::sleep(RETRY)).await;
         }
@@ -51,8 +53,9 @@ pub(crate) async fn run(
 async fn offer(
     store: RemoteStore,
     networks: &mut watch::Receiver<Arc<NetworkConfig>>,
+    choose: Choice,
     key: &Arc<dyn Sign>,
-    socket: &Path,
+    socket: &StoreSocket,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     let (group, stop) = (store.group.clone(), stop.child_token());
@@ -60,11 +63,11 @@ async fn offer(
     // Without a hotkey there is no socket.
     let Some(tls) = stop.run_until_cancelled(certify(key, &followed)).await else { return Ok(()) };
     let tls = tls?;
-    let incoming = UnixListenerStream::new(bind_socket("--socket", socket)?);
+    let Some(claimed) = stop.run_until_cancelled(socket.bind()).await else { return Ok(()) };
+    let (_socket, incoming) = claimed?;
     let follow = async {
         while networks.changed().await.is_ok() {
-            let Some(store) = networks.borrow_and_update().store_of_miners().filter(|store| store.group == group)
-            else {
+            let Some(store) = choose(&networks.borrow_and_update()).filter(|store| store.group == group) else {
                 info!("the Network has another store");
                 stop.cancel();
                 break;
@@ -73,14 +76,10 @@ async fn offer(
         }
         std::future::pending::<()>().await;
     };
-    let served = tokio::select! {
+    tokio::select! {
         served = connect((key.clone(), tls), followed, incoming, &stop) => served,
         () = follow => Ok(()),
-    };
-    if let Err(error) = std::fs::remove_file(socket) {
-        warn!(%error, socket = %socket.display(), "cannot remove the socket of the store");
     }
-    served
 }
 
 /// Creates the certificate for a group.

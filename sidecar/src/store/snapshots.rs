@@ -188,14 +188,15 @@ mod tests {
         let (folder, hotkey) = (disk.path().join("snapshots"), FakeKey::new(1).hotkey());
         let group = GroupConfig {
             cluster_id: "test".into(),
+            shared: <_>::default(),
             bootstrap_member: hotkey,
             bootstrapped: false,
             previous: Vec::new(),
             voters: 3,
             timing: TimingProfile::Test,
-            members: vec![Member { hotkey, address: "a:1".into() }],
+            members: vec![Member::new(hotkey, "a:1")],
         };
-        let config = ConsensusConfig { folder: disk.path().join("group"), hotkey, reserve_bytes: 0 };
+        let config = ConsensusConfig::new(disk.path().join("group"), hotkey);
         let group = watch::Sender::new(group);
         let consensus =
             Consensus::start(config, FakeNetwork::new().transport(hotkey), group.subscribe()).await.unwrap();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use sidecar_util::MemberId;
 use sidecar_util::consensus::{Election, ElectionReason};
 
 use crate::keyspace::{self, Author, Keyspace, KeyspaceError, Output, Restore};
@@ -54,6 +55,12 @@ impl ReplicatedState {
                 self.v2.get_or_insert_default();
                 Ok(())
             }
+            Command::RecordReplica { member, node_id } => self.record_replica(member, node_id),
+            Command::ReplaceCharter(charter) => self.replace_charter(charter),
+            Command::QueueRestart { node_id, is_wanted } => self.version_2().map(|state| {
+                state.restarts.retain(|queued| *queued != node_id);
+                state.restarts.extend(is_wanted.then_some(node_id));
+            }),
         };
         result.map_or_else(Reply::Refused, |()| Reply::Done)
     }
@@ -122,9 +129,16 @@ impl ReplicatedState {
     }
 
     fn record_member(&mut self, record: MemberRecord) -> Result<(), ApplyError> {
-        self.check_member(&record.hotkey, record.node_id)?;
+        self.check_member(record.hotkey.into(), record.node_id)?;
         self.node_ids.insert(record.node_id, record.hotkey);
         self.members.insert(record.hotkey, record);
+        Ok(())
+    }
+
+    fn record_replica(&mut self, member: MemberId, node_id: u64) -> Result<(), ApplyError> {
+        self.check_member(member, node_id)?;
+        self.version_2()?.replicas.insert(member, node_id);
+        self.node_ids.insert(node_id, member.hotkey);
         Ok(())
     }
 }
@@ -189,9 +203,9 @@ mod tests {
         let mut state = ReplicatedState::default();
         assert_eq!(state.apply(record(1, 11)), Reply::Done);
         assert_eq!(state.apply(record(1, 12)), Reply::Done, "a wiped disk returns with a new id");
-        assert_eq!(state.check_member(&hotkey(1), 11), Err(ApplyError::NodeIdRetired { node_id: 11 }));
-        assert_eq!(state.check_member(&hotkey(1), 12), Ok(()));
-        assert_eq!(state.check_member(&hotkey(2), 13), Ok(()));
+        assert_eq!(state.check_member(hotkey(1).into(), 11), Err(ApplyError::NodeIdRetired { node_id: 11 }));
+        assert_eq!(state.check_member(hotkey(1).into(), 12), Ok(()));
+        assert_eq!(state.check_member(hotkey(2).into(), 13), Ok(()));
         let old = state.apply(record(1, 11));
         assert_eq!(old, Reply::Refused(ApplyError::NodeIdRetired { node_id: 11 }));
         for id in [11, 12] {

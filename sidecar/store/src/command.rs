@@ -9,10 +9,12 @@
 use std::{fmt, slice};
 
 use serde::{Deserialize, Serialize};
-use sidecar_util::Hotkey;
+use sidecar_util::config::Member;
 use sidecar_util::consensus::Election;
+use sidecar_util::{Hotkey, MemberId};
 
 use crate::access::AccessTable;
+use crate::charter::Charter;
 use crate::envelope::{Certificate, Envelope, EnvelopeError};
 use crate::keyspace::{self, KeyspaceError};
 use crate::{ApplyError, WeightTable};
@@ -56,9 +58,25 @@ pub enum Command {
     RecordElection(Election),
     /// Raises the state to version 2. The leader proposes this when all members know that version.
     Upgrade,
+    /// Like [`Command::RecordMember`], for a replica other than 0.
+    #[expect(missing_docs, reason = "the field names are clear")]
+    RecordReplica { member: MemberId, node_id: u64 },
+    /// Replaces the list of members and the rules of a group with several owners.
+    ReplaceCharter(Charter),
+    /// Puts a node at the end of the line of those that want to restart, or takes it out.
+    #[expect(missing_docs, reason = "the field names are clear")]
+    QueueRestart { node_id: u64, is_wanted: bool },
 }
 
 impl Command {
+    /// The command that binds a member to the Raft node on its current disk.
+    pub fn record(member: &Member, node_id: u64) -> Self {
+        match member.replica {
+            0 => Self::RecordMember(MemberRecord { hotkey: member.hotkey, node_id, address: member.address.clone() }),
+            _ => Self::RecordReplica { member: member.id(), node_id },
+        }
+    }
+
     /// The changes of keys or leases, in the order of their results.
     pub fn keys(&self) -> &[keyspace::Command] {
         match self {
@@ -92,6 +110,10 @@ impl fmt::Display for Command {
             Self::ReplaceAccess(table) => write!(f, "replace roles by those of block {}", table.block),
             Self::RecordElection(election) => write!(f, "record the election of term {}", election.term),
             Self::Upgrade => f.write_str("upgrade to version 2"),
+            Self::RecordReplica { member, node_id } => write!(f, "record member {member} as node {node_id}"),
+            Self::ReplaceCharter(charter) => write!(f, "replace the charter by number {}", charter.serial),
+            Self::QueueRestart { node_id, is_wanted: true } => write!(f, "queue the restart of node {node_id}"),
+            Self::QueueRestart { node_id, is_wanted: false } => write!(f, "end the restart of node {node_id}"),
         }
     }
 }

@@ -6,6 +6,9 @@
 //! Envelopes have consecutive numbers. An envelope takes effect once, however often the log contains it. After a restart, the new key
 //! replaces the old one, and envelopes of the old key that are still on their way take no effect.
 //!
+//! Each replica of a hotkey has its own key. The replica number is in the high bits of generations and envelope numbers, so the
+//! signatures cover it, and proofs have one form for all replicas.
+//!
 //! The signature is over digests of keys and values, so that a part of an envelope can be proven later (see [`crate::proof`]).
 
 use std::mem;
@@ -14,7 +17,7 @@ use std::sync::Arc;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use sidecar_util::Hotkey;
+use sidecar_util::{Hotkey, MemberId};
 
 use crate::keyspace::{self, KeyspaceError, Put};
 use crate::proof::{Digest, Seal, Signer, Tree, WIDTH, shared, statement, value_digest};
@@ -23,6 +26,14 @@ use crate::{ReplicatedState, Reply};
 
 /// Start of the statement that a hotkey signs. The signature is valid for this purpose only.
 const CERTIFICATE: &str = "mycelium-store-key-v1:";
+
+/// Position of the replica number in generations and envelope numbers. They stay below 2^53, which every JSON parser reads exactly.
+const REPLICA_SHIFT: u32 = 48;
+
+/// Number of the first envelope of the key with this generation.
+pub fn first_sequence(generation: u64) -> u64 {
+    (generation >> REPLICA_SHIFT << REPLICA_SHIFT) + 1
+}
 
 /// Binds the key of a sidecar to its hotkey.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,10 +171,33 @@ impl ReplicatedState {
         self.writers.get(hotkey).map_or(0, |writer| writer.signer.certificate.generation)
     }
 
+    /// The generation that the next certificate of a member must exceed.
+    pub fn generation_of(&self, member: MemberId) -> u64 {
+        let first = u64::from(member.replica) << REPLICA_SHIFT;
+        match member.replica {
+            0 => self.generation(&member.hotkey),
+            _ => self.writer(member).map_or(first, |writer| writer.signer.certificate.generation),
+        }
+    }
+
+    /// The member that a generation or an envelope number belongs to.
+    fn sender(&self, hotkey: Hotkey, number: u64) -> MemberId {
+        let replica = if self.version() < 2 { 0 } else { u8::try_from(number >> REPLICA_SHIFT).unwrap_or(u8::MAX) };
+        MemberId { hotkey, replica }
+    }
+
+    fn writer(&self, member: MemberId) -> Option<&Writer> {
+        match member.replica {
+            0 => self.writers.get(&member.hotkey),
+            _ => self.v2.as_ref()?.replica_writers.get(&member),
+        }
+    }
+
     /// Refuses an envelope that skips a number. Members check this before they propose the envelope of a client. `apply` does not,
     /// because existing logs can contain gaps.
     pub fn check_gap(&self, envelope: &Envelope) -> Result<(), EnvelopeError> {
-        let next = self.writers.get(&envelope.hotkey).map_or(0, |writer| writer.sequence).saturating_add(1);
+        let writer = self.writer(self.sender(envelope.hotkey, envelope.sequence));
+        let next = writer.map_or(0, |writer| writer.sequence).saturating_add(1);
         if envelope.sequence > next { Err(EnvelopeError::Gap { found: envelope.sequence, next }) } else { Ok(()) }
     }
 
@@ -172,11 +206,20 @@ impl ReplicatedState {
         if !certificate.is_valid(group) {
             return Err(EnvelopeError::Signature);
         }
-        if certificate.generation <= self.generation(&certificate.hotkey) {
+        let sender = self.sender(certificate.hotkey, certificate.generation);
+        // Only members have replicas, so a client cannot enlarge the table.
+        if sender.replica > 0 && self.node_of(sender).is_none() {
+            return Err(EnvelopeError::UnknownKey);
+        }
+        if certificate.generation <= self.generation_of(sender) {
             return Err(EnvelopeError::Repeated);
         }
-        let (hotkey, group) = (certificate.hotkey, group.to_owned());
-        self.writers.insert(hotkey, Writer { signer: Arc::new(Signer { group, certificate }), sequence: 0 });
+        let signer = Arc::new(Signer { group: group.to_owned(), certificate });
+        let writer = Writer { signer, sequence: u64::from(sender.replica) << REPLICA_SHIFT };
+        match &mut self.v2 {
+            Some(v2) if sender.replica > 0 => v2.replica_writers.insert(sender, writer),
+            _ => self.writers.insert(sender.hotkey, writer),
+        };
         Ok(())
     }
 
@@ -191,8 +234,13 @@ impl ReplicatedState {
 
     /// Verifies the signature, and adds the proofs of the values.
     fn check(&mut self, envelope: &mut Envelope) -> Result<(), EnvelopeError> {
+        let sender = self.sender(envelope.hotkey, envelope.sequence);
         let group = self.access.as_ref().and_then(|table| table.group.as_deref());
-        let known = self.writers.get_mut(&envelope.hotkey).filter(|writer| Some(&*writer.signer.group) == group);
+        let known = match &mut self.v2 {
+            Some(v2) if sender.replica > 0 => v2.replica_writers.get_mut(&sender),
+            _ => self.writers.get_mut(&sender.hotkey),
+        };
+        let known = known.filter(|writer| Some(&*writer.signer.group) == group);
         let writer = known.ok_or(EnvelopeError::UnknownKey)?;
         let signer = writer.signer.clone();
         let (signature, rest, values) = envelope.verify(&signer)?;

@@ -19,6 +19,16 @@ pub enum ApplyError {
         "node id `{node_id}` is retired, this disk is an old copy: delete the folder `group` on the member's volume"
     )]
     NodeIdRetired { node_id: u64 },
+    #[error("node id `{node_id}` belongs to replica {replica} of this hotkey: give each replica its own volume")]
+    NodeOfOtherReplica { node_id: u64, replica: u8 },
+    #[error("the group has members of an earlier release: upgrade all their sidecars")]
+    OldVersion,
+    #[error("the list of members has no valid signature of the founder: it names {signer} as its signer")]
+    CharterNotSigned { signer: Hotkey },
+    #[error("the list of members has the number {found}, and the next one is {next}")]
+    CharterOutdated { found: u64, next: u64 },
+    #[error("the list of members has no validator of the founder, so nobody could sign the next one")]
+    CharterWithoutFounder,
 }
 
 /// The reason why a snapshot cannot be read.

@@ -11,6 +11,7 @@
 pub mod access;
 mod apply;
 pub mod backup;
+pub mod charter;
 mod command;
 pub mod envelope;
 mod error;

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use sidecar_util::Hotkey;
 use sidecar_util::consensus::Election;
+use sidecar_util::{Hotkey, MemberId};
 
 use crate::access::AccessTable;
+use crate::charter::Charter;
 use crate::envelope::Writer;
 use crate::keyspace::Keyspace;
 use crate::{ApplyError, MemberRecord, WeightTable};
@@ -29,7 +30,7 @@ pub const VERSION: u16 = 2;
 pub struct ReplicatedState {
     /// Current election weights.
     pub(crate) weights: Option<WeightTable>,
-    /// Current Raft node of each hotkey.
+    /// Current Raft node of replica 0 of each hotkey.
     pub(crate) members: BTreeMap<Hotkey, MemberRecord>,
     /// All node ids ever used, with their owners. Ids that are not in `members` are retired.
     pub(crate) node_ids: BTreeMap<u64, Hotkey>,
@@ -50,7 +51,15 @@ pub struct ReplicatedState {
 
 /// The data that version 2 adds. Snapshots contain it by position.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Version2 {}
+pub(crate) struct Version2 {
+    /// Current Raft node of each replica other than 0.
+    pub(crate) replicas: BTreeMap<MemberId, u64>,
+    /// Current keys of these replicas.
+    pub(crate) replica_writers: BTreeMap<MemberId, Writer>,
+    pub(crate) charter: Option<Charter>,
+    /// Nodes that want to restart. The first one has the turn.
+    pub(crate) restarts: Vec<u64>,
+}
 
 impl ReplicatedState {
     /// An empty state with the newest version.
@@ -63,6 +72,15 @@ impl ReplicatedState {
         if self.v2.is_some() { 2 } else { 1 }
     }
 
+    pub(crate) fn version_2(&mut self) -> Result<&mut Version2, ApplyError> {
+        self.v2.as_mut().ok_or(ApplyError::OldVersion)
+    }
+
+    /// Nodes that want to restart. The first one has the turn.
+    pub fn restarts(&self) -> &[u64] {
+        self.v2.as_ref().map_or(&[], |v2| &v2.restarts)
+    }
+
     /// Current election weights. `None` before the first epoch.
     pub fn weights(&self) -> Option<&WeightTable> {
         self.weights.as_ref()
@@ -73,21 +91,34 @@ impl ReplicatedState {
         &self.elections
     }
 
-    /// Current Raft node of a hotkey.
+    /// Current Raft node of replica 0 of a hotkey.
     pub fn member(&self, hotkey: &Hotkey) -> Option<&MemberRecord> {
         self.members.get(hotkey)
     }
 
-    /// Checks whether a hotkey may use a node id.
+    /// Current Raft node of a member.
+    pub fn node_of(&self, member: MemberId) -> Option<u64> {
+        match member.replica {
+            0 => Some(self.members.get(&member.hotkey)?.node_id),
+            _ => self.v2.as_ref()?.replicas.get(&member).copied(),
+        }
+    }
+
+    /// Checks whether a member may use a node id.
     ///
     /// # Errors
-    /// Another hotkey has used the id, or the hotkey itself has replaced the id with a newer one.
-    pub fn check_member(&self, hotkey: &Hotkey, node_id: u64) -> Result<(), ApplyError> {
+    /// Another member has used the id, or the member itself has replaced the id with a newer one.
+    pub fn check_member(&self, member: MemberId, node_id: u64) -> Result<(), ApplyError> {
+        if member.replica > 0 && self.version() < 2 {
+            return Err(ApplyError::OldVersion);
+        }
+        let has_node = |replica: &u8| self.node_of(MemberId { replica: *replica, ..member }) == Some(node_id);
         match self.node_ids.get(&node_id) {
-            Some(owner) if owner != hotkey => Err(ApplyError::NodeIdTaken { node_id, owner: *owner }),
-            Some(_) if self.members.get(hotkey).is_none_or(|member| member.node_id != node_id) => {
-                Err(ApplyError::NodeIdRetired { node_id })
-            }
+            Some(owner) if *owner != member.hotkey => Err(ApplyError::NodeIdTaken { node_id, owner: *owner }),
+            Some(_) if !has_node(&member.replica) => Err(match (0..=MemberId::REPLICA_MAX).find(has_node) {
+                Some(replica) => ApplyError::NodeOfOtherReplica { node_id, replica },
+                None => ApplyError::NodeIdRetired { node_id },
+            }),
             _ => Ok(()),
         }
     }

@@ -275,11 +275,11 @@ pub(crate) fn network(chain: &Devchain) -> NetworkConfig {
 
 /// Returns the network file for validators that form a group. The first one creates it.
 pub(crate) fn network_of_group(chain: &Devchain, pods: &[Pod]) -> NetworkConfig {
-    let mut members: Vec<Member> =
-        pods.iter().map(|pod| Member { hotkey: pod.hotkey, address: pod.peer.clone() }).collect();
+    let mut members: Vec<Member> = pods.iter().map(|pod| Member::new(pod.hotkey, pod.peer.clone())).collect();
     members.sort_by_key(|member| member.hotkey);
     let group = GroupConfig {
         cluster_id: "test-group".into(),
+        shared: <_>::default(),
         bootstrap_member: pods[0].hotkey,
         bootstrapped: false,
         previous: vec![],

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::access::StoreAccess;
-use crate::{BlockHash, Endpoint, Hotkey, NetUid, Tao};
+use crate::{BlockHash, Endpoint, Hotkey, MemberId, NetUid, Tao};
 
 /// Content of `network.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,9 +62,17 @@ pub struct NetworkConfig {
 impl NetworkConfig {
     /// The store that the miners use. `None` until there is one.
     pub fn store_of_miners(&self) -> Option<RemoteStore> {
-        let of_group =
-            |group: &GroupConfig| RemoteStore { group: group.cluster_id.clone(), validators: group.members.clone() };
+        let of_group = |group: &GroupConfig| {
+            // Members without a vote do not pass on the writes of others.
+            let validators = if group.shared.join.is_empty() { &group.members } else { &group.shared.join };
+            RemoteStore { group: group.cluster_id.clone(), validators: validators.clone(), for_validators: false }
+        };
         self.remote_store.clone().or_else(|| self.group.as_ref().map(of_group))
+    }
+
+    /// The store that the containers of validators use, if it is not the one of their group.
+    pub fn remote_store_of_validators(&self) -> Option<RemoteStore> {
+        self.remote_store.clone().filter(|store| store.for_validators)
     }
 
     /// [`Self::verification_ttl_s`] as a duration.
@@ -132,8 +140,61 @@ pub struct GroupConfig {
     /// Timing profile of all members.
     #[serde(default)]
     pub timing: TimingProfile,
-    /// All validators that may join the group, sorted by hotkey.
+    /// The validators of this owner that may join the group, sorted by hotkey.
     pub members: Vec<Member>,
+    /// The other owners of the group. Earlier releases refuse a file with this field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub shared: SharedGroup,
+}
+
+impl GroupConfig {
+    /// Whether a member may create the group now. Of the replicas of `bootstrap_member`, this is the lowest one in the list.
+    pub fn is_bootstrapped_by(&self, member: MemberId) -> bool {
+        let is_lower = |other: &Member| other.hotkey == member.hotkey && other.replica < member.replica;
+        let is_named = self.bootstrap_member == member.hotkey && !self.members.iter().any(is_lower);
+        is_named && !self.bootstrapped && self.shared.join.is_empty()
+    }
+}
+
+/// A group with several owners. Its founder sets `external` and `addresses`, and every other owner sets `join`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SharedGroup {
+    /// Validators of other owners that may join.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub external: Vec<ExternalMember>,
+    /// Addresses at which the other owners reach the founder's validators. Default: the address in `members`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<Member>,
+    /// Validators of the founder. They sign the list of members and the rules, and those of this file have no effect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub join: Vec<Member>,
+}
+
+/// A validator of another owner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExternalMember {
+    /// Hotkey of the validator.
+    pub hotkey: Hotkey,
+    /// `--replica` of its sidecar.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replica: u8,
+    /// `host:port` at which all members reach its peer service.
+    pub address: String,
+    /// Whether it may vote and lead.
+    #[serde(default)]
+    pub vote: bool,
+}
+
+impl From<&ExternalMember> for Member {
+    fn from(external: &ExternalMember) -> Self {
+        Self { hotkey: external.hotkey, replica: external.replica, address: external.address.clone() }
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// A validator in the member list of the group.
@@ -142,8 +203,24 @@ pub struct GroupConfig {
 pub struct Member {
     /// Hotkey of the validator.
     pub hotkey: Hotkey,
+    /// `--replica` of its sidecar. Earlier releases refuse a file with this field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replica: u8,
     /// `host:port` of the peer service.
     pub address: String,
+}
+
+impl Member {
+    /// A member with its address.
+    pub fn new(id: impl Into<MemberId>, address: impl Into<String>) -> Self {
+        let MemberId { hotkey, replica } = id.into();
+        Self { hotkey, replica, address: address.into() }
+    }
+
+    /// Hotkey and replica number.
+    pub fn id(&self) -> MemberId {
+        MemberId { hotkey: self.hotkey, replica: self.replica }
+    }
 }
 
 /// The store of a group, for clients that are not members.
@@ -154,6 +231,9 @@ pub struct RemoteStore {
     pub group: String,
     /// Validators of the group, with the addresses at which the clients reach them.
     pub validators: Vec<Member>,
+    /// Whether the containers of validators use this store too. Earlier releases refuse a file with this field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub for_validators: bool,
 }
 
 /// Content of `settings.json`: settings of a single node that can change while its sidecar runs.
@@ -166,6 +246,10 @@ pub struct NodeSettings {
     /// Address at which peers reach the axon, such as `203.0.113.7:8091`. The sidecar publishes the address on the chain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub axon: Option<SocketAddr>,
+    /// Whether the sidecar is about to be restarted. In a group with several owners, it then waits in line, and its status shows when
+    /// it has the turn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart: Option<bool>,
 }
 
 #[cfg(test)]

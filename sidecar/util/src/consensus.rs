@@ -31,6 +31,9 @@ pub struct RankedMember {
     /// What determines the rank: first the band, then the stake.
     #[serde(flatten)]
     pub weight: WeightBody,
+    /// Replica number among the sidecars with this hotkey.
+    #[serde(default)]
+    pub replica: u8,
     /// Role: `leader`, `follower` (a voter) or `learner` (no vote).
     pub role: GroupRole,
     /// What the leader observes.

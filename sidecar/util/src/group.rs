@@ -7,6 +7,9 @@
 //! | [`State::Formed`] | Validators join and leave. No validator bootstraps the group again. | `Lost` |
 //! | [`State::Lost`] | There is no leader, and a majority of the last voters is gone. | `Formed`, if enough voters return. `Named` with a new id, if the store has no keys, or if the user gives up the group |
 //!
+//! A group of another owner is *joined*. It is never bootstrapped or replaced here. The validators move into it, or out of it, only if
+//! their current store has no keys, or if the user gives it up.
+//!
 //! The operator keeps a [`GroupRecord`] and moves it on with [`next`]. It writes the record before a sidecar can read the id.
 //! A sidecar takes part in the group of the network file only. [`disk_plan`] decides what happens to the data of another group
 //! on its disk. A new id always names the ids before it in `previous`, so that every disk finds its way into the new group.
@@ -17,7 +20,7 @@ use std::time::Duration;
 
 use crate::config::GroupConfig;
 use crate::http::{GroupRole, GroupStatus};
-use crate::{Hotkey, Tao};
+use crate::{Hotkey, MemberId, Tao};
 
 /// Time without a leader after which another validator may bootstrap the group, if the named one does not respond. Pulling an
 /// image and attaching a volume take less.
@@ -42,6 +45,8 @@ pub struct GroupRecord {
     pub voters: BTreeSet<Hotkey>,
     /// Whether the store had keys when the group last had a leader.
     pub has_keys: bool,
+    /// Whether another owner has founded the group.
+    pub joined: bool,
 }
 
 /// What the operator sees of a Network's validators.
@@ -63,6 +68,10 @@ pub struct Observation {
     pub leaderless_for: Duration,
     /// Id of the group that the user gives up.
     pub abandon: Option<String>,
+    /// Id of the group of another owner that the user wants to join.
+    pub join: Option<String>,
+    /// Validators of other owners that the user has listed. The operator cannot see them.
+    pub external: BTreeSet<Hotkey>,
 }
 
 /// State of a group. The module documentation has the transitions.
@@ -82,6 +91,7 @@ impl State {
             // Without validators and without volumes, nothing of the group is left.
             Some(_) if seen.members.is_empty() && !seen.volumes_kept => Self::Absent,
             None => Self::Absent,
+            Some(record) if record.joined => Self::Formed,
             Some(record) if !record.bootstrapped && !seen.has_joined(&record.cluster_id) => Self::Named,
             Some(record) if seen.is_leaderless(record, LEADERLESS_MAX) && seen.has_lost_quorum(record) => Self::Lost,
             Some(_) => Self::Formed,
@@ -92,7 +102,11 @@ impl State {
 /// The group after this observation. `None` if there is no validator that can bootstrap one. `new_id` creates a unique id.
 pub fn next(record: Option<&GroupRecord>, seen: &Observation, new_id: impl FnOnce() -> String) -> Option<GroupRecord> {
     let state = State::of(record, seen);
-    let Some(record) = record.filter(|_| state != State::Absent) else {
+    let record = record.filter(|_| state != State::Absent);
+    if seen.join.is_some() || record.is_some_and(|record| record.joined) {
+        return next_shared(record, seen, new_id);
+    }
+    let Some(record) = record else {
         // Until all sidecars were asked, one of them may still report a group. If two groups have a leader, only the user knows
         // which one to keep.
         let is_clear = seen.all_asked && seen.led().len() < 2;
@@ -110,21 +124,54 @@ pub fn next(record: Option<&GroupRecord>, seen: &Observation, new_id: impl FnOnc
         {
             seen.survivor(&record)
         }
-        State::Lost if !record.has_keys => seen.survivor(&record),
+        State::Lost if record.is_replaceable(seen) => seen.survivor(&record),
         State::Formed | State::Lost if gives_up() => seen.survivor(&record),
         _ => None,
     };
     let Some(bootstrap_member) = bootstrap_member else { return Some(record) };
-    let mut previous = record.previous;
-    previous.push(record.cluster_id);
-    previous.drain(..previous.len().saturating_sub(PREVIOUS_MAX));
-    Some(GroupRecord::named(new_id(), bootstrap_member, previous))
+    Some(GroupRecord::named(new_id(), bootstrap_member, record.history()))
+}
+
+/// [`next`] for validators that are in the group of another owner, or are to join one.
+fn next_shared(
+    record: Option<&GroupRecord>,
+    seen: &Observation,
+    new_id: impl FnOnce() -> String,
+) -> Option<GroupRecord> {
+    // No validator bootstraps such a group, so any member can be on record.
+    let join = |id: &String, previous| {
+        let named = GroupRecord::named(id.clone(), *seen.members.keys().next()?, previous);
+        Some(GroupRecord { joined: true, ..named }.updated(true, seen))
+    };
+    let Some(record) = record else { return join(seen.join.as_ref()?, Vec::new()) };
+    let record = record.clone().updated(record.bootstrapped || seen.has_joined(&record.cluster_id), seen);
+    if seen.join.as_ref() == Some(&record.cluster_id) {
+        return Some(GroupRecord { joined: true, ..record });
+    }
+    let may_leave = seen.all_asked && (!record.has_keys || seen.abandon.as_ref() == Some(&record.cluster_id));
+    let moved = may_leave.then(|| match &seen.join {
+        Some(id) => join(id, record.history()),
+        None => Some(GroupRecord::named(new_id(), seen.survivor(&record)?, record.history())),
+    });
+    moved.flatten().or(Some(record))
 }
 
 impl GroupRecord {
     fn named(cluster_id: String, bootstrap_member: Hotkey, previous: Vec<String>) -> Self {
         let (voters, has_keys) = (BTreeSet::new(), false);
-        Self { cluster_id, bootstrap_member, bootstrapped: false, previous, voters, has_keys }
+        Self { cluster_id, bootstrap_member, bootstrapped: false, previous, voters, has_keys, joined: false }
+    }
+
+    /// `previous` of the next group.
+    fn history(&self) -> Vec<String> {
+        let mut ids = [&self.previous[..], std::slice::from_ref(&self.cluster_id)].concat();
+        ids.drain(..ids.len().saturating_sub(PREVIOUS_MAX));
+        ids
+    }
+
+    /// Whether nobody loses anything if a new group replaces this one. Other owners would have to join again.
+    pub fn is_replaceable(&self, seen: &Observation) -> bool {
+        !self.has_keys && seen.external.is_empty()
     }
 
     fn updated(self, bootstrapped: bool, seen: &Observation) -> Self {
@@ -147,7 +194,8 @@ impl GroupRecord {
             let is_empty = |report: &GroupStatus| {
                 report.cluster_id == self.cluster_id && report.last_log_index == 0 && report.problem.is_none()
             };
-            !seen.members.contains_key(*voter) || seen.report(voter).is_some_and(is_empty)
+            let is_listed = seen.members.contains_key(*voter) || seen.external.contains(*voter);
+            !is_listed || seen.report(voter).is_some_and(is_empty)
         })
     }
 }
@@ -256,14 +304,14 @@ pub enum DiskPlan {
 }
 
 /// Decides about a disk with the data of the group `on_disk`. `joined` says whether the member was part of that group.
-pub fn disk_plan(group: &GroupConfig, hotkey: &Hotkey, on_disk: &str, joined: bool) -> DiskPlan {
+pub fn disk_plan(group: &GroupConfig, member: MemberId, on_disk: &str, joined: bool) -> DiskPlan {
     if on_disk == group.cluster_id {
         DiskPlan::Keep
     } else if !joined {
         DiskPlan::Rename
     } else if !group.previous.iter().any(|previous| previous == on_disk) {
         DiskPlan::Refuse
-    } else if group.bootstrap_member == *hotkey && !group.bootstrapped {
+    } else if group.is_bootstrapped_by(member) {
         DiskPlan::Restore
     } else {
         DiskPlan::SetAside

@@ -21,6 +21,7 @@ fn validator(number: u64, vote: Vote) -> NodeView {
         since: at(-1000),
         vote,
         caught_up: true,
+        has_turn: None,
         stake: Tao::from_rao(number),
         weights_due_in: None,
         failed: None,
@@ -66,6 +67,17 @@ fn all_want(reason: DisruptionReason, change: impl FnOnce(&mut Vec<NodeView>)) -
 fn validators_restart_one_at_a_time_from_the_lightest() {
     assert_eq!(answers(&all_want(DisruptionReason::Upgrade, |_| {})), ["Go", "OneAtATime", "OneAtATime"]);
     assert_eq!(answers(&all_want(DisruptionReason::Move, |_| {})), ["Go", "OneAtATime", "OneAtATime"]);
+}
+
+#[test]
+fn with_voters_of_other_owners_the_group_decides_the_turn() {
+    let alone = |has_turn, reason| {
+        answers(&[NodeView { has_turn, request: Some(request(reason)), ..validator(1, Vote::Voter) }])
+    };
+    assert_eq!(alone(None, DisruptionReason::Upgrade), ["QuorumAtRisk"]);
+    assert_eq!(alone(Some(false), DisruptionReason::Upgrade), ["AwaitingTurn"]);
+    assert_eq!(alone(Some(true), DisruptionReason::Upgrade), ["Go"]);
+    assert_eq!(alone(Some(false), DisruptionReason::Edit), ["AwaitingTurn"]);
 }
 
 #[test]

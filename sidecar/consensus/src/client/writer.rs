@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ed25519_dalek::SigningKey;
 use rand::Rng as _;
-use sidecar_store::envelope::{Certificate, Envelope, EnvelopeError};
+use sidecar_store::envelope::{Certificate, Envelope, EnvelopeError, first_sequence};
 use sidecar_store::{Command, KeysReply, Reply, keyspace};
 use sidecar_util::{Hotkey, Sign};
 use tokio::sync::{mpsc, oneshot};
@@ -227,7 +227,7 @@ impl WriterTask {
             })?;
             let certificate = Certificate { hotkey, key: public, generation, signature: signature.to_vec() };
             if let Reply::Envelope(Ok(_)) = self.group.submit(Command::Certify(certificate)).await? {
-                return Ok(Session { key, next: 1, is_in_doubt: false });
+                return Ok(Session { key, next: first_sequence(generation), is_in_doubt: false });
             }
             // The group has no rules yet, or another process has certified a key at the same time.
             sleep(self.group.timeout() / 10).await;

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sidecar_store::WeightTable;
-use sidecar_util::Hotkey;
 use sidecar_util::consensus::{MemberHealth, RankedMember};
 use sidecar_util::http::{GroupRole, WeightBody};
+use sidecar_util::{Hotkey, MemberId};
 
 use crate::election::ranking::place;
 use crate::rpc::progress::Progress;
@@ -23,6 +23,8 @@ pub(crate) struct Standings<'a> {
     /// What the leader observes of the other members. Empty if the leader has not replied.
     pub(crate) progress: &'a BTreeMap<NodeId, Progress>,
     pub(crate) voters_wanted: usize,
+    /// Members that must not vote, each with the reason.
+    pub(crate) barred: BTreeMap<MemberId, String>,
     pub(crate) timing: Timing,
 }
 
@@ -30,6 +32,7 @@ impl Standings<'_> {
     pub(crate) fn members(&self) -> Vec<RankedMember> {
         let member = |(id, node): (NodeId, &PeerNode)| RankedMember {
             weight: self.weight(&node.hotkey),
+            replica: node.replica,
             role: match self.leader {
                 Some(leader) if leader == id => GroupRole::Leader,
                 _ if self.voters().contains(&id) => GroupRole::Follower,
@@ -96,6 +99,7 @@ impl Standings<'_> {
         // Silent voters delay nobody.
         let counts = |other: &NodeId| *other == id || self.health(*other) != MemberHealth::Silent;
         let place = self.campaigners().filter(counts).position(|other| other == id);
+        let barred = self.membership.get_node(&id).and_then(|node| self.barred.get(&node.id()));
         match (self.health(id), place) {
             _ if self.leader == Some(id) => self.reason_of_leader(id),
             (MemberHealth::Silent, Some(_)) => {
@@ -109,6 +113,7 @@ impl Standings<'_> {
             }
             (_, Some(0)) => "campaigns first if the leader fails".into(),
             (_, Some(place)) => format!("campaigns as number {} if the leader fails", place + 1),
+            (_, None) if barred.is_some() => barred.cloned().unwrap_or_default(),
             (_, None) if self.voters().len() < self.voters_wanted => {
                 "gets a vote together with another learner, because the number of voters is odd".into()
             }
@@ -152,7 +157,7 @@ mod tests {
     fn explain(voters: &[NodeId], leader: NodeId, others: &[(NodeId, Progress)]) -> Vec<(u8, MemberHealth, String)> {
         let ids = || [leader].into_iter().chain(others.iter().map(|(id, _)| *id));
         let seed = |id: NodeId| u8::try_from(id).unwrap();
-        let node = |id| (id, PeerNode { hotkey: hotkey(seed(id)), address: String::new() });
+        let node = |id| (id, PeerNode::new(hotkey(seed(id)), String::new()));
         let nodes: BTreeMap<_, _> = ids().map(node).collect();
         let stakes = ids().map(|id| (hotkey(seed(id)), Tao::from_rao(1 << (10 * id)))).collect();
         let weights = next(None, &Observation { epoch: 1, block: 7, tiers: Vec::new(), stakes });
@@ -162,6 +167,7 @@ mod tests {
             leader: Some(leader),
             progress: &others.iter().copied().collect(),
             voters_wanted: 3,
+            barred: BTreeMap::new(),
             timing: Timing::of(TimingProfile::Lan),
         };
         let members = standings.members().into_iter();

@@ -48,7 +48,7 @@ mod tests {
     }
 
     fn membership(nodes: &[(NodeId, u8)]) -> Membership {
-        let node = |(id, seed): &(NodeId, u8)| (*id, PeerNode { hotkey: hotkey(*seed), address: String::new() });
+        let node = |(id, seed): &(NodeId, u8)| (*id, PeerNode::new(hotkey(*seed), String::new()));
         let voters: BTreeSet<NodeId> = nodes.iter().map(|(id, _)| *id).collect();
         Membership::new(vec![voters], nodes.iter().map(node).collect::<BTreeMap<_, _>>()).unwrap()
     }

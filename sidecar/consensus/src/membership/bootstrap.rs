@@ -65,14 +65,13 @@ impl BootstrapTask {
 
     fn may_bootstrap(&self, group: &GroupConfig) -> bool {
         let me = self.link.disk.identity();
-        let is_named = group.bootstrap_member == me.hotkey && !group.bootstrapped;
+        let is_named = group.is_bootstrapped_by(self.link.me);
         // A disk with the incarnation of a leader belongs to that leader's group, even if it has no log entry yet.
         is_named && (me.incarnation == 0 || me.bootstrapped_here)
     }
 
     async fn bootstrap_if_absent(&self, group: &GroupConfig, started: Instant) {
-        let me = self.link.disk.identity().hotkey;
-        let others: Vec<&Member> = group.members.iter().filter(|member| member.hotkey != me).collect();
+        let others: Vec<&Member> = group.members.iter().filter(|member| member.id() != self.link.me).collect();
         let replies = join_all(others.iter().map(|member| self.link.hello(member))).await;
         match lookup(&replies) {
             GroupLookup::Exists => {
@@ -99,9 +98,7 @@ impl BootstrapTask {
                 return;
             }
         }
-        let listed = group.members.iter().find(|member| member.hotkey == identity.hotkey);
-        let address = listed.map_or_else(String::new, |member| member.address.clone());
-        let node = PeerNode { hotkey: identity.hotkey, address };
+        let node = PeerNode::listed(self.link.me, &group.members);
         match self.raft.initialize(std::collections::BTreeMap::from([(identity.node_id, node)])).await {
             Ok(()) => {
                 tracing::info!(cluster_id = %identity.cluster_id, node_id = identity.node_id, "group bootstrapped");

@@ -6,6 +6,8 @@
 //! - A silent voter keeps its vote for ten minutes. Then a learner that has the log replaces it, if all other voters are
 //!   online. It is replaced earlier if its hotkey replies with a new node id (its disk was wiped), or if it is no longer in
 //!   the member list.
+//! - In a group with several owners, a member votes only if the founder allows that, and while it has the minimum stake. If one
+//!   voter remains, it is the founder's: nobody could remove another one that fails.
 //! - There is one change at a time, through joint consensus. A majority of the voters must be online both before and
 //!   after the change. A new voter must be online and have the log.
 //! - The leader never removes itself. It first hands over to the highest-ranked voter that has the log.
@@ -16,8 +18,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sidecar_store::{MemberRecord, WeightTable};
-use sidecar_util::Hotkey;
+use sidecar_store::WeightTable;
+use sidecar_util::MemberId;
+use sidecar_util::config::Member;
 
 use crate::election::ranking::place;
 use crate::types::type_config::{LogId, NodeId, PeerNode};
@@ -27,8 +30,14 @@ use crate::types::type_config::{LogId, NodeId, PeerNode};
 pub(crate) struct View {
     /// Node id of the leader.
     pub(crate) me: NodeId,
-    /// Member list of the operator: hotkeys and addresses.
-    pub(crate) listed: BTreeMap<Hotkey, String>,
+    /// The member list, with addresses.
+    pub(crate) listed: BTreeMap<MemberId, String>,
+    /// Listed members that must not vote.
+    pub(crate) barred: BTreeSet<MemberId>,
+    /// Members of other owners.
+    pub(crate) foreign: BTreeSet<MemberId>,
+    /// Nodes that want to restart.
+    pub(crate) restarts: Vec<NodeId>,
     /// Maximum number of voters.
     pub(crate) voters_wanted: usize,
     /// All voters and learners of the membership.
@@ -38,11 +47,11 @@ pub(crate) struct View {
     pub(crate) phase: Phase,
     /// Log entry with the membership. A change takes effect only if no other one has replaced it.
     pub(crate) changed_at: Option<LogId>,
-    /// Recorded node of each hotkey.
-    pub(crate) recorded: BTreeMap<Hotkey, NodeId>,
-    /// Nodes that replied just now at the listed address of their hotkey and may join. They have the same incarnation
+    /// Recorded node of each member.
+    pub(crate) recorded: BTreeMap<MemberId, NodeId>,
+    /// Nodes that replied just now at the listed address of their member and may join. They have the same incarnation
     /// and timing as the group, and their node ids are not retired.
-    pub(crate) replying: BTreeMap<Hotkey, NodeId>,
+    pub(crate) replying: BTreeMap<MemberId, NodeId>,
     /// State of the replication to the other nodes.
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     /// The replicated election weights.
@@ -85,8 +94,8 @@ pub(crate) struct Peer {
 pub(crate) enum MembershipChange {
     /// Completes the change that a previous leader started.
     Finish,
-    /// Records the node id of a hotkey before the node joins.
-    Record(MemberRecord),
+    /// Records the node id of a member before the node joins.
+    Record(Member, NodeId),
     /// Adds a node that receives the log but does not vote.
     AddLearner(NodeId, PeerNode),
     /// Updates the address of a node.
@@ -101,6 +110,8 @@ pub(crate) enum MembershipChange {
     },
     /// Makes another voter the leader.
     HandOver(NodeId),
+    /// Takes a node that will not return out of the line for restarts.
+    EndRestart(NodeId),
 }
 
 impl View {
@@ -123,6 +134,12 @@ impl View {
             .or_else(|| self.grow_or_shrink())
             .or_else(|| self.exchange())
             .or_else(|| self.hand_over())
+            .or_else(|| self.end_restart())
+    }
+
+    fn end_restart(&self) -> Option<MembershipChange> {
+        let is_gone = |id: &&NodeId| !self.nodes.contains_key(id) || (**id != self.me && self.peer(**id).lost);
+        self.restarts.iter().find(is_gone).copied().map(MembershipChange::EndRestart)
     }
 
     /// Whether the group has one member, and the member list has no others.
@@ -131,34 +148,32 @@ impl View {
     }
 
     fn record(&self) -> Option<MembershipChange> {
-        let replaces = |hotkey: &Hotkey, node_id: NodeId| match self.recorded.get(hotkey) {
+        let replaces = |member: &MemberId, node_id: NodeId| match self.recorded.get(member) {
             None => true,
             Some(old) if *old == node_id => false,
-            // If both nodes of a hotkey reply, there are two pods. The new node waits until the old one is gone.
+            // If both nodes of a member reply, there are two pods. The new node waits until the old one is gone.
             Some(old) => !self.nodes.contains_key(old) || self.peer(*old).gone,
         };
-        let (hotkey, node_id) = self
+        let (member, node_id) = self
             .identified()
-            .find(|(hotkey, node_id)| self.listed.contains_key(hotkey) && replaces(hotkey, *node_id))?;
-        let address = self.listed.get(&hotkey)?.clone();
-        Some(MembershipChange::Record(MemberRecord { hotkey, node_id, address }))
+            .find(|(member, node_id)| self.listed.contains_key(member) && replaces(member, *node_id))?;
+        Some(MembershipChange::Record(Member::new(member, self.listed.get(&member)?), node_id))
     }
 
     fn add_learner(&self) -> Option<MembershipChange> {
-        let joins = |(hotkey, node_id): &(Hotkey, NodeId)| {
-            self.recorded.get(hotkey) == Some(node_id) && !self.nodes.contains_key(node_id)
+        let joins = |(member, node_id): &(MemberId, NodeId)| {
+            self.recorded.get(member) == Some(node_id) && !self.nodes.contains_key(node_id)
         };
-        let (hotkey, node_id) = self.identified().find(joins)?;
-        let address = self.listed.get(&hotkey)?.clone();
-        Some(MembershipChange::AddLearner(node_id, PeerNode { hotkey, address }))
+        let (member, node_id) = self.identified().find(joins)?;
+        Some(MembershipChange::AddLearner(node_id, PeerNode::new(member, self.listed.get(&member)?)))
     }
 
     /// Calls already use the address in the member list. The membership needs the new address for members without the
     /// list. The correct node must reply at the new address first, because an address of another node could create two
     /// quorums.
     fn update_address(&self) -> Option<MembershipChange> {
-        let moved = |(hotkey, node_id): (Hotkey, NodeId)| {
-            let address = self.listed.get(&hotkey)?;
+        let moved = |(member, node_id): (MemberId, NodeId)| {
+            let address = self.listed.get(&member)?;
             let node = self.nodes.get(&node_id).filter(|node| node.address != *address)?;
             Some(MembershipChange::UpdateAddress(node_id, PeerNode { address: address.clone(), ..node.clone() }))
         };
@@ -171,19 +186,25 @@ impl View {
     }
 
     fn replace_stale_voter(&self) -> Option<MembershipChange> {
-        let stale = *self.voters.iter().find(|id| self.is_stale(**id))?;
-        if stale == self.me {
-            return self.leave();
-        }
+        let mut stale = self.voters.iter().filter(|id| !self.may_vote(**id));
+        stale.find_map(|id| if *id == self.me { self.leave() } else { self.replace_voter(*id) })
+    }
+
+    fn replace_voter(&self, stale: NodeId) -> Option<MembershipChange> {
         let candidates = self.candidates();
         let mut voters = self.voters.clone();
         voters.remove(&stale);
         if let Some(best) = candidates.first() {
             voters.insert(*best);
-        } else if self.nodes.get(&stale).is_some_and(|node| self.listed.contains_key(&node.hotkey)) {
-            // The hotkey will soon return with its new node id.
+        } else if self.nodes.get(&stale).is_some_and(|node| self.is_eligible(node.id())) {
+            // The member will soon return with its new node id.
             return None;
         } else if voters.len().is_multiple_of(2) {
+            let is_own = |id: &NodeId| self.nodes.get(id).is_some_and(|node| !self.foreign.contains(&node.id()));
+            let own = voters.iter().copied().find(|id| is_own(id) && self.is_ready(*id) && self.may_vote(*id));
+            if let Some(own) = own.filter(|_| voters.len() == 2 && !is_own(&self.me)) {
+                return Some(MembershipChange::HandOver(own));
+            }
             voters.remove(&self.lowest_ranked(&voters)?);
         }
         self.set_voters(voters, false)
@@ -203,17 +224,17 @@ impl View {
     /// Elections prefer the highest rank, but the highest-ranked voter can have been offline during the last one.
     fn hand_over(&self) -> Option<MembershipChange> {
         let epoch = self.weights.as_ref()?.epoch;
-        let online = |id: &NodeId| *id == self.me || (self.peer(*id).alive && !self.is_stale(*id));
+        let online = |id: &NodeId| *id == self.me || (self.peer(*id).alive && self.may_vote(*id));
         let online = self.voters.iter().copied().filter(online);
         let highest = *self.by_rank(online).first()?;
         let is_due = self.handed_over_in != Some(epoch) && self.band(highest) > self.band(self.me);
         (is_due && self.peer(highest).settled).then_some(MembershipChange::HandOver(highest))
     }
 
-    /// The leader is no longer in the member list. Another voter must lead before this one can be removed.
+    /// The leader must not vote any more. Another voter must lead before this one can be removed.
     fn leave(&self) -> Option<MembershipChange> {
         let successors = self.by_rank(self.voters.iter().copied().filter(|id| *id != self.me));
-        if let Some(successor) = successors.into_iter().find(|id| self.is_ready(*id) && !self.is_stale(*id)) {
+        if let Some(successor) = successors.into_iter().find(|id| self.is_ready(*id) && self.may_vote(*id)) {
             return Some(MembershipChange::HandOver(successor));
         }
         let mut voters = self.voters.clone();
@@ -268,16 +289,16 @@ impl View {
         online > voters.len() / 2
     }
 
-    /// Hotkeys and their current nodes, including the leader.
-    fn identified(&self) -> impl Iterator<Item = (Hotkey, NodeId)> {
-        let me = self.nodes.get(&self.me).map(|node| (node.hotkey, self.me));
-        me.into_iter().chain(self.replying.iter().map(|(hotkey, node_id)| (*hotkey, *node_id)))
+    /// Members and their current nodes, including the leader.
+    fn identified(&self) -> impl Iterator<Item = (MemberId, NodeId)> {
+        let me = self.nodes.get(&self.me).map(|node| (node.id(), self.me));
+        me.into_iter().chain(self.replying.iter().map(|(member, node_id)| (*member, *node_id)))
     }
 
     /// Learners that are ready to vote, highest rank first.
     fn candidates(&self) -> Vec<NodeId> {
         let learners = self.nodes.keys().copied().filter(|id| !self.voters.contains(id));
-        self.by_rank(learners.filter(|id| self.is_ready(*id) && !self.is_stale(*id)))
+        self.by_rank(learners.filter(|id| self.is_ready(*id) && self.may_vote(*id)))
     }
 
     /// The lowest-ranked voter, but never the leader.
@@ -297,11 +318,19 @@ impl View {
         self.nodes.get(&id).and_then(weight).unwrap_or(0)
     }
 
-    /// Whether a node must leave the membership: its hotkey has a newer node or is not in the member list.
-    pub(crate) fn is_stale(&self, id: NodeId) -> bool {
+    pub(crate) fn may_vote(&self, id: NodeId) -> bool {
+        !self.is_stale(id) && self.nodes.get(&id).is_some_and(|node| self.is_eligible(node.id()))
+    }
+
+    fn is_eligible(&self, member: MemberId) -> bool {
+        self.listed.contains_key(&member) && !self.barred.contains(&member)
+    }
+
+    /// Whether a node must leave the membership: its member has a newer node or is not in the member list.
+    fn is_stale(&self, id: NodeId) -> bool {
         self.nodes.get(&id).is_none_or(|node| {
-            let replaced = self.recorded.get(&node.hotkey).is_some_and(|current| *current != id);
-            replaced || !self.listed.contains_key(&node.hotkey)
+            let replaced = self.recorded.get(&node.id()).is_some_and(|current| *current != id);
+            replaced || !self.listed.contains_key(&node.id())
         })
     }
 
@@ -319,7 +348,7 @@ impl View {
 mod tests {
     use proptest::prelude::*;
     use sidecar_store::weights::{Observation, next};
-    use sidecar_util::Tao;
+    use sidecar_util::{Hotkey, Tao};
 
     use super::*;
 
@@ -333,12 +362,16 @@ mod tests {
         Hotkey::from([seed; 32])
     }
 
+    fn member(seed: u8) -> MemberId {
+        hotkey(seed).into()
+    }
+
     fn address(seed: u8) -> String {
         format!("{seed}:1")
     }
 
     fn node(seed: u8) -> PeerNode {
-        PeerNode { hotkey: hotkey(seed), address: address(seed) }
+        PeerNode::new(hotkey(seed), address(seed))
     }
 
     /// Node ids are the seeds of the hotkeys. Node 1 leads. All members are recorded, listed and ready.
@@ -346,13 +379,16 @@ mod tests {
         let everyone = || voters.iter().chain(learners).copied();
         View {
             me: 1,
-            listed: everyone().map(|seed| (hotkey(seed), address(seed))).collect(),
+            listed: everyone().map(|seed| (member(seed), address(seed))).collect(),
+            barred: BTreeSet::new(),
+            foreign: BTreeSet::new(),
+            restarts: Vec::new(),
             voters_wanted: 3,
             nodes: everyone().map(|seed| (u64::from(seed), node(seed))).collect(),
             voters: voters.iter().map(|seed| u64::from(*seed)).collect(),
             phase: Phase::Settled,
             changed_at: None,
-            recorded: everyone().map(|seed| (hotkey(seed), u64::from(seed))).collect(),
+            recorded: everyone().map(|seed| (member(seed), u64::from(seed))).collect(),
             replying: BTreeMap::new(),
             peers: everyone().filter(|seed| *seed != 1).map(|seed| (u64::from(seed), READY)).collect(),
             weights: None,
@@ -376,14 +412,40 @@ mod tests {
     }
 
     #[test]
+    fn barred_members_get_no_vote_and_lose_theirs() {
+        let mut waiting = view(&[1], &[2, 3]);
+        waiting.barred.insert(member(3));
+        assert_eq!(waiting.next_change(), None);
+
+        let mut replaced = view(&[1, 2, 3], &[4]);
+        replaced.barred.insert(member(3));
+        assert_eq!(replaced.next_change(), Some(set(&[1, 2, 4])));
+        replaced.barred.insert(member(4));
+        assert_eq!(replaced.next_change(), Some(set(&[1])));
+        replaced.foreign.insert(member(1));
+        assert_eq!(replaced.next_change(), Some(MembershipChange::HandOver(2)), "the last voter is the founder's");
+        replaced.barred = [member(1)].into();
+        assert_eq!(replaced.next_change(), Some(MembershipChange::HandOver(2)));
+    }
+
+    #[test]
+    fn lost_node_leaves_the_line_for_restarts() {
+        let mut view = View { restarts: vec![2, 1], ..view(&[1, 2, 3], &[]) };
+        view.peers.insert(2, GONE);
+        assert_eq!(view.next_change(), None);
+        view.peers.insert(2, LOST);
+        assert_eq!(view.next_change(), Some(MembershipChange::EndRestart(2)));
+    }
+
+    #[test]
     fn new_member_is_recorded_and_then_added_as_learner() {
         let mut view = view(&[1], &[]);
-        view.listed.insert(hotkey(2), address(2));
+        view.listed.insert(member(2), address(2));
         assert_eq!(view.next_change(), None, "no reply from the new member yet");
-        view.replying.insert(hotkey(2), 2);
-        let record = MemberRecord { hotkey: hotkey(2), node_id: 2, address: address(2) };
-        assert_eq!(view.next_change(), Some(MembershipChange::Record(record)));
-        view.recorded.insert(hotkey(2), 2);
+        view.replying.insert(member(2), 2);
+        let record = MembershipChange::Record(Member::new(hotkey(2), address(2)), 2);
+        assert_eq!(view.next_change(), Some(record));
+        view.recorded.insert(member(2), 2);
         assert_eq!(view.next_change(), Some(MembershipChange::AddLearner(2, node(2))));
         view.nodes.insert(2, node(2));
         view.peers.insert(2, READY);
@@ -449,12 +511,12 @@ mod tests {
     fn wiped_voter_returns_with_its_new_node_id() {
         let mut view = view(&[1, 2, 3], &[]);
         view.peers.insert(3, SILENT);
-        view.replying.insert(hotkey(3), 33);
+        view.replying.insert(member(3), 33);
         assert_eq!(view.next_change(), None, "the old node may still reply");
         view.peers.insert(3, GONE);
-        let record = MemberRecord { hotkey: hotkey(3), node_id: 33, address: address(3) };
-        assert_eq!(view.next_change(), Some(MembershipChange::Record(record)));
-        view.recorded.insert(hotkey(3), 33);
+        let record = MembershipChange::Record(Member::new(hotkey(3), address(3)), 33);
+        assert_eq!(view.next_change(), Some(record));
+        view.recorded.insert(member(3), 33);
         assert_eq!(view.next_change(), Some(MembershipChange::AddLearner(33, node(3))));
         view.nodes.insert(33, node(3));
         view.peers.insert(33, Peer { caught_up: false, ..READY });
@@ -469,7 +531,7 @@ mod tests {
     fn highest_ranked_learner_replaces_a_removed_voter() {
         let mut view = view(&[1, 2, 3], &[4, 5]);
         weigh(&mut view, &[(4, 10), (5, 20)]);
-        view.listed.remove(&hotkey(3));
+        view.listed.remove(&member(3));
         assert_eq!(view.next_change(), Some(set(&[1, 2, 5])));
         view.peers.insert(3, GONE);
         assert_eq!(view.next_change(), Some(set(&[1, 2, 5])), "its vote is not needed");
@@ -479,24 +541,24 @@ mod tests {
     fn group_without_learners_shrinks_to_an_odd_number_of_voters() {
         let mut group = view(&[1, 2, 3], &[]);
         weigh(&mut group, &[(1, 1), (2, 100)]);
-        group.listed.remove(&hotkey(3));
+        group.listed.remove(&member(3));
         assert_eq!(group.next_change(), Some(set(&[1])));
         let mut five = view(&[1, 2, 3, 4, 5], &[]);
         five.voters_wanted = 5;
         weigh(&mut five, &[(2, 100), (3, 10), (4, 1000)]);
-        five.listed.remove(&hotkey(5));
+        five.listed.remove(&member(5));
         assert_eq!(five.next_change(), Some(set(&[1, 2, 4])));
     }
 
     #[test]
     fn nothing_changes_without_a_majority() {
         let mut group = view(&[1, 2, 3], &[4]);
-        group.listed.remove(&hotkey(3));
+        group.listed.remove(&member(3));
         group.peers.insert(2, SILENT);
         group.peers.insert(3, SILENT);
         assert_eq!(group.next_change(), None);
         let mut pair = view(&[1, 2, 3], &[]);
-        pair.listed.remove(&hotkey(2));
+        pair.listed.remove(&member(2));
         pair.peers.insert(3, SILENT);
         assert_eq!(pair.next_change(), Some(set(&[1])), "the vote of the leaving voter still counts");
     }
@@ -505,12 +567,12 @@ mod tests {
     fn removed_leader_hands_over_to_the_highest_ranked_ready_voter() {
         let mut group = view(&[1, 2, 3], &[]);
         weigh(&mut group, &[(1, 1 << 50), (2, 10), (3, 1000)]);
-        group.listed.remove(&hotkey(1));
+        group.listed.remove(&member(1));
         assert_eq!(group.next_change(), Some(MembershipChange::HandOver(3)));
         group.peers.insert(3, Peer { caught_up: false, ..READY });
         assert_eq!(group.next_change(), Some(MembershipChange::HandOver(2)));
         let mut alone = view(&[1], &[2]);
-        alone.listed.remove(&hotkey(1));
+        alone.listed.remove(&member(1));
         assert_eq!(alone.next_change(), Some(set(&[1, 2])), "the leader cannot leave before there is another voter");
         alone.peers.insert(2, SILENT);
         assert_eq!(alone.next_change(), None);
@@ -542,10 +604,10 @@ mod tests {
     #[test]
     fn address_changes_after_the_correct_node_replies() {
         let mut view = view(&[1, 2, 3], &[]);
-        view.listed.insert(hotkey(2), "new:1".into());
+        view.listed.insert(member(2), "new:1".into());
         assert_eq!(view.next_change(), None);
-        view.replying.insert(hotkey(2), 2);
-        let moved = PeerNode { hotkey: hotkey(2), address: "new:1".into() };
+        view.replying.insert(member(2), 2);
+        let moved = PeerNode::new(hotkey(2), "new:1");
         assert_eq!(view.next_change(), Some(MembershipChange::UpdateAddress(2, moved)));
     }
 
@@ -579,14 +641,14 @@ mod tests {
                     let id = u64::from(seed);
                     view.nodes.insert(id, self::node(seed));
                     view.peers.insert(id, peer);
-                    view.recorded.insert(hotkey(seed), if replaced && seed != 1 { id + 100 } else { id });
+                    view.recorded.insert(member(seed), if replaced && seed != 1 { id + 100 } else { id });
                     if votes || seed == 1 {
                         view.voters.insert(id);
                     }
                     if listed {
-                        view.listed.insert(hotkey(seed), address(seed));
+                        view.listed.insert(member(seed), address(seed));
                     } else {
-                        view.listed.remove(&hotkey(seed));
+                        view.listed.remove(&member(seed));
                     }
                     stakes.extend(stake.map(|bits| (seed, 1 << bits)));
                 }

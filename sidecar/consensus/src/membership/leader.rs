@@ -2,7 +2,7 @@
 //!
 //! This task runs on every member and does nothing until the member leads. It has no state that the next leader needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
@@ -14,16 +14,18 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::{ChangeMembers, Precondition, ServerState};
 use parking_lot::Mutex;
+use sidecar_store::charter::{Charter, Trust};
 use sidecar_store::weights::{Observation, next};
 use sidecar_store::{Command, Reply, VERSION, access};
 use sidecar_util::config::{GroupConfig, Member, Tier};
 use sidecar_util::consensus::{Election, ElectionReason};
-use sidecar_util::{Hotkey, Tao};
+use sidecar_util::{Hotkey, MemberId, Tao};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::election::hand_over::hand_over;
 use crate::membership::changes::{MembershipChange, Peer, Phase, View};
+use crate::membership::rules::Rules;
 use crate::rpc::guard::Transfers;
 use crate::rpc::network::Link;
 use crate::rpc::progress::Progress;
@@ -109,7 +111,7 @@ impl History {
 
 impl LeaderTask {
     pub(crate) async fn run(mut self) -> Infallible {
-        let mut server = self.raft.server_metrics();
+        let (mut server, mut charters) = (self.raft.server_metrics(), self.replica.charter.subscribe());
         loop {
             self.group.mark_unchanged();
             self.stakes.mark_unchanged();
@@ -134,14 +136,28 @@ impl LeaderTask {
                 Ok(()) = self.stakes.changed() => {}
                 Ok(()) = self.access.changed() => {}
                 Ok(()) = server.changed() => {}
+                Ok(()) = charters.changed() => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
     }
 
+    /// The charter with its rules, if the group has several owners. With rules that it cannot read, a leader changes nothing.
+    fn charter(&self) -> serde_json::Result<Option<(Arc<Charter>, Rules)>> {
+        let Some(charter) = self.link.directory.charter() else { return Ok(None) };
+        let failed =
+            |error: &_| tracing::error!(%error, "the founder's rules need a newer release: upgrade this sidecar");
+        Rules::of(&charter).inspect_err(failed).map(|rules| Some((charter, rules)))
+    }
+
     /// Returns whether the replicated roles match the chain.
     async fn replicate_access(&self) -> bool {
         let Some(seen) = self.access.borrow().clone() else { return true };
+        let Ok(charter) = self.charter() else { return true };
+        let seen = match charter {
+            Some((charter, rules)) => Arc::new(rules.observation(&charter, &seen)),
+            None => seen,
+        };
         let current = self.replica.live().state.access().cloned();
         let Some(table) = access::next(current.as_deref(), &seen) else { return true };
         let (block, callers) = (table.block, table.callers.len());
@@ -161,8 +177,8 @@ impl LeaderTask {
         let membership = self.raft.server_metrics().borrow_watched().membership_config.membership().clone();
         let nodes = membership.nodes().filter(|(id, _)| **id != me.node_id);
         let nodes: Vec<Member> = nodes.map(|(_, node)| self.link.directory.resolve(node)).collect();
-        let mut listed = self.group.borrow().members.clone();
-        listed.retain(|member| member.hotkey != me.hotkey && !nodes.contains(member));
+        let mut listed = self.link.directory.members();
+        listed.retain(|member| member.id() != self.link.me && !nodes.contains(member));
         let replies = join_all(nodes.iter().chain(&listed).map(|member| self.link.hello(member))).await;
         let knows = |hello: &Option<Hello>| hello.as_ref().map(|hello| hello.details.version >= VERSION);
         let (nodes, listed) = replies.split_at(nodes.len());
@@ -202,7 +218,9 @@ impl LeaderTask {
     /// Returns whether the replicated election weights match the stakes.
     async fn replicate_weights(&self) -> bool {
         let Some(seen) = self.stakes.borrow().clone() else { return true };
-        let observation = observe(&seen, &self.group.borrow());
+        let Ok(charter) = self.charter() else { return true };
+        let tiers = charter.map_or_else(|| seen.tiers.clone(), |(_, rules)| rules.tiers);
+        let observation = observe(&seen, tiers, &self.link.directory.members());
         let table = next(self.replica.live().state.weights(), &observation);
         let Some(table) = table else { return true };
         let (epoch, entries) = (table.epoch, table.entries.len());
@@ -241,8 +259,13 @@ impl LeaderTask {
     async fn carry_out(&mut self, change: MembershipChange, view: &View) -> bool {
         match change {
             MembershipChange::Finish => self.change(ChangeMembers::ReplaceAllVoters(view.voters.clone()), view).await,
-            MembershipChange::Record(record) => {
-                matches!(self.propose(Command::RecordMember(record)).await, Some(Reply::Done))
+            MembershipChange::Record(member, node_id) => {
+                // Members of an earlier release must not see the command for a replica.
+                let may_record = self.replica.read_state(|state| state.check_member(member.id(), node_id)).is_ok();
+                may_record && self.propose(Command::record(&member, node_id)).await == Some(Reply::Done)
+            }
+            MembershipChange::EndRestart(node_id) => {
+                self.propose(Command::QueueRestart { node_id, is_wanted: false }).await == Some(Reply::Done)
             }
             MembershipChange::AddLearner(id, node) => {
                 self.change(ChangeMembers::AddNodes([(id, node)].into()), view).await
@@ -259,7 +282,7 @@ impl LeaderTask {
             }
             MembershipChange::HandOver(to) => {
                 self.handed_over_in = view.weights.as_ref().map(|table| table.epoch);
-                let is_leaving = view.is_stale(view.me);
+                let is_leaving = !view.may_vote(view.me);
                 let reason = if is_leaving { ElectionReason::LeaderRemoved } else { ElectionReason::HigherRank };
                 hand_over(&self.raft, &self.link, to, reason).await;
                 false
@@ -303,17 +326,21 @@ impl LeaderTask {
 
     /// The current view of the leader. `None` if this member does not lead any more.
     pub(crate) async fn view(&mut self) -> Option<View> {
-        let group = self.group.borrow().clone();
-        let mut view = self.view_of_openraft(&group)?;
-        view.replying = self.identify(&group, &view).await;
+        let (members, charter) = (self.link.directory.members(), self.charter().ok()?);
+        let replying = self.identify(&members, &self.view_of_openraft(&members)?).await;
         // Read openraft again after the requests, so that its data is not older than the replies.
-        let replying = view.replying;
-        let mut view = View { replying, ..self.view_of_openraft(&group)? };
+        let mut view = View { replying, ..self.view_of_openraft(&members)? };
+        if let Some((charter, rules)) = charter {
+            let foreign = charter.terms.members.iter().filter(|member| member.trust < Trust::Founder);
+            view.foreign = foreign.map(|member| member.id).collect();
+            view.voters_wanted = rules.voters.into();
+            view.barred = rules.barred(&charter, self.access.borrow().as_deref()).into_keys().collect();
+        }
         self.history.update(&mut view.peers, self.timing);
         Some(view)
     }
 
-    fn view_of_openraft(&self, group: &GroupConfig) -> Option<View> {
+    fn view_of_openraft(&self, members: &[Member]) -> Option<View> {
         let metrics = self.raft.metrics();
         let metrics = &*metrics.borrow_watched();
         metrics.replication.as_ref()?;
@@ -336,16 +363,19 @@ impl LeaderTask {
         };
         let nodes: BTreeMap<NodeId, PeerNode> = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
         let applied = self.replica.live();
-        let recorded = |hotkey: &Hotkey| Some((*hotkey, applied.state.member(hotkey)?.node_id));
-        let hotkeys = nodes.values().map(|node| &node.hotkey).chain(group.members.iter().map(|member| &member.hotkey));
+        let recorded = |member: MemberId| Some((member, applied.state.node_of(member)?));
+        let all = nodes.values().map(PeerNode::id).chain(members.iter().map(Member::id));
         Some(View {
             me: metrics.id,
-            listed: group.members.iter().map(|member| (member.hotkey, member.address.clone())).collect(),
-            voters_wanted: usize::from(group.voters),
+            listed: members.iter().map(|member| (member.id(), member.address.clone())).collect(),
+            barred: BTreeSet::new(),
+            foreign: BTreeSet::new(),
+            restarts: applied.state.restarts().to_vec(),
+            voters_wanted: usize::from(self.group.borrow().voters),
             voters: configs.last().cloned().unwrap_or_default(),
             phase,
             changed_at: *membership.log_id(),
-            recorded: hotkeys.filter_map(recorded).collect(),
+            recorded: all.filter_map(recorded).collect(),
             replying: BTreeMap::new(),
             peers: nodes.keys().map(|id| (*id, peer(id))).collect(),
             nodes,
@@ -357,48 +387,45 @@ impl LeaderTask {
 
     /// Requests the identity of listed members that are new, silent or have a new address. Returns the node ids of the
     /// members that may join.
-    async fn identify(&self, group: &GroupConfig, view: &View) -> BTreeMap<Hotkey, NodeId> {
+    async fn identify(&self, members: &[Member], view: &View) -> BTreeMap<MemberId, NodeId> {
         let is_unclear = |member: &&Member| {
-            let known = view.recorded.get(&member.hotkey).and_then(|id| Some((id, view.nodes.get(id)?)));
+            let known = view.recorded.get(&member.id()).and_then(|id| Some((id, view.nodes.get(id)?)));
             known.is_none_or(|(id, node)| {
                 let alive = *id == view.me || view.peers.get(id).is_some_and(|peer| peer.alive);
                 !alive || node.address != member.address
             })
         };
-        let me = self.link.disk.identity().hotkey;
         let unclear: Vec<&Member> =
-            group.members.iter().filter(|member| member.hotkey != me).filter(is_unclear).collect();
+            members.iter().filter(|member| member.id() != self.link.me).filter(is_unclear).collect();
         let replies = join_all(unclear.iter().map(|member| self.link.hello(member))).await;
         let joinable = replies.into_iter().flatten().filter(|hello| self.may_join(hello));
-        joinable.map(|hello| (hello.hotkey, hello.node_id)).collect()
+        joinable.map(|hello| (hello.id(), hello.node_id)).collect()
     }
 
     fn may_join(&self, hello: &Hello) -> bool {
-        let incarnation = self.link.disk.identity().incarnation;
-        let foreign = hello.incarnation != 0 && hello.incarnation != incarnation;
-        let error = self.replica.live().state.check_member(&hello.hotkey, hello.node_id).err();
-        let problem = if foreign {
-            "its disk belongs to another incarnation of this group: delete the folder `group` on its volume".to_owned()
-        } else if hello.timing != self.timing.profile {
-            "it uses another timing profile: restart its sidecar".to_owned()
-        } else if let Some(error) = error {
-            error.to_string()
-        } else {
-            return true;
+        let refused = || match self
+            .replica
+            .read_state(|state| (state.version(), state.check_member(hello.id(), hello.node_id)))
+        {
+            (version, _) if version > hello.details.version.max(1) => {
+                Some("it runs an earlier release than the group: upgrade its sidecar".to_owned())
+            }
+            (_, checked) => checked.err().map(|error| error.to_string()),
         };
-        tracing::warn!(hotkey = %hello.hotkey, node_id = hello.node_id, problem, "a member cannot join");
+        let Some(problem) = self.link.mismatch(hello).or_else(refused) else { return true };
+        tracing::warn!(member = %hello.id(), node_id = hello.node_id, problem, "a member cannot join");
         false
     }
 }
 
 /// Selects the stakes of the group's members.
-fn observe(seen: &StakeObservation, group: &GroupConfig) -> Observation {
+fn observe(seen: &StakeObservation, tiers: Vec<Tier>, members: &[Member]) -> Observation {
     let stakes: BTreeMap<Hotkey, Tao> = seen.stakes.iter().copied().collect();
     let stake = |member: &Member| (member.hotkey, stakes.get(&member.hotkey).copied().unwrap_or_default());
     Observation {
         epoch: seen.block / u64::from(seen.tempo.max(1)),
         block: seen.block,
-        tiers: seen.tiers.clone(),
-        stakes: group.members.iter().map(stake).collect(),
+        tiers,
+        stakes: members.iter().map(stake).collect(),
     }
 }

@@ -10,20 +10,22 @@ use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
+use sidecar_store::charter::Trust;
 use sidecar_store::{Command, Reply};
-use sidecar_util::Hotkey;
+use sidecar_util::{Hotkey, MemberId};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::client::requests::{followed, pause};
 use crate::client::writer::Group;
 use crate::node::inner::Inner;
+use crate::rpc::learners::may_propose;
 use crate::rpc::wire::{NotLeading, ReplyBody, RequestBody};
 use crate::state::proposals::ProposalOutcome;
 use crate::storage::disk::Disk;
 use crate::storage::space::FULL_PAUSE;
 use crate::types::error::RequestError;
 use crate::types::proposal::Proposal;
-use crate::types::type_config::LeaderId;
+use crate::types::type_config::{LeaderId, NodeId};
 
 impl Inner {
     pub(super) fn followed(&self) -> Option<LeaderId> {
@@ -49,6 +51,9 @@ impl Inner {
         let deadline = Instant::now() + self.timing.request_timeout();
         loop {
             let leader = self.until_led(deadline).await?;
+            if !may_propose(self.trust(&self.id.hotkey), (&self.id.hotkey, self.node_id), &command) {
+                return Err(RequestError::Denied);
+            }
             let (proposal, mut pending) = self.proposals.create(leader, &command);
             let outcome = tokio::select! {
                 biased;
@@ -78,10 +83,20 @@ impl Inner {
     }
 
     /// Writes the commands of another member to the log. Returns the ids of those that are certainly not in the log.
-    pub(super) async fn append_all(&self, leader: LeaderId, proposals: Vec<Proposal>) -> Vec<u64> {
+    pub(super) async fn append_all(
+        &self,
+        (sender, node_id): (Option<Hotkey>, NodeId),
+        leader: LeaderId,
+        proposals: Vec<Proposal>,
+    ) -> Vec<u64> {
+        let foreign = sender.map(|hotkey| (self.trust(&hotkey), hotkey)).filter(|(trust, _)| *trust < Trust::Founder);
         let append = async |proposal: Proposal| {
             let id = proposal.id();
-            if self.append(leader, proposal).await { None } else { Some(id) }
+            // A command that does not decode would stop every member.
+            let is_allowed = foreign.is_none_or(|(trust, hotkey)| {
+                proposal.command().is_ok_and(|command| may_propose(trust, (&hotkey, node_id), &command))
+            });
+            if is_allowed && self.append(leader, proposal).await { None } else { Some(id) }
         };
         join_all(proposals.into_iter().map(append)).await.into_iter().flatten().collect()
     }
@@ -157,12 +172,14 @@ impl Inner {
         let mut full = disk.log.full();
         loop {
             let is_full = *full.borrow_and_update();
-            if self.replica.alarms().contains(&self.node_id) != is_full {
+            // A member that is not trusted with a vote cannot stop the others. It refuses their entries instead.
+            let has_alarm = is_full && self.trust(&self.id.hotkey) > Trust::Learner;
+            if self.replica.alarms().contains(&self.node_id) != has_alarm {
                 tracing::warn!(
                     is_full,
                     "the free space of the volume has changed: while it is full, the store refuses new data"
                 );
-                let alarm = Command::SetAlarm { node_id: self.node_id, is_full };
+                let alarm = Command::SetAlarm { node_id: self.node_id, is_full: has_alarm };
                 if self.execute(alarm).await.is_err() {
                     sleep(FULL_PAUSE).await;
                 }
@@ -189,7 +206,7 @@ impl Group for Inner {
 
     async fn generation(&self, hotkey: &Hotkey) -> Result<u64, RequestError> {
         self.confirm_read().await?;
-        Ok(self.replica.read_state(|state| state.generation(hotkey)))
+        Ok(self.replica.read_state(|state| state.generation_of(MemberId { hotkey: *hotkey, ..self.id })))
     }
 
     async fn submit(&self, command: Command) -> Result<Reply, RequestError> {

@@ -1,15 +1,17 @@
 //! The parts of a running member, its tasks, and their shutdown.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use sidecar_store::access;
-use sidecar_util::Hotkey;
+use sidecar_store::charter::Trust;
 use sidecar_util::config::GroupConfig;
 use sidecar_util::consensus::ElectionReason;
 use sidecar_util::http::GroupRole;
+use sidecar_util::{Hotkey, MemberId};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
@@ -24,6 +26,8 @@ use crate::election::ranking::campaign_order;
 use crate::election::watchdog::Watchdog;
 use crate::membership::bootstrap::BootstrapTask;
 use crate::membership::leader::{ElectionsWon, History, LeaderTask, StakeObservation};
+use crate::membership::owners::Obstacles;
+use crate::rpc::directory::Directory;
 use crate::rpc::guard::Transfers;
 use crate::rpc::network::Link;
 use crate::rpc::snapshot_receiver::SnapshotReceiver;
@@ -41,7 +45,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the clones of a [`crate::Consensus`] share.
 pub(super) struct Inner {
-    pub(super) hotkey: Hotkey,
+    pub(super) id: MemberId,
     pub(super) node_id: NodeId,
     pub(super) raft: Raft,
     pub(super) replica: Arc<Replica>,
@@ -51,6 +55,10 @@ pub(super) struct Inner {
     pub(super) reads: Reads,
     pub(super) timing: Timing,
     pub(super) group: watch::Receiver<GroupConfig>,
+    pub(super) directory: Directory,
+    pub(super) obstacles: Arc<Mutex<Obstacles>>,
+    /// Whether this member may restart now.
+    pub(super) has_turn: Arc<AtomicBool>,
     pub(super) contact: Arc<Contact>,
     /// Last applied index after reading the disk.
     pub(super) restored_index: u64,
@@ -123,6 +131,11 @@ impl Inner {
 
     pub(super) fn membership(&self) -> Membership {
         self.raft.server_metrics().borrow_watched().membership_config.membership().clone()
+    }
+
+    /// What a member may do in the group.
+    pub(super) fn trust(&self, hotkey: &Hotkey) -> Trust {
+        self.directory.trust(hotkey, self.raft.server_metrics().borrow_watched().membership_config.membership())
     }
 
     pub(super) fn link(&self) -> Result<Arc<Link>, PeerRefusal> {

@@ -3,12 +3,14 @@
 use std::io;
 
 use openraft::async_runtime::WatchReceiver;
+use sidecar_store::access::Use;
+use sidecar_store::charter::Trust;
 use sidecar_util::Hotkey;
 
 use crate::node::inner::Inner;
 use crate::rpc::guard;
 use crate::rpc::wire::{
-    Details, Hello, PeerRefusal, PeerRequest, ReplyBody, RequestBody, SNAPSHOT_BYTES_MAX, SnapshotChunk,
+    Details, Hello, Lane, PeerRefusal, PeerRequest, ReplyBody, RequestBody, SNAPSHOT_BYTES_MAX, SnapshotChunk,
 };
 use crate::storage::snapshot::Snapshot;
 
@@ -20,6 +22,10 @@ impl Inner {
             let server = self.raft.server_metrics();
             let server = server.borrow_watched();
             guard::check(&request, from, &me, server.membership_config.membership(), &link.directory)?;
+        }
+        if request.lane() != Lane::Control && *link.disk.log.full().borrow() && self.trust(&me.hotkey) == Trust::Learner
+        {
+            return Err(PeerRefusal::VolumeFull);
         }
         if matches!(request.body, RequestBody::Append(_) | RequestBody::Snapshot(_)) {
             let bound = link.disk.bind(request.incarnation, false).await.map_err(|error| stopped(&error))?;
@@ -36,7 +42,11 @@ impl Inner {
                     incarnation: me.incarnation,
                     initialized,
                     timing: self.timing.profile,
-                    details: Details { version: sidecar_store::VERSION },
+                    details: Details {
+                        version: sidecar_store::VERSION,
+                        replica: self.id.replica,
+                        netuid: Some(link.netuid),
+                    },
                 }))
             }
             RequestBody::Ping => Ok(ReplyBody::Pong),
@@ -62,12 +72,22 @@ impl Inner {
                 handled.map(ReplyBody::TransferLeader).map_err(|error| stopped(&error))
             }
             RequestBody::Propose { leader, proposals } => {
-                Ok(ReplyBody::Proposed { refused: self.append_all(leader, proposals).await })
+                Ok(ReplyBody::Proposed { refused: self.append_all((from, request.from), leader, proposals).await })
             }
             RequestBody::ReadIndex => Ok(ReplyBody::ReadIndex(self.read_index().await)),
+            RequestBody::Lease { id, renew: true } if from.is_some_and(|from| !self.may_renew(&from, id)) => {
+                Ok(ReplyBody::Lease(Ok(None)))
+            }
             RequestBody::Lease { id, renew } => Ok(ReplyBody::Lease(self.lease_of_leader(id, renew).await)),
             RequestBody::Progress => Ok(ReplyBody::Progress(self.progress())),
+            RequestBody::Charter => Ok(ReplyBody::Charter(self.directory.charter().as_deref().cloned())),
         }
+    }
+
+    /// Members with a vote also renew the leases of their clients.
+    fn may_renew(&self, sender: &Hotkey, lease: i64) -> bool {
+        let is_own = || self.replica.read_state(|state| state.judge(&sender.to_string(), &[Use::Lease(lease)]).is_ok());
+        self.trust(sender) > Trust::Learner || is_own()
     }
 
     async fn take_chunk(&self, chunk: SnapshotChunk) -> Result<ReplyBody, PeerRefusal> {

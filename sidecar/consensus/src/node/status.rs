@@ -1,15 +1,20 @@
 //! The role of this member, and its reports about the group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
+use async_trait::async_trait;
 use openraft::ServerState;
 use openraft::async_runtime::{Instant as _, WatchReceiver};
-use sidecar_util::Hotkey;
-use sidecar_util::consensus::ConsensusBody;
+use sidecar_store::charter::Trust;
+use sidecar_util::consensus::{ConsensusBody, MemberHealth};
 use sidecar_util::http::{GroupRole, GroupStatus, WeightBody};
+use sidecar_util::{Hotkey, MemberId};
 use tokio::time::Instant;
 
 use crate::election::explain::Standings;
+use crate::membership::restarts::Voter;
+use crate::membership::rules::Rules;
 use crate::node::inner::Inner;
 use crate::rpc::progress::Progress;
 use crate::rpc::wire::{ReplyBody, RequestBody};
@@ -21,7 +26,7 @@ impl Inner {
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         // A removed member does not learn of its removal, because the leader stops calling it.
-        let listed = self.group.borrow().members.iter().any(|member| member.hotkey == self.hotkey);
+        let listed = self.directory.members().iter().any(|member| member.id() == self.id);
         let in_contact = metrics.state == ServerState::Leader || self.contact.is_within(self.timing.lease * 2);
         let is_removed = !listed && !in_contact;
         if is_removed || membership.get_node(&self.node_id).is_none() {
@@ -47,7 +52,7 @@ impl Inner {
 
     pub(super) fn leader(&self) -> Option<Hotkey> {
         match self.role() {
-            GroupRole::Leader => return Some(self.hotkey),
+            GroupRole::Leader => return Some(self.id.hotkey),
             GroupRole::Candidate | GroupRole::None => return None,
             GroupRole::Follower | GroupRole::Learner => {}
         }
@@ -59,10 +64,15 @@ impl Inner {
 
     pub(super) fn status(&self) -> GroupStatus {
         let (role, leader) = (self.role(), self.leader());
-        let (applied_index, state_hash, keys) = {
+        let (applied_index, state_hash, keys, state_version) = {
             let live = self.replica.live();
-            (live.index, live.state.hash(), live.state.keyspace().count())
+            (live.index, live.state.hash(), live.state.keyspace().count(), live.state.version())
         };
+        let obstacles = self.obstacles.lock().clone();
+        let has_foreign_votes = self
+            .directory
+            .charter()
+            .is_some_and(|charter| charter.terms.members.iter().any(|member| member.trust == Trust::Voter));
         let weights = self.replica.live().state.weights().map_or_else(Vec::new, |table| {
             let body = |(hotkey, weight): (&Hotkey, &sidecar_store::Weight)| WeightBody {
                 hotkey: *hotkey,
@@ -80,22 +90,26 @@ impl Inner {
         let voters = membership.get_joint_config().first().cloned().unwrap_or_default();
         let hotkeys = |votes: bool| {
             let chosen = membership.nodes().filter(|(id, _)| voters.contains(id) == votes);
-            let hotkeys: BTreeSet<Hotkey> = chosen.map(|(_, node)| node.hotkey).collect();
-            hotkeys.into_iter().collect()
+            let members: BTreeSet<MemberId> = chosen.map(|(_, node)| node.id()).collect();
+            members.into_iter().map(|member| member.hotkey).collect()
         };
         GroupStatus {
             cluster_id: self.raft.config().cluster_name.clone(),
+            replica: self.id.replica,
             node_id: self.node_id,
             role,
             term: metrics.current_term,
             leader,
-            problem: None,
+            problem: obstacles.own.filter(|_| leader.is_none()),
             last_log_index: last_log.map_or(0, |last| last.index()),
             last_log_term: last_log.map_or(0, |last| last.committed_leader_id().term),
             applied_index,
             restored_index: self.restored_index,
             state_hash,
             keys,
+            state_version,
+            restart_turn: has_foreign_votes.then(|| self.has_turn.load(Ordering::Relaxed)),
+            not_joined: obstacles.external,
             voters: hotkeys(true),
             learners: hotkeys(false),
             weights,
@@ -122,13 +136,16 @@ impl Inner {
                 if let Some(ReplyBody::Progress(progress)) = request.await { progress } else { Vec::new() }
             }
         };
+        let charter = self.directory.charter().and_then(|charter| Some((Rules::of(&charter).ok()?, charter)));
+        let barred = charter.as_ref().map(|(rules, charter)| rules.barred(charter, self.access.borrow().as_deref()));
         let live = self.replica.live();
         let standings = Standings {
             membership: &self.membership(),
             weights: live.state.weights(),
             leader,
             progress: &progress.into_iter().collect(),
-            voters_wanted: usize::from(self.group.borrow().voters),
+            voters_wanted: charter.map_or(self.group.borrow().voters, |(rules, _)| rules.voters).into(),
+            barred: barred.unwrap_or_default(),
             timing: self.timing,
         };
         ConsensusBody {
@@ -140,5 +157,20 @@ impl Inner {
             members: standings.members(),
             elections: live.state.elections().iter().rev().copied().collect(),
         }
+    }
+}
+
+#[async_trait]
+impl Voter for Inner {
+    async fn has_log(&self) -> bool {
+        self.confirm_read().await.is_ok()
+    }
+
+    async fn is_dispensable(&self) -> bool {
+        let mut voters = self.ranking().await.members;
+        voters.retain(|member| member.role != GroupRole::Learner);
+        let all = voters.len();
+        voters.retain(|voter| (voter.weight.hotkey, voter.replica) != (self.id.hotkey, self.id.replica));
+        all < 3 || 2 * voters.iter().filter(|voter| voter.health == MemberHealth::Ready).count() > all
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use openraft::{ChangeMembers, EntryPayload};
+use sidecar_store::charter::{Charter, CharterMember, Terms, Trust};
 use sidecar_util::config::{Member, TimingProfile};
 use sidecar_util::http::GroupRole;
 use tempfile::TempDir;
@@ -11,10 +12,12 @@ use tokio::time::Instant;
 use super::*;
 use crate::fake::{FakeNetwork, put};
 use crate::rpc::wire::{PeerRefusal, ReplyBody, RequestBody};
+use crate::types::proposal::Proposal;
 use crate::types::type_config::{AppendRequest, Entry, LogId, Vote, VoteRequest, VoteResponse};
 
 struct Group {
     network: FakeNetwork,
+    list: watch::Sender<GroupConfig>,
     members: BTreeMap<u8, (TempDir, Consensus)>,
 }
 
@@ -28,9 +31,10 @@ async fn formed() -> Group {
 }
 
 async fn formed_with(timing: TimingProfile) -> Group {
-    let member = |seed: u8| Member { hotkey: hotkey(seed), address: format!("{seed}:1") };
+    let member = |seed: u8| Member::new(hotkey(seed), format!("{seed}:1"));
     let list = GroupConfig {
         cluster_id: "test".into(),
+        shared: <_>::default(),
         bootstrap_member: hotkey(1),
         bootstrapped: false,
         previous: Vec::new(),
@@ -43,13 +47,13 @@ async fn formed_with(timing: TimingProfile) -> Group {
     let mut members = BTreeMap::new();
     for seed in 1..=3 {
         let dir = tempfile::tempdir().unwrap();
-        let config = ConsensusConfig { folder: dir.path().join("group"), hotkey: hotkey(seed), reserve_bytes: 0 };
+        let config = ConsensusConfig::new(dir.path().join("group"), hotkey(seed));
         let transport = network.transport(hotkey(seed));
         let consensus = Consensus::start(config, transport, list.subscribe()).await.unwrap();
         network.open(&member(seed), consensus.clone());
         members.insert(seed, (dir, consensus));
     }
-    let group = Group { network, members };
+    let group = Group { network, list, members };
     group.until(|group| (1..=3).all(|seed| group.status(seed).voters.len() == 3)).await;
     group
 }
@@ -84,6 +88,32 @@ impl Group {
             consensus.shutdown().await;
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_refuses_what_a_member_of_another_owner_must_not_propose() {
+    let group = formed().await;
+    let (leader, [follower, _]) = group.leader_and_followers().await;
+    let member = |seed| {
+        let trust = if seed == follower { Trust::Voter } else { Trust::Founder };
+        CharterMember { id: hotkey(seed).into(), address: format!("{seed}:1"), trust }
+    };
+    let terms = Terms { members: (1..=3).map(member).collect(), rules: "{}".into() };
+    let charter = Charter { group: "test".into(), serial: 1, terms, signer: hotkey(leader), signature: Vec::new() };
+    group.list.send_modify(|list| list.members.retain(|member| member.hotkey != hotkey(follower)));
+    let (leader, from) = (group.get(leader), group.get(follower));
+    leader.replica.charter.learn(Some(&charter));
+
+    let commands = [
+        Command::ReplaceAccess(access::AccessTable::default()),
+        Command::SetAlarm { node_id: leader.node_id, is_full: true },
+        Command::Restore { block: Vec::new() },
+        Command::QueueRestart { node_id: from.node_id, is_wanted: false },
+    ];
+    let proposals = (1..).zip(&commands).map(|(id, command)| Proposal::new(id, command)).collect();
+    let refused = leader.append_all((Some(from.id.hotkey), from.node_id), leader.followed().unwrap(), proposals).await;
+    assert_eq!(refused, [1, 2, 3]);
+    group.end().await;
 }
 
 /// A vote request for the next term with an up-to-date log and the flag `leadership_transfer`.

@@ -7,12 +7,13 @@
 
 use std::time::Duration;
 
+use sidecar_store::charter::Trust;
 use sidecar_util::Hotkey;
 use sidecar_util::consensus::ElectionReason;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::rpc::network::Directory;
+use crate::rpc::directory::Directory;
 use crate::rpc::wire::{PeerRefusal, PeerRequest, RequestBody};
 use crate::storage::disk::Identity;
 use crate::storage::log::Log;
@@ -46,13 +47,16 @@ pub(crate) fn check(
     let Some(vote) = vote_of(&request.body) else {
         // Members that do not know each other yet say `Hello`. The requests of clients are for members of one group.
         return match request.body {
-            RequestBody::Hello | RequestBody::Ping => Ok(()),
+            RequestBody::Hello | RequestBody::Ping | RequestBody::Charter => Ok(()),
             _ if me.incarnation != 0 && me.incarnation == request.incarnation => Ok(()),
             _ => Err(PeerRefusal::OtherIncarnation),
         };
     };
     if request.to == 0 {
         return Err(PeerRefusal::AnotherNode(me.node_id));
+    }
+    if let Some(sender) = from.filter(|sender| directory.trust(sender, membership) == Trust::Learner) {
+        return Err(PeerRefusal::NoVote(sender));
     }
     let owner = vote.leader_id.node_id;
     if owner != request.from {
@@ -93,6 +97,7 @@ fn vote_of(body: &RequestBody) -> Option<&Vote> {
         | RequestBody::Propose { .. }
         | RequestBody::ReadIndex
         | RequestBody::Lease { .. }
+        | RequestBody::Charter
         | RequestBody::Progress => None,
         RequestBody::Append(request) => Some(&request.vote),
         RequestBody::Vote(request) | RequestBody::PreVote(request) => Some(&request.vote),
@@ -198,9 +203,10 @@ impl Announcement {
 mod tests {
     use std::collections::BTreeMap;
 
-    use sidecar_util::config::{GroupConfig, Member};
+    use sidecar_util::config::{ExternalMember, GroupConfig, Member, SharedGroup};
 
     use super::*;
+    use crate::state::charter::KnownCharter;
     use crate::types::type_config::PeerNode;
 
     fn hotkey(seed: u8) -> Hotkey {
@@ -208,14 +214,18 @@ mod tests {
     }
 
     fn membership() -> Membership {
-        let node = |seed| PeerNode { hotkey: hotkey(seed), address: String::new() };
+        let node = |seed| PeerNode::new(hotkey(seed), String::new());
         let nodes: BTreeMap<u64, PeerNode> = [(1, node(1)), (2, node(2)), (3, node(3))].into();
         Membership::new(vec![[1, 2, 3].into()], nodes).unwrap()
     }
 
     /// Lists only hotkey 4. All other hotkeys are only in the membership.
     fn directory() -> Directory {
-        let members = vec![Member { hotkey: hotkey(4), address: "d:1".into() }];
+        directory_with(SharedGroup::default())
+    }
+
+    fn directory_with(shared: SharedGroup) -> Directory {
+        let members = vec![Member::new(hotkey(4), "d:1")];
         let group = GroupConfig {
             cluster_id: "a".into(),
             bootstrap_member: hotkey(1),
@@ -224,8 +234,9 @@ mod tests {
             voters: 3,
             timing: sidecar_util::config::TimingProfile::Test,
             members,
+            shared,
         };
-        Directory::new(watch::Sender::new(group).subscribe())
+        Directory::new(watch::Sender::new(group).subscribe(), KnownCharter::default())
     }
 
     fn me(incarnation: u64) -> Identity {
@@ -262,6 +273,17 @@ mod tests {
     fn listed_member_is_accepted_and_unknown_member_is_refused() {
         assert_eq!(check_from(&request(9, vote(9)), Some(4), 7), Ok(()));
         assert_eq!(check_from(&request(9, vote(9)), Some(5), 7), Err(PeerRefusal::NotAMember(hotkey(5))));
+    }
+
+    #[test]
+    fn member_of_another_owner_can_only_campaign_and_lead_with_a_vote() {
+        for (has_vote, expected) in [(false, Err(PeerRefusal::NoVote(hotkey(5)))), (true, Ok(()))] {
+            let external = ExternalMember { hotkey: hotkey(5), replica: 0, address: "e:1".into(), vote: has_vote };
+            let directory = directory_with(SharedGroup { external: vec![external], ..SharedGroup::default() });
+            let check = |body| check(&request(9, body), Some(hotkey(5)), &me(7), &membership(), &directory);
+            assert_eq!([check(vote(9)), check(append(9))], [expected.clone(), expected]);
+            assert_eq!(check(RequestBody::ReadIndex), Ok(()));
+        }
     }
 
     #[test]

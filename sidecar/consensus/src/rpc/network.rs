@@ -9,12 +9,14 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::RPCOption;
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
-use sidecar_util::Hotkey;
-use sidecar_util::config::{GroupConfig, Member};
+use sidecar_store::charter::Trust;
+use sidecar_util::config::Member;
 use sidecar_util::consensus::ElectionReason;
-use tokio::sync::watch;
+use sidecar_util::{MemberId, NetUid};
 use tokio::time::Instant;
 
+use crate::rpc::directory::Directory;
+use crate::rpc::learners::Confirmed;
 use crate::rpc::transport::{PeerTransport, TransportError};
 use crate::rpc::wire::{CHUNK_BYTES, Hello, PeerRequest, ReplyBody, RequestBody, SnapshotChunk};
 use crate::storage::disk::Disk;
@@ -30,45 +32,18 @@ use crate::types::type_config::{
 /// again later.
 const REWINDS_MAX: usize = 8;
 
-/// Resolves the addresses of members.
-///
-/// The member list of the operator takes precedence over the membership in the log. If all addresses change at once,
-/// there is no quorum that could write the new addresses to the log.
-#[derive(Clone)]
-pub(crate) struct Directory {
-    group: watch::Receiver<GroupConfig>,
-}
-
-impl Directory {
-    pub(crate) fn new(group: watch::Receiver<GroupConfig>) -> Self {
-        Self { group }
-    }
-
-    /// Hotkey and current address of a node.
-    pub(crate) fn resolve(&self, node: &PeerNode) -> Member {
-        let listed = self.address(&node.hotkey);
-        Member { hotkey: node.hotkey, address: listed.unwrap_or_else(|| node.address.clone()) }
-    }
-
-    /// Whether a hotkey is in the member list.
-    pub(crate) fn contains(&self, hotkey: &Hotkey) -> bool {
-        self.group.borrow().members.iter().any(|member| member.hotkey == *hotkey)
-    }
-
-    fn address(&self, hotkey: &Hotkey) -> Option<String> {
-        let group = self.group.borrow();
-        group.members.iter().find(|member| member.hotkey == *hotkey).map(|member| member.address.clone())
-    }
-}
-
 /// Calls other members.
 pub(crate) struct Link {
+    /// This member.
+    pub(crate) me: MemberId,
+    pub(crate) netuid: NetUid,
     pub(crate) disk: Arc<Disk>,
     pub(crate) directory: Directory,
     pub(crate) transport: Arc<dyn PeerTransport>,
     pub(crate) timing: Timing,
     /// Reason of the next hand-over. openraft's requests cannot contain it.
     pub(crate) hand_over_reason: Mutex<ElectionReason>,
+    pub(crate) confirmed: Confirmed,
 }
 
 impl Link {
@@ -120,15 +95,37 @@ impl Link {
         self.call(&peer, to, body, deadline.saturating_duration_since(Instant::now())).await.ok()
     }
 
-    /// Requests the identity of a member. Returns `None` if another hotkey replies.
+    /// Requests the identity of a member. Returns `None` if there is no reply, or that of another member.
     pub(crate) async fn hello(&self, peer: &Member) -> Option<Hello> {
+        let failed = |error: &String| tracing::debug!(peer = %peer.id(), error, "a member did not reply to `Hello`");
+        self.try_hello(peer).await.inspect_err(failed).ok()
+    }
+
+    /// Like [`Self::hello`], with the reason of a failure.
+    pub(crate) async fn try_hello(&self, peer: &Member) -> Result<Hello, String> {
         match self.call(peer, 0, RequestBody::Hello, self.timing.hello_timeout()).await {
-            Ok(ReplyBody::Hello(hello)) if hello.hotkey == peer.hotkey => Some(hello),
-            Ok(_) => None,
-            Err(error) => {
-                tracing::debug!(peer = %peer.hotkey, %error, "a member did not reply to `Hello`");
-                None
-            }
+            Ok(ReplyBody::Hello(hello)) if hello.id() == peer.id() => Ok(hello),
+            Ok(ReplyBody::Hello(hello)) => Err(format!("{} answered at {}", hello.id(), peer.address)),
+            Ok(_) => Err(format!("invalid reply from {}", peer.address)),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// The reason why another member cannot be in one group with this one, with the fix.
+    pub(crate) fn mismatch(&self, other: &Hello) -> Option<String> {
+        let incarnation = self.disk.identity().incarnation;
+        let netuid = other.details.netuid.filter(|netuid| *netuid != self.netuid);
+        if incarnation != 0 && ![0, incarnation].contains(&other.incarnation) {
+            Some("the disks belong to two incarnations of the group: delete the folder `group` on the volume of the member that joins".into())
+        } else if other.timing != self.timing.profile {
+            let (there, here) = (other.timing, self.timing.profile);
+            Some(format!(
+                "it has the timing `{there:?}`, and this member has `{here:?}`: give both the same `group.timing`"
+            ))
+        } else {
+            netuid.map(|netuid| {
+                format!("it is on subnet {netuid}, and this member on {}: a group has one subnet", self.netuid)
+            })
         }
     }
 
@@ -161,6 +158,11 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    /// Whether the node belongs to another owner, and the founder has given it no vote.
+    fn is_untrusted(&self) -> bool {
+        self.link.directory.listed_trust(&self.node.hotkey) == Some(Trust::Learner)
+    }
+
     async fn call(
         &self,
         kind: RPCTypes,
@@ -180,7 +182,7 @@ impl Peer {
     }
 }
 
-/// The reply does not match the request. This is a bug in the other member.
+/// The reply does not match the request. This is a bug in the other member, or a lie.
 fn unexpected(reply: &ReplyBody) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::from_string(format!("unexpected reply: {reply:?}")))
 }
@@ -196,8 +198,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         // openraft limits both heartbeats and entries to one heartbeat interval. Entries need more time, because the
         // member writes them to disk first. Otherwise the leader would send entries again whenever a disk is slow.
         let timeout = if rpc.entries.is_empty() { option.hard_ttl() } else { self.link.timing.lease };
+        let (vote, previous) = (rpc.vote, rpc.prev_log_id.map(|id| id.index));
+        let indexes = (previous, rpc.entries.last().map(|entry| entry.log_id.index));
+        let admits = |peer: &Self, response: &AppendResponse| {
+            !peer.is_untrusted() || peer.link.confirmed.admits(peer.target, vote, indexes, response)
+        };
         match self.call(RPCTypes::AppendEntries, RequestBody::Append(rpc), timeout).await? {
-            ReplyBody::Append(response) => Ok(response),
+            ReplyBody::Append(response) if admits(self, &response) => Ok(response),
             reply => Err(unexpected(&reply)),
         }
     }
@@ -256,7 +263,9 @@ impl Peer {
             let bytes = snapshot.snapshot.read(offset, CHUNK_BYTES).map_err(|error| NetworkError::new(&error))?;
             let chunk = SnapshotChunk { vote, meta: snapshot.meta.clone(), total, offset, bytes };
             match self.call(RPCTypes::InstallSnapshot, RequestBody::Snapshot(chunk), chunk_timeout).await? {
-                ReplyBody::SnapshotDone(response) => return Ok(response),
+                ReplyBody::SnapshotDone(response) if response.vote == vote || !self.is_untrusted() => {
+                    return Ok(response);
+                }
                 ReplyBody::SnapshotMore(next) => {
                     let next = next.min(total);
                     rewinds += usize::from(next <= offset);

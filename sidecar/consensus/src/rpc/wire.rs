@@ -10,9 +10,10 @@
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize};
-use sidecar_util::Hotkey;
+use sidecar_store::charter::Charter;
 use sidecar_util::config::TimingProfile;
 use sidecar_util::consensus::ElectionReason;
+use sidecar_util::{Hotkey, MemberId, NetUid};
 
 use crate::rpc::progress::Progress;
 use crate::storage::segment::SEGMENT_BYTES;
@@ -84,6 +85,8 @@ pub(crate) enum RequestBody {
     },
     /// Requests what the leader observes of the other members.
     Progress,
+    /// Requests the newest charter that the receiver knows.
+    Charter,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -127,6 +130,7 @@ pub(crate) enum ReplyBody {
     Lease(Result<Option<i64>, NotLeading>),
     /// Empty if the member does not lead.
     Progress(Vec<(NodeId, Progress)>),
+    Charter(Option<Charter>),
 }
 
 /// The member cannot confirm that it leads.
@@ -154,6 +158,14 @@ pub(crate) struct Hello {
 pub(crate) struct Details {
     /// Newest version of the state that the member can apply. 0 for members that only know version 1.
     pub(crate) version: u16,
+    pub(crate) replica: u8,
+    pub(crate) netuid: Option<NetUid>,
+}
+
+impl Hello {
+    pub(crate) fn id(&self) -> MemberId {
+        MemberId { hotkey: self.hotkey, replica: self.details.replica }
+    }
 }
 
 /// Reads the last field of a message, if it is there.
@@ -191,6 +203,10 @@ pub(crate) enum PeerRefusal {
     ReplacesCommitted,
     #[error("the member cannot read the message: {0}")]
     Unreadable(String),
+    #[error("the founder of the group has given {0} no vote")]
+    NoVote(Hotkey),
+    #[error("the volume of the member is almost full")]
+    VolumeFull,
 }
 
 impl PeerRequest {
@@ -229,6 +245,7 @@ impl PeerRequest {
             RequestBody::ReadIndex => "read_index",
             RequestBody::Lease { .. } => "lease",
             RequestBody::Progress => "progress",
+            RequestBody::Charter => "charter",
         }
     }
 }
@@ -355,6 +372,19 @@ mod tests {
         check(RequestBody::ReadIndex, "read_index", Lane::Control);
         check(RequestBody::Lease { id: 7, renew: true }, "lease", Lane::Control);
         check(RequestBody::Progress, "progress", Lane::Control);
+        check(RequestBody::Charter, "charter", Lane::Control);
+    }
+
+    #[test]
+    fn hello_of_version_1_has_no_details() {
+        let hotkey = Hotkey::from([1; 32]);
+        let old = postcard::to_stdvec(&(hotkey, 5_u64, 7_u64, true, TimingProfile::Lan)).unwrap();
+        let hello: Hello = postcard::from_bytes(&old).unwrap();
+        assert_eq!((hello.id(), hello.node_id, hello.details), (hotkey.into(), 5, Details::default()));
+        let new = Hello { details: Details { version: 2, replica: 1, netuid: Some(NetUid(9)) }, ..hello };
+        let bytes = postcard::to_stdvec(&new).unwrap();
+        assert!(bytes.starts_with(&old));
+        assert_eq!(postcard::from_bytes::<Hello>(&bytes).unwrap(), new);
     }
 
     #[test]

@@ -20,6 +20,7 @@ use sidecar_util::access::StoreRole;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 
+use crate::state::charter::KnownCharter;
 use crate::state::watchers::{Hold, Watchers};
 
 /// Maximum number of leases that end together.
@@ -34,6 +35,8 @@ const REPLY_BYTES_MAX: usize = 16 * 1024;
 pub struct Replica {
     live: RwLock<Live>,
     applied: watch::Sender<u64>,
+    /// The newest charter that this member knows. It can be ahead of the state.
+    pub(crate) charter: KnownCharter,
     /// Has the same leases as the keyspace. Only the leader uses their deadlines. Locked after `live`.
     leases: Mutex<LeaseClock>,
     /// Notified when another lease may expire first.
@@ -79,6 +82,7 @@ impl Default for Replica {
         Self {
             live: RwLock::default(),
             applied: watch::Sender::new(0),
+            charter: KnownCharter::default(),
             leases: Mutex::default(),
             leases_changed: Notify::new(),
             started: Instant::now(),
@@ -168,6 +172,7 @@ impl Replica {
         let mut live = self.live.write();
         live.index = index;
         let reply = command.map_or(Reply::Nothing, |command| self.execute(&mut live, command));
+        self.charter.learn(live.state.charter());
         drop(live);
         self.applied.send_replace(index);
         reply
@@ -241,6 +246,7 @@ impl Replica {
         let mut live = self.live.write();
         let next = live.state.keyspace().revision() + 1;
         (live.index, live.state) = (index, state);
+        self.charter.learn(live.state.charter());
         live.replies.clear();
         self.wake_after_snapshot(&live.state, &live.watchers, next);
         drop(live);

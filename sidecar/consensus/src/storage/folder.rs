@@ -32,7 +32,7 @@ pub(crate) fn open(config: &ConsensusConfig, group: &GroupConfig) -> Result<(Dis
     let create = || Disk::open(folder, &group.cluster_id, config.hotkey);
     let disk = create()?;
     let Identity { cluster_id, incarnation, .. } = disk.identity();
-    let disk = match disk_plan(group, &config.hotkey, &cluster_id, incarnation != 0) {
+    let disk = match disk_plan(group, config.id(), &cluster_id, incarnation != 0) {
         DiskPlan::Keep => disk,
         DiskPlan::Rename => {
             let identity = Identity { cluster_id: group.cluster_id.clone(), ..disk.identity() };
@@ -76,9 +76,7 @@ fn restore(config: &ConsensusConfig, group: &GroupConfig, old: &Disk) -> Result<
         bootstrapped_here: true,
         ..old.identity()
     };
-    let listed = group.members.iter().find(|member| member.hotkey == config.hotkey);
-    let address = listed.map_or_else(String::new, |member| member.address.clone());
-    let node = (identity.node_id, PeerNode { hotkey: config.hotkey, address });
+    let node = (identity.node_id, PeerNode::listed(config.id(), &group.members));
     let membership = Membership::new(vec![[identity.node_id].into()], BTreeMap::from([node])).map_err(io::Error::other);
     let meta =
         SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, membership.map_err(failed)?) };

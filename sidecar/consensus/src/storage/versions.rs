@@ -76,6 +76,7 @@ mod tests {
         let hotkey = [1; 32].into();
         let group = GroupConfig {
             cluster_id: "test".into(),
+            shared: <_>::default(),
             bootstrap_member: hotkey,
             bootstrapped: false,
             previous: Vec::new(),
@@ -83,7 +84,7 @@ mod tests {
             timing: TimingProfile::Test,
             members: Vec::new(),
         };
-        folder::open(&ConsensusConfig { folder: volume.join("group"), hotkey, reserve_bytes: 0 }, &group).map(drop)
+        folder::open(&ConsensusConfig::new(volume.join("group"), hotkey), &group).map(drop)
     }
 
     /// A volume with all kinds of files, and with everything that a start repairs or deletes after a crash.
@@ -119,14 +120,19 @@ mod tests {
         let path = volume.join(file);
         let mut bytes = std::fs::read(&path).unwrap();
         let at = bytes.windows(start.len()).position(|found| found == start).unwrap();
-        bytes[at + start.len() - 1] = 2;
+        let known = if start.starts_with(b"MYCS") { sidecar_store::VERSION } else { 1 };
+        bytes[at + start.len() - 1] = u8::try_from(known + 1).unwrap();
         // A newer format can also have another size.
         bytes.push(1);
         std::fs::write(&path, bytes).unwrap();
 
         let before = checksums(volume);
         let error = open(volume).unwrap_err().to_string();
-        let expected = format!("`{}` has format 2, and this version reads formats up to 1: upgrade", path.display());
+        let expected = format!(
+            "`{}` has format {}, and this version reads formats up to {known}: upgrade",
+            path.display(),
+            known + 1
+        );
         assert!(error.starts_with(&expected), "{error}");
         assert_eq!(checksums(volume), before);
     }

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use sidecar_util::Hotkey;
 use sidecar_util::config::GroupConfig;
+use sidecar_util::{Hotkey, MemberId, NetUid};
 
 use crate::types::error::ConsensusError;
 
@@ -14,8 +14,23 @@ pub struct ConsensusConfig {
     pub folder: PathBuf,
     /// Hotkey of the validator.
     pub hotkey: Hotkey,
+    /// Number of this sidecar among those with the hotkey.
+    pub replica: u8,
+    /// Subnet of the validator. Any member can lead and derive the roles, so all of them need the same one.
+    pub netuid: NetUid,
     /// Free space of the volume, in bytes, below which the group refuses new data.
     pub reserve_bytes: u64,
+}
+
+impl ConsensusConfig {
+    /// Replica 0 of a hotkey on subnet 0, without a reserve.
+    pub fn new(folder: PathBuf, hotkey: Hotkey) -> Self {
+        Self { folder, hotkey, replica: 0, netuid: NetUid(0), reserve_bytes: 0 }
+    }
+
+    pub(crate) fn id(&self) -> MemberId {
+        MemberId { hotkey: self.hotkey, replica: self.replica }
+    }
 }
 
 pub(crate) fn check_group(group: &GroupConfig) -> Result<(), ConsensusError> {

@@ -352,7 +352,7 @@ mod tests {
     fn encoded_types_are_stable() {
         let log_id = LogId { leader_id: LeaderId { term: 5, node_id: 300 }, index: 9 };
         let vote = Vote::new_committed(5, 300);
-        let node = PeerNode { hotkey: Hotkey::from([2; 32]), address: "b:1".into() };
+        let node = PeerNode::new(Hotkey::from([2; 32]), "b:1");
         let membership =
             Membership::new(vec![[300].into(), [300, 301].into()], BTreeMap::from([(300, node.clone()), (301, node)]));
         let membership = membership.unwrap();

@@ -4,7 +4,8 @@ use openraft::RaftTypeConfig;
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use serde::{Deserialize, Serialize};
 use sidecar_store::Reply;
-use sidecar_util::Hotkey;
+use sidecar_util::config::Member;
+use sidecar_util::{Hotkey, MemberId};
 
 use crate::types::proposal::Proposal;
 
@@ -19,17 +20,52 @@ openraft::declare_raft_types!(
 
 /// Data of a node in the Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedNode", into = "EncodedNode")]
 pub(crate) struct PeerNode {
     pub(crate) hotkey: Hotkey,
-    /// `host:port` at the time the node was added. [`crate::rpc::network::Directory`] prefers the address in the member
+    pub(crate) replica: u8,
+    /// `host:port` at the time the node was added. [`crate::rpc::directory::Directory`] prefers the address in the member
     /// list.
     pub(crate) address: String,
+}
+
+/// Hotkey and address. A replica other than 0 follows the address, as in `host:9101#2`, so logs of version 1 keep their bytes.
+type EncodedNode = (Hotkey, String);
+
+impl From<PeerNode> for EncodedNode {
+    fn from(PeerNode { hotkey, replica, address }: PeerNode) -> Self {
+        (hotkey, if replica == 0 { address } else { format!("{address}#{replica}") })
+    }
+}
+
+impl From<EncodedNode> for PeerNode {
+    fn from((hotkey, text): EncodedNode) -> Self {
+        let numbered = text.rsplit_once('#').and_then(|(address, replica)| Some((address, replica.parse().ok()?)));
+        let (address, replica) = numbered.unwrap_or((&text, 0));
+        Self { hotkey, replica, address: address.to_owned() }
+    }
+}
+
+impl PeerNode {
+    pub(crate) fn new(id: impl Into<MemberId>, address: impl Into<String>) -> Self {
+        let MemberId { hotkey, replica } = id.into();
+        Self { hotkey, replica, address: address.into() }
+    }
+
+    /// The node of a member, with its address in a list. Without one, the leader sets the address later.
+    pub(crate) fn listed(id: MemberId, members: &[Member]) -> Self {
+        Self::new(id, members.iter().find(|member| member.id() == id).map_or("", |member| &member.address))
+    }
+
+    pub(crate) fn id(&self) -> MemberId {
+        MemberId { hotkey: self.hotkey, replica: self.replica }
+    }
 }
 
 /// The storage tests of openraft create memberships with default nodes.
 impl Default for PeerNode {
     fn default() -> Self {
-        Self { hotkey: Hotkey::from([0; 32]), address: String::new() }
+        Self::new(Hotkey::from([0; 32]), "")
     }
 }
 

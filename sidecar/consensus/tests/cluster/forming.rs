@@ -219,7 +219,7 @@ async fn member_is_reachable_at_its_new_address() {
     let address = format!("moved-{moved}:9101");
     cluster.edit(|group| {
         let entry = group.members.iter_mut().find(|member| member.hotkey == hotkey(moved)).unwrap();
-        *entry = Member { hotkey: hotkey(moved), address: address.clone() };
+        *entry = Member::new(hotkey(moved), address.clone());
     });
     cluster.start(moved).await;
     cluster.put("a", "1", &[1, 2, 3]).await;

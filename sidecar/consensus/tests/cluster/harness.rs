@@ -29,7 +29,7 @@ pub(crate) fn hotkey(seed: u8) -> Hotkey {
 }
 
 pub(crate) fn member(seed: u8) -> Member {
-    Member { hotkey: hotkey(seed), address: format!("validator-{seed}:9101") }
+    Member::new(hotkey(seed), format!("validator-{seed}:9101"))
 }
 
 /// A group whose members have small numbers. Member 1 is the bootstrap member.
@@ -49,6 +49,7 @@ impl Cluster {
         show_log();
         let group = GroupConfig {
             cluster_id: "test".into(),
+            shared: <_>::default(),
             bootstrap_member: hotkey(1),
             bootstrapped: false,
             previous: Vec::new(),
@@ -100,14 +101,13 @@ impl Cluster {
     pub(crate) async fn try_start(&mut self, seed: u8) -> Result<Consensus, ConsensusError> {
         let disk = self.disks.entry(seed).or_insert_with(|| tempfile::tempdir().unwrap());
         let config = ConsensusConfig {
-            folder: disk.path().join("group"),
-            hotkey: hotkey(seed),
             reserve_bytes: self.reserve_bytes,
+            ..ConsensusConfig::new(disk.path().join("group"), hotkey(seed))
         };
         let transport = self.network.transport(hotkey(seed));
         let consensus = Consensus::start(config, transport, self.group.subscribe()).await?;
         let address = self.address(seed);
-        self.network.open(&Member { hotkey: hotkey(seed), address }, consensus.clone());
+        self.network.open(&Member::new(hotkey(seed), address), consensus.clone());
         self.running.insert(seed, consensus.clone());
         Ok(consensus)
     }

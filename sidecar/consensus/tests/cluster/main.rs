@@ -8,5 +8,6 @@ mod clients;
 mod elections;
 mod forming;
 mod harness;
+mod owners;
 mod recovery;
 mod schedules;

@@ -45,9 +45,10 @@ impl Group {
     }
 
     async fn formed_with(clients: impl Fn(u8, &Consensus) -> Clients) -> Self {
-        let listed = |seed| Listed { hotkey: hotkey(seed), address: format!("validator-{seed}:9101") };
+        let listed = |seed| Listed::new(hotkey(seed), format!("validator-{seed}:9101"));
         let list = watch::Sender::new(GroupConfig {
             cluster_id: "test".into(),
+            shared: <_>::default(),
             bootstrap_member: hotkey(0),
             bootstrapped: false,
             previous: vec![],
@@ -58,8 +59,7 @@ impl Group {
         let (network, mut members) = (FakeNetwork::with_paused_clock(), vec![]);
         for seed in 0..3 {
             let folder = tempfile::tempdir().unwrap();
-            let config =
-                ConsensusConfig { folder: folder.path().join("group"), hotkey: hotkey(seed), reserve_bytes: 0 };
+            let config = ConsensusConfig::new(folder.path().join("group"), hotkey(seed));
             let consensus = Consensus::start(config, network.transport(hotkey(seed)), list.subscribe()).await.unwrap();
             network.open(&listed(seed), consensus.clone());
             let client = Client::of(Member::of_group(

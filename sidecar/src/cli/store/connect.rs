@@ -45,9 +45,9 @@ pub(crate) struct ConnectArgs {
 fn validator(text: &str) -> Result<Member, ValueError> {
     let (hotkey, address) =
         text.split_once('@').ok_or_else(|| ValueError::new("--validator", text, "is not HOTKEY@HOST:PORT"))?;
-    let hotkey = hotkey.parse().map_err(|error: ValueError| error.of_field("--validator"))?;
+    let hotkey = hotkey.parse::<sidecar_util::Hotkey>().map_err(|error: ValueError| error.of_field("--validator"))?;
     check_peer(address).map_err(|error| error.of_field("--validator"))?;
-    Ok(Member { hotkey, address: address.to_owned() })
+    Ok(Member::new(hotkey, address))
 }
 
 /// Runs `mycelium-sidecar store connect` until a signal.
@@ -58,7 +58,8 @@ pub(super) async fn run(args: &ConnectArgs) -> anyhow::Result<()> {
     let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
     let [mut terminate, mut interrupt] = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
     let key: Arc<dyn Sign> = Arc::new(read_key(&args.caller)?);
-    let store = RemoteStore { group: args.caller.group.clone(), validators: args.validators.clone() };
+    let store =
+        RemoteStore { group: args.caller.group.clone(), validators: args.validators.clone(), for_validators: false };
     let (_known, store) = watch::channel(store);
     let stop = CancellationToken::new();
     let stopped = stop.clone();

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use sidecar_consensus::{FRAME_BYTES_MAX, Lane, PeerReply, PeerRequest, PeerTransport, TransportError};
-use sidecar_util::Hotkey;
+use sidecar_util::MemberId;
 use sidecar_util::config::Member;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, split};
 use tokio::net::TcpStream;
@@ -31,7 +31,7 @@ const TIMEOUTS_MAX: u32 = 2;
 #[derive(Debug)]
 pub(crate) struct PeerClient {
     tls: PeerTls,
-    connections: Mutex<HashMap<(Hotkey, Lane), PeerConnection>>,
+    connections: Mutex<HashMap<(MemberId, Lane), PeerConnection>>,
 }
 
 /// Connection to a member. It ends with its last caller.
@@ -121,7 +121,7 @@ impl PeerClient {
 
     /// Closes the connections to hotkeys that are not members any more.
     pub(crate) fn close_refused(&self) {
-        self.connections.lock().retain(|(hotkey, _), _| self.tls.accepts(hotkey));
+        self.connections.lock().retain(|(member, _), _| self.tls.accepts(&member.hotkey));
     }
 
     pub(super) async fn send(
@@ -143,32 +143,32 @@ impl PeerClient {
             Ok(reply) => reply.map_err(unreachable),
             Err(_) => Err(TransportError::Timeout { address: address(), timeout }),
         };
-        self.note(peer.hotkey, lane, outcome.as_ref().err());
+        self.note(peer.id(), lane, outcome.as_ref().err());
         outcome
     }
 
     fn connection(&self, peer: &Member, lane: Lane) -> Result<PeerConnection, rustls::Error> {
         let mut connections = self.connections.lock();
         let is_usable = |known: &&PeerConnection| known.address == peer.address && !known.calls.is_closed();
-        if let Some(connection) = connections.get(&(peer.hotkey, lane)).filter(is_usable) {
+        if let Some(connection) = connections.get(&(peer.id(), lane)).filter(is_usable) {
             return Ok(connection.clone());
         }
         let connection = PeerConnection::open(self.tls.client(peer.hotkey)?, peer.address.clone());
-        connections.insert((peer.hotkey, lane), connection.clone());
+        connections.insert((peer.id(), lane), connection.clone());
         Ok(connection)
     }
 
     /// Closes a broken connection, so that the next call resolves the address again.
-    fn note(&self, hotkey: Hotkey, lane: Lane, error: Option<&TransportError>) {
+    fn note(&self, member: MemberId, lane: Lane, error: Option<&TransportError>) {
         let mut connections = self.connections.lock();
-        let Some(connection) = connections.get_mut(&(hotkey, lane)) else { return };
+        let Some(connection) = connections.get_mut(&(member, lane)) else { return };
         connection.timeouts = match error {
             Some(TransportError::Timeout { .. }) => connection.timeouts + 1,
             Some(TransportError::Unreachable { .. }) => TIMEOUTS_MAX,
             _ => 0,
         };
         if connection.timeouts >= TIMEOUTS_MAX {
-            connections.remove(&(hotkey, lane));
+            connections.remove(&(member, lane));
         }
     }
 }

@@ -65,7 +65,7 @@ struct Running {
 impl Running {
     async fn start(id: u8, address: &str) -> Self {
         let listener = TcpListener::bind(address).await.unwrap();
-        let member = Member { hotkey: pair(id).hotkey(), address: listener.local_addr().unwrap().to_string() };
+        let member = Member::new(pair(id).hotkey(), listener.local_addr().unwrap().to_string());
         let (echo, stop) = (Arc::new(Echo::default()), CancellationToken::new());
         let store = Arc::new(Store::new(Settings {
             name: "test".into(),

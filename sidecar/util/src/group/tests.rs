@@ -68,6 +68,37 @@ fn after(record: Option<&GroupRecord>, seen: &Observation) -> Option<(String, u8
 }
 
 #[test]
+fn group_of_another_owner_is_never_bootstrapped_or_replaced() {
+    let joining = |id: &str| Observation { join: Some(id.into()), ..seen(&[1, 2]) };
+    let step = |record: Option<&GroupRecord>, seen: &Observation| next(record, seen, || "new".into()).unwrap();
+    let first = step(None, &joining("b"));
+    assert_eq!((&*first.cluster_id, first.bootstrapped, first.joined), ("b", true, true));
+
+    let joined = GroupRecord { voters: hotkeys(&[7, 8, 9]), has_keys: true, ..first };
+    let lost = joining("b").leaderless(LEADERLESS_MAX).abandoning("b");
+    assert_eq!(step(Some(&joined), &lost), joined);
+    assert_eq!(step(Some(&joined), &joining("mistyped")), joined);
+    assert_eq!(step(Some(&joined), &seen(&[1, 2])), joined);
+    let left = step(Some(&joined), &seen(&[1, 2]).abandoning("b"));
+    assert_eq!((&*left.cluster_id, left.joined, left.previous), ("new", false, vec!["b".to_owned()]));
+}
+
+#[test]
+fn validators_leave_their_own_group_only_if_nothing_is_lost() {
+    let joining = Observation { join: Some("b".into()), ..seen(&[1, 2]) };
+    let id = |has_keys, seen| after(Some(&record(true, &[1], has_keys)), seen).unwrap().0;
+    let abandoning = joining.clone().abandoning("a");
+    assert_eq!([id(false, &joining), id(true, &joining), id(true, &abandoning)], ["b", "a", "b"]);
+}
+
+#[test]
+fn listed_voters_of_other_owners_are_not_lost() {
+    let (record, alone) = (record(true, &[1, 8, 9], false), seen(&[1]).leaderless(LEADERLESS_MAX));
+    assert_eq!(State::of(Some(&record), &alone), State::Lost);
+    assert_eq!(State::of(Some(&record), &Observation { external: hotkeys(&[8, 9]), ..alone }), State::Formed);
+}
+
+#[test]
 fn every_transition_of_a_group() {
     let check = |record: Option<GroupRecord>, seen: Observation, state: State, expected: Option<(&str, u8, bool)>| {
         assert_eq!(State::of(record.as_ref(), &seen), state, "{seen:#?}");
@@ -149,7 +180,7 @@ fn disks_of_earlier_groups_enter_the_new_one() {
         config(&GroupRecord { previous: vec!["older".into(), "old".into()], ..record(bootstrapped, &[], false) })
     };
     let check = |seed: u8, on_disk: &str, joined: bool, bootstrapped: bool, expected: DiskPlan| {
-        assert_eq!(disk_plan(&group(bootstrapped), &hotkey(seed), on_disk, joined), expected, "{seed} {on_disk}");
+        assert_eq!(disk_plan(&group(bootstrapped), hotkey(seed).into(), on_disk, joined), expected, "{seed} {on_disk}");
     };
     check(1, "a", true, true, DiskPlan::Keep);
     check(1, "other", false, true, DiskPlan::Rename);
@@ -163,6 +194,7 @@ fn disks_of_earlier_groups_enter_the_new_one() {
 fn config(record: &GroupRecord) -> GroupConfig {
     GroupConfig {
         cluster_id: record.cluster_id.clone(),
+        shared: <_>::default(),
         bootstrap_member: record.bootstrap_member,
         bootstrapped: record.bootstrapped,
         previous: record.previous.clone(),
@@ -242,7 +274,7 @@ impl World {
         let Some(file) = self.record.as_ref().map(config) else { return };
         let fresh = Disk { id: file.cluster_id.clone(), ..Disk::default() };
         let disk = self.pods[i].disk.get_or_insert_with(|| fresh.clone());
-        match disk_plan(&file, &hotkey_of(i), &disk.id, disk.joined) {
+        match disk_plan(&file, hotkey_of(i).into(), &disk.id, disk.joined) {
             DiskPlan::Keep | DiskPlan::Refuse => {}
             DiskPlan::Rename | DiskPlan::SetAside => *disk = fresh,
             DiskPlan::Restore => {
@@ -309,6 +341,7 @@ impl World {
             claimed: self.pods.iter().filter_map(|pod| Some(pod.disk.as_ref()?.id.clone())).collect(),
             leaderless_for: self.leaderless_for,
             abandon: self.abandon.clone(),
+            ..Observation::default()
         };
         self.ids += 1;
         let after = next(self.record.as_ref(), &seen, || format!("group-{}", self.ids));

@@ -31,6 +31,9 @@ pub struct GroupStatus {
     /// anyway.
     #[serde(default)]
     pub problem: Option<String>,
+    /// Replica number of this member among the sidecars with its hotkey.
+    #[serde(default)]
+    pub replica: u8,
     /// Raft node ID of this member. A member with an empty disk gets a new ID.
     pub node_id: u64,
     /// Role of this member.
@@ -53,7 +56,17 @@ pub struct GroupStatus {
     /// Number of keys in the replicated state.
     #[serde(default)]
     pub keys: u64,
-    /// Hotkeys of the voters.
+    /// Version of the replicated state. It rises when all members run a release that knows the next one.
+    #[serde(default)]
+    pub state_version: u16,
+    /// Whether this member can restart now, after `restart` in its settings has requested that. Null unless the voters have several
+    /// owners.
+    #[serde(default)]
+    pub restart_turn: Option<bool>,
+    /// On the founder's validators: the validators of other owners that are listed and have not joined, each with the reason.
+    #[serde(default)]
+    pub not_joined: Vec<String>,
+    /// Hotkeys of the voters. A hotkey appears once for each replica.
     pub voters: Vec<Hotkey>,
     /// Hotkeys of the learners.
     pub learners: Vec<Hotkey>,

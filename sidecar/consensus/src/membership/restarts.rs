@@ -1,0 +1,94 @@
+//! Lets the owners of a group restart their voters one after the other, although no operator sees the pods of the others.
+//!
+//! A member that is about to be restarted joins a line in the replicated state. The first one has the turn, if the other voters are a
+//! majority without it. It leaves the line when it is back and has the log. The leader removes a member that does not return.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use async_trait::async_trait;
+use sidecar_store::Command;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::client::writer::Group;
+use crate::state::replica::Replica;
+use crate::types::timing::Timing;
+use crate::types::type_config::NodeId;
+
+/// What the task needs of its member.
+#[async_trait]
+pub(crate) trait Voter: Group {
+    /// Whether this member has every confirmed change.
+    async fn has_log(&self) -> bool;
+
+    /// Whether the group would keep its majority without this member, or never can.
+    async fn is_dispensable(&self) -> bool;
+}
+
+pub(crate) struct RestartTask {
+    pub(crate) member: Arc<dyn Voter>,
+    pub(crate) node_id: NodeId,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) timing: Timing,
+    pub(crate) is_wanted: watch::Receiver<bool>,
+    pub(crate) has_turn: Arc<AtomicBool>,
+}
+
+impl RestartTask {
+    pub(crate) async fn run(mut self) -> Infallible {
+        let started = Instant::now();
+        while !self.member.has_log().await {
+            sleep(self.timing.lease).await;
+        }
+        loop {
+            while self.place().is_some() {
+                self.queue(false).await;
+            }
+            if self.is_wanted.wait_for(|is_wanted| *is_wanted).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+            // Just after a start, the settings can still be those from before the restart.
+            sleep(self.timing.settled_after.saturating_sub(started.elapsed())).await;
+            self.take_turn().await;
+        }
+    }
+
+    /// Waits in line while a restart is wanted, and keeps the turn for a while. Usually the process ends meanwhile.
+    async fn take_turn(&self) {
+        while !self.may_restart().await {
+            if !*self.is_wanted.borrow() {
+                return;
+            }
+            if self.place().is_none() {
+                self.queue(true).await;
+            } else {
+                sleep(self.timing.membership_interval()).await;
+            }
+        }
+        let (since, time) = (Instant::now(), self.timing.lost_after / 4);
+        while since.elapsed() < time {
+            self.has_turn.store(self.may_restart().await, Ordering::Relaxed);
+            sleep(self.timing.membership_interval()).await;
+        }
+        self.has_turn.store(false, Ordering::Relaxed);
+        // The operator may just have deleted the pod, and the sidecar stops after the other containers.
+        sleep(time).await;
+    }
+
+    async fn may_restart(&self) -> bool {
+        self.place() == Some(0) && self.member.is_dispensable().await
+    }
+
+    fn place(&self) -> Option<usize> {
+        self.replica.read_state(|state| state.restarts().iter().position(|id| *id == self.node_id))
+    }
+
+    async fn queue(&self, is_wanted: bool) {
+        let queued = self.member.submit(Command::QueueRestart { node_id: self.node_id, is_wanted }).await;
+        if queued.is_err() || self.place().is_some() != is_wanted {
+            sleep(self.timing.membership_interval()).await;
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The rules that a leader applies: those of the charter, or those of its own file if the group has one owner.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use sidecar_store::access::Observation;
+use sidecar_store::charter::{Charter, CharterMember, Terms, Trust};
+use sidecar_util::access::StoreAccess;
+use sidecar_util::config::{GroupConfig, Member, NetworkConfig, Tier};
+use sidecar_util::{MemberId, Tao};
+
+/// [`Terms::rules`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Rules {
+    pub(crate) voters: u8,
+    pub(crate) minimum_stake: Tao,
+    pub(crate) tiers: Vec<Tier>,
+    pub(crate) store: StoreAccess,
+}
+
+impl Rules {
+    /// # Errors
+    /// A newer release has signed the charter.
+    pub(crate) fn of(charter: &Charter) -> serde_json::Result<Self> {
+        serde_json::from_str(&charter.terms.rules)
+    }
+
+    /// What the roles follow from: the neurons that this member has read, with the rules and the validators of the founder.
+    pub(crate) fn observation(&self, charter: &Charter, seen: &Observation) -> Observation {
+        let members = charter.terms.founders().collect();
+        Observation { members, minimum_stake: self.minimum_stake, access: self.store.clone(), ..seen.clone() }
+    }
+
+    /// The members that must not vote, each with the reason. `seen` has the neurons, if this member has read the chain.
+    pub(crate) fn barred(&self, charter: &Charter, seen: Option<&Observation>) -> BTreeMap<MemberId, String> {
+        let without_stake = |member: &CharterMember| {
+            let seen = seen.filter(|seen| seen.block > 0)?;
+            match seen.neurons.iter().find(|neuron| neuron.hotkey == member.id.hotkey) {
+                None => Some("is not registered on the subnet".to_owned()),
+                Some(neuron) if neuron.stake < self.minimum_stake => {
+                    Some(format!("has less than the minimum stake of {}", self.minimum_stake))
+                }
+                Some(_) => None,
+            }
+        };
+        let members = &charter.terms.members;
+        // A group needs a voter, also when nobody has the stake.
+        let has_voter = members.iter().any(|member| member.trust > Trust::Learner && without_stake(member).is_none());
+        let reason = |member: &CharterMember| match member.trust {
+            Trust::Learner => Some("the founder has given it no vote".to_owned()),
+            Trust::Founder if !has_voter => None,
+            Trust::Voter | Trust::Founder => without_stake(member),
+        };
+        members.iter().filter_map(|member| Some((member.id, reason(member)?))).collect()
+    }
+}
+
+/// The terms in the file of the founder.
+pub(crate) fn terms(network: &NetworkConfig, group: &GroupConfig) -> Terms {
+    let own = group.members.iter().map(|member| {
+        let is_same = |public: &&Member| public.id() == member.id();
+        let address = group.shared.addresses.iter().find(is_same).unwrap_or(member).address.clone();
+        CharterMember { id: member.id(), address, trust: Trust::Founder }
+    });
+    let external = group.shared.external.iter().map(|external| CharterMember {
+        id: Member::from(external).id(),
+        address: external.address.clone(),
+        trust: if external.vote { Trust::Voter } else { Trust::Learner },
+    });
+    let mut members: Vec<CharterMember> = own.chain(external).collect();
+    members.sort_by_key(|member| member.id);
+    let rules = Rules {
+        voters: group.voters,
+        minimum_stake: network.minimum_stake,
+        tiers: network.tiers.clone(),
+        store: network.store.clone(),
+    };
+    Terms { members, rules: serde_json::to_string(&rules).expect("the rules were read from JSON") }
+}

@@ -1,0 +1,92 @@
+//! Who the members are, where they are, and how far they are trusted.
+//!
+//! With one owner, the network file says that. With several owners, the charter does, and the file adds what its owner knows better:
+//! the addresses in its own cluster, and the first validators of the founder.
+//!
+//! Both take precedence over the membership in the log. If all addresses change at once, there is no quorum that could write the new
+//! addresses to the log.
+
+use std::sync::Arc;
+
+use sidecar_store::charter::{Charter, Trust};
+use sidecar_util::config::{GroupConfig, Member, SharedGroup};
+use sidecar_util::{Hotkey, MemberId};
+use tokio::sync::watch;
+
+use crate::state::charter::KnownCharter;
+use crate::types::type_config::{Membership, PeerNode};
+
+#[derive(Clone)]
+pub(crate) struct Directory {
+    group: watch::Receiver<GroupConfig>,
+    charter: KnownCharter,
+}
+
+impl Directory {
+    pub(crate) fn new(group: watch::Receiver<GroupConfig>, charter: KnownCharter) -> Self {
+        Self { group, charter }
+    }
+
+    /// The charter of this group. The state of a restored group still has that of the old one.
+    pub(crate) fn charter(&self) -> Option<Arc<Charter>> {
+        self.charter.get().filter(|charter| charter.group == self.group.borrow().cluster_id)
+    }
+
+    /// The members that belong in the group, with the addresses at which this member reaches them.
+    pub(crate) fn members(&self) -> Vec<Member> {
+        let Some(charter) = self.charter() else { return self.group.borrow().members.clone() };
+        let members = charter.terms.members.iter();
+        members.map(|member| self.resolve(&PeerNode::new(member.id, &*member.address))).collect()
+    }
+
+    /// The member of a node, with its current address.
+    pub(crate) fn resolve(&self, node: &PeerNode) -> Member {
+        let address = self.address_in_file(node.id()).or_else(|| {
+            let charter = self.charter()?;
+            Some(charter.terms.members.iter().find(|member| member.id == node.id())?.address.clone())
+        });
+        Member::new(node.id(), address.unwrap_or_else(|| node.address.clone()))
+    }
+
+    fn address_in_file(&self, id: MemberId) -> Option<String> {
+        let group = self.group.borrow();
+        let external = group.shared.external.iter().map(Member::from);
+        let mut all = group.members.iter().chain(&group.shared.join).cloned().chain(external);
+        all.find(|member| member.id() == id).map(|member| member.address)
+    }
+
+    /// Whether the file or the charter lists a hotkey.
+    pub(crate) fn contains(&self, hotkey: &Hotkey) -> bool {
+        self.listed_trust(hotkey).is_some()
+    }
+
+    /// What a hotkey in the lists or in the membership may do.
+    pub(crate) fn trust(&self, hotkey: &Hotkey, membership: &Membership) -> Trust {
+        if self.charter().is_none() && self.group.borrow().shared == SharedGroup::default() {
+            return Trust::Founder;
+        }
+        match self.listed_trust(hotkey) {
+            Some(trust) if trust > Trust::Learner => trust,
+            // The group needs a voter until the leader has replaced it.
+            _ if membership
+                .voter_ids()
+                .filter_map(|id| membership.get_node(&id))
+                .any(|node| node.hotkey == *hotkey) =>
+            {
+                Trust::Voter
+            }
+            _ => Trust::Learner,
+        }
+    }
+
+    pub(crate) fn listed_trust(&self, hotkey: &Hotkey) -> Option<Trust> {
+        let in_charter = self.charter().and_then(|charter| charter.terms.trust(hotkey));
+        let group = self.group.borrow();
+        let SharedGroup { external, join, .. } = &group.shared;
+        let has = |members: &[Member]| members.iter().any(|member| member.hotkey == *hotkey);
+        let own = has(&group.members).then_some(if join.is_empty() { Trust::Founder } else { Trust::Learner });
+        let external = external.iter().filter(|member| member.hotkey == *hotkey);
+        let external = external.map(|member| if member.vote { Trust::Voter } else { Trust::Learner }).max();
+        in_charter.max(own).max(external).max(has(join).then_some(Trust::Founder))
+    }
+}

@@ -1,0 +1,71 @@
+//! Limits what members of other owners can do to the group.
+//!
+//! openraft believes every reply, and applies every proposal. A voter is trusted not to lie. A learner is not, so it can neither depose
+//! the leader with a reply, nor confuse the record of what it has received.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use sidecar_store::Command;
+use sidecar_store::charter::Trust;
+use sidecar_util::Hotkey;
+
+use crate::types::type_config::{AppendResponse, NodeId, Vote};
+
+/// Whether a member may propose a command.
+pub(crate) fn may_propose(trust: Trust, (hotkey, node): (&Hotkey, NodeId), command: &Command) -> bool {
+    let is_own = |signer: &Hotkey| signer == hotkey || trust == Trust::Voter;
+    match command {
+        _ if trust == Trust::Founder => true,
+        Command::Certify(certificate) => is_own(&certificate.hotkey),
+        Command::Envelope(envelope) => is_own(&envelope.hotkey),
+        Command::SetAlarm { node_id, is_full } => *node_id == node && (trust == Trust::Voter || !is_full),
+        Command::QueueRestart { node_id, is_wanted } => *node_id == node && (trust == Trust::Voter || !is_wanted),
+        _ => false,
+    }
+}
+
+/// The last log index that each learner has confirmed, with the vote of the leader at that time.
+#[derive(Default)]
+pub(crate) struct Confirmed(Mutex<BTreeMap<NodeId, (Vote, Option<u64>)>>);
+
+impl Confirmed {
+    /// Whether the reply of a learner is plausible. The request had the entries after `previous`, up to `last`.
+    pub(crate) fn admits(
+        &self,
+        learner: NodeId,
+        vote: Vote,
+        (previous, last): (Option<u64>, Option<u64>),
+        response: &AppendResponse,
+    ) -> bool {
+        let mut all = self.0.lock();
+        all.retain(|_, (of, _)| *of == vote);
+        let (_, confirmed) = all.entry(learner).or_insert((vote, None));
+        match response {
+            AppendResponse::Success => {
+                *confirmed = last.max(previous).max(*confirmed);
+                true
+            }
+            AppendResponse::Conflict => previous > *confirmed,
+            // A leader that was replaced learns that from the voters.
+            AppendResponse::HigherVote(_) | AppendResponse::PartialSuccess(_) => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn learner_cannot_depose_the_leader_or_deny_entries() {
+        let (confirmed, vote) = (Confirmed::default(), Vote::new_committed(3, 1));
+        let admits = |vote, previous, response| confirmed.admits(2, vote, (previous, Some(9)), &response);
+        assert!(!admits(vote, None, AppendResponse::Conflict), "every log begins at the start");
+        assert!(admits(vote, Some(5), AppendResponse::Conflict));
+        assert!(admits(vote, Some(4), AppendResponse::Success));
+        assert!(!admits(vote, Some(9), AppendResponse::Conflict));
+        assert!(!admits(vote, Some(9), AppendResponse::HigherVote(Vote::new(4, 2))));
+        assert!(admits(Vote::new_committed(4, 1), Some(9), AppendResponse::Conflict));
+    }
+}

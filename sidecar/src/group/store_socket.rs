@@ -1,0 +1,44 @@
+//! The unix socket of the store. In a validator it leads to the member or to a remote store, and the Network can change which.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio_stream::wrappers::UnixListenerStream;
+use tracing::warn;
+
+use crate::net::socket::bind_socket;
+
+/// The place of the socket. Its clones take turns.
+#[derive(Clone)]
+pub(crate) struct StoreSocket(Arc<Mutex<PathBuf>>);
+
+/// Removes the socket when it is dropped.
+pub(crate) struct BoundSocket(OwnedMutexGuard<PathBuf>);
+
+impl StoreSocket {
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self(Arc::new(Mutex::new(path)))
+    }
+
+    /// Creates the socket, as soon as its previous user has removed it.
+    pub(crate) async fn bind(&self) -> anyhow::Result<(BoundSocket, UnixListenerStream)> {
+        let path = self.0.clone().lock_owned().await;
+        let listener = bind_socket("--socket", &path)?;
+        Ok((BoundSocket(path), UnixListenerStream::new(listener)))
+    }
+}
+
+impl BoundSocket {
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for BoundSocket {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_file(self.path()) {
+            warn!(%error, socket = %self.path().display(), "cannot remove the socket of the store");
+        }
+    }
+}
