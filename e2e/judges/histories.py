@@ -45,12 +45,12 @@ FULL_S = 2.5
 class Checker:
     """Sends the traffic of etcd's robustness tests, and checks its history at the end."""
 
-    def __init__(self, session: Session, traffic: str, urls: Collection[str]) -> None:
+    def __init__(self, session: Session, traffic: str, urls: Collection[str], timeout: str = "") -> None:
         self.writes = SHORT_WRITES if session.is_short else WRITES
         # With a short timeout, more requests reach a deposed leader. On a busy machine, few of them would succeed.
-        timeout = ["2s" if session.is_short else "200ms"] if traffic == "puts" else []
+        limit = [timeout or ("2s" if session.is_short else "200ms")] if traffic == "puts" else []
         self.process = subprocess.Popen(  # noqa: S603
-            [judges(), traffic, str(session.seed), ",".join(urls), *timeout],
+            [judges(), traffic, str(session.seed), ",".join(urls), *limit],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

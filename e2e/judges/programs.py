@@ -117,13 +117,13 @@ def background(stack: contextlib.ExitStack, words: list[str], log: Path) -> subp
     return process
 
 
-def until(what: str, search: Callable[[], Found | None]) -> Found:
+def until(what: str, search: Callable[[], Found | None], timeout_s: int = TIMEOUT_S) -> Found:
     """Repeats a search until it finds something."""
-    deadline = time.monotonic() + TIMEOUT_S
+    deadline = time.monotonic() + timeout_s
     pause_s = 0.02
     while time.monotonic() < deadline:
         if found := search():
             return found
         time.sleep(pause_s)
         pause_s = min(1.5 * pause_s, 0.5)
-    raise JudgeError(f"no {what} after {TIMEOUT_S} s")
+    raise JudgeError(f"no {what} after {timeout_s} s")

@@ -8,6 +8,10 @@
     planted        lets the store make mistakes, which this check must find
     group          does the same with three and five validators, and with three etcds, while their leader is killed,
                    frozen, cut off and stopped, and while a disk is full
+    replicas       does the same with three sidecars of one hotkey
+    owners         does the same with two owners at a round trip of 100 ms, while votes and members change
+    joining        joins the group of another owner with wrong settings, and uses its store as a client
+    clusters       runs the two owners on two clusters, with an operator each. It needs root, and `--only clusters`
     perf           runs `etcdctl check perf` on three validators
     scans          sends many reads of large ranges to the leader, which must keep its term and accept writes
     roles          takes the stake of a validator away, and checks that its rights end
@@ -16,8 +20,8 @@
     update         updates three validators one after the other, and checks the history. `MYCELIUM_SIDECAR_BEFORE` is
                    the path of the older sidecar. Without it, this judge does not run.
 
-`run.py --only NAME…` runs some of the judges. With `--short`, `history`, `planted`, `group` and `scans` do only what
-fits into CI, also with unoptimised programs. `TEST_SEED` is the seed of the traffic and of the planted faults.
+`run.py --only NAME…` runs some of the judges. With `--short`, `history`, `planted`, `group`, `owners` and `scans` do
+only what fits into CI, also with unoptimised programs. `TEST_SEED` is the seed of the traffic and the planted faults.
 The programs are compiled once, in `$MYCELIUM_HOME/judges`.
 """
 
@@ -29,10 +33,12 @@ import sys
 import time
 from collections.abc import Callable
 
+from clusters import clusters
 from comparison import access, etcdctl
 from crate import etcd_client
 from histories import group, history, planted, update
 from load import perf, scans
+from owners import joining, owners, replicas
 from programs import BEFORE, SIDECAR, JudgeError
 from rights import outside, roles, tokens
 from session import Session
@@ -42,10 +48,13 @@ def main() -> int:
     """Runs the command line."""
     judges: dict[str, Callable[[Session], None]] = {"etcdctl": etcdctl, "access": access, "etcd-client": etcd_client}
     judges |= {"history": history, "planted": planted, "group": group}
+    judges |= {"replicas": replicas, "owners": owners, "joining": joining}
     judges |= {"perf": perf, "scans": scans, "roles": roles, "outside": outside, "tokens": tokens}
     judges |= {"update": update} if BEFORE else {}
+    default = list(judges)
+    judges |= {"clusters": clusters}
     parser = argparse.ArgumentParser(description="Judge the store with etcd's own programs.")
-    parser.add_argument("--only", nargs="+", choices=judges, default=list(judges), help="run some of the judges")
+    parser.add_argument("--only", nargs="+", choices=judges, default=default, help="run some of the judges")
     parser.add_argument("--short", action="store_true", help="do only what fits into CI")
     arguments = parser.parse_args()
     if not os.access(SIDECAR, os.X_OK):

@@ -52,6 +52,7 @@ def validators(  # noqa: PLR0913
     *more_flags: str,
     program: str | None = None,
     timing: str = "lan",
+    voters: int | None = None,
 ) -> Iterator[Running]:
     """Runs validators, which share one store. Returns their processes by the URL of the store.
 
@@ -60,7 +61,7 @@ def validators(  # noqa: PLR0913
     Without settings for the Network, they have no chain, and all rights.
     """
     peers = {number: free_port() for number in list(ALL)[:count]}
-    group = {"cluster_id": "judges", "bootstrap_member": ALL[1], "bootstrapped": False, "voters": count}
+    group = {"cluster_id": "judges", "bootstrap_member": ALL[1], "bootstrapped": False, "voters": voters or count}
     group["timing"] = timing
     network = {"network": "test", "endpoints": ["ws://127.0.0.1:1"], "netuid": 1, "genesis_hash": None, "group": group}
     network |= {"minimum_stake": "1", "verification_ttl_s": 60, "allow_private_addresses": True}

@@ -6,6 +6,7 @@
 mod failover;
 mod group;
 mod load;
+mod wan;
 
 use std::process::ExitCode;
 
@@ -16,6 +17,7 @@ fn main() -> ExitCode {
         Bench::new(&load::RATIOS, load::ratios),
         Bench::new(&load::MANY_KEYS, load::many_keys),
         Bench::new(&failover::NAMES, failover::measure),
+        Bench::new(&wan::NAMES, wan::measure),
     ])
 }
 
