@@ -2,7 +2,9 @@ use std::collections::BTreeMap;
 
 use sidecar_util::{Endpoint, Tao};
 
+use super::follower::{BUSY_MAX, PROBE_INTERVAL};
 use super::*;
+use crate::endpoints::FailureClass;
 use crate::fake::{FakeChain, Faults, neuron};
 
 const NETUID: NetUid = NetUid(1);

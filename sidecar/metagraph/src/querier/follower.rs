@@ -1,0 +1,791 @@
+//! The task of a querier.
+//!
+//! The task follows the final blocks of one endpoint. After new final blocks it reads the metagraph, at most once per
+//! [`ChainConfig::min_interval`], and less often if the endpoint lets it wait. A reorganisation can therefore never revert published data. The task also follows the
+//! best blocks, to distinguish a chain without new blocks from a chain without finality.
+//!
+//! The most common failure is a socket that is open but no longer works. All waits therefore have a limit. If a node
+//! announces no new best or final block for too long, the task queries the newest blocks. It closes the connection if
+//! the node does not respond, if the node has blocks that it does not announce, if it is far behind, or if the chain has
+//! stopped and another endpoint may know more. [`Endpoints`] selects the endpoint. [`ChainView::problem`] describes the
+//! current problem, and the last good metagraph stays available.
+//!
+//! An endpoint that is only busy is kept. It is usually a gateway, and the next endpoint the one whose rate limit it shares out.
+//!
+//! Block numbers are never compared, so a development chain can restart from genesis.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use sidecar_util::Endpoint;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+use tracing::{debug, info, warn};
+
+use super::{ChainConfig, ChainView, Reply};
+use crate::client::ChainConnection;
+use crate::endpoints::{Endpoints, FailureClass};
+use crate::registration::Registration;
+use crate::source::{ChainSource, Connect, EndpointProbe, Head};
+use crate::subnet_state::SubnetState;
+use crate::{ChainError, ChainProblem};
+
+/// Number of block times without a new block after which the connection is closed.
+const STALL_BLOCKS: u32 = 3;
+
+/// Minimum time before a silent connection is closed. A response can wait behind a metagraph of one megabyte, and for a
+/// processor on both sides. This affects only chains with more than three blocks per second.
+const SILENT_MIN: Duration = Duration::from_secs(1);
+
+/// Minimum time before a chain counts as stopped although its node responds. Fast development chains can pause for more
+/// than three block times during an epoch with many neurons.
+const STALL_MIN: Duration = Duration::from_secs(5);
+
+/// Number of block times without a new final block that count as a problem. Finality is usually two or three blocks
+/// behind, and sometimes needs a second round of votes.
+const FINALITY_BLOCKS: u32 = 10;
+
+/// Number of queries in this time. The subscription may be silent although blocks become final.
+const FINALITY_QUERIES: u32 = 4;
+
+/// Interval and time limit of best block queries on chains without a declared block time.
+const POLL_INTERVAL: Duration = Duration::from_secs(15);
+const POLL_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Number of failed refreshes in a row after which the connection is closed.
+const FAILURES_MAX: u32 = 3;
+
+/// A rate limit that rejects a call after this time has kept it in a queue, so it also serves calls. The gateway rejects after
+/// 40 seconds, and the limiter of this process waits for at most 15.
+const QUEUE_TIME: Duration = Duration::from_secs(20);
+
+/// Time without a refresh after which a busy endpoint counts as failed. With the longest rest, these are four attempts.
+pub(super) const BUSY_MAX: Duration = Duration::from_mins(15);
+
+/// Interval between probes of endpoints that are preferred to the one in use.
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A refresh that takes longer than this has waited for a rate limit.
+const REFRESH_TIME_NORMAL: Duration = Duration::from_secs(2);
+
+/// Each second of that wait delays the next refresh by this many seconds. Sidecars that share an endpoint so keep its queue short,
+/// and leave room for submissions.
+const REST_FACTOR: u32 = 12;
+const REST_MAX: Duration = Duration::from_mins(3);
+
+/// State of the task.
+pub(super) struct Follower {
+    pub(super) connect: Arc<dyn Connect>,
+    pub(super) config: watch::Receiver<ChainConfig>,
+    pub(super) requests: mpsc::Receiver<Reply>,
+    pub(super) view: watch::Sender<Arc<ChainView>>,
+    /// The connection in use, which other reads share.
+    pub(super) connection: watch::Sender<Option<ChainConnection>>,
+    pub(super) endpoints: Endpoints,
+    /// The best block at which the chain stopped. As long as this is the best block, the view is not current.
+    pub(super) stalled: Option<Head>,
+    /// The final block at which finality stopped. As long as this is the final block, the view is not current.
+    pub(super) finality_stalled: Option<Head>,
+    /// The most important problem since the last success of an endpoint.
+    pub(super) worst_problem: Option<ChainProblem>,
+}
+
+/// Reason why a session with an endpoint ended.
+enum End {
+    Failed {
+        problem: ChainProblem,
+        class: FailureClass,
+    },
+    /// A preferred endpoint works again.
+    Preferred,
+}
+
+type Refreshing = BoxFuture<'static, (Head, Instant, Result<Option<SubnetState>, ChainError>)>;
+/// Time of the query, and the best and the final block of the node.
+type Checking = BoxFuture<'static, (Instant, Result<(Head, Head), ChainError>)>;
+type Probing = BoxFuture<'static, (usize, Duration, Result<EndpointProbe, ChainError>)>;
+
+/// The newest block of a subscription.
+#[derive(Debug, Clone, Copy)]
+struct Tip {
+    head: Option<Head>,
+    /// Time at which the block arrived.
+    at: Instant,
+    /// The node has not announced this block.
+    missed: bool,
+}
+
+impl Tip {
+    fn new() -> Self {
+        Self { head: None, at: Instant::now(), missed: false }
+    }
+
+    /// Returns whether the block is new. The first item of a subscription is the current block.
+    fn record(&mut self, head: Head, missed: bool) -> bool {
+        let is_new = self.head != Some(head);
+        if is_new {
+            (self.head, self.at) = (Some(head), Instant::now());
+        }
+        self.missed = missed;
+        is_new
+    }
+}
+
+/// State of the connection to one endpoint.
+struct Session {
+    endpoint: Endpoint,
+    index: usize,
+    source: Arc<dyn ChainSource>,
+    best: Tip,
+    finalized: Tip,
+    /// The running query of the newest blocks.
+    checking: Option<Checking>,
+    /// Time of the last response to such a query.
+    checked_at: Instant,
+    /// Time of the next refresh.
+    refresh_at: Option<Instant>,
+    last_refresh: Option<Instant>,
+    /// Only a caller starts a refresh before this time.
+    rest_until: Instant,
+    refreshing: Option<Refreshing>,
+    /// Block of the running refresh.
+    refreshing_head: Option<Head>,
+    /// Number of failed refreshes in a row.
+    failures: u32,
+    /// Number of the last of them that did not fail because the endpoint was busy.
+    hard_failures: u32,
+    /// Time of the last successful refresh, or of the connection.
+    served_at: Instant,
+    /// Callers that get the result of the running refresh.
+    callers: Vec<Reply>,
+    /// Callers that came after a newer final block, and need the next refresh.
+    waiting: Vec<Reply>,
+    probing: Option<Probing>,
+    probe_at: Instant,
+}
+
+impl Session {
+    fn new(endpoint: &Endpoint, index: usize, source: Arc<dyn ChainSource>) -> Self {
+        let now = Instant::now();
+        Self {
+            endpoint: endpoint.clone(),
+            index,
+            source,
+            best: Tip::new(),
+            finalized: Tip::new(),
+            checking: None,
+            checked_at: now,
+            refresh_at: None,
+            last_refresh: None,
+            rest_until: now,
+            refreshing: None,
+            refreshing_head: None,
+            failures: 0,
+            hard_failures: 0,
+            served_at: now,
+            callers: Vec::new(),
+            waiting: Vec::new(),
+            probing: None,
+            probe_at: now + PROBE_INTERVAL,
+        }
+    }
+
+    fn failed(&self, error: &ChainError) -> End {
+        End::Failed { problem: ChainProblem::of(&self.endpoint, error), class: class_of(error) }
+    }
+
+    /// Whether a refresh has failed only because the endpoint has too much work.
+    fn is_busy(&self, error: &ChainError, began: Instant) -> bool {
+        let is_slow = matches!(error, ChainError::Timeout { .. }) && self.best.at > began;
+        (is_slow || was_queued(error, began)) && self.served_at.elapsed() < BUSY_MAX
+    }
+
+    /// Time without a new final block that counts as a problem.
+    fn finality_patience(&self) -> Duration {
+        self.source.block_time().map_or(2 * POLL_INTERVAL, |time| (time * FINALITY_BLOCKS).max(STALL_MIN))
+    }
+
+    /// Time of the next query of the newest blocks. Half of the time for a new block is left for the response.
+    fn check_at(&self) -> Instant {
+        let best = self.source.block_time().map_or(POLL_INTERVAL, |time| time * STALL_BLOCKS / 2);
+        let best = self.best.at.max(self.checked_at) + best;
+        if self.best.head == self.finalized.head {
+            return best;
+        }
+        best.min(self.finalized.at.max(self.checked_at) + self.finality_patience() / FINALITY_QUERIES)
+    }
+
+    fn start_check(&mut self) {
+        let (source, queried_at) = (self.source.clone(), Instant::now());
+        let limit = self.source.block_time().map_or(POLL_DEADLINE, |time| {
+            (time * STALL_BLOCKS).max(SILENT_MIN).saturating_sub(time * STALL_BLOCKS / 2)
+        });
+        self.checking = Some(Box::pin(async move {
+            let ask = async {
+                loop {
+                    match futures::try_join!(source.head(), source.finalized_head()) {
+                        // If blocks take this long, there is time for another query.
+                        Err(ChainError::Timeout { .. }) => {}
+                        answer => return answer,
+                    }
+                }
+            };
+            let timeout = |_| Err(ChainError::Timeout { operation: "the newest blocks", after: limit });
+            (queried_at, tokio::time::timeout(limit, ask).await.unwrap_or_else(timeout))
+        }));
+    }
+
+    fn start_refresh(&mut self, config: &ChainConfig) {
+        let ChainConfig { netuid, hotkey, .. } = *config;
+        let Some(head) = self.finalized.head else { return };
+        let (source, now) = (self.source.clone(), Instant::now());
+        (self.refresh_at, self.last_refresh, self.refreshing_head) = (None, Some(now), Some(head));
+        self.callers.append(&mut self.waiting);
+        let has_best = self.best.head.is_some();
+        let refresh = async move {
+            // The two subscriptions start in any order.
+            if !has_best {
+                source.head().await?;
+            }
+            source.check_current().await?;
+            source.subnet(netuid, hotkey, head).await
+        };
+        self.refreshing = Some(Box::pin(async move { (head, now, refresh.await) }));
+    }
+}
+
+impl Follower {
+    pub(super) async fn run(mut self) {
+        let mut followed = self.config.borrow_and_update().clone();
+        loop {
+            let mut configs = self.config.clone();
+            let (mut refreshed, mut used) = (false, None);
+            let outcome = tokio::select! {
+                changed = configs.changed() => changed.map(|()| None),
+                end = self.follow(&followed, &mut refreshed, &mut used) => Ok(Some(end)),
+            };
+            self.connection.send_replace(None);
+            match outcome {
+                Err(_) => return,
+                Ok(None) => {
+                    let next = self.config.borrow_and_update().clone();
+                    self.reconfigure(&followed, &next);
+                    followed = next;
+                }
+                Ok(Some(End::Preferred)) => self.endpoints.release(),
+                Ok(Some(End::Failed { problem, class })) => {
+                    let endpoint = used.map(|index| tracing::field::display(self.endpoints.endpoint(index)));
+                    warn!(endpoint, problem = %problem, reason = problem.reason(), "connection to the chain failed");
+                    self.handle_failure(used, problem, class, refreshed);
+                }
+            }
+            self.update_endpoint_health();
+        }
+    }
+
+    /// Records a failure. Publishes a problem if no endpoint is left to try.
+    fn handle_failure(&mut self, used: Option<usize>, problem: ChainProblem, class: FailureClass, refreshed: bool) {
+        let Some(index) = used else { return };
+        let now = Instant::now();
+        if refreshed {
+            // The endpoint worked until now. One reconnect may be enough, so no problem is published yet.
+            self.worst_problem = None;
+            return self.endpoints.record_disconnect(index, class, now);
+        }
+        // Problems of the configuration are more important than an unavailable endpoint.
+        if problem.is_configuration() || !self.worst_problem.as_ref().is_some_and(ChainProblem::is_configuration) {
+            self.worst_problem = Some(problem);
+        }
+        if self.endpoints.record_failure(index, class, now)
+            && let Some(worst_problem) = self.worst_problem.clone()
+        {
+            self.publish_problem(worst_problem);
+        }
+    }
+
+    /// Applies a new configuration. A new subnet or chain removes the old data.
+    fn reconfigure(&mut self, old: &ChainConfig, new: &ChainConfig) {
+        info!(endpoints = ?new.endpoints, netuid = %new.netuid, "chain configuration changed");
+        self.endpoints.set(&new.endpoints);
+        self.worst_problem = None;
+        let followed = self.view.borrow().registration;
+        let is_other_subnet = new.registered_at.zip(followed).is_some_and(|(block, followed)| block != followed.block);
+        if is_other_subnet || (old.netuid, old.genesis_hash) != (new.netuid, new.genesis_hash) {
+            (self.stalled, self.finality_stalled) = (None, None);
+            let view = ChainView::connecting(followed);
+            self.view.send_replace(Arc::new(view));
+        }
+    }
+
+    /// Connects to the best endpoint and follows it until the connection fails. Sets `refreshed` after the first
+    /// refresh, and `used` to the index of the endpoint.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the connection closes and waiting callers get no reply. Callers of `refresh` have
+    /// their own deadline.
+    async fn follow(&mut self, config: &ChainConfig, refreshed: &mut bool, used: &mut Option<usize>) -> End {
+        let index = loop {
+            match self.endpoints.choose(Instant::now()) {
+                Some(Ok(index)) => break index,
+                Some(Err(at)) => {
+                    tokio::select! {
+                        Some(reply) = self.requests.recv() => self.reply_with_problem([reply]),
+                        () = sleep_until(at) => {}
+                    }
+                }
+                None => {
+                    self.publish_problem(ChainProblem::NoEndpoint);
+                    // There is nothing to do until the configuration changes. The change drops this future.
+                    match self.requests.recv().await {
+                        Some(reply) => self.reply_with_problem([reply]),
+                        None => std::future::pending().await,
+                    }
+                }
+            }
+        };
+        *used = Some(index);
+        let endpoint = self.endpoints.endpoint(index).clone();
+        match self.session(config, &endpoint, index, refreshed).await {
+            Ok(never) => match never {},
+            Err(end) => end,
+        }
+    }
+
+    async fn session(
+        &mut self,
+        config: &ChainConfig,
+        endpoint: &Endpoint,
+        index: usize,
+        refreshed: &mut bool,
+    ) -> Result<std::convert::Infallible, End> {
+        let of =
+            |error: ChainError| End::Failed { problem: ChainProblem::of(endpoint, &error), class: class_of(&error) };
+        let began = Instant::now();
+        let source = self.connect_through_queue(endpoint, index).await.map_err(of)?;
+        let found = source.genesis_hash();
+        if let Some(expected) = config.genesis_hash.filter(|expected| *expected != found) {
+            let problem = ChainProblem::GenesisMismatch { endpoint: endpoint.clone(), expected, found };
+            return Err(End::Failed { problem, class: FailureClass::WrongChain });
+        }
+        let (mut finalized_heads, mut heads) =
+            futures::try_join!(source.finalized_heads(), source.heads()).map_err(of)?;
+        info!(%endpoint, genesis_hash = %found, block_time = ?source.block_time(), "connected to the chain");
+        self.endpoints.set_in_use(index);
+        self.endpoints.record_latency(index, began.elapsed());
+        self.connection.send_replace(source.connection());
+
+        let mut session = Session::new(endpoint, index, source);
+        loop {
+            let check_at = session.check_at();
+            tokio::select! {
+                // The order matters: a request that arrives after the announcement of a block gets data of that block.
+                biased;
+                head = heads.next() => {
+                    let head = head.unwrap_or_else(disconnected("new blocks")).map_err(of)?;
+                    self.record_best(&mut session, head, false);
+                }
+                head = finalized_heads.next() => {
+                    let head = head.unwrap_or_else(disconnected("final blocks")).map_err(of)?;
+                    self.record_finalized(&mut session, head, false, config);
+                }
+                Some(reply) = self.requests.recv() => {
+                    match session.finalized.head {
+                        Some(finalized) if *refreshed && self.is_at(finalized) => self.reply_with_view([reply]),
+                        Some(finalized) if session.refreshing_head == Some(finalized) => session.callers.push(reply),
+                        _ => {
+                            session.waiting.push(reply);
+                            session.refresh_at = Some(Instant::now());
+                        }
+                    }
+                }
+                (head, began, answer) = next_if_some(&mut session.refreshing) => {
+                    (session.refreshing, session.refreshing_head) = (None, None);
+                    self.refreshed(&mut session, config, head, began, answer, refreshed)?;
+                }
+                () = sleep_until(session.refresh_at.unwrap_or(began)),
+                    if session.refresh_at.is_some() && session.refreshing.is_none() && session.finalized.head.is_some() =>
+                {
+                    session.start_refresh(config);
+                }
+                (index, took, probe) = next_if_some(&mut session.probing) => {
+                    session.probing = None;
+                    session.probe_at = Instant::now() + PROBE_INTERVAL;
+                    self.probed(config, index, took, probe)?;
+                }
+                () = sleep_until(session.probe_at), if session.probing.is_none() => self.start_probe(&mut session),
+                (queried_at, answer) = next_if_some(&mut session.checking) => {
+                    session.checking = None;
+                    self.checked(&mut session, config, queried_at, answer, refreshed)?;
+                }
+                () = sleep_until(check_at), if session.checking.is_none() => session.start_check(),
+            }
+        }
+    }
+
+    /// Connects, and tries again while the endpoint's queue is full.
+    async fn connect_through_queue(
+        &mut self,
+        endpoint: &Endpoint,
+        index: usize,
+    ) -> Result<Arc<dyn ChainSource>, ChainError> {
+        let (first, limiter) = (Instant::now(), self.endpoints.limiter(index));
+        loop {
+            let began = Instant::now();
+            match self.connect.connect_limited(endpoint.url(), limiter.clone()).await {
+                Err(error) if was_queued(&error, began) && first.elapsed() < BUSY_MAX => {
+                    self.publish_problem(ChainProblem::of(endpoint, &error));
+                    tokio::time::sleep(limiter.wait()).await;
+                }
+                connected => return connected,
+            }
+        }
+    }
+
+    fn record_best(&mut self, session: &mut Session, head: Head, missed: bool) {
+        let all_final = session.best.head == session.finalized.head;
+        if session.best.record(head, missed) {
+            if all_final {
+                // From now on there is a block that can become final.
+                session.finalized.at = session.best.at;
+            }
+            self.endpoints.record_head(session.index, head.number, session.best.at);
+            self.update_quietly(|view| view.best_block = Some(head.number));
+        }
+    }
+
+    fn record_finalized(&mut self, session: &mut Session, head: Head, missed: bool, config: &ChainConfig) {
+        if session.finalized.record(head, missed) {
+            let now = session.finalized.at;
+            let due = session.last_refresh.map_or(now, |last| last + config.min_interval).max(session.rest_until);
+            session.refresh_at = Some(session.refresh_at.map_or(due, |at| at.min(due)));
+            self.update_quietly(|view| view.finalized_block = Some(head.number));
+        }
+    }
+
+    /// Handles the response to the query of the newest blocks.
+    fn checked(
+        &mut self,
+        session: &mut Session,
+        config: &ChainConfig,
+        queried_at: Instant,
+        answer: Result<(Head, Head), ChainError>,
+        refreshed: &mut bool,
+    ) -> Result<(), End> {
+        session.checked_at = Instant::now();
+        match answer {
+            Ok((best, finalized)) => {
+                // A block that was announced after the query is newer than the response.
+                let is_missed = |tip: &Tip, head| tip.at < queried_at && tip.head != Some(head);
+                let (best_missed, final_missed) =
+                    (is_missed(&session.best, best), is_missed(&session.finalized, finalized));
+                if (best_missed && session.best.missed) || (final_missed && session.finalized.missed) {
+                    // The first one may have been announced a moment later. The second one shows that the subscription
+                    // no longer works.
+                    return Err(session.failed(&ChainError::Disconnected { operation: "new blocks" }));
+                }
+                if best_missed {
+                    self.record_best(session, best, true);
+                }
+                if final_missed {
+                    self.record_finalized(session, finalized, true, config);
+                }
+            }
+            // The node announces blocks, so it works.
+            Err(ChainError::Timeout { .. }) if session.best.at >= queried_at => {}
+            Err(error) if error.is_connection_lost() => {
+                if let Some(best) = session.best.head
+                    && session.source.block_time().is_some()
+                    && matches!(error, ChainError::Timeout { .. })
+                {
+                    self.stalled = Some(best);
+                    self.publish_problem(ChainProblem::Stale { block: best.number });
+                }
+                return Err(session.failed(&error));
+            }
+            // A node that rejects the query works.
+            Err(_) => {}
+        }
+        self.check_progress(session, refreshed)
+    }
+
+    /// Reports a chain without new blocks, or without new final blocks.
+    fn check_progress(&mut self, session: &Session, refreshed: &mut bool) -> Result<(), End> {
+        let (best, finalized) = (session.best, session.finalized);
+        let stalled =
+            session.source.block_time().is_some_and(|time| best.at.elapsed() >= (time * STALL_BLOCKS).max(STALL_MIN));
+        let (problem, class) = if stalled {
+            self.stalled = best.head;
+            (ChainProblem::Stale { block: best.head.map_or(0, |head| head.number) }, FailureClass::Stale)
+        } else if best.head != finalized.head && finalized.at.elapsed() >= session.finality_patience() {
+            self.finality_stalled = finalized.head;
+            let block = finalized.head.map_or(0, |head| head.number);
+            (ChainProblem::FinalityStalled { block }, FailureClass::FinalityStalled)
+        } else {
+            return Ok(());
+        };
+        self.publish_problem(problem.clone());
+        if class == FailureClass::FinalityStalled && self.endpoints.len() == 1 {
+            // Another connection to the same node would not help.
+            return Ok(());
+        }
+        *refreshed = false;
+        Err(End::Failed { problem, class })
+    }
+
+    /// Handles the result of a refresh.
+    fn refreshed(
+        &mut self,
+        session: &mut Session,
+        config: &ChainConfig,
+        head: Head,
+        began: Instant,
+        answer: Result<Option<SubnetState>, ChainError>,
+        refreshed: &mut bool,
+    ) -> Result<(), End> {
+        let took = began.elapsed();
+        // Nothing can be signed before the first metagraph.
+        if answer.is_ok() || self.view.borrow().metagraph.is_some() {
+            session.rest_until =
+                Instant::now() + (took.saturating_sub(REFRESH_TIME_NORMAL) * REST_FACTOR).min(REST_MAX);
+        }
+        if session.waiting.is_empty() {
+            session.refresh_at = session.refresh_at.map(|at| at.max(session.rest_until));
+        }
+        match answer {
+            Ok(subnet) => {
+                (session.failures, session.hard_failures, session.served_at) = (0, 0, Instant::now());
+                *refreshed = true;
+                self.endpoints.record_latency(session.index, took);
+                self.endpoints.record_success(session.index);
+                self.worst_problem = None;
+                self.publish(config, session, head, took, subnet);
+                self.reply_with_view(session.callers.drain(..));
+                Ok(())
+            }
+            Err(error) => {
+                let is_busy = session.is_busy(&error, began);
+                session.failures += 1;
+                session.hard_failures = if is_busy { 0 } else { session.hard_failures + 1 };
+                let failures = session.failures;
+                let endpoint = &session.endpoint;
+                debug!(%endpoint, error = error.chain(), failures, "metagraph refresh failed");
+                reject(session.callers.drain(..).chain(session.waiting.drain(..)), &ChainProblem::of(endpoint, &error));
+                self.update_endpoint_health();
+                if matches!(error, ChainError::Behind { .. }) {
+                    // A new connection would not help.
+                    *refreshed = false;
+                    return Err(session.failed(&error));
+                }
+                let is_broken = session.hard_failures >= FAILURES_MAX;
+                if is_busy || (error.is_rate_limited() && (!is_broken || self.endpoints.len() == 1)) {
+                    // A new connection would only cause more requests.
+                    if failures >= FAILURES_MAX {
+                        self.publish_problem(ChainProblem::of(endpoint, &error));
+                    }
+                    let wait = self.endpoints.limiter(session.index).wait().max(config.min_interval);
+                    session.refresh_at = Some(session.rest_until.max(Instant::now() + wait));
+                    return Ok(());
+                }
+                if error.is_connection_lost() || is_broken {
+                    // A node that fails three times in a row is as useless as a lost connection.
+                    *refreshed &= error.is_connection_lost() || error.is_rate_limited();
+                    return Err(session.failed(&error));
+                }
+                session.refresh_at = Some(Instant::now() + config.min_interval);
+                Ok(())
+            }
+        }
+    }
+
+    fn start_probe(&mut self, session: &mut Session) {
+        session.probe_at = Instant::now() + PROBE_INTERVAL;
+        if let Some(index) = self.endpoints.to_probe(Instant::now()) {
+            let (connect, endpoint) = (self.connect.clone(), self.endpoints.endpoint(index).clone());
+            let limiter = self.endpoints.limiter(index);
+            session.probing = Some(Box::pin(async move {
+                let began = Instant::now();
+                let probe = connect.probe(endpoint.url(), limiter).await;
+                (index, began.elapsed(), probe)
+            }));
+        }
+    }
+
+    /// Handles the result of a probe.
+    fn probed(
+        &mut self,
+        config: &ChainConfig,
+        index: usize,
+        took: Duration,
+        probe: Result<EndpointProbe, ChainError>,
+    ) -> Result<(), End> {
+        let now = Instant::now();
+        let class = match probe {
+            Ok(probe) if config.genesis_hash.is_none_or(|expected| expected == probe.genesis_hash) => {
+                let returns = self.endpoints.record_probe(index, probe.best, took, now);
+                self.update_endpoint_health();
+                if returns && self.endpoints.choose(now) == Some(Ok(index)) {
+                    info!(endpoint = %self.endpoints.endpoint(index), "returning to a preferred endpoint");
+                    return Err(End::Preferred);
+                }
+                return Ok(());
+            }
+            Ok(_) => FailureClass::WrongChain,
+            Err(error) => class_of(&error),
+        };
+        self.endpoints.record_probe_failure(index, class, now);
+        self.update_endpoint_health();
+        Ok(())
+    }
+
+    fn is_at(&self, head: Head) -> bool {
+        let view = self.view.borrow();
+        view.problem.is_none() && view.metagraph.as_ref().is_some_and(|metagraph| metagraph.block_hash == head.hash)
+    }
+
+    fn publish(
+        &mut self,
+        config: &ChainConfig,
+        session: &Session,
+        head: Head,
+        took: Duration,
+        subnet: Option<SubnetState>,
+    ) {
+        let (netuid, genesis_hash) = (config.netuid, session.source.genesis_hash());
+        let old = self.view.borrow().clone();
+        let accepted = subnet.ok_or(ChainProblem::SubnetMissing { netuid }).and_then(|subnet| {
+            let found = subnet.registered_at.map(|block| Registration { genesis_hash, netuid, block });
+            let found = found.map(|found| found.check(config.registered_at, old.registration)).transpose()?;
+            Ok((subnet, found))
+        });
+        let problem = if let Err(problem) = &accepted {
+            Some(problem.clone())
+        } else if let Some(stalled) = self.stalled.filter(|stalled| session.best.head == Some(*stalled)) {
+            Some(ChainProblem::Stale { block: stalled.number })
+        } else if self.finality_stalled == Some(head) {
+            Some(ChainProblem::FinalityStalled { block: head.number })
+        } else {
+            None
+        };
+        if problem.is_none() {
+            (self.stalled, self.finality_stalled) = (None, None);
+        }
+        log_change(old.problem.as_ref(), problem.as_ref(), &session.endpoint, head);
+        let (metagraph, registration, successor) = match accepted {
+            Ok((SubnetState { metagraph, successor, .. }, registration)) => {
+                let successor =
+                    successor.filter(|_| config.hotkey.is_some_and(|own| metagraph.by_hotkey(&own).is_none()));
+                (Some(Arc::new(metagraph)), registration.or(old.registration), successor)
+            }
+            Err(_) => (old.metagraph.clone(), old.registration, None),
+        };
+        self.view.send_replace(Arc::new(ChainView {
+            endpoint: Some(session.endpoint.clone()),
+            genesis_hash: Some(genesis_hash),
+            spec_version: session.source.spec_version().or(old.spec_version),
+            block: Some(head.number),
+            best_block: session.best.head.map(|best| best.number),
+            finalized_block: session.finalized.head.map(|finalized| finalized.number),
+            metagraph,
+            registration,
+            successor,
+            refreshed_at: Some(Instant::now()),
+            refresh_time: Some(took),
+            problem,
+            endpoints: self.endpoints.health(Instant::now()),
+        }));
+    }
+
+    /// Changes the view without a notification of its watchers.
+    fn update_quietly(&self, change: impl FnOnce(&mut ChainView)) {
+        self.view.send_if_modified(|view| {
+            change(Arc::make_mut(view));
+            false
+        });
+    }
+
+    fn update_endpoint_health(&self) {
+        let health = self.endpoints.health(Instant::now());
+        self.update_quietly(|view| view.endpoints = health);
+    }
+
+    fn publish_problem(&mut self, problem: ChainProblem) {
+        self.view.send_if_modified(|view| {
+            // Only a refresh ends this problem. Otherwise an outage would make the old metagraph valid again.
+            let is_replaced = matches!(view.problem, Some(ChainProblem::SubnetReplaced { .. }));
+            let changed = !is_replaced && view.problem.as_ref() != Some(&problem);
+            if changed {
+                warn!(problem = %problem, reason = problem.reason(), "chain out of sync");
+                *view = Arc::new(ChainView { problem: Some(problem), ..ChainView::clone(view) });
+            }
+            changed
+        });
+    }
+
+    /// Sends the view, which was just refreshed, to the callers.
+    fn reply_with_view(&self, replies: impl IntoIterator<Item = Reply>) {
+        let view = self.view.borrow().clone();
+        let answer = match &view.problem {
+            None => Ok(view.clone()),
+            Some(problem) => Err(problem.clone()),
+        };
+        for reply in replies {
+            // The caller may have left.
+            let _ = reply.send(answer.clone());
+        }
+    }
+
+    fn reply_with_problem(&self, replies: impl IntoIterator<Item = Reply>) {
+        let problem = self.view.borrow().problem.clone().unwrap_or(ChainProblem::Connecting);
+        reject(replies, &problem);
+    }
+}
+
+/// Waits for the future. Without a future this never returns.
+async fn next_if_some<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
+    }
+}
+
+fn disconnected<T>(operation: &'static str) -> impl FnOnce() -> Result<T, ChainError> {
+    move || Err(ChainError::Disconnected { operation })
+}
+
+/// Whether a rate limit has rejected a call after it waited in the endpoint's queue.
+fn was_queued(error: &ChainError, began: Instant) -> bool {
+    error.is_rate_limited() && began.elapsed() >= QUEUE_TIME
+}
+
+/// The type of a failed call.
+fn class_of(error: &ChainError) -> FailureClass {
+    match error {
+        ChainError::Timeout { .. } => FailureClass::Timeout,
+        ChainError::RateLimited { .. } => FailureClass::RateLimited,
+        ChainError::AccessDenied { .. } => FailureClass::AccessDenied,
+        ChainError::NodeUnavailable { .. } => FailureClass::NodeUnavailable,
+        ChainError::Behind { .. } => FailureClass::Behind,
+        ChainError::Decode { .. } => FailureClass::Undecodable,
+        error if error.is_connection_lost() => FailureClass::Unreachable,
+        _ => FailureClass::Refused,
+    }
+}
+
+fn reject(replies: impl IntoIterator<Item = Reply>, problem: &ChainProblem) {
+    for reply in replies {
+        // The caller may have left.
+        let _ = reply.send(Err(problem.clone()));
+    }
+}
+
+fn log_change(old: Option<&ChainProblem>, new: Option<&ChainProblem>, endpoint: &Endpoint, head: Head) {
+    match (old, new) {
+        (Some(_), None) => info!(%endpoint, block = head.number, "chain in sync"),
+        (old, Some(problem)) if old != Some(problem) => {
+            warn!(%endpoint, problem = %problem, reason = problem.reason(), "chain out of sync");
+        }
+        _ => {}
+    }
+}
