@@ -1,14 +1,17 @@
 //! Ends the leases of the store when they expire.
 //!
 //! Only the leader does this. A new leader starts all leases again, because their deadlines are not replicated.
+//!
+//! Nobody can renew a lease without a majority, so this time must not count. openraft's leader keeps its term during such an outage.
+//! It therefore ends a lease only after a majority has replied, and starts all leases again when a lost majority returns.
 
 use std::sync::Arc;
 
 use futures::future::join_all;
-use openraft::async_runtime::WatchReceiver;
+use openraft::async_runtime::{Instant as _, WatchReceiver};
 use openraft::{ReadPolicy, ServerState};
 use sidecar_store::{Command, keyspace};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::state::replica::Replica;
 use crate::storage::state_machine::Raft;
@@ -27,27 +30,72 @@ impl LeaseTask {
         while server.wait_until(|server| server.state == ServerState::Leader).await.is_ok() {
             let vote = server.borrow_watched().vote;
             tokio::select! {
-                () = self.revoke_expired() => {}
+                () = self.lead() => {}
                 _ = server.wait_until(|server| server.vote != vote || server.state != ServerState::Leader) => {}
             }
         }
     }
 
-    async fn revoke_expired(&self) {
-        // Afterwards, this member has all leases that earlier leaders have granted.
-        while self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err() {
+    /// Starts the leases, and starts them again after each outage. Never returns.
+    async fn lead(&self) {
+        loop {
+            // Afterwards, this member has all leases that earlier leaders have granted.
+            while self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err() {
+                sleep(self.timing.heartbeat).await;
+            }
+            self.replica.restart_leases();
+            self.revoke_until_outage().await;
+            // openraft reports a majority that has returned only with the next heartbeat.
             sleep(self.timing.heartbeat).await;
         }
-        self.replica.restart_leases();
+    }
+
+    async fn revoke_until_outage(&self) {
         loop {
-            let expired = self.replica.expired_leases().await;
-            let revoke = |id: &i64| Command::Keys(keyspace::Command::RevokeLease { id: *id });
-            let revoked = join_all(expired.iter().map(|id| self.raft.client_write((&revoke(id)).into()))).await;
-            for (id, revoked) in expired.into_iter().zip(revoked) {
-                match revoked {
-                    Ok(_) => tracing::debug!(lease = id, "lease expired"),
-                    Err(_) => self.replica.expire_again(id, self.timing.heartbeat),
-                }
+            tokio::select! {
+                biased;
+                () = self.until_majority_is_silent() => return,
+                () = self.replica.until_lease_is_due() => {}
+            }
+            // An outage may just have begun. Until the lease is taken, its client can still renew it.
+            if timeout(self.timing.silent_after(), self.until_majority_replies()).await.is_err() {
+                return;
+            }
+            // This is never cancelled by an outage: a lease must not start again while its end is in the log.
+            let start = Instant::now();
+            self.revoke(self.replica.take_expired_leases()).await;
+            if start.elapsed() > self.timing.lease {
+                return;
+            }
+        }
+    }
+
+    async fn revoke(&self, expired: Vec<i64>) {
+        let revoke = |id: &i64| Command::Keys(keyspace::Command::RevokeLease { id: *id });
+        let revoked = join_all(expired.iter().map(|id| self.raft.client_write((&revoke(id)).into()))).await;
+        for (id, revoked) in expired.into_iter().zip(revoked) {
+            match revoked {
+                Ok(_) => tracing::debug!(lease = id, "lease expired"),
+                Err(_) => self.replica.expire_again(id, self.timing.heartbeat),
+            }
+        }
+    }
+
+    async fn until_majority_replies(&self) {
+        while self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.is_err() {
+            sleep(self.timing.retry()).await;
+        }
+    }
+
+    /// Returns when no majority has replied for as long as followers wait for their leader.
+    async fn until_majority_is_silent(&self) {
+        let mut server = self.raft.server_metrics();
+        // A single voter is its own majority.
+        while server.wait_until(|server| server.membership_config.voter_ids().nth(1).is_some()).await.is_ok() {
+            let silence = self.raft.metrics().borrow_watched().last_quorum_acked.map(|acked| acked.elapsed());
+            match silence {
+                Some(silence) if silence < self.timing.lease => sleep(self.timing.lease.saturating_sub(silence)).await,
+                _ => return,
             }
         }
     }

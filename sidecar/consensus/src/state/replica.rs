@@ -294,14 +294,27 @@ impl Replica {
     /// Waits until leases have expired, and returns them once. The caller revokes them with a command.
     pub async fn expired_leases(&self) -> Vec<i64> {
         loop {
-            let next = {
-                let (mut clock, now) = (self.leases.lock(), self.started.elapsed());
-                let expired: Vec<i64> = iter::from_fn(|| clock.take_expired(now)).take(EXPIRED_MAX).collect();
-                if !expired.is_empty() {
-                    return expired;
-                }
-                clock.next_deadline()
-            };
+            self.until_lease_is_due().await;
+            let expired = self.take_expired_leases();
+            if !expired.is_empty() {
+                return expired;
+            }
+        }
+    }
+
+    /// Returns leases that have expired, once. They can no longer be renewed.
+    pub(crate) fn take_expired_leases(&self) -> Vec<i64> {
+        let (mut clock, now) = (self.leases.lock(), self.started.elapsed());
+        iter::from_fn(|| clock.take_expired(now)).take(EXPIRED_MAX).collect()
+    }
+
+    /// Waits until the deadline of a lease has passed.
+    pub(crate) async fn until_lease_is_due(&self) {
+        loop {
+            let next = self.leases.lock().next_deadline();
+            if next.is_some_and(|deadline| deadline <= self.started.elapsed()) {
+                return;
+            }
             let expired = async {
                 match next {
                     Some(deadline) => sleep_until(self.started + deadline).await,

@@ -110,3 +110,28 @@ async fn lease_lives_across_a_change_of_the_leader_and_then_expires() {
     assert_eq!(renew(&cluster, rest[1]).await, None);
     cluster.end().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn time_without_a_majority_does_not_count_for_a_lease() {
+    // The lease has 3 s, and is due during the outage, in its first moments, or soon after it.
+    for (before_ms, outage_ms) in [(0, 10_000), (2900, 10_000), (0, 2500)] {
+        let mut cluster = Cluster::formed_with_default_timing(&ALL, 3).await;
+        cluster.execute(Command::GrantLease { id: 7, ttl_s: 3 }, &ALL).await;
+        let seed = cluster.elected(&ALL).await;
+        let (leader, followers) = (cluster.get(seed).clone(), ALL.into_iter().filter(|other| *other != seed));
+        let term = leader.term();
+        assert_eq!(leader.renew_lease(7).await.unwrap(), Some(3));
+        tokio::time::sleep(Duration::from_millis(before_ms)).await;
+        // Followers that keep running would elect another leader.
+        for follower in followers {
+            cluster.crash(follower).await;
+        }
+        tokio::time::sleep(Duration::from_millis(outage_ms)).await;
+        let healed = Instant::now();
+        cluster.start(seed % 3 + 1).await;
+        cluster.until("the lease expires", |_| leader.replica().read(|keyspace| keyspace.lease(7).is_none())).await;
+        assert!(healed.elapsed() >= Duration::from_secs(3), "{before_ms}, {outage_ms}: {:?}", healed.elapsed());
+        assert_eq!(leader.term(), term, "a new leader would hide the fault");
+        cluster.end().await;
+    }
+}
