@@ -2,6 +2,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod change;
+pub(crate) mod concurrency;
 pub(crate) mod convert;
 pub(crate) mod errors;
 pub(crate) mod listener;

@@ -3,6 +3,7 @@
 pub(crate) mod api;
 pub(crate) mod auth;
 pub(crate) mod cluster;
+pub(crate) mod concurrency;
 pub(crate) mod external;
 pub(crate) mod kv;
 pub(crate) mod lease;

@@ -1,5 +1,6 @@
 //! The services over a connection in memory. `e2e/judges` tests them with real clients.
 
+mod concurrency;
 mod group;
 
 use std::io::Cursor;
@@ -371,10 +372,10 @@ async fn large_requests_and_unknown_calls_fail_with_a_reason() {
     let client = Client::new(settings());
     let large = client.put("a", vec![0; 1_600_000]).await.unwrap_err();
     assert_eq!((large.code(), large.message()), (Code::InvalidArgument, "etcdserver: request is too large"));
-    for path in ["/etcdserverpb.Auth/UserAdd", "/v3lockpb.Lock/Lock"] {
+    for path in ["/etcdserverpb.Auth/UserAdd", "/v3lockpb.Lock/Steal"] {
         let unknown = client.call::<_, StatusResponse>(path, StatusRequest {}).await.unwrap_err();
         assert_eq!(unknown.code(), Code::Unimplemented);
-        assert!(unknown.message().contains("docs/store.md"), "{unknown}");
+        assert!(unknown.message().contains("docs/store-compatibility.md"), "{unknown}");
     }
 }
 

@@ -40,6 +40,7 @@ use crate::protocol::convert::{cluster_id, rejection};
 use crate::protocol::errors::failure;
 use crate::protocol::listener::listen;
 use crate::protocol::raw::RawCodec;
+use crate::services::concurrency;
 
 /// Time for a request with all members together. They may have to elect a leader first.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -299,6 +300,9 @@ impl tower::Service<http::Request<Body>> for Forwarder {
         let forwarder = self.clone();
         if request.uri().path() == WATCH {
             return WatchServer::new(forwarder).call(request);
+        }
+        if concurrency::has_call(request.uri().path()) {
+            return concurrency::call(forwarder, self.stopping.clone(), request);
         }
         Box::pin(async move {
             let mut grpc = server::Grpc::new(RawCodec).max_decoding_message_size(MESSAGE_BYTES_MAX);

@@ -38,6 +38,11 @@ pub(crate) fn failure(error: RequestError) -> Status {
     }
 }
 
+/// Whether a request was refused because of the caller's rate. It had no effect.
+pub(crate) fn is_above_rate(error: &Status) -> bool {
+    error.message() == "etcdserver: too many requests"
+}
+
 /// The response to a change from outside the group that has no envelope.
 pub(crate) fn not_signed() -> Status {
     Status::failed_precondition("the change is not signed: connect with `mycelium-sidecar store connect`")

@@ -29,6 +29,7 @@ use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, ROLE, SUBMIT, WATCH}
 use crate::protocol::listener::listen;
 use crate::protocol::raw::RawCodec;
 use crate::services::api::Api;
+use crate::services::concurrency;
 use crate::services::external::ExternalClient;
 use crate::services::parts::LargeMessage;
 use crate::store::member::Member;
@@ -51,7 +52,7 @@ where
 }
 
 /// The response to calls of etcd that the store does not have.
-const UNKNOWN: &str = "the store does not offer this call: docs/store.md has the list of calls";
+const UNKNOWN: &str = "the store does not offer this call: docs/store-compatibility.md has the list of calls";
 
 /// All services. The path of a call starts with the name of its service.
 #[derive(Debug, Clone)]
@@ -94,6 +95,10 @@ impl Service<Request<Body>> for Services {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
+        // Outside the group, the forwarder has these services, because only it can sign their changes.
+        if self.api.1.is_none() && concurrency::has_call(request.uri().path()) {
+            return concurrency::call(self.clone(), self.api.0.stopping.clone(), request);
+        }
         let (uri, api, start) = (request.uri().clone(), self.api.clone(), Instant::now());
         let is_stream = [WATCH, KEEP_ALIVE].contains(&uri.path());
         let reservation = Reservation::default();
