@@ -7,3 +7,4 @@ pub(crate) mod convert;
 pub(crate) mod errors;
 pub(crate) mod listener;
 pub(crate) mod raw;
+pub(crate) mod watch_ids;

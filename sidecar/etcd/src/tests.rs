@@ -289,6 +289,7 @@ async fn invalid_watch_is_refused_and_the_stream_continues() {
     assert_eq!((canceled.canceled, canceled.watch_id), (true, 0));
     client.put("a", "").await.unwrap();
     assert_eq!(watch.next().await.watch_id, 7);
+    assert_eq!(watch.create(0).await.watch_id, 1, "an id is never used again");
 }
 
 #[tokio::test]

@@ -1,8 +1,10 @@
 //! The store of a group for clients on this machine, by a process outside the group.
 //!
-//! Requests go to one member of the group. If it fails, they go to the next one. A change is signed here, and takes effect once, also
-//! if several members receive it. All other requests pass through unread, apart from those of watches.
+//! Requests go to one member of the group. If it fails or has no leader, they go to the next one. A change is signed here, and takes
+//! effect once, also if several members receive it. All other requests pass through unread, apart from those of watches, locks and
+//! elections.
 
+mod rate;
 mod watch;
 
 use std::convert::Infallible;
@@ -15,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use http::uri::PathAndQuery;
 use prost::Message as _;
 use sidecar_consensus::{ExternalReply, ExternalRequest, Group, RequestError, Writer};
@@ -34,6 +36,7 @@ use tonic::body::Body;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming, client, server};
 
+use self::rate::{Priority, RateQueue};
 use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, SUBMIT, WATCH, needs_leader};
 use crate::protocol::change::{Change, check_size};
 use crate::protocol::convert::{cluster_id, rejection};
@@ -51,7 +54,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time for the response of one member. A second one can then still respond to clients with the default timeout.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Pause before the next member is used. It doubles up to the maximum.
+/// Pause after all members have failed. It doubles up to the maximum.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
@@ -74,7 +77,8 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let Remote { group, key, members } = remote;
-    let members = Arc::new(Members { all: members, turn: AtomicUsize::new(rand::random::<u16>().into()) });
+    let turn = AtomicUsize::new(rand::random::<u16>().into());
+    let members = Arc::new(Members { all: members, turn, rate: RateQueue::default() });
     let cluster_id = cluster_id(&group);
     let (writer, sending) = Writer::new(Arc::new(RemoteGroup { id: group, members: members.clone() }), key);
     let forwarder = Forwarder { members, writer, cluster_id, stopping: stop.clone() };
@@ -89,6 +93,7 @@ struct Members {
     all: tokio::sync::watch::Receiver<Vec<(String, Channel)>>,
     /// Number of the current member, modulo the number of members.
     turn: AtomicUsize,
+    rate: RateQueue,
 }
 
 impl Members {
@@ -98,23 +103,26 @@ impl Members {
         Some((turn, address, channel))
     }
 
-    /// Sends a request to one member after the other, until there is a response or a final error. Clients that need a leader want to hear
-    /// at once that there is none.
+    /// Sends a request to one member after the other, until there is a response or a final error. Clients that need a leader get the
+    /// error as soon as each member has failed once.
     async fn request<T, F: Future<Output = Result<T, Status>>>(
         &self,
         needs_leader: bool,
+        priority: Priority,
         send: impl Fn(Channel) -> F,
     ) -> Result<T, Status> {
-        let (start, mut pause) = (Instant::now(), PAUSE);
+        let (start, mut pause, mut failures) = (Instant::now(), PAUSE, 0);
         loop {
             let Some((turn, address, member)) = self.current() else {
                 return Err(Status::unavailable("the group has no validators"));
             };
-            let error = match timeout(MEMBER_TIMEOUT, send(member)).await {
-                Ok(Ok(response)) => return Ok(response),
-                Ok(Err(error)) if !is_temporary(&error) => return Err(error),
-                Ok(Err(error)) => error,
-                Err(_) => failure(RequestError::TimedOut),
+            let attempt = || {
+                timeout(MEMBER_TIMEOUT, send(member.clone()))
+                    .map(|result| result.unwrap_or_else(|_| Err(failure(RequestError::TimedOut))))
+            };
+            let error = match self.rate.send(start + REQUEST_TIMEOUT, priority, attempt).await {
+                Err(error) if is_temporary(&error) => error,
+                result => return result,
             };
             // Another request may have chosen the next member already.
             let next = turn.wrapping_add(1);
@@ -122,28 +130,34 @@ impl Members {
                 tracing::warn!(address, error = error.message(), "a validator does not respond: will use the next one");
             }
             let has_responded = error.message().starts_with("etcdserver: ");
-            let limit = if has_responded { REQUEST_TIMEOUT } else { CONNECT_TIMEOUT };
-            if needs_leader || start.elapsed() + pause >= limit {
+            failures += 1;
+            let have_all_failed = failures >= self.all.borrow().len();
+            let limit = if has_responded || !have_all_failed { REQUEST_TIMEOUT } else { CONNECT_TIMEOUT };
+            if (needs_leader && have_all_failed) || start.elapsed() + pause >= limit {
                 let reason = || format!("no validator of the group responds: {address}: {}", error.message());
                 return Err(if has_responded { error } else { Status::unavailable(reason()) });
             }
-            sleep(pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            if have_all_failed {
+                sleep(pause).await;
+                (pause, failures) = (PAUSE_MAX.min(pause * 2), 0);
+            }
         }
     }
 
     /// Passes on a call with one request.
     async fn call(&self, path: &PathAndQuery, message: &Bytes, needs_leader: bool) -> Result<Messages, Status> {
+        // A lease may end while its renewal waits for a member without a leader, or behind other requests.
+        let is_renewal = path == KEEP_ALIVE;
         let send = |member| async {
             let mut grpc = client::Grpc::new(member).max_decoding_message_size(usize::MAX);
             grpc.ready().await.map_err(|error: tonic::transport::Error| Status::from_error(Box::new(error)))?;
-            let request = with_leader(Request::new(message.clone()), needs_leader);
+            let request = with_leader(Request::new(message.clone()), needs_leader || is_renewal);
             let mut messages = grpc.server_streaming(request, path.clone(), RawCodec).await?.into_inner();
             // Until the first message, another member can still respond.
             let first = messages.message().await?;
             Ok(stream::iter(first.map(Ok)).chain(messages).boxed())
         };
-        self.request(needs_leader, send).await
+        self.request(needs_leader, if is_renewal { Priority::Urgent } else { Priority::Normal }, send).await
     }
 }
 

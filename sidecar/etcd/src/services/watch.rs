@@ -24,6 +24,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::protocol::calls::needs_leader;
 use crate::protocol::convert::key_value;
+use crate::protocol::watch_ids::WatchIds;
 use crate::services::api::Api;
 use crate::store::clients::Caller;
 use crate::store::member::Member;
@@ -60,6 +61,7 @@ impl Watch for Api {
             judged: None,
             responses,
             watchers: BTreeMap::new(),
+            ids: WatchIds::default(),
             changed: Arc::default(),
             progress: None,
             leader_checks: needs_leader.then(|| interval_at(Instant::now() + LEADER_INTERVAL, LEADER_INTERVAL)),
@@ -78,6 +80,7 @@ struct WatchStream {
     judged: Option<Arc<AccessTable>>,
     responses: mpsc::Sender<Result<WatchResponse, Status>>,
     watchers: BTreeMap<i64, Watched>,
+    ids: WatchIds,
     /// Wakes the stream after a change of a watched key.
     changed: Arc<Notify>,
     /// Set when a watcher wants notifications of its progress.
@@ -204,13 +207,8 @@ impl WatchStream {
         Ok(())
     }
 
-    /// The lowest id that no watcher has. 0 is valid.
-    fn free_id(&self) -> i64 {
-        let mut free = 0;
-        while self.watchers.contains_key(&free) {
-            free += 1;
-        }
-        free
+    fn free_id(&mut self) -> i64 {
+        self.ids.next(|id| self.watchers.contains_key(&id))
     }
 
     /// Removes a watcher from the table, and returns the current revision.

@@ -1,5 +1,7 @@
 //! A store with three members, whose network the tests can cut.
 
+mod forwarder;
+
 use std::convert::Infallible;
 use std::time::UNIX_EPOCH;
 
@@ -566,7 +568,7 @@ async fn write_that_took_effect_is_never_reported_as_refused() {
     let client = outside.client(&group, key);
     client.put("shared/a", "1").await.unwrap();
     // The response is lost, and the retry is refused.
-    *errors.lock() = vec![failure(RequestError::TooManyRequests), Status::unavailable("connection reset")];
+    *errors.lock() = vec![failure(RequestError::Denied), Status::unavailable("connection reset")];
     assert_eq!(client.put("shared/a", "2").await.unwrap_err().message(), "etcdserver: request timed out");
     assert_eq!(client.get("shared/a").await.unwrap().unwrap(), b"2");
     client.put("shared/a", "3").await.unwrap();

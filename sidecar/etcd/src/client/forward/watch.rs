@@ -1,4 +1,7 @@
 //! Watches that continue at another member of the group, without a gap and without a repeated event.
+//!
+//! A member that is cut off from its group keeps its connections, and has no more events. So each stream asks its member for an error
+//! if there is no leader, whatever the client has asked for. The ids of watches are chosen here, because each member starts at 0.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,18 +15,24 @@ use sidecar_etcd_api::etcdserverpb::{
     ResponseHeader, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::{Forwarder, is_temporary, with_leader};
+use super::rate::Priority;
+use super::{Forwarder, PAUSE, is_temporary, with_leader};
 use crate::protocol::calls::needs_leader;
+use crate::protocol::errors::is_above_rate;
+use crate::protocol::watch_ids::WatchIds;
 
 /// Messages that wait for the client, and for the member.
 const MESSAGES_MAX: usize = 8;
 
 /// Time after which a client that takes no events gets a new connection for the next ones. The member would have to keep them.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The id at the member for the watch with id 0. In a request, 0 would let the member choose.
+const ALIAS_OF_ZERO: i64 = i64::MIN;
 
 #[tonic::async_trait]
 impl Watch for Forwarder {
@@ -36,6 +45,7 @@ impl Watch for Forwarder {
             needs_leader: needs_leader(request.metadata()),
             responses,
             watches: BTreeMap::new(),
+            ids: WatchIds::default(),
             unconfirmed: VecDeque::new(),
             header: None,
         };
@@ -50,6 +60,7 @@ struct WatchStream {
     needs_leader: bool,
     responses: mpsc::Sender<Result<WatchResponse, Status>>,
     watches: BTreeMap<i64, Watched>,
+    ids: WatchIds,
     /// Watches that the member has not confirmed yet, in the order of the requests.
     unconfirmed: VecDeque<Unconfirmed>,
     /// Head of the last response.
@@ -96,7 +107,11 @@ impl WatchStream {
             loop {
                 let mut connection = match self.connect().await {
                     Ok(connection) => connection,
-                    Err(error) if is_temporary(&error) && !self.needs_leader => continue,
+                    Err(error) if is_above_rate(&error) || (is_temporary(&error) && !self.needs_leader) => {
+                        // Without validators, the error comes at once.
+                        sleep(PAUSE).await;
+                        continue;
+                    }
                     Err(error) => {
                         let _ = self.responses.send(Err(error)).await;
                         return;
@@ -146,7 +161,6 @@ impl WatchStream {
     /// Connects to a member, and creates all watches there.
     async fn connect(&mut self) -> Result<Connection, Status> {
         self.unconfirmed.retain(|unconfirmed| matches!(unconfirmed, Unconfirmed::New(_)));
-        // In the order of ids: a request with id 0 gets the lowest free one.
         for (id, watched) in self.watches.iter_mut().rev() {
             watched.repeated = watched.received;
             self.unconfirmed.push_front(Unconfirmed::Known(*id));
@@ -159,22 +173,30 @@ impl WatchStream {
         let open = |member| async {
             let (requests, more) = mpsc::channel(MESSAGES_MAX);
             let all = stream::iter(created.clone()).chain(ReceiverStream::new(more));
-            let request = with_leader(Request::new(all), self.needs_leader);
+            let request = with_leader(Request::new(all), true);
             let opened = WatchClient::new(member).max_decoding_message_size(usize::MAX).watch(request).await;
             let responses = opened.map_err(|error| match error.code() {
                 // Many watches may continue at the same time.
-                Code::ResourceExhausted => Status::unavailable(error.message()),
+                Code::ResourceExhausted if !is_above_rate(&error) => Status::unavailable(error.message()),
                 _ => error,
             })?;
             Ok(Connection { requests, responses: responses.into_inner() })
         };
-        self.forwarder.members.request(self.needs_leader, open).await
+        self.forwarder.members.request(self.needs_leader, Priority::Normal, open).await
     }
 
     /// Passes on a request of the client.
     async fn request(&mut self, request: WatchRequest, connection: &Connection) -> Next {
         let request = match request.request_union {
-            Some(RequestUnion::CreateRequest(request)) => {
+            Some(RequestUnion::CreateRequest(mut request)) => {
+                if request.watch_id == 0 {
+                    let is_requested = |id| {
+                        self.unconfirmed
+                            .iter()
+                            .any(|watch| matches!(watch, Unconfirmed::New(new) if new.watch_id == id))
+                    };
+                    request.watch_id = self.ids.next(|id| self.watches.contains_key(&id) || is_requested(id));
+                }
                 self.unconfirmed.push_back(Unconfirmed::New(request.clone()));
                 create(request)
             }
@@ -184,7 +206,8 @@ impl WatchStream {
                     let canceled = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
                     let _ = self.responses.send(Ok(canceled)).await;
                 }
-                request
+                let cancel = WatchCancelRequest { watch_id: id_at_member(watch_id) };
+                WatchRequest { request_union: Some(RequestUnion::CancelRequest(cancel)) }
             }
             _ => request,
         };
@@ -209,6 +232,9 @@ impl WatchStream {
     fn receive(&mut self, mut response: WatchResponse) -> Option<WatchResponse> {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         self.header = response.header;
+        if response.watch_id == ALIAS_OF_ZERO {
+            response.watch_id = 0;
+        }
         if response.created {
             match self.unconfirmed.pop_front() {
                 Some(Unconfirmed::Known(_)) if !response.canceled => return None,
@@ -217,7 +243,6 @@ impl WatchStream {
                     (response.created, response.watch_id) = (false, watch_id);
                 }
                 Some(Unconfirmed::New(mut request)) if !response.canceled => {
-                    request.watch_id = response.watch_id;
                     if request.start_revision == 0 {
                         request.start_revision = revision + 1;
                     }
@@ -266,7 +291,12 @@ impl Watched {
     }
 }
 
+fn id_at_member(id: i64) -> i64 {
+    if id == 0 { ALIAS_OF_ZERO } else { id }
+}
+
 fn create(mut request: WatchCreateRequest) -> WatchRequest {
+    request.watch_id = id_at_member(request.watch_id);
     // The notifications also tell from which revision the watch can continue.
     request.progress_notify = true;
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) }

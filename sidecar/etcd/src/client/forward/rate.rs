@@ -1,0 +1,64 @@
+//! Waits for the caller's rate. etcd's clients do not repeat a request after "too many requests", not even the release of a lock.
+//!
+//! Only the member knows the rate and what each request costs, so a refused request is simply sent again.
+
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::Status;
+
+use crate::protocol::errors::is_above_rate;
+
+/// Number of refused requests that are repeated at the same time. Several are needed to reach the rate over a slow link.
+const REPEATED_MAX: usize = 8;
+
+/// Pause before each repetition. All repetitions together are then somewhat faster than a miner's default of 50 per second.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The same for an urgent request: the time of one request at this rate.
+const URGENT_PAUSE: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Priority {
+    Normal,
+    /// Does not wait behind other requests.
+    Urgent,
+}
+
+/// The requests that a member has refused because of the rate, in the order of their arrival.
+pub(super) struct RateQueue(Semaphore);
+
+impl Default for RateQueue {
+    fn default() -> Self {
+        Self(Semaphore::new(REPEATED_MAX))
+    }
+}
+
+impl RateQueue {
+    /// Sends a request until the member admits it. At the deadline, returns the last refusal.
+    pub(super) async fn send<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        deadline: Instant,
+        priority: Priority,
+        send: impl Fn() -> F,
+    ) -> Result<T, Status> {
+        let mut place = None;
+        loop {
+            let refusal = match send().await {
+                Err(error) if is_above_rate(&error) => error,
+                result => return result,
+            };
+            let turn = async {
+                match (priority, &place) {
+                    (Priority::Urgent, _) => sleep(URGENT_PAUSE).await,
+                    (Priority::Normal, Some(_)) => sleep(PAUSE).await,
+                    (Priority::Normal, None) => place = self.0.acquire().await.ok(),
+                }
+            };
+            if timeout_at(deadline, turn).await.is_err() {
+                return Err(refusal);
+            }
+        }
+    }
+}

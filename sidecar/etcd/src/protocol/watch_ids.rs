@@ -1,0 +1,18 @@
+//! The ids that a stream gives to its watches.
+
+/// Counts up from 0, as etcd does. Clients may cancel a watch twice, which would end a newer watch with the same id.
+#[derive(Debug, Default)]
+pub(crate) struct WatchIds {
+    next: i64,
+}
+
+impl WatchIds {
+    /// Returns an id that it has never returned before. Skips those that the client has chosen itself.
+    pub(crate) fn next(&mut self, is_in_use: impl Fn(i64) -> bool) -> i64 {
+        while is_in_use(self.next) {
+            self.next += 1;
+        }
+        self.next += 1;
+        self.next - 1
+    }
+}
