@@ -167,7 +167,7 @@ subnets: build $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS
 	@cd e2e/subnet && PYTHONPATH=$(CURDIR)/e2e/devchain/python UV=$(UV) PM2=$(PM2) $(VENV)/bin/python -m pytest -q -n 2 -k '$(ONLY)'
 
 .PHONY: judge
-judge: build ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|update, BEFORE=older sidecar for update)
+judge: build ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|clients|outages|update, BEFORE=older sidecar for update)
 	@MYCELIUM_SIDECAR_BEFORE=$(BEFORE) e2e/judges/run.py $(if $(ONLY),--only $(ONLY))
 
 .PHONY: e2e

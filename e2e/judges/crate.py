@@ -23,15 +23,36 @@ CRATE = "0.21.1"
 CRATE_TESTS = (
     "test_put test_get test_get_stream test_get_stream_chunked test_delete test_compact test_txn test_watch "
     "test_grant_revoke test_keep_alive test_time_to_live test_leases test_status test_hash_kv test_defragment "
-    "test_alarm test_namespace_kv"
+    "test_alarm test_namespace_kv test_lock test_election"
 )
 # The port that these tests use.
 CRATE_PORT = 2379
+TEST = ("cargo", "test", "--quiet", "--test", "client", "--test", "namespace")
 
 
 def etcd_client(session: Session) -> None:
     """Runs the tests of the Rust crate `etcd-client`."""
-    test = ["cargo", "test", "--quiet", "--test", "client", "--test", "namespace"]
+    folder = compiled()
+    with store(CRATE_PORT):
+        names = CRATE_TESTS.split()
+        words = [*TEST, "--", "--include-ignored", "--exact", *names]
+        output = run(words, "pass the tests", cwd=folder / "crate", env=environ(folder))
+    passed = sum(int(number) for number in re.findall(r"(\d+) passed", output))
+    session.add("etcd-client", None if passed == len(names) else f"some tests did not run: {output}")
+
+
+def program(source: Path) -> str:
+    """Compiles a program that uses the crate, and returns its path."""
+    folder = compiled()
+    # In the place of an example, it has the crate's dependencies.
+    shutil.copy(source, folder / "crate/examples/kv.rs")
+    build = ["cargo", "build", "--quiet", "--example=kv", "--features=raw-channel"]
+    run(build, f"compile {source.name}", cwd=folder / "crate", env=environ(folder))
+    return str(folder / "target/debug/examples/kv")
+
+
+def compiled() -> Path:
+    """The directory with the crate and its compiled tests."""
 
     def make(folder: Path) -> None:
         # Cargo and rustup look for it in the parents of each folder.
@@ -48,18 +69,14 @@ def etcd_client(session: Session) -> None:
         shutil.copytree(Path(found["manifest_path"]).parent, folder / "crate")
         with (folder / "crate/Cargo.toml").open("a") as added:
             added.write("\n[workspace]\n")
-        run([*test, "--no-run"], "compile the tests", cwd=folder / "crate", env=environ(folder))
+        run([*TEST, "--no-run"], "compile the tests", cwd=folder / "crate", env=environ(folder))
 
-    def environ(folder: Path) -> dict[str, str]:
-        own = ("CARGO_TARGET_DIR", "RUSTC_WRAPPER", "RUSTFLAGS")
-        kept = {name: value for name, value in os.environ.items() if name not in own}
-        build = {"CARGO_TARGET_DIR": str(folder / "target"), "CARGO_PROFILE_DEV_DEBUG": "0"}
-        return {**kept, **build, "PROTOC": str(folder / "bin/protox")}
+    return made(f"etcd-client-{CRATE}", [TOOLCHAIN], make)
 
-    folder = made(f"etcd-client-{CRATE}", [TOOLCHAIN], make)
-    with store(CRATE_PORT):
-        names = CRATE_TESTS.split()
-        words = [*test, "--", "--include-ignored", "--exact", *names]
-        output = run(words, "pass the tests", cwd=folder / "crate", env=environ(folder))
-    passed = sum(int(number) for number in re.findall(r"(\d+) passed", output))
-    session.add("etcd-client", None if passed == len(names) else f"some tests did not run: {output}")
+
+def environ(folder: Path) -> dict[str, str]:
+    """The variables for cargo."""
+    own = ("CARGO_TARGET_DIR", "RUSTC_WRAPPER", "RUSTFLAGS")
+    kept = {name: value for name, value in os.environ.items() if name not in own}
+    build = {"CARGO_TARGET_DIR": str(folder / "target"), "CARGO_PROFILE_DEV_DEBUG": "0"}
+    return {**kept, **build, "PROTOC": str(folder / "bin/protox")}

@@ -6,6 +6,8 @@
 //	judges history SEED URLS  the checker of etcd's robustness tests, with its traffic on an empty store until the standard input ends
 //	judges puts SEED URLS TIMEOUT  the same with values that are all different, for a store whose servers fail
 //	judges faulty SEED FAULT ADDRESS URLS  a server between the checker and a store that makes a mistake now and then
+//	judges client URL PREFIX  checks watches, locks and elections with keys that have this prefix
+//	judges watch URL KEY      prints each value of a key, and does not ask for a leader
 //
 //go:debug randseednop=0
 package main
@@ -38,7 +40,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fail("use one of: etcd, etcdctl, benchmark, history, puts, faulty")
+		fail("use one of: etcd, etcdctl, benchmark, history, puts, faulty, client, watch")
 	}
 	os.Args = os.Args[1:]
 	switch os.Args[0] {
@@ -67,6 +69,10 @@ func main() {
 	case "faulty":
 		seed(os.Args[1])
 		faulty(os.Args[2], os.Args[3], strings.Split(os.Args[4], ","))
+	case "client":
+		useClient(os.Args[1], os.Args[2])
+	case "watch":
+		watch(os.Args[1], os.Args[2])
 	default:
 		fail("unknown judge", os.Args[0])
 	}

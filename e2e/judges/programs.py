@@ -62,7 +62,7 @@ def judges() -> str:
         environ = {**os.environ, "CGO_ENABLED": "0", "GOTOOLCHAIN": "local", "GOWORK": "off"}
         run([go, "build", "-trimpath", "-o", str(folder / "judges"), "."], "compile the judges", cwd=HERE, env=environ)
 
-    return str(made("go", [HERE / name for name in ("go.mod", "go.sum", "main.go", "faulty.go")], make) / "judges")
+    return str(made("go", [HERE / "go.mod", HERE / "go.sum", *sorted(HERE.glob("*.go"))], make) / "judges")
 
 
 def run(words: list[str], purpose: str, **options: object) -> str:

@@ -10,7 +10,6 @@ import tempfile
 import threading
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 from client import PATIENT, call, until_leader
 from faults import frozen
@@ -29,6 +28,7 @@ from servers import (
     MINER,
     devchain,
     node_folder,
+    peer_port,
     sidecar,
     start_again,
     validators,
@@ -130,7 +130,7 @@ def outside(session: Session) -> None:
         written = []
         for number in range(WRITES):
             if number == WRITES // 2:
-                running[connected(process.pid, {url: port(url, network) for url in running})].kill()
+                running[connected(process.pid, {url: peer_port(url) for url in running})].kill()
             written.append(str(number))
             done = call(miner, "put", f"{own}b", str(number))
             if done.returncode:
@@ -150,8 +150,7 @@ def tokens(session: Session) -> None:
         running = stack.enter_context(validators(None, 3, None, {"endpoints": [chain]}, f"--store-tls-dir={folder}"))
         first, second, _ = running
         until("write without a certificate", lambda: call(second, "put", "shared/a", "one").stdout)
-        network = json.loads((node_folder(first) / "network.json").read_text())
-        urls = [f"https://localhost:{port(url, network)}" for url in running]
+        urls = [f"https://localhost:{peer_port(url)}" for url in running]
         (folder / "hotkey").write_text("0x" + "04" * 32)
         authority = f"--cacert={folder / 'tls.crt'}"
 
@@ -196,13 +195,6 @@ def values(watch: subprocess.Popen[str], count: int) -> Iterator[str]:
             count -= 1
         if count <= 0:
             return
-
-
-def port(url: str, network: dict[str, Any]) -> int:
-    """Port at which the sidecar with this store accepts others."""
-    number = int(node_folder(url).name)
-    (address,) = (member["address"] for member in network["group"]["members"] if member["hotkey"] == HOTKEYS[number])
-    return int(address.rpartition(":")[2])
 
 
 def connected(pid: int, ports: dict[str, int]) -> str:

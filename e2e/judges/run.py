@@ -17,12 +17,14 @@
     roles          takes the stake of a validator away, and checks that its rights end
     outside        uses the store from the pod of a miner and by hand, and kills the validator that the miner uses
     tokens         reads and watches with etcdctl and a token, over TLS with a certificate that is added and renewed
+    clients        uses watches, locks and elections with the clients of Go, Python, Node and Rust
+    outages        cuts off the validator of a watching miner, and takes the majority away for longer than a lease
     update         updates three validators one after the other, and checks the history. `MYCELIUM_SIDECAR_BEFORE` is
                    the path of the older sidecar. Without it, this judge does not run.
 
-`run.py --only NAME…` runs some of the judges. With `--short`, `history`, `planted`, `group`, `owners` and `scans` do
-only what fits into CI, also with unoptimised programs. `TEST_SEED` is the seed of the traffic and the planted faults.
-The programs are compiled once, in `$MYCELIUM_HOME/judges`.
+`run.py --only NAME…` runs some of the judges. With `--short`, they do only what fits into CI, also with unoptimised
+programs. `TEST_SEED` is the seed of the traffic and of the planted faults. The programs are compiled once, in
+`$MYCELIUM_HOME/judges`.
 """
 
 from __future__ import annotations
@@ -35,9 +37,11 @@ from collections.abc import Callable
 
 from clusters import clusters
 from comparison import access, etcdctl
+from compatibility import clients
 from crate import etcd_client
 from histories import group, history, planted, update
 from load import perf, scans
+from outages import outages
 from owners import joining, owners, replicas
 from programs import BEFORE, SIDECAR, JudgeError
 from rights import outside, roles, tokens
@@ -50,6 +54,7 @@ def main() -> int:
     judges |= {"history": history, "planted": planted, "group": group}
     judges |= {"replicas": replicas, "owners": owners, "joining": joining}
     judges |= {"perf": perf, "scans": scans, "roles": roles, "outside": outside, "tokens": tokens}
+    judges |= {"clients": clients, "outages": outages}
     judges |= {"update": update} if BEFORE else {}
     default = list(judges)
     judges |= {"clusters": clusters}

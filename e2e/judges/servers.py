@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from client import call, until_leader
 from network import Links
 from programs import (
     DEVCHAIN,
@@ -19,6 +20,7 @@ from programs import (
     free_port,
     judges,
     server,
+    until,
 )
 
 # Hotkeys, each with the number of its seed.
@@ -84,6 +86,34 @@ def validators(  # noqa: PLR0913
             end(running)
 
 
+@contextlib.contextmanager
+def subnet(links: Links | None = None) -> Iterator[tuple[Running, str, subprocess.Popen[bytes]]]:
+    """Runs a chain, three validators and a miner, with the default rights. Also returns the miner's URL and process.
+
+    The miner reaches all validators, also while `links` are cut.
+    """
+    with contextlib.ExitStack() as stack:
+        chain = stack.enter_context(devchain({**dict.fromkeys(HOTKEYS.values(), 5000), MINER: 0}))
+        running = stack.enter_context(validators(links, settings={"endpoints": [chain], "minimum_stake": "1000"}))
+        folder = node_folder(until_leader(running))
+        network = json.loads((folder / "network.json").read_text())
+        ports = {ALL[int(node_folder(url).name)]: peer_port(url) for url in running}
+        for member in network["group"]["members"]:
+            member["address"] = f"127.0.0.1:{ports[member['hotkey']]}"
+        miner, process = sidecar(stack, folder.parent / "miner", 4, network, "--kind=miner")
+        until("store of the miner", lambda: call(miner, "get", "shared/a").returncode == 0)
+        yield running, miner, process
+
+
+def connect(node: str) -> contextlib.AbstractContextManager[str]:
+    """Offers the store at a TCP port, with the hotkey and the validators of the node with this URL."""
+    url, folder = f"http://127.0.0.1:{free_port()}", node_folder(node)
+    group = json.loads((folder / "network.json").read_text())["group"]
+    words = [str(SIDECAR), "store", "connect", f"--group={group['cluster_id']}", f"--hotkey-file={folder / 'hotkey'}"]
+    words += [f"--validator={member['hotkey']}@{member['address']}" for member in group["members"]]
+    return server([*words, f"--listen={url}"], url)
+
+
 def sidecar(
     stack: contextlib.ExitStack,
     folder: Path,
@@ -107,6 +137,14 @@ def sidecar(
 def node_folder(url: str) -> Path:
     """The folder of the sidecar with this store. Its name is the number of the hotkey."""
     return Path(url.removeprefix("unix://")).parent
+
+
+def peer_port(url: str) -> int:
+    """Port at which the validator with this store accepts others."""
+    folder = node_folder(url)
+    members = json.loads((folder / "network.json").read_text())["group"]["members"]
+    (address,) = (member["address"] for member in members if member["hotkey"] == ALL[int(folder.name)])
+    return int(address.rpartition(":")[2])
 
 
 def start_again(running: Running, url: str, program: str | None = None) -> None:
