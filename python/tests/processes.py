@@ -185,13 +185,19 @@ _POLICY = {"rates": {name: {"burst": 100, "every_s": 0.1} for name in ("weights"
 
 
 class SidecarProcess(Server):
-    """The sidecar of a validator, by default //Alice, with a directory instead of a pod."""
+    """The sidecar of a node, by default the validator //Alice, with a directory instead of a pod."""
 
     def __init__(
-        self, folder: Path, network: dict[str, Any], peer_listen: str = "127.0.0.1:0", hotkey: str = "//Alice"
+        self,
+        folder: Path,
+        network: dict[str, Any],
+        peer_listen: str = "127.0.0.1:0",
+        hotkey: str = "//Alice",
+        kind: str = "validator",
     ) -> None:
         self.folder = folder
         self.peer_listen = peer_listen
+        self.kind = kind
         self.socket = folder / "sidecar.sock"
         (folder / "network.json").write_text(json.dumps(network))
         (folder / "policy.json").write_text(json.dumps(_POLICY))
@@ -201,7 +207,7 @@ class SidecarProcess(Server):
 
     def start(self) -> None:
         """Start the sidecar and wait until its socket answers."""
-        arguments = ["run", "--kind", "validator", "--listen", "127.0.0.1:0", "--peer-listen", self.peer_listen]
+        arguments = ["run", "--kind", self.kind, "--listen", "127.0.0.1:0", "--peer-listen", self.peer_listen]
         arguments += ["--config", str(self.folder / "network.json"), "--hotkey-file", str(self.folder / "hotkey")]
         arguments += ["--data-dir", str(self.folder / "data"), "--socket", str(self.socket), "--probe-interval-s", "0"]
         arguments += ["--lease-file", str(self.folder / "signer.lease")]

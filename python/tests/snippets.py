@@ -19,6 +19,11 @@ def blocks(text: str) -> list[str]:
     return re.findall(r"```python\n(.*?)```", text, re.DOTALL)
 
 
+def section(page: str, heading: str) -> str:
+    """Return a section of a page in `docs`."""
+    return (DOCS / page).read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+
+
 def statements(guide: str, column: int) -> list[str]:
     """Return the statements in a column of the table in a guide."""
     rows = [line.split("|") for line in (DOCS / guide).read_text().splitlines() if line.count("|") == 4]
@@ -30,7 +35,9 @@ README = (ROOT / "README.md").read_text()
 OUTSIDE, INSIDE = (ROOT / "python/README.md").read_text().split("\n## In the pod of a Validator or Miner\n")
 START = (DOCS / "python.md").read_text()
 REQUESTS = (DOCS / "requests.md").read_text()
-STORE = (DOCS / "store.md").read_text().partition("\n## From Python\n")[2].partition("\n## ")[0]
+STORE = section("store.md", "From Python")
+# A validator publishes a job, a miner answers, and the validator scores.
+PUBLISH, ANSWER, SCORE = blocks(section("store.md", "From job to score"))
 DEVCHAIN = (ROOT / "e2e/devchain/README.md").read_text()
 
 
@@ -38,6 +45,7 @@ def main() -> None:
     """Write a module for each page."""
     pages = {"readme": README, "outside": OUTSIDE, "inside": INSIDE, "start": START, "requests": REQUESTS}
     code = {name: blocks(text) for name, text in (pages | {"store": STORE, "devchain": DEVCHAIN}).items()}
+    code |= {"store_validator": [PUBLISH, SCORE], "store_miner": [ANSWER]}
     # The SDK is not installed where the types are checked.
     code["devchain"] = [block for block in code["devchain"] if "bittensor" not in block]
     for guide in DOCS.glob("from-*.md"):

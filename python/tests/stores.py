@@ -55,12 +55,12 @@ class ValidatorStore(SidecarProcess):
         self.address = f"unix://{folder}/store.sock"
 
 
-def wait_for_store(store: Store) -> None:
-    """Wait until a store has started."""
+def wait_for_store(store: Store, key: str = "any") -> None:
+    """Wait until a store has started, and the caller can read a key."""
 
     def answers() -> bool | None:
         try:
-            store.get("any")
+            store.get(key)
         except StoreError:
             return None
         return True

@@ -437,7 +437,7 @@ _STEP_DIGESTS = 4
 
 
 class ValueProof(_Response):
-    """Proof that a hotkey has written a value. `docs/store.md` describes the bytes."""
+    """Proof that a hotkey has written a value. `docs/store-access.md` describes the bytes."""
 
     hotkey: str
     group: str

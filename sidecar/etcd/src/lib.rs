@@ -1,4 +1,4 @@
-//! etcd's gRPC API for the store, so that `etcdctl` and the etcd clients of all languages work unmodified.
+//! etcd's gRPC API for the store, so that `etcdctl` and other etcd clients work unmodified.
 //!
 //! Each module imports only those after it in this list:
 //! - `server` routes calls, and `client` has the clients that the sidecar needs.

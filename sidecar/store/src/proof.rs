@@ -1,4 +1,4 @@
-//! Proofs of who has written a value. [`check`] needs no store, and `docs/store.md` describes the bytes.
+//! Proofs of who has written a value. [`check`] needs no store, and `docs/store-access.md` describes the bytes.
 //!
 //! An envelope signs one digest for the keys and values of all its puts. This is the root of a tree, so the proof of one value does not
 //! contain the other ones. The current version of a key refers to its first step, and the versions of one envelope share the further

@@ -1,4 +1,4 @@
-//! Writes or compares `docs/proofs.json`: proofs of authors, for people who implement the check of `docs/store.md`.
+//! Writes or compares `docs/proofs.json`: proofs of authors, for people who implement the check of `docs/store-access.md`.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a failed helper fails the test")]
 
