@@ -131,7 +131,7 @@ def test_backup_of_f280815_has_its_content(directory: Path, network: Json) -> No
         with validator.running():
             open_store(validator)
             restore = ["snapshot", "restore", str(F280815 / "backup.db"), f"--endpoint=unix://{validator.store_socket}"]
-            subprocess.run([os.environ["MYCELIUM_SIDECAR"], *restore], check=True, timeout=DEADLINE_S)
+            subprocess.run([os.environ["MYCELIUM_SIDECAR"], *restore, "--keep-history"], check=True, timeout=DEADLINE_S)
             check_store(validator)
 
 

@@ -63,7 +63,7 @@ def roles(session: Session) -> None:
         expect("and no others", call(poor, "put", "a", "1"), 1, "etcdserver: permission denied")
         expect("the first key is within the limit", call(limited, "put", "shared/b", "1"), 0, "OK")
         expect("the second key is not", call(limited, "put", "shared/c", "1"), 1, "stores 1 keys, and its limit is 1")
-        expect("can-i gives the rule", can_i(poor, "write", "shared/a"), 0, "`validator` may write `shared/`")
+        expect("can-i gives the rule", can_i(poor, "write", "shared/a"), 0, "own validators may write `shared/`")
         events = node_folder(poor) / "watch"
         words = [judges(), "etcdctl", "--endpoints", poor, *PATIENT, "watch", "shared/", "--prefix", "--rev=1"]
         watch = background(stack, words, events)

@@ -64,12 +64,11 @@ const IDENTITY_RETRY: Duration = Duration::from_secs(5);
 /// Pause after a fault of the group, before this member starts again.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Size of keys, values and history at which the store refuses new values. Each member keeps them in memory, beside one or two
-/// snapshots of them.
-pub(crate) const STORE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Size of the store, until the group has replicated another one.
+const STORE_BYTES: u64 = (sidecar_util::access::SIZE_MIB_DEFAULT as u64) << 20;
 
-/// Free space of the volume below which the store refuses new values: for a log, two snapshots, and the journal of the signer.
-pub(crate) const RESERVE_BYTES: u64 = 3 * STORE_BYTES_MAX;
+/// Minimum free space of the volume below which the store refuses new values: for a log, two snapshots, and the journal of the signer.
+pub(crate) const RESERVE_BYTES: u64 = 3 * STORE_BYTES;
 
 /// This sidecar in the group of validators.
 #[derive(Clone, Default)]
@@ -303,7 +302,7 @@ fn cause(ended: Result<anyhow::Result<()>, tokio::task::JoinError>) -> anyhow::E
 }
 
 fn settings(key: &Arc<dyn Sign>, client_urls: Vec<String>, clients: Clients) -> StoreSettings {
-    StoreSettings { name: key.hotkey().to_string(), client_urls, quota_bytes: STORE_BYTES_MAX, clients }
+    StoreSettings { name: key.hotkey().to_string(), client_urls, quota_bytes: STORE_BYTES, clients }
 }
 
 /// The store on its unix socket.

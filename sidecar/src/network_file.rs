@@ -97,6 +97,10 @@ pub(crate) fn check(network: &NetworkConfig) -> Result<(), ValueError> {
         return Err(ValueError::new("verification_ttl_s", 0, expected));
     }
     network.store.check().map_err(|error| error.of_field("store"))?;
+    if let Some(problem) = network.store.ignored_prefix() {
+        // Earlier releases have accepted this file, so the sidecar must still start.
+        tracing::warn!(%problem, "a prefix in the rules for the store is ignored");
+    }
     if let Some(store) = &network.remote_store {
         check_members("remote_store.validators", &store.validators)?;
     }

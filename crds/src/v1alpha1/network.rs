@@ -251,12 +251,24 @@ pub enum GroupTiming {
     Wan,
 }
 
-/// Access to the keys of the validators' store, in addition to the built-in rights.
+/// Size of the validators' store, and access to its keys in addition to the built-in rights.
 ///
 /// Example: `{bindings: [{to: miner, read: [jobs/], write: ["results/{hotkey}/"]}]}`
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreSpec {
+    /// Size of all keys and values in MiB, 8 to 1024. Miners and validators of other owners can use half of it together. Above 64,
+    /// the sidecars of Validators get 4 times this size as their memory limit, and volumes of 16 times this size, unless
+    /// `sidecar.resources` or `storage.size` has another value. A new memory limit restarts the validators one after the other.
+    /// Delete keys before you lower the size. Default: 64.
+    #[serde(default, rename = "sizeMiB", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 8, max = 1024))]
+    pub size_mib: Option<u32>,
+    /// Number of blocks after which the keys and leases of a deregistered hotkey are deleted. Keys in `shared/` stay. Default: 7200,
+    /// which is one day.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub retention_blocks: Option<u32>,
     /// SS58 addresses of hotkeys that may read and change all keys, at most 16. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(regex(pattern = r"^[1-9A-HJ-NP-Za-km-z]{47,48}$")))]
@@ -354,12 +366,12 @@ impl SnapshotSpec {
 }
 
 /// Rights of a role or a hotkey. A prefix is the start of a key: `{hotkey}` and `{uid}` stand for the caller, and the empty prefix
-/// means all keys.
+/// means all keys. `{uid}` needs a separator after it, such as `/`. Its keys are deleted when the UID gets another hotkey.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BindingSpec {
     /// Role (`validator`, `miner` or `observer`) or SS58 address of a hotkey. The roles above a role get the same rights. Validators
-    /// are above miners, and miners above observers, which are all other callers.
+    /// are above miners, and miners above observers, which are all other callers. `validator` includes those of other owners.
     #[schemars(regex(pattern = r"^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$"))]
     pub to: String,
     /// Prefixes of the keys that the callers may read, at most 32.

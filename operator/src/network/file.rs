@@ -5,7 +5,9 @@ use crds::v1alpha1::{
     conditions,
 };
 use kube::ResourceExt as _;
-use sidecar_util::access::{Binding, Denial, Grantee, LimitRule, StoreAccess};
+use sidecar_util::access::{
+    Binding, Denial, Grantee, LimitRule, RETENTION_BLOCKS_DEFAULT, SIZE_MIB_DEFAULT, StoreAccess,
+};
 use sidecar_util::config::{GroupConfig, Member, NetworkConfig, RemoteStore, SnapshotSchedule, Tier, TimingProfile};
 use sidecar_util::{Hotkey, NetUid, ValueError};
 
@@ -75,10 +77,13 @@ fn store_access(spec: &StoreSpec) -> StoreAccess {
         bindings: spec.bindings.iter().filter_map(binding).collect(),
         deny: spec.deny.iter().filter_map(denial).collect(),
         limits: spec.limits.iter().filter_map(limit).collect(),
+        // Sidecars of earlier releases refuse these fields.
+        size_mib: spec.size_mib.filter(|size| *size != SIZE_MIB_DEFAULT),
+        retention_blocks: spec.retention_blocks.filter(|blocks| *blocks != RETENTION_BLOCKS_DEFAULT),
     }
 }
 
-/// The first invalid hotkey in the rules for the store. The schema of the resource finds all other mistakes.
+/// The first invalid hotkey or prefix in the rules for the store. The schema of the resource finds all other mistakes.
 pub(super) fn store_problem(spec: &StoreSpec) -> Option<ValueError> {
     let owners =
         spec.owners.iter().map(|owner| owner.parse::<Hotkey>().map(drop).map_err(|error| error.of_field("owners")));
@@ -87,7 +92,8 @@ pub(super) fn store_problem(spec: &StoreSpec) -> Option<ValueError> {
     });
     let (bindings, denials) = (spec.bindings.iter().map(|rule| &rule.to), spec.deny.iter().map(|rule| &rule.to));
     let grantees = bindings.chain(denials).chain(spec.limits.iter().map(|rule| &rule.to));
-    owners.chain(remote).chain(grantees.map(|to| grantee(to).map(drop))).find_map(Result::err)
+    let hotkey = owners.chain(remote).chain(grantees.map(|to| grantee(to).map(drop))).find_map(Result::err);
+    hotkey.or_else(|| store_access(spec).ignored_prefix())
 }
 
 fn grantee(text: &str) -> Result<Grantee, ValueError> {
@@ -132,6 +138,25 @@ mod tests {
         assert!(config.archive_endpoints.is_empty());
         network.spec.chain.archive_endpoints = vec!["wss://old:443".into()];
         assert_eq!(file(&network, None).archive_endpoints, ["wss://old:443".into()]);
+    }
+
+    #[test]
+    fn file_has_the_size_of_the_store_unless_it_is_the_default() {
+        let mut network = network();
+        for (size, written) in [(64, json!(null)), (640, json!(640))] {
+            network.spec.store = serde_json::from_value(json!({"sizeMiB": size})).unwrap();
+            assert_eq!(json!(file(&network, None))["store"]["size_mib"], written);
+        }
+    }
+
+    #[test]
+    fn prefix_that_can_match_another_uid_is_reported() {
+        let spec = serde_json::from_value(json!({"bindings": [{"to": "miner", "write": ["results/{uid}"]}]})).unwrap();
+        let problem = store_problem(&spec).unwrap().to_string();
+        assert!(
+            problem.starts_with("bindings: `results/{uid}` ") && problem.ends_with("add `/` after {uid}"),
+            "{problem}"
+        );
     }
 
     #[test]

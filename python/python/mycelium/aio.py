@@ -271,7 +271,7 @@ class Store:
 
     async def can_i(
         self,
-        action: Literal["read", "write"],
+        action: Literal["read", "write", "delete"],
         key: str | None = None,
         *,
         prefix: str | None = None,

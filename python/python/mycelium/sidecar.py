@@ -869,7 +869,7 @@ class Sidecar:
 
     def can_i(
         self,
-        action: Literal["read", "write"],
+        action: Literal["read", "write", "delete"],
         key: str | None = None,
         *,
         prefix: str | None = None,

@@ -269,7 +269,7 @@ class Store:
 
     def can_i(
         self,
-        action: Literal["read", "write"],
+        action: Literal["read", "write", "delete"],
         key: str | None = None,
         *,
         prefix: str | None = None,

@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::client::maintenance::reserve_space;
 use crate::client::requests::{ProposalTask, ReadTask, reads};
 use crate::client::writer::{COMMANDS_MAX, Writer};
 use crate::membership::leader::StakeObservation;
@@ -140,6 +141,7 @@ impl Consensus {
         inner.spawn(proposing.run());
         inner.spawn(PurgeTask { raft: inner.raft.clone(), disk: link.disk.clone(), timing }.run());
         inner.spawn(ReadTask::new(inner.raft.clone(), link.clone(), waiting_reads).run());
+        inner.spawn(reserve_space(inner.replica.clone(), link.disk.clone(), config.reserve_bytes));
         let inner = Arc::new(inner);
         inner.spawn(inner.clone().report_space(link.disk.clone()));
         Ok(Self { inner })
@@ -244,12 +246,12 @@ impl Consensus {
         self.change_keys(Command::Keys(command)).await
     }
 
-    /// Adds the next block of a snapshot to the empty store of a new group, on all members. See [`sidecar_store::backup`].
+    /// Executes a [`Command::Restore`] or a [`Command::RestorePart`] on all members. See [`sidecar_store::backup`].
     ///
     /// # Errors
     /// There was no result in time.
-    pub async fn restore(&self, block: Vec<u8>) -> Result<KeysReply, RequestError> {
-        self.change_keys(Command::Restore { block }).await
+    pub async fn restore(&self, block: Command) -> Result<KeysReply, RequestError> {
+        self.change_keys(block).await
     }
 
     async fn change_keys(&self, command: Command) -> Result<KeysReply, RequestError> {

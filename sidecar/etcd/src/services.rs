@@ -8,5 +8,6 @@ pub(crate) mod external;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod parts;
+mod restore;
 pub(crate) mod scans;
 pub(crate) mod watch;

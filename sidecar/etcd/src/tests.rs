@@ -27,7 +27,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::{Clients, Member, Settings, Users, restore, serve};
+use crate::{Clients, Member, RestoreMode, Settings, Users, restore, serve};
 
 /// A client of a store that has no other clients.
 struct Client {
@@ -408,7 +408,7 @@ async fn users_need_a_token_and_have_the_rights_of_their_role() {
 }
 
 #[tokio::test]
-async fn snapshot_is_restored_into_an_empty_store_only() {
+async fn snapshot_is_restored_with_its_history_or_over_other_keys() {
     let old = Client::new(settings());
     for value in 0..50 {
         old.put("k", vec![value; 10_000]).await.unwrap();
@@ -427,22 +427,34 @@ async fn snapshot_is_restored_into_an_empty_store_only() {
     let incoming = UnixListenerStream::new(tokio::net::UnixListener::bind(&socket).unwrap());
     tokio::spawn(serve(incoming, new.member.clone()));
     let address = format!("unix://{}", socket.display());
-    let damaged = restore(&address, Cursor::new(file[1..].to_vec())).await.unwrap_err();
+    let damaged = restore(&address, RestoreMode::KeepHistory, Cursor::new(file[1..].to_vec())).await.unwrap_err();
     assert!(damaged.code() == Code::InvalidArgument && damaged.message().contains("damaged"), "{damaged}");
     let mut newer = file.clone();
     assert_eq!(&newer[5..11], b"MYCK\0\x01");
     newer[10] = 2;
-    let refused = restore(&address, Cursor::new(newer)).await.unwrap_err();
+    let refused = restore(&address, RestoreMode::KeepHistory, Cursor::new(newer)).await.unwrap_err();
     assert_eq!(
         refused.message(),
         "the snapshot has format 2, and this version reads formats up to 1: upgrade the sidecar"
     );
-    assert_eq!(restore(&address, Cursor::new(file.clone())).await.unwrap(), 51);
+    assert_eq!(restore(&address, RestoreMode::KeepHistory, Cursor::new(file.clone())).await.unwrap(), 51);
     assert_eq!(new.get("k").await.unwrap().unwrap(), [49; 10_000]);
     assert_eq!(new.member.read(|keyspace| *keyspace.digest()), old.member.read(|keyspace| *keyspace.digest()));
     assert_eq!(new.put("k", "next").await.unwrap(), 52);
-    let refused = restore(&address, Cursor::new(file.clone())).await.unwrap_err();
+    let refused = restore(&address, RestoreMode::KeepHistory, Cursor::new(file.clone())).await.unwrap_err();
     assert!(refused.code() == Code::FailedPrecondition && refused.message().contains("not empty"), "{refused}");
+
+    let mut watch = new.watch().await;
+    watch.create(0).await;
+    let refused = restore(&address, RestoreMode::WithoutKeys, Cursor::new(file.clone())).await.unwrap_err();
+    assert!(refused.message().contains("pass `--replace`"), "{refused}");
+    let cut = restore(&address, RestoreMode::Replace, Cursor::new(file[..200_000].to_vec())).await.unwrap_err();
+    assert!(cut.message().contains("incomplete"), "{cut}");
+    assert_eq!(new.get("k").await.unwrap().unwrap(), b"next");
+    let revision = restore(&address, RestoreMode::Replace, Cursor::new(file)).await.unwrap();
+    assert_eq!(watch.next().await.compact_revision, revision);
+    assert_eq!(new.get("k").await.unwrap().unwrap(), [49; 10_000]);
+    assert_eq!(new.put("k", "next").await.unwrap(), revision + 1);
 }
 
 #[tokio::test]

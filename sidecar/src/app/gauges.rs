@@ -20,7 +20,7 @@ use sidecar_util::{Hotkey, Metagraph, Tao};
 use tokio::sync::watch;
 
 use crate::chain::node_status::NodeStatus;
-use crate::group::{GroupMember, STORE_BYTES_MAX};
+use crate::group::GroupMember;
 use crate::telemetry::metrics::{counter, gauge, measure};
 
 /// Sources of the gauges that are computed for each scrape.
@@ -180,12 +180,13 @@ impl Gauges {
         let help = "Time for all flushes of the log to disk";
         let time = flushes.map(|(_, time)| time.as_secs_f64());
         counter(encoder, "store_flush", help, Some(&Unit::Seconds), time)?;
-        let sizes = group.map(|group| group.replica().read(|keys| (keys.count(), keys.bytes())));
+        let sizes = group.map(|group| group.replica().read(|keys| (keys.count(), keys.data_bytes())));
         gauge(encoder, "store_keys", "Keys in the store", sizes.map(|(keys, _)| keys))?;
-        let help = "Size of the keys, values and history in the store";
+        let help = "Size of the current keys, values and leases in the store";
         gauge(encoder, "store_size_bytes", help, sizes.map(|(_, bytes)| bytes))?;
         let help = "Size at which the store refuses new values";
-        gauge(encoder, "store_quota_bytes", help, sizes.map(|_| STORE_BYTES_MAX))?;
+        let size = group.map(|group| group.replica().read_state(sidecar_store::ReplicatedState::size_bytes));
+        gauge(encoder, "store_quota_bytes", help, size)?;
         let help = "1 if the store refuses new values, because the volume of a validator is full, otherwise 0";
         let is_full = group.map(|group| u64::from(!group.replica().alarms().is_empty()));
         gauge(encoder, "store_volume_full", help, is_full)?;

@@ -15,7 +15,7 @@ const NOT_ALLOWED: u8 = 2;
 /// Arguments of `can-i`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CanIArgs {
-    /// What the hotkey wants to do: read, write
+    /// What the hotkey wants to do: read, write, delete
     action: String,
     /// The key
     key: String,

@@ -1,8 +1,11 @@
-//! `snapshot restore`: adds the keys of a snapshot to an empty store.
+//! `snapshot restore`: gives a store the keys of a snapshot.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
+use sidecar_etcd::RestoreMode;
+use sidecar_store::backup;
 
 use super::client::{open, show};
 use crate::args::DEFAULTS;
@@ -10,7 +13,7 @@ use crate::args::DEFAULTS;
 /// Commands of `snapshot`.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Add all keys of a snapshot to an empty store, with their history and their leases
+    /// Restore all keys and leases of a snapshot, while the clients of the store keep running
     Restore(RestoreArgs),
 }
 
@@ -22,10 +25,36 @@ pub(crate) struct RestoreArgs {
     /// Address of the store: a unix socket, or a URL such as `http://127.0.0.1:2379`
     #[arg(long, env = "MYCELIUM_STORE", default_value = DEFAULTS.store_listen)]
     endpoint: String,
+    /// Replace the keys that the store has. Without this flag, the store must have no keys
+    #[arg(long)]
+    replace: bool,
+    /// Keep the history and the revision of the snapshot. The store must be unused, and clients of the previous store must restart
+    #[arg(long, conflicts_with = "replace")]
+    keep_history: bool,
 }
 
 pub(super) async fn run(args: &RestoreArgs) -> anyhow::Result<()> {
-    let restored = sidecar_etcd::restore(&args.endpoint, open(&args.file)?).await;
+    check_file(&args.file)?;
+    let mode = match (args.replace, args.keep_history) {
+        (true, _) => RestoreMode::Replace,
+        (_, true) => RestoreMode::KeepHistory,
+        _ => RestoreMode::WithoutKeys,
+    };
+    let restored = sidecar_etcd::restore(&args.endpoint, mode, open(&args.file)?).await;
     let revision = restored.map_err(|status| anyhow::anyhow!("{}: {}", args.endpoint, status.message()))?;
     show(&format!("restored revision {revision}\n"))
+}
+
+/// Refuses a damaged file before any of it enters the log. Only the store can check a stream, at its end.
+fn check_file(path: &Path) -> anyhow::Result<()> {
+    let is_input = path.as_os_str() == "-";
+    let Some(file) = path.metadata().ok().filter(|file| file.is_file() && !is_input) else { return Ok(()) };
+    let is_complete = backup::is_complete(open(path)?, file.len());
+    ensure!(
+        is_complete.with_context(|| format!("cannot read {}", path.display()))?,
+        "{} with {} bytes is damaged or incomplete, and nothing has changed: copy the file again, or use another snapshot",
+        path.display(),
+        file.len()
+    );
+    Ok(())
 }

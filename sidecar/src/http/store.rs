@@ -20,7 +20,7 @@ use crate::chain::ingest;
     path = "/v1/store/access",
     tag = "subnet",
     params(
-        ("action" = inline(String), Query, description = "What the hotkey wants to do: `read` or `write`"),
+        ("action" = inline(String), Query, description = "What the hotkey wants to do: `read`, `write` or `delete`"),
         ("key" = inline(String), Query, description = "The key"),
         ("prefix" = inline(Option<bool>), Query, description = "Whether `key` stands for all keys that start with it. Default: false"),
         ("hotkey" = inline(Option<Hotkey>), Query, description = "SS58 address of the hotkey. Default: the hotkey of this sidecar"),
@@ -33,19 +33,19 @@ use crate::chain::ingest;
 )]
 pub(crate) fn access(call: Call, mut query: Query) -> Result<Decision, Problem> {
     let app = &call.app;
-    let action = query.word("action", &[("read", Access::Read), ("write", Access::Write)]);
+    let action = query.word("action", &[("read", Access::Read), ("write", Access::Write), ("delete", Access::Delete)]);
     let key = query.one("key", |key| Ok(key.to_owned()));
     let is_prefix = query.word("prefix", &[("true", true), ("false", false)]).unwrap_or_default();
     let hotkey = query.one("hotkey", parse::<Hotkey>);
     query.finish()?;
-    let action = action.ok_or_else(|| ValueError::new("action", "", "is missing: use read or write"))?;
+    let action = action.ok_or_else(|| ValueError::new("action", "", "is missing: use read, write or delete"))?;
     let key = key.filter(|key| is_prefix || !key.is_empty());
     let key = key.ok_or_else(|| ValueError::new("key", "", "is missing: give the name of a key"))?;
     let range = if is_prefix { KeyRange::prefix(key) } else { KeyRange::new(key, []) };
     let caller = hotkey.unwrap_or(app.subnet.hotkey).to_string();
     let explain = |state: &ReplicatedState| {
         let Usage { keys, bytes } = state.keyspace().usage(&caller);
-        Some(Decision { keys, bytes, ..state.access()?.explain(&caller, action, &range) })
+        Some(Decision { keys, bytes, ..state.access()?.explain(&caller, state.right_for(action), &range) })
     };
     let agreed = app.group.borrow().running().and_then(|group| group.replica().read_state(explain));
     if let Some(decision) = agreed {

@@ -326,14 +326,14 @@ async fn before_the_chain_is_read_it_lives_and_is_not_ready_and_says_why() {
 async fn rights_in_the_store_follow_from_the_metagraph_while_there_is_no_group() {
     let bench = Bench::synced().await;
     let access = async |query: &str| bench.get_as(POD, &format!("/v1/store/access?{query}")).await;
-    let (status, _, body) = access("action=write&key=shared/a").await;
+    let (status, _, body) = access("action=read&key=shared/a").await;
     assert_eq!(
         (status, &body["allowed"], &body["role"], &body["fix"]),
         (200, &json!(true), &json!("validator"), &json!(null))
     );
     let (_, _, body) = access("action=read&key=&prefix=true").await;
     assert_eq!((&body["allowed"], &body["rule"]), (&json!(false), &json!("no rule lets `validator` read these keys")));
-    for invalid in ["action=write", "action=read&key=", "key=a", "action=delete&key=a", "action=read&key=a&hotkey=5"] {
+    for invalid in ["action=write", "action=read&key=", "key=a", "action=remove&key=a", "action=read&key=a&hotkey=5"] {
         assert_eq!(access(invalid).await.0, 400, "{invalid}");
     }
     for path in ["/v1/consensus", "/v1/store/author?key=a"] {

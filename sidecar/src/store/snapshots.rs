@@ -125,7 +125,7 @@ where
     }
     let free = free_space(folder).with_context(context)?;
     // Without this space, the group would refuse new data soon.
-    let needed = size + 2 * RESERVE_BYTES;
+    let needed = size + 2 * RESERVE_BYTES.max(3 * size);
     ensure!(
         free >= needed,
         "{} has {} MiB of free space, and the next snapshot needs {} MiB: make the volume larger, or keep fewer snapshots",

@@ -7,6 +7,9 @@
 //! Roles are ordered: a binding to a role also holds for the roles above it, and a denial also for those below it. A caller that
 //! falls to a lower role therefore never gains a right.
 //!
+//! Anybody can buy the stake for the role `validator`. So only the Network's own validators have rights over the keys of others. Each
+//! of them has a binding of its own, which members of earlier releases also understand.
+//!
 //! A request needs the right to all keys that it names. A range that contains a denied key is therefore denied as a whole.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +33,8 @@ const BLOCKS_UNTIL_RESET: u64 = 720;
 pub enum Access {
     Read,
     Write,
+    /// The right to write includes this one.
+    Delete,
 }
 
 impl Access {
@@ -37,6 +42,7 @@ impl Access {
         match self {
             Self::Read => "read",
             Self::Write => "write",
+            Self::Delete => "delete",
         }
     }
 }
@@ -50,7 +56,8 @@ pub struct AccessTable {
     pub group: Option<String>,
     /// Stake that a validator needs.
     pub minimum_stake: Tao,
-    /// The built-in rights, and those that the users have added.
+    /// One binding for each of the Network's own validators, then the built-in rights of the roles, then those that the users have
+    /// added. So a binding to a caller that precedes all roles marks an own validator, and users cannot write one.
     pub bindings: Vec<Binding>,
     /// Keys that some callers cannot use.
     pub deny: Vec<Denial>,
@@ -98,19 +105,27 @@ pub struct ObservedNeuron {
     pub validator_permit: bool,
 }
 
-/// The rights that exist without any settings.
-pub fn built_in() -> Vec<Binding> {
+/// Keys that trusted validators change together. The Python client `etcd3` has its locks in `/locks/`.
+const COMMON: [&str; 2] = ["shared/", "/locks/"];
+
+fn binding(to: Grantee, read: &[&str], write: &[&str]) -> Binding {
     let prefixes = |prefixes: &[&str]| prefixes.iter().filter_map(|prefix| prefix.parse().ok()).collect();
-    let binding = |role, read: &[&str], write: &[&str]| Binding {
-        to: Grantee::Role(role),
-        read: prefixes(read),
-        write: prefixes(write),
-    };
-    vec![
-        binding(StoreRole::Owner, &[], &[""]),
-        binding(StoreRole::Validator, &["validators/", "miners/"], &["shared/", "validators/{hotkey}/"]),
-        binding(StoreRole::Miner, &["shared/"], &["miners/{hotkey}/"]),
+    Binding { to, read: prefixes(read), write: prefixes(write) }
+}
+
+/// The rights of the roles in a group.
+fn of_roles() -> [Binding; 3] {
+    [
+        binding(Grantee::Role(StoreRole::Owner), &[], &[""]),
+        binding(Grantee::Role(StoreRole::Validator), &[], &["validators/{hotkey}/"]),
+        binding(Grantee::Role(StoreRole::Miner), &["shared/"], &["miners/{hotkey}/"]),
     ]
+}
+
+/// The rights in a standalone store without any settings. Its owner has chosen all validators.
+pub fn built_in() -> Vec<Binding> {
+    let trusted = binding(Grantee::Role(StoreRole::Validator), &["validators/", "miners/"], &COMMON);
+    [trusted].into_iter().chain(of_roles()).collect()
 }
 
 /// The limits that exist without any settings. Owners have none.
@@ -128,16 +143,16 @@ pub fn built_in_limits() -> Vec<LimitRule> {
     ]
 }
 
-/// Derives the table that follows `previous`. Returns `None` if all roles and rules are the same, or if the observation is older.
+/// Derives the table that follows `previous`. Returns `None` if all roles and rules are the same. If the observation has an older block
+/// or none, its rules apply to the neurons of `previous`.
 pub fn next(previous: Option<&AccessTable>, observation: &Observation) -> Option<AccessTable> {
-    let Observation { block, neurons, members, minimum_stake, access, group } = observation;
-    let is_older = |table: &AccessTable| {
-        let has_restarted = *block > 0 && block.saturating_add(BLOCKS_UNTIL_RESET) < table.block;
-        *block < table.block && !has_restarted
+    let is_newer = |table: &&AccessTable| {
+        let block = observation.block;
+        let has_restarted = block > 0 && block.saturating_add(BLOCKS_UNTIL_RESET) < table.block;
+        block < table.block && !has_restarted
     };
-    if previous.is_some_and(is_older) {
-        return None;
-    }
+    let last = previous.filter(is_newer).map(|table| table.with_settings(observation));
+    let Observation { block, neurons, members, minimum_stake, access, group } = last.as_ref().unwrap_or(observation);
     let mut callers: BTreeMap<String, Standing> = neurons
         .iter()
         .map(|neuron| {
@@ -149,7 +164,10 @@ pub fn next(previous: Option<&AccessTable>, observation: &Observation) -> Option
         let unregistered = Standing { role: StoreRole::Owner, uid: None, stake: Tao::default() };
         callers.entry(owner.to_string()).or_insert(unregistered).role = StoreRole::Owner;
     }
-    let bindings = built_in().into_iter().chain(access.bindings.iter().cloned()).collect();
+    let is_validator = |name: &String| callers.get(name).is_some_and(|standing| standing.role == StoreRole::Validator);
+    let own = members.iter().map(Hotkey::to_string).filter(is_validator);
+    let own = own.map(|name| binding(Grantee::Caller(name), &[""], &COMMON));
+    let bindings = own.chain(of_roles()).chain(access.bindings.iter().map(without_invalid_prefixes)).collect();
     let limits = access.limits.iter().cloned().chain(built_in_limits()).collect();
     let deny = access.deny.clone();
     let table = AccessTable {
@@ -163,6 +181,11 @@ pub fn next(previous: Option<&AccessTable>, observation: &Observation) -> Option
     };
     let is_same = |previous: &AccessTable| (previous.block == 0) == (*block == 0) && previous.decides_like(&table);
     (!previous.is_some_and(is_same)).then_some(table)
+}
+
+fn without_invalid_prefixes(Binding { to, read, write }: &Binding) -> Binding {
+    let valid = |prefixes: &[KeyPrefix]| prefixes.iter().filter(|prefix| prefix.check_uid().is_ok()).cloned().collect();
+    Binding { to: to.clone(), read: valid(read), write: valid(write) }
 }
 
 /// A validator of the Network with too little stake has no rights. Other neurons are miners then, because miners can have a permit.
@@ -181,6 +204,8 @@ pub struct Permit<'a> {
     to: &'a Grantee,
     access: Access,
     prefix: &'a KeyPrefix,
+    /// Whether the rule is that of the Network's own validators.
+    is_own: bool,
 }
 
 /// The reason why a request is refused.
@@ -266,15 +291,53 @@ impl AccessTable {
             }
         }
         let allows = |prefix: &&KeyPrefix| subject.allowed(prefix).is_some_and(|allowed| allowed.covers(range));
-        for Binding { to, read, write } in self.bindings.iter().filter(|binding| subject.has(binding)) {
+        let bindings = self.bindings.iter().enumerate().filter(|(_, binding)| subject.has(binding));
+        for (index, Binding { to, read, write }) in bindings {
+            let is_own = index < self.own().count();
             if let Some(prefix) = write.iter().find(allows) {
-                return Ok(Permit { to, access: Access::Write, prefix });
+                return Ok(Permit { to, access: Access::Write, prefix, is_own });
             }
-            if let Some(prefix) = read.iter().filter(|_| access == Access::Read).find(allows) {
-                return Ok(Permit { to, access, prefix });
+            let is_enough = access == Access::Read || (access == Access::Delete && is_own);
+            if let Some(prefix) = read.iter().filter(|_| is_enough).find(allows) {
+                return Ok(Permit { to, access, prefix, is_own });
             }
         }
         Err(Refusal::NoRule)
+    }
+
+    /// The Network's own validators that have the minimum stake.
+    fn own(&self) -> impl Iterator<Item = &str> {
+        self.bindings.iter().map_while(|binding| match &binding.to {
+            Grantee::Caller(name) => Some(name.as_str()),
+            Grantee::Role(_) => None,
+        })
+    }
+
+    /// The Network's own validators, and the owners.
+    pub(crate) fn trusted(&self) -> impl Iterator<Item = &str> {
+        let owners = self.callers.iter().filter(|(_, standing)| standing.role == StoreRole::Owner);
+        self.own().chain(owners.map(|(name, _)| name.as_str()))
+    }
+
+    /// Whether [`Self::trusted`] has a caller.
+    pub fn is_trusted(&self, caller: &str) -> bool {
+        self.role(caller) == StoreRole::Owner || self.own().any(|name| name == caller)
+    }
+
+    /// The settings of an observation, with the neurons of this table. The table has no permits, so a hotkey that is no longer an owner
+    /// or a member is a miner until the next block. Stakes in the table can be old, so the minimum stake stays.
+    fn with_settings(&self, observation: &Observation) -> Observation {
+        let neuron = |(name, standing): (&String, &Standing)| {
+            let validator_permit = standing.role == StoreRole::Validator && !self.is_trusted(name);
+            Some(ObservedNeuron {
+                hotkey: name.parse().ok()?,
+                uid: standing.uid?,
+                stake: standing.stake,
+                validator_permit,
+            })
+        };
+        let neurons = self.callers.iter().filter_map(neuron).collect();
+        Observation { block: self.block, neurons, minimum_stake: self.minimum_stake, ..observation.clone() }
     }
 
     /// Role of a caller.
@@ -331,17 +394,27 @@ impl AccessTable {
         let decision = self.decide(subject, access, range);
         let place = if self.block == 0 { "" } else { "store." };
         let (rule, fix) = match decision {
-            Ok(Permit { to, access, prefix }) => (format!("`{to}` may {} `{prefix}`", access.name()), None),
+            Ok(Permit { access, prefix, is_own: true, .. }) => {
+                let keys = if *prefix == KeyPrefix::default() { "all keys".to_owned() } else { format!("`{prefix}`") };
+                (format!("the Network's own validators may {} {keys}", access.name()), None)
+            }
+            Ok(Permit { to, access, prefix, .. }) => (format!("`{to}` may {} `{prefix}`", access.name()), None),
             Err(Refusal::Denied { to, prefix }) => {
                 (format!("`{prefix}` is denied to `{to}`"), Some(format!("remove `{prefix}` from `{place}deny`")))
             }
             Err(Refusal::NoRule) => {
                 let key = String::from_utf8_lossy(range.first_key());
-                let binding = format!("add `{{to: {caller}, {}: [{key}]}}` to `{place}bindings`", access.name());
+                let field = if access == Access::Read { "read" } else { "write" };
+                let binding = format!("add `{{to: {caller}, {field}: [{key}]}}` to `{place}bindings`");
                 let is_enough =
                     |role: &StoreRole| self.decide(Subject { role: *role, ..subject }, access, range).is_ok();
                 let ways = [StoreRole::Miner, StoreRole::Validator].into_iter().filter(|role| *role > subject.role);
                 let way = ways.filter(is_enough).find_map(|role| self.way_to(role, subject));
+                // Only the Network's own validators are registered observers.
+                let is_poor = subject.role == StoreRole::Observer && subject.uid.is_some();
+                let is_common = COMMON.iter().any(|prefix| KeyRange::prefix(*prefix).covers(range));
+                let as_own = is_poor && (access != Access::Write || is_common);
+                let way = way.or_else(|| self.way_to(StoreRole::Validator, subject).filter(|_| as_own));
                 let fix = way.map_or_else(|| binding.clone(), |way| format!("{way}, or {binding}"));
                 (format!("no rule lets `{}` {} these keys", subject.role, access.name()), Some(fix))
             }
@@ -365,7 +438,8 @@ impl AccessTable {
             (StoreRole::Owner, _) => "named as owner".to_owned(),
             (_, None) => "role of the user".to_owned(),
             (StoreRole::Validator, _) => {
-                format!("validator with stake {stake} at block {block}, and the minimum is {minimum_stake}")
+                let whose = if self.is_trusted(caller) { "the Network" } else { "another owner" };
+                format!("validator of {whose} with stake {stake} at block {block}, and the minimum is {minimum_stake}")
             }
             (StoreRole::Miner, _) => format!("registered on the subnet at block {block}"),
             (StoreRole::Observer, _) => {
@@ -394,7 +468,7 @@ impl Command {
     pub fn uses(&self) -> Vec<Use> {
         match self {
             Self::Execute(transaction) => transaction.uses(),
-            Self::Compact { .. } => vec![Use::Keys { access: Access::Write, range: KeyRange::prefix([]) }],
+            Self::Compact { .. } => vec![Use::Keys { access: Access::Delete, range: KeyRange::prefix([]) }],
             Self::GrantLease { .. } => vec![Use::NewLease],
             Self::RevokeLease { id } => vec![Use::Lease(*id)],
         }
@@ -421,7 +495,7 @@ impl Transaction {
                     uses.push(keys(Access::Write, &KeyRange::new(&*put.key, [])));
                     uses.extend((put.lease != 0).then_some(Use::Lease(put.lease)));
                 }
-                Operation::Delete(delete) => uses.push(keys(Access::Write, &delete.range)),
+                Operation::Delete(delete) => uses.push(keys(Access::Delete, &delete.range)),
                 Operation::Transaction(nested) => nested.add_uses(uses),
             }
         }
@@ -434,6 +508,11 @@ impl ReplicatedState {
         self.access.as_ref()
     }
 
+    /// The right that an action needs. In version 1, only writers delete.
+    pub fn right_for(&self, access: Access) -> Access {
+        if access == Access::Delete && self.version() < 2 { Access::Write } else { access }
+    }
+
     /// Decides whether a caller has all these rights. The group judges each command with this function when it applies the log.
     ///
     /// # Errors
@@ -443,7 +522,7 @@ impl ReplicatedState {
             self.access.as_ref().is_some_and(|table| table.judge(caller, access, range).is_ok())
         };
         let refused = uses.iter().find(|needed| match needed {
-            Use::Keys { access, range } => !may(*access, range),
+            Use::Keys { access, range } => !may(self.right_for(*access), range),
             Use::NewLease => !self.access.as_ref().is_some_and(|table| table.has_writes(caller)),
             // Otherwise, a caller could attach a key to the lease of another one, or end it.
             Use::Lease(id) => self
@@ -459,7 +538,7 @@ impl ReplicatedState {
         let Some(table) = &self.access else { return "the group has not read the chain yet".to_owned() };
         match refused {
             Use::Keys { access, range } => {
-                let Decision { standing, rule, .. } = table.explain(caller, *access, range);
+                let Decision { standing, rule, .. } = table.explain(caller, self.right_for(*access), range);
                 format!("{rule} ({standing})")
             }
             Use::NewLease => format!("no rule lets `{}` write a key", table.subject(caller).role),

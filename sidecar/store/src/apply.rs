@@ -13,6 +13,12 @@ use crate::{ApplyError, Command, MemberRecord, ReplicatedState, Reply, WEIGHTS_M
 impl ReplicatedState {
     /// Applies a command. A refused command does not change the state.
     pub fn apply(&mut self, command: Command) -> Reply {
+        let reply = self.dispatch(command);
+        self.limit_history();
+        reply
+    }
+
+    fn dispatch(&mut self, command: Command) -> Reply {
         let result = match command {
             Command::ReplaceWeights(table) => self.replace_weights(table),
             Command::RecordMember(record) => self.record_member(record),
@@ -44,8 +50,20 @@ impl ReplicatedState {
             Command::Certify(certificate) => return Reply::Envelope(self.certify(certificate).map(|()| Vec::new())),
             Command::Envelope(envelope) => return self.open(envelope),
             Command::ReplaceAccess(table) => {
-                self.access = Some(Arc::new(table));
+                let previous = self.access.replace(Arc::new(table));
+                self.clear_passed_uids(previous.as_deref());
                 Ok(())
+            }
+            Command::Resize { bytes } => {
+                self.v2.iter_mut().for_each(|v2| v2.size_bytes = Some(bytes));
+                Ok(())
+            }
+            Command::Maintain(maintenance) => {
+                self.maintain(&maintenance);
+                Ok(())
+            }
+            Command::RestorePart(part) => {
+                return self.restore_part(part).map_or_else(|error| Reply::Keys(Err(error)), |()| self.done());
             }
             Command::RecordElection(election) => {
                 self.record_election(election);
@@ -65,12 +83,13 @@ impl ReplicatedState {
         result.map_or_else(Reply::Refused, |()| Reply::Done)
     }
 
-    /// Refuses new data while the volume of a member is almost full.
+    /// Refuses new data while the store is full, or the volume of a member is almost full.
     pub(crate) fn check_space(&self, command: &keyspace::Command) -> Result<(), KeyspaceError> {
-        if !self.alarms.is_empty() && command.adds_data() { Err(KeyspaceError::NoSpace) } else { Ok(()) }
+        let is_full = !self.alarms.is_empty() || (self.version() >= 2 && self.is_full());
+        if is_full && command.adds_data() { Err(KeyspaceError::NoSpace) } else { Ok(()) }
     }
 
-    /// Changes keys or leases. This ends a restore whose client has failed, and frees its memory.
+    /// Changes keys or leases. This ends a [`Command::Restore`] whose client has failed, and frees its memory.
     pub(crate) fn execute(
         &mut self,
         author: Option<Author<'_>>,
@@ -101,6 +120,7 @@ impl ReplicatedState {
             // The memory of each block is free before the next one needs more.
             let added = std::mem::take(&mut self.restored).into_iter().try_for_each(|block| restore.add(&block));
             self.keyspace = added.and_then(|()| restore.finish()).map_err(|_| KeyspaceError::InvalidSnapshot)?;
+            self.clear_restored_uids();
         }
         Ok(())
     }

@@ -5,6 +5,8 @@
 //!
 //! The format in the first block is that of the whole file.
 
+use std::io::{self, Read};
+
 use sha2::{Digest as _, Sha256};
 
 use crate::SnapshotError;
@@ -27,6 +29,21 @@ pub(crate) fn end(size: usize, digest: Sha256) -> Vec<u8> {
     let digest = digest.chain_update(&end).finalize();
     end.extend_from_slice(&digest);
     end
+}
+
+/// Whether a file has all its bytes, by the digest at its end. Only a small part of the file is in memory at a time.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn is_complete(mut file: impl Read, size: u64) -> io::Result<bool> {
+    let Some(content) = size.checked_sub(32) else { return Ok(false) };
+    let (mut digest, mut part, mut content) = (Sha256::new(), Vec::new(), file.by_ref().take(content));
+    while content.by_ref().take(1 << 16).read_to_end(&mut part)? > 0 {
+        digest.update(&part);
+        part.clear();
+    }
+    file.take(32).read_to_end(&mut part)?;
+    Ok(digest.finalize()[..] == part)
 }
 
 /// Takes the first block out of the next bytes of a file. [`Command::Restore`] adds each block to a store, and the last one has the

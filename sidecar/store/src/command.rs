@@ -17,7 +17,7 @@ use crate::access::AccessTable;
 use crate::charter::Charter;
 use crate::envelope::{Certificate, Envelope, EnvelopeError};
 use crate::keyspace::{self, KeyspaceError};
-use crate::{ApplyError, WeightTable};
+use crate::{ApplyError, Maintenance, RestorePart, WeightTable};
 
 /// A change of the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +66,13 @@ pub enum Command {
     /// Puts a node at the end of the line of those that want to restart, or takes it out.
     #[expect(missing_docs, reason = "the field names are clear")]
     QueueRestart { node_id: u64, is_wanted: bool },
+    /// Sets the size at which the store refuses new values.
+    #[expect(missing_docs, reason = "the field name is clear")]
+    Resize { bytes: u64 },
+    /// Ends what deregistered hotkeys and failed restores have left. The leader proposes this.
+    Maintain(Maintenance),
+    /// Adds the next block of [`crate::backup`] to a store that is in use. All keys change with the last block.
+    RestorePart(RestorePart),
 }
 
 impl Command {
@@ -74,6 +81,14 @@ impl Command {
         match member.replica {
             0 => Self::RecordMember(MemberRecord { hotkey: member.hotkey, node_id, address: member.address.clone() }),
             _ => Self::RecordReplica { member: member.id(), node_id },
+        }
+    }
+
+    /// Whether the command can replace the whole keyspace.
+    pub fn ends_restore(&self) -> bool {
+        match self {
+            Self::Restore { block } | Self::RestorePart(RestorePart { block, .. }) => keyspace::Restore::is_last(block),
+            _ => false,
         }
     }
 
@@ -97,7 +112,11 @@ impl fmt::Display for Command {
             Self::RecordMember(record) => write!(f, "record member {} as node {}", record.hotkey, record.node_id),
             Self::SetAlarm { node_id, is_full: true } => write!(f, "raise the alarm of node {node_id}"),
             Self::SetAlarm { node_id, is_full: false } => write!(f, "end the alarm of node {node_id}"),
-            Self::Restore { block } => write!(f, "restore {} bytes of a snapshot", block.len()),
+            Self::Restore { block } | Self::RestorePart(RestorePart { block, .. }) => {
+                write!(f, "restore {} bytes of a snapshot", block.len())
+            }
+            Self::Resize { bytes } => write!(f, "resize the store to {bytes} bytes"),
+            Self::Maintain(maintenance) => write!(f, "maintain the store at block {}", maintenance.block),
             Self::Keys(command) => show(command, f),
             Self::Request { caller, command } => {
                 show(command, f)?;

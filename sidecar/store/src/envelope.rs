@@ -141,6 +141,12 @@ pub(crate) struct Writer {
     sequence: u64,
 }
 
+impl Writer {
+    pub(crate) fn certificate(&self) -> &Certificate {
+        &self.signer.certificate
+    }
+}
+
 /// The reason why an envelope has changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
@@ -166,9 +172,11 @@ impl ReplicatedState {
         self.signed_group().is_none()
     }
 
-    /// Generation of the last certificate of a hotkey, 0 if there is none.
+    /// Generation of the last certificate of a hotkey. Without one, the highest generation that was removed, because the hotkey may
+    /// have had it.
     pub fn generation(&self, hotkey: &Hotkey) -> u64 {
-        self.writers.get(hotkey).map_or(0, |writer| writer.signer.certificate.generation)
+        let removed = self.v2.as_ref().map_or(0, |v2| v2.removed_generation);
+        self.writers.get(hotkey).map_or(removed, |writer| writer.certificate().generation)
     }
 
     /// The generation that the next certificate of a member must exceed.
@@ -266,7 +274,7 @@ impl ReplicatedState {
         let limits = self.access.as_ref().map(|table| table.limits(caller)).unwrap_or_default();
         let [keys, bytes] = [limits.keys, limits.bytes].map(|limit| limit.unwrap_or(u64::MAX));
         let author = keyspace::Author { name: caller, quota: keyspace::Usage { keys, bytes } };
-        self.execute(Some(author), command)
+        self.execute_in_share(author, command)
     }
 }
 

@@ -10,6 +10,7 @@
 //! A compaction has two parts. [`Command::Compact`] forbids older revisions on all replicas. [`Keyspace::sweep`] frees their
 //! memory on this replica. Until then, watchers that are still reading can finish.
 
+mod cleanup;
 mod events;
 mod history;
 mod lease_clock;
@@ -18,6 +19,7 @@ mod proofs;
 mod range;
 mod request;
 mod snapshot;
+mod space;
 mod transaction;
 mod writers;
 
@@ -80,7 +82,7 @@ pub enum KeyspaceError {
     LeaseTtlTooLarge,
     #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
-    #[error("the store is not empty: restore a snapshot into the store of a new group")]
+    #[error("the store is not empty: pass `--replace` to replace all its keys")]
     NotEmpty,
     #[error("the snapshot is damaged or incomplete: nothing has changed")]
     InvalidSnapshot,
@@ -110,8 +112,10 @@ pub struct Keyspace {
     /// Revision up to which the memory of older versions is free. At most `compacted`.
     swept: i64,
     bytes: u64,
-    /// Part of `bytes` for versions that were replaced.
-    replaced_bytes: u64,
+    /// Size of the names and current values of all keys.
+    current_bytes: u64,
+    /// What compactions can free. Unlike `bytes`, this does not depend on sweeps.
+    history_bytes: u64,
     /// Memory of the proofs.
     pub(crate) proofs: Memory,
     /// Number of keys that are not deleted.
@@ -139,7 +143,8 @@ impl Default for Keyspace {
             compacted: -1,
             swept: -1,
             bytes: 0,
-            replaced_bytes: 0,
+            current_bytes: 0,
+            history_bytes: 0,
             proofs: Memory::default(),
             existing: 0,
             digest: [0; 32],
@@ -197,14 +202,6 @@ impl Keyspace {
         self.bytes + self.proofs.bytes()
     }
 
-    /// The revision whose compaction frees the older half of the history. `None` while values that were replaced need less than an
-    /// eighth of the memory, or if the last compaction is not complete.
-    pub fn old_history(&self) -> Option<i64> {
-        let middle = self.changes.get(self.changes.len() / 2)?.revision;
-        let is_worth_it = self.replaced_bytes >= self.bytes / 8 && middle > self.compacted;
-        (is_worth_it && self.is_swept()).then_some(middle)
-    }
-
     /// What a caller stores.
     pub fn usage(&self, caller: &str) -> Usage {
         self.writers.usage(caller)
@@ -237,6 +234,8 @@ impl Keyspace {
         if revision > self.revision {
             return Err(KeyspaceError::FutureRevision);
         }
+        self.history_bytes -=
+            self.steps_of_compaction().take_while(|step| step.0 <= revision).map(|step| step.1).sum::<u64>();
         self.compacted = revision;
         Ok(())
     }
@@ -261,9 +260,7 @@ impl Keyspace {
         let kept = self.changes.range(..end - gone).cloned().collect::<Vec<_>>();
         for Change { key, .. } in checked.into_iter().chain(kept) {
             let Some(history) = self.keys.get_mut(&key) else { continue };
-            let freed = history.sweep(until);
-            self.bytes -= freed;
-            self.replaced_bytes -= freed;
+            self.bytes -= history.sweep(until);
             if history.ended_before(until) {
                 self.keys.remove(&key);
                 self.bytes -= key_bytes(&key) + VERSION_OVERHEAD_BYTES;
@@ -309,8 +306,13 @@ impl Keyspace {
     /// Adds a version to the versions of its key and to its lease.
     fn insert(&mut self, name: &[u8], version: Version) -> Key {
         let lease = version.lease;
-        if !version.is_deletion() {
-            self.writers.add(version.writer, Usage::of(name, &version.value));
+        let is_history = version.mod_revision > self.compacted;
+        if version.is_deletion() {
+            self.history_bytes += space::deletion_bytes(name);
+        } else {
+            let usage = Usage::of(name, &version.value);
+            self.writers.add(version.writer, usage);
+            self.current_bytes += usage.bytes;
         }
         self.bytes += version.bytes();
         self.existing += u64::from(!version.is_deletion());
@@ -319,9 +321,11 @@ impl Keyspace {
         let (key, old_lease) = if let Some((key, history)) = found {
             if let Some(replaced) = history.latest() {
                 self.existing -= 1;
-                self.writers.remove(replaced.writer, Usage::of(name, &replaced.value));
+                let usage = Usage::of(name, &replaced.value);
+                self.writers.remove(replaced.writer, usage);
+                self.current_bytes -= usage.bytes;
+                self.history_bytes += if is_history { space::replaced_bytes(name, replaced) } else { 0 };
             }
-            self.replaced_bytes += history.latest_bytes();
             (key.clone(), history.push(version))
         } else {
             let key: Key = name.into();

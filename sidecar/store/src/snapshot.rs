@@ -1,7 +1,8 @@
 //! Encodes the state as bytes: `MYCS`, the format in two bytes, and blocks with their length in four bytes.
 //!
 //! The format is the [version](crate::VERSION) of the state, so members of an earlier release can read it during an upgrade.
-//! The first block has the SHA-256 and the data of the group. The other blocks are those of [`Keyspace::snapshot`].
+//! The first block has the SHA-256 and the data of the group. The next blocks are those of [`Keyspace::snapshot`]. The blocks of a
+//! restore that has not ended follow.
 //!
 //! [`Keyspace::snapshot`]: crate::keyspace::Keyspace::snapshot
 
@@ -13,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use crate::access::AccessTable;
 use crate::keyspace::{Keyspace, KeyspaceError, Restore, SnapshotReader};
-use crate::state::append;
+use crate::state::{Version2, append};
 use crate::{ReplicatedState, SnapshotError, VERSION};
 
 const MAGIC: &[u8; 4] = b"MYCS";
@@ -24,13 +25,15 @@ pub struct FileReader {
     /// Everything before the blocks.
     pub(crate) head: Vec<u8>,
     pub(crate) keys: SnapshotReader,
+    /// Blocks after those of the keys.
+    pub(crate) staged: std::vec::IntoIter<Arc<[u8]>>,
     /// For files that end with their digest: the size and the digest so far.
     pub(crate) end: Option<(usize, Sha256)>,
 }
 
 impl FileReader {
     pub(crate) fn new(keyspace: &Keyspace) -> Self {
-        Self { head: Vec::new(), keys: keyspace.read_snapshot(), end: None }
+        Self { head: Vec::new(), keys: keyspace.read_snapshot(), staged: Vec::new().into_iter(), end: None }
     }
 
     /// The oldest revision that is still needed. Nobody may sweep later ones until the end of the file.
@@ -46,7 +49,7 @@ impl FileReader {
         if !self.head.is_empty() {
             return Ok(Some(take(&mut self.head)));
         }
-        let Some(block) = self.keys.next_block(keyspace)? else {
+        let Some(block) = self.keys.next_block(keyspace)?.or_else(|| Some(self.staged.next()?.to_vec())) else {
             return Ok(self.end.take().map(|(size, digest)| crate::backup::end(size, digest)));
         };
         let part = [&length(&block), &block[..]].concat();
@@ -72,7 +75,7 @@ impl ReplicatedState {
         head[prefix - 4..prefix].copy_from_slice(&length);
         let checksum = Sha256::digest(&head[prefix + 32..]);
         head[prefix..prefix + 32].copy_from_slice(&checksum);
-        FileReader { head, ..FileReader::new(&self.keyspace) }
+        FileReader { head, staged: self.staged_blocks().into_iter(), ..FileReader::new(&self.keyspace) }
     }
 
     /// Encodes the whole state.
@@ -107,11 +110,21 @@ impl ReplicatedState {
         }
         let ((weights, members, node_ids, alarms, elections, restored, access, writers), rest) =
             postcard::take_from_bytes(group).map_err(SnapshotError::Decode)?;
-        let v2 = (format >= 2).then(|| postcard::from_bytes(rest)).transpose().map_err(SnapshotError::Decode)?;
+        let mut v2: Option<Version2> =
+            (format >= 2).then(|| postcard::from_bytes(rest)).transpose().map_err(SnapshotError::Decode)?;
         let access: Option<AccessTable> = access;
         let mut restore = Restore::default();
         while let Some(block) = read_block(&mut bytes)? {
             restore.add(&block)?;
+            if Restore::is_last(&block) {
+                break;
+            }
+        }
+        if let Some(staged) = v2.as_mut().and_then(|v2| v2.staged.as_mut()) {
+            staged.load(|| read_block(&mut bytes))?;
+        }
+        if read_block(&mut bytes)?.is_some() {
+            return Err(SnapshotError::Damaged);
         }
         let (access, keyspace) = (access.map(Arc::new), restore.finish()?);
         Ok(Self { weights, members, node_ids, alarms, elections, restored, access, writers, keyspace, v2 })

@@ -12,6 +12,7 @@ use crate::access::AccessTable;
 use crate::charter::Charter;
 use crate::envelope::Writer;
 use crate::keyspace::Keyspace;
+use crate::restore::Staged;
 use crate::{ApplyError, MemberRecord, WeightTable};
 
 /// Maximum number of entries of a weight table. The chain allows at most 64 validators on a subnet of 256 slots.
@@ -59,6 +60,14 @@ pub(crate) struct Version2 {
     pub(crate) charter: Option<Charter>,
     /// Nodes that want to restart. The first one has the turn.
     pub(crate) restarts: Vec<u64>,
+    /// Size at which the store refuses new values. `None` for the default.
+    pub(crate) size_bytes: Option<u64>,
+    /// Deregistered callers that have left something, with the block at which the leader found them.
+    pub(crate) departed: BTreeMap<String, u64>,
+    /// Highest generation of all certificates that were removed.
+    pub(crate) removed_generation: u64,
+    /// The restore that has not ended yet.
+    pub(crate) staged: Option<Staged>,
 }
 
 impl ReplicatedState {

@@ -1,12 +1,20 @@
 //! The rules of the store's access control, as users write them: in the Network, and in the file of a store on its own.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{Hotkey, ValueError};
+
+/// Size of the keys and values in the store of a group, in MiB, unless the Network has another one.
+pub const SIZE_MIB_DEFAULT: u32 = 64;
+/// Sizes that a Network can choose. Half of the smallest one is more than the largest request.
+pub const SIZES_MIB: RangeInclusive<u32> = 8..=1024;
+/// Number of blocks for which the keys of a deregistered hotkey stay, unless the Network has another one: a day.
+pub const RETENTION_BLOCKS_DEFAULT: u32 = 7200;
 
 /// What a caller of the store is. A binding to a role also holds for the roles above it, and a denial also for those below it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -120,6 +128,29 @@ impl KeyPrefix {
     pub fn before_uid(&self, name: &str) -> String {
         self.0.split(Self::UID).next().unwrap_or_default().replace(Self::HOTKEY, name)
     }
+
+    /// Whether each hotkey has keys of its own with this prefix.
+    pub fn is_per_hotkey(&self) -> bool {
+        self.0.contains(Self::HOTKEY)
+    }
+
+    /// Whether the next holder of a UID gets the same keys with this prefix.
+    pub fn is_per_uid(&self) -> bool {
+        self.0.contains(Self::UID) && !self.is_per_hotkey()
+    }
+
+    /// Checks that the keys of one UID are not among those of another one. Parsing accepts such a prefix, because logs contain it.
+    ///
+    /// # Errors
+    /// Nothing ends the number of the UID.
+    pub fn check_uid(&self) -> Result<(), ValueError> {
+        let after = self.0.split(Self::UID).skip(1);
+        if self.is_per_uid() && after.flat_map(str::chars).all(|c| c.is_ascii_digit()) {
+            let expected = "gives no rights, because UID 1 would get the keys of UID 10: add `/` after {uid}";
+            return Err(ValueError::new("bindings", &self.0, expected));
+        }
+        Ok(())
+    }
 }
 
 impl FromStr for KeyPrefix {
@@ -216,7 +247,7 @@ pub struct StoreLimits {
     pub requests_per_second: Option<u32>,
 }
 
-/// Access to the store of a group, in addition to the built-in rules.
+/// The size of the store of a group, and access to it in addition to the built-in rules.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreAccess {
@@ -228,6 +259,12 @@ pub struct StoreAccess {
     pub deny: Vec<Denial>,
     /// Limits that replace the built-in ones.
     pub limits: Vec<LimitRule>,
+    /// Size of all keys and values, in MiB. Absent for [`SIZE_MIB_DEFAULT`], because earlier releases refuse this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size_mib: Option<u32>,
+    /// Number of blocks for which the keys of a deregistered hotkey stay. Absent for [`RETENTION_BLOCKS_DEFAULT`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention_blocks: Option<u32>,
 }
 
 impl StoreAccess {
@@ -235,11 +272,25 @@ impl StoreAccess {
         *self == Self::default()
     }
 
-    /// Checks that each rule is for a role or for a hotkey.
+    /// Size of all keys and values, in bytes.
+    pub fn size_bytes(&self) -> u64 {
+        u64::from(self.size_mib.unwrap_or(SIZE_MIB_DEFAULT)) << 20
+    }
+
+    /// The first prefix of a binding that gives no rights. All other rules still hold.
+    pub fn ignored_prefix(&self) -> Option<ValueError> {
+        let mut prefixes = self.bindings.iter().flat_map(|binding| binding.read.iter().chain(&binding.write));
+        prefixes.find_map(|prefix| prefix.check_uid().err())
+    }
+
+    /// Checks the size, and that each rule is for a role or for a hotkey.
     ///
     /// # Errors
-    /// The name in a rule is neither.
+    /// The size is out of bounds, or the name in a rule is neither.
     pub fn check(&self) -> Result<(), ValueError> {
+        if let Some(size) = self.size_mib.filter(|size| !SIZES_MIB.contains(size)) {
+            return Err(ValueError::new("size_mib", size, "is out of bounds: use 8 to 1024"));
+        }
         let (bindings, denials) = (self.bindings.iter().map(|rule| &rule.to), self.deny.iter().map(|rule| &rule.to));
         let limits = self.limits.iter().map(|rule| &rule.to);
         bindings.chain(denials).chain(limits).try_for_each(Grantee::check_hotkey)
@@ -286,5 +337,27 @@ mod tests {
         assert!(parse(r#"{"deny": [{"to": "a/b", "keys": [""]}]}"#).unwrap_err().contains("is not a name"));
         let typo = parse(r#"{"bindings": [{"to": "miners"}]}"#).unwrap().check().unwrap_err().to_string();
         assert!(typo.starts_with("to: `miners` is neither a role"), "{typo}");
+        let large = parse(r#"{"size_mib": 1025}"#).unwrap().check().unwrap_err().to_string();
+        assert_eq!(
+            large,
+            format!("size_mib: `1025` is out of bounds: use {} to {}", SIZES_MIB.start(), SIZES_MIB.end())
+        );
+    }
+
+    #[test]
+    fn defaults_have_only_the_fields_of_earlier_releases() {
+        let text = serde_json::to_string(&StoreAccess::default()).unwrap();
+        assert_eq!(text, r#"{"owners":[],"bindings":[],"deny":[],"limits":[]}"#);
+    }
+
+    #[test]
+    fn prefix_that_can_match_another_uid_parses_and_fails_its_check() {
+        let is_valid = |text: &str| text.parse::<KeyPrefix>().unwrap().check_uid().is_ok();
+        for text in ["results/{uid}", "{uid}0", "{uid}{uid}"] {
+            assert!(!is_valid(text), "{text}");
+        }
+        for text in ["", "results/1", "results/{uid}/", "{uid}-", "{uid}/{uid}", "{hotkey}/{uid}"] {
+            assert!(is_valid(text), "{text}");
+        }
     }
 }

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::client::leases::LeaseTask;
+use crate::client::maintenance::MaintenanceTask;
 use crate::client::requests::Reads;
 use crate::election::campaign::{Campaigner, Contact};
 use crate::election::hand_over::{HAND_OVER_LEASES, hand_over, successor};
@@ -118,6 +119,8 @@ impl Inner {
         self.spawn(heartbeat.run());
         self.spawn(self.leader_task(link).run());
         self.spawn(leases.run());
+        let (raft, replica, access) = (self.raft.clone(), self.replica.clone(), self.access.subscribe());
+        self.spawn(MaintenanceTask { raft, replica, timing: self.timing, access }.run());
     }
 
     /// Spawns a task that the shutdown cancels at any point, because without a quorum the task may wait for long.

@@ -29,8 +29,8 @@ pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 const _: () = assert!(2 * FRAME_BYTES_MAX <= SEGMENT_BYTES, "a message must fit into one log segment");
 /// Size of a snapshot chunk, in bytes. A heartbeat on the same connection waits only milliseconds for such a chunk.
 pub(crate) const CHUNK_BYTES: usize = 512 * 1024;
-/// Maximum size of an accepted snapshot, in bytes. The store refuses new values long before.
-pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+/// Maximum size of an accepted snapshot, in bytes. It can have the largest store, with its history and a backup that is being restored.
+pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 4 * ((*sidecar_util::access::SIZES_MIB.end() as u64) << 20);
 
 /// Version of all messages. Members reject messages of other versions, so a new version needs a migration.
 const VERSION: u8 = 1;

@@ -209,10 +209,15 @@ impl Replica {
             keyspace::Command::RevokeLease { id } => Some((*id, None)),
             _ => None,
         };
-        let restores = matches!(command, Command::Restore { .. });
+        let restores = command.ends_restore();
         let leases: Vec<_> = command.keys().iter().map(lease).collect();
         let changes_rights = matches!(command, Command::ReplaceAccess(_));
+        let revokes_leases = matches!(command, Command::Maintain(_));
+        let had: Vec<_> = if revokes_leases { state.keyspace().leases().collect() } else { Vec::new() };
         let reply = state.apply(command);
+        for (id, _) in had.into_iter().filter(|(id, _)| state.keyspace().lease(*id).is_none()) {
+            self.leases.lock().remove(id);
+        }
         let revision = state.keyspace().revision();
         if restores && revision > before {
             self.wake_after_snapshot(state, watchers, before + 1);

@@ -11,6 +11,7 @@ use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use sidecar_store::ReplicatedState;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use crate::state::proposals::Proposals;
 use crate::state::replica::{Replica, StateFile};
@@ -29,6 +30,8 @@ pub(crate) struct StateMachine {
     replica: Arc<Replica>,
     proposals: Arc<Proposals>,
     file: Arc<SnapshotFile>,
+    /// Each [`SnapshotBuilder`] holds this, because it fails if a restore replaces the keys that it reads.
+    building: Arc<RwLock<()>>,
 }
 
 impl StateMachine {
@@ -36,7 +39,8 @@ impl StateMachine {
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         let file = Arc::new(SnapshotFile::of(folder)?);
         let (replica, proposals) = <(Arc<Replica>, Arc<Proposals>)>::default();
-        let mut machine = Self { last: None, membership: StoredMembership::default(), replica, proposals, file };
+        let (membership, building) = (StoredMembership::default(), Arc::default());
+        let mut machine = Self { last: None, membership, replica, proposals, file, building };
         if let Some((meta, mut snapshot)) = machine.file.open()? {
             machine.restore(&meta, snapshot.take_state().map_err(|_| machine.file.damaged())?);
         }
@@ -106,6 +110,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 EntryPayload::Blank => self.replica.apply(index, None),
                 EntryPayload::Normal(proposal) => {
                     let command = proposal.command()?;
+                    if command.ends_restore() {
+                        drop(self.building.write().await);
+                    }
                     self.proposals.reply(proposal.id(), self.replica.apply(index, Some(command)))
                 }
                 EntryPayload::Membership(membership) => {
@@ -122,7 +129,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let meta = SnapshotMeta { last_log_id: self.last, last_membership: self.membership.clone() };
-        SnapshotBuilder { meta, state: self.replica.file(None, ReplicatedState::reader), file: self.file.clone() }
+        let building = self.building.clone().read_owned().await;
+        let state = self.replica.file(None, ReplicatedState::reader);
+        SnapshotBuilder { meta, state, file: self.file.clone(), _building: building }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, mut snapshot: StoredSnapshot) -> io::Result<()> {
@@ -146,6 +155,7 @@ pub(crate) struct SnapshotBuilder {
     meta: SnapshotMeta,
     state: StateFile,
     file: Arc<SnapshotFile>,
+    _building: OwnedRwLockReadGuard<()>,
 }
 
 /// Blocks.
@@ -210,6 +220,23 @@ mod tests {
         assert_eq!(machine.get_current_snapshot().await.unwrap().unwrap().meta, meta(5));
         let mut reopened = StateMachine::open(dir.path()).unwrap();
         assert_eq!(reopened.get_current_snapshot().await.unwrap().unwrap().meta, meta(5));
+    }
+
+    #[tokio::test]
+    async fn restore_waits_for_the_snapshot_that_reads_the_old_keys() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut machine = StateMachine::open(dir.path()).unwrap();
+        let mut builder = machine.get_snapshot_builder().await;
+        let backup = ReplicatedState::default();
+        let entries = (1..).zip(backup.keyspace().snapshot()).map(|(index, block)| {
+            let payload = EntryPayload::Normal((&sidecar_store::Command::Restore { block }).into());
+            Ok((openraft::Entry { log_id: meta(index).last_log_id.unwrap(), payload }, None))
+        });
+        let build = async move { builder.build_snapshot().await.map(drop) };
+        let entries = futures::stream::iter(entries.collect::<Vec<_>>());
+        let (applied, written) = futures::future::join(machine.apply(entries), build).await;
+        applied.unwrap();
+        written.unwrap();
     }
 
     #[tokio::test]

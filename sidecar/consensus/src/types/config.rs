@@ -18,7 +18,7 @@ pub struct ConsensusConfig {
     pub replica: u8,
     /// Subnet of the validator. Any member can lead and derive the roles, so all of them need the same one.
     pub netuid: NetUid,
-    /// Free space of the volume, in bytes, below which the group refuses new data.
+    /// Free space of the volume, in bytes, below which the group refuses new data. A large store needs more.
     pub reserve_bytes: u64,
 }
 

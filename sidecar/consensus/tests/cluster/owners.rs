@@ -219,7 +219,10 @@ async fn other_owner_is_a_learner_until_it_gets_the_vote_and_leaves_when_it_is_r
     let mut lab = Lab::shared(false).await;
     assert_eq!(lab.reason(20).await, "the founder has given it no vote");
     assert_eq!(lab.write(20, &format!("validators/{}/a", hotkey(20))).await, Ok(()));
-    assert_eq!(lab.get(20).restore(Vec::new()).await, Err(RequestError::Denied));
+    assert_eq!(
+        lab.get(20).restore(sidecar_store::Command::RestorePart(<_>::default())).await,
+        Err(RequestError::Denied)
+    );
     let foreign = lab.get(20).writer(FakeKey::new(4)).execute(put("a", "1")).await;
     assert_eq!(foreign, Err(RequestError::Denied), "a learner passes on no writes of others");
 

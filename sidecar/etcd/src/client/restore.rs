@@ -5,18 +5,24 @@ use std::io::Read;
 use futures::stream;
 use sidecar_etcd_api::etcdserverpb::SnapshotResponse;
 use sidecar_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use tonic::Status;
+use tonic::metadata::MetadataValue;
 use tonic::transport::Endpoint;
+use tonic::{Request, Status};
+
+use crate::protocol::calls::RestoreMode;
 
 /// Size of a message with a part of the snapshot, in bytes.
 const PART_BYTES: u64 = 64 * 1024;
 
-/// Adds the keys of a snapshot to an empty store, and returns the revision of the store. `address` is `unix:///PATH` or
-/// `http://HOST:PORT`.
+/// Gives a store the keys of a snapshot, and returns the revision of the store. `address` is `unix:///PATH` or `http://HOST:PORT`.
 ///
 /// # Errors
 /// No store answers at the address, or it rejects the snapshot.
-pub async fn restore(address: &str, mut snapshot: impl Read + Send + 'static) -> Result<i64, Status> {
+pub async fn restore(
+    address: &str,
+    mode: RestoreMode,
+    mut snapshot: impl Read + Send + 'static,
+) -> Result<i64, Status> {
     let failed = |error: tonic::transport::Error| Status::from_error(Box::new(error));
     let channel = Endpoint::from_shared(address.to_owned()).map_err(failed)?.connect().await.map_err(failed)?;
     // The process can share the memory of a sidecar, so the file is never in memory as a whole.
@@ -26,6 +32,8 @@ pub async fn restore(address: &str, mut snapshot: impl Read + Send + 'static) ->
         snapshot.by_ref().take(PART_BYTES).read_to_end(&mut blob).ok().filter(|read| *read > 0)?;
         Some(SnapshotResponse { blob, ..SnapshotResponse::default() })
     });
-    let response = MaintenanceClient::new(channel).restore(stream::iter(parts)).await?;
+    let mut request = Request::new(stream::iter(parts));
+    request.metadata_mut().insert(RestoreMode::KEY, MetadataValue::from_static(mode.name()));
+    let response = MaintenanceClient::new(channel).restore(request).await?;
     Ok(response.into_inner().header.map_or(0, |header| header.revision))
 }

@@ -9,14 +9,15 @@ use sidecar_etcd_api::etcdserverpb::{
     HashKvResponse, MemberListRequest, MemberListResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
     StatusResponse,
 };
+use sidecar_store::ReplicatedState;
 use sidecar_store::access::{Access, Use};
-use sidecar_store::keyspace::{Hash, KeyRange, Keyspace, KeyspaceError, Restore};
-use sidecar_store::{SnapshotError, backup};
+use sidecar_store::keyspace::{Hash, KeyRange, Keyspace};
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::protocol::calls::RestoreMode;
 use crate::protocol::convert::rejection;
 use crate::services::api::Api;
-use crate::store::member::{Member, Position};
+use crate::store::member::Position;
 
 /// The version of etcd whose behaviour the store has. kube-apiserver uses some calls only from certain versions on.
 const ETCD_VERSION: &str = "3.7.0";
@@ -51,20 +52,21 @@ impl Maintenance for Api {
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         self.caller(request.metadata()).await?;
-        let (revision, bytes) = self.0.read(|keyspace| (keyspace.revision(), keyspace.bytes()));
+        let (revision, bytes, data) =
+            self.0.read(|keyspace| (keyspace.revision(), keyspace.bytes(), keyspace.data_bytes()));
         let Position { term, leader, last_index, applied_index } = self.0.position();
         let full = self.0.full_members();
         let full =
-            full.iter().map(|id| format!("member {id:x} is full: delete keys and compact, or make its volume larger"));
+            full.iter().map(|id| format!("member {id:x} is full: delete keys, or make the store or the volume larger"));
         let errors = (leader == 0).then(|| "etcdserver: no leader".to_owned()).into_iter().chain(full).collect();
         let size = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
         Ok(Response::new(StatusResponse {
             header: Some(self.0.header(revision)),
             version: ETCD_VERSION.to_owned(),
             // etcdctl divides by this size.
-            db_size: size(bytes.max(1)),
-            db_size_in_use: size(bytes),
-            db_size_quota: size(self.0.settings.quota_bytes),
+            db_size: size(bytes.max(data).max(1)),
+            db_size_in_use: size(data),
+            db_size_quota: size(self.0.read_state(ReplicatedState::size_bytes)),
             leader,
             raft_index: last_index,
             raft_applied_index: applied_index,
@@ -98,13 +100,11 @@ impl Maintenance for Api {
         request: Request<Streaming<SnapshotResponse>>,
     ) -> Result<Response<SnapshotResponse>, Status> {
         let caller = self.caller(request.metadata()).await?;
-        self.read_as(&caller, &[all(Access::Write)], |_| ())?;
-        let restored = self.0.restore_all(request.into_inner()).await;
-        if restored.is_err() {
-            // The store may have some of the blocks.
-            let _ = self.0.restore(Vec::new()).await;
-        }
-        restored?;
+        self.authorise(&caller, &[all(Access::Delete)]).await?;
+        let (member, mode) = (self.0.clone(), RestoreMode::of(request.metadata()));
+        // The task also frees the blocks of a client that has disconnected.
+        let restored = tokio::spawn(async move { member.restore(mode, request.into_inner()).await }).await;
+        restored.map_err(|error| Status::internal(error.to_string()))??;
         let revision = self.0.read(Keyspace::revision);
         Ok(Response::new(SnapshotResponse { header: Some(self.0.header(revision)), ..SnapshotResponse::default() }))
     }
@@ -123,31 +123,5 @@ impl Maintenance for Api {
         let Hash { hash, compacted, revision } = read.1.map_err(rejection)?;
         let header = Some(self.0.header(read.0));
         Ok(Response::new(HashKvResponse { header, hash, compact_revision: compacted, hash_revision: revision }))
-    }
-}
-
-impl Member {
-    /// Adds all blocks of a file to an empty store.
-    async fn restore_all(&self, mut parts: Streaming<SnapshotResponse>) -> Result<(), Status> {
-        let mut bytes = Vec::new();
-        while let Some(part) = parts.message().await? {
-            bytes.extend(part.blob);
-            while let Some(block) =
-                backup::take_block(&mut bytes).map_err(|error| Status::invalid_argument(error.to_string()))?
-            {
-                // The keyspace reports every unreadable snapshot as damaged.
-                if Restore::is_first(&block)
-                    && let Err(newer @ SnapshotError::TooNew { .. }) = Restore::default().add(&block)
-                {
-                    return Err(Status::failed_precondition(newer.to_string()));
-                }
-                let is_last = Restore::is_last(&block);
-                self.restore(block).await?;
-                if is_last {
-                    return Ok(());
-                }
-            }
-        }
-        Err(rejection(KeyspaceError::InvalidSnapshot))
     }
 }

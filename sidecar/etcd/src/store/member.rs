@@ -36,7 +36,7 @@ pub struct Settings {
     pub name: String,
     /// URLs at which clients reach the member.
     pub client_urls: Vec<String>,
-    /// Size in bytes at which the store refuses new values.
+    /// Size in bytes at which a standalone store refuses new values. A group replicates its size.
     pub quota_bytes: u64,
     /// The clients. Their rights depend on this.
     pub clients: Clients,
@@ -91,6 +91,7 @@ impl Member {
         let [cluster_id, id] = std::array::from_fn(|_| random.random_range(1..=u64::MAX));
         let replica = Arc::new(Replica::default());
         replica.apply(0, Some(sidecar_store::Command::Upgrade));
+        replica.apply(0, Some(sidecar_store::Command::Resize { bytes: settings.quota_bytes }));
         if let Clients::Users(users) = &settings.clients {
             replica.apply(0, Some(sidecar_store::Command::ReplaceAccess(users.table.clone())));
         }
@@ -143,23 +144,20 @@ impl Member {
         Ok(reply)
     }
 
+    /// Compacts the history of a group that has members of an earlier release. Later versions do this when they apply the log.
     async fn forget_old_history(&self) {
-        // A key that changes with each block would otherwise fill the store with its history.
-        let is_half_full = |keyspace: &Keyspace| keyspace.bytes() >= self.settings.quota_bytes / 2;
-        let old = self.read(|keyspace| if is_half_full(keyspace) { keyspace.old_history() } else { None });
-        if let Some(revision) = old {
+        if let Some(revision) = self.read_state(ReplicatedState::due_compaction) {
             // Another client may have done the same in the meantime.
             let _ = self.execute(&None, Command::Compact { revision }).await;
         }
     }
 
-    /// Adds the next block of a snapshot to an empty store.
-    pub(crate) async fn restore(&self, block: Vec<u8>) -> Result<(), Status> {
-        let reply = match &self.log {
-            Log::Standalone(index) => self.apply(index, sidecar_store::Command::Restore { block })?,
-            Log::Group(consensus) => consensus.restore(block).await.map_err(failure)?,
-        };
-        reply.map(drop).map_err(rejection)
+    /// Executes a command with the next block of a snapshot.
+    pub(crate) async fn add_block(&self, block: sidecar_store::Command) -> Result<KeysReply, Status> {
+        match &self.log {
+            Log::Standalone(index) => self.apply(index, block),
+            Log::Group(consensus) => consensus.restore(block).await.map_err(failure),
+        }
     }
 
     /// Applies a command of a single member.
@@ -248,7 +246,7 @@ impl Member {
     /// The members that have no space for new data.
     pub(crate) fn full_members(&self) -> Vec<u64> {
         let mut full = self.replica.alarms();
-        if self.read(Keyspace::bytes) >= self.settings.quota_bytes && !full.contains(&self.id) {
+        if self.read_state(ReplicatedState::is_full) && !full.contains(&self.id) {
             full.push(self.id);
         }
         full

@@ -232,7 +232,6 @@ async fn watches_requests_and_leases_end_when_the_validator_falls_below_the_mini
     assert_eq!(other.renew(lease.id).await, 0, "the lease belongs to another hotkey");
     let shared = || WatchCreateRequest { key: b"shared/".into(), range_end: b"shared0".into(), ..<_>::default() };
     let (mut watch, mut watch_of_other) = (poor.watch().await, other.watch().await);
-    assert!(watch.create_with(all()).await.canceled);
     assert!(!watch.create_with(shared()).await.canceled);
     assert!(!watch_of_other.create_with(shared()).await.canceled);
     assert_eq!(replica.watches(), 1);
@@ -308,7 +307,7 @@ impl Outside {
     }
 }
 
-/// The group knows a validator of another owner and a miner.
+/// The group knows a miner, and a validator of another owner to which a binding gives the shared keys.
 fn observe_external_clients(group: &Group, validator: Hotkey, miner: Hotkey) {
     let neuron = |(uid, hotkey)| ObservedNeuron {
         hotkey,
@@ -319,6 +318,10 @@ fn observe_external_clients(group: &Group, validator: Hotkey, miner: Hotkey) {
     let observation = Observation {
         block: 100,
         neurons: [(0, validator), (1, miner)].map(neuron).into(),
+        access: serde_json::from_str(
+            r#"{"bindings": [{"to": "validator", "read": ["miners/"], "write": ["shared/"]}]}"#,
+        )
+        .unwrap(),
         minimum_stake: Tao::from_rao(1000),
         ..Observation::default()
     };
@@ -595,6 +598,7 @@ async fn token_reads_with_the_rights_of_its_hotkey_and_changes_nothing() {
     assert_eq!(client.get("shared/a").await.unwrap().unwrap(), b"1");
     assert_eq!(login.hotkey().await, miner.hotkey());
     assert_eq!(client.get("validators/a").await.unwrap_err().code(), Code::PermissionDenied);
+    assert!(client.watch().await.create_with(all()).await.canceled);
 
     let put = PutRequest { key: format!("miners/{}/a", miner.hotkey()).into(), ..PutRequest::default() };
     let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(put)) }];

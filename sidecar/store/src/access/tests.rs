@@ -72,7 +72,7 @@ fn named(text: &str) -> String {
 
 #[test]
 fn built_in_rules_with_bindings_and_denials() {
-    use Access::{Read, Write};
+    use Access::{Delete, Read, Write};
 
     let rules = r#"{
         "bindings": [{"to": "miner", "read": ["jobs/"], "write": ["results/{uid}/"]}, {"to": "$6", "read": ["a", "jobs/private/"]}],
@@ -100,10 +100,17 @@ fn built_in_rules_with_bindings_and_denials() {
     check(MEMBER, Write, "miners/$5/1", "", false);
     check(MEMBER, Read, "jobs/private/1", "", true);
     check(MEMBER, Write, "results/2/", "", true);
-    check(MEMBER, Read, "other", "", false);
-    check(MEMBER, Read, "\0", "\0", false);
-    check(FOREIGN_VALIDATOR, Write, "shared/1", "", true);
-    check(FOREIGN_VALIDATOR, Write, "shared/x1", "", false);
+    check(MEMBER, Write, "/locks/a", "", true);
+    check(MEMBER, Write, "other", "", false);
+    check(MEMBER, Read, "\0", "\0", true);
+    check(MEMBER, Delete, "\0", "\0", true);
+    check(FOREIGN_VALIDATOR, Write, "validators/$4/1", "", true);
+    check(FOREIGN_VALIDATOR, Delete, "validators/$4/1", "", true);
+    for key in ["shared/1", "/locks/a", "miners/$5/1", "validators/$2/1"] {
+        check(FOREIGN_VALIDATOR, Write, key, "", false);
+        check(FOREIGN_VALIDATOR, Delete, key, "", false);
+        check(FOREIGN_VALIDATOR, Read, key, "", key == "shared/1");
+    }
     check(FOREIGN_VALIDATOR, Read, "shared/", "shared0", false);
     check(FOREIGN_VALIDATOR, Read, "shared/y", "shared0", true);
     check(MINER, Write, "miners/$5/1", "", true);
@@ -122,6 +129,7 @@ fn built_in_rules_with_bindings_and_denials() {
     }
     check(UNKNOWN, Read, "a", "", true);
     check(UNKNOWN, Write, "a", "", false);
+    check(UNKNOWN, Delete, "a", "", false);
     check(UNKNOWN, Read, "jobs/private/1", "", false);
     // The keyspace rejects a range without a key, and the reason depends on no right.
     check(OWNER, Read, "", "", true);
@@ -133,11 +141,14 @@ fn decisions_are_explained_with_the_fix() {
     let table = next(None, &observation(deny)).unwrap();
     let explain = |seed, key: &str| table.explain(&name(seed), Access::Write, &KeyRange::new(named(key), []));
     let allowed = explain(MEMBER, "shared/1");
-    assert_eq!((&*allowed.rule, allowed.fix), ("`validator` may write `shared/`", None));
+    assert_eq!((&*allowed.rule, allowed.fix), ("the Network's own validators may write `shared/`", None));
     let poor = explain(POOR_MEMBER, "shared/1");
     assert!(poor.standing.contains("below the minimum"), "{poor:?}");
     assert!(poor.fix.as_ref().unwrap().starts_with("raise the stake of the validator to 0.000001, or add"), "{poor:?}");
-    let miner = explain(MINER, "shared/1");
+    let foreign = explain(FOREIGN_VALIDATOR, "shared/1");
+    assert!(foreign.standing.starts_with("validator of another owner") && !foreign.allowed, "{foreign:?}");
+    assert!(explain(MINER, "shared/1").fix.unwrap().starts_with("add "), "stake does not help");
+    let miner = explain(MINER, "validators/$5/1");
     assert!(miner.fix.as_ref().unwrap().starts_with("get a validator permit, with a stake of at least"), "{miner:?}");
     let denied = explain(MEMBER, "shared/x1");
     assert_eq!(denied.rule, "`shared/x` is denied to `validator`");
@@ -166,6 +177,48 @@ fn table_is_replaced_only_if_a_decision_changes_and_never_by_an_older_block() {
     assert_eq!(before_the_chain.callers.len(), 1, "owners need no chain");
     let empty = Observation { neurons: vec![], ..observed };
     assert!(next(Some(&before_the_chain), &empty).is_some(), "the first block counts even if it changes no role");
+}
+
+#[test]
+fn one_binding_gives_all_validators_the_rights_of_earlier_releases() {
+    let rules = r#"{"bindings": [{"to": "validator", "read": ["validators/", "miners/"], "write": ["shared/"]}]}"#;
+    let table = next(None, &observation(access(rules))).unwrap();
+    let may = |access, prefix| table.judge(&name(FOREIGN_VALIDATOR), access, &KeyRange::prefix(prefix)).is_ok();
+    assert!(may(Access::Write, "shared/") && may(Access::Read, "miners/") && may(Access::Read, "validators/"));
+    assert!(!may(Access::Delete, "miners/"));
+}
+
+#[test]
+fn new_rules_apply_with_the_last_roles_while_the_chain_is_not_read() {
+    let first = next(None, &observation(StoreAccess::default())).unwrap();
+    let with_chain = observation(access(&named(r#"{"deny": [{"to": "$5", "keys": [""]}]}"#)));
+    let mut without_chain = Observation { block: 0, neurons: vec![], ..with_chain.clone() };
+    assert_eq!(next(Some(&first), &without_chain).unwrap(), next(None, &with_chain).unwrap());
+
+    without_chain.members.clear();
+    without_chain.access.owners.clear();
+    let table = next(Some(&first), &without_chain).unwrap();
+    assert_eq!((table.trusted().count(), table.role(&name(FOREIGN_VALIDATOR))), (0, StoreRole::Validator));
+}
+
+#[test]
+fn prefix_that_can_match_another_uid_gives_no_rights() {
+    let rules = access(r#"{"bindings": [{"to": "miner", "write": ["results/{uid}", "jobs/"]}]}"#);
+    let table = next(None, &observation(rules)).unwrap();
+    let may = |key| table.judge(&name(MINER), Access::Write, &KeyRange::new(key, [])).is_ok();
+    assert_eq!(["results/50", "results/5", "jobs/1"].map(may), [false, false, true]);
+}
+
+#[test]
+fn own_validators_clean_up_from_version_2() {
+    let mut state = state(&observation(StoreAccess::default()));
+    let delete = || Command::from(Operation::Delete(Delete { range: KeyRange::prefix("miners/"), prev_kv: false }));
+    assert_eq!(request(&mut state, MEMBER, delete()), Err(KeyspaceError::PermissionDenied));
+    state.apply(LogCommand::Upgrade);
+    for command in [delete(), Command::Compact { revision: 1 }] {
+        assert_eq!(request(&mut state, FOREIGN_VALIDATOR, command.clone()), Err(KeyspaceError::PermissionDenied));
+        assert_eq!(request(&mut state, MEMBER, command), Ok(()));
+    }
 }
 
 fn state(observation: &Observation) -> ReplicatedState {
@@ -305,7 +358,7 @@ fn observations() -> impl Strategy<Value = Observation> {
                 owners: owners.into_iter().map(hotkey).collect(),
                 bindings: bindings.into_iter().map(|(to, read, write)| Binding { to, read, write }).collect(),
                 deny: denials.into_iter().map(|(to, keys)| Denial { to, keys }).collect(),
-                limits: vec![],
+                ..StoreAccess::default()
             },
         },
     )
@@ -371,7 +424,7 @@ proptest! {
         let [before, after] = [before, after].map(|observation| next(None, &observation).unwrap());
         for caller in (1..6).map(name) {
             for range in &*RANGES {
-                for access in [Access::Read, Access::Write] {
+                for access in [Access::Read, Access::Write, Access::Delete] {
                     let gained =
                         after.judge(&caller, access, range).is_ok() && before.judge(&caller, access, range).is_err();
                     prop_assert!(!gained, "{} gained {:?} {:?}", caller, access, range);

@@ -87,11 +87,6 @@ impl History {
         Some(&self.latest).filter(|version| !version.is_deletion())
     }
 
-    /// Memory for the current version, or for the deletion.
-    pub(super) fn latest_bytes(&self) -> u64 {
-        self.latest.bytes()
-    }
-
     /// The version that a read of this revision gets, unless the key did not exist.
     pub(super) fn at(&self, revision: i64) -> Option<&Version> {
         self.last_until(revision).filter(|version| !version.is_deletion())

@@ -56,6 +56,10 @@ impl Leases {
         self.0.get(&id).map(|lease| LeaseInfo { ttl_s: lease.ttl_s, owner: lease.owner.as_deref(), keys: &lease.keys })
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn contains(&self, id: i64) -> bool {
         self.0.contains_key(&id)
     }

@@ -314,6 +314,11 @@ impl Restore {
         Ok(())
     }
 
+    /// Memory of the keyspace so far, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.keyspace.as_ref().map_or(0, Keyspace::bytes)
+    }
+
     /// Returns the keyspace after the last block.
     ///
     /// # Errors
@@ -334,7 +339,7 @@ fn restore_head(content: &[u8]) -> Result<Keyspace, SnapshotError> {
         postcard::from_bytes(rest).map_err(SnapshotError::Decode)?;
     let mut keyspace = Keyspace { revision, compacted, swept: compacted, digest, ..Keyspace::default() };
     for name in writers {
-        keyspace.writers.number(name);
+        keyspace.writers.push(name);
     }
     for (id, ttl_s, owner) in leases {
         keyspace.leases.grant(id, ttl_s, owner).map_err(|_| SnapshotError::Damaged)?;

@@ -40,7 +40,10 @@ pub struct Author<'a> {
     pub quota: Usage,
 }
 
-/// All callers that have ever written a key, in the order of their first write.
+/// Start of the name of a free number. No caller has such a name, and earlier releases can still read the snapshot.
+const FREE: &str = "#";
+
+/// The callers that have written a key. A new caller gets a free number, or else the next one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Writers {
     all: Vec<(Arc<str>, Usage)>,
@@ -53,11 +56,40 @@ impl Writers {
         if let Some(number) = self.by_name.get(name) {
             return *number;
         }
+        let first = self.by_name.first_key_value().filter(|(first, _)| first.starts_with(FREE));
+        if let Some(number) = first.map(|(_, number)| *number) {
+            self.rename(number, name.into());
+            return number;
+        }
+        self.push(name)
+    }
+
+    /// Gives a caller the next number.
+    pub(super) fn push(&mut self, name: &str) -> Writer {
         let name: Arc<str> = name.into();
         self.all.push((name.clone(), Usage::default()));
         let number = Writer::try_from(self.all.len()).expect("each caller needs a registration on the chain");
         self.by_name.insert(name, number);
         number
+    }
+
+    /// Frees the number of a caller without keys. Old versions may still have the number, but they count for nobody.
+    pub(super) fn release(&mut self, name: &str) {
+        let number = self.find(name);
+        if self.usage(name).keys == 0 {
+            self.rename(number, format!("{FREE}{number}").into());
+        }
+    }
+
+    fn rename(&mut self, number: Writer, name: Arc<str>) {
+        let Some((current, _)) = index(number).and_then(|index| self.all.get_mut(index)) else { return };
+        self.by_name.remove(&std::mem::replace(current, name.clone()));
+        self.by_name.insert(name, number);
+    }
+
+    /// Names of the callers, without those of free numbers.
+    pub(super) fn callers(&self) -> impl Iterator<Item = &str> {
+        self.names().filter(|name| !name.starts_with(FREE))
     }
 
     pub(super) fn find(&self, name: &str) -> Writer {
@@ -90,10 +122,14 @@ impl Writers {
     }
 
     fn get(&self, writer: Writer) -> Option<&(Arc<str>, Usage)> {
-        self.all.get(usize::try_from(writer).ok()?.checked_sub(1)?)
+        self.all.get(index(writer)?)
     }
 
     fn get_mut(&mut self, writer: Writer) -> Option<&mut Usage> {
-        self.all.get_mut(usize::try_from(writer).ok()?.checked_sub(1)?).map(|(_, usage)| usage)
+        self.all.get_mut(index(writer)?).map(|(_, usage)| usage)
     }
+}
+
+fn index(writer: Writer) -> Option<usize> {
+    usize::try_from(writer).ok()?.checked_sub(1)
 }

@@ -1,0 +1,84 @@
+//! Changes that the store makes by itself: it removes what callers have left, and continues after a restore.
+
+use std::collections::BTreeSet;
+
+use super::history::Version;
+use super::{Key, KeyRange, Keyspace};
+
+impl Keyspace {
+    /// The callers that have a number or a lease. A name can repeat.
+    pub(crate) fn callers(&self) -> impl Iterator<Item = &str> {
+        self.writers.callers().chain(self.leases.iter().filter_map(|(.., owner)| owner))
+    }
+
+    /// Whether one of these callers has written a current value in a range.
+    pub(crate) fn has_writer(&self, range: &KeyRange, is_wanted: impl Fn(&str) -> bool) -> bool {
+        self.existing(range, 0)
+            .any(|(_, version)| self.writers.name(version.writer).is_some_and(|name| is_wanted(&name)))
+    }
+
+    /// Whether a caller has a lease, or a number without keys.
+    pub(crate) fn has_lease_or_unused_number(&self, caller: &str) -> bool {
+        let is_unused = self.writers.find(caller) != 0 && self.usage(caller).keys == 0;
+        is_unused || self.leases.iter().any(|(.., owner)| owner == Some(caller))
+    }
+
+    /// Revokes all leases of a caller.
+    pub(crate) fn revoke_leases_of(&mut self, caller: &str) {
+        let ids: Vec<i64> =
+            self.leases.iter().filter(|(.., owner)| *owner == Some(caller)).map(|(id, ..)| id).collect();
+        for id in ids {
+            self.revoke_lease(id).expect("the lease exists");
+        }
+    }
+
+    /// Deletes the keys in these ranges whose current value a caller has written. Frees its number if it has no others.
+    pub(crate) fn delete_keys_of(&mut self, caller: &str, ranges: &[KeyRange]) {
+        let writer = self.writers.find(caller);
+        if writer != 0 {
+            self.delete_where(ranges, |version| version.writer == writer);
+            self.writers.release(caller);
+        }
+    }
+
+    /// Deletes the keys in these ranges. If the history has any of them, compacts all of it, so that nobody can read them again.
+    pub(crate) fn erase(&mut self, ranges: &[KeyRange]) {
+        let mut histories = ranges.iter().flat_map(|range| self.keys.range::<[u8], _>(range.bounds()));
+        if histories.any(|(_, history)| !history.ended_before(self.compacted)) {
+            self.delete_where(ranges, |_| true);
+            // A watch from the revision of the deletions would get the names of the keys.
+            self.skip_to(self.revision + 1);
+        }
+    }
+
+    /// Takes the place of another keyspace, at a revision after all that both have used. The history ends. Leases of `previous` stay
+    /// unless they had keys, because their owners must notice that the keys are gone.
+    pub(crate) fn succeed(&mut self, previous: &Self, revision_min: i64) {
+        for (id, ttl_s, owner) in previous.leases.iter() {
+            if previous.lease(id).is_some_and(|lease| lease.keys().next().is_none()) {
+                // If the backup has the same lease, that one stays.
+                let _ = self.leases.grant(id, ttl_s, owner);
+            }
+        }
+        // A watch that has seen everything continues at the next revision, which must be compacted too.
+        self.skip_to(revision_min.max(self.revision.max(previous.revision).saturating_add(2)));
+        self.sweep(i64::MAX);
+    }
+
+    /// Continues at a later revision without a change, and compacts everything before it.
+    fn skip_to(&mut self, revision: i64) {
+        self.note([&revision.to_be_bytes()]);
+        (self.revision, self.compacted, self.history_bytes) = (revision, revision, 0);
+    }
+
+    /// Deletes keys in one revision. The ranges may overlap.
+    fn delete_where(&mut self, ranges: &[KeyRange], is_wanted: impl Fn(&Version) -> bool) {
+        let existing = ranges.iter().flat_map(|range| self.existing(range, 0));
+        let keys: BTreeSet<Key> =
+            existing.filter(|(_, version)| is_wanted(version)).map(|(key, _)| key.clone()).collect();
+        let revision = self.revision + 1;
+        for key in keys {
+            self.record(&key, Version::deletion(revision));
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Measures the current data and the history apart. Both sizes follow from the log, so all replicas decide alike.
+
+use super::history::Version;
+use super::{Change, KEY_OVERHEAD_BYTES, Keyspace, Usage, VERSION_OVERHEAD_BYTES, key_bytes, wide};
+
+/// Typical share of a value in the proofs of its envelope. The real one depends on what else a replica holds.
+const PROOF_BYTES: u64 = 64;
+
+/// Memory of a lease with the name of its owner.
+const LEASE_BYTES: u64 = 160;
+
+impl Usage {
+    /// Memory of these keys without their history.
+    pub(crate) fn data_bytes(self) -> u64 {
+        self.bytes + self.keys * (KEY_OVERHEAD_BYTES + VERSION_OVERHEAD_BYTES + PROOF_BYTES)
+    }
+}
+
+/// Size of a version that is no longer current. The name counts, because a snapshot repeats it for each version.
+pub(super) fn replaced_bytes(name: &[u8], version: &Version) -> u64 {
+    version.bytes() + wide(name.len())
+}
+
+/// Size of the record of a deletion.
+pub(super) fn deletion_bytes(name: &[u8]) -> u64 {
+    key_bytes(name) + VERSION_OVERHEAD_BYTES
+}
+
+impl Keyspace {
+    /// Memory of the current keys and the leases, in bytes.
+    pub fn data_bytes(&self) -> u64 {
+        Usage { keys: self.existing, bytes: self.current_bytes }.data_bytes() + wide(self.leases.len()) * LEASE_BYTES
+    }
+
+    /// The revision whose compaction shrinks the history to half of `bytes_max`, or as far as possible. `None` while the history is
+    /// within `bytes_max`.
+    pub fn old_history(&self, bytes_max: u64) -> Option<i64> {
+        if self.history_bytes <= bytes_max || self.compacted == self.revision {
+            return None;
+        }
+        let mut left = self.history_bytes;
+        let enough = self.steps_of_compaction().find(|(_, freed)| {
+            left -= freed;
+            left <= bytes_max / 2
+        });
+        Some(enough.map_or(self.revision, |(revision, _)| revision.min(self.revision)))
+    }
+
+    /// All parts of the history with the first revision whose compaction frees them, and their sizes. In the order of these revisions.
+    pub(super) fn steps_of_compaction(&self) -> impl Iterator<Item = (i64, u64)> {
+        let mut changes = self.changes_since(self.compacted).peekable();
+        let revisions = std::iter::from_fn(move || {
+            let revision = changes.peek()?.revision;
+            let (mut replaced, mut deletions) = (0, 0);
+            while let Some(Change { key, .. }) = changes.next_if(|change| change.revision == revision) {
+                let Some(history) = self.keys.get(key) else { continue };
+                let previous = history.at(revision - 1).filter(|_| revision > self.compacted);
+                replaced += previous.map_or(0, |version| replaced_bytes(key, version));
+                deletions += if history.at(revision).is_none() { deletion_bytes(key) } else { 0 };
+            }
+            // A watch can start at the revision of a compaction, so its deletions stay.
+            Some([(revision, replaced), (revision + 1, deletions)])
+        });
+        revisions.flatten()
+    }
+}

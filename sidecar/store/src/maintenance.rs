@@ -1,0 +1,178 @@
+//! Removes what callers have left behind.
+//!
+//! The keys of a UID end with the block in which the UID changes hands. The keys, leases and certificates of a deregistered hotkey end
+//! after a number of blocks, so nothing ends while the chain cannot be read.
+//!
+//! Keys in places that only validators share stay. Otherwise, a Network would lose its data after it has replaced a hotkey.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use sidecar_util::access::{Grantee, KeyPrefix, RETENTION_BLOCKS_DEFAULT, StoreRole};
+use sidecar_util::{Hotkey, Uid};
+
+use crate::access::{Access, AccessTable, Observation};
+use crate::envelope::Writer;
+use crate::keyspace::KeyRange;
+use crate::{Command, ReplicatedState};
+
+/// Maximum rise of the removed generation by one certificate. A caller chooses its generation, and the highest number would leave
+/// none for new callers. Certificates beyond this stay.
+const GENERATION_STEP_MAX: u64 = 1 << 20;
+
+/// Maximum number of callers that one command removes, because each of them costs a scan.
+const REMOVALS_MAX: usize = 16;
+
+/// What the leader has observed, for [`Command::Maintain`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Maintenance {
+    /// The last final block.
+    pub block: u64,
+    /// Number of blocks for which the keys of a deregistered hotkey stay.
+    pub retention_blocks: u32,
+    /// Validators of the Network. They keep their keys without a registration.
+    pub members: BTreeSet<Hotkey>,
+}
+
+impl Maintenance {
+    fn is_over(&self, since: u64) -> bool {
+        self.block.saturating_sub(since) >= self.retention_blocks.into()
+    }
+}
+
+impl ReplicatedState {
+    /// The command that the leader proposes next to keep size and content in line with an observation, if any.
+    pub fn next_maintenance(&self, observation: &Observation) -> Option<Command> {
+        let v2 = self.v2.as_ref()?;
+        let Observation { block, members, access, .. } = observation;
+        if access.size_bytes() != self.size_bytes() {
+            return Some(Command::Resize { bytes: access.size_bytes() });
+        }
+        self.access.as_ref().filter(|table| (1..=*block).contains(&table.block))?;
+        let retention_blocks = access.retention_blocks.unwrap_or(RETENTION_BLOCKS_DEFAULT);
+        let maintenance = Maintenance { block: *block, retention_blocks, members: members.clone() };
+        let departed = self.departed(&maintenance);
+        let is_due = departed != v2.departed
+            || departed.iter().any(|(name, since)| maintenance.is_over(*since) && self.can_remove(name))
+            || v2.staged.as_ref().is_some_and(|staged| staged.needs_maintenance(*block));
+        is_due.then_some(Command::Maintain(maintenance))
+    }
+
+    pub(crate) fn maintain(&mut self, maintenance: &Maintenance) {
+        let Some(table) = self.access.clone().filter(|_| self.version() >= 2) else { return };
+        let departed = self.departed(maintenance);
+        let due = departed.iter().filter(|(name, since)| maintenance.is_over(**since) && self.can_remove(name));
+        let due: Vec<&String> = due.map(|(name, _)| name).take(REMOVALS_MAX).collect();
+        for name in due {
+            if !table.has_writes(name) {
+                self.keyspace.revoke_leases_of(name);
+                self.remove_certificates(name);
+            }
+            self.keyspace.delete_keys_of(name, &table.left_by(name));
+        }
+        let departed = self.departed(maintenance);
+        if let Some(v2) = &mut self.v2 {
+            v2.departed = departed;
+            v2.staged.take_if(|staged| staged.is_abandoned(maintenance.block));
+        }
+    }
+
+    /// All callers in the state that neither the chain nor the Network names, with the block since which this is known.
+    fn departed(&self, maintenance: &Maintenance) -> BTreeMap<String, u64> {
+        let (Some(table), Some(v2)) = (&self.access, &self.v2) else { return BTreeMap::new() };
+        let members: BTreeSet<String> = maintenance.members.iter().map(Hotkey::to_string).collect();
+        let certified = self.writers.values().map(|writer| writer.certificate().hotkey.to_string());
+        let callers = self.keyspace.callers().map(str::to_owned).chain(certified);
+        let with_block = |name: String| {
+            // The blocks of a restarted chain have lower numbers.
+            let since = v2.departed.get(&name).map_or(maintenance.block, |since| maintenance.block.min(*since));
+            (name, since)
+        };
+        callers.filter(|name| !table.is_named(name) && !members.contains(name)).map(with_block).collect()
+    }
+
+    /// Whether a departed caller has anything that can end.
+    fn can_remove(&self, name: &str) -> bool {
+        let Some(table) = &self.access else { return false };
+        let has_keys =
+            || table.left_by(name).iter().any(|range| self.keyspace.has_writer(range, |writer| writer == name));
+        let has_rest = || {
+            let mut certificates = self.writers.values().map(Writer::certificate);
+            let hotkey = name.parse::<Hotkey>().ok();
+            self.keyspace.has_lease_or_unused_number(name)
+                || certificates.any(|found| Some(found.hotkey) == hotkey && found.generation <= self.generation_max())
+        };
+        has_keys() || (!table.has_writes(name) && has_rest())
+    }
+
+    /// The highest generation that can be removed.
+    fn generation_max(&self) -> u64 {
+        self.v2.as_ref().map_or(0, |v2| v2.removed_generation.saturating_add(GENERATION_STEP_MAX))
+    }
+
+    fn remove_certificates(&mut self, name: &str) {
+        let (hotkey, max) = (name.parse::<Hotkey>().ok(), self.generation_max());
+        let Some(v2) = &mut self.v2 else { return };
+        self.writers.retain(|_, writer| {
+            let certificate = writer.certificate();
+            let ends = Some(certificate.hotkey) == hotkey && certificate.generation <= max;
+            if ends {
+                v2.removed_generation = v2.removed_generation.max(certificate.generation);
+            }
+            !ends
+        });
+    }
+
+    /// Erases the keys of each UID that has lost the holder which it had in `previous`.
+    pub(crate) fn clear_passed_uids(&mut self, previous: Option<&AccessTable>) {
+        let (Some(previous), Some(table), Some(_)) = (previous, &self.access, &self.v2) else { return };
+        let passed = previous.callers.iter().filter_map(|(name, before)| {
+            before.uid.filter(|uid| table.callers.get(name).and_then(|now| now.uid) != Some(*uid))
+        });
+        let ranges: Vec<KeyRange> = passed.flat_map(|uid| previous.keys_of(uid).chain(table.keys_of(uid))).collect();
+        self.keyspace.erase(&ranges);
+    }
+
+    /// Erases the keys of each UID among which a deregistered hotkey has written one. A backup can be older than the holder.
+    pub(crate) fn clear_restored_uids(&mut self) {
+        let (Some(table), Some(_)) = (&self.access, &self.v2) else { return };
+        let is_departed = |writer: &str| !table.is_named(writer);
+        let is_passed = |uid: &Uid| table.written_by(*uid).any(|range| self.keyspace.has_writer(&range, is_departed));
+        let passed = table.callers.values().filter_map(|standing| standing.uid).filter(is_passed);
+        let ranges: Vec<KeyRange> = passed.flat_map(|uid| table.keys_of(uid)).collect();
+        self.keyspace.erase(&ranges);
+    }
+}
+
+impl AccessTable {
+    /// The keys that each holder of a UID gets.
+    fn keys_of(&self, uid: Uid) -> impl Iterator<Item = KeyRange> {
+        let prefixes = self.bindings.iter().flat_map(|binding| binding.read.iter().chain(&binding.write));
+        prefixes.filter_map(move |prefix| of_uid(prefix, uid))
+    }
+
+    /// The part of [`Self::keys_of`] that the holder writes.
+    fn written_by(&self, uid: Uid) -> impl Iterator<Item = KeyRange> {
+        self.bindings.iter().flat_map(|binding| &binding.write).filter_map(move |prefix| of_uid(prefix, uid))
+    }
+
+    /// The places in which the keys of a deregistered hotkey end: its own prefixes, and those of all miners. Without those that it
+    /// can still write.
+    fn left_by(&self, name: &str) -> Vec<KeyRange> {
+        let prefixes = self.bindings.iter().flat_map(|binding| {
+            let is_for_miners = binding.to == Grantee::Role(StoreRole::Miner);
+            binding.write.iter().filter(move |prefix| is_for_miners || prefix.is_per_hotkey())
+        });
+        // `{uid}/` would otherwise stand for all keys.
+        let prefixes =
+            prefixes.filter(|prefix| prefix.of_caller(name, None).is_some() || prefix.before_uid(name).contains(name));
+        let ranges = prefixes.map(|prefix| KeyRange::prefix(prefix.before_uid(name)));
+        ranges.filter(|range| self.judge(name, Access::Write, range).is_err()).collect()
+    }
+}
+
+/// `None` for a prefix that is not per UID. A table of an earlier release can have one that reaches into the keys of other UIDs.
+fn of_uid(prefix: &KeyPrefix, uid: Uid) -> Option<KeyRange> {
+    let is_valid = prefix.is_per_uid() && prefix.check_uid().is_ok();
+    prefix.of_caller("", Some(uid.0)).filter(|_| is_valid).map(KeyRange::prefix)
+}

@@ -1,0 +1,125 @@
+//! Restores a backup into a store that is in use.
+//!
+//! The blocks wait beside the keys, and clients continue meanwhile. The last block replaces all keys at once, if the backup is complete.
+//! Until then, a failure changes nothing.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::keyspace::{Keyspace, KeyspaceError, Restore};
+use crate::{ReplicatedState, SnapshotError};
+
+/// Number of blocks of the chain without a part, after which a restore is abandoned: ten minutes.
+const IDLE_BLOCKS_MAX: u64 = 50;
+
+/// One block of a backup, for [`crate::Command::RestorePart`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RestorePart {
+    /// Random number of the restore. The first block of a new restore ends the previous one.
+    pub id: u64,
+    /// Whether the store may have keys. They are lost.
+    pub replace: bool,
+    /// The store continues at this revision or a later one. A new group cannot know which revisions a lost one has used.
+    pub revision_min: i64,
+    /// The next block. An empty one gives up.
+    #[serde(with = "serde_bytes")]
+    pub block: Vec<u8>,
+}
+
+/// A restore that has not ended.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Staged {
+    id: u64,
+    /// Size of `blocks`, and the end of a hash chain over them.
+    bytes: u64,
+    digest: [u8; 32],
+    /// The first block of the chain that the leader has reported after the last part.
+    idle_since: Option<u64>,
+    /// Snapshots have them after the keys, so that a snapshot needs no copy of them.
+    #[serde(skip)]
+    blocks: Vec<Arc<[u8]>>,
+}
+
+impl Staged {
+    fn push(&mut self, block: Vec<u8>) {
+        self.bytes += block.len() as u64;
+        self.digest = Sha256::new_with_prefix(self.digest).chain_update(&block).finalize().into();
+        self.idle_since = None;
+        self.blocks.push(block.into());
+    }
+
+    /// Reads the blocks from a snapshot of the state.
+    pub(crate) fn load(
+        &mut self,
+        mut next: impl FnMut() -> Result<Option<Vec<u8>>, SnapshotError>,
+    ) -> Result<(), SnapshotError> {
+        let mut read = Self::default();
+        while read.bytes < self.bytes {
+            read.push(next()?.ok_or(SnapshotError::Damaged)?);
+        }
+        self.blocks = read.blocks;
+        if read.digest == self.digest { Ok(()) } else { Err(SnapshotError::Damaged) }
+    }
+
+    /// Whether [`Self::is_abandoned`] would change anything.
+    pub(crate) fn needs_maintenance(&self, block: u64) -> bool {
+        self.idle_since.is_none_or(|since| block.abs_diff(since) >= IDLE_BLOCKS_MAX)
+    }
+
+    /// Records a block of the chain. Returns whether the member that sent the parts has stopped.
+    pub(crate) fn is_abandoned(&mut self, block: u64) -> bool {
+        block.abs_diff(*self.idle_since.get_or_insert(block)) >= IDLE_BLOCKS_MAX
+    }
+
+    fn build(self, bytes_max: u64) -> Result<Keyspace, KeyspaceError> {
+        let mut restore = Restore::default();
+        // The memory of each block is free before the next one needs more.
+        for block in self.blocks {
+            restore.add(&block).map_err(|_| KeyspaceError::InvalidSnapshot)?;
+            if restore.bytes() > bytes_max {
+                return Err(KeyspaceError::NoSpace);
+            }
+        }
+        restore.finish().map_err(|_| KeyspaceError::InvalidSnapshot)
+    }
+}
+
+impl ReplicatedState {
+    /// Maximum size of a backup, as a file and in memory. The backup of a full store also has history and proofs.
+    pub fn backup_bytes_max(&self) -> u64 {
+        self.size_bytes().saturating_add(self.size_bytes() / 2)
+    }
+
+    pub(crate) fn staged_blocks(&self) -> Vec<Arc<[u8]>> {
+        self.v2.iter().flat_map(|v2| &v2.staged).flat_map(|staged| staged.blocks.clone()).collect()
+    }
+
+    /// Adds a block. After an error, the earlier blocks of this restore are gone.
+    pub(crate) fn restore_part(&mut self, part: RestorePart) -> Result<(), KeyspaceError> {
+        let RestorePart { id, replace, revision_min, block } = part;
+        let bytes_max = self.backup_bytes_max();
+        let v2 = self.v2.as_mut().ok_or(KeyspaceError::InvalidSnapshot)?;
+        let earlier = v2.staged.take_if(|staged| staged.id == id);
+        let staged = if Restore::is_first(&block) { Some(Staged { id, ..Staged::default() }) } else { earlier };
+        let mut staged = staged.filter(|_| !block.is_empty()).ok_or(KeyspaceError::InvalidSnapshot)?;
+        if !replace && self.keyspace.count() > 0 {
+            return Err(KeyspaceError::NotEmpty);
+        }
+        let is_last = Restore::is_last(&block);
+        staged.push(block);
+        if staged.bytes > bytes_max || !self.alarms.is_empty() {
+            return Err(KeyspaceError::NoSpace);
+        }
+        if !is_last {
+            v2.staged = Some(staged);
+            return Ok(());
+        }
+        let mut keyspace = staged.build(bytes_max)?;
+        keyspace.succeed(&self.keyspace, revision_min);
+        self.keyspace = keyspace;
+        self.clear_restored_uids();
+        Ok(())
+    }
+}

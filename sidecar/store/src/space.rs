@@ -1,0 +1,63 @@
+//! Divides the size of the store. Only current keys and leases can fill it, and half of it is reserved for trusted callers.
+//!
+//! The history has a limit of its own, which `apply` keeps. A task of the leader would fall behind under load, and then the store
+//! would have to refuse requests or exceed its memory.
+
+use sidecar_util::access::SIZE_MIB_DEFAULT;
+
+use crate::ReplicatedState;
+use crate::keyspace::{Author, Command, KeyspaceError, Reply, Usage};
+
+impl ReplicatedState {
+    /// Size at which the store refuses new values, in bytes.
+    pub fn size_bytes(&self) -> u64 {
+        self.v2.as_ref().and_then(|v2| v2.size_bytes).unwrap_or(u64::from(SIZE_MIB_DEFAULT) << 20)
+    }
+
+    /// Whether the current keys and leases have reached the size.
+    pub fn is_full(&self) -> bool {
+        self.keyspace.data_bytes() >= self.size_bytes()
+    }
+
+    /// The revision to compact, if the history is too large. It may fill the store up to half of its size, and can always have an eighth.
+    /// In version 1, members propose this compaction.
+    pub fn due_compaction(&self) -> Option<i64> {
+        let size = self.size_bytes();
+        self.keyspace.old_history((size / 2).saturating_sub(self.keyspace.data_bytes()).max(size / 8))
+    }
+
+    pub(crate) fn limit_history(&mut self) {
+        if self.version() >= 2
+            && let Some(revision) = self.due_compaction()
+        {
+            self.keyspace.apply(Command::Compact { revision }).expect("the revision is in the history");
+        }
+    }
+
+    /// Whether a caller is a miner or a validator of another owner, and these have used their half of the store. All leases count for
+    /// this half.
+    pub fn is_share_full(&self, caller: &str) -> bool {
+        let (used, share) = (self.keyspace.data_bytes(), self.size_bytes() / 2);
+        // The owner of a standalone store has chosen all users.
+        let Some(table) = self.access.as_ref().filter(|table| table.block > 0) else { return false };
+        if self.version() < 2 || used < share || table.is_trusted(caller) {
+            return false;
+        }
+        let of_trusted: u64 = table.trusted().map(|name| self.keyspace.usage(name).data_bytes()).sum();
+        used.saturating_sub(of_trusted) >= share
+    }
+
+    /// Executes a command of a caller. If its share is full, the caller can still replace its values by others of the same size.
+    pub(crate) fn execute_in_share(&mut self, author: Author<'_>, command: Command) -> Result<Reply, KeyspaceError> {
+        if !command.adds_data() || !self.is_share_full(author.name) {
+            return self.execute(Some(author), command);
+        }
+        if let Command::GrantLease { .. } = command {
+            return Err(KeyspaceError::NoSpace);
+        }
+        self.execute(Some(Author { quota: Usage::default(), ..author }), command).map_err(|error| match error {
+            KeyspaceError::TooManyKeys { .. } | KeyspaceError::TooManyBytes { .. } => KeyspaceError::NoSpace,
+            other => other,
+        })
+    }
+}
