@@ -10,16 +10,17 @@
 
 use std::collections::BTreeMap;
 
-use crds::v1alpha1::{Network, StorageRetention};
+use crds::v1alpha1::{Network, StorageRetention, StorageSpec};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, VolumeResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
 use sidecar_util::Hotkey;
+use sidecar_util::access::SIZE_MIB_DEFAULT;
 
 use super::owned_meta;
-use super::sidecar::STATE_VOLUME;
+use super::sidecar::{STATE_VOLUME, store_mib};
 use crate::model::node::{Kind, NodeKey, NodeObject};
 use crate::model::{labels, quantity};
 
@@ -78,7 +79,17 @@ pub(crate) fn claim(
     let group =
         recorded.or_else(|| live?.labels().get(labels::GROUP).cloned()).filter(|_| node.key.kind == Kind::Validator);
     labels.extend(group.map(|group| (labels::GROUP.to_owned(), group)));
-    build(node, meta, live, &storage.size, storage.storage_class_name.clone())
+    build(node, meta, live, &size(node, network), storage.storage_class_name.clone())
+}
+
+/// The API server fills in the default of `storage.size`, so this value counts as not set. It then grows with the store, which needs
+/// space for its log, its snapshots and the scheduled backups.
+fn size(node: &NodeObject, network: &Network) -> Quantity {
+    let (own, store_mib) = (&node.spec.storage.size, store_mib(node, network));
+    if *own != StorageSpec::default().size || store_mib == SIZE_MIB_DEFAULT {
+        return own.clone();
+    }
+    Quantity(format!("{}Gi", store_mib.div_ceil(SIZE_MIB_DEFAULT)))
 }
 
 /// The claim belongs to the node only where it is to go with it: a volume that is to stay has no owner.

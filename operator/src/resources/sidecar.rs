@@ -13,14 +13,15 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use sidecar_util::access::SIZE_MIB_DEFAULT;
 
 use super::pod::{DefaultImage, PodContext};
 use super::ports::{SidecarPorts, chain_port};
 use super::{config_map, settings, wallet};
-use crate::model::labels;
 use crate::model::node::{
     AUTHORITIES_FILE, DELEGATE_FILE, File, HOTKEY_FILE, IDENTITY_FILE, Kind, NodeObject, PASSWORD_FILE, POLICY_FILE,
 };
+use crate::model::{labels, quantity};
 
 /// User and group of the sidecar; the group also owns the socket, so that containers with other users may use it.
 pub(crate) const SIDECAR_ID: i64 = 65532;
@@ -350,7 +351,7 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
                 .resources
                 .clone()
                 .or_else(|| of_network.resources.clone())
-                .unwrap_or_else(|| default_resources(node)),
+                .unwrap_or_else(|| default_resources(node, context.network)),
         ),
         // The user's containers wait for the socket, not for the chain: a chain that is down must not keep them from starting.
         startup_probe: Some(Probe { period_seconds: Some(1), failure_threshold: Some(60), ..probe("/healthz") }),
@@ -380,18 +381,26 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
     }
 }
 
-/// Measured: a sidecar with 1,024 neurons stays far below both. The decryption of a hotkey file needs 512 MiB for a moment.
-fn default_resources(node: &NodeObject) -> ResourceRequirements {
+/// Size of the store in MiB for which a node needs memory and a volume. Miners and smaller stores get those of the default size.
+pub(super) fn store_mib(node: &NodeObject, network: &Network) -> u32 {
+    let size = network.spec.store.size_mib.filter(|_| node.key.kind == Kind::Validator);
+    size.unwrap_or_default().max(SIZE_MIB_DEFAULT)
+}
+
+/// Measured: a sidecar with 1,024 neurons stays far below both. The decryption of a hotkey file needs 512 MiB for a moment. During a
+/// restore, a validator has its store in memory twice.
+fn default_resources(node: &NodeObject, network: &Network) -> ResourceRequirements {
     let decrypts = node.spec.secret.as_ref().is_some_and(|secret| secret.password_key.is_some());
-    let amounts = |pairs: &[(&str, &str)]| {
-        pairs
-            .iter()
-            .map(|(name, amount)| ((*name).to_owned(), Quantity((*amount).to_owned())))
-            .collect::<BTreeMap<_, _>>()
-    };
+    let size = store_mib(node, network);
+    let mut limit = Quantity(format!("{}Mi", 4 * size));
+    let for_decryption = Quantity(DECRYPTION_MEMORY.into());
+    if decrypts && quantity::value(&limit) < quantity::value(&for_decryption) {
+        limit = for_decryption;
+    }
+    let requests = [("cpu".into(), Quantity("50m".into())), ("memory".into(), Quantity(format!("{size}Mi")))];
     ResourceRequirements {
-        requests: Some(amounts(&[("cpu", "50m"), ("memory", "64Mi")])),
-        limits: Some(amounts(&[("memory", if decrypts { DECRYPTION_MEMORY } else { "256Mi" })])),
+        requests: Some(requests.into()),
+        limits: Some(BTreeMap::from([("memory".into(), limit)])),
         claims: None,
     }
 }

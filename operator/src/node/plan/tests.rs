@@ -887,6 +887,28 @@ fn claim_for_snapshots_is_mounted_by_the_sidecars_of_validators() {
 }
 
 #[test]
+fn memory_and_volume_of_a_validator_follow_the_size_of_the_store() {
+    let sizes = |node: &NodeObject, size_mib| {
+        let mut observed = observed();
+        Arc::make_mut(observed.network.as_mut().unwrap()).spec.store.size_mib = size_mib;
+        let pod = running(node, &observed);
+        let network = observed.network.as_ref().unwrap();
+        let claim = crate::resources::claim::claim(node, network, None, "state", &crate::fixtures::hotkey(1));
+        let memory = &json!(sidecar_of(&pod).resources)["limits"]["memory"];
+        json!([memory, json!(claim)["spec"]["resources"]["requests"]["storage"]])
+    };
+    let mut node = validator(|_| {});
+    for size_mib in [None, Some(8), Some(64)] {
+        assert_eq!(sizes(&node, size_mib), json!(["256Mi", "1Gi"]));
+    }
+    assert_eq!(sizes(&node, Some(640)), json!(["2560Mi", "10Gi"]));
+    assert_eq!(sizes(&miner(), Some(640)), json!(["256Mi", "1Gi"]));
+    node.spec.storage.size.0 = "3Gi".into();
+    node.spec.sidecar.resources = serde_json::from_value(json!({"limits": {"memory": "2Gi"}})).unwrap();
+    assert_eq!(sizes(&node, Some(640)), json!(["2Gi", "3Gi"]));
+}
+
+#[test]
 fn settings_reach_a_running_pod_without_a_restart() {
     let node = |change: fn(&mut Value)| validator(change);
     let plain = node(|_| {});
