@@ -19,6 +19,7 @@
     tokens         reads and watches with etcdctl and a token, over TLS with a certificate that is added and renewed
     clients        uses watches, locks and elections with the clients of Go, Python, Node and Rust
     outages        cuts off the validator of a watching miner, and takes the majority away for longer than a lease
+    upkeep         checks default rights, space, restores, deregistered hotkeys, and new rules without a chain
     update         updates three validators one after the other, and checks the history. `MYCELIUM_SIDECAR_BEFORE` is
                    the path of the older sidecar. Without it, this judge does not run.
 
@@ -46,6 +47,7 @@ from owners import joining, owners, replicas
 from programs import BEFORE, SIDECAR, JudgeError
 from rights import outside, roles, tokens
 from session import Session
+from upkeep import upkeep
 
 
 def main() -> int:
@@ -54,7 +56,7 @@ def main() -> int:
     judges |= {"history": history, "planted": planted, "group": group}
     judges |= {"replicas": replicas, "owners": owners, "joining": joining}
     judges |= {"perf": perf, "scans": scans, "roles": roles, "outside": outside, "tokens": tokens}
-    judges |= {"clients": clients, "outages": outages}
+    judges |= {"clients": clients, "outages": outages, "upkeep": upkeep}
     judges |= {"update": update} if BEFORE else {}
     default = list(judges)
     judges |= {"clusters": clusters}

@@ -192,10 +192,10 @@ def etcd_group() -> Iterator[Running]:
 
 
 @contextlib.contextmanager
-def devchain(stakes: dict[str, int]) -> Iterator[str]:
+def devchain(stakes: dict[str, int], **hyperparameters: int) -> Iterator[str]:
     """Runs a development chain with these hotkeys and stakes on subnet 1. Returns its URL."""
     neurons = [{"hotkey": hotkey, "coldkey": "//Ferdie", "stake": str(stake)} for hotkey, stake in stakes.items()]
-    genesis = {"subnets": [{"netuid": 1, "hyperparameters": {"tempo": 10}, "neurons": neurons}]}
+    genesis = {"subnets": [{"netuid": 1, "hyperparameters": {"tempo": 10, **hyperparameters}, "neurons": neurons}]}
     url = f"http://127.0.0.1:{free_port()}"
     with tempfile.NamedTemporaryFile("w", suffix=".json") as file:
         json.dump(genesis, file)
