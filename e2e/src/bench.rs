@@ -103,7 +103,11 @@ impl std::fmt::Display for Measured {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:<34} {:>10.2} {:<4}", self.name, self.ours, self.unit)?;
         if let (Some(baseline), Some(ratio)) = (&self.baseline, self.ratio()) {
-            let relation = if self.has_maximum() { "as long as" } else { "faster than" };
+            let relation = match (self.has_maximum(), self.unit) {
+                (true, "MB") => "as large as",
+                (true, _) => "as long as",
+                (false, _) => "faster than",
+            };
             write!(f, " {ratio:.2} times {relation} {} ({:.2} {})", baseline.name, baseline.value, self.unit)?;
         }
         if let Some((_, bar)) = self.bar {

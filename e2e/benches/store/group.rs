@@ -38,10 +38,30 @@ pub(crate) struct Group {
 impl Group {
     /// Starts three sidecars, which know this chain.
     pub(crate) async fn sidecars(chain: &str) -> anyhow::Result<Self> {
+        Self::start(chain, None).await
+    }
+
+    /// Starts three sidecars without a chain, and waits until their store has this size.
+    pub(crate) async fn of_size(size_mib: u32) -> anyhow::Result<Self> {
+        let (group, started) = (Self::start(store::NO_CHAIN, Some(size_mib)).await?, Instant::now());
+        while group.members[0].status().await?.size_bytes != i64::from(size_mib) << 20 {
+            ensure!(started.elapsed() < PATIENCE, "the store has not got the size of {size_mib} MiB");
+            sleep(PAUSE).await;
+        }
+        Ok(group)
+    }
+
+    async fn start(chain: &str, size_mib: Option<u32>) -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
         let program = std::env::var_os("MYCELIUM_SIDECAR").context("MYCELIUM_SIDECAR is not set: run `make bench`")?;
         let members = store::members(folder.path(), &free_addresses()?, chain)?;
         let members = members.into_iter().map(|member| {
+            if let Some(size_mib) = size_mib {
+                let file = member.folder.join("network.json");
+                let mut network: serde_json::Value = serde_json::from_slice(&std::fs::read(&file)?)?;
+                network["store"]["size_mib"] = size_mib.into();
+                std::fs::write(file, network.to_string())?;
+            }
             let args = member.args.iter().map(OsString::from).collect();
             Member::start(member.url(), (PathBuf::from(&program), args))
         });
@@ -114,6 +134,7 @@ pub(crate) struct Status {
     pub(crate) id: u64,
     pub(crate) leader: u64,
     is_learner: bool,
+    size_bytes: i64,
 }
 
 impl Member {
@@ -166,7 +187,7 @@ impl Member {
     pub(crate) async fn status(&self) -> anyhow::Result<Status> {
         let status = MaintenanceClient::new(self.connect().await?).status(StatusRequest::default()).await?.into_inner();
         let id = status.header.context("the status has no header")?.member_id;
-        Ok(Status { id, leader: status.leader, is_learner: status.is_learner })
+        Ok(Status { id, leader: status.leader, is_learner: status.is_learner, size_bytes: status.db_size_quota })
     }
 }
 

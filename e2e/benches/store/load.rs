@@ -1,18 +1,15 @@
 //! Rates and latencies under load, and what remains of it: memory, and the time to start with many keys.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::bench::chain::rss_mb;
 use e2e::bench::{Baseline, Good, Measured, median};
 use e2e::cluster::store::NO_CHAIN;
-use rustix::process::Signal;
-use sidecar_etcd_api::etcdserverpb::request_op::Request;
-use sidecar_etcd_api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
-use tokio::time::sleep;
+use sidecar_etcd_api::etcdserverpb::PutRequest;
 
 use crate::group::{Group, judges};
+use crate::size::{key, puts, start_s};
 use crate::wait;
 
 /// Results of [`ratios`].
@@ -89,7 +86,7 @@ pub(crate) fn many_keys() -> anyhow::Result<Vec<Measured>> {
         let [rss, start] = MANY_KEYS;
         Ok(vec![
             below(rss, "MB", sizes.into_iter().fold(0.0, f64::max), 115.0),
-            below(start, "s", start_s(&mut group).await?, 3.5),
+            below(start, "s", start_s(&mut group.members[0], key(KEYS - 1)).await?, 3.5),
         ])
     })
 }
@@ -110,35 +107,7 @@ fn time_ms(urls: &str, arguments: &str, line: &str) -> anyhow::Result<f64> {
 async fn fill(group: &Group) -> anyhow::Result<()> {
     let mut keys = group.members[0].keys().await?;
     for start in (0..KEYS).step_by(KEYS_TOGETHER) {
-        let put = |number| {
-            let key = format!("many/{number:011}").into_bytes();
-            let put = PutRequest { key, value: vec![b'x'; VALUE_BYTES], ..PutRequest::default() };
-            RequestOp { request: Some(Request::RequestPut(put)) }
-        };
-        let success = (start..start + KEYS_TOGETHER).map(put).collect();
-        keys.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
+        keys.txn(puts(start..start + KEYS_TOGETHER)).await?;
     }
     Ok(())
-}
-
-/// Time until a member that was stopped has all keys again.
-async fn start_s(group: &mut Group) -> anyhow::Result<f64> {
-    let member = &mut group.members[0];
-    member.signal(Signal::TERM)?;
-    member.wait()?;
-    let started = Instant::now();
-    member.restart()?;
-    let all = RangeRequest {
-        key: "many/".into(),
-        range_end: "many0".into(),
-        count_only: true,
-        serializable: true,
-        ..RangeRequest::default()
-    };
-    let mut keys = member.keys().await?;
-    while usize::try_from(keys.range(all.clone()).await?.into_inner().count)? < KEYS {
-        ensure!(started.elapsed() < Duration::from_secs(30), "the member has not read all keys");
-        sleep(Duration::from_millis(5)).await;
-    }
-    Ok(started.elapsed().as_secs_f64())
 }

@@ -7,6 +7,7 @@ mod failover;
 mod group;
 mod load;
 mod wan;
+mod size;
 
 use std::process::ExitCode;
 
@@ -16,6 +17,7 @@ fn main() -> ExitCode {
     run(vec![
         Bench::new(&load::RATIOS, load::ratios),
         Bench::new(&load::MANY_KEYS, load::many_keys),
+        Bench::new(&size::NAMES, size::measure),
         Bench::new(&failover::NAMES, failover::measure),
         Bench::new(&wan::NAMES, wan::measure),
     ])
