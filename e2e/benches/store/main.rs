@@ -6,8 +6,8 @@
 mod failover;
 mod group;
 mod load;
-mod wan;
 mod size;
+mod wan;
 
 use std::process::ExitCode;
 

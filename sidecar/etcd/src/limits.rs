@@ -1,5 +1,7 @@
-//! Limits for the request rate of each caller, and for the memory of messages that are in flight.
+//! Limits for the request rate of each caller, for the bytes per second of all callers outside the group, and for the memory of messages
+//! that are in flight.
 
+pub(crate) mod bandwidth;
 pub(crate) mod local_memory;
 pub(crate) mod rates;
 pub(crate) mod remote_memory;

@@ -1,5 +1,6 @@
 //! The gRPC services of etcd, one file for each, and what they share: authentication, scans and large responses.
 
+pub(crate) mod admission;
 pub(crate) mod api;
 pub(crate) mod auth;
 pub(crate) mod cluster;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use sidecar_util::MemberId;
 use sidecar_util::consensus::{Election, ElectionReason};
 
+use crate::budget::Budget;
 use crate::keyspace::{self, Author, Keyspace, KeyspaceError, Output, Restore};
 use crate::state::ELECTIONS_MAX;
 use crate::weights::BANDS;
@@ -26,9 +27,7 @@ impl ReplicatedState {
             Command::Keys(keyspace::Command::Execute(_)) | Command::Request { .. } if !self.accepts_unsigned() => {
                 return Reply::Keys(Err(KeyspaceError::PermissionDenied));
             }
-            Command::Keys(command) => {
-                return Reply::Keys(self.check_space(&command).and_then(|()| self.execute(None, command)));
-            }
+            Command::Keys(command) => return Reply::Keys(Budget::default().execute(self, None, command)),
             Command::SetAlarm { node_id, is_full } => {
                 if is_full {
                     self.alarms.insert(node_id);
@@ -46,7 +45,9 @@ impl ReplicatedState {
                     }
                 };
             }
-            Command::Request { caller, command } => return Reply::Keys(self.request(&caller, command)),
+            Command::Request { caller, command } => {
+                return Reply::Keys(Budget::default().execute(self, Some(&caller), command));
+            }
             Command::Certify(certificate) => return Reply::Envelope(self.certify(certificate).map(|()| Vec::new())),
             Command::Envelope(envelope) => return self.open(envelope),
             Command::ReplaceAccess(table) => {

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use sidecar_util::{Hotkey, MemberId};
 
+use crate::budget::Budget;
 use crate::keyspace::{self, KeyspaceError, Put};
 use crate::proof::{Digest, Seal, Signer, Tree, WIDTH, shared, statement, value_digest};
 use crate::state::encode;
@@ -82,6 +83,7 @@ pub struct Envelope {
     /// Number of the envelope among those of the same key, from 1.
     pub sequence: u64,
     /// What the caller wants to change. Each command takes effect or fails on its own.
+    #[serde(deserialize_with = "keyspace::decode::steps")]
     pub commands: Vec<keyspace::Command>,
     #[serde(with = "serde_bytes")]
     signature: Vec<u8>,
@@ -209,7 +211,17 @@ impl ReplicatedState {
         if envelope.sequence > next { Err(EnvelopeError::Gap { found: envelope.sequence, next }) } else { Ok(()) }
     }
 
-    pub(crate) fn certify(&mut self, certificate: Certificate) -> Result<(), EnvelopeError> {
+    /// Checks signature and number of an envelope before the log, as `apply` would at this moment.
+    pub fn check_envelope(&self, envelope: &mut Envelope) -> Result<(), EnvelopeError> {
+        let known = self.writers.get(&envelope.hotkey);
+        let known = known.filter(|writer| Some(&*writer.signer.group) == self.signed_group());
+        let writer = known.ok_or(EnvelopeError::UnknownKey)?;
+        envelope.verify(&writer.signer)?;
+        if envelope.sequence <= writer.sequence { Err(EnvelopeError::Repeated) } else { self.check_gap(envelope) }
+    }
+
+    /// Checks signature and generation of a certificate. Returns the id of the group.
+    pub fn check_certificate(&self, certificate: &Certificate) -> Result<&str, EnvelopeError> {
         let group = self.signed_group().ok_or(EnvelopeError::UnknownKey)?;
         if !certificate.is_valid(group) {
             return Err(EnvelopeError::Signature);
@@ -222,7 +234,13 @@ impl ReplicatedState {
         if certificate.generation <= self.generation_of(sender) {
             return Err(EnvelopeError::Repeated);
         }
-        let signer = Arc::new(Signer { group: group.to_owned(), certificate });
+        Ok(group)
+    }
+
+    pub(crate) fn certify(&mut self, certificate: Certificate) -> Result<(), EnvelopeError> {
+        let group = self.check_certificate(&certificate)?.to_owned();
+        let sender = self.sender(certificate.hotkey, certificate.generation);
+        let signer = Arc::new(Signer { group, certificate });
         let writer = Writer { signer, sequence: u64::from(sender.replica) << REPLICA_SHIFT };
         match &mut self.v2 {
             Some(v2) if sender.replica > 0 => v2.replica_writers.insert(sender, writer),
@@ -237,7 +255,8 @@ impl ReplicatedState {
         }
         let caller = envelope.hotkey.to_string();
         let commands = envelope.commands.into_iter();
-        Reply::Envelope(Ok(commands.map(|command| self.request(&caller, command)).collect()))
+        let mut budget = Budget::default();
+        Reply::Envelope(Ok(commands.map(|command| budget.execute(self, Some(&caller), command)).collect()))
     }
 
     /// Verifies the signature, and adds the proofs of the values.
@@ -269,12 +288,23 @@ impl ReplicatedState {
         caller: &str,
         command: keyspace::Command,
     ) -> Result<keyspace::Reply, KeyspaceError> {
+        let author = self.author(caller, &command)?;
+        self.execute_in_share(author, command)
+    }
+
+    /// Checks a command of a caller before the log, as `apply` would at this moment.
+    pub fn check_request(&self, caller: &str, command: &keyspace::Command) -> Result<(), KeyspaceError> {
+        let author = self.author(caller, command)?;
+        command.transaction().map_or(Ok(()), |transaction| self.keyspace.check(transaction, Some(author)))
+    }
+
+    /// The caller with its limits, if it has the rights and there is space.
+    fn author<'a>(&self, caller: &'a str, command: &keyspace::Command) -> Result<keyspace::Author<'a>, KeyspaceError> {
         self.judge(caller, &command.uses()).map_err(|_| KeyspaceError::PermissionDenied)?;
-        self.check_space(&command)?;
+        self.check_space(command)?;
         let limits = self.access.as_ref().map(|table| table.limits(caller)).unwrap_or_default();
         let [keys, bytes] = [limits.keys, limits.bytes].map(|limit| limit.unwrap_or(u64::MAX));
-        let author = keyspace::Author { name: caller, quota: keyspace::Usage { keys, bytes } };
-        self.execute_in_share(author, command)
+        Ok(keyspace::Author { name: caller, quota: keyspace::Usage { keys, bytes } })
     }
 }
 

@@ -11,6 +11,8 @@
 //! memory on this replica. Until then, watchers that are still reading can finish.
 
 mod cleanup;
+mod cost;
+pub(crate) mod decode;
 mod events;
 mod history;
 mod lease_clock;
@@ -27,7 +29,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
-pub use events::Event;
+pub use decode::with_steps_max;
+pub use events::{Event, EventPosition, KeyValueRef};
 pub use lease_clock::LeaseClock;
 pub use leases::{LEASE_TTL_MAX_S, LeaseInfo};
 pub use range::{KeyRange, RangeReader};
@@ -36,7 +39,7 @@ pub use request::{
     RangeOutput, Reply, SortOrder, SortTarget, Transaction, TransactionOutput,
 };
 pub use snapshot::{Hash, Restore, SnapshotReader};
-pub use transaction::OPERATIONS_MAX;
+pub use transaction::{OPERATIONS_MAX, STEPS_MAX};
 pub use writers::{Author, Usage};
 
 use history::{History, Version};
@@ -96,6 +99,10 @@ pub enum KeyspaceError {
     TooManyBytes { bytes: u64, max: u64 },
     #[error("the caller has {leases} leases, and its limit is {max}: revoke leases, or raise `limits` of the store")]
     TooManyLeases { leases: u64, max: u64 },
+    #[error("the transaction returns or copies more than {max} bytes: use fewer keys at once. Nothing has changed")]
+    ReplyTooLarge { max: u64 },
+    #[error("the transaction has taken effect, but its response has more than {max} bytes: read fewer keys at once")]
+    ReplyDropped { max: u64 },
 }
 
 /// All keys with their history, and all leases.

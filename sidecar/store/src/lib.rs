@@ -11,6 +11,7 @@
 pub mod access;
 mod apply;
 pub mod backup;
+mod budget;
 pub mod charter;
 mod command;
 pub mod envelope;
@@ -25,6 +26,7 @@ mod state;
 pub mod token;
 pub mod weights;
 
+pub use budget::ENTRY_COST_MAX;
 pub use command::{Command, KeysReply, MemberRecord, Reply};
 pub use error::{ApplyError, SnapshotError};
 pub use maintenance::Maintenance;

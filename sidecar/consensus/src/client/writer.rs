@@ -15,7 +15,7 @@ use rand::Rng as _;
 use sidecar_store::envelope::{Certificate, Envelope, EnvelopeError, first_sequence};
 use sidecar_store::{Command, KeysReply, Reply, keyspace};
 use sidecar_util::{Hotkey, Sign};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::types::error::RequestError;
@@ -23,6 +23,12 @@ use crate::types::error::RequestError;
 /// Maximum number of commands in an envelope, and size after which an envelope gets no more of them.
 pub(crate) const COMMANDS_MAX: usize = 256;
 const ENVELOPE_BYTES: usize = 1024 * 1024;
+
+/// Size of the commands that wait for an envelope, in bytes. The command of a caller that has given up stays in the queue.
+const QUEUE_BYTES: u32 = 8 * 1024 * 1024;
+
+/// Memory of a decoded operation in addition to its keys and values, in bytes.
+const STEP_BYTES: usize = 128;
 
 /// Number of commands in an envelope from which the next one waits for more commands, and maximum time of this wait.
 const BUSY_COMMANDS: usize = 5;
@@ -53,6 +59,8 @@ pub trait Group: Send + Sync + 'static {
 pub struct Writer {
     caller: Arc<str>,
     queue: mpsc::UnboundedSender<Waiting>,
+    /// Has a permit for each free byte of the queue.
+    room: Arc<Semaphore>,
 }
 
 impl fmt::Debug for Writer {
@@ -64,6 +72,10 @@ impl fmt::Debug for Writer {
 /// A command whose caller waits.
 struct Waiting {
     command: keyspace::Command,
+    /// Has a permit for each byte of the command.
+    room: OwnedSemaphorePermit,
+    /// Whether the command needs an envelope of its own.
+    is_alone: bool,
     since: Instant,
     caller: oneshot::Sender<Result<KeysReply, RequestError>>,
 }
@@ -72,7 +84,8 @@ impl Writer {
     /// Creates a writer, and the task that sends its commands. The task ends with the last clone of the writer.
     pub fn new(group: Arc<dyn Group>, key: Arc<dyn Sign>) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (sender, queue) = mpsc::unbounded_channel();
-        (Self { caller: key.hotkey().to_string().into(), queue: sender }, WriterTask { group, key, queue }.run())
+        let room = Arc::new(Semaphore::new(QUEUE_BYTES as usize));
+        (Self { caller: key.hotkey().to_string().into(), queue: sender, room }, WriterTask { group, key, queue }.run())
     }
 
     /// Name of the caller: the SS58 address of the hotkey.
@@ -89,10 +102,19 @@ impl Writer {
     /// There was no result in time, or no signature.
     pub async fn execute(&self, command: keyspace::Command) -> Result<KeysReply, RequestError> {
         let (caller, reply) = oneshot::channel();
-        let waiting = Waiting { command, since: Instant::now(), caller };
+        let since = Instant::now();
+        let room = self.room.clone().acquire_many_owned(size(&command)).await.map_err(|_| RequestError::Stopped)?;
+        let waiting = Waiting { command, room, is_alone: false, since, caller };
         self.queue.send(waiting).map_err(|_| RequestError::Stopped)?;
         reply.await.unwrap_or(Err(RequestError::Stopped))
     }
+}
+
+/// Memory of a command in bytes, at most that of the whole queue.
+fn size(command: &keyspace::Command) -> u32 {
+    let encoded = postcard::experimental::serialized_size(command).unwrap_or(ENVELOPE_BYTES);
+    let steps = command.transaction().map_or(1, keyspace::Transaction::steps);
+    u32::try_from(encoded + steps * STEP_BYTES).map_or(QUEUE_BYTES, |bytes| bytes.min(QUEUE_BYTES))
 }
 
 /// Sends the envelopes of one hotkey.
@@ -127,27 +149,29 @@ impl WriterTask {
             }
             let mut bytes = 0;
             let mut is_within = |waiting: &Waiting| {
-                bytes += postcard::experimental::serialized_size(&waiting.command).unwrap_or(ENVELOPE_BYTES);
-                bytes <= ENVELOPE_BYTES
+                bytes += waiting.room.num_permits();
+                bytes <= ENVELOPE_BYTES && !waiting.is_alone
             };
             let count = waiting.iter().take_while(|waiting| is_within(waiting)).count().max(1).min(waiting.len());
             let batch: Vec<Waiting> = waiting.drain(..count).collect();
             if batch.is_empty() {
                 continue;
             }
-            let (commands, callers): (Vec<_>, Vec<_>) =
-                batch.into_iter().map(|waiting| (waiting.command, waiting.caller)).unzip();
             let start = Instant::now();
-            match self.send(&mut session, commands).await {
+            match self.send(&mut session, &batch).await {
                 Ok(replies) => {
                     delay = RequestError::TimedOut;
-                    callers.into_iter().zip(replies).for_each(|(caller, reply)| drop(caller.send(Ok(reply))));
+                    batch.into_iter().zip(replies).for_each(|(sent, reply)| drop(sent.caller.send(Ok(reply))));
                     self.gather(&mut waiting, count, start.elapsed()).await;
+                }
+                // A member refuses an envelope as a whole, also for a limit that only one command or their sum exceeds.
+                Err(RequestError::Denied) if count > 1 => {
+                    waiting.splice(..0, batch.into_iter().map(|refused| Waiting { is_alone: true, ..refused }));
                 }
                 Err(error) => {
                     delay = error;
-                    for caller in callers {
-                        let _ = caller.send(Err(error));
+                    for failed in batch {
+                        let _ = failed.caller.send(Err(error));
                     }
                 }
             }
@@ -170,11 +194,7 @@ impl WriterTask {
         }
     }
 
-    async fn send(
-        &self,
-        session: &mut Option<Session>,
-        commands: Vec<keyspace::Command>,
-    ) -> Result<Vec<KeysReply>, RequestError> {
+    async fn send(&self, session: &mut Option<Session>, batch: &[Waiting]) -> Result<Vec<KeysReply>, RequestError> {
         for _ in 0..KEYS_MAX {
             let current = match session {
                 Some(session) => session,
@@ -185,7 +205,8 @@ impl WriterTask {
                 self.submit(current, Vec::new()).await?;
             }
             if !current.is_in_doubt {
-                match self.submit(current, commands.clone()).await? {
+                let commands = batch.iter().map(|waiting| waiting.command.clone()).collect();
+                match self.submit(current, commands).await? {
                     Reply::Envelope(Ok(replies)) => return Ok(replies),
                     Reply::Envelope(Err(EnvelopeError::Repeated)) => return Err(RequestError::TimedOut),
                     _ => {}

@@ -1,9 +1,19 @@
 //! Messages of clients that are no members of the group. They can only change keys, with commands that they have signed.
 
 use serde::{Deserialize, Serialize};
+use sidecar_store::keyspace::with_steps_max;
 use sidecar_store::{Command, Reply};
 
 use crate::rpc::wire::{WireError, decode, encode};
+
+/// Maximum number of commands, comparisons and operations in an envelope: 256 transactions with two full branches.
+const STEPS_MAX: usize = 256 * 257;
+
+/// Maximum size of a request without an envelope, in bytes. The lists of other commands have no limit while they are decoded.
+const OTHER_BYTES_MAX: usize = 4096;
+
+/// The bytes after the version in a request with an envelope: the positions of [`ExternalRequest::Submit`] and [`Command::Envelope`].
+const SUBMIT_ENVELOPE: [u8; 2] = [1, 7];
 
 /// A request of a client that is no member.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -28,9 +38,12 @@ impl ExternalRequest {
         encode(self)
     }
 
-    /// Decodes a message of the same version.
+    /// Decodes a message of the same version, with limited memory.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        decode(bytes)
+        if bytes.len() > OTHER_BYTES_MAX && bytes[1..3] != SUBMIT_ENVELOPE {
+            return Err(WireError::Decode(postcard::Error::SerdeDeCustom));
+        }
+        with_steps_max(STEPS_MAX, || decode(bytes))
     }
 }
 
@@ -43,5 +56,40 @@ impl ExternalReply {
     /// Decodes a message of the same version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         decode(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ed25519_dalek::SigningKey;
+    use sidecar_store::envelope::Envelope;
+    use sidecar_store::keyspace::{self, Operation, Transaction};
+
+    use super::*;
+    use crate::types::proposal::Proposal;
+
+    fn is_decoded(command: &Command) -> bool {
+        ExternalRequest::decode(&ExternalRequest::Submit(command.clone()).encode()).is_ok()
+    }
+
+    #[test]
+    fn request_that_needs_much_memory_is_not_decoded() {
+        let envelope = |commands| {
+            Command::Envelope(Envelope::new("test", [1; 32].into(), &SigningKey::from_bytes(&[1; 32]), 1, commands))
+        };
+        let transaction = |steps| {
+            let success = vec![Operation::Transaction(Transaction::default()); steps];
+            keyspace::Command::Execute(Transaction { success, ..Transaction::default() })
+        };
+        assert!(is_decoded(&envelope(vec![transaction(STEPS_MAX - 1)])));
+        let too_large = [
+            envelope(vec![transaction(STEPS_MAX)]),
+            envelope(vec![transaction(0); STEPS_MAX + 1]),
+            Command::Keys(transaction(OTHER_BYTES_MAX)),
+        ];
+        for command in too_large {
+            assert!(!is_decoded(&command));
+            assert!(Proposal::from(&command).command().is_ok(), "the log has no limit");
+        }
     }
 }

@@ -30,6 +30,10 @@ const EXPIRED_MAX: usize = 256;
 const REPLIES_MAX: usize = 1024;
 const REPLY_BYTES_MAX: usize = 16 * 1024;
 
+/// Size of the compacted history that a member keeps for slow clients, in bytes. One compaction of a full store with the default size
+/// frees less. A larger store may use a third of its memory.
+const HELD_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
 /// The state after the last applied log entry.
 #[derive(Debug)]
 pub struct Replica {
@@ -53,9 +57,20 @@ pub(crate) struct Live {
     pub(crate) index: u64,
     pub(crate) state: ReplicatedState,
     watchers: Watchers,
+    held: Held,
     /// Number and reply of the last envelope of each client outside the group. After a failure, the client sends the envelope
     /// again, to any member.
     replies: BTreeMap<Hotkey, (u64, Reply)>,
+}
+
+/// The history that clients may keep after a compaction.
+#[derive(Debug, Default)]
+struct Held {
+    /// Revision of this compaction.
+    compacted: i64,
+    /// Clients that need an older revision are cancelled.
+    oldest: i64,
+    bytes: u64,
 }
 
 /// The parts of a file with the state at one moment. The state can change meanwhile.
@@ -102,6 +117,13 @@ impl Replica {
         read(self.live.read().state.keyspace())
     }
 
+    /// Memory of the keyspace without the compacted history that this member keeps for its readers, in bytes.
+    pub fn bytes(&self) -> u64 {
+        let live = self.live.read();
+        let keyspace = live.state.keyspace();
+        keyspace.bytes().saturating_sub(if keyspace.is_swept() { 0 } else { live.held.bytes })
+    }
+
     /// Nodes whose volumes are almost full. The store refuses new data while there is one.
     pub fn alarms(&self) -> Vec<u64> {
         self.live.read().state.alarms().iter().copied().collect()
@@ -110,6 +132,14 @@ impl Replica {
     /// Reads keys together with the rights of the callers. No change is made until `read` returns.
     pub fn read_state<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
         read(&self.live.read().state)
+    }
+
+    /// The reply to an envelope of a client outside the group that has already taken effect.
+    pub fn repeated(&self, envelope: &Envelope) -> Reply {
+        match self.live.read().replies.get(&envelope.hotkey) {
+            Some((last, reply)) if *last == envelope.sequence => reply.clone(),
+            _ => Reply::Envelope(Err(EnvelopeError::Repeated)),
+        }
     }
 
     /// Number of watches of all clients of this member.
@@ -202,7 +232,7 @@ impl Replica {
         reply
     }
 
-    fn change(&self, Live { state, watchers, .. }: &mut Live, command: Command) -> Reply {
+    fn change(&self, Live { state, watchers, held, .. }: &mut Live, command: Command) -> Reply {
         let before = state.keyspace().revision();
         let lease = |command: &keyspace::Command| match command {
             keyspace::Command::GrantLease { id, ttl_s } => Some((*id, Some(*ttl_s))),
@@ -241,7 +271,7 @@ impl Replica {
             watchers.wake(state.keyspace().changed_keys(before + 1));
         }
         if !state.keyspace().is_swept() {
-            state.sweep(watchers.oldest_unread(revision));
+            sweep(state, watchers, held);
         }
         reply
     }
@@ -253,6 +283,7 @@ impl Replica {
         (live.index, live.state) = (index, state);
         self.charter.learn(live.state.charter());
         live.replies.clear();
+        live.held = Held::default();
         self.wake_after_snapshot(&live.state, &live.watchers, next);
         drop(live);
         self.applied.send_replace(index);
@@ -341,4 +372,16 @@ impl Replica {
             self.leases_changed.notify_one();
         }
     }
+}
+
+/// Frees the compacted history, apart from a limited size that clients still have to read.
+fn sweep(state: &mut ReplicatedState, watchers: &Watchers, held: &mut Held) {
+    let compacted = state.keyspace().compacted();
+    if held.compacted != compacted {
+        // Usually nobody reads old revisions, and nothing remains to be measured.
+        state.sweep(watchers.oldest_unread(i64::MIN));
+        let (oldest, bytes) = state.keyspace().oldest_within(HELD_BYTES_MAX.max(state.keyspace().bytes() / 3));
+        *held = Held { compacted, oldest, bytes };
+    }
+    state.sweep(watchers.oldest_unread(held.oldest));
 }

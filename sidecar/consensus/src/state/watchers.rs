@@ -12,9 +12,6 @@ use sidecar_store::keyspace::KeyRange;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A slow watcher delays the release of compacted history by at most this number of revisions. Then the watch is cancelled.
-const HELD_REVISIONS_MAX: i64 = 10_000;
-
 /// A range that a stream watches.
 #[derive(Debug)]
 pub struct Watcher {
@@ -24,13 +21,15 @@ pub struct Watcher {
     pub start: i64,
     /// The first revision with a change that the stream has not read, or 0. Only changes under the lock of the state.
     unread: AtomicI64,
+    /// The first revision of the response that the stream is sending, or 0. The stream takes its parts from the history.
+    sending: AtomicI64,
     stream: Arc<Notify>,
 }
 
 impl Watcher {
     /// A watcher that has read everything. `stream` is notified of changes.
     pub fn new(range: KeyRange, start: i64, stream: Arc<Notify>) -> Self {
-        Self { range, start, unread: AtomicI64::new(0), stream }
+        Self { range, start, unread: AtomicI64::new(0), sending: AtomicI64::new(0), stream }
     }
 
     /// Records a change at a revision, and wakes the stream.
@@ -42,9 +41,22 @@ impl Watcher {
         }
     }
 
-    /// Returns the first revision that the stream has not read, once.
+    /// Returns the first revision that the stream has not read, once. The history since then stays until [`Self::sent`].
     pub fn take_unread(&self) -> Option<i64> {
-        Some(self.unread.swap(0, Ordering::Relaxed)).filter(|revision| *revision != 0)
+        let unread = self.unread.swap(0, Ordering::Relaxed);
+        self.sending.store(unread, Ordering::Relaxed);
+        Some(unread).filter(|revision| *revision != 0)
+    }
+
+    /// Records that the stream has sent the events since the last [`Self::take_unread`].
+    pub fn sent(&self) {
+        self.sending.store(0, Ordering::Relaxed);
+    }
+
+    /// The first revision that the stream still needs. A response has the previous values too.
+    fn needed(&self) -> Option<i64> {
+        let sending = self.sending.load(Ordering::Relaxed);
+        if sending == 0 { self.unread() } else { Some(sending - 1) }
     }
 
     fn unread(&self) -> Option<i64> {
@@ -53,6 +65,8 @@ impl Watcher {
 }
 
 /// Keeps the history since a revision, until this value is dropped or its time is over.
+///
+/// A hold with a time belongs to a client, and also ends when its history is too large. One without a time belongs to the member.
 #[derive(Debug)]
 pub struct Hold {
     revision: i64,
@@ -130,12 +144,13 @@ impl Watchers {
         }
     }
 
-    /// The first revision that somebody still has to read.
-    pub(crate) fn oldest_unread(&self, current: i64) -> i64 {
-        let unread = self.of_keys.values().flatten().chain(&self.of_ranges).filter_map(|watcher| watcher.unread());
-        let unread = unread.filter(|revision| *revision > current - HELD_REVISIONS_MAX);
-        let held = self.holds.iter().filter_map(Weak::upgrade);
-        let held = held.filter(|hold| hold.until.is_none_or(|until| Instant::now() < until)).map(|hold| hold.revision);
+    /// The first revision that somebody still has to read. Clients that need a revision before `oldest` are too slow, and do not count.
+    pub(crate) fn oldest_unread(&self, oldest: i64) -> i64 {
+        let unread = self.of_keys.values().flatten().chain(&self.of_ranges).filter_map(|watcher| watcher.needed());
+        let unread = unread.filter(|revision| *revision >= oldest);
+        let is_valid =
+            |hold: &Arc<Hold>| hold.until.is_none_or(|until| Instant::now() < until && hold.revision >= oldest);
+        let held = self.holds.iter().filter_map(Weak::upgrade).filter(is_valid).map(|hold| hold.revision);
         unread.chain(held).min().unwrap_or(i64::MAX)
     }
 }
@@ -157,8 +172,10 @@ mod tests {
         }
         watchers.wake([(5, &b"a"[..]), (6, b"a")].into_iter());
         assert_eq!(all.each_ref().map(|watcher| watcher.unread()), [Some(5), None, Some(5), None]);
-        assert_eq!((watchers.oldest_unread(6), watchers.oldest_unread(20_000)), (5, i64::MAX));
-        assert_eq!((all[0].take_unread(), all[0].take_unread()), (Some(5), None));
+        assert_eq!((watchers.oldest_unread(5), watchers.oldest_unread(6)), (5, i64::MAX));
+        assert_eq!((all[0].take_unread(), watchers.oldest_unread(0)), (Some(5), 4));
+        all[0].sent();
+        assert_eq!((watchers.oldest_unread(0), all[0].take_unread()), (5, None));
         watchers.wake_all(7, 8);
         assert_eq!(all.each_ref().map(|watcher| watcher.unread()), [Some(7), Some(7), Some(5), None]);
         assert_eq!((all[0].take_unread(), all[1].take_unread()), (Some(7), Some(7)));
@@ -170,8 +187,9 @@ mod tests {
         }
         assert!(watchers.of_keys.is_empty() && watchers.of_ranges.is_empty());
         let (hold, _late) = (watchers.hold(3, None), watchers.hold(2, Some(Instant::now())));
-        assert_eq!(watchers.oldest_unread(20_000), 3);
+        let _of_client = watchers.hold(4, Some(Instant::now() + std::time::Duration::from_hours(1)));
+        assert_eq!((watchers.oldest_unread(0), watchers.oldest_unread(5)), (3, 3));
         drop(hold);
-        assert_eq!(watchers.oldest_unread(20_000), i64::MAX);
+        assert_eq!((watchers.oldest_unread(0), watchers.oldest_unread(5)), (4, i64::MAX));
     }
 }

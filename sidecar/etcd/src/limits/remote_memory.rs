@@ -1,130 +1,233 @@
-//! Memory for messages that are on their way from or to clients outside the group.
+//! Memory for the clients outside the group. If it is full, a connection is closed to make room.
 //!
-//! A client can send a request in parts, or not take a response. If the memory is full, the connection is closed that has kept its
-//! part for the longest time. So clients that are too slow make room for the others.
+//! - Messages need memory while they are on their way. A client can send a request in parts, or not take a response. The connection
+//!   is closed whose message has the largest product of size and age.
+//! - Connections, calls and watches need memory while they are open, which can be for days. The hotkey with the most of it loses its
+//!   largest connection.
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
 
-/// Size of all messages together, in bytes. The container of a sidecar has 256 MiB by default, and a store needs half of them.
-const BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Size of all messages together, in bytes. 256 miners can send or receive an answer of 64 KiB at the same time.
+const MESSAGE_BYTES_MAX: usize = 24 * 1024 * 1024;
 
-#[derive(Debug, Default)]
-pub(crate) struct Memory(Mutex<Used>);
+/// Size of everything that is open, in bytes. 256 miners can have a connection with six calls each.
+const OPEN_BYTES_MAX: usize = 40 * 1024 * 1024;
 
-#[derive(Debug, Default)]
-struct Used {
-    next_id: u64,
-    bytes: usize,
-    /// Size of each part with its connection, the oldest one first.
-    parts: BTreeMap<u64, (usize, CancellationToken)>,
+/// Estimated memory of a connection with its buffers for TLS and HTTP/2, of a call, and of a watch without its keys.
+const CONNECTION_BYTES: usize = 48 * 1024;
+const CALL_BYTES: usize = 16 * 1024;
+const WATCH_BYTES: usize = 512;
+
+/// The memory of all connections.
+#[derive(Debug)]
+pub(crate) struct Memory {
+    messages: Arc<Mutex<Pool>>,
+    open: Arc<Mutex<Pool>>,
 }
 
-impl Used {
-    fn free(&mut self, id: u64) -> Option<CancellationToken> {
-        let (bytes, connection) = self.parts.remove(&id)?;
-        self.bytes -= bytes;
-        Some(connection)
+impl Default for Memory {
+    fn default() -> Self {
+        let pool =
+            |max, choose| Arc::new(Mutex::new(Pool { max, choose, bytes: 0, next_id: 0, parts: BTreeMap::new() }));
+        Self { messages: pool(MESSAGE_BYTES_MAX, slowest), open: pool(OPEN_BYTES_MAX, largest) }
     }
 }
 
-/// A part of the memory, until this value is dropped.
-#[derive(Debug)]
-struct Part {
+/// The memory of one connection.
+#[derive(Debug, Clone)]
+pub(crate) struct ConnectionMemory {
     memory: Arc<Memory>,
+    owner: Arc<Owner>,
+    _connection: Arc<Part>,
+}
+
+impl ConnectionMemory {
+    /// `close` is cancelled if the connection has to make room.
+    pub(crate) fn new(memory: Arc<Memory>, hotkey: Arc<str>, close: CancellationToken) -> Self {
+        let owner = Arc::new(Owner { hotkey, close });
+        let connection = Arc::new(Part::new(&memory.open, &owner, CONNECTION_BYTES));
+        Self { memory, owner, _connection: connection }
+    }
+
+    pub(crate) fn call(&self) -> Part {
+        Part::new(&self.memory.open, &self.owner, CALL_BYTES)
+    }
+
+    /// The table of watchers has a second copy of the names.
+    pub(crate) fn watch(&self, name_bytes: usize) -> Part {
+        Part::new(&self.memory.open, &self.owner, WATCH_BYTES + 2 * name_bytes)
+    }
+
+    /// Counts a request while it arrives, and until the returned part is dropped.
+    pub(crate) fn request(&self, body: Body) -> (Body, Arc<Part>) {
+        let part = Arc::new(Part::new(&self.memory.messages, &self.owner, 0));
+        let growing = part.clone();
+        let body = body.map_frame(move |frame| {
+            growing.grow(frame.data_ref().map_or(0, Bytes::len));
+            frame
+        });
+        (Body::new(body), part)
+    }
+
+    /// Counts each frame of a response until the connection has sent it, and the call until the end of the response.
+    pub(crate) fn response(self, body: Body, call: Part) -> Body {
+        Body::new(body.map_frame(move |frame| {
+            let _ = &call;
+            frame.map_data(|data| {
+                let part = Part::new(&self.memory.messages, &self.owner, data.len());
+                Bytes::from_owner(CountedFrame { data, _part: part })
+            })
+        }))
+    }
+}
+
+struct CountedFrame {
+    data: Bytes,
+    _part: Part,
+}
+
+impl AsRef<[u8]> for CountedFrame {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+/// A connection.
+#[derive(Debug)]
+struct Owner {
+    hotkey: Arc<str>,
+    close: CancellationToken,
+}
+
+#[derive(Debug)]
+struct Pool {
+    max: usize,
+    /// Chooses the connection that has to make room.
+    choose: fn(&Parts) -> Option<Arc<Owner>>,
+    bytes: usize,
+    next_id: u64,
+    parts: Parts,
+}
+
+type Parts = BTreeMap<u64, Used>;
+
+#[derive(Debug)]
+struct Used {
+    bytes: usize,
+    since: Instant,
+    owner: Arc<Owner>,
+}
+
+fn slowest(parts: &Parts) -> Option<Arc<Owner>> {
+    let now = Instant::now();
+    let weight = |used: &&Used| used.bytes as u128 * (1 + now.duration_since(used.since).as_millis());
+    parts.values().max_by_key(weight).map(|used| used.owner.clone())
+}
+
+fn largest(parts: &Parts) -> Option<Arc<Owner>> {
+    let mut of_hotkeys = BTreeMap::<&str, usize>::new();
+    let mut of_connections = BTreeMap::<*const Owner, usize>::new();
+    for Used { bytes, owner, .. } in parts.values() {
+        *of_hotkeys.entry(&owner.hotkey).or_default() += bytes;
+        *of_connections.entry(Arc::as_ptr(owner)).or_default() += bytes;
+    }
+    let size = |owner: &&Arc<Owner>| (of_hotkeys[&*owner.hotkey], of_connections[&Arc::as_ptr(owner)]);
+    parts.values().map(|used| &used.owner).max_by_key(size).cloned()
+}
+
+/// A part of the memory, until this value is dropped or its connection is closed.
+#[derive(Debug)]
+pub(crate) struct Part {
+    pool: Arc<Mutex<Pool>>,
     id: u64,
 }
 
 impl Part {
-    fn new(memory: &Arc<Memory>, bytes: usize, connection: &CancellationToken) -> Self {
-        let mut used = memory.0.lock();
-        while used.bytes + bytes > BYTES_MAX
-            && let Some(oldest) = used.parts.keys().next().copied()
-            && let Some(connection) = used.free(oldest)
-        {
-            tracing::debug!("closed the slowest connection from outside the group");
-            connection.cancel();
-        }
-        let id = used.next_id;
-        used.next_id += 1;
+    fn new(pool: &Arc<Mutex<Pool>>, owner: &Arc<Owner>, bytes: usize) -> Self {
+        let mut locked = pool.lock();
+        let id = locked.next_id;
+        locked.next_id += 1;
+        locked.parts.insert(id, Used { bytes: 0, since: Instant::now(), owner: owner.clone() });
+        drop(locked);
+
+        let part = Self { pool: pool.clone(), id };
+        part.grow(bytes);
+        part
+    }
+
+    fn grow(&self, bytes: usize) {
+        let pool = &mut *self.pool.lock();
+        let Some(used) = pool.parts.get_mut(&self.id) else { return };
         used.bytes += bytes;
-        used.parts.insert(id, (bytes, connection.clone()));
-        Self { memory: memory.clone(), id }
+        pool.bytes += bytes;
+        while pool.bytes > pool.max
+            && let Some(owner) = (pool.choose)(&pool.parts)
+        {
+            tracing::debug!(hotkey = %owner.hotkey, "closed a connection from outside the group to free memory");
+            owner.close.cancel();
+            let freed = pool.parts.extract_if(.., |_, used| Arc::ptr_eq(&used.owner, &owner));
+            pool.bytes -= freed.map(|(_, used)| used.bytes).sum::<usize>();
+        }
     }
 }
 
 impl Drop for Part {
     fn drop(&mut self) {
-        self.memory.0.lock().free(self.id);
-    }
-}
-
-/// The body of a request or response, whose parts need memory.
-pub(crate) struct Counted<B> {
-    body: B,
-    /// Whether all parts stay in memory until the end of the body. Otherwise, each one is gone when the next one is needed.
-    is_collected: bool,
-    parts: Vec<Part>,
-    memory: Arc<Memory>,
-    connection: CancellationToken,
-}
-
-impl<B> Counted<B> {
-    pub(crate) fn new(body: B, is_collected: bool, memory: Arc<Memory>, connection: CancellationToken) -> Self {
-        Self { body, is_collected, parts: Vec::new(), memory, connection }
-    }
-}
-
-impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
-    type Data = Bytes;
-    type Error = B::Error;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        if !self.is_collected {
-            self.parts.clear();
-        }
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        if let Some(Ok(frame)) = &frame
-            && let Some(data) = frame.data_ref()
-        {
-            let part = Part::new(&self.memory, data.len(), &self.connection);
-            self.parts.push(part);
-        }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        let pool = &mut *self.pool.lock();
+        pool.bytes -= pool.parts.remove(&self.id).map_or(0, |used| used.bytes);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use http_body_util::Full;
+
     use super::*;
 
+    fn connections<const N: usize>(hotkeys: [&str; N]) -> [ConnectionMemory; N] {
+        let memory = Arc::new(Memory::default());
+        hotkeys.map(|hotkey| ConnectionMemory::new(memory.clone(), hotkey.into(), CancellationToken::new()))
+    }
+
+    fn is_closed(connection: &ConnectionMemory) -> bool {
+        connection.owner.close.is_cancelled()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_and_old_message_makes_room() {
+        let all = connections(["small", "old", "new"]);
+        let body = |bytes| Body::new(Full::new(Bytes::from(vec![0; bytes])));
+        let (request, waiting) = all[0].request(body(1000));
+        request.collect().await.unwrap();
+        let respond = async |connection: &ConnectionMemory| {
+            tokio::time::advance(Duration::from_secs(1)).await;
+            connection.clone().response(body(MESSAGE_BYTES_MAX / 2), connection.call()).frame().await
+        };
+        drop(respond(&all[2]).await);
+        let old = respond(&all[1]).await;
+        assert_eq!(all.each_ref().map(is_closed), [false; 3]);
+        let new = respond(&all[2]).await;
+        assert_eq!(all.each_ref().map(is_closed), [false, true, false]);
+        drop((waiting, old, new));
+        assert_eq!(all[0].memory.messages.lock().bytes, 0);
+    }
+
     #[test]
-    fn connection_with_the_oldest_part_makes_room() {
-        let (memory, connections) = (Arc::new(Memory::default()), [(); 3].map(|()| CancellationToken::new()));
-        let part = |connection: usize, bytes| Part::new(&memory, bytes, &connections[connection]);
-        let closed = || connections.each_ref().map(CancellationToken::is_cancelled);
-        let taken = part(0, BYTES_MAX);
-        drop(taken);
-        let held = [part(0, BYTES_MAX / 2), part(1, BYTES_MAX / 2)];
-        assert_eq!(closed(), [false; 3]);
-        let last = part(2, 1);
-        assert_eq!(closed(), [true, false, false]);
-        drop((held, last));
-        assert_eq!(memory.0.lock().bytes, 0);
+    fn hotkey_with_the_most_open_memory_makes_room() {
+        let all = connections(["one", "other", "other"]);
+        let _first = [all[0].watch(OPEN_BYTES_MAX / 5), all[1].watch(OPEN_BYTES_MAX / 6)];
+        assert_eq!(all.each_ref().map(is_closed), [false; 3]);
+        let _last = all[2].watch(OPEN_BYTES_MAX / 7);
+        assert_eq!(all.each_ref().map(is_closed), [false, true, false]);
     }
 }

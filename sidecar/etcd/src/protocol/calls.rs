@@ -5,6 +5,9 @@ use tonic::metadata::MetadataMap;
 /// Path of the call that executes an [`sidecar_consensus::ExternalRequest`].
 pub(crate) const SUBMIT: &str = "/mycelium.store.v1.Store/Submit";
 
+/// Path of the call with a transaction.
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
+
 /// Paths of the calls with a stream of requests.
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";

@@ -20,7 +20,10 @@ pub(crate) fn rejection(error: KeyspaceError) -> Status {
         KeyspaceError::NoSpace
         | KeyspaceError::TooManyKeys { .. }
         | KeyspaceError::TooManyBytes { .. }
+        | KeyspaceError::ReplyTooLarge { .. }
         | KeyspaceError::TooManyLeases { .. } => Code::ResourceExhausted,
+        // Clients must not send the request again.
+        KeyspaceError::ReplyDropped { .. } => Code::DataLoss,
         KeyspaceError::NotReadOnly => Code::Internal,
         KeyspaceError::PermissionDenied => Code::PermissionDenied,
         KeyspaceError::InvalidSnapshot

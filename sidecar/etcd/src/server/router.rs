@@ -25,17 +25,20 @@ use tonic::server::Grpc;
 use tower::Service;
 
 use crate::limits::local_memory::Reservation;
-use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, ROLE, SUBMIT, WATCH};
+use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, ROLE, SUBMIT, TXN, WATCH};
 use crate::protocol::listener::listen;
 use crate::protocol::raw::RawCodec;
 use crate::services::api::Api;
 use crate::services::concurrency;
 use crate::services::external::ExternalClient;
-use crate::services::parts::LargeMessage;
+use crate::services::parts::EncodedBody;
 use crate::store::member::Member;
 
 /// Maximum size of a message about watches or leases. Clients can have many streams of them.
 const STREAM_MESSAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// The same for clients outside the group. Each stream keeps a buffer for its largest message.
+const EXTERNAL_STREAM_MESSAGE_BYTES_MAX: usize = 4 * 1024;
 
 /// Time after which a request appears in the log.
 const SLOW: Duration = Duration::from_secs(1);
@@ -69,15 +72,18 @@ pub struct Services {
 impl Services {
     /// The services for one connection of a hotkey outside the group. The caller closes the connection when `close` is cancelled.
     pub fn for_hotkey(member: Arc<Member>, hotkey: Hotkey, close: CancellationToken) -> Self {
-        Self::new(Api(member, Some(Arc::new(ExternalClient::new(hotkey, close)))))
+        let client = ExternalClient::new(&member, hotkey, close);
+        Self::new(Api(member, Some(Arc::new(client))))
     }
 
     fn new(api: Api) -> Self {
+        let stream_message_max =
+            if api.1.is_some() { EXTERNAL_STREAM_MESSAGE_BYTES_MAX } else { STREAM_MESSAGE_BYTES_MAX };
         Self {
             api: api.clone(),
             kv: KvServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
-            watch: WatchServer::new(api.clone()).max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX),
-            lease: LeaseServer::new(api.clone()).max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX),
+            watch: WatchServer::new(api.clone()).max_decoding_message_size(stream_message_max),
+            lease: LeaseServer::new(api.clone()).max_decoding_message_size(stream_message_max),
             cluster: ClusterServer::new(api.clone()),
             maintenance: MaintenanceServer::new(api.clone()),
             auth: AuthServer::new(api),
@@ -102,31 +108,31 @@ impl Service<Request<Body>> for Services {
         let (uri, api, start) = (request.uri().clone(), self.api.clone(), Instant::now());
         let is_stream = [WATCH, KEEP_ALIVE].contains(&uri.path());
         let reservation = Reservation::default();
+        let call_memory = api.1.as_ref().map(|client| (client.memory.clone(), client.memory.call()));
+        let mut request_memory = None;
         let mut request = request.map(|body| match &api.1 {
-            None if !is_stream => api.0.budget.request(body, reservation.clone()),
-            _ => api.counted(body, !is_stream),
+            _ if is_stream => body,
+            None => api.0.budget.request(body, reservation.clone()),
+            Some(client) => {
+                let (body, part) = client.memory.request(body);
+                request_memory = Some(part);
+                body
+            }
         });
         request.extensions_mut().insert(reservation.clone());
         let answer = match uri.path().split('/').nth(1) {
+            _ if [SUBMIT, TXN].contains(&uri.path()) => Box::pin(call_undecoded(api.clone(), request)),
             Some("etcdserverpb.KV") => self.kv.call(request),
             Some("etcdserverpb.Watch") => self.watch.call(request),
             Some("etcdserverpb.Lease") => self.lease.call(request),
             Some("etcdserverpb.Cluster") => self.cluster.call(request),
             Some("etcdserverpb.Maintenance") => self.maintenance.call(request),
             Some("etcdserverpb.Auth") => self.auth.call(request),
-            _ if uri.path() == SUBMIT => {
-                let api = api.clone();
-                Box::pin(async move {
-                    let api = &api;
-                    let submit = tower::service_fn(|request| api.submit(request));
-                    let mut grpc = Grpc::new(RawCodec).max_decoding_message_size(MESSAGE_BYTES_MAX);
-                    Ok(grpc.unary(submit, request).await)
-                })
-            }
             _ => Box::pin(async { Ok(Status::unimplemented("").into_http()) }),
         };
         Box::pin(async move {
             let mut response = answer.await?;
+            drop(request_memory);
             if !is_stream && start.elapsed() >= SLOW {
                 tracing::warn!(
                     call = uri.path(),
@@ -138,12 +144,26 @@ impl Service<Request<Body>> for Services {
             if let Some(role) = StoreRole::ALL.into_iter().find(|known| Some(known.name()) == role) {
                 api.0.count_denial(role);
             }
-            LargeMessage::put_into(&mut response);
-            let response = response.map(|body| reservation.keep(api.counted(body, false)));
+            EncodedBody::put_into(&mut response);
+            let response = response.map(|body| match call_memory {
+                Some((memory, call)) => memory.response(body, call),
+                None => reservation.keep(body),
+            });
             // The generated services give no reason for an unknown call.
             let is_unknown = response.headers().get(Status::GRPC_STATUS).is_some_and(|status| status == "12")
                 && response.headers().get(Status::GRPC_MESSAGE).is_none_or(http::HeaderValue::is_empty);
             Ok(if is_unknown { Status::unimplemented(UNKNOWN).into_http() } else { response })
         })
     }
+}
+
+/// Handles the calls that decode their messages themselves.
+async fn call_undecoded(api: Api, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+    let mut grpc = Grpc::new(RawCodec).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let api = &api;
+    Ok(if request.uri().path() == SUBMIT {
+        grpc.unary(tower::service_fn(|request| api.submit(request)), request).await
+    } else {
+        grpc.unary(tower::service_fn(|request| api.transaction(request)), request).await
+    })
 }

@@ -2,24 +2,27 @@
 //! or its token proves. They use the API of etcd, and send their changes with a call of its own, because only they can sign these.
 //!
 //! Everybody can connect, so each caller has limits for requests, watches, and the size of responses. All of them share a fixed amount
-//! of memory (`limits::remote_memory`).
+//! of memory (`limits::remote_memory`) and of bytes per second (`limits::bandwidth`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sidecar_consensus::ExternalRequest;
-use sidecar_store::{Command, keyspace};
+use sidecar_consensus::{ExternalReply, ExternalRequest, RequestError};
+use sidecar_store::Command;
 use sidecar_util::Hotkey;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use tonic::body::Body;
 use tonic::{Request, Response, Status};
 
+use crate::limits::bandwidth::Busy;
 use crate::limits::local_memory::{self, Reservation};
-use crate::limits::remote_memory::Counted;
+use crate::limits::remote_memory::ConnectionMemory;
+use crate::protocol::errors::{failure, with_data};
+use crate::services::admission::compatible;
 use crate::services::api::Api;
 use crate::store::clients::Caller;
+use crate::store::member::Member;
 
 /// Maximum number of watches of a connection.
 const WATCHES_MAX: usize = 100;
@@ -34,23 +37,37 @@ pub(crate) struct ExternalClient {
     /// SS58 address of the hotkey.
     pub(crate) name: Arc<str>,
     pub(crate) watches: Arc<Semaphore>,
-    /// Closes the connection.
-    close: CancellationToken,
+    pub(crate) memory: ConnectionMemory,
 }
 
 impl ExternalClient {
-    pub(crate) fn new(hotkey: Hotkey, close: CancellationToken) -> Self {
-        Self { hotkey, name: hotkey.to_string().into(), watches: Arc::new(Semaphore::new(WATCHES_MAX)), close }
+    /// `close` closes the connection.
+    pub(crate) fn new(member: &Member, hotkey: Hotkey, close: CancellationToken) -> Self {
+        let name: Arc<str> = hotkey.to_string().into();
+        let memory = ConnectionMemory::new(member.memory.clone(), name.clone(), close);
+        Self { hotkey, name, watches: Arc::new(Semaphore::new(WATCHES_MAX)), memory }
     }
 }
 
 impl Api {
-    /// Counts the memory of a body from outside. `is_collected` says whether the store reads the whole body first.
-    pub(crate) fn counted(&self, body: Body, is_collected: bool) -> Body {
-        match &self.1 {
-            Some(client) => Body::new(Counted::new(body, is_collected, self.0.memory.clone(), client.close.clone())),
-            None => body,
+    /// Lets a client outside the group wait until it has paid for its last responses.
+    pub(crate) async fn start_read(&self) -> Result<(), Status> {
+        let Some(client) = &self.1 else { return Ok(()) };
+        self.0.shares.reads.wait_briefly(&client.name).await.map_err(|Busy| self.busy("read"))
+    }
+
+    /// Counts the bytes that a client outside the group reads.
+    pub(crate) fn count_read(&self, bytes: u64) {
+        if let Some(client) = &self.1 {
+            self.0.shares.reads.spend(&client.name, bytes);
         }
+    }
+
+    /// The response to a request that would wait for too long. Without a leader, the client must use another member.
+    fn busy(&self, access: &str) -> Status {
+        let reason = format!("clients outside the group {access} too many bytes per second: try again later");
+        let busy = || with_data(failure(RequestError::TooManyRequests), "reason", &reason);
+        self.0.check_leader().err().unwrap_or_else(busy)
     }
 
     /// Lets a client outside the group wait until it may send the next message in a stream.
@@ -64,40 +81,51 @@ impl Api {
         }
     }
 
-    /// Refuses a response that is too large, and waits for the memory of other large ones. `part` is the size that is in memory at once.
-    pub(crate) async fn reserve(&self, reservation: &Reservation, bytes: u64, part: u64) -> Result<(), Status> {
+    /// Refuses a response that is too large. `part` is the size that is in memory at once.
+    pub(crate) fn check_response(&self, bytes: u64, part: u64) -> Result<(), Status> {
         let is_external = self.1.is_some();
         let max = if is_external { OUTPUT_BYTES_MAX } else { local_memory::OUTPUT_BYTES_MAX };
         if bytes > max && (is_external || part > max) {
             return Err(Status::resource_exhausted(format!(
-                "the response has {bytes} bytes, and the maximum is {max}: read fewer keys at once, with `limit`"
+                "the response needs {bytes} bytes or more, and the maximum is {max}: read fewer keys at once, with `limit`"
             )));
         }
-        if is_external { Ok(()) } else { self.0.budget.response(reservation, part).await }
+        Ok(())
+    }
+
+    /// Like [`Self::check_response`], and waits for the memory of other large responses.
+    pub(crate) async fn reserve(&self, reservation: &Reservation, bytes: u64, part: u64) -> Result<(), Status> {
+        self.check_response(bytes, part)?;
+        if self.1.is_some() { Ok(()) } else { self.0.budget.response(reservation, part).await }
     }
 
     /// Executes commands that the client has signed.
     pub(crate) async fn submit(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
         let client =
             self.1.as_ref().ok_or_else(|| Status::unimplemented("this call is for clients outside the group"))?;
-        let caller = self.caller(request.metadata()).await?;
-        let signed =
-            ExternalRequest::decode(request.get_ref()).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if let ExternalRequest::Submit(Command::Envelope(envelope)) = &signed {
-            let uses: Vec<_> = envelope.commands.iter().flat_map(keyspace::Command::uses).collect();
-            self.count_steps(&caller, uses.len());
-            self.admit_scan(&caller, &uses).await?;
-            if envelope.commands.iter().any(keyspace::Command::adds_data) {
-                self.0.check_space()?;
+        self.caller(request.metadata()).await?;
+        let bytes = request.get_ref().len();
+        // Few requests have their turn at the same time, so only few are decoded.
+        let _turn = self.0.shares.start_write(&client.name, bytes).await.map_err(|Busy| self.busy("write"))?;
+        let mut signed = ExternalRequest::decode(&request.into_inner())
+            .map_err(|error| Status::invalid_argument(format!("the request is malformed or too large: {error}")))?;
+
+        let mut known = None;
+        if let ExternalRequest::Submit(command) = &mut signed {
+            // The reply to a repeated envelope must not reach another hotkey.
+            if matches!(command, Command::Envelope(envelope) if envelope.hotkey != client.hotkey) {
+                return Err(failure(RequestError::NotSigned));
             }
-            let output = |command: &keyspace::Command| match command {
-                keyspace::Command::Execute(transaction) => self.0.read(|keyspace| keyspace.output_bytes(transaction)),
-                _ => 0,
-            };
-            let bytes = envelope.commands.iter().map(output).sum();
-            self.reserve(&Reservation::default(), bytes, bytes).await?;
+            known = self.admit_signed(&client.name, command, bytes as u64).await?;
         }
-        let reply = self.0.execute_signed(signed, client.hotkey).await?;
+        let reply = match known {
+            Some(reply) => ExternalReply::Executed(reply),
+            None => self.0.execute_signed(signed, client.hotkey).await?,
+        };
+        let reply = match reply {
+            ExternalReply::Executed(reply) => ExternalReply::Executed(compatible(reply)),
+            other @ ExternalReply::Generation(_) => other,
+        };
         Ok(Response::new(reply.encode().into()))
     }
 }

@@ -1,12 +1,15 @@
 //! The service `KV`.
 
+use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
+use prost::Message as _;
 use sidecar_etcd_api::etcdserverpb::kv_server::Kv;
 use sidecar_etcd_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
+use sidecar_store::ENTRY_COST_MAX;
 use sidecar_store::access::{Access, Use};
 use sidecar_store::keyspace::{Command, Keyspace, Output, Reply};
 use tonic::{Request, Response, Status};
@@ -14,6 +17,7 @@ use tonic::{Request, Response, Status};
 use crate::limits::local_memory::{self, Reservation};
 use crate::protocol::change::{Change, check_size};
 use crate::protocol::convert::{self, rejection};
+use crate::protocol::steps::decode_transaction;
 use crate::services::api::Api;
 use crate::services::parts::{PART_BYTES, RangeParts};
 
@@ -79,23 +83,33 @@ impl Api {
             self.0.confirm_read().await?;
         }
         self.admit_scan(&caller, &uses).await?;
-        let read = |keyspace: &Keyspace| keyspace.range(&range).map_err(rejection);
-        let small = self.read_as(&caller, &uses, |keyspace| {
-            let bytes = keyspace.read_bytes(&range);
-            if local_memory::is_large(bytes) { Ok(Err(bytes)) } else { read(keyspace).map(Ok) }
-        })??;
-        let output = match small {
-            Ok(output) => output,
-            Err(bytes) => {
-                self.reserve(&reservation, bytes, bytes.min(PART_BYTES)).await?;
-                if bytes > PART_BYTES {
-                    return RangeParts::new(&self.0, &range).map(Read::Parts);
-                }
-                self.read_as(&caller, &uses, read)??
-            }
+        self.start_read().await?;
+        // Returns the size, and the keys if they are small enough.
+        let read = |fits: fn(u64) -> bool| {
+            self.read_as(&caller, &uses, |keyspace| {
+                let bytes = keyspace.read_bytes(&range);
+                (bytes, fits(bytes).then(|| keyspace.range(&range).map_err(rejection)))
+            })
         };
+        let (bytes, mut output) = read(|bytes| !local_memory::is_large(bytes))?;
+        if output.is_none() {
+            self.reserve(&reservation, bytes, bytes.min(PART_BYTES)).await?;
+            if bytes <= PART_BYTES {
+                // The values can have grown during the wait.
+                output = read(|bytes| bytes <= PART_BYTES)?.1;
+            }
+        }
+        self.count_read(bytes);
+        let Some(output) = output.transpose()? else { return RangeParts::new(&self.0, &range).map(Read::Parts) };
         let header = self.0.header(output.revision);
         Ok(Read::Whole(convert::range_response(output, header)))
+    }
+
+    /// Handles the call `Txn`. The generated service would decode a transaction of any size.
+    pub(crate) async fn transaction(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
+        let (metadata, extensions, message) = request.into_parts();
+        let request = Request::from_parts(metadata, extensions, decode_transaction(message)?);
+        Ok(self.txn(request).await?.map(|response| response.encode_to_vec().into()))
     }
 
     /// Executes a command if the caller has the rights.
@@ -111,9 +125,15 @@ impl Api {
             Command::Execute(transaction) if transaction.is_read_only() => {
                 self.0.confirm_read().await?;
                 self.admit_scan(&caller, &uses).await?;
-                let bytes = self.0.read(|keyspace| keyspace.output_bytes(&transaction));
+                self.start_read().await?;
+                let cost = |keyspace: &Keyspace| keyspace.cost([&transaction], ENTRY_COST_MAX);
+                let bytes = self.read_as(&caller, &uses, cost)?;
                 self.reserve(&reservation, bytes, bytes).await?;
+                self.count_read(bytes);
                 self.read_as(&caller, &uses, |keyspace| {
+                    // The values can have grown during the wait.
+                    let bytes = cost(keyspace);
+                    self.check_response(bytes, bytes)?;
                     let output = keyspace.execute_read_only(&transaction).map_err(rejection)?;
                     Ok::<_, Status>(Reply { revision: keyspace.revision(), output: Output::Transaction(output) })
                 })??
@@ -123,14 +143,12 @@ impl Api {
                 if command.adds_data() {
                     self.0.check_space()?;
                 }
-                if let Command::Execute(transaction) = &command {
+                if command.transaction().is_some() {
                     self.admit_scan(&caller, &uses).await?;
-                    let bytes = self.0.read(|keyspace| keyspace.output_bytes(transaction));
-                    self.reserve(&reservation, bytes, bytes).await?;
                 }
-                if caller.is_some() {
-                    self.authorise(&caller, &uses).await?;
-                }
+                self.admit(&caller, &command).await?;
+                let bytes = self.0.read(|keyspace| keyspace.cost(command.transaction(), ENTRY_COST_MAX));
+                self.reserve(&reservation, bytes, bytes).await?;
                 self.0.propose(&caller, command).await?
             }
         };

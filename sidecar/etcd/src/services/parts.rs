@@ -40,7 +40,7 @@ impl RangeParts {
     }
 
     /// All parts as one message: the fields of a message can come in any order, and repeatedly.
-    pub(crate) async fn into_message(self) -> Result<LargeMessage, Status> {
+    pub(crate) async fn into_message(self) -> Result<EncodedBody, Status> {
         let sizes = self.clone().map(|part| part.map(|part| part.encoded_len()));
         let size = tokio::task::spawn_blocking(|| sizes.sum::<Result<usize, Status>>()).await;
         let size = u32::try_from(size.map_err(|error| Status::internal(error.to_string()))??);
@@ -49,7 +49,7 @@ impl RangeParts {
         let parts = self.map(|part| part.map(|part| Frame::data(part.encode_to_vec().into())));
         let status = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
         let frames = iter::once(Ok(prefix)).chain(parts).chain(iter::once(Ok(Frame::trailers(status))));
-        Ok(LargeMessage(Arc::new(Mutex::new(Some(Body::new(StreamBody::new(stream::iter(frames))))))))
+        Ok(EncodedBody::new(Body::new(StreamBody::new(stream::iter(frames)))))
     }
 }
 
@@ -77,12 +77,16 @@ impl Iterator for RangeParts {
     }
 }
 
-/// The body of a response with one large message. It replaces the body that the generated service creates.
+/// The body of a response whose messages are encoded in parts. It replaces the body that the generated service creates.
 #[derive(Clone)]
-pub(crate) struct LargeMessage(Arc<Mutex<Option<Body>>>);
+pub(crate) struct EncodedBody(Arc<Mutex<Option<Body>>>);
 
-impl LargeMessage {
-    /// Replaces the body of a response, if the response has a large message.
+impl EncodedBody {
+    pub(crate) fn new(body: Body) -> Self {
+        Self(Arc::new(Mutex::new(Some(body))))
+    }
+
+    /// Replaces the body of a response, if the response has this extension.
     pub(crate) fn put_into(response: &mut http::Response<Body>) {
         if let Some(Self(body)) = response.extensions_mut().remove()
             && let Some(body) = body.lock().take()

@@ -26,6 +26,7 @@ impl Api {
         if count(SCAN_KEYS) < SCAN_KEYS {
             return Ok(());
         }
+        let _external_turn = if self.1.is_some() { Some(self.0.shares.scans.lock().await) } else { None };
         let _turn = self.0.scans.lock().await;
         tokio::task::yield_now().await;
         let keys = count(KEYS_MAX + 1);

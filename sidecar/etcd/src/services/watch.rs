@@ -2,35 +2,50 @@
 //!
 //! The revision in the head of a response is a promise: a client resumes after it. A response therefore never contains a revision
 //! with events that were not sent before.
+//!
+//! A stream first measures a response, and then takes it from the history in small parts. So a client that does not read needs almost
+//! no memory, however large its events are. If the history is gone in the middle of a response, the whole stream fails.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use http::HeaderMap;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
 use prost::Message as _;
 use sidecar_consensus::Watcher;
 use sidecar_etcd_api::etcdserverpb::watch_create_request::FilterType;
 use sidecar_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use sidecar_etcd_api::etcdserverpb::watch_server::Watch;
 use sidecar_etcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use sidecar_etcd_api::mvccpb;
-use sidecar_etcd_api::mvccpb::event::EventType;
 use sidecar_store::access::{Access, AccessTable, Use};
-use sidecar_store::keyspace::{Event, KeyRange, Keyspace, KeyspaceError};
+use sidecar_store::keyspace::{Event, EventPosition, KeyRange, Keyspace, KeyspaceError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::body::Body;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use crate::limits::remote_memory::Part;
 use crate::protocol::calls::needs_leader;
-use crate::protocol::convert::key_value;
+use crate::protocol::events::EncodedEvent;
 use crate::protocol::watch_ids::WatchIds;
 use crate::services::api::Api;
+use crate::services::parts::EncodedBody;
 use crate::store::clients::Caller;
 use crate::store::member::Member;
 
-/// Responses that wait for a slow client. Everything else waits in the history.
-const RESPONSES_MAX: usize = 8;
+/// Size of the events in a part of a response, in bytes.
+const PART_BYTES: usize = 16 * 1024;
+
+/// Parts that wait for a slow client. Everything else waits in the history.
+const PARTS_MAX: usize = 8;
+
+/// Size that an event counts for if a filter hides it. This limits the time for which a stream locks the state.
+const HIDDEN_EVENT_BYTES: usize = 256;
 
 /// Size of the events in a response, after which the next revision goes into another one. etcd's limit for a request.
 const EVENT_BYTES: usize = 1024 * 1024 + 512 * 1024;
@@ -44,15 +59,16 @@ const LEADER_INTERVAL: Duration = Duration::from_secs(1);
 /// Id in responses that concern no watcher, or all of them.
 const NO_WATCHER: i64 = -1;
 
-/// The client has disconnected.
+/// The client has disconnected, or has got an error.
 struct Disconnected;
 
 #[tonic::async_trait]
 impl Watch for Api {
-    type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
+    /// [`EncodedBody`] replaces this stream.
+    type WatchStream = stream::Empty<Result<WatchResponse, Status>>;
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
-        let (responses, receiver) = mpsc::channel(if self.1.is_some() { 1 } else { RESPONSES_MAX });
+        let (responses, receiver) = mpsc::channel(if self.1.is_some() { 1 } else { PARTS_MAX });
         let needs_leader = needs_leader(request.metadata());
         let stream = WatchStream {
             api: self.clone(),
@@ -67,7 +83,10 @@ impl Watch for Api {
             leader_checks: needs_leader.then(|| interval_at(Instant::now() + LEADER_INTERVAL, LEADER_INTERVAL)),
         };
         tokio::spawn(stream.run(request.into_inner()));
-        Ok(Response::new(ReceiverStream::new(receiver)))
+        let frames = ReceiverStream::new(receiver).map(Ok::<_, Status>);
+        let mut response = Response::new(stream::empty());
+        response.extensions_mut().insert(EncodedBody::new(Body::new(StreamBody::new(frames))));
+        Ok(response)
     }
 }
 
@@ -78,7 +97,7 @@ struct WatchStream {
     caller: Caller,
     /// The roles and rules by which all watchers were judged.
     judged: Option<Arc<AccessTable>>,
-    responses: mpsc::Sender<Result<WatchResponse, Status>>,
+    responses: mpsc::Sender<Frame<Bytes>>,
     watchers: BTreeMap<i64, Watched>,
     ids: WatchIds,
     /// Wakes the stream after a change of a watched key.
@@ -96,7 +115,7 @@ struct Watched {
     /// Whether nothing was sent since the last notification of progress.
     is_quiet: bool,
     /// A client outside the group has a limited number of them.
-    _place: Option<OwnedSemaphorePermit>,
+    _place: Option<(OwnedSemaphorePermit, Part)>,
 }
 
 impl WatchStream {
@@ -108,21 +127,17 @@ impl WatchStream {
                     Ok(Some(request)) => self.handle(request).await,
                     // A client may end its requests and still read events.
                     Ok(None) => { is_open = false; Ok(()) }
-                    Err(_) => break,
+                    Err(error) => Err(self.fail(&error).await),
                 },
                 () = self.changed.notified() => self.deliver().await.map(drop),
                 () = tick(&mut self.progress) => self.report_progress().await,
                 () = tick(&mut self.leader_checks) => match self.member.check_leader() {
                     Ok(()) => Ok(()),
-                    Err(error) => {
-                        let _ = self.responses.send(Err(error)).await;
-                        break;
-                    }
+                    Err(error) => Err(self.fail(&error).await),
                 },
                 () = self.responses.closed() => break,
                 () = self.member.stopping.cancelled() => {
-                    let _ = self.responses.send(Err(Status::unavailable("etcdserver: server stopped"))).await;
-                    break;
+                    Err(self.fail(&Status::unavailable("etcdserver: server stopped")).await)
                 }
             };
             if step.is_err() {
@@ -157,7 +172,12 @@ impl WatchStream {
         let (key, end) = (std::mem::take(&mut request.key), std::mem::take(&mut request.range_end));
         let range = KeyRange::new(if key.is_empty() { vec![0] } else { key }, end);
         let refused = self.api.authorise(&self.caller, &reads(&range)).await.err();
-        let place = self.api.1.as_ref().map(|client| client.watches.clone().try_acquire_owned());
+        let place = self.api.1.as_ref().map(|client| {
+            client.watches.clone().try_acquire_owned().map(|permit| (permit, client.memory.watch(range.bytes())))
+        });
+        // The client can repeat a filter any number of times.
+        let filters = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
+        request.filters = filters.into_iter().filter(|filter| request.filters.contains(filter)).collect();
         let reason = if request.start_revision < 0 {
             Some("etcdserver: mvcc: required revision has been compacted")
         } else if refused.as_ref().is_some_and(|status| status.code() == Code::PermissionDenied) {
@@ -222,7 +242,7 @@ impl WatchStream {
     /// Sends all events that the watchers have not received. Returns the revision up to which they have received all.
     async fn deliver(&mut self) -> Result<i64, Disconnected> {
         loop {
-            let batch = self.read_batch();
+            let mut batch = self.read_batch();
             for (watch_id, reason) in batch.denied {
                 if let Some(watched) = self.watchers.remove(&watch_id) {
                     let revision = self.forget(&watched.watcher);
@@ -231,27 +251,64 @@ impl WatchStream {
                     self.send(revision, response).await?;
                 }
             }
-            for (revision, response) in batch.responses {
-                self.send(revision, response).await?;
+            for (watch_id, events) in batch.events {
+                if !self.send_events(watch_id, events).await? {
+                    batch.too_slow.push(watch_id);
+                }
             }
             for watch_id in batch.too_slow {
                 if let Some(watched) = self.watchers.remove(&watch_id) {
                     self.forget(&watched.watcher);
-                    self.cancel_compacted(watch_id, batch.compacted).await?;
+                    self.cancel_compacted(watch_id, self.member.read(Keyspace::compacted)).await?;
                 }
             }
             if batch.is_complete {
                 return Ok(batch.revision);
             }
+            tokio::task::yield_now().await;
         }
     }
 
-    /// Reads the next events of all watchers at one revision of the store.
+    /// Sends the events that were measured for a watcher. Returns `false` if they were gone before the first byte.
+    async fn send_events(&self, watch_id: i64, events: Events) -> Result<bool, Disconnected> {
+        let Some(watched) = self.watchers.get(&watch_id) else { return Ok(true) };
+        let Events { promised, mut next, responses } = events;
+        let mut has_started = false;
+        for (number, mut rest) in responses.iter().copied().enumerate() {
+            let response = WatchResponse { watch_id, fragment: number + 1 < responses.len(), ..<_>::default() };
+            let mut part = self.start_response(promised, response, rest);
+            while rest > 0 {
+                let bytes = rest.min(PART_BYTES);
+                let room = self.room(bytes).await?;
+                if self.member.read(|keyspace| watched.encode(keyspace, &mut next, &mut part, bytes)).is_err() {
+                    drop(room);
+                    let slow = "the client reads too slowly, and its events are compacted: watch again";
+                    return if has_started { Err(self.fail(&Status::unavailable(slow)).await) } else { Ok(false) };
+                }
+                room.send(Frame::data(std::mem::take(&mut part).into()));
+                (rest, has_started) = (rest - bytes, true);
+            }
+        }
+        watched.watcher.sent();
+        Ok(true)
+    }
+
+    /// Waits until the client takes another part. A client outside the group also waits for its part of the bandwidth.
+    async fn room(&self, bytes: usize) -> Result<mpsc::Permit<'_, Frame<Bytes>>, Disconnected> {
+        let room = self.responses.reserve().await.map_err(|_| Disconnected)?;
+        if let Some(client) = &self.api.1 {
+            self.member.shares.reads.wait(&client.name).await;
+        }
+        self.api.count_read(bytes as u64);
+        Ok(room)
+    }
+
+    /// Measures the next events of all watchers at one revision of the store.
     fn read_batch(&mut self) -> Batch {
         self.member.read_state(|state| {
             let keyspace = state.keyspace();
-            let (revision, compacted) = (keyspace.revision(), keyspace.compacted());
-            let mut batch = Batch { revision, compacted, is_complete: true, ..Batch::default() };
+            let revision = keyspace.revision();
+            let mut batch = Batch { revision, is_complete: true, ..Batch::default() };
             if let (Some(caller), Some(table)) = (&self.caller, state.access())
                 && !self.judged.as_ref().is_some_and(|judged| Arc::ptr_eq(judged, table))
             {
@@ -269,7 +326,7 @@ impl WatchStream {
             let mut bytes = 0;
             for (watch_id, watched) in &mut self.watchers {
                 let Some(from) = watched.watcher.take_unread() else { continue };
-                let Ok((events, rest)) = watched.read(keyspace, from, &mut bytes) else {
+                let Ok((events, rest)) = watched.measure(keyspace, from, &mut bytes) else {
                     batch.too_slow.push(*watch_id);
                     continue;
                 };
@@ -277,12 +334,11 @@ impl WatchStream {
                     watched.watcher.mark(next);
                     batch.is_complete = false;
                 }
-                if !events.is_empty() {
+                if let Some(events) = events {
                     watched.is_quiet = false;
-                    let promised = rest.map_or(revision, |next| next - 1);
-                    let response = WatchResponse { watch_id: *watch_id, events, ..WatchResponse::default() };
-                    let parts = if watched.options.fragment { split(response) } else { vec![response] };
-                    batch.responses.extend(parts.into_iter().map(|part| (promised, part)));
+                    batch.events.push((*watch_id, events));
+                } else {
+                    watched.watcher.sent();
                 }
             }
             batch
@@ -310,8 +366,25 @@ impl WatchStream {
     }
 
     async fn send(&self, revision: i64, response: WatchResponse) -> Result<(), Disconnected> {
-        let response = WatchResponse { header: Some(self.member.header(revision)), ..response };
-        self.responses.send(Ok(response)).await.map_err(|_| Disconnected)
+        let frame = Frame::data(self.start_response(revision, response, 0).into());
+        self.responses.send(frame).await.map_err(|_| Disconnected)
+    }
+
+    /// Encodes a message of gRPC up to its events, which have `event_bytes`.
+    fn start_response(&self, revision: i64, response: WatchResponse, event_bytes: usize) -> Vec<u8> {
+        let response = WatchResponse { header: Some(self.member.header(revision)), ..response }.encode_to_vec();
+        let length = u32::try_from(response.len() + event_bytes).expect("`measure` splits larger responses");
+        [&[0], &length.to_be_bytes()[..], &response].concat()
+    }
+
+    /// Ends the stream with an error.
+    async fn fail(&self, error: &Status) -> Disconnected {
+        let mut trailers = HeaderMap::new();
+        // Without trailers, the client gets an error too.
+        if error.add_header(&mut trailers).is_ok() {
+            let _ = self.responses.send(Frame::trailers(trailers)).await;
+        }
+        Disconnected
     }
 }
 
@@ -327,69 +400,96 @@ impl Drop for WatchStream {
 #[derive(Default)]
 struct Batch {
     revision: i64,
-    compacted: i64,
     /// Whether the watchers have everything up to `revision`.
     is_complete: bool,
-    /// Each with the revision for its head.
-    responses: Vec<(i64, WatchResponse)>,
+    /// By the id of their watcher.
+    events: Vec<(i64, Events)>,
     /// Watchers of keys that the caller may no longer read, with the reason.
     denied: Vec<(i64, String)>,
     /// Watchers whose next events are gone.
     too_slow: Vec<i64>,
 }
 
+/// The next events of a watcher, which are still in the history.
+struct Events {
+    /// Revision for the heads of the responses.
+    promised: i64,
+    next: Cursor,
+    /// Size of the events in each response. All but the last one are fragments.
+    responses: Vec<usize>,
+}
+
+/// A place in the encoded events.
+struct Cursor {
+    event: EventPosition,
+    /// Bytes of this event that are before the place.
+    offset: usize,
+}
+
 impl Watched {
-    /// Reads events from a revision on until `bytes` reaches the limit. Returns them with the revision that comes next, if
-    /// there is more. A revision is never split.
-    fn read(
+    /// Measures events from a revision on until `bytes` reaches the limit. Returns them with the revision that comes next, if
+    /// there is more. Only fragments split a revision.
+    fn measure(
         &self,
         keyspace: &Keyspace,
         from: i64,
         bytes: &mut usize,
-    ) -> Result<(Vec<mvccpb::Event>, Option<i64>), KeyspaceError> {
-        let (mut events, mut last) = (Vec::new(), 0);
+    ) -> Result<(Option<Events>, Option<i64>), KeyspaceError> {
+        // The length of a message has 32 bits, and some clients read it with a sign.
+        let response_max = if self.options.fragment { EVENT_BYTES } else { i32::MAX as usize / 2 };
+        let (mut first, mut responses, mut last, mut rest) = (None, Vec::new(), 0, None);
         for event in keyspace.events(&self.watcher.range, from)? {
             if event.revision() != last && *bytes >= EVENT_BYTES {
-                return Ok((events, Some(event.revision())));
+                rest = Some(event.revision());
+                break;
             }
             last = event.revision();
-            let filter = if event.is_deletion() { FilterType::Nodelete } else { FilterType::Noput };
-            if self.options.filters.contains(&i32::from(filter)) {
+            if self.hides(&event) {
+                *bytes += HIDDEN_EVENT_BYTES;
                 continue;
             }
-            let event = self.convert(&event);
-            *bytes += event.encoded_len();
-            events.push(event);
+            first.get_or_insert(event.position());
+            let size = EncodedEvent::new(&event, self.options.prev_kv).len();
+            *bytes += size;
+            match responses.last_mut() {
+                Some(response) if *response + size <= response_max => *response += size,
+                _ => responses.push(size),
+            }
         }
-        Ok((events, None))
+        let promised = rest.map_or(keyspace.revision(), |next| next - 1);
+        Ok((first.map(|event| Events { promised, next: Cursor { event, offset: 0 }, responses }), rest))
     }
 
-    fn convert(&self, event: &Event<'_>) -> mvccpb::Event {
-        let kind = if event.is_deletion() { EventType::Delete } else { EventType::Put };
-        let previous = if self.options.prev_kv { event.previous() } else { None };
-        mvccpb::Event { r#type: kind.into(), kv: Some(key_value(event.key_value())), prev_kv: previous.map(key_value) }
+    /// Appends the next `bytes` of the events.
+    fn encode(
+        &self,
+        keyspace: &Keyspace,
+        next: &mut Cursor,
+        out: &mut Vec<u8>,
+        bytes: usize,
+    ) -> Result<(), KeyspaceError> {
+        let end = out.len() + bytes;
+        out.reserve_exact(bytes);
+        for event in keyspace.events_at(&self.watcher.range, next.event)?.filter(|event| !self.hides(event)) {
+            let start = out.len();
+            EncodedEvent::new(&event, self.options.prev_kv).write(next.offset, out, end);
+            if out.len() == end {
+                *next = Cursor { event: event.position(), offset: next.offset + end - start };
+                return Ok(());
+            }
+            next.offset = 0;
+        }
+        Err(KeyspaceError::Compacted)
+    }
+
+    fn hides(&self, event: &Event<'_>) -> bool {
+        let filter = if event.is_deletion() { FilterType::Nodelete } else { FilterType::Noput };
+        self.options.filters.contains(&i32::from(filter))
     }
 }
 
 fn reads(range: &KeyRange) -> [Use; 1] {
     [Use::Keys { access: Access::Read, range: range.clone() }]
-}
-
-/// Splits a response that is too large for some clients. All parts but the last have `fragment`.
-fn split(response: WatchResponse) -> Vec<WatchResponse> {
-    let part = |events, fragment| WatchResponse { watch_id: response.watch_id, events, fragment, ..<_>::default() };
-    let (mut parts, mut events, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for event in response.events {
-        let size = event.encoded_len();
-        if bytes > 0 && bytes + size > EVENT_BYTES {
-            parts.push(part(std::mem::take(&mut events), true));
-            bytes = 0;
-        }
-        bytes += size;
-        events.push(event);
-    }
-    parts.push(part(events, false));
-    parts
 }
 
 async fn tick(interval: &mut Option<Interval>) {

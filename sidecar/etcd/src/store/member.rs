@@ -9,6 +9,7 @@ use rand::Rng as _;
 use sidecar_consensus::{Consensus, ExternalReply, ExternalRequest, Hold, Replica, RequestError, StateFile, Watchers};
 use sidecar_etcd_api::etcdserverpb::{self as pb, ResponseHeader};
 use sidecar_store::access::AccessTable;
+use sidecar_store::envelope::Envelope;
 use sidecar_store::keyspace::{Command, Keyspace, KeyspaceError, Range, RangeReader, Reply};
 use sidecar_store::{KeysReply, ReplicatedState, backup};
 use sidecar_util::Hotkey;
@@ -16,6 +17,7 @@ use sidecar_util::access::StoreRole;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use crate::limits::bandwidth::Shares;
 use crate::limits::local_memory::MemoryBudget;
 use crate::limits::rates::Rates;
 use crate::limits::remote_memory::Memory;
@@ -53,6 +55,7 @@ pub struct Member {
     pub(crate) rates: Rates,
     /// Memory for the bodies of clients outside the group.
     pub(crate) memory: Arc<Memory>,
+    pub(crate) shares: Shares,
     /// Memory for the large messages of all other clients.
     pub(crate) budget: MemoryBudget,
     /// The queue of requests that visit many keys.
@@ -113,6 +116,7 @@ impl Member {
             log,
             rates: Rates::default(),
             memory: Arc::default(),
+            shares: Shares::default(),
             budget: MemoryBudget::default(),
             scans: tokio::sync::Mutex::default(),
             stopping: CancellationToken::new(),
@@ -227,6 +231,11 @@ impl Member {
         if !self.read_state(|state| state.access().is_some_and(is_known)) {
             let _ = tokio::time::timeout(CHAIN_TIMEOUT, self.replica.until_chain_is_read()).await;
         }
+    }
+
+    /// The reply to an envelope that has already taken effect.
+    pub(crate) fn repeated(&self, envelope: &Envelope) -> sidecar_store::Reply {
+        self.replica.repeated(envelope)
     }
 
     pub(crate) fn count_denial(&self, role: StoreRole) {

@@ -1,5 +1,6 @@
 //! A store with three members, whose network the tests can cut.
 
+mod admission;
 mod forwarder;
 
 use std::convert::Infallible;

@@ -1,7 +1,7 @@
 //! The history in the order of its changes, for watches.
 
 use super::history::Version;
-use super::{Change, Key, KeyRange, KeyValue, Keyspace, KeyspaceError};
+use super::{Change, Key, KeyRange, KeyValue, Keyspace, KeyspaceError, key_bytes};
 
 /// A key was set or deleted.
 #[derive(Debug, Clone, Copy)]
@@ -9,9 +9,46 @@ pub struct Event<'a> {
     key: &'a Key,
     version: &'a Version,
     previous: Option<&'a Version>,
+    position: EventPosition,
 }
 
-impl Event<'_> {
+/// A place in the history, from which a reader can get the same events again.
+#[derive(Debug, Clone, Copy)]
+pub struct EventPosition {
+    from: i64,
+    /// Number of changes since `from` that are before this place.
+    skipped: usize,
+    /// The last compaction when the reader started. It decides which events have a previous value.
+    compacted: i64,
+}
+
+/// A key at one revision, without a copy of its name and value.
+#[derive(Debug, Clone, Copy)]
+#[expect(missing_docs, reason = "the field names are those of etcd")]
+pub struct KeyValueRef<'a> {
+    pub key: &'a [u8],
+    pub value: &'a [u8],
+    pub create_revision: i64,
+    pub mod_revision: i64,
+    pub version: i64,
+    pub lease: i64,
+}
+
+impl<'a> Event<'a> {
+    /// The place of this event, for [`Keyspace::events_at`].
+    pub fn position(&self) -> EventPosition {
+        self.position
+    }
+
+    /// [`Self::key_value`] and [`Self::previous`] without copies.
+    pub fn borrowed(&self) -> (KeyValueRef<'a>, Option<KeyValueRef<'a>>) {
+        let borrow = |entry: &'a Version| {
+            let Version { create_revision, mod_revision, version, lease, .. } = *entry;
+            KeyValueRef { key: self.key, value: &entry.value, create_revision, mod_revision, version, lease }
+        };
+        (borrow(self.version), self.previous.map(borrow))
+    }
+
     /// Revision of the change.
     pub fn revision(&self) -> i64 {
         self.version.mod_revision
@@ -43,15 +80,49 @@ impl Keyspace {
         range: &'a KeyRange,
         from: i64,
     ) -> Result<impl Iterator<Item = Event<'a>> + use<'a>, KeyspaceError> {
-        if from < self.swept {
+        self.events_at(range, EventPosition { from, skipped: 0, compacted: self.compacted })
+    }
+
+    /// Continues [`Self::events`] with one of its events.
+    ///
+    /// # Errors
+    /// The memory of these changes, or of their previous values, is already free.
+    pub fn events_at<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        position: EventPosition,
+    ) -> Result<impl Iterator<Item = Event<'a>> + use<'a>, KeyspaceError> {
+        let EventPosition { from, skipped, compacted } = position;
+        let has_lost_previous = from == self.swept && from > compacted;
+        if from < self.swept || has_lost_previous {
             return Err(KeyspaceError::Compacted);
         }
-        let changes = self.changes_since(from).filter(|change| range.contains(&change.key));
-        Ok(changes.filter_map(|Change { revision, key }| {
+        let changes = self.changes_since(from).enumerate().skip(skipped);
+        let changes = changes.filter(|(_, change)| range.contains(&change.key));
+        Ok(changes.filter_map(move |(skipped, Change { revision, key })| {
             let history = self.keys.get(key)?;
-            let previous = history.at(revision - 1).filter(|_| *revision > self.compacted);
-            Some(Event { key, version: history.changed_at(*revision)?, previous })
+            let previous = history.at(revision - 1).filter(|_| *revision > compacted);
+            let position = EventPosition { skipped, ..position };
+            Some(Event { key, version: history.changed_at(*revision)?, previous, position })
         }))
+    }
+
+    /// The oldest revision that readers may keep after a compaction, if its history may need `max` bytes. Also returns these bytes.
+    pub fn oldest_within(&self, max: u64) -> (i64, u64) {
+        let end = self.changes.partition_point(|change| change.revision <= self.compacted);
+        let mut bytes = 0;
+        for Change { revision, key } in self.changes.range(..end).rev() {
+            let Some(history) = self.keys.get(key) else { continue };
+            let replaced = history.at(revision - 1).map_or(0, Version::bytes);
+            let deletion = history.changed_at(*revision).filter(|version| version.is_deletion());
+            let more = replaced + deletion.map_or(0, |deletion| deletion.bytes() + key_bytes(key));
+            if bytes + more > max {
+                // Readers can keep a revision only as a whole.
+                return (revision + 1, bytes);
+            }
+            bytes += more;
+        }
+        (i64::MIN, bytes)
     }
 
     /// Names of the keys that have changed since revision `from`, with the revisions, in the order of the changes.

@@ -47,6 +47,11 @@ impl KeyRange {
         }
     }
 
+    /// Size of the two names, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.end.len()
+    }
+
     /// The key, if the range has only one.
     pub fn single(&self) -> Option<&[u8]> {
         self.end.is_empty().then_some(&*self.key)
@@ -163,15 +168,19 @@ impl Keyspace {
 
     /// Size of the keys and values that a read returns, in bytes.
     pub fn read_bytes(&self, request: &Range) -> u64 {
-        let bytes =
-            |(key, version): (&Key, &Version)| key.len() + if request.keys_only { 0 } else { version.value.len() };
+        self.sum_returned(request, |key, value| wide(key.len() + if request.keys_only { 0 } else { value.len() }))
+    }
+
+    /// Adds up a size for each key that a read returns. `size` gets its name and its value.
+    pub(super) fn sum_returned(&self, request: &Range, size: impl Fn(&[u8], &[u8]) -> u64) -> u64 {
+        let bytes = |(key, version): (&Key, &Version)| size(key, &version.value);
         if request.count_only {
             0
         } else if request.is_in_order() {
             let matching = self.existing(&request.range, request.revision).filter(|entry| request.matches(entry.1));
-            wide(matching.take(request.keys_max()).map(bytes).sum())
+            matching.take(request.keys_max()).map(bytes).sum()
         } else {
-            wide(self.select(request).found.into_iter().map(bytes).sum())
+            self.select(request).found.into_iter().map(bytes).sum()
         }
     }
 
@@ -246,7 +255,7 @@ struct Selection<'a> {
 }
 
 impl Range {
-    fn keys_max(&self) -> usize {
+    pub(super) fn keys_max(&self) -> usize {
         usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
     }
 

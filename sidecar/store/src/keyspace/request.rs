@@ -3,16 +3,13 @@
 //! The log contains commands, encoded by position. Newer versions replay the logs of older ones, so a field or a variant is never
 //! removed or moved. The tests pin the bytes.
 
-use std::cell::Cell;
 use std::sync::Arc;
 
-use serde::{Deserialize, Deserializer, Serialize, de};
+use serde::{Deserialize, Serialize};
 
 use super::KeyRange;
+use super::decode::{nested, steps};
 use crate::proof::Step;
-
-/// Maximum depth of transactions in transactions. The decoder of etcd's messages accepts 50.
-const DEPTH_MAX: u8 = 64;
 
 /// A change of the keyspace, as the log contains it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,8 +48,11 @@ impl From<Operation> for Command {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the field names are those of etcd")]
 pub struct Transaction {
+    #[serde(deserialize_with = "steps")]
     pub compare: Vec<Compare>,
+    #[serde(deserialize_with = "steps")]
     pub success: Vec<Operation>,
+    #[serde(deserialize_with = "steps")]
     pub failure: Vec<Operation>,
 }
 
@@ -64,19 +64,6 @@ pub enum Operation {
     Put(Put),
     Delete(Delete),
     Transaction(#[serde(deserialize_with = "nested")] Transaction),
-}
-
-/// Decodes a transaction in another one. Without the limit, a message of a client could use up the stack.
-fn nested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Transaction, D::Error> {
-    thread_local!(static DEPTH: Cell<u8> = const { Cell::new(0) });
-    let depth = DEPTH.get();
-    if depth >= DEPTH_MAX {
-        return Err(de::Error::custom("too many nested transactions"));
-    }
-    DEPTH.set(depth + 1);
-    let transaction = Transaction::deserialize(deserializer);
-    DEPTH.set(depth);
-    transaction
 }
 
 /// Compares all keys of a range with a value. A missing key has version, revisions and lease 0, and no value.

@@ -111,7 +111,7 @@ fn size_of_a_read_is_known_before() {
     let nested = Transaction { failure: vec![Operation::Range(read.clone())], ..Transaction::default() };
     let with_previous = Operation::Delete(Delete { range: KeyRange::new("a", []), prev_kv: true });
     let operations = vec![Operation::Range(read), Operation::Transaction(nested), delete("b"), with_previous];
-    assert_eq!(keyspace.output_bytes(&Transaction { success: operations, ..Transaction::default() }), 35);
+    assert_eq!(keyspace.cost([&Transaction { success: operations, ..Transaction::default() }], u64::MAX), 7 * (80 + 5));
 }
 
 #[test]

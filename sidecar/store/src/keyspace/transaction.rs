@@ -7,14 +7,16 @@ use std::collections::BTreeSet;
 
 use super::history::Version;
 use super::request::{
-    Compare, CompareResult, CompareTarget, Delete, Operation, OperationOutput, Put, Range, Transaction,
-    TransactionOutput,
+    Compare, CompareResult, CompareTarget, Delete, Operation, OperationOutput, Put, Transaction, TransactionOutput,
 };
 use super::writers::{Author, Usage, Writer};
 use super::{Key, KeyRange, Keyspace, KeyspaceError, count};
 
 /// Maximum number of comparisons, and of operations in a branch. Nested transactions use what their parent has left.
 pub const OPERATIONS_MAX: usize = 128;
+
+/// Maximum of [`Transaction::steps`] in a request. Members check this before the log, because older logs can contain more.
+pub const STEPS_MAX: usize = 8192;
 
 impl Transaction {
     /// Whether no operation of either branch can change a key.
@@ -159,18 +161,6 @@ impl Keyspace {
         self.read_all(transaction)
     }
 
-    /// Size of the keys and values that a transaction returns at most, in bytes.
-    pub fn output_bytes(&self, transaction: &Transaction) -> u64 {
-        let bytes = |operation: &Operation| match operation {
-            Operation::Range(read) => self.read_bytes(read),
-            Operation::Put(Put { key, prev_kv: true, .. }) => self.read_bytes(&Range::new(KeyRange::new(&**key, []))),
-            Operation::Delete(Delete { range, prev_kv: true }) => self.read_bytes(&Range::new(range.clone())),
-            Operation::Put(_) | Operation::Delete(_) => 0,
-            Operation::Transaction(nested) => self.output_bytes(nested),
-        };
-        transaction.success.iter().chain(&transaction.failure).map(bytes).sum()
-    }
-
     fn read_all(&self, transaction: &Transaction) -> Result<TransactionOutput, KeyspaceError> {
         let succeeded = transaction.compare.iter().all(|compare| self.holds(compare));
         let read = |operation: &Operation| match operation {
@@ -187,16 +177,30 @@ impl Keyspace {
         transaction: Transaction,
         author: Option<Author<'_>>,
     ) -> Result<TransactionOutput, KeyspaceError> {
-        transaction.check()?;
-        let mut chosen = Chosen::default();
-        self.choose_branches(&transaction, &mut chosen)?;
-        let mut writer = 0;
-        if let Some(author) = author.filter(|_| !chosen.puts.is_empty()) {
-            self.check_quota(author, &chosen.puts)?;
-            writer = self.writers.number(author.name);
-        }
+        let chosen = self.choose(&transaction, author)?;
+        let writer = author.filter(|_| !chosen.puts.is_empty()).map_or(0, |author| self.writers.number(author.name));
         let branches = chosen.branches;
         Ok(self.run(transaction, &mut branches.into_iter(), Stamp { revision: self.revision + 1, writer }))
+    }
+
+    /// Returns the error that [`Self::execute`] would return.
+    pub(crate) fn check(&self, transaction: &Transaction, author: Option<Author<'_>>) -> Result<(), KeyspaceError> {
+        self.choose(transaction, author).map(drop)
+    }
+
+    /// Checks everything that can fail.
+    fn choose<'a>(
+        &self,
+        transaction: &'a Transaction,
+        author: Option<Author<'_>>,
+    ) -> Result<Chosen<'a>, KeyspaceError> {
+        transaction.check()?;
+        let mut chosen = Chosen::default();
+        self.choose_branches(transaction, &mut chosen)?;
+        if let Some(author) = author.filter(|_| !chosen.puts.is_empty()) {
+            self.check_quota(author, &chosen.puts)?;
+        }
+        Ok(chosen)
     }
 
     /// Checks what the author would store. Keys that the same transaction deletes still count.
@@ -246,7 +250,7 @@ impl Keyspace {
         }
     }
 
-    fn latest(&self, key: &[u8]) -> Option<&Version> {
+    pub(super) fn latest(&self, key: &[u8]) -> Option<&Version> {
         self.keys.get(key).and_then(|history| history.latest())
     }
 

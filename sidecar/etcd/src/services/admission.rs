@@ -1,0 +1,118 @@
+//! Keeps commands out of the log that every replica would refuse.
+//!
+//! This member may not have the latest state. So it refuses a command only after it has confirmed a read.
+//!
+//! An envelope from outside the group is signed as a whole. If it is refused, its number stays free. The sidecar of the client then
+//! sends each command again without a signature, and gets the reason. If only some commands would fail, the envelope goes to the log,
+//! because the others must take effect. Its caller pays for it several times.
+
+use std::sync::Arc;
+
+use sidecar_consensus::RequestError;
+use sidecar_store::envelope::{Envelope, EnvelopeError};
+use sidecar_store::keyspace::{self, KeyspaceError, STEPS_MAX, Transaction};
+use sidecar_store::{Command, ENTRY_COST_MAX, Reply};
+use tonic::Status;
+
+use crate::limits::local_memory::Reservation;
+use crate::protocol::convert::rejection;
+use crate::protocol::errors::failure;
+use crate::services::api::Api;
+use crate::store::clients::Caller;
+
+/// An envelope with commands that fail counts this many times its size in addition.
+const FAILURE_PENALTY: u64 = 7;
+
+/// Size that an operation counts for, in addition to its bytes in the message.
+const STEP_BYTES: u64 = 128;
+
+impl Api {
+    /// Refuses a command for its rights, its quota or its form.
+    pub(crate) async fn admit(&self, caller: &Caller, command: &keyspace::Command) -> Result<(), Status> {
+        let Some(name) = caller else { return Ok(()) };
+        let check = || self.0.read_state(|state| state.check_request(name, command));
+        if check().is_err() {
+            self.0.confirm_read().await?;
+            // This error names the rule.
+            self.read_as(caller, &command.uses(), |_| ())?;
+            check().map_err(rejection)?;
+        }
+        Ok(())
+    }
+
+    /// Checks a command of `bytes` that a client outside the group has signed. Returns its reply, if it needs no log entry.
+    pub(crate) async fn admit_signed(
+        &self,
+        caller: &Arc<str>,
+        command: &mut Command,
+        bytes: u64,
+    ) -> Result<Option<Reply>, Status> {
+        let mut check = || {
+            self.0.read_state(|state| match command {
+                Command::Certify(certificate) => state.check_certificate(certificate).map(drop),
+                Command::Envelope(envelope) => state.check_envelope(envelope),
+                _ => Ok(()),
+            })
+        };
+        let mut checked = check();
+        if checked.is_err() {
+            self.0.confirm_read().await?;
+            checked = check();
+        }
+        match (checked, command) {
+            (Ok(()), Command::Envelope(envelope)) => self.admit_commands(caller, envelope, bytes).await.map(|()| None),
+            (Ok(()), _) => Ok(None),
+            (Err(EnvelopeError::Repeated), Command::Envelope(envelope)) => Ok(Some(self.0.repeated(envelope))),
+            (Err(error), _) => Ok(Some(Reply::Envelope(Err(error)))),
+        }
+    }
+
+    async fn admit_commands(&self, name: &Arc<str>, envelope: &Envelope, bytes: u64) -> Result<(), Status> {
+        let (caller, commands) = (Some(name.clone()), &envelope.commands);
+        let transactions = || commands.iter().filter_map(keyspace::Command::transaction);
+        let writes = &self.0.shares.writes;
+        writes.spend(name, STEP_BYTES * transactions().map(Transaction::steps).sum::<usize>() as u64);
+        if transactions().any(|transaction| transaction.steps() > STEPS_MAX) {
+            return Err(Status::resource_exhausted(KeyspaceError::TooManyOperations.to_string()));
+        }
+
+        let uses: Vec<_> = commands.iter().flat_map(keyspace::Command::uses).collect();
+        self.admit_scan(&caller, &uses).await?;
+        if commands.iter().any(keyspace::Command::adds_data) {
+            self.0.check_space()?;
+        }
+        let cost = self.0.read(|keyspace| keyspace.cost(transactions(), ENTRY_COST_MAX));
+        self.reserve(&Reservation::default(), cost, cost).await?;
+
+        let fails =
+            |command: &&keyspace::Command| self.0.read_state(|state| state.check_request(name, command).is_err());
+        let mut failures = commands.iter().filter(fails).count();
+        if failures > 0 {
+            self.0.confirm_read().await?;
+            failures = commands.iter().filter(fails).count();
+        }
+        // A command that fails changes nothing for the next one. So this is exact if all of them fail.
+        if failures > 0 && failures == commands.len() {
+            return Err(failure(RequestError::Denied));
+        }
+        // Only now, because the client sends refused commands again to get the reason.
+        self.count_steps(&caller, uses.len());
+        writes.spend(name, cost + if failures > 0 { FAILURE_PENALTY * bytes } else { 0 });
+        Ok(())
+    }
+}
+
+/// Replaces the errors that the sidecars of earlier releases cannot decode. They occur only if the state has changed since the admission.
+pub(crate) fn compatible(reply: Reply) -> Reply {
+    let Reply::Envelope(Ok(mut replies)) = reply else { return reply };
+    for reply in &mut replies {
+        match reply {
+            // The client then asks for the reason.
+            Err(KeyspaceError::ReplyTooLarge { .. }) => *reply = Err(KeyspaceError::PermissionDenied),
+            // The client reports a timeout, and continues with the next number.
+            Err(KeyspaceError::ReplyDropped { .. }) => return Reply::Envelope(Err(EnvelopeError::Repeated)),
+            _ => {}
+        }
+    }
+    Reply::Envelope(Ok(replies))
+}

@@ -1,0 +1,49 @@
+//! Limits the memory that one log entry needs while it is applied or replayed.
+//!
+//! Members refuse expensive commands before the log. But the state can change until the entry is applied, and the logs of earlier
+//! releases contain such commands. So every replica checks the [cost](crate::keyspace::Keyspace::cost) again.
+
+use crate::keyspace::{Command, KeyspaceError};
+use crate::{KeysReply, ReplicatedState};
+
+/// Maximum cost of all commands in a log entry, in bytes. The open requests of a pod never reach it: the large ones share 8 MiB, and
+/// an envelope has at most 256 small ones of 64 KiB.
+pub const ENTRY_COST_MAX: u64 = 24 * 1024 * 1024;
+
+/// The cost of the commands in a log entry that have taken effect.
+#[derive(Debug, Default)]
+pub(crate) struct Budget {
+    spent: u64,
+}
+
+impl Budget {
+    /// Executes a command of a caller, or of the store itself, within the budget.
+    ///
+    /// Version 2 refuses a command above the budget. In version 1 the command must take effect, so only its reply is left out.
+    pub(crate) fn execute(
+        &mut self,
+        state: &mut ReplicatedState,
+        caller: Option<&str>,
+        mut command: Command,
+    ) -> KeysReply {
+        let execute = |state: &mut ReplicatedState, command| match caller {
+            Some(caller) => state.request(caller, command),
+            None => state.check_space(&command).and_then(|()| state.execute(None, command)),
+        };
+        let left = ENTRY_COST_MAX - self.spent;
+        let cost = state.keyspace.cost(command.transaction(), left);
+        if cost <= left {
+            return execute(state, command).inspect(|_| self.spent += cost);
+        }
+        if state.version() >= 2 {
+            // The cost reveals the size of keys, so rights come first.
+            let is_denied = caller.is_some_and(|caller| state.judge(caller, &command.uses()).is_err());
+            let too_large = KeyspaceError::ReplyTooLarge { max: left };
+            return Err(if is_denied { KeyspaceError::PermissionDenied } else { too_large });
+        }
+        if let Command::Execute(transaction) = &mut command {
+            transaction.return_no_keys();
+        }
+        execute(state, command).and(Err(KeyspaceError::ReplyDropped { max: left }))
+    }
+}
