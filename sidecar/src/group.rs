@@ -14,11 +14,13 @@
 
 mod store_clients;
 mod store_tls;
+mod thread;
 
 pub(crate) mod rpc;
 pub(crate) mod store_socket;
 pub(crate) mod tls;
 
+use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +36,7 @@ use sidecar_util::config::{GroupConfig, Member, NetworkConfig, NodeSettings};
 use sidecar_util::http::GroupStatus;
 use sidecar_util::{Hotkey, MemberId, Sign, SignError};
 use tokio::net::TcpListener;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
@@ -134,20 +136,29 @@ pub(crate) async fn run(subnet: Arc<Subnet>, parts: GroupParts, stop: Cancellati
     // The shared runtime waits for the thread before it ends, also after a panic.
     let _stop_thread = stop.clone().drop_guard();
     let thread = tokio::task::spawn_blocking(move || {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(run_with_retries(subnet, parts, shared, stop))
+        let mut networks = subnet.network.clone();
+        loop {
+            let panic = match thread::block_on(run_with_retries(subnet.clone(), &parts, shared.clone(), stop.clone())) {
+                Ok(ended) => return ended,
+                Err(panic) => panic,
+            };
+            error!(error = format!("{panic:#}"), "this validator does not take part in the group: will retry");
+            let group = networks.borrow_and_update().group.clone();
+            parts.member.send_replace(group.map_or(GroupMember::Absent, |group| GroupMember::failed(&group, &panic)));
+            shared.block_on(stop.run_until_cancelled(async { tokio::time::timeout(RETRY, networks.changed()).await }));
+        }
     });
     thread.await?
 }
 
 async fn run_with_retries(
     subnet: Arc<Subnet>,
-    parts: GroupParts,
+    parts: &GroupParts,
     shared: Handle,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let mut networks = subnet.network.clone();
-    let listener = parts.listener.into_std().context("--peer-listen")?;
+    let listener = parts.listener.as_fd().try_clone_to_owned().context("--peer-listen")?.into();
     while let Some(Ok(group)) = stop.run_until_cancelled(named_group(&mut networks)).await {
         let run = Run {
             key: &parts.key,

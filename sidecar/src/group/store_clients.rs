@@ -66,14 +66,19 @@ pub(crate) struct StoreClients {
     known: mpsc::Sender<Known>,
     unknown: mpsc::Sender<Stream>,
     stop: CancellationToken,
+    /// Closes all connections.
+    close: CancellationToken,
 }
 
 impl StoreClients {
     /// Also returns the task that serves the store of a group until `stop`.
     pub(crate) fn new(store: Arc<Member>, group: String, stop: CancellationToken) -> (Self, impl Future<Output = ()>) {
         let ((known, with_hotkey), (unknown, without_hotkey)) = (mpsc::channel(1), mpsc::channel(1));
-        let clients = Self { store, known, unknown, stop: stop.clone() };
+        let clients = Self { store, known, unknown, stop: stop.clone(), close: CancellationToken::new() };
+        // After a panic of the group, the task is dropped. A connection that remained would keep the disk of the member locked.
+        let closing = clients.close.clone().drop_guard();
         (clients.clone(), async move {
+            let _closing = closing;
             let log_in = |stream, _, _| clients.clone().log_in(stream, group.clone());
             tokio::join!(
                 accept(ReceiverStream::new(with_hotkey).map(Ok), LIMITS, &stop, |_| {}, |known, _, _| known.serving),
@@ -84,7 +89,7 @@ impl StoreClients {
 
     /// Adds a connection whose certificate proves a hotkey.
     pub(crate) async fn add_with_certificate(&self, stream: Stream, hotkey: Hotkey) {
-        let close = CancellationToken::new();
+        let close = self.close.child_token();
         let services = Services::for_hotkey(self.store.clone(), hotkey, close.clone());
         self.add(stream.client(), hotkey, self.serve(stream, services, close)).await;
     }
@@ -97,7 +102,7 @@ impl StoreClients {
 
     /// Serves a connection until it has a valid token, and then counts it for the hotkey.
     async fn log_in(self, stream: Stream, group: String) {
-        let (client, close) = (stream.client(), CancellationToken::new());
+        let (client, close) = (stream.client(), self.close.child_token());
         let login = Login::new(self.store.clone(), &group, close.clone());
         let mut serving = self.serve(stream, login.clone(), close);
         let hotkey = tokio::select! {

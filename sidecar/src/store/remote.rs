@@ -1,11 +1,12 @@
 //! The store of a group that this process is no member of: for the containers of a miner or a validator, and for the command `store connect`.
 
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use futures::Stream;
+use futures::{FutureExt as _, Stream};
 use sidecar_etcd::Remote;
 use sidecar_util::config::{NetworkConfig, RemoteStore};
 use sidecar_util::{Hotkey, Sign};
@@ -42,7 +43,9 @@ pub(crate) async fn run(
             _ => return,
         };
         let Some(found) = found else { continue };
-        if let Err(error) = offer(found, &mut networks, choose, &key, &socket, &stop).await {
+        // A panic must not end the signer.
+        let offered = AssertUnwindSafe(offer(found, &mut networks, choose, &key, &socket, &stop)).catch_unwind().await;
+        if let Err(error) = offered.unwrap_or_else(|_| Err(anyhow::anyhow!("the client of the store has panicked"))) {
             error!(error = format!("{error:#}"), "the containers of this pod cannot use the store: will retry");
             let _ = stop.run_until_cancelled(tokio::time::sleep(RETRY)).await;
         }

@@ -1,0 +1,51 @@
+//! Runs the group on a thread of its own, and contains its panics.
+//!
+//! After a panic, the state in memory can be incomplete, or a task is missing. So the first panic of any task ends all tasks, like a
+//! crash of the member. Raft tolerates this, and the rest of the process continues.
+
+use std::cell::Cell;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
+
+use anyhow::anyhow;
+use tokio::runtime::Builder;
+use tokio::sync::oneshot;
+
+thread_local! {
+    /// Receives the first panic of this thread. Tokio would only pass it to the owner of the task, and most tasks have none.
+    static FIRST_PANIC: Cell<Option<oneshot::Sender<String>>> = const { Cell::new(None) };
+}
+
+/// Runs a future on this thread, until it ends or any task of the thread panics. No task remains afterwards.
+///
+/// # Errors
+/// There was a panic, or the runtime cannot be created.
+pub(super) fn block_on<T>(future: impl Future<Output = T>) -> anyhow::Result<T> {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            print(panic);
+            if let Ok(Some(first)) = FIRST_PANIC.try_with(Cell::take) {
+                let _ = first.send(panic.to_string().replace('\n', " "));
+            }
+        }));
+    });
+    let (first, mut panicked) = oneshot::channel();
+    FIRST_PANIC.set(Some(first));
+
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let until_panic = async {
+        tokio::select! {
+            biased;
+            Ok(panic) = &mut panicked => Err(panic),
+            output = future => Ok(output),
+        }
+    };
+    let ended = panic::catch_unwind(AssertUnwindSafe(|| runtime.block_on(until_panic)));
+    let ended = ended.unwrap_or_else(|_| Err(panicked.try_recv().unwrap_or_default()));
+    ended.map_err(|panic| anyhow!("the store has a bug, and starts again from its disk: report this text: {panic}"))
+}
+
+#[cfg(test)]
+mod tests;
