@@ -14,6 +14,7 @@ mod pod;
 #[path = "../processes/rpc.rs"]
 #[allow(dead_code, reason = "shared with the other tests")]
 mod rpc;
+mod store;
 #[path = "../processes/support.rs"]
 mod support;
 
