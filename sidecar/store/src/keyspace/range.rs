@@ -14,7 +14,9 @@ use super::{Key, Keyspace, KeyspaceError, count, wide};
 /// The notation is that of etcd. Without `end` the range has one key. An `end` of one zero byte means all keys from `key` on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
+    #[serde(with = "serde_bytes")]
     key: Vec<u8>,
+    #[serde(with = "serde_bytes")]
     end: Vec<u8>,
 }
 
