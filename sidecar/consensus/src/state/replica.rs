@@ -59,8 +59,17 @@ pub(crate) struct Live {
     watchers: Watchers,
     held: Held,
     /// Number and reply of the last envelope of each client outside the group. After a failure, the client sends the envelope
-    /// again, to any member.
-    replies: BTreeMap<Hotkey, (u64, Reply)>,
+    /// again, to any member. The reply is encoded, because its operations would need 30 times the memory.
+    replies: BTreeMap<Hotkey, (u64, Box<[u8]>)>,
+}
+
+impl Live {
+    /// The first reply to a repeated envelope, if it was kept.
+    fn repeated(&self, hotkey: &Hotkey, sequence: u64) -> Reply {
+        let kept = self.replies.get(hotkey).filter(|(last, _)| *last == sequence);
+        let reply = kept.and_then(|(_, encoded)| postcard::from_bytes(encoded).ok());
+        reply.unwrap_or(Reply::Envelope(Err(EnvelopeError::Repeated)))
+    }
 }
 
 /// The history that clients may keep after a compaction.
@@ -136,10 +145,7 @@ impl Replica {
 
     /// The reply to an envelope of a client outside the group that has already taken effect.
     pub fn repeated(&self, envelope: &Envelope) -> Reply {
-        match self.live.read().replies.get(&envelope.hotkey) {
-            Some((last, reply)) if *last == envelope.sequence => reply.clone(),
-            _ => Reply::Envelope(Err(EnvelopeError::Repeated)),
-        }
+        self.live.read().repeated(&envelope.hotkey, envelope.sequence)
     }
 
     /// Number of watches of all clients of this member.
@@ -213,18 +219,17 @@ impl Replica {
         let reply = self.change(live, command);
         let Live { state, replies, .. } = live;
         match &reply {
-            Reply::Envelope(Err(EnvelopeError::Repeated)) => match replies.get(&hotkey) {
-                Some((last, reply)) if *last == sequence => return reply.clone(),
-                _ => {}
-            },
+            Reply::Envelope(Err(EnvelopeError::Repeated)) => return live.repeated(&hotkey, sequence),
             // Members do not send an envelope again.
             Reply::Envelope(Ok(_)) if state.member(&hotkey).is_none() => {
                 replies.remove(&hotkey);
-                if serialized_size(&reply).is_ok_and(|bytes| bytes <= REPLY_BYTES_MAX) {
+                if serialized_size(&reply).is_ok_and(|bytes| bytes <= REPLY_BYTES_MAX)
+                    && let Ok(encoded) = postcard::to_stdvec(&reply)
+                {
                     if replies.len() >= REPLIES_MAX {
                         replies.pop_first();
                     }
-                    replies.insert(hotkey, (sequence, reply.clone()));
+                    replies.insert(hotkey, (sequence, encoded.into()));
                 }
             }
             _ => {}

@@ -23,6 +23,9 @@ const BURST_BYTES: u64 = 64 * 1024;
 /// Minimum size that a write counts for, because of its signature and its flush.
 const WRITE_BYTES_MIN: u32 = 2 * 1024;
 
+/// Size that an operation of a transaction counts for, in addition to its keys and values.
+pub(crate) const STEP_BYTES: u64 = 128;
+
 /// Size of the writes that are in the log at the same time, and not applied yet. A write of a member waits at most for these.
 const OPEN_WRITE_BYTES: u32 = 256 * 1024;
 

@@ -14,6 +14,7 @@ use sidecar_store::keyspace::{self, KeyspaceError, STEPS_MAX, Transaction};
 use sidecar_store::{Command, ENTRY_COST_MAX, Reply};
 use tonic::Status;
 
+use crate::limits::bandwidth::STEP_BYTES;
 use crate::limits::local_memory::Reservation;
 use crate::protocol::convert::rejection;
 use crate::protocol::errors::failure;
@@ -22,9 +23,6 @@ use crate::store::clients::Caller;
 
 /// An envelope with commands that fail counts this many times its size in addition.
 const FAILURE_PENALTY: u64 = 7;
-
-/// Size that an operation counts for, in addition to its bytes in the message.
-const STEP_BYTES: u64 = 128;
 
 impl Api {
     /// Refuses a command for its rights, its quota or its form.

@@ -14,6 +14,7 @@ use sidecar_store::access::{Access, Use};
 use sidecar_store::keyspace::{Command, Keyspace, Output, Reply};
 use tonic::{Request, Response, Status};
 
+use crate::limits::bandwidth::STEP_BYTES;
 use crate::limits::local_memory::{self, Reservation};
 use crate::protocol::change::{Change, check_size};
 use crate::protocol::convert::{self, rejection};
@@ -129,7 +130,7 @@ impl Api {
                 let cost = |keyspace: &Keyspace| keyspace.cost([&transaction], ENTRY_COST_MAX);
                 let bytes = self.read_as(&caller, &uses, cost)?;
                 self.reserve(&reservation, bytes, bytes).await?;
-                self.count_read(bytes);
+                self.count_read(bytes + STEP_BYTES * transaction.steps() as u64);
                 self.read_as(&caller, &uses, |keyspace| {
                     // The values can have grown during the wait.
                     let bytes = cost(keyspace);

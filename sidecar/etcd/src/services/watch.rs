@@ -41,9 +41,6 @@ use crate::store::member::Member;
 /// Size of the events in a part of a response, in bytes.
 const PART_BYTES: usize = 16 * 1024;
 
-/// Parts that wait for a slow client. Everything else waits in the history.
-const PARTS_MAX: usize = 8;
-
 /// Size that an event counts for if a filter hides it. This limits the time for which a stream locks the state.
 const HIDDEN_EVENT_BYTES: usize = 256;
 
@@ -68,7 +65,8 @@ impl Watch for Api {
     type WatchStream = stream::Empty<Result<WatchResponse, Status>>;
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
-        let (responses, receiver) = mpsc::channel(if self.1.is_some() { 1 } else { PARTS_MAX });
+        // One part waits for a slow client. Everything else waits in the history.
+        let (responses, receiver) = mpsc::channel(1);
         let needs_leader = needs_leader(request.metadata());
         let stream = WatchStream {
             api: self.clone(),
@@ -439,7 +437,10 @@ impl Watched {
         let response_max = if self.options.fragment { EVENT_BYTES } else { i32::MAX as usize / 2 };
         let (mut first, mut responses, mut last, mut rest) = (None, Vec::new(), 0, None);
         for event in keyspace.events(&self.watcher.range, from)? {
-            if event.revision() != last && *bytes >= EVENT_BYTES {
+            let size = EncodedEvent::new(&event, self.options.prev_kv).len();
+            let is_full =
+                *bytes >= EVENT_BYTES || responses.last().is_some_and(|response| response + size > EVENT_BYTES);
+            if event.revision() != last && is_full {
                 rest = Some(event.revision());
                 break;
             }
@@ -449,7 +450,6 @@ impl Watched {
                 continue;
             }
             first.get_or_insert(event.position());
-            let size = EncodedEvent::new(&event, self.options.prev_kv).len();
             *bytes += size;
             match responses.last_mut() {
                 Some(response) if *response + size <= response_max => *response += size,
