@@ -32,18 +32,20 @@ pub(crate) struct Member {
 /// Three members. Dropping the value kills them.
 pub(crate) struct Group {
     pub(crate) members: Vec<Member>,
+    /// Addresses at which the members reach each other.
+    pub(crate) peers: [String; 3],
     _folder: TempDir,
 }
 
 impl Group {
     /// Starts three sidecars, which know this chain.
     pub(crate) async fn sidecars(chain: &str) -> anyhow::Result<Self> {
-        Self::start(chain, None).await
+        Self::start(chain, None, drop).await
     }
 
     /// Starts three sidecars without a chain, and waits until their store has this size.
     pub(crate) async fn of_size(size_mib: u32) -> anyhow::Result<Self> {
-        let (group, started) = (Self::start(store::NO_CHAIN, Some(size_mib)).await?, Instant::now());
+        let (group, started) = (Self::start(store::NO_CHAIN, Some(size_mib), drop).await?, Instant::now());
         while group.members[0].status().await?.size_bytes != i64::from(size_mib) << 20 {
             ensure!(started.elapsed() < PATIENCE, "the store has not got the size of {size_mib} MiB");
             sleep(PAUSE).await;
@@ -51,10 +53,15 @@ impl Group {
         Ok(group)
     }
 
-    async fn start(chain: &str, size_mib: Option<u32>) -> anyhow::Result<Self> {
-        let folder = tempfile::tempdir()?;
+    /// Like [`Self::sidecars`]. `started` gets the id of each process as soon as it exists.
+    pub(crate) async fn sidecars_with(chain: &str, started: impl FnMut(u32)) -> anyhow::Result<Self> {
+        Self::start(chain, None, started).await
+    }
+
+    async fn start(chain: &str, size_mib: Option<u32>, mut started: impl FnMut(u32)) -> anyhow::Result<Self> {
+        let (folder, peers) = (tempfile::tempdir()?, free_addresses()?);
         let program = std::env::var_os("MYCELIUM_SIDECAR").context("MYCELIUM_SIDECAR is not set: run `make bench`")?;
-        let members = store::members(folder.path(), &free_addresses()?, chain)?;
+        let members = store::members(folder.path(), &peers, chain)?;
         let members = members.into_iter().map(|member| {
             if let Some(size_mib) = size_mib {
                 let file = member.folder.join("network.json");
@@ -63,9 +70,9 @@ impl Group {
                 std::fs::write(file, network.to_string())?;
             }
             let args = member.args.iter().map(OsString::from).collect();
-            Member::start(member.url(), (PathBuf::from(&program), args))
+            Member::start(member.url(), (PathBuf::from(&program), args)).inspect(|member| started(member.pid()))
         });
-        Self { members: members.collect::<Result<_, _>>()?, _folder: folder }.complete().await
+        Self { members: members.collect::<Result<_, _>>()?, peers, _folder: folder }.complete().await
     }
 
     /// Starts etcd with three members.
@@ -89,7 +96,7 @@ impl Group {
             Member::start(url, (program.clone(), args.map(OsString::from).to_vec()))
         };
         let members = peers.iter().enumerate().map(member).collect::<Result<_, _>>()?;
-        Self { members, _folder: folder }.complete().await
+        Self { members, peers, _folder: folder }.complete().await
     }
 
     /// Waits until all members are voters and have a leader.

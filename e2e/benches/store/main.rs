@@ -3,8 +3,10 @@
 //!
 //! Each ratio is our rate or latency over that of etcd. `KILLS=100` changes the number of killed leaders.
 
+mod cgroup;
 mod failover;
 mod group;
+mod hostile;
 mod load;
 mod size;
 mod wan;
@@ -18,6 +20,7 @@ fn main() -> ExitCode {
         Bench::new(&load::RATIOS, load::ratios),
         Bench::new(&load::MANY_KEYS, load::many_keys),
         Bench::new(&size::NAMES, size::measure),
+        Bench::new(&hostile::NAMES, hostile::measure),
         Bench::new(&failover::NAMES, failover::measure),
         Bench::new(&wan::NAMES, wan::measure),
     ])
