@@ -211,7 +211,8 @@ fn clients_of_the_store_do_not_disturb_the_validators() {
             runtime.block_on(put(&pod.path("store.sock"), "shared/a", 1000)).unwrap();
             assert_memory_within_limit(pod);
         }
-        steps >= 1000
+        // The bandwidth for writes from outside the group limits the speed of the steps.
+        steps >= 400
     });
 }
 
