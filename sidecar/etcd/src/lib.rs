@@ -22,7 +22,6 @@ mod tests;
 
 pub use client::forward::{Remote, forward};
 pub use client::restore::restore;
-pub use protocol::calls::RestoreMode;
 pub use protocol::raw::RawCodec;
 pub use server::login::Login;
 pub use server::router::{Services, serve};

@@ -27,7 +27,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::{Clients, Member, RestoreMode, Settings, Users, restore, serve};
+use crate::{Clients, Member, Settings, Users, restore, serve};
 
 /// A client of a store that has no other clients.
 struct Client {
@@ -427,31 +427,38 @@ async fn snapshot_is_restored_with_its_history_or_over_other_keys() {
     let incoming = UnixListenerStream::new(tokio::net::UnixListener::bind(&socket).unwrap());
     tokio::spawn(serve(incoming, new.member.clone()));
     let address = format!("unix://{}", socket.display());
-    let damaged = restore(&address, RestoreMode::KeepHistory, Cursor::new(file[1..].to_vec())).await.unwrap_err();
+    let damaged = restore(&address, false, Cursor::new(file[1..].to_vec())).await.unwrap_err();
     assert!(damaged.code() == Code::InvalidArgument && damaged.message().contains("damaged"), "{damaged}");
     let mut newer = file.clone();
     assert_eq!(&newer[5..11], b"MYCK\0\x01");
     newer[10] = 2;
-    let refused = restore(&address, RestoreMode::KeepHistory, Cursor::new(newer)).await.unwrap_err();
+    let refused = restore(&address, false, Cursor::new(newer)).await.unwrap_err();
     assert_eq!(
         refused.message(),
         "the snapshot has format 2, and this version reads formats up to 1: upgrade the sidecar"
     );
-    assert_eq!(restore(&address, RestoreMode::KeepHistory, Cursor::new(file.clone())).await.unwrap(), 51);
+    // A client of the lost store has connected again, and has seen more than the backup contains.
+    let mut early = new.watch().await;
+    early.create(60).await;
+    let restored = restore(&address, false, Cursor::new(file.clone())).await.unwrap();
+    assert_eq!(early.next().await.compact_revision, restored);
+    let (mut late, mut complete) = (new.watch().await, new.watch().await);
+    late.create(53).await;
+    assert_eq!(late.next().await.compact_revision, restored);
+    complete.create(51).await;
+    assert_eq!(complete.next().await.events.len(), 1, "an unused store keeps the history");
     assert_eq!(new.get("k").await.unwrap().unwrap(), [49; 10_000]);
-    assert_eq!(new.member.read(|keyspace| *keyspace.digest()), old.member.read(|keyspace| *keyspace.digest()));
-    assert_eq!(new.put("k", "next").await.unwrap(), 52);
-    let refused = restore(&address, RestoreMode::KeepHistory, Cursor::new(file.clone())).await.unwrap_err();
-    assert!(refused.code() == Code::FailedPrecondition && refused.message().contains("not empty"), "{refused}");
+    assert_eq!(new.member.read(|keyspace| keyspace.hash(51)), old.member.read(|keyspace| keyspace.hash(51)));
+    assert_eq!(new.put("k", "next").await.unwrap(), restored + 1);
 
     let mut watch = new.watch().await;
     watch.create(0).await;
-    let refused = restore(&address, RestoreMode::WithoutKeys, Cursor::new(file.clone())).await.unwrap_err();
+    let refused = restore(&address, false, Cursor::new(file.clone())).await.unwrap_err();
     assert!(refused.message().contains("pass `--replace`"), "{refused}");
-    let cut = restore(&address, RestoreMode::Replace, Cursor::new(file[..200_000].to_vec())).await.unwrap_err();
+    let cut = restore(&address, true, Cursor::new(file[..200_000].to_vec())).await.unwrap_err();
     assert!(cut.message().contains("incomplete"), "{cut}");
     assert_eq!(new.get("k").await.unwrap().unwrap(), b"next");
-    let revision = restore(&address, RestoreMode::Replace, Cursor::new(file)).await.unwrap();
+    let revision = restore(&address, true, Cursor::new(file)).await.unwrap();
     assert_eq!(watch.next().await.compact_revision, revision);
     assert_eq!(new.get("k").await.unwrap().unwrap(), [49; 10_000]);
     assert_eq!(new.put("k", "next").await.unwrap(), revision + 1);

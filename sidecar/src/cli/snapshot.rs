@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
-use sidecar_etcd::RestoreMode;
 use sidecar_store::backup;
 
 use super::client::{open, show};
@@ -28,19 +27,11 @@ pub(crate) struct RestoreArgs {
     /// Replace the keys that the store has. Without this flag, the store must have no keys
     #[arg(long)]
     replace: bool,
-    /// Keep the history and the revision of the snapshot. The store must be unused, and clients of the previous store must restart
-    #[arg(long, conflicts_with = "replace")]
-    keep_history: bool,
 }
 
 pub(super) async fn run(args: &RestoreArgs) -> anyhow::Result<()> {
     check_file(&args.file)?;
-    let mode = match (args.replace, args.keep_history) {
-        (true, _) => RestoreMode::Replace,
-        (_, true) => RestoreMode::KeepHistory,
-        _ => RestoreMode::WithoutKeys,
-    };
-    let restored = sidecar_etcd::restore(&args.endpoint, mode, open(&args.file)?).await;
+    let restored = sidecar_etcd::restore(&args.endpoint, args.replace, open(&args.file)?).await;
     let revision = restored.map_err(|status| anyhow::anyhow!("{}: {}", args.endpoint, status.message()))?;
     show(&format!("restored revision {revision}\n"))
 }

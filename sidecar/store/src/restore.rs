@@ -2,7 +2,11 @@
 //!
 //! The blocks wait beside the keys, and clients continue meanwhile. The last block replaces all keys at once, if the backup is complete.
 //! Until then, a failure changes nothing.
+//!
+//! The store continues after all revisions that its clients can know. It keeps the history of the backup only if it has had none itself,
+//! because a revision must never have two meanings.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -92,6 +96,11 @@ impl ReplicatedState {
         self.size_bytes().saturating_add(self.size_bytes() / 2)
     }
 
+    /// The revisions that a restore has skipped. A client that starts a watch at one of them has seen changes that the backup lacks.
+    pub fn lost_revisions(&self) -> Range<i64> {
+        self.v2.as_ref().map_or(0..0, |v2| v2.lost.clone())
+    }
+
     pub(crate) fn staged_blocks(&self) -> Vec<Arc<[u8]>> {
         self.v2.iter().flat_map(|v2| &v2.staged).flat_map(|staged| staged.blocks.clone()).collect()
     }
@@ -117,7 +126,9 @@ impl ReplicatedState {
             return Ok(());
         }
         let mut keyspace = staged.build(bytes_max)?;
+        let first_lost = keyspace.revision().saturating_add(2);
         keyspace.succeed(&self.keyspace, revision_min);
+        v2.lost = first_lost.max(keyspace.compacted())..keyspace.revision();
         self.keyspace = keyspace;
         self.clear_restored_uids();
         Ok(())

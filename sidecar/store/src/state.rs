@@ -1,6 +1,7 @@
 //! The replicated state and its limits.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -68,6 +69,8 @@ pub(crate) struct Version2 {
     pub(crate) removed_generation: u64,
     /// The restore that has not ended yet.
     pub(crate) staged: Option<Staged>,
+    /// See [`ReplicatedState::lost_revisions`].
+    pub(crate) lost: Range<i64>,
 }
 
 impl ReplicatedState {

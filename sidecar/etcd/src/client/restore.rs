@@ -9,7 +9,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Endpoint;
 use tonic::{Request, Status};
 
-use crate::protocol::calls::RestoreMode;
+use crate::protocol::calls::REPLACE;
 
 /// Size of a message with a part of the snapshot, in bytes.
 const PART_BYTES: u64 = 64 * 1024;
@@ -18,11 +18,7 @@ const PART_BYTES: u64 = 64 * 1024;
 ///
 /// # Errors
 /// No store answers at the address, or it rejects the snapshot.
-pub async fn restore(
-    address: &str,
-    mode: RestoreMode,
-    mut snapshot: impl Read + Send + 'static,
-) -> Result<i64, Status> {
+pub async fn restore(address: &str, replace: bool, mut snapshot: impl Read + Send + 'static) -> Result<i64, Status> {
     let failed = |error: tonic::transport::Error| Status::from_error(Box::new(error));
     let channel = Endpoint::from_shared(address.to_owned()).map_err(failed)?.connect().await.map_err(failed)?;
     // The process can share the memory of a sidecar, so the file is never in memory as a whole.
@@ -33,7 +29,9 @@ pub async fn restore(
         Some(SnapshotResponse { blob, ..SnapshotResponse::default() })
     });
     let mut request = Request::new(stream::iter(parts));
-    request.metadata_mut().insert(RestoreMode::KEY, MetadataValue::from_static(mode.name()));
+    if replace {
+        request.metadata_mut().insert(REPLACE, MetadataValue::from_static("true"));
+    }
     let response = MaintenanceClient::new(channel).restore(request).await?;
     Ok(response.into_inner().header.map_or(0, |header| header.revision))
 }

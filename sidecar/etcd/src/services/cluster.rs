@@ -14,7 +14,7 @@ use sidecar_store::access::{Access, Use};
 use sidecar_store::keyspace::{Hash, KeyRange, Keyspace};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::protocol::calls::RestoreMode;
+use crate::protocol::calls::REPLACE;
 use crate::protocol::convert::rejection;
 use crate::services::api::Api;
 use crate::store::member::Position;
@@ -101,9 +101,9 @@ impl Maintenance for Api {
     ) -> Result<Response<SnapshotResponse>, Status> {
         let caller = self.caller(request.metadata()).await?;
         self.authorise(&caller, &[all(Access::Delete)]).await?;
-        let (member, mode) = (self.0.clone(), RestoreMode::of(request.metadata()));
+        let (member, replace) = (self.0.clone(), request.metadata().contains_key(REPLACE));
         // The task also frees the blocks of a client that has disconnected.
-        let restored = tokio::spawn(async move { member.restore(mode, request.into_inner()).await }).await;
+        let restored = tokio::spawn(async move { member.restore(replace, request.into_inner()).await }).await;
         restored.map_err(|error| Status::internal(error.to_string()))??;
         let revision = self.0.read(Keyspace::revision);
         Ok(Response::new(SnapshotResponse { header: Some(self.0.header(revision)), ..SnapshotResponse::default() }))

@@ -7,26 +7,21 @@ use sidecar_store::keyspace::{KeyspaceError, Restore};
 use sidecar_store::{Command, ReplicatedState, RestorePart, SnapshotError, backup};
 use tonic::{Status, Streaming};
 
-use crate::protocol::calls::RestoreMode;
 use crate::protocol::convert::rejection;
 use crate::store::member::Member;
 
 impl Member {
     /// Restores a file. After an error, the store has its keys and no part of the file.
-    pub(crate) async fn restore(&self, mode: RestoreMode, parts: Streaming<SnapshotResponse>) -> Result<(), Status> {
+    pub(crate) async fn restore(&self, replace: bool, parts: Streaming<SnapshotResponse>) -> Result<(), Status> {
         self.confirm_read().await?;
-        if mode != RestoreMode::KeepHistory && self.read_state(ReplicatedState::version) < 2 {
+        if self.read_state(ReplicatedState::version) < 2 {
             return Err(Status::failed_precondition(
-                "a validator of the group has an earlier release, or does not respond: upgrade and start all of them, or pass \
-                 `--keep-history` if the group is new",
+                "a validator of the group has an earlier release, or does not respond: upgrade and start all of them first",
             ));
         }
         let (id, revision_min) = (rand::random(), unused_revision());
-        let command = move |block| match mode {
-            RestoreMode::KeepHistory => Command::Restore { block },
-            _ => Command::RestorePart(RestorePart { id, replace: mode == RestoreMode::Replace, revision_min, block }),
-        };
-        let restored = self.restore_blocks(mode, parts, command).await;
+        let command = move |block| Command::RestorePart(RestorePart { id, replace, revision_min, block });
+        let restored = self.restore_blocks(parts, command).await;
         if restored.is_err() {
             // The store may have some of the blocks.
             let _ = self.add_block(command(Vec::new())).await;
@@ -36,7 +31,6 @@ impl Member {
 
     async fn restore_blocks(
         &self,
-        mode: RestoreMode,
         mut parts: Streaming<SnapshotResponse>,
         command: impl Fn(Vec<u8>) -> Command,
     ) -> Result<(), Status> {
@@ -44,7 +38,7 @@ impl Member {
         while let Some(part) = parts.message().await? {
             total += part.blob.len() as u64;
             if total > self.read_state(ReplicatedState::backup_bytes_max) {
-                return Err(self.refusal(mode, KeyspaceError::NoSpace));
+                return Err(self.refusal(KeyspaceError::NoSpace));
             }
             bytes.extend(part.blob);
             while let Some(block) =
@@ -57,7 +51,7 @@ impl Member {
                     return Err(Status::failed_precondition(newer.to_string()));
                 }
                 let is_last = Restore::is_last(&block);
-                self.add_block(command(block)).await?.map_err(|error| self.refusal(mode, error))?;
+                self.add_block(command(block)).await?.map_err(|error| self.refusal(error))?;
                 if is_last {
                     return Ok(());
                 }
@@ -66,11 +60,8 @@ impl Member {
         Err(rejection(KeyspaceError::InvalidSnapshot))
     }
 
-    fn refusal(&self, mode: RestoreMode, error: KeyspaceError) -> Status {
+    fn refusal(&self, error: KeyspaceError) -> Status {
         match error {
-            KeyspaceError::NotEmpty if mode == RestoreMode::KeepHistory => Status::failed_precondition(
-                "the store is not empty: `--keep-history` needs a store that has never had a key or a lease",
-            ),
             KeyspaceError::NoSpace if self.read_state(|state| state.alarms().is_empty()) => {
                 Status::resource_exhausted(format!(
                     "the snapshot is too large for a store of {} MiB: raise `store.sizeMiB` of the Network, or `--quota-mib` of a \

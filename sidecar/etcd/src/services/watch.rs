@@ -21,6 +21,7 @@ use sidecar_etcd_api::etcdserverpb::watch_create_request::FilterType;
 use sidecar_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use sidecar_etcd_api::etcdserverpb::watch_server::Watch;
 use sidecar_etcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use sidecar_store::ReplicatedState;
 use sidecar_store::access::{Access, AccessTable, Use};
 use sidecar_store::keyspace::{Event, EventPosition, KeyRange, Keyspace, KeyspaceError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
@@ -76,6 +77,7 @@ impl Watch for Api {
             responses,
             watchers: BTreeMap::new(),
             ids: WatchIds::default(),
+            lost_until: 0,
             changed: Arc::default(),
             progress: None,
             leader_checks: needs_leader.then(|| interval_at(Instant::now() + LEADER_INTERVAL, LEADER_INTERVAL)),
@@ -98,6 +100,8 @@ struct WatchStream {
     responses: mpsc::Sender<Frame<Bytes>>,
     watchers: BTreeMap<i64, Watched>,
     ids: WatchIds,
+    /// End of the skipped revisions against which all watchers were checked.
+    lost_until: i64,
     /// Wakes the stream after a change of a watched key.
     changed: Arc<Notify>,
     /// Set when a watcher wants notifications of its progress.
@@ -202,14 +206,16 @@ impl WatchStream {
             let keyspace = state.keyspace();
             let revision = keyspace.revision();
             let watcher = Arc::new(Watcher::new(range, if start == 0 { revision + 1 } else { start }, stream));
-            let is_compacted = start != 0 && start < keyspace.compacted();
+            let lost = state.lost_revisions();
+            let first = if lost.contains(&start) { lost.end } else { keyspace.compacted() };
+            let is_compacted = start != 0 && start < first;
             if !is_compacted {
                 watchers.add(watcher.clone());
                 if watcher.start <= revision {
                     watcher.mark(watcher.start);
                 }
             }
-            (revision, is_compacted.then(|| keyspace.compacted()), watcher)
+            (revision, is_compacted.then_some(first), watcher)
         });
         self.send(revision, WatchResponse { watch_id, created: true, ..<_>::default() }).await?;
         if let Some(compacted) = compacted {
@@ -241,6 +247,7 @@ impl WatchStream {
     async fn deliver(&mut self) -> Result<i64, Disconnected> {
         loop {
             let mut batch = self.read_batch();
+            self.cancel_lost().await?;
             for (watch_id, reason) in batch.denied {
                 if let Some(watched) = self.watchers.remove(&watch_id) {
                     let revision = self.forget(&watched.watcher);
@@ -265,6 +272,20 @@ impl WatchStream {
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Ends the watches that wait for revisions which a restore has skipped.
+    async fn cancel_lost(&mut self) -> Result<(), Disconnected> {
+        let lost = self.member.read_state(ReplicatedState::lost_revisions);
+        if std::mem::replace(&mut self.lost_until, lost.end) == lost.end {
+            return Ok(());
+        }
+        let ended: Vec<_> = self.watchers.extract_if(.., |_, watched| lost.contains(&watched.watcher.start)).collect();
+        for (watch_id, watched) in ended {
+            self.forget(&watched.watcher);
+            self.cancel_compacted(watch_id, lost.end).await?;
+        }
+        Ok(())
     }
 
     /// Sends the events that were measured for a watcher. Returns `false` if they were gone before the first byte.

@@ -51,8 +51,8 @@ impl Keyspace {
         }
     }
 
-    /// Takes the place of another keyspace, at a revision after all that both have used. The history ends. Leases of `previous` stay
-    /// unless they had keys, because their owners must notice that the keys are gone.
+    /// Takes the place of another keyspace, at a revision after all that both have used. If `previous` has had keys, the history ends.
+    /// Its leases stay unless they had keys, because their owners must notice that the keys are gone.
     pub(crate) fn succeed(&mut self, previous: &Self, revision_min: i64) {
         for (id, ttl_s, owner) in previous.leases.iter() {
             if previous.lease(id).is_some_and(|lease| lease.keys().next().is_none()) {
@@ -61,8 +61,14 @@ impl Keyspace {
             }
         }
         // A watch that has seen everything continues at the next revision, which must be compacted too.
-        self.skip_to(revision_min.max(self.revision.max(previous.revision).saturating_add(2)));
-        self.sweep(i64::MAX);
+        let revision = revision_min.max(self.revision.max(previous.revision).saturating_add(2));
+        if previous.revision == Self::default().revision {
+            self.note([&revision.to_be_bytes()]);
+            self.revision = revision;
+        } else {
+            self.skip_to(revision);
+            self.sweep(i64::MAX);
+        }
     }
 
     /// Continues at a later revision without a change, and compacts everything before it.
