@@ -5,4 +5,3 @@ pub(crate) mod changes;
 pub(crate) mod leader;
 pub(crate) mod owners;
 pub(crate) mod restarts;
-pub(crate) mod rules;

@@ -3,4 +3,5 @@
 pub(crate) mod charter;
 pub(crate) mod proposals;
 pub(crate) mod replica;
+pub(crate) mod rules;
 pub(crate) mod watchers;

@@ -213,7 +213,7 @@ impl ReplicatedState {
 
     /// Checks signature and number of an envelope before the log, as `apply` would at this moment.
     pub fn check_envelope(&self, envelope: &mut Envelope) -> Result<(), EnvelopeError> {
-        let known = self.writers.get(&envelope.hotkey);
+        let known = self.writer(self.sender(envelope.hotkey, envelope.sequence));
         let known = known.filter(|writer| Some(&*writer.signer.group) == self.signed_group());
         let writer = known.ok_or(EnvelopeError::UnknownKey)?;
         envelope.verify(&writer.signer)?;
@@ -294,8 +294,7 @@ impl ReplicatedState {
 
     /// Checks a command of a caller before the log, as `apply` would at this moment.
     pub fn check_request(&self, caller: &str, command: &keyspace::Command) -> Result<(), KeyspaceError> {
-        let author = self.author(caller, command)?;
-        command.transaction().map_or(Ok(()), |transaction| self.keyspace.check(transaction, Some(author)))
+        self.check_in_share(self.author(caller, command)?, command)
     }
 
     /// The caller with its limits, if it has the rights and there is space.

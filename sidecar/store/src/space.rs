@@ -49,15 +49,31 @@ impl ReplicatedState {
 
     /// Executes a command of a caller. If its share is full, the caller can still replace its values by others of the same size.
     pub(crate) fn execute_in_share(&mut self, author: Author<'_>, command: Command) -> Result<Reply, KeyspaceError> {
-        if !command.adds_data() || !self.is_share_full(author.name) {
-            return self.execute(Some(author), command);
+        match self.without_room(author, &command)? {
+            Some(author) => self.execute(Some(author), command).map_err(as_no_space),
+            None => self.execute(Some(author), command),
         }
-        if let Command::GrantLease { .. } = command {
-            return Err(KeyspaceError::NoSpace);
+    }
+
+    /// Whether [`Self::execute_in_share`] would refuse a command.
+    pub(crate) fn check_in_share(&self, author: Author<'_>, command: &Command) -> Result<(), KeyspaceError> {
+        let check = |author| command.transaction().map_or(Ok(()), |changes| self.keyspace.check(changes, Some(author)));
+        self.without_room(author, command)?.map_or_else(|| check(author), |author| check(author).map_err(as_no_space))
+    }
+
+    /// The author without a quota, if the command adds data to a full share.
+    fn without_room<'a>(&self, author: Author<'a>, command: &Command) -> Result<Option<Author<'a>>, KeyspaceError> {
+        match command {
+            _ if !command.adds_data() || !self.is_share_full(author.name) => Ok(None),
+            Command::GrantLease { .. } => Err(KeyspaceError::NoSpace),
+            _ => Ok(Some(Author { quota: Usage::default(), ..author })),
         }
-        self.execute(Some(Author { quota: Usage::default(), ..author }), command).map_err(|error| match error {
-            KeyspaceError::TooManyKeys { .. } | KeyspaceError::TooManyBytes { .. } => KeyspaceError::NoSpace,
-            other => other,
-        })
+    }
+}
+
+fn as_no_space(error: KeyspaceError) -> KeyspaceError {
+    match error {
+        KeyspaceError::TooManyKeys { .. } | KeyspaceError::TooManyBytes { .. } => KeyspaceError::NoSpace,
+        other => other,
     }
 }

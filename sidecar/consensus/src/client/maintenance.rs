@@ -12,7 +12,9 @@ use sidecar_store::keyspace::Keyspace;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::rpc::directory::Directory;
 use crate::state::replica::Replica;
+use crate::state::rules::Rules;
 use crate::storage::disk::Disk;
 use crate::storage::space::FULL_PAUSE;
 use crate::storage::state_machine::Raft;
@@ -25,13 +27,14 @@ const RESERVE_FACTOR: u64 = 3;
 pub(crate) struct MaintenanceTask {
     pub(crate) raft: Raft,
     pub(crate) replica: Arc<Replica>,
+    pub(crate) directory: Directory,
     pub(crate) timing: Timing,
     pub(crate) access: watch::Receiver<Option<Arc<Observation>>>,
 }
 
 impl MaintenanceTask {
     pub(crate) async fn run(mut self) -> Infallible {
-        let mut server = self.raft.server_metrics();
+        let (mut server, mut charters) = (self.raft.server_metrics(), self.replica.charter.subscribe());
         let mut applied = self.replica.applied_index();
         while self.replica.read_state(ReplicatedState::version) < 2 {
             self.replica.until_applied(applied + 1).await;
@@ -40,6 +43,7 @@ impl MaintenanceTask {
         loop {
             let leads = server.borrow_and_update().state == ServerState::Leader;
             let seen = self.access.borrow_and_update().clone().filter(|_| leads);
+            let seen = seen.and_then(|seen| Rules::observation(self.directory.charter().as_deref(), seen));
             let applied = self.replica.applied_index();
             if let Some(command) = seen.and_then(|seen| self.replica.read_state(|state| state.next_maintenance(&seen)))
             {
@@ -55,6 +59,7 @@ impl MaintenanceTask {
             tokio::select! {
                 Ok(()) = self.access.changed() => {}
                 Ok(()) = server.changed() => {}
+                Ok(()) = charters.changed() => {}
                 () = sleep(self.timing.lease), if is_behind => {}
                 else => std::future::pending().await,
             }

@@ -25,12 +25,12 @@ use tokio::time::Instant;
 
 use crate::election::hand_over::hand_over;
 use crate::membership::changes::{MembershipChange, Peer, Phase, View};
-use crate::membership::rules::Rules;
 use crate::rpc::guard::Transfers;
 use crate::rpc::network::Link;
 use crate::rpc::progress::Progress;
 use crate::rpc::wire::Hello;
 use crate::state::replica::Replica;
+use crate::state::rules::Rules;
 use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
 use crate::types::type_config::{NodeId, PeerNode, TypeConfig};
@@ -152,11 +152,10 @@ impl LeaderTask {
 
     /// Returns whether the replicated roles match the chain.
     async fn replicate_access(&self) -> bool {
-        let Some(seen) = self.access.borrow().clone() else { return true };
-        let Ok(charter) = self.charter() else { return true };
-        let seen = match charter {
-            Some((charter, rules)) => Arc::new(rules.observation(&charter, &seen)),
-            None => seen,
+        let seen = self.access.borrow().clone();
+        let Some(seen) = seen.and_then(|seen| Rules::observation(self.link.directory.charter().as_deref(), seen))
+        else {
+            return true;
         };
         let current = self.replica.live().state.access().cloned();
         let Some(table) = access::next(current.as_deref(), &seen) else { return true };

@@ -22,10 +22,10 @@ use tokio::sync::watch;
 
 use crate::client::writer::Group;
 use crate::election::campaign::Contact;
-use crate::membership::rules::terms;
 use crate::rpc::network::Link;
 use crate::rpc::wire::{ReplyBody, RequestBody};
 use crate::state::replica::Replica;
+use crate::state::rules::{Rules, terms};
 use crate::storage::state_machine::Raft;
 
 /// Number of checks without a leader, although the founder replies, after which that is a problem. Joining takes about two.
@@ -36,6 +36,8 @@ const CHECKS_UNTIL_PROBLEM: u32 = 5;
 pub(crate) struct Obstacles {
     /// Of this member, in the group of another owner.
     pub(crate) own: Option<String>,
+    /// The store of the founder would not fit into the memory of this member, so it takes no more data.
+    pub(crate) too_small: Option<String>,
     /// Of the members of other owners, in the group of this one.
     pub(crate) external: Vec<String>,
 }
@@ -67,15 +69,16 @@ impl OwnersTask {
                 None => Obstacles::default(),
                 Some(group) if group.shared.join.is_empty() => {
                     self.sign(&network, group).await;
-                    Obstacles { own: None, external: self.not_joined(group).await }
+                    Obstacles { external: self.not_joined(group).await, ..Obstacles::default() }
                 }
                 Some(group) => {
                     leaderless_checks = if self.has_leader() { 0 } else { leaderless_checks + 1 };
-                    Obstacles { own: self.find_group(group, leaderless_checks).await, external: Vec::new() }
+                    let own = self.find_group(group, leaderless_checks).await;
+                    Obstacles { own, too_small: self.too_small(&network), external: Vec::new() }
                 }
             };
             if std::mem::replace(&mut *self.obstacles.lock(), obstacles.clone()) != obstacles {
-                for problem in obstacles.own.iter().chain(&obstacles.external) {
+                for problem in obstacles.own.iter().chain(&obstacles.too_small).chain(&obstacles.external) {
                     tracing::warn!(problem, "a member cannot join the group");
                 }
             }
@@ -156,9 +159,17 @@ impl OwnersTask {
         join_all(missing.map(explain)).await
     }
 
+    /// The signer shares the memory of the store, and the founder must not be able to exhaust it with a setting.
+    fn too_small(&self, network: &NetworkConfig) -> Option<String> {
+        let size = Rules::of(&*self.link.directory.charter()?).ok()?.store.size_bytes();
+        let text = || format!("the founder's store has {} MiB: set `store.sizeMiB` to at least that", size >> 20);
+        (size > network.store.size_bytes()).then(text)
+    }
+
     /// Fetches the charter, unless there is a leader. Returns what keeps this member out of the group.
     async fn find_group(&self, group: &GroupConfig, leaderless_checks: u32) -> Option<String> {
-        if leaderless_checks == 0 {
+        // A new member needs the size of the store before the whole data has arrived.
+        if leaderless_checks == 0 && self.link.directory.charter().is_some() {
             return None;
         }
         let mut others = group.shared.join.clone();

@@ -120,7 +120,9 @@ impl Inner {
         self.spawn(self.leader_task(link).run());
         self.spawn(leases.run());
         let (raft, replica, access) = (self.raft.clone(), self.replica.clone(), self.access.subscribe());
-        self.spawn(MaintenanceTask { raft, replica, timing: self.timing, access }.run());
+        self.spawn(
+            MaintenanceTask { raft, replica, directory: self.directory.clone(), timing: self.timing, access }.run(),
+        );
     }
 
     /// Spawns a task that the shutdown cancels at any point, because without a quorum the task may wait for long.

@@ -28,6 +28,9 @@ impl Inner {
             return Err(PeerRefusal::VolumeFull);
         }
         if matches!(request.body, RequestBody::Append(_) | RequestBody::Snapshot(_)) {
+            if self.obstacles.lock().too_small.is_some() {
+                return Err(PeerRefusal::TooSmall);
+            }
             let bound = link.disk.bind(request.incarnation, false).await.map_err(|error| stopped(&error))?;
             if !bound {
                 return Err(PeerRefusal::OtherIncarnation);

@@ -14,10 +14,10 @@ use tokio::time::Instant;
 
 use crate::election::explain::Standings;
 use crate::membership::restarts::Voter;
-use crate::membership::rules::Rules;
 use crate::node::inner::Inner;
 use crate::rpc::progress::Progress;
 use crate::rpc::wire::{ReplyBody, RequestBody};
+use crate::state::rules::Rules;
 use crate::types::type_config::NodeId;
 
 impl Inner {
@@ -100,7 +100,7 @@ impl Inner {
             role,
             term: metrics.current_term,
             leader,
-            problem: obstacles.own.filter(|_| leader.is_none()),
+            problem: obstacles.too_small.or(obstacles.own.filter(|_| leader.is_none())),
             last_log_index: last_log.map_or(0, |last| last.index()),
             last_log_term: last_log.map_or(0, |last| last.committed_leader_id().term),
             applied_index,

@@ -207,6 +207,8 @@ pub(crate) enum PeerRefusal {
     NoVote(Hotkey),
     #[error("the volume of the member is almost full")]
     VolumeFull,
+    #[error("the member has less memory than the store needs")]
+    TooSmall,
 }
 
 impl PeerRequest {

@@ -79,7 +79,6 @@ struct Held {
     compacted: i64,
     /// Clients that need an older revision are cancelled.
     oldest: i64,
-    bytes: u64,
 }
 
 /// The parts of a file with the state at one moment. The state can change meanwhile.
@@ -124,13 +123,6 @@ impl Replica {
     /// Reads the keys. No change is made until `read` returns.
     pub fn read<T>(&self, read: impl FnOnce(&Keyspace) -> T) -> T {
         read(self.live.read().state.keyspace())
-    }
-
-    /// Memory of the keyspace without the compacted history that this member keeps for its readers, in bytes.
-    pub fn bytes(&self) -> u64 {
-        let live = self.live.read();
-        let keyspace = live.state.keyspace();
-        keyspace.bytes().saturating_sub(if keyspace.is_swept() { 0 } else { live.held.bytes })
     }
 
     /// Nodes whose volumes are almost full. The store refuses new data while there is one.
@@ -385,8 +377,8 @@ fn sweep(state: &mut ReplicatedState, watchers: &Watchers, held: &mut Held) {
     if held.compacted != compacted {
         // Usually nobody reads old revisions, and nothing remains to be measured.
         state.sweep(watchers.oldest_unread(i64::MIN));
-        let (oldest, bytes) = state.keyspace().oldest_within(HELD_BYTES_MAX.max(state.keyspace().bytes() / 3));
-        *held = Held { compacted, oldest, bytes };
+        let oldest = state.keyspace().oldest_within(HELD_BYTES_MAX.max(state.keyspace().bytes() / 3));
+        *held = Held { compacted, oldest };
     }
     state.sweep(watchers.oldest_unread(held.oldest));
 }

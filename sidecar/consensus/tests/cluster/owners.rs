@@ -52,6 +52,8 @@ fn joiner(own: &[Number]) -> NetworkConfig {
     file(own, &json!({ "join": [member(10)] }))
 }
 
+type Change = fn(&mut NetworkConfig);
+
 struct Running {
     consensus: Consensus,
     network: watch::Sender<Arc<NetworkConfig>>,
@@ -291,7 +293,7 @@ async fn new_member_accepts_a_leader_of_a_third_owner() {
 async fn both_sides_name_what_keeps_a_member_out() {
     let mut lab = Lab::new();
     lab.start(10, founder(&[10], &[(20, false)])).await;
-    let changes: [(fn(&mut NetworkConfig), &str); 3] = [
+    let changes: [(Change, &str); 3] = [
         (
             |file| file.group.as_mut().unwrap().timing = sidecar_util::config::TimingProfile::Lan,
             "the same `group.timing`",
@@ -347,6 +349,24 @@ async fn full_volume_of_a_learner_does_not_stop_the_group() {
     }
     assert_eq!(lab.status(30).keys, 3);
     assert!(lab.status(20).keys < 3, "the learner keeps the rest of its volume for the signer");
+    lab.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_takes_no_data_of_a_store_that_is_larger_than_its_own_size() {
+    let mut lab = Lab::shared(false).await;
+    let larger = |mut file: NetworkConfig| {
+        file.store.size_mib = Some(128);
+        file
+    };
+    lab.edit(10, larger(founder(&[10], &[(20, false), (30, false)])));
+    lab.edit(30, larger(joiner(&[20, 30])));
+    lab.until("the member refuses", |lab| lab.status(20).problem.is_some_and(|text| text.contains("128 MiB"))).await;
+    assert_eq!(lab.write(10, "shared/a").await, Ok(()));
+    lab.until("the other member has the key", |lab| lab.status(30).keys == 1).await;
+    assert_eq!(lab.status(20).keys, 0);
+    lab.edit(20, larger(joiner(&[20, 30])));
+    lab.until("the member has the key", |lab| lab.status(20).keys == 1).await;
     lab.end().await;
 }
 

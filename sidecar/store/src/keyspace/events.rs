@@ -107,8 +107,8 @@ impl Keyspace {
         }))
     }
 
-    /// The oldest revision that readers may keep after a compaction, if its history may need `max` bytes. Also returns these bytes.
-    pub fn oldest_within(&self, max: u64) -> (i64, u64) {
+    /// The oldest revision that readers may keep after a compaction, if its history may need `max` bytes.
+    pub fn oldest_within(&self, max: u64) -> i64 {
         let end = self.changes.partition_point(|change| change.revision <= self.compacted);
         let mut bytes = 0;
         for Change { revision, key } in self.changes.range(..end).rev() {
@@ -118,11 +118,11 @@ impl Keyspace {
             let more = replaced + deletion.map_or(0, |deletion| deletion.bytes() + key_bytes(key));
             if bytes + more > max {
                 // Readers can keep a revision only as a whole.
-                return (revision + 1, bytes);
+                return revision + 1;
             }
             bytes += more;
         }
-        (i64::MIN, bytes)
+        i64::MIN
     }
 
     /// Names of the keys that have changed since revision `from`, with the revisions, in the order of the changes.

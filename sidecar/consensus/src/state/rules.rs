@@ -1,6 +1,7 @@
 //! The rules that a leader applies: those of the charter, or those of its own file if the group has one owner.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sidecar_store::access::Observation;
@@ -27,9 +28,12 @@ impl Rules {
     }
 
     /// What the roles follow from: the neurons that this member has read, with the rules and the validators of the founder.
-    pub(crate) fn observation(&self, charter: &Charter, seen: &Observation) -> Observation {
-        let members = charter.terms.founders().collect();
-        Observation { members, minimum_stake: self.minimum_stake, access: self.store.clone(), ..seen.clone() }
+    /// `None` if this release cannot read the rules.
+    pub(crate) fn observation(charter: Option<&Charter>, seen: Arc<Observation>) -> Option<Arc<Observation>> {
+        let Some(charter) = charter else { return Some(seen) };
+        let (Self { minimum_stake, store: access, .. }, members) =
+            (Self::of(charter).ok()?, charter.terms.founders().collect());
+        Some(Arc::new(Observation { members, minimum_stake, access, ..Arc::unwrap_or_clone(seen) }))
     }
 
     /// The members that must not vote, each with the reason. `seen` has the neurons, if this member has read the chain.
