@@ -1,6 +1,6 @@
-"""Upgrades a running cluster from the release f280815, in which a hotkey could sign on one subnet only.
+"""Upgrades a group and a running cluster from the release f280815, in which a hotkey could sign on one subnet only.
 
-`make test ONLY=upgrade` runs this test. It compiles the release from the history of the repository.
+`make test ONLY=upgrade` runs these tests. They compile the release from the history of the repository.
 """
 
 import json
@@ -123,6 +123,12 @@ def commit(node: str, key: str) -> tuple[object, object]:
     """Set a commitment from the container of a node, and return its state and its extrinsic."""
     answer = cluster("kubectl", "exec", f"validator-{node}", "--container=main", "--", "python3", "-c", POST, key)
     return json.loads(answer).get("state"), json.loads(answer).get("extrinsic")
+
+
+def test_group_upgrades_under_load() -> None:
+    build_release()
+    earlier = EARLIER / "target/debug/mycelium-sidecar"
+    run("env", f"MYCELIUM_SIDECAR_BEFORE={earlier}", "e2e/judges/run.py", "--short", "--only", "update")
 
 
 @pytest.fixture

@@ -5,11 +5,14 @@ from __future__ import annotations
 import json
 import subprocess
 from collections.abc import Collection
+from pathlib import Path
 from typing import Any
 
 from programs import (
+    SIDECAR,
     TIMEOUT_S,
     judges,
+    run,
     until,
 )
 
@@ -47,3 +50,12 @@ def until_leader(urls: Collection[str]) -> str:
         return leads[0] if all(status.get("leader") for status in found.values()) else None
 
     return until(f"leader of {len(urls)} members", leader)
+
+
+def group_status(url: str) -> dict[str, Any]:
+    """The group in the status of a sidecar. Empty until the sidecar has one."""
+    socket = Path(url.removeprefix("unix://")).with_name("sidecar.sock")
+    if not socket.exists():
+        return {}
+    words = [str(SIDECAR), "status", "-o", "json", "--socket", str(socket)]
+    return json.loads(run(words, "get the status"))["group"] or {}

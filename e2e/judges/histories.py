@@ -13,7 +13,7 @@ import time
 from collections.abc import Collection
 from pathlib import Path
 
-from client import revision, until_leader
+from client import group_status, revision, until_leader
 from faults import ended, frozen, volume
 from network import Links
 from programs import (
@@ -189,4 +189,7 @@ def update(session: Session) -> None:
                     checker.step([other for other in running if other != url])
                 until_leader(running)
                 checker.step(running)
+            until("version 2", lambda: all(group_status(url)["state_version"] > 1 for url in running))
+            checker.step(running)
             session.add("update: history", checker.failure())
+        until("equal states", lambda: len({group_status(url)["state_hash"] for url in running}) == 1)

@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from client import call, until_leader
+from client import call, group_status, until_leader
 from faults import ended
 from histories import Checker, lose_leader
 from network import Links
-from programs import SIDECAR, free_port, run, until
+from programs import free_port, until
 from servers import ALL, Running, devchain, end, node_folder, sidecar, validators
 from session import Session
 
@@ -49,15 +49,6 @@ def edit(url: str, network: Json) -> None:
     folder = node_folder(url)
     (folder / "next.json").write_text(json.dumps(network))
     (folder / "next.json").rename(folder / "network.json")
-
-
-def group_status(url: str) -> Json:
-    """The group in the status of a sidecar. Empty until the sidecar has one."""
-    socket = node_folder(url) / "sidecar.sock"
-    if not socket.exists():
-        return {}
-    words = [str(SIDECAR), "status", "-o", "json", "--socket", str(socket)]
-    return json.loads(run(words, "get the status"))["group"] or {}
 
 
 class Owners:

@@ -13,9 +13,9 @@ import signal
 import statistics
 import time
 
-from client import call, until_leader
+from client import call, group_status, until_leader
 from faults import ended
-from owners import group_status, two_owners
+from owners import two_owners
 from programs import JudgeError, judges, run, until
 
 # Number of killed leaders.

@@ -18,7 +18,6 @@ def test_job_is_answered_scored_and_removed(chain: Devchain, tmp_path: Path, mon
     peer = f"127.0.0.1:{free_port()}"
     group = {"cluster_id": "test", "bootstrap_member": ALICE, "bootstrapped": False, "voters": 3}
     network = network_config(chain.url) | {"group": group | {"members": [{"hotkey": ALICE, "address": peer}]}}
-    network["store"] = {"owners": [ALICE]}
     for name in ("validator", "miner"):
         (tmp_path / name).mkdir()
     validator = SidecarProcess(tmp_path / "validator", network, peer)
