@@ -597,7 +597,7 @@ spec:
                     items:
                       description: |-
                         Rights of a role or a hotkey. A prefix is the start of a key: `{hotkey}` and `{uid}` stand for the caller, and the empty prefix
-                        means all keys.
+                        means all keys. `{uid}` needs a separator after it, such as `/`. Its keys are deleted when the UID gets another hotkey.
                       properties:
                         read:
                           description: Prefixes of the keys that the callers may read, at most 32.
@@ -610,7 +610,7 @@ spec:
                         to:
                           description: |-
                             Role (`validator`, `miner` or `observer`) or SS58 address of a hotkey. The roles above a role get the same rights. Validators
-                            are above miners, and miners above observers, which are all other callers.
+                            are above miners, and miners above observers, which are all other callers. `validator` includes those of other owners.
                           pattern: ^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$
                           type: string
                         write:
@@ -738,6 +738,25 @@ spec:
                     - group
                     - validators
                     type: object
+                  retentionBlocks:
+                    description: |-
+                      Number of blocks after which the keys and leases of a deregistered hotkey are deleted. Keys in `shared/` stay. Default: 7200,
+                      which is one day.
+                    format: uint32
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  sizeMiB:
+                    description: |-
+                      Size of all keys and values in MiB, 8 to 1024. Miners and validators of other owners can use half of it together. Above 64,
+                      the sidecars of Validators get 4 times this size as their memory limit, and volumes of 16 times this size, unless
+                      `sidecar.resources` or `storage.size` has another value. A new memory limit restarts the validators one after the other.
+                      Delete keys before you lower the size. Default: 64.
+                    format: uint32
+                    maximum: 1024.0
+                    minimum: 8.0
+                    nullable: true
+                    type: integer
                   snapshots:
                     description: |-
                       Snapshots of all keys, which each validator writes on a schedule. Default: none.
