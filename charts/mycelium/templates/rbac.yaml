@@ -46,13 +46,10 @@ rules:
   - apiGroups: [mycelium.network]
     resources: [hotkeyreservations]
     verbs: [get, list, watch, create, delete]
-  # Pods on a cordoned Kubernetes node move if another one can run them and reach their volume.
+  # Addresses of axons, failover, and the order of evictions.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
-  - apiGroups: [""]
-    resources: [persistentvolumes]
-    verbs: [get]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]

@@ -220,7 +220,6 @@ async fn disrupt(
         }
         DisruptionReason::Hotkey => "the node gets another hotkey",
         DisruptionReason::Edit => "the spec has changed",
-        DisruptionReason::Move => "its Kubernetes node is being emptied",
         DisruptionReason::Upgrade => "the Network's settings have changed",
     };
     outcome.messages.push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));

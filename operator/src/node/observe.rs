@@ -66,8 +66,6 @@ pub(crate) struct Observed {
     /// Whether the validator waits for its turn to restart. `None` unless its group has several owners.
     pub(crate) restart: Option<bool>,
     pub(crate) pod: Option<Pod>,
-    /// Whether the pod's machine is being emptied, and another one can run the pod.
-    pub(crate) must_move: bool,
     /// Time since which the pod's machine has been silent, if the node fails over.
     pub(crate) machine_silent_since: Option<Timestamp>,
     /// The address of the axon that the sidecar publishes, or why there is none yet; `None` if it publishes none.
@@ -145,13 +143,6 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
             .then(|| ctx.disruptions.awaits_turn(&node.key)),
         axon_service,
         network_problem: ctx.stores.network_problem(&node.spec.network),
-        must_move: drains::must_move(
-            &ctx.client,
-            &ctx.cordoned,
-            pod.as_ref(),
-            [claim.as_ref(), program_claim.as_ref()],
-        )
-        .await?,
         // The last working pod of another hotkey must not return: that hotkey may have leaked.
         last_good: last_good(ctx, node, pod.as_ref())
             .await?

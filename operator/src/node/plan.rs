@@ -336,11 +336,10 @@ fn plan_pod(
     let replace = is.asked != should.asked || is.made != should.made || lacks_settings || lacks_lease;
     plan.steps.extend(pod_patch(live, &wanted, replace).map(Step::PatchPod));
     let repair = lacks_lease || has_rejected_token(node, observed, live, now) || has_outdated_hotkey(observed);
-    if is == should && !observed.must_move && !lacks_settings && !repair {
+    if is == should && !lacks_settings && !repair {
         try_out(plan, observed, (live, asked_for), now);
         return;
     }
-    let moves = is == should && !lacks_settings;
     let edited = (is.asked != should.asked && !is.asked.is_empty()) || lacks_settings;
     let own = edited || (!replace && node.spec.sidecar.image.is_some());
     let restart = json!({
@@ -348,15 +347,14 @@ fn plan_pod(
         "spec": { "initContainers": [{ "name": labels::SIDECAR, "image": should.image }] },
     });
     plan.steps.push(Step::Disrupt(Box::new(Disruption {
-        reason: match (moves, own) {
+        reason: match own {
             _ if observed.old_hotkey.is_some() => DisruptionReason::Hotkey,
             _ if repair => DisruptionReason::Repair,
-            (true, _) => DisruptionReason::Move,
-            (false, true) => DisruptionReason::Edit,
-            (false, false) => DisruptionReason::Upgrade,
+            true => DisruptionReason::Edit,
+            false => DisruptionReason::Upgrade,
         },
         revision: should.shared(),
-        method: if replace || moves {
+        method: if replace || is == should {
             DisruptionMethod::ReplacePod { pod: Box::new(wanted), reserve: reserve(node, observed) }
         } else {
             DisruptionMethod::RestartSidecar(restart)

@@ -1,7 +1,7 @@
 //! Decides which nodes of a Network can be disrupted now. This module has no I/O.
 //!
-//! All planned disruptions need a decision: edits, changes of the Network, new sidecar images, suspensions, deletions
-//! and drains of machines. Validators restart one at a time, from the least to the most important, and the group keeps
+//! All planned disruptions need a decision: edits, changes of the Network, new sidecar images, suspensions and
+//! deletions. Validators restart one at a time, from the least to the most important, and the group keeps
 //! its majority. Other nodes can delay a user's change of a single node for [`Policy::max_delay`] at most. Crashes and
 //! evictions need no decision, but the other nodes wait until they are over.
 
@@ -68,8 +68,6 @@ pub(crate) enum DisruptionReason {
     Hotkey,
     /// The spec of the node itself has changed.
     Edit,
-    /// The machine takes no new pods and is being emptied.
-    Move,
     /// Settings that the node shares with others have changed, or the operator has another sidecar for it.
     Upgrade,
 }

@@ -345,16 +345,6 @@ fn what_failed_on_one_node_is_known_only_if_others_share_it() {
 }
 
 #[test]
-fn a_pod_on_a_cordoned_machine_is_replaced_as_it_is() {
-    let node = validator(|_| {});
-    let pod = running(&node, &observed());
-    let all = steps(&node, &Observed { pod: Some(pod.clone()), must_move: true, ..observed() });
-    let Some(Step::Disrupt(disruption)) = all.last() else { panic!("{all:?}") };
-    let DisruptionMethod::ReplacePod { pod: next, .. } = &disruption.method else { panic!("{disruption:?}") };
-    assert_eq!((disruption.reason, &next.spec), (DisruptionReason::Move, &pod.spec));
-}
-
-#[test]
 fn a_pod_whose_token_the_api_server_rejects_is_replaced() {
     let node = validator(|_| {});
     let why = |account_at: i64, minutes: i64| {

@@ -66,7 +66,6 @@ fn all_want(reason: DisruptionReason, change: impl FnOnce(&mut Vec<NodeView>)) -
 #[test]
 fn validators_restart_one_at_a_time_from_the_lightest() {
     assert_eq!(answers(&all_want(DisruptionReason::Upgrade, |_| {})), ["Go", "OneAtATime", "OneAtATime"]);
-    assert_eq!(answers(&all_want(DisruptionReason::Move, |_| {})), ["Go", "OneAtATime", "OneAtATime"]);
 }
 
 #[test]
@@ -269,7 +268,6 @@ fn any_why() -> impl Strategy<Value = DisruptionReason> {
         DisruptionReason::Repair,
         DisruptionReason::Hotkey,
         DisruptionReason::Edit,
-        DisruptionReason::Move,
         DisruptionReason::Upgrade,
     ])
 }
