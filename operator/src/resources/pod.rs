@@ -8,7 +8,8 @@ use std::net::SocketAddr;
 
 use crds::v1alpha1::{AxonExposure, Network};
 use k8s_openapi::api::core::v1::{
-    Container, ContainerPort, EnvVar, LocalObjectReference, Pod, PodSpec, TopologySpreadConstraint,
+    Container, ContainerPort, EnvVar, LocalObjectReference, Pod, PodAffinityTerm, PodAntiAffinity, PodSpec,
+    WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::ResourceExt as _;
@@ -226,19 +227,27 @@ fn add_defaults(node: &NodeObject, spec: &mut PodSpec) {
 }
 
 /// Asks the scheduler to put the nodes of a Network on different machines and zones, if there are enough. A template with
-/// constraints of its own keeps them.
+/// such rules of its own keeps them.
+///
+/// Topology spread constraints would give no score to a machine without a zone, not even for its hostname.
 fn add_spread(node: &NodeObject, spec: &mut PodSpec) {
+    if spec.topology_spread_constraints.is_some() {
+        return;
+    }
     let same = [(labels::NETWORK, node.spec.network.as_str()), (labels::KIND, node.key.kind.as_str())];
     let same = same.map(|(label, value)| (label.to_owned(), value.to_owned()));
-    spec.topology_spread_constraints.get_or_insert_with(|| {
-        let over = |topology: &str| TopologySpreadConstraint {
-            max_skew: 1,
+    let apart = |(topology, weight): (&str, i32)| WeightedPodAffinityTerm {
+        weight,
+        pod_affinity_term: PodAffinityTerm {
             topology_key: topology.into(),
-            when_unsatisfiable: "ScheduleAnyway".into(),
             label_selector: Some(LabelSelector { match_labels: Some(same.clone().into()), match_expressions: None }),
-            ..TopologySpreadConstraint::default()
-        };
-        vec![over("kubernetes.io/hostname"), over("topology.kubernetes.io/zone")]
+            ..PodAffinityTerm::default()
+        },
+    };
+    let terms = [("kubernetes.io/hostname", 100), ("topology.kubernetes.io/zone", 50)].map(apart);
+    spec.affinity.get_or_insert_default().pod_anti_affinity.get_or_insert_with(|| PodAntiAffinity {
+        preferred_during_scheduling_ignored_during_execution: Some(terms.into()),
+        ..PodAntiAffinity::default()
     });
 }
 

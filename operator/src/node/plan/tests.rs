@@ -379,16 +379,17 @@ fn a_pod_whose_sidecar_started_with_another_hotkey_is_replaced_when_the_secret_i
 
 #[test]
 fn validators_of_a_network_spread_over_machines_unless_their_template_says_otherwise() {
-    let file_throttle =
-        |node: NodeObject| running(&node, &observed()).spec.unwrap().topology_spread_constraints.unwrap();
-    let over = file_throttle(validator(|_| {}));
-    assert!(over.iter().all(|constraint| constraint.when_unsatisfiable == "ScheduleAnyway"));
-    assert_eq!(over[0].topology_key, "kubernetes.io/hostname");
-    let labels = over[0].label_selector.as_ref().unwrap().match_labels.clone().unwrap();
+    let rules =
+        |node: NodeObject| running(&node, &observed()).spec.unwrap().affinity.unwrap_or_default().pod_anti_affinity;
+    let apart = rules(validator(|_| {})).unwrap();
+    assert_eq!(apart.required_during_scheduling_ignored_during_execution, None);
+    let first = &apart.preferred_during_scheduling_ignored_during_execution.unwrap()[0].pod_affinity_term;
+    assert_eq!(first.topology_key, "kubernetes.io/hostname");
+    let labels = first.label_selector.as_ref().unwrap().match_labels.clone().unwrap();
     let pod = running(&validator(|_| {}), &observed());
     assert!(labels.iter().all(|(label, value)| pod.labels().get(label) == Some(value)), "{labels:?}");
     let own = validator(|value| value["spec"]["template"]["spec"]["topologySpreadConstraints"] = json!([]));
-    assert_eq!(file_throttle(own), []);
+    assert_eq!(rules(own), None);
 }
 
 #[test]
