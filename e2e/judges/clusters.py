@@ -34,6 +34,8 @@ class Cluster:
     # Address at which its pods reach this machine.
     outside: str
     validators: list[int]
+    # Name of the Helm release.
+    release: str = "mycelium"
 
     def run(self, *words: str, text: str | None = None) -> str:
         """Runs `mycelium-cluster`."""
@@ -56,7 +58,7 @@ class Cluster:
         self.run(*helm, "mycelium-crds", "charts/mycelium-crds")
         self.run("kubectl", "wait", "--for=condition=Established", "crd", "--all")
         images = [f"--set-string={part}.image.tag={tags[part]}" for part in ("operator", "sidecar", "devchain")]
-        self.run(*helm, "mycelium", "charts/mycelium", *images, f"--set=network.endpoints={{{endpoint}}}", *values)
+        self.run(*helm, self.release, "charts/mycelium", *images, f"--set=network.endpoints={{{endpoint}}}", *values)
         container = {"name": "main", "image": "mycelium/example:dev", "args": ["-c", "import time; time.sleep(1e6)"]}
         template = {"spec": {"containers": [container], "terminationGracePeriodSeconds": 1}}
         for number in self.validators:
@@ -123,7 +125,7 @@ def clusters(session: Session) -> None:
     """Follows the guide for two owners, and checks the history of the store meanwhile."""
     with (
         running(Cluster("mycelium-test", "10.46.0.0/15", "10.47.255.253", [1])) as founder,
-        running(Cluster("mycelium-other", "10.48.0.0/15", "10.49.255.253", [2, 3])) as partner,
+        running(Cluster("mycelium-other", "10.48.0.0/15", "10.49.255.253", [2, 3], "bittensor")) as partner,
         tempfile.TemporaryDirectory(prefix="judges-") as folder,
     ):
         links = Links(ROUND_TRIP_S)

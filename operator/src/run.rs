@@ -79,9 +79,9 @@ pub(crate) async fn operate(
     let (client, watching) = (clients.client.clone(), clients.watching.clone());
     let ctx = Arc::new(context(args, clients, metrics));
     // A standby replica fills its caches, too, so that it can take over at once.
-    let _dispatcher = Dispatcher::start(&ctx, watching.clone(), watches, args.namespaces());
+    let _dispatcher = Dispatcher::start(&ctx, watching.clone(), watches.clone(), args.namespaces());
     tracing::info!(lease = args.lease_name, identity = args.identity, "waiting for the Lease");
-    lead(Leadership::seek(client, watching, args), &ctx, stop).await
+    lead(Leadership::seek(client, watching, args, watches), &ctx, stop).await
 }
 
 /// The client for requests, and the one for watches.

@@ -136,7 +136,7 @@ spec:
   validations:
     - expression: >-
         request.name.startsWith('signer-') ||
-        (request.name == 'mycelium-operator' && request.namespace == '{{ .Release.Namespace }}')
+        (request.name == '{{ $name }}' && request.namespace == '{{ .Release.Namespace }}')
       message: the Mycelium operator may only write signing Leases and its own Lease
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -7,6 +7,7 @@
 //! kube-lease-manager 0.13 does not fit. It still reports leadership while it cannot renew. It also clears an expired
 //! Lease without a precondition, and so can take the Lease from a replica that has just acquired it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -24,7 +25,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::Args;
 use crate::clock;
+use crate::cluster::watches::Watches;
 use crate::error::chain;
+
+/// Name of the election in the response of `/readyz`.
+const HEALTH: &str = "Lease";
 
 /// A replica that stops renewing is replaced after this long.
 const DURATION: Duration = Duration::from_secs(15);
@@ -42,13 +47,14 @@ pub(crate) struct Leadership {
 
 impl Leadership {
     /// Starts the task that acquires and renews the Lease.
-    pub(crate) fn seek(client: Client, watching: Client, args: &Args) -> Self {
+    pub(crate) fn seek(client: Client, watching: Client, args: &Args, health: Arc<Watches>) -> Self {
         let namespace = &args.lease_namespace;
         let election = Election {
             leases: Api::namespaced(client, namespace),
             watched: Api::namespaced(watching, namespace),
             name: args.lease_name.clone(),
             identity: args.identity.clone(),
+            health,
         };
         let (sender, held) = watch::channel(false);
         let release = CancellationToken::new();
@@ -82,6 +88,8 @@ struct Election {
     watched: Api<Lease>,
     name: String,
     identity: String,
+    /// A replica that cannot take the Lease never acts, so it must not be ready.
+    health: Arc<Watches>,
 }
 
 impl Election {
@@ -107,6 +115,7 @@ impl Election {
                 Some(event) = events.next() => match event {
                     Ok(Event::Init | Event::Delete(_)) => lease = None,
                     Ok(Event::InitApply(seen) | Event::Apply(seen)) => {
+                        self.health.clear(HEALTH);
                         try_at = Instant::now() + self.time_left(&seen);
                         lease = Some(seen);
                     }
@@ -116,9 +125,15 @@ impl Election {
                 () = sleep_until(try_at), if read => {
                     let sent = Instant::now();
                     match self.write(lease.as_ref(), Some(&self.identity)).await {
-                        Ok(lease) => return (lease, sent + DURATION - MARGIN),
+                        Ok(lease) => {
+                            self.health.clear(HEALTH);
+                            return (lease, sent + DURATION - MARGIN);
+                        }
                         Err(kube::Error::Api(status)) if status.code == 409 => {}
-                        Err(error) => tracing::warn!(error = chain(&error), "cannot take the Lease, will retry"),
+                        Err(error) => {
+                            tracing::warn!(error = chain(&error), "cannot take the Lease, will retry");
+                            self.health.set(HEALTH, Some(format!("cannot take `{}`: {}", self.name, chain(&error))));
+                        }
                     }
                     try_at = Instant::now() + RETRY_INTERVAL;
                 }

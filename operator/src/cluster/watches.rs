@@ -23,6 +23,8 @@ pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_mins(1);
 /// Backoff between attempts. Short, because changes during an outage arrive only after the next attempt.
 const RETRY_FIRST: Duration = Duration::from_millis(250);
 const RETRY_LAST: Duration = Duration::from_secs(4);
+/// A watch that resumes yields no event until an object changes. So an error counts as over if it has not repeated for this time.
+const ERROR_TTL: Duration = Duration::from_secs(15);
 /// Page size of lists. The operator holds one page of each kind in memory while it starts.
 const PAGE: u32 = 100;
 
@@ -41,7 +43,12 @@ impl Watches {
         (kinds.is_empty() || !text.is_empty()).then_some(text)
     }
 
-    fn set(&self, kind: &str, problem: Option<String>) -> bool {
+    /// Forgets a problem of something that is no watch.
+    pub(super) fn clear(&self, name: &str) {
+        self.0.lock().remove(name);
+    }
+
+    pub(super) fn set(&self, kind: &str, problem: Option<String>) -> bool {
         self.0.lock().insert(kind.to_owned(), problem.clone()) != Some(problem)
     }
 
@@ -58,11 +65,22 @@ impl Watches {
         self.set(&kind, Some("not read yet".into()));
         let config = config.timeout(u32::try_from(WATCH_TIMEOUT.as_secs()).unwrap_or(u32::MAX)).page_size(PAGE);
         let mut events = std::pin::pin!(watch(places, config));
-        let mut read = false;
-        while let Some(event) = events.next().await {
+        let (mut read, mut is_listing, mut has_failed) = (false, true, false);
+        loop {
+            let event = tokio::select! {
+                event = events.next() => event,
+                () = tokio::time::sleep(ERROR_TTL), if has_failed && !is_listing => {
+                    self.set(&kind, None);
+                    has_failed = false;
+                    continue;
+                }
+            };
+            let Some(event) = event else { return };
+            has_failed = event.is_err();
             match event {
                 Ok(event) => {
-                    if !matches!(event, Event::Init | Event::InitApply(_)) {
+                    is_listing = matches!(event, Event::Init | Event::InitApply(_));
+                    if !is_listing {
                         read = true;
                         if self.set(&kind, None) {
                             tracing::debug!(%kind, "watching");
@@ -221,6 +239,32 @@ mod tests {
 
     use super::*;
     use crate::fixtures::api_server::ApiServer;
+
+    #[tokio::test(start_paused = true)]
+    async fn error_of_a_watch_that_has_resumed_expires() {
+        let attempts = Arc::new(Mutex::new(0));
+        let counted = attempts.clone();
+        // The list is empty, the first watch fails, and the next one stays silent.
+        let service = tower::service_fn(move |_: http::Request<kube::client::Body>| {
+            *counted.lock() += 1;
+            let attempt = *counted.lock();
+            async move {
+                let list = br#"{"metadata": {"resourceVersion": "1"}, "items": []}"#;
+                match attempt {
+                    1 => Ok(http::Response::new(kube::client::Body::from(list.to_vec()))),
+                    2 => Err(std::io::Error::other("connection reset")),
+                    _ => std::future::pending().await,
+                }
+            }
+        });
+        let (watches, places) = (Arc::new(Watches::default()), vec![Api::all(kube::Client::new(service, "default"))]);
+        let task = tokio::spawn(watches.clone().follow(places, watcher::Config::default(), |_: Event<Miner>| {}));
+        tokio::time::sleep(ERROR_TTL / 2).await;
+        assert!(watches.problems().unwrap().contains("connection reset"));
+        tokio::time::sleep(ERROR_TTL).await;
+        assert_eq!((watches.problems(), *attempts.lock()), (None, 3));
+        task.abort();
+    }
 
     #[tokio::test]
     async fn a_missing_crd_counts_as_no_objects_and_is_named() {

@@ -45,7 +45,7 @@ fn routes(metrics: Metrics, watches: Arc<Watches>) -> impl Filter<Extract = (Res
 /// A standby replica is ready when all its watches work: then it can take over.
 fn readyz(watches: &Watches) -> Response {
     let Some(problems) = watches.problems() else { return "ok\n".into_response() };
-    let text = format!("the operator cannot watch all kinds\n{problems}");
+    let text = format!("the operator cannot work\n{problems}");
     reply::with_status(text, StatusCode::SERVICE_UNAVAILABLE).into_response()
 }
 
