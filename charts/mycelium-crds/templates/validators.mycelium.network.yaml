@@ -95,7 +95,9 @@ spec:
                 description: "Port of the axon, and how peers reach the axon. Default: exposure `None` and port 8091."
                 properties:
                   address:
-                    description: IP address that peers connect to, only with exposure `Static`.
+                    description: >-
+                      IP address that peers connect to, with exposure `Static`, or with a
+                      `LoadBalancer` that reports only a name.
                     maxLength: 45
                     minLength: 2
                     nullable: true
@@ -171,6 +173,14 @@ spec:
                     x-kubernetes-validations:
                     - message: "axon.gate.upstreamPort is the port of the gate itself: enter the port of your container"
                       rule: "!has(self.upstreamPort) || self.upstreamPort != self.port"
+                  loadBalancerClass:
+                    description: |-
+                      Controller that creates the load balancer. Kubernetes cannot change it: set `exposure` to `ClusterIP` in between. Default: that of
+                      the cloud provider.
+                    maxLength: 317
+                    minLength: 1
+                    nullable: true
+                    type: string
                   nodePort:
                     description: "Port on every Kubernetes node, only with exposure `NodePort`. Default: Kubernetes chooses a free port."
                     format: int32
@@ -190,14 +200,24 @@ spec:
                       Publish the address of the axon on the chain, and publish it again when it changes. The address is `address`, that
                       of the load balancer, or that of the Kubernetes node that runs the pod. Default: false.
                     type: boolean
+                  serviceAnnotations:
+                    additionalProperties:
+                      type: string
+                    description: |-
+                      Annotations of the axon's Service, such as those that give a load balancer a fixed address. Default: none.
+
+                      Example: `{service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing}`
+                    type: object
                 required:
                 - exposure
                 type: object
                 x-kubernetes-validations:
                 - message: "axon.address is required with axon.exposure Static: set the IP address that peers connect to"
                   rule: self.exposure != 'Static' || has(self.address)
-                - message: "axon.address is only allowed with axon.exposure Static: remove the address, or change the exposure"
-                  rule: self.exposure == 'Static' || !has(self.address)
+                - message: "axon.address is only allowed with axon.exposure Static or LoadBalancer: remove the address, or change the exposure"
+                  rule: self.exposure in ['Static', 'LoadBalancer'] || !has(self.address)
+                - message: "axon.loadBalancerClass is only allowed with axon.exposure LoadBalancer: remove the class, or change the exposure"
+                  rule: self.exposure == 'LoadBalancer' || !has(self.loadBalancerClass)
                 - message: "axon.nodePort is only allowed with axon.exposure NodePort: remove the port, or change the exposure"
                   rule: self.exposure == 'NodePort' || !has(self.nodePort)
                 - message: "axon.publish needs an axon that peers can reach: set axon.exposure to another value than None"

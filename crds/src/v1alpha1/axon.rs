@@ -1,5 +1,7 @@
 //! The axon of a node: how peers reach it, and what the sidecar does for it.
 
+use std::collections::BTreeMap;
+
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,8 +29,10 @@ pub enum AxonExposure {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("self.exposure != 'Static' || has(self.address)")
     .message("axon.address is required with axon.exposure Static: set the IP address that peers connect to"))]
-#[x_kube(validation = Rule::new("self.exposure == 'Static' || !has(self.address)")
-    .message("axon.address is only allowed with axon.exposure Static: remove the address, or change the exposure"))]
+#[x_kube(validation = Rule::new("self.exposure in ['Static', 'LoadBalancer'] || !has(self.address)")
+    .message("axon.address is only allowed with axon.exposure Static or LoadBalancer: remove the address, or change the exposure"))]
+#[x_kube(validation = Rule::new("self.exposure == 'LoadBalancer' || !has(self.loadBalancerClass)")
+    .message("axon.loadBalancerClass is only allowed with axon.exposure LoadBalancer: remove the class, or change the exposure"))]
 #[x_kube(validation = Rule::new("self.exposure == 'NodePort' || !has(self.nodePort)")
     .message("axon.nodePort is only allowed with axon.exposure NodePort: remove the port, or change the exposure"))]
 #[x_kube(validation = Rule::new("self.exposure != 'None' || !has(self.publish) || !self.publish")
@@ -52,10 +56,20 @@ pub struct AxonSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub node_port: Option<i32>,
-    /// IP address that peers connect to, only with exposure `Static`.
+    /// IP address that peers connect to, with exposure `Static`, or with a `LoadBalancer` that reports only a name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 45))]
     pub address: Option<String>,
+    /// Annotations of the axon's Service, such as those that give a load balancer a fixed address. Default: none.
+    ///
+    /// Example: `{service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing}`
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub service_annotations: BTreeMap<String, String>,
+    /// Controller that creates the load balancer. Kubernetes cannot change it: set `exposure` to `ClusterIP` in between. Default: that of
+    /// the cloud provider.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 317))]
+    pub load_balancer_class: Option<String>,
     /// Let the sidecar verify the requests of peers. Your container gets verified requests only. Default: the container
     /// gets all requests.
     ///
@@ -78,7 +92,16 @@ impl AxonSpec {
 
     /// The default axon with the given exposure.
     pub fn with_exposure(exposure: AxonExposure) -> Self {
-        Self { exposure, port: Self::DEFAULT_PORT, node_port: None, address: None, gate: None, publish: false }
+        Self {
+            exposure,
+            port: Self::DEFAULT_PORT,
+            node_port: None,
+            address: None,
+            service_annotations: BTreeMap::new(),
+            load_balancer_class: None,
+            gate: None,
+            publish: false,
+        }
     }
 
     /// Port on which the user's container serves the axon.

@@ -29,7 +29,7 @@ pub(crate) fn find(
         || machine_ip(pod, machine, allow_private).ok_or_else(|| waits("the pod has no Kubernetes node yet"));
     let (ip, port) = match axon.exposure {
         AxonExposure::None => return Err(waits("the axon is not exposed")),
-        AxonExposure::Static => {
+        exposure if exposure == AxonExposure::Static || axon.address.is_some() => {
             let address = axon.address.as_deref().and_then(|address| address.parse().ok());
             (address.ok_or_else(|| waits("axon.address is not an IP address"))?, axon.port)
         }
@@ -37,7 +37,7 @@ pub(crate) fn find(
             let address = spec.and_then(|spec| spec.cluster_ip.as_ref()?.parse().ok());
             (address.ok_or_else(|| waits("the Service has no address yet"))?, axon.port)
         }
-        AxonExposure::LoadBalancer => {
+        AxonExposure::Static | AxonExposure::LoadBalancer => {
             let status = service.and_then(|service| service.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref());
             let entry = status.and_then(|entries| entries.first());
             let entry = entry.ok_or_else(|| waits("the load balancer has no address yet"))?;
@@ -46,7 +46,7 @@ pub(crate) fn find(
             let only_name = || {
                 waits(&format!(
                     "the load balancer has only a name (`{name}`), but the chain stores IP addresses: \
-                     give the load balancer a fixed IP address, or use exposure Static"
+                     give the load balancer a fixed IP address with axon.serviceAnnotations, and enter it in axon.address"
                 ))
             };
             (address.ok_or_else(only_name)?, axon.port)
@@ -108,6 +108,8 @@ mod tests {
         let fixed = json!({ "exposure": "Static", "address": "8.8.8.9", "port": 80 });
         check(fixed, json!({}), true, "8.8.8.9:80");
         check(json!({ "exposure": "LoadBalancer" }), service.clone(), true, "8.8.8.8:8091");
+        let named = json!({ "status": { "loadBalancer": { "ingress": [{ "hostname": "lb.example" }] } } });
+        check(json!({ "exposure": "LoadBalancer", "address": "8.8.8.7" }), named, true, "8.8.8.7:8091");
         check(json!({ "exposure": "NodePort" }), service.clone(), true, "8.8.4.4:30500");
         check(json!({ "exposure": "HostPort" }), json!({}), true, "8.8.4.4:8091");
         check(json!({ "exposure": "HostPort" }), json!({}), false, "10.0.0.5:8091");

@@ -56,12 +56,17 @@ pub(crate) fn axon_service(node: &NodeObject) -> Option<Service> {
         AxonExposure::LoadBalancer => ("LoadBalancer", true),
         AxonExposure::None | AxonExposure::HostPort | AxonExposure::Static => return None,
     };
+    let mut metadata = owned_meta(node, axon_service_name(&node.key));
+    if !axon.service_annotations.is_empty() {
+        metadata.annotations.get_or_insert_default().extend(axon.service_annotations.clone());
+    }
     Some(Service {
-        metadata: owned_meta(node, axon_service_name(&node.key)),
+        metadata,
         spec: Some(ServiceSpec {
             type_: Some(kind.into()),
             selector: Some(labels::selector(&node.key)),
             ports: Some(vec![ServicePort { node_port: axon.node_port, ..port("axon", axon.port, axon.pod_port()) }]),
+            load_balancer_class: axon.load_balancer_class.clone(),
             // Axons judge callers by address, so the address must survive the way in.
             external_traffic_policy: keeps_client_address.then(|| "Local".into()),
             ..ServiceSpec::default()
