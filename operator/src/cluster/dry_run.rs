@@ -7,7 +7,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::{Api, PostParams};
 use kube::core::Status;
 use kube::{Client, ResourceExt as _};
@@ -45,7 +46,7 @@ impl DryRuns {
         let params = PostParams { dry_run: true, field_manager: Some(labels::FIELD_MANAGER.into()) };
         let refusal = match api.create(&params, &trial).await {
             Err(kube::Error::Api(status)) if is_lasting(&status) => {
-                is_final(&status, running, wanted).then(|| format!("cannot replace Pod {key}: {}", status.message))
+                is_final(&status, running).then(|| format!("cannot replace Pod {key}: {}", status.message))
             }
             other => other.map(|_| None).during(|| format!("check the new Pod {key}"))?,
         };
@@ -68,32 +69,56 @@ struct DryRun {
 }
 
 /// Whether the real request would be refused, too.
-fn is_final(status: &Status, running: &Pod, wanted: &Pod) -> bool {
+fn is_final(status: &Status, running: &Pod) -> bool {
     // A webhook with side effects refuses every dry run.
     let untested = status.message.contains("does not support dry run");
     // The running pod still counts against the quota, and it will be gone.
-    let makes_room = status.message.contains("exceeded quota") && asks_no_more_than(wanted, running);
+    let makes_room = fits_without(&status.message, running) == Some(true);
     !untested && !makes_room
 }
 
-fn asks_no_more_than(wanted: &Pod, running: &Pod) -> bool {
-    fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
-        let spec = pod.spec.iter();
-        spec.flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()))
+/// Whether a quota admits the new pod when the running one is gone. The message names only the exceeded resources:
+/// `exceeded quota: NAME, requested: pods=1,limits.memory=2Gi, used: …, limited: …`
+fn fits_without(message: &str, running: &Pod) -> Option<bool> {
+    let (_, lists) = message.split_once("exceeded quota")?.1.split_once("requested: ")?;
+    let (requested, lists) = lists.split_once(", used: ")?;
+    let (used, limited) = lists.split_once(", limited: ")?;
+    let (used, limited) = (amounts(used)?, amounts(limited)?);
+    let fits = |(resource, requested): (&str, f64)| {
+        // Fractions such as 100m are not exact.
+        Some(used.get(resource)? - usage(running, resource) + requested <= limited.get(resource)? + 1e-6)
+    };
+    amounts(requested)?.into_iter().try_fold(true, |all, amount| Some(all & fits(amount)?))
+}
+
+fn amounts<'a>(list: &'a str) -> Option<HashMap<&'a str, f64>> {
+    let amount = |pair: &'a str| {
+        let (resource, amount) = pair.split_once('=')?;
+        Some((resource, quantity::value(&Quantity(amount.into()))?))
+    };
+    list.split(',').map(amount).collect()
+}
+
+/// What a pod uses of a resource of a quota, such as `limits.memory`.
+fn usage(pod: &Pod, resource: &str) -> f64 {
+    if ["pods", "count/pods"].contains(&resource) {
+        return 1.0;
     }
-    let none = ResourceRequirements::default();
-    containers(wanted).all(|wanted| {
-        let running = containers(running).find(|running| running.name == wanted.name);
-        running.is_some_and(|running| {
-            let (wanted, running) =
-                (wanted.resources.as_ref().unwrap_or(&none), running.resources.as_ref().unwrap_or(&none));
-            let pairs = [(&wanted.requests, &running.requests), (&wanted.limits, &running.limits)];
-            pairs.into_iter().all(|(wanted, running)| {
-                wanted.iter().flatten().all(|(resource, amount)| {
-                    let before = running.as_ref().and_then(|running| running.get(resource)).and_then(quantity::value);
-                    quantity::value(amount) <= before
-                })
-            })
-        })
-    })
+    let of = |container: &Container| {
+        let resources = container.resources.as_ref()?;
+        let amount = match resource.strip_prefix("limits.") {
+            Some(name) => resources.limits.as_ref()?.get(name),
+            None => resources.requests.as_ref()?.get(resource.strip_prefix("requests.").unwrap_or(resource)),
+        };
+        quantity::value(amount?)
+    };
+    let Some(spec) = &pod.spec else { return 0.0 };
+    // An init container runs beside the sidecars before it.
+    let (mut sidecars, mut peak) = (0.0, 0.0_f64);
+    for container in spec.init_containers.iter().flatten() {
+        let amount = of(container).unwrap_or_default();
+        peak = peak.max(sidecars + amount);
+        sidecars += if container.restart_policy.is_some() { amount } else { 0.0 };
+    }
+    peak.max(sidecars + spec.containers.iter().filter_map(of).sum::<f64>())
 }

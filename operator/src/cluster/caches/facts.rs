@@ -39,9 +39,9 @@ impl Cached for Pod {
             let read = |name: &str| [SETTINGS_VOLUME, STATE_VOLUME, WALLET_VOLUME, HOOK_VOLUME].contains(&name);
             spec.volumes.iter_mut().for_each(|volumes| volumes.retain(|volume| read(&volume.name)));
             for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
-                let Container { name, image, resources, ports, .. } = std::mem::take(container);
+                let Container { name, image, resources, ports, restart_policy, .. } = std::mem::take(container);
                 let ports = ports.filter(|_| name == labels::SIDECAR);
-                *container = Container { name, image, resources, ports, ..Container::default() };
+                *container = Container { name, image, resources, ports, restart_policy, ..Container::default() };
             }
         }
         if let Some(status) = &mut pod.status {

@@ -333,8 +333,8 @@ async fn the_objects_for_wallet_and_state_are_made_once() {
 }
 
 #[tokio::test]
-async fn a_full_quota_refuses_only_pods_that_need_more_than_the_running_one() {
-    let check = async |memory: &str| {
+async fn a_full_quota_refuses_only_pods_that_do_not_fit_without_the_running_one() {
+    let check = async |memory: &str, amounts: &str| {
         let world = World::new().with_secret();
         let with = |memory: &str, image: &str| {
             let container =
@@ -343,14 +343,23 @@ async fn a_full_quota_refuses_only_pods_that_need_more_than_the_running_one() {
         };
         world.server.put(VALIDATOR, written(with("1Gi", "a:1")));
         world.settle().await;
-        world.server.refuse(&format!("{PODS}?dryRun"), 403, "exceeded quota: memory, requested: requests.memory=1Gi");
+        world.server.refuse(
+            &format!("{PODS}?dryRun"),
+            403,
+            &format!("pods \"a\" is forbidden: exceeded quota: q, {amounts}"),
+        );
         let edited = written(with(memory, "a:2"));
         let mut node = world.stored();
         node["spec"] = edited["spec"].clone();
         world.reconcile(&node).await.contains(&format!("DELETE {POD}"))
     };
-    assert!(check("1024Mi").await);
-    assert!(!check("1025Mi").await);
+    // The sidecar requests 64Mi.
+    let memory =
+        |mib| format!("requested: requests.memory={mib}Mi, used: requests.memory=1088Mi, limited: requests.memory=2Gi");
+    assert!(check("1984Mi", &memory(2048)).await);
+    assert!(!check("1985Mi", &memory(2049)).await);
+    assert!(check("8Gi", "requested: pods=1, used: pods=1, limited: pods=1").await, "memory is not in this quota");
+    assert!(!check("1Gi", "requested: pods=1, used: pods=2, limited: pods=1").await, "the quota was lowered");
 }
 
 const OTHER_POD: &str = "/api/v1/namespaces/default/pods/validator-other";
