@@ -24,7 +24,7 @@ use crate::node::observe::{Observed, Reservation, pod_ip};
 use crate::node::signing_lease::SigningLeases;
 use crate::node::spec_check::spec_problem;
 use crate::resources::last_good::{self, Failure, LastGood};
-use crate::resources::pod::{DefaultImage, PodContext, Revision, config_version_of, pod};
+use crate::resources::pod::{DefaultImage, PodContext, Revision, config_version_of, is_asked_in_earlier_form, pod};
 use crate::resources::ports::SidecarPorts;
 use crate::resources::settings::ObservedSettings;
 use crate::resources::sidecar::{TOKEN_LIFETIME, has_settings};
@@ -254,7 +254,13 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
         axon,
         restart: observed.restart,
     };
-    plan_pod(&mut plan, node, observed, &leases, &pod(node, context), now);
+    let asked_for = pod(node, context);
+    if observed.pod.as_ref().is_some_and(|live| is_asked_in_earlier_form(live, node, context)) {
+        let annotations = json!({ labels::ASKED: Revision::of(&asked_for).asked });
+        plan.steps.push(Step::PatchPod(json!({ "metadata": { "annotations": annotations } })));
+        return plan;
+    }
+    plan_pod(&mut plan, node, observed, &leases, &asked_for, now);
     plan
 }
 
@@ -433,7 +439,8 @@ fn pod_patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
         annotations.retain(|name, _| ![labels::CONFIG_VERSION, labels::SETTINGS_VERSION].contains(&name.as_str()));
     }
     if replace {
-        annotations.retain(|name, _| ![labels::ASKED, labels::MADE].contains(&name.as_str()));
+        // The others describe the next pod.
+        annotations.retain(|name, _| [labels::CONFIG_VERSION, labels::SETTINGS_VERSION].contains(&name.as_str()));
     }
     let mut patch = json!({});
     let lacks = [("labels", live.labels(), desired.labels()), ("annotations", live.annotations(), &annotations)];

@@ -3,6 +3,7 @@
 //! The hashes cover what users write, not what the operator makes of it. So a new version of the operator replaces no
 //! pod, unless `FORM` was raised.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -99,7 +100,20 @@ impl fmt::Display for Revision {
 /// Raise this number if running pods must be replaced to get what a new version of the operator adds to them.
 const FORM: u32 = 1;
 
-fn asked(node: &NodeObject, context: PodContext<'_>) -> String {
+/// Whether a pod of an earlier release is the one that the node asks for. Its hash lacks the annotations of the template, which
+/// that release changed in the running pod.
+pub(crate) fn is_asked_in_earlier_form(live: &Pod, node: &NodeObject, context: PodContext<'_>) -> bool {
+    let annotations = template_annotations(node);
+    !annotations.is_empty()
+        && annotations.iter().all(|(name, value)| live.annotations().get(name) == Some(value))
+        && Revision::of(live).asked == asked(node, context, &BTreeMap::new())
+}
+
+fn template_annotations(node: &NodeObject) -> BTreeMap<String, String> {
+    node.spec.template.metadata.clone().unwrap_or_default().annotations
+}
+
+fn asked(node: &NodeObject, context: PodContext<'_>, annotations: &BTreeMap<String, String>) -> String {
     let NodeSpec { template, secret, hotkey, signer, axon, sidecar, wallet, state, .. } = &node.spec;
     let asked = json!({
         "spec": template.spec,
@@ -111,6 +125,7 @@ fn asked(node: &NodeObject, context: PodContext<'_>) -> String {
     // The content of the policy reaches the sidecar while it runs.
     let policy = signer.policy.as_ref().map(|_| json!("inline")).or(signer.policy_ref.as_ref().map(|file| json!(file)));
     let later = [
+        ("annotations", json!(Some(annotations).filter(|annotations| !annotations.is_empty()))),
         ("hotkey", json!(hotkey.as_ref().filter(|_| secret.is_none()))),
         ("delegate", json!(signer.delegate)),
         ("remote", json!(signer.remote)),
@@ -195,7 +210,7 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     metadata.labels = Some(all_labels);
     let mut annotations = template.annotations;
 
-    annotations.insert(labels::ASKED.into(), asked(node, context));
+    annotations.insert(labels::ASKED.into(), asked(node, context, &template_annotations(node)));
     annotations.insert(labels::MADE.into(), made(node, context));
     annotations.insert(labels::SIDECAR_IMAGE.into(), sidecar_image(node, context.network, context.default_image));
     if let Some(version) = context.config_version {

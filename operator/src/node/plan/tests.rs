@@ -269,6 +269,28 @@ fn a_pod_that_waits_for_its_replacement_still_gets_the_network_file() {
     assert_eq!(*patch, json!({ "metadata": { "annotations": { labels::CONFIG_VERSION: "c2" } } }));
 }
 
+#[test]
+fn changed_annotation_of_the_template_replaces_the_pod() {
+    let with = |checksum: &str| {
+        validator(|value| {
+            value["spec"]["template"]["metadata"] = json!({ "annotations": { "checksum/config": checksum } });
+        })
+    };
+    let last = |node: &NodeObject, pod: &Pod| {
+        kinds(&steps(node, &Observed { pod: Some(pod.clone()), ..observed() })[LASTING.len()..])
+    };
+    let (plain, annotated) = (running(&validator(|_| {}), &observed()), running(&with("a"), &observed()));
+    assert_eq!(last(&with("a"), &annotated), [""; 0]);
+    for (node, pod) in [(with("a"), &plain), (with("b"), &annotated), (validator(|_| {}), &annotated)] {
+        assert_eq!(last(&node, pod), ["replace pod"]);
+    }
+
+    let mut of_earlier_release = plain;
+    of_earlier_release.annotations_mut().insert("checksum/config".into(), "a".into());
+    assert_eq!(last(&with("a"), &of_earlier_release), ["patch pod"]);
+    assert_eq!(last(&with("b"), &of_earlier_release), ["replace pod"]);
+}
+
 /// A pod that has been like this for some seconds.
 fn aged(mut pod: Pod, seconds: i64, ready: bool, waiting: Option<&str>) -> Pod {
     let since = Timestamp::from_second(100_000 - seconds).unwrap().to_string();
