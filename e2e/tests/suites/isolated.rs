@@ -1,6 +1,7 @@
 //! Tests that have all the objects they change to themselves, and only read the quickstart. They run at the same time.
 
 mod bad_input;
+mod edits;
 mod lease;
 mod networks;
 mod reservations;

@@ -82,7 +82,11 @@ impl ObjectWriter<'_> {
             ..DeleteParams::default()
         };
         let deleted = api.delete(&name, &params).await;
-        if let Some(terminating) = deleted.as_ref().ok().and_then(|response| response.as_ref().left()) {
+        // Without a grace period the pod is gone, and the watch may already have removed it from the cache.
+        let is_terminating = |pod: &&Pod| pod.metadata.deletion_grace_period_seconds != Some(0);
+        if let Some(terminating) =
+            deleted.as_ref().ok().and_then(|response| response.as_ref().left()).filter(is_terminating)
+        {
             self.caches.pods.put(terminating);
         }
         ignore_missing(deleted).during(|| format!("delete Pod {namespace}/{name}"))

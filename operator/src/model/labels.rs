@@ -31,6 +31,10 @@ pub(crate) const ASKED: &str = "mycelium.network/spec-hash";
 pub(crate) const MADE: &str = "mycelium.network/settings-hash";
 /// Annotation: image of the sidecar as the operator asked for it. An admission webhook may have changed the one in the pod.
 pub(crate) const SIDECAR_IMAGE: &str = "mycelium.network/sidecar-image";
+/// Annotation of a pod: the time at which its sidecar got another image.
+pub(crate) const SIDECAR_CHANGED: &str = "mycelium.network/sidecar-changed";
+/// Annotation of a pod: the port at which it receives the requests of peers.
+pub(crate) const AXON_PORT: &str = "mycelium.network/axon-port";
 /// Annotation: name of the signing Lease that the pod may hold.
 pub(crate) const LEASE: &str = "mycelium.network/lease";
 /// Annotation: hash of the Network's configuration file. Changing it makes the kubelet bring the pod's copy up to date at once

@@ -62,9 +62,15 @@ pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed,
             outcome.requeue_now |= unless_refused(written, &mut outcome)?.unwrap_or_default();
         }
     }
+    let mut fallback = plan.fallback;
     for step in steps {
+        let creates_pod = matches!(step, Step::CreatePod(_));
         let done = apply_step(ctx, node, observed, step, &mut outcome).await;
-        unless_refused(done, &mut outcome)?;
+        let is_refused = unless_refused(done, &mut outcome)?.is_none();
+        if let Some(pod) = fallback.take_if(|_| creates_pod && is_refused) {
+            let done = apply_step(ctx, node, observed, Step::CreatePod(pod), &mut outcome).await;
+            unless_refused(done, &mut outcome)?;
+        }
     }
     Ok(outcome)
 }

@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service,
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
+use sidecar_util::http::SignerState;
 use sidecar_util::{Hotkey, NetUid};
 
 use crate::model::genesis::genesis;
@@ -173,6 +174,8 @@ pub(crate) struct Plan {
     pub(crate) label_claim: Option<(String, Hotkey)>,
     /// Changes that bring the node nearer to its spec. Nothing is to be done if there are none.
     pub(crate) steps: Vec<Step>,
+    /// The last working pod, if it is not the one of [`Step::CreatePod`]. It is created if the API server refuses that one.
+    pub(crate) fallback: Option<Box<Pod>>,
     /// Why the node runs its last working pod and not the one that the spec asks for.
     pub(crate) rolled_back: Option<String>,
     /// Requeue delay, for decisions that depend on time.
@@ -217,14 +220,15 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
     let mut steps = vec![Step::ServiceAccount(Box::new(service_account::service_account(node)))];
     let access = leases.current();
     steps.extend(access.map(|access| Step::Role(Box::new(role::role(node, access)))));
-    steps.push(Step::RoleBinding(Box::new(role_binding::role_binding(node))));
+    let last_good = observed.last_good.iter().map(|record| &record.pod);
+    steps.push(Step::RoleBinding(Box::new(role_binding::role_binding(node, observed.pod.iter().chain(last_good)))));
     if let Some(access) = access.filter(|access| access.may_hold) {
         steps.push(Step::Lease(Box::new(lease::lease(node, access.name, hotkey))));
     }
     // The pod that runs can have other ports than the spec.
     let ports = observed.pod.as_ref().map_or_else(|| SidecarPorts::of_spec(&node.spec), SidecarPorts::of_pod);
     steps.extend(service::sidecar_service(node, ports).map(|service| Step::Service(Box::new(service))));
-    match service::axon_service(node) {
+    match service::axon_service(node, observed.pod.as_ref()) {
         Some(axon) => steps.push(Step::Service(Box::new(axon))),
         None if observed.axon_service.is_some() => steps.push(Step::DeleteAxonService),
         None => {}
@@ -310,12 +314,20 @@ fn plan_pod(
     let Some(live) = &observed.pod else {
         // A pod that is made before the file it mounts waits for the kubelet's next try.
         if observed.config_version.is_some() {
+            let other = observed.last_good.as_ref().filter(|record| Revision::of(&record.pod) != Revision::of(&wanted));
+            plan.fallback = other.map(|record| Box::new(record.pod_again(asked_for, leases.next())));
             plan.steps.push(Step::CreatePod(Box::new(wanted)));
         }
         return;
     };
+    let phase = live.status.as_ref().and_then(|status| status.phase.as_deref());
+    let has_ended = matches!(phase, Some("Failed" | "Succeeded"));
+    // A kubelet can be silent while its containers work.
+    let signs =
+        observed.sidecar.body().and_then(|body| body.signer.as_ref()).is_some_and(|it| it.state == SignerState::Held);
     // A program with the hotkey goes on signing on a silent machine, whatever the spec says by now.
-    let failover_after = node.spec.failover_after.filter(|_| wallet::mode_of(live) != Some(WalletMode::Mounted));
+    let may_fail_over = !has_ended && !signs && wallet::mode_of(live) != Some(WalletMode::Mounted);
+    let failover_after = node.spec.failover_after.filter(|_| may_fail_over);
     if let (Some(after), Some(since)) = (failover_after, observed.machine_silent_since) {
         let left = after.saturating_sub(Duration::try_from(now.duration_since(since)).unwrap_or_default());
         if left.is_zero() {
@@ -328,8 +340,7 @@ fn plan_pod(
     if live.metadata.deletion_timestamp.is_some() {
         return;
     }
-    let phase = live.status.as_ref().and_then(|status| status.phase.as_deref());
-    if matches!(phase, Some("Failed" | "Succeeded")) {
+    if has_ended {
         plan.steps.push(Step::DeletePod("the pod has ended"));
         return;
     }
@@ -349,7 +360,7 @@ fn plan_pod(
     let edited = (is.asked != should.asked && !is.asked.is_empty()) || lacks_settings;
     let own = edited || (!replace && node.spec.sidecar.image.is_some());
     let restart = json!({
-        "metadata": { "annotations": { labels::SIDECAR_IMAGE: should.image } },
+        "metadata": { "annotations": { labels::SIDECAR_IMAGE: should.image, labels::SIDECAR_CHANGED: now.to_string() } },
         "spec": { "initContainers": [{ "name": labels::SIDECAR, "image": should.image }] },
     });
     plan.steps.push(Step::Disrupt(Box::new(Disruption {
@@ -403,7 +414,9 @@ fn try_out(plan: &mut Plan, observed: &Observed, (live, made): (&Pod, &Pod), now
         Some((reason::POD_UNSCHEDULABLE, _)) => UNSCHEDULABLE_MAX,
         Some(_) => STARTING_MAX,
     };
-    let age = now.duration_since(pod_health::since(live).unwrap_or(now));
+    // Until the kubelet has stopped the old sidecar, the pod is as ready as before.
+    let changed = live.annotations().get(labels::SIDECAR_CHANGED).and_then(|time| time.parse().ok());
+    let age = now.duration_since(pod_health::since(live).max(changed).unwrap_or(now));
     let left = wait.saturating_sub(Duration::try_from(age).unwrap_or_default());
     plan.requeue_after = Some(left);
     if !left.is_zero() {

@@ -213,6 +213,7 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     annotations.insert(labels::ASKED.into(), asked(node, context, &template_annotations(node)));
     annotations.insert(labels::MADE.into(), made(node, context));
     annotations.insert(labels::SIDECAR_IMAGE.into(), sidecar_image(node, context.network, context.default_image));
+    annotations.insert(labels::AXON_PORT.into(), node.spec.axon.pod_port().to_string());
     if let Some(version) = context.config_version {
         annotations.insert(labels::CONFIG_VERSION.into(), version.to_owned());
     }

@@ -1,11 +1,23 @@
 //! Gives the pod of a node the rights of its Role, whichever ServiceAccount the pod runs under.
 
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::rbac::v1::{RoleBinding, RoleRef, Subject};
 
 use super::{owned_meta, service_account};
 use crate::model::node::NodeObject;
 
-pub(crate) fn role_binding(node: &NodeObject) -> RoleBinding {
+/// `others` are pods that run, or may return, although the spec has changed. A pod cannot change its account.
+pub(crate) fn role_binding<'a>(node: &NodeObject, others: impl IntoIterator<Item = &'a Pod>) -> RoleBinding {
+    let others = others.into_iter().filter_map(|pod| pod.spec.as_ref()?.service_account_name.clone());
+    let accounts: BTreeSet<String> = others.chain([service_account::of_pod(node)]).collect();
+    let subject = |name| Subject {
+        kind: "ServiceAccount".into(),
+        name,
+        namespace: Some(node.key.namespace.clone()),
+        ..Subject::default()
+    };
     RoleBinding {
         metadata: owned_meta(node, node.key.object_name()),
         role_ref: RoleRef {
@@ -13,11 +25,6 @@ pub(crate) fn role_binding(node: &NodeObject) -> RoleBinding {
             kind: "Role".into(),
             name: node.key.object_name(),
         },
-        subjects: Some(vec![Subject {
-            kind: "ServiceAccount".into(),
-            name: service_account::of_pod(node),
-            namespace: Some(node.key.namespace.clone()),
-            ..Subject::default()
-        }]),
+        subjects: Some(accounts.into_iter().map(subject).collect()),
     }
 }

@@ -1,8 +1,10 @@
 //! The Services of a node: one for its sidecar, one for its axon.
 
 use crds::v1alpha1::AxonExposure;
-use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use kube::ResourceExt as _;
 
 use super::owned_meta;
 use super::ports::SidecarPorts;
@@ -47,9 +49,10 @@ pub(crate) fn is_of_axon(service: &str) -> bool {
     service.starts_with(AXON_PREFIX)
 }
 
-/// The axon's Service, where the exposure asks for one.
-pub(crate) fn axon_service(node: &NodeObject) -> Option<Service> {
+/// The axon's Service, where the exposure asks for one. It leads to the port of the pod that runs, also if the spec has another one.
+pub(crate) fn axon_service(node: &NodeObject, pod: Option<&Pod>) -> Option<Service> {
     let axon = &node.spec.axon;
+    let target = pod.and_then(|pod| pod.annotations().get(labels::AXON_PORT)?.parse().ok()).unwrap_or(axon.pod_port());
     let (kind, keeps_client_address) = match axon.exposure {
         AxonExposure::ClusterIP => ("ClusterIP", false),
         AxonExposure::NodePort => ("NodePort", true),
@@ -65,7 +68,7 @@ pub(crate) fn axon_service(node: &NodeObject) -> Option<Service> {
         spec: Some(ServiceSpec {
             type_: Some(kind.into()),
             selector: Some(labels::selector(&node.key)),
-            ports: Some(vec![ServicePort { node_port: axon.node_port, ..port("axon", axon.port, axon.pod_port()) }]),
+            ports: Some(vec![ServicePort { node_port: axon.node_port, ..port("axon", axon.port, target) }]),
             load_balancer_class: axon.load_balancer_class.clone(),
             // Axons judge callers by address, so the address must survive the way in.
             external_traffic_policy: keeps_client_address.then(|| "Local".into()),

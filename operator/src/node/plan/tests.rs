@@ -232,7 +232,7 @@ fn a_changed_sidecar_image_patches_the_sidecar_in_place() {
     let steps = plan(&node, &observed, &image("example/sidecar:2"), now()).steps;
     let Some(Step::Disrupt(disruption)) = steps.last() else { panic!("{steps:?}") };
     let patch = json!({
-        "metadata": { "annotations": { "mycelium.network/sidecar-image": "example/sidecar:2" } },
+        "metadata": { "annotations": { labels::SIDECAR_IMAGE: "example/sidecar:2", labels::SIDECAR_CHANGED: now().to_string() } },
         "spec": { "initContainers": [{ "name": "sidecar", "image": "example/sidecar:2" }] },
     });
     assert_eq!(
@@ -988,6 +988,59 @@ fn a_pod_on_a_silent_machine_starts_elsewhere_if_the_user_asked_for_it() {
     assert!(!kinds(&early.steps).contains(&"fail over"));
     assert_eq!(early.requeue_after, Some(Duration::from_secs(100)));
     assert!(!kinds(&silent(3000, &validator(|_| {})).steps).contains(&"fail over"));
+}
+
+#[test]
+fn failover_keeps_a_pod_that_signs_and_does_not_delay_an_ended_one() {
+    let node = validator(|value| value["spec"]["failoverAfterSeconds"] = json!(300));
+    let after = |seconds: i64, phase: &str, sidecar: PollResult| {
+        let mut pod = running(&node, &observed());
+        pod.status.as_mut().unwrap().phase = Some(phase.into());
+        let machine_silent_since = Timestamp::from_second(now().as_second() - seconds).ok();
+        kinds(&steps(&node, &Observed { pod: Some(pod), machine_silent_since, sidecar, ..observed() })[LASTING.len()..])
+    };
+    let signer = serde_json::from_value(json!({ "state": "held", "reason": "Held" })).map(Some).unwrap();
+    let signing = PollResult::Status(Arc::new(StatusBody { signer, ..status_body() }));
+    assert_eq!(after(300, "Running", PollResult::Unreachable), ["fail over"]);
+    assert_eq!(after(300, "Running", signing), [""; 0]);
+    assert_eq!(after(1, "Failed", PollResult::Unreachable), ["delete pod"]);
+}
+
+#[test]
+fn rights_and_axon_fit_the_running_pod_until_it_is_replaced() {
+    let exposed = |value: &mut Value| value["spec"]["axon"] = json!({ "exposure": "ClusterIP" });
+    let edited = validator(|value| {
+        exposed(value);
+        value["spec"]["axon"]["gate"] = json!({});
+        value["spec"]["template"]["spec"]["serviceAccountName"] = json!("typo");
+    });
+    let objects = |pod: Pod| {
+        let all = steps(&edited, &Observed { pod: Some(pod), ..observed() });
+        let field = |step: &Step| match step {
+            Step::RoleBinding(binding) => {
+                Some(json!(binding.subjects.iter().flatten().map(|it| &it.name).collect::<Vec<_>>()))
+            }
+            Step::Service(axon) if service::is_of_axon(&axon.name_any()) => {
+                Some(json!(axon)["spec"]["ports"][0]["targetPort"].clone())
+            }
+            _ => None,
+        };
+        json!(all.iter().filter_map(field).collect::<Vec<_>>())
+    };
+    assert_eq!(objects(running(&validator(exposed), &observed())), json!([["typo", "validator-v1"], 8091]));
+    assert_eq!(objects(running(&edited, &observed())), json!([["typo"], 9103]));
+}
+
+#[test]
+fn readiness_of_the_old_sidecar_does_not_prove_a_new_image() {
+    let node = validator(|_| {});
+    let is_remembered = |seconds_since_change: i64| {
+        let mut pod = aged(running(&node, &observed()), 1000, true, None);
+        let changed = Timestamp::from_second(now().as_second() - seconds_since_change).unwrap();
+        pod.annotations_mut().insert(labels::SIDECAR_CHANGED.into(), changed.to_string());
+        kinds(&steps(&node, &Observed { pod: Some(pod), ..observed() })).contains(&"remember")
+    };
+    assert_eq!([is_remembered(1), is_remembered(60)], [false, true]);
 }
 
 #[test]
