@@ -456,6 +456,10 @@ fn pod_patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
         annotations.retain(|name, _| [labels::CONFIG_VERSION, labels::SETTINGS_VERSION].contains(&name.as_str()));
     }
     let mut patch = json!({});
+    if live.owner_references().is_empty() {
+        // A restore from a backup drops the owners, and `kubectl drain` refuses such a pod.
+        patch["metadata"]["ownerReferences"] = json!(desired.owner_references());
+    }
     let lacks = [("labels", live.labels(), desired.labels()), ("annotations", live.annotations(), &annotations)];
     for (name, live, wanted) in lacks {
         let entries = missing(live, wanted);

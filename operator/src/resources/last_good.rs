@@ -53,10 +53,10 @@ pub(crate) fn proven(config_map: &ConfigMap) -> Option<String> {
 }
 
 impl LastGood {
-    /// Reads the ConfigMap of this very node; one of an earlier node with the same name says nothing.
+    /// Reads the ConfigMap of this very node; one of an earlier node with the same name says nothing. A restored one has no owner.
     pub(crate) fn read(node: &NodeObject, config_map: &ConfigMap) -> Option<Self> {
-        config_map.owner_references().iter().find(|owner| owner.uid == node.uid)?;
-        let data = config_map.data.as_ref()?;
+        let is_ours = config_map.owner_references().iter().all(|owner| owner.uid == node.uid);
+        let data = config_map.data.as_ref().filter(|_| is_ours)?;
         let failure = data
             .get(FAILED)
             .map(|revision| Failure { revision: revision.clone(), why: data.get(WHY).cloned().unwrap_or_default() });

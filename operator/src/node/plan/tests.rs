@@ -1044,6 +1044,22 @@ fn readiness_of_the_old_sidecar_does_not_prove_a_new_image() {
 }
 
 #[test]
+fn pod_and_record_without_an_owner_are_adopted() {
+    let node = validator(|_| {});
+    let mut pod = running(&node, &observed());
+    let record = LastGood { pod: pod.clone(), failure: None };
+    let owners = pod.metadata.owner_references.take();
+    let all = steps(&node, &Observed { pod: Some(pod), ..observed() });
+    assert_eq!(all.last(), Some(&Step::PatchPod(json!({ "metadata": { "ownerReferences": owners } }))));
+
+    let mut stored = record.config_map(&node);
+    stored.owner_references_mut()[0].uid = "of an earlier node".into();
+    assert_eq!(LastGood::read(&node, &stored), None);
+    stored.metadata.owner_references = None;
+    assert_eq!(LastGood::read(&node, &stored), Some(record));
+}
+
+#[test]
 fn a_paused_node_is_left_alone() {
     let pod = running(&validator(|_| {}), &observed());
     let paused = validator(|value| {
