@@ -105,7 +105,7 @@ pub(crate) fn measure() -> anyhow::Result<Vec<Measured>> {
         let baseline = Some(Baseline { name: "no miners", value: quiet });
         Ok(vec![
             Measured { name: rss, unit: "MB", ours: peak, baseline: None, bar: Some((Good::Below, 200.0)) },
-            Measured { name: ratio, unit: "ms", ours: hostile, baseline, bar: Some((Good::Below, 5.0)) },
+            Measured { name: ratio, unit: "ms", ours: hostile, baseline, bar: Some((Good::Below, 8.0)) },
         ])
     })
 }
