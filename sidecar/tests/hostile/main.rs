@@ -211,8 +211,8 @@ fn clients_of_the_store_do_not_disturb_the_validators() {
             runtime.block_on(put(&pod.path("store.sock"), "shared/a", 1000)).unwrap();
             assert_memory_within_limit(pod);
         }
-        // The bandwidth for writes from outside the group limits the speed of the steps.
-        steps >= 400
+        // The miner's sidecar waits for its bandwidth of 2 MiB per second, so these steps need about 25 seconds on any machine.
+        steps >= 100
     });
 }
 
