@@ -116,7 +116,8 @@ def test_signed_request_is_verified_once(sidecar: Sidecar) -> None:
 
 
 def test_chain_data_is_read_at_one_block(sidecar: Sidecar) -> None:
-    parameters = sidecar.hyperparameters()
+    # The genesis block cannot be requested by its number.
+    parameters = until("a block after the genesis", lambda: read if (read := sidecar.hyperparameters()).block else None)
     assert parameters.hyperparameters["tempo"] == 10
     assert sidecar.hyperparameters(block=parameters.block) == parameters
     metagraph = sidecar.metagraph()
