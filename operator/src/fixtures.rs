@@ -118,6 +118,7 @@ pub(crate) fn status_body() -> StatusBody {
         submissions: None,
         snapshots: None,
         wallet: None,
+        checkpoint: None,
     }
 }
 

@@ -22,7 +22,9 @@ pub use registry::{
     VerifyBody,
 };
 pub use signer::{AcknowledgeRequest, SignBody, SignRequest, SignerBody, SignerState, SignerStatus};
-pub use status::{ChainStatus, HotkeySwapped, LimitsStatus, SnapshotsStatus, StatusBody, SubmissionsStatus};
+pub use status::{
+    ChainStatus, CheckpointStatus, HotkeySwapped, LimitsStatus, SnapshotsStatus, StatusBody, SubmissionsStatus,
+};
 pub use submission::{
     AxonRequest, CommitmentRequest, SubmissionBody, SubmissionState, SubmissionsBody, WaitFor, WeightsRequest,
 };

@@ -49,6 +49,9 @@ pub struct StatusBody {
     /// Wallet of the program; absent if the sidecar has no `--wallet-mode`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wallet: Option<WalletStatus>,
+    /// Checkpoints of the program's directory; absent until `state save` has reported to this sidecar.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<CheckpointStatus>,
 }
 
 /// Connection of a sidecar to the chain.
@@ -125,5 +128,19 @@ pub struct SnapshotsStatus {
     /// Time of the last snapshot, in seconds since 1970; null if there is none.
     pub last_time_s: Option<u64>,
     /// Reason why the last attempt failed, and the fix; null if it succeeded.
+    pub problem: Option<String>,
+}
+
+/// Checkpoints of the program's directory.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct CheckpointStatus {
+    /// Time at which the directory was last saved or found equal to the newest checkpoint, in milliseconds since 1970; null if it
+    /// never was.
+    pub time_ms: Option<u64>,
+    /// Size of the files in that checkpoint, in bytes.
+    pub bytes: u64,
+    /// Cause of `problem`, as one word in `CamelCase`, such as `TooLarge`; null if there is no problem.
+    pub reason: Option<String>,
+    /// Why the last attempt failed or skipped files, and the fix; null if it copied everything.
     pub problem: Option<String>,
 }
