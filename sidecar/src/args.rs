@@ -143,6 +143,10 @@ pub struct RunArgs {
     #[arg(long, env = "MYCELIUM_REPLICA", default_value_t = 0)]
     #[arg(value_parser = clap::value_parser!(u8).range(..=i64::from(sidecar_util::MemberId::REPLICA_MAX)))]
     pub replica: u8,
+    /// Only keep a copy of the store, as a member of the group. The sidecar requests no lease and submits nothing, and the flags
+    /// for wallet, axon and probes have no effect
+    #[arg(long, env = "MYCELIUM_STANDBY")]
+    pub standby: bool,
     /// Address at which programs reach the chain through this sidecar's endpoints, such as `127.0.0.1:9944`. Default: none
     #[arg(long, env = "MYCELIUM_CHAIN_LISTEN")]
     pub chain_listen: Option<String>,

@@ -8,6 +8,7 @@ mod client;
 mod consensus;
 mod exec;
 mod gateway;
+mod idle;
 mod nodes;
 mod output;
 mod run;
@@ -105,6 +106,8 @@ pub(crate) enum Command {
     /// Restore the keys of a store from a snapshot
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Do nothing until SIGTERM or SIGINT, then exit with code 0. Takes the place of the program in the pod of a standby
+    Idle,
     /// Print the `OpenAPI` description of the HTTP API
     Openapi,
 }
@@ -127,6 +130,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Store(args) => store::run(&args)?,
         Command::Gateway(args) => gateway::run(&args)?,
         Command::Snapshot(SnapshotCommand::Restore(args)) => block_on(snapshot::run(&args))?,
+        Command::Idle => block_on(idle::run())?,
         Command::Openapi => client::show(http::description())?,
     }
     Ok(ExitCode::SUCCESS)

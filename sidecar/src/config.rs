@@ -43,6 +43,7 @@ pub struct Config {
     pub listen: SocketAddr,
     pub peer_listen: SocketAddr,
     pub replica: u8,
+    pub standby: bool,
     pub chain_listen: Option<SocketAddr>,
     /// `--socket` first, then `--container-sockets`.
     pub sockets: Vec<PathBuf>,
@@ -75,6 +76,12 @@ impl TryFrom<&RunArgs> for Config {
             let expected = "is already used by --listen or --peer-listen: use another port for the axon gate";
             return Err(ValueError::new("--axon-listen", address, expected));
         }
+        if args.standby && (args.kind == args::Kind::Miner || args.netuid.is_some()) {
+            let expected = "needs a group: set --kind validator and --config, or remove the flag";
+            return Err(ValueError::new("--standby", true, expected));
+        }
+        // A standby has the flags of the active replica, and no program.
+        let is_active = !args.standby;
         Ok(Self {
             kind: args.kind.into(),
             network: network_source(args)?,
@@ -92,16 +99,18 @@ impl TryFrom<&RunArgs> for Config {
             listen,
             peer_listen,
             replica: args.replica,
+            standby: args.standby,
             chain_listen: args.chain_listen.as_ref().map(|text| socket_address("--chain-listen", text)).transpose()?,
             sockets: sockets(args)?,
-            axon,
+            axon: axon.filter(|_| is_active),
             receiver: receiver_rules(args)?,
-            probe_interval: (args.probe_interval_s > 0).then(|| Duration::from_secs(args.probe_interval_s)),
+            probe_interval: (is_active && args.probe_interval_s > 0)
+                .then(|| Duration::from_secs(args.probe_interval_s)),
             lease: lease_location(args)?,
             signer_policy: args.signer_policy.clone(),
             settings: args.settings.clone(),
             accept_foreign_signer_before: args.accept_foreign_signer_before,
-            wallet: wallet(args)?,
+            wallet: wallet(args)?.filter(|_| is_active),
         })
     }
 }

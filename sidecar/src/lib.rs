@@ -5,6 +5,7 @@
 //!
 //! - `program` and `cli` are the command line. `run` builds all parts from `config` and `args`, and owns the order of shutdown.
 //! - `http` serves the API from the handles in `app`.
+//! - `standby` has the tasks of a replica without a program.
 //! - `axon` serves peers. `store` has the stores outside of the group, and `chain` passes chain data on.
 //! - `group` is the connection to the other validators.
 //! - `subnet` has the registry that these parts share, and `telemetry` their logs, metrics and traces.
@@ -22,6 +23,7 @@ mod network_file;
 mod program;
 mod run;
 mod signer;
+mod standby;
 mod store;
 mod subnet;
 mod subnet_file;

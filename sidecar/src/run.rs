@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use sidecar_metagraph::{ChainConfig, Querier, SubxtConnect};
@@ -28,6 +29,7 @@ use crate::net::socket::{bind_socket, listen};
 use crate::network_file::{NetworkFile, NetworkSource, parse_network};
 use crate::signer::keys::Keys;
 use crate::signer::{LeaseLocation, Policy, Signer, SignerParts};
+use crate::standby;
 use crate::store::{remote, snapshots};
 use crate::subnet::Subnet;
 use crate::subnet_file::SubnetFile;
@@ -49,9 +51,12 @@ struct Sidecar {
     serving: Vec<JoinHandle<()>>,
     /// The Raft group, or a miner's connection to the group.
     group: JoinHandle<anyhow::Result<()>>,
-    /// The registry, the node's status and the signer. The signer stops last, because it must release its lease.
-    core: [JoinHandle<()>; 3],
+    /// The registry, the node's status and the signer. They stop together with the group, which may need seconds
+    /// while the next signer waits for the lease.
+    core: Vec<JoinHandle<()>>,
     querier: Querier,
+    /// Minimum time between two metagraphs.
+    refresh_interval: Duration,
     file_watches: Vec<JoinHandle<()>>,
     api: Arc<http::Api>,
     networks: watch::Receiver<Arc<NetworkConfig>>,
@@ -86,8 +91,9 @@ impl Sidecar {
         let Listeners { listener, sockets, peer_listener, axon_listener, chain_listener } = listeners;
 
         let mut networks = file.network.clone();
+        let refresh_interval = if config.standby { standby::REFRESH_INTERVAL } else { ChainConfig::MIN_INTERVAL };
         let querier = Querier::resume(
-            chain_config(&networks.borrow_and_update(), keys.hotkey()),
+            chain_config(&networks.borrow_and_update(), keys.hotkey(), refresh_interval),
             Arc::new(SubxtConnect),
             subnet_file.registration,
         );
@@ -123,16 +129,26 @@ impl Sidecar {
         let subnet = &app.subnet;
         let ingesting = ingest::run(subnet.clone(), app.group.clone(), stop_core.clone());
         let ingesting = tokio::spawn(guarded(&ended_early, ingesting));
-        let reading =
-            node_status::run(subnet.clone(), signer.clone(), app.reads.clone(), app.node.clone(), stop_core.clone());
-        let reading = tokio::spawn(guarded(&ended_early, reading));
-        let (wallet, stop) = (app.wallet.get().cloned(), stop_serving.clone());
-        let publishing = axon::publish::run(subnet.clone(), signer.clone(), wallet, settings.content.clone(), stop);
-        let stop_signing = stop_core.clone();
-        let signing = tokio::spawn(guarded(&ended_early, async move { signer.run(place, stop_signing).await }));
+        let mut serving = Vec::new();
+        let mut core = vec![ingesting];
+        if config.standby {
+            signer.stand_by();
+            app.node.send_modify(|node| node.standby = Some(false));
+            let following = standby::run(querier.handle(), app.group.clone(), app.node.clone(), stop_core.clone());
+            core.push(tokio::spawn(guarded(&ended_early, following)));
+        } else {
+            let (reads, node) = (app.reads.clone(), app.node.clone());
+            let reading = node_status::run(subnet.clone(), signer.clone(), reads, node, stop_core.clone());
+            core.push(tokio::spawn(guarded(&ended_early, reading)));
+            let (wallet, stop) = (app.wallet.get().cloned(), stop_serving.clone());
+            let publishing = axon::publish::run(subnet.clone(), signer.clone(), wallet, settings.content.clone(), stop);
+            serving.push(tokio::spawn(guarded(&ended_early, publishing)));
+            let stop = stop_core.clone();
+            core.push(tokio::spawn(guarded(&ended_early, async move { signer.run(place, stop).await })));
+        }
         let api = http::Api::new(app.clone());
         let tcp = http::serve(TcpListenerStream::new(listener), api.clone(), stop_serving.clone());
-        let mut serving = vec![tokio::spawn(guarded(&ended_early, tcp))];
+        serving.push(tokio::spawn(guarded(&ended_early, tcp)));
         serving.extend(sockets.into_iter().map(|socket| {
             let socket = http::serve(UnixListenerStream::new(socket), api.clone(), stop_serving.clone());
             tokio::spawn(guarded(&ended_early, socket))
@@ -141,7 +157,6 @@ impl Sidecar {
             let parts = AxonParts { config, listener, requests: requests.clone(), bodies: app.bodies.clone() };
             serving.push(tokio::spawn(guarded(&ended_early, axon::run(subnet.clone(), parts, stop_serving.clone()))));
         }
-        serving.push(tokio::spawn(guarded(&ended_early, publishing)));
         if let Some(listener) = chain_listener {
             let relaying = relay::run(listener, networks.clone(), querier.watch(), stop_serving.clone());
             serving.push(tokio::spawn(guarded(&ended_early, relaying)));
@@ -162,8 +177,9 @@ impl Sidecar {
         Ok(Self {
             serving,
             group,
-            core: [ingesting, reading, signing],
+            core,
             querier,
+            refresh_interval,
             file_watches,
             api,
             networks,
@@ -185,7 +201,8 @@ impl Sidecar {
                 _ = interrupt.recv() => break Ok(()),
                 () = self.ended_early.cancelled() => break Err(anyhow!("a task of the sidecar has ended: check the log")),
                 Ok(()) = self.networks.changed() => {
-                    self.querier.reconfigure(chain_config(&self.networks.borrow_and_update(), self.api.app.subnet.hotkey));
+                    let (hotkey, interval) = (self.api.app.subnet.hotkey, self.refresh_interval);
+                    self.querier.reconfigure(chain_config(&self.networks.borrow_and_update(), hotkey, interval));
                 }
             }
         };
@@ -197,8 +214,8 @@ impl Sidecar {
             outcome = prefer_cause(outcome, task.await.context("a listener has stopped"));
         }
         self.stop_group.cancel();
-        outcome = prefer_cause(outcome, self.group.await.context("the group has stopped").flatten());
         self.stop_core.cancel();
+        outcome = prefer_cause(outcome, self.group.await.context("the group has stopped").flatten());
         self.file_watches.iter().for_each(JoinHandle::abort);
         for task in self.core {
             outcome = prefer_cause(outcome, task.await.context("the registry, the status or the signer has stopped"));
@@ -314,6 +331,7 @@ impl Listeners {
         let address = |listener: &TcpListener| listener.local_addr().ok().map(tracing::field::display);
         info!(
             kind = ?config.kind,
+            standby = config.standby,
             hotkey = %keys.hotkey(),
             signer = ?keys.signatory,
             http = %self.listener.local_addr()?,
@@ -341,7 +359,7 @@ fn guarded<F: Future>(ended: &CancellationToken, part: F) -> impl Future<Output 
     }
 }
 
-fn chain_config(network: &NetworkConfig, hotkey: Hotkey) -> ChainConfig {
+fn chain_config(network: &NetworkConfig, hotkey: Hotkey, min_interval: Duration) -> ChainConfig {
     ChainConfig {
         endpoints: network.endpoints.clone(),
         archive_endpoints: network.archive_endpoints.clone(),
@@ -349,7 +367,7 @@ fn chain_config(network: &NetworkConfig, hotkey: Hotkey) -> ChainConfig {
         genesis_hash: network.genesis_hash,
         registered_at: network.subnet_registered_at,
         hotkey: Some(hotkey),
-        min_interval: ChainConfig::MIN_INTERVAL,
+        min_interval,
     }
 }
 
@@ -361,8 +379,6 @@ fn bind_sockets(sockets: &[PathBuf]) -> anyhow::Result<Vec<UnixListener>> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use clap::Parser as _;
     use sidecar_metagraph::extrinsics::Signatory;
     use sidecar_metagraph::keys::HotkeyPair;
@@ -370,6 +386,7 @@ mod tests {
 
     use super::*;
     use crate::args::RunArgs;
+    use crate::signer::Cipher;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn panicked_listener_leaves_the_lease_free() {
@@ -383,7 +400,7 @@ mod tests {
         let files = files.map(|(flag, name)| format!("--{flag}={}", path(name)));
         let args = Args::parse_from(arguments.into_iter().chain(files));
         let hotkey: Arc<dyn Sign> = Arc::new(HotkeyPair::from_seed(&[7; 32]).unwrap());
-        let keys = Keys { signatory: Signatory::own(hotkey.clone()), hotkey };
+        let keys = Keys { signatory: Signatory::own(hotkey.clone()), hotkey, cipher: Cipher::new(b"secret") };
         let mut sidecar = Sidecar::start(Config::try_from(&args.run).unwrap(), keys).await.unwrap();
 
         let signer = sidecar.api.app.signer.get().unwrap().clone();

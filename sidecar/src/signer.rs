@@ -11,9 +11,11 @@
 //! the level `debug`.
 
 mod chain_watch;
+mod cipher;
 mod clock;
 mod foreign;
 mod guard;
+mod handover;
 mod lease;
 mod limits;
 mod metrics;
@@ -33,7 +35,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use sidecar_metagraph::extrinsics::SubmitError;
+use sidecar_metagraph::extrinsics::{OpenRequest, SubmitError};
 use sidecar_metagraph::{ChainProblem, QuerierHandle};
 use sidecar_peer::handshake::UnixTime;
 use sidecar_util::config::{NetworkConfig, NodeSettings};
@@ -44,6 +46,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+pub(crate) use cipher::Cipher;
 use clock::{MachineClock, Moment};
 use foreign::{ForeignSignature, ForeignState};
 pub(crate) use guard::NotHeld;
@@ -269,6 +272,12 @@ impl Signer {
         Ok(signer)
     }
 
+    /// Instead of [`Self::run`], for a standby: requests no lease, and opens no journal.
+    pub(crate) fn stand_by(&self) {
+        self.lease.stand_by();
+        *self.submitter.lock() = Err("this sidecar is a standby".to_owned());
+    }
+
     /// Keeps the lease and watches the chain until `stop`; then gives the lease back.
     pub(crate) async fn run(&self, place: LeaseLocation, stop: CancellationToken) {
         let network = self.network.clone();
@@ -290,14 +299,21 @@ impl Signer {
             *self.submitter.lock() = Err("the program has the hotkey (--wallet-mode mounted)".to_owned());
             return self.lease.keep(&*store, stop).await;
         }
-        let (watching, submitting) = (stop.clone(), stop.clone());
-        tokio::join!(self.lease.keep(&*store, stop), self.watch_chain(watching), self.run_submitter(submitting));
+        // The release contains what the submitter has left.
+        let release = CancellationToken::new();
+        let submitting = async {
+            self.hand_over(self.run_submitter(&stop).await);
+            release.cancel();
+        };
+        tokio::join!(self.lease.keep(&*store, release.clone()), self.watch_chain(stop.clone()), submitting);
     }
 
-    /// Keeps a submitter for the Network as it is described.
-    async fn run_submitter(&self, stop: CancellationToken) {
-        let mut networks = self.network.clone();
+    /// Keeps a submitter for the Network as it is described. Returns the requests that are open at the end.
+    async fn run_submitter(&self, stop: &CancellationToken) -> Vec<OpenRequest> {
+        let (mut networks, mut heard) = (self.network.clone(), self.lease.listen());
         let mut said = None;
+        // Requests that wait for a submitter.
+        let mut open = Vec::new();
         loop {
             let network = networks.borrow_and_update().clone();
             let outdated = match &*self.submitter.lock() {
@@ -305,7 +321,7 @@ impl Signer {
                 Err(_) => true,
             };
             if outdated {
-                self.stop_submitter("the network file has changed, and the submitter restarts").await;
+                open.extend(self.stop_submitter("the network file has changed, and the submitter restarts").await);
                 let started = Running::start(self, LeaseGate(self.own.clone()), &self.folder);
                 let cause = started.as_ref().err().cloned();
                 *self.submitter.lock() = started;
@@ -319,20 +335,29 @@ impl Signer {
                 }
                 said = cause;
             }
+            open.extend(self.take_handover());
+            if !open.is_empty()
+                && let Ok(handle) = self.with_submitter(Running::handle)
+                && let Err(error) = handle.inherit(std::mem::take(&mut open)).await
+            {
+                warn!(%error, "cannot continue the submissions of the previous signer");
+            }
             tokio::select! {
                 () = stop.cancelled() => break,
+                Ok(()) = heard.changed() => {}
                 Ok(()) = networks.changed() => {}
                 () = tokio::time::sleep(FOLDER_RETRY), if said.is_some() => {}
             }
         }
-        self.stop_submitter("the sidecar is stopping").await;
+        open.extend(self.take_handover());
+        open.extend(self.stop_submitter("the sidecar is stopping").await);
+        open
     }
 
-    async fn stop_submitter(&self, why: &str) {
+    async fn stop_submitter(&self, why: &str) -> Vec<OpenRequest> {
         let before = std::mem::replace(&mut *self.submitter.lock(), Err(why.to_owned()));
-        if let Ok(running) = before {
-            running.shutdown().await;
-        }
+        let Ok(running) = before else { return Vec::new() };
+        running.shutdown().await
     }
 
     fn with_submitter<T>(&self, use_it: impl FnOnce(&Running) -> T) -> Result<T, Refusal> {

@@ -179,6 +179,19 @@ impl HotkeyPair {
         }
     }
 
+    /// A secret for one purpose. All forms of a wallet file give the same one, and it reveals nothing of the key.
+    #[cfg(feature = "signing")]
+    pub fn derive_secret(&self, purpose: &str) -> Zeroizing<[u8; 32]> {
+        use sha2::{Digest as _, Sha256};
+
+        // The second half of an sr25519 secret only seeds signatures.
+        let hash = match &self.secret {
+            Secret::Sr25519(pair) => Sha256::new_with_prefix(&Zeroizing::new(pair.secret.to_bytes())[..32]),
+            Secret::Ed25519(key) => Sha256::new_with_prefix(key.as_bytes()),
+        };
+        Zeroizing::new(hash.chain_update(purpose).finalize().into())
+    }
+
     /// Creates an sr25519 key from a seed.
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, KeyError> {
         let seed = MiniSecretKey::from_bytes(seed)

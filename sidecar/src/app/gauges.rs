@@ -50,6 +50,8 @@ impl Collector for Gauges {
         self.registry(&mut encoder)?;
         self.group(&mut encoder)?;
         self.store(&mut encoder)?;
+        let is_standby = u64::from(self.node.borrow().standby.is_some());
+        gauge(&mut encoder, "standby", "1 if this sidecar is a standby, otherwise 0", is_standby)?;
         let config_error = u64::from(self.config_error.borrow().is_some());
         gauge(&mut encoder, "network_file_error", "1 if the network file is invalid, otherwise 0", config_error)
     }

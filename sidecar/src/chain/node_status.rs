@@ -35,6 +35,8 @@ pub(crate) struct NodeStatus {
     pub(crate) commits: Commits,
     /// Kept current by [`crate::store::snapshots::run`].
     pub(crate) snapshots: Option<SnapshotsStatus>,
+    /// For a standby, whether it has caught up with the group. Kept current by [`crate::standby::run`].
+    pub(crate) standby: Option<bool>,
 }
 
 impl NodeStatus {

@@ -2,6 +2,7 @@
 
 use http::StatusCode;
 use serde::Serialize;
+use sidecar_util::http::GroupRole;
 use utoipa::ToSchema;
 use warp::reply::Response;
 
@@ -28,21 +29,24 @@ pub(crate) fn healthz() -> Result<StateBody, Problem> {
 /// Check that the sidecar is ready
 ///
 /// The sidecar is ready when it has read the chain and its configuration is valid. A later outage of the chain does not
-/// make the sidecar unready.
+/// make the sidecar unready. A standby is ready when it is a member of the group and has caught up.
 #[utoipa::path(
     get,
     path = "/readyz",
     tag = "process",
     responses(
         (status = 200, description = "The sidecar is ready", body = StateBody),
-        (status = 503, description = "`urn:mycelium:not-ready`: the chain has not been read yet, or the configuration is wrong"),
+        (status = 503, description = "`urn:mycelium:not-ready`: the chain has not been read yet, the configuration is wrong, or a standby has not caught up"),
     )
 )]
 pub(crate) fn readyz(call: Call) -> Result<StateBody, Problem> {
-    match call.app.not_ready() {
-        None => Ok(StateBody { status: "ready" }),
-        Some(problem) => Err(Problem::NotReady(problem)),
-    }
+    let standby = call.app.node.borrow().standby;
+    let is_member = || call.app.group.borrow().status().is_some_and(|group| group.role != GroupRole::None);
+    let problem = match standby {
+        Some(has_caught_up) => (!has_caught_up || !is_member()).then_some(Problem::NotCaughtUp),
+        None => call.app.not_ready().map(Problem::NotReady),
+    };
+    problem.map_or(Ok(StateBody { status: "ready" }), Err)
 }
 
 /// Get the metrics in `OpenMetrics` format

@@ -35,6 +35,8 @@ pub(crate) enum Problem {
     Chain { reason: &'static str, detail: String },
     /// Not ready to serve.
     NotReady(ChainProblem),
+    /// A standby is no member of the group, or lacks data.
+    NotCaughtUp,
     /// Nothing is served under this path.
     NotFound,
     /// No such node.
@@ -120,7 +122,9 @@ impl Problem {
             Self::InvalidHotkey(_) => (StatusCode::BAD_REQUEST, "invalid-hotkey", "Invalid hotkey"),
             Self::InvalidParameters(_) => (StatusCode::BAD_REQUEST, "invalid-parameter", "Invalid parameter"),
             Self::Chain { .. } => (StatusCode::SERVICE_UNAVAILABLE, "chain-unavailable", "Chain data unavailable"),
-            Self::NotReady(_) => (StatusCode::SERVICE_UNAVAILABLE, "not-ready", "Sidecar not ready"),
+            Self::NotReady(_) | Self::NotCaughtUp => {
+                (StatusCode::SERVICE_UNAVAILABLE, "not-ready", "Sidecar not ready")
+            }
             Self::NotFound => (StatusCode::NOT_FOUND, "not-found", "Not found"),
             Self::UnknownNode(_) => (StatusCode::NOT_FOUND, "unknown-node", "Unknown node"),
             Self::UnknownSubmission(_) => (StatusCode::NOT_FOUND, "unknown-submission", "Unknown submission"),
@@ -158,6 +162,7 @@ impl Problem {
             Self::InvalidParameters(errors) => errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
             Self::Chain { reason, detail } => format!("{reason}: {detail}"),
             Self::NotReady(problem) => format!("{}: {problem}", problem.reason()),
+            Self::NotCaughtUp => "this standby has not caught up with the group: see `group` in /v1/status".to_owned(),
             Self::NotFound => "unknown path: see /v1/openapi.json for all paths".to_owned(),
             Self::UnknownNode(id) => {
                 format!("`{id}` is not registered on this subnet: see /v1/nodes for all nodes")

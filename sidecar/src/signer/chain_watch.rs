@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
+use super::guard::Permit;
 use super::{ForeignSignature, Running, Signer};
 
 /// Blocks between two checks while the metagraph shows no change of the neuron. Each check needs two calls.
@@ -35,7 +36,7 @@ impl Signer {
         loop {
             heard.mark_unchanged();
             let view = views.borrow_and_update().clone();
-            if let (Some(metagraph), Some((_, epoch))) = (&view.metagraph, self.lease.tenure()) {
+            if let (Some(metagraph), Ok(Permit { epoch })) = (&view.metagraph, self.lease.held()) {
                 let (netuid, block) = (metagraph.netuid, metagraph.block);
                 progress.take_if(|progress| (progress.epoch, progress.watched.netuid) != (epoch, netuid));
                 let watched = Watched { netuid, since: block + GRACE_BLOCKS, checked: block };
@@ -67,6 +68,10 @@ impl Signer {
                 Ok(Ok(check)) => check,
                 failed => return debug!(?failed, "cannot check the subnet for a second signer"),
             };
+        // After the end of the lease, a successor may have signed, and its records are unknown. A renewal repeats the check.
+        if self.lease.held() != Ok(Permit { epoch: progress.epoch }) {
+            return;
+        }
         progress.watched.checked = progress.watched.checked.max(block);
         progress.changes = Some(changes).filter(|(weights, axon)| *weights.max(axon) <= block);
 

@@ -71,6 +71,8 @@ pub(crate) struct LeaseRecord {
     pub(crate) epoch: u64,
     /// The last extrinsics of all holders, oldest first.
     pub(crate) attempts: Vec<AttemptRecord>,
+    /// The open requests of the holder that has released it. See [`super::handover`].
+    pub(crate) handover: Option<String>,
     /// Tells this state of the record from all others; given by the store.
     pub(crate) version: String,
     /// Whether the store itself knows that the holder lives, as the kernel does of a lock: then it does not lapse.
@@ -142,6 +144,9 @@ pub(crate) enum NotHeld {
     /// This process is about to end.
     #[error("the lease is released, because the sidecar is stopping")]
     Released,
+    /// This process never requests it.
+    #[error("this sidecar is a standby: send the request to the active replica")]
+    Standby,
     /// The extrinsic is not in the lease yet.
     #[error("the lease does not contain this extrinsic yet: retry in a few seconds")]
     NotRecorded,
@@ -156,6 +161,7 @@ impl NotHeld {
             Self::Unreachable { .. } => "LeaseUnreachable",
             Self::Expired => "LeaseExpired",
             Self::Released => "Released",
+            Self::Standby => "Standby",
             Self::NotRecorded => "FenceNotWritten",
         }
     }
@@ -201,7 +207,10 @@ pub(crate) struct Guard {
     error: Option<String>,
     /// The extrinsics of the last known record, with the changes of this process. They also outlast a lease that was deleted.
     attempts: Vec<AttemptRecord>,
+    /// Open requests: those of the previous holder until they are taken, then those for the next one.
+    handover: Option<String>,
     stopping: bool,
+    is_standby: bool,
 }
 
 impl Guard {
@@ -217,7 +226,9 @@ impl Guard {
             epoch_max: 0,
             error: None,
             attempts: Vec::new(),
+            handover: None,
             stopping: false,
+            is_standby: false,
         }
     }
 
@@ -233,6 +244,7 @@ impl Guard {
     pub(crate) fn held(&self, now: Moment) -> Result<Permit, NotHeld> {
         let unreachable = |other| self.error.clone().map_or(other, |error| NotHeld::Unreachable { error });
         match &self.belief {
+            _ if self.is_standby => Err(NotHeld::Standby),
             _ if self.stopping => Err(NotHeld::Released),
             LeaseState::Theirs { record: LeaseRecord { holder: Some(holder), epoch, .. }, .. } => {
                 Err(NotHeld::Foreign { holder: holder.clone(), epoch: *epoch })
@@ -279,6 +291,21 @@ impl Guard {
     /// Leaves an extrinsic that no pool has out of the next write.
     pub(crate) fn forget(&mut self, extrinsic: ExtrinsicHash) {
         self.attempts.retain(|attempt| attempt.hash != extrinsic);
+    }
+
+    /// The open requests of the previous holder, once. The write that has acquired the lease has removed them there.
+    pub(crate) fn take_handover(&mut self) -> Option<String> {
+        self.handover.take_if(|_| matches!(self.belief, LeaseState::Ours(_)))
+    }
+
+    /// Sets the open requests that the release of the lease writes.
+    pub(crate) fn hand_over(&mut self, requests: String) {
+        self.handover = Some(requests);
+    }
+
+    /// Marks a process that never requests the lease.
+    pub(crate) fn stand_by(&mut self) {
+        self.is_standby = true;
     }
 
     /// From now on nothing is signed; the next request gives the lease back.
@@ -353,10 +380,11 @@ impl Guard {
     }
 
     fn request(&self, now: Moment) -> Request {
-        let write = |holder, duration, epoch, over: Option<&LeaseRecord>| {
+        let write = |holder: Option<String>, duration, epoch, over: Option<&LeaseRecord>| {
             let (attempts, version) = (self.attempts.clone(), String::new());
+            let handover = self.handover.clone().filter(|_| holder.is_none());
             Request::Write {
-                record: LeaseRecord { holder, duration, epoch, attempts, version, alive: false },
+                record: LeaseRecord { holder, duration, epoch, attempts, handover, version, alive: false },
                 over: over.map(|record| record.version.clone()),
             }
         };
@@ -408,6 +436,7 @@ impl Guard {
         // A lease without any holder so far has replaced a deleted one.
         if !mine && record.epoch > 0 {
             self.attempts.clone_from(&record.attempts);
+            self.handover.clone_from(&record.handover);
         }
         self.belief = match std::mem::replace(&mut self.belief, LeaseState::Unknown) {
             LeaseState::Ours(tenure) if mine && tenure.record.epoch == record.epoch => {

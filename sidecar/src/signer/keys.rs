@@ -6,6 +6,8 @@
 //! | `--remote-signer` | remote signer | remote signer |
 //! | `--delegate-key-file` | none | key of a delegate, for the hotkey |
 //! | both of the last two | remote signer | key of a delegate, for the hotkey |
+//!
+//! The [`Cipher`] follows from the first of these files that the sidecar has: hotkey, `--identity-file`, key of the delegate.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +17,10 @@ use sidecar_metagraph::extrinsics::{Authority, Signatory};
 use sidecar_metagraph::keys::{HotkeyPair, KeyError, Password, read_hotkey_with};
 use sidecar_util::{AbsentKey, Hotkey, Sign};
 
-use super::{RemoteConfig, RemoteSigner};
+use super::{Cipher, RemoteConfig, RemoteSigner};
+
+/// Purpose of the secret that a key gives to the [`Cipher`].
+const CIPHER: &str = "mycelium-cipher-v1";
 
 /// Where the hotkey is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +54,8 @@ pub(crate) struct Keys {
     pub(crate) hotkey: Arc<dyn Sign>,
     /// Signs extrinsics.
     pub(crate) signatory: Signatory,
+    /// Encrypts data for the other replicas of this node.
+    pub(crate) cipher: Cipher,
 }
 
 impl Keys {
@@ -57,19 +64,30 @@ impl Keys {
     /// # Errors
     /// A file cannot be used. The error never contains the content of a file.
     pub(crate) fn open(place: &HotkeyLocation, delegate: Option<&DelegateKey>) -> anyhow::Result<Self> {
-        let hotkey: Arc<dyn Sign> = match place {
-            HotkeyLocation::File { file, password_file } => Arc::new(read(file, password_file.as_deref())?),
-            HotkeyLocation::Remote(remote) => Arc::new(RemoteSigner::new(remote)?),
-            HotkeyLocation::Absent(hotkey) => Arc::new(AbsentKey(*hotkey)),
+        let cipher_of = |pair: &HotkeyPair| Cipher::new(&*pair.derive_secret(CIPHER));
+        let (hotkey, mut cipher): (Arc<dyn Sign>, _) = match place {
+            HotkeyLocation::File { file, password_file } => {
+                let pair = read(file, password_file.as_deref())?;
+                let cipher = cipher_of(&pair);
+                (Arc::new(pair), Some(cipher))
+            }
+            HotkeyLocation::Remote(remote) => {
+                let signer = RemoteSigner::new(remote)?;
+                let identity = std::fs::read(&remote.identity_file).context("--identity-file")?;
+                (Arc::new(signer), Some(Cipher::new(identity.trim_ascii())))
+            }
+            HotkeyLocation::Absent(hotkey) => (Arc::new(AbsentKey(*hotkey)), None),
         };
         let signatory = match delegate {
             None => Signatory::own(hotkey.clone()),
             Some(DelegateKey { file, authority }) => {
                 let key = read(file, None).context("--delegate-key-file")?;
+                cipher.get_or_insert_with(|| cipher_of(&key));
                 Signatory { hotkey: hotkey.hotkey(), key: Arc::new(key), authority: *authority }
             }
         };
-        Ok(Self { hotkey, signatory })
+        let cipher = cipher.context("--hotkey: set --remote-signer or --delegate-key-file too")?;
+        Ok(Self { hotkey, signatory, cipher })
     }
 
     /// The hotkey of the neuron.

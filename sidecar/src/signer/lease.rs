@@ -134,6 +134,21 @@ impl Lease {
         self.guard.lock().forget(extrinsic);
     }
 
+    /// See [`Guard::take_handover`].
+    pub(crate) fn take_handover(&self) -> Option<String> {
+        self.guard.lock().take_handover()
+    }
+
+    /// See [`Guard::hand_over`].
+    pub(crate) fn hand_over(&self, requests: String) {
+        self.guard.lock().hand_over(requests);
+    }
+
+    /// See [`Guard::stand_by`].
+    pub(crate) fn stand_by(&self) {
+        self.guard.lock().stand_by();
+    }
+
     /// See [`Guard::time_left`].
     pub(crate) fn time_left(&self) -> Duration {
         self.guard.lock().time_left(self.clock.now())

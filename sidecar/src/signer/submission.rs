@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use async_trait::async_trait;
 use sidecar_metagraph::extrinsics::{
     AttemptRecord, Authority, AxonInfo, Beacon, CommitmentField, ExtrinsicHash, FailureClass, Gate, GateError, Intent,
-    Request, Submission, SubmitConfig, SubmitError, Submitter, SubmitterHandle, Wait, Weights,
+    OpenRequest, Request, Submission, SubmitConfig, SubmitError, Submitter, SubmitterHandle, Wait, Weights,
 };
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::SubmissionState;
@@ -88,8 +88,8 @@ impl Running {
         self.started_for != Started::of(network)
     }
 
-    pub(super) async fn shutdown(self) {
-        self.submitter.shutdown().await;
+    pub(super) async fn shutdown(self) -> Vec<OpenRequest> {
+        self.submitter.shutdown().await
     }
 }
 

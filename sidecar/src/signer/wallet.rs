@@ -128,7 +128,7 @@ impl Signer {
 /// Whether nothing was submitted, and the cause needs no administrator.
 fn is_temporary(refusal: &Refusal) -> bool {
     match refusal {
-        Refusal::NotHeld(cause) => !matches!(cause, NotHeld::Released),
+        Refusal::NotHeld(cause) => !matches!(cause, NotHeld::Released | NotHeld::Standby),
         Refusal::ChainNotChecked(_) | Refusal::NoSubmitter { .. } => true,
         Refusal::Submission(error) => {
             matches!(**error, SubmitError::Gate { .. }) && matches!(error.class(), FailureClass::WaitBlocks(_))

@@ -11,6 +11,7 @@
 //! - The gate is queried before every signature and again before every transmission. If it denies or does not answer,
 //!   nothing is signed or sent.
 //! - Nothing is signed for clients that have left. What was sent for them is followed to its end.
+//! - [`Submitter::shutdown`] returns the open requests. The submitter that inherits them signs for them without a client.
 //!
 //! # Cancel safety
 //! The future of [`SubmitterHandle::submit`] may be dropped at any time.
@@ -34,13 +35,14 @@ use worker::{QUEUE_MAX, Worker};
 
 use super::authority::Signatory;
 use super::journal::{Journal, JournalError};
+use super::open_request::OpenRequest;
 use crate::request_limiter::with_purpose;
 
 /// The running task. It ends after [`Self::shutdown`] or when this is dropped. The next submitter with the same journal
 /// continues the open requests.
 pub struct Submitter {
     handle: SubmitterHandle,
-    task: tokio::task::JoinHandle<()>,
+    task: tokio::task::JoinHandle<Vec<OpenRequest>>,
     stop: oneshot::Sender<()>,
 }
 
@@ -72,11 +74,9 @@ impl Submitter {
         self.handle.clone()
     }
 
-    /// Ends the task and waits for its end.
-    pub async fn shutdown(self) {
+    /// Ends the task and waits for its end. Returns the open requests, for [`SubmitterHandle::inherit`].
+    pub async fn shutdown(self) -> Vec<OpenRequest> {
         drop(self.stop);
-        if self.task.await.is_err() {
-            warn!("the submitter panicked");
-        }
+        self.task.await.inspect_err(|_| warn!("the submitter panicked")).unwrap_or_default()
     }
 }

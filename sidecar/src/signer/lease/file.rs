@@ -3,7 +3,7 @@
 //! A holder that is paused keeps the lock, so nobody takes over behind its back; that the guard counts time all the same
 //! costs nothing. The one thing the kernel does not see is a file that is replaced: a new one is a new lock. So a holder
 //! checks before each write that the path still leads to its file. The content is what outlives a process: the epoch and the
-//! last extrinsics.
+//! last extrinsics. Open requests are larger than earlier releases can read or replace, so they are in a second file.
 //!
 //! The user names one file for all subnets, and the lease of a subnet is `FILE.NETUID`. Sidecars of release f280815 lock `FILE`
 //! itself, and stop if anybody else uses their account. So each sidecar holds a shared lock on `FILE`, and neither kind signs
@@ -20,7 +20,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sidecar_metagraph::extrinsics::AttemptRecord;
-use sidecar_util::{BlockHash, NetUid, check_version};
+use sidecar_util::{BlockHash, NetUid, check_version, write_durably};
 
 use super::{LeaseRecord, LeaseStore, StoreError};
 use crate::signer::guard::RELEASED;
@@ -158,7 +158,20 @@ fn read(path: &Path, locked: &mut Option<File>, chain: Option<BlockHash>) -> Res
     let content = content(path, &file)?;
     *locked = Some(file);
     // Whoever is named there had the lock and has it no more: the kernel says that it has ended.
-    Ok(Some(record(content, true, chain)))
+    let handover = std::fs::read_to_string(handover_path(path)).ok();
+    Ok(Some(LeaseRecord { handover, ..record(content, true, chain) }))
+}
+
+fn handover_path(path: &Path) -> PathBuf {
+    path.with_added_extension("handover")
+}
+
+fn write_handover(path: &Path, requests: Option<&str>) -> io::Result<()> {
+    match requests {
+        Some(requests) => write_durably(&handover_path(path), &[requests.as_bytes()]),
+        None if handover_path(path).exists() => std::fs::remove_file(handover_path(path)),
+        None => Ok(()),
+    }
 }
 
 fn write(
@@ -190,7 +203,8 @@ fn write(
     let mut bytes = serde_json::to_vec(&content).map_err(|error| StoreError::Failed(error.to_string()))?;
     bytes.resize(BYTES.max(bytes.len()), b' ');
     let file = locked.as_ref().ok_or(StoreError::Conflict)?;
-    let done = file.write_all_at(&bytes, 0).and_then(|()| file.sync_data());
+    let done = write_handover(path, record.handover.as_deref());
+    let done = done.and_then(|()| file.write_all_at(&bytes, 0)).and_then(|()| file.sync_data());
     done.map_err(|error| failed(path, "cannot be written", &error))?;
     if record.holder.is_none() {
         // Given back: the lock goes with the file.
@@ -241,7 +255,7 @@ fn record(content: Content, ended: bool, own_chain: Option<BlockHash>) -> LeaseR
     let attempts = if is_other_chain { Vec::new() } else { attempts };
     let holder = holder.filter(|_| !ended);
     let duration = if holder.is_none() { RELEASED } else { Duration::ZERO };
-    LeaseRecord { holder, duration, epoch, attempts, version: version.to_string(), alive: false }
+    LeaseRecord { holder, duration, epoch, attempts, handover: None, version: version.to_string(), alive: false }
 }
 
 #[cfg(test)]
@@ -256,7 +270,15 @@ mod tests {
 
     fn mine(holder: &str) -> LeaseRecord {
         let (holder, version) = (Some(holder.to_owned()), String::new());
-        LeaseRecord { holder, duration: Duration::ZERO, epoch: 1, attempts: vec![attempt(7)], version, alive: false }
+        LeaseRecord {
+            holder,
+            duration: Duration::ZERO,
+            epoch: 1,
+            attempts: vec![attempt(7)],
+            handover: None,
+            version,
+            alive: false,
+        }
     }
 
     #[tokio::test]

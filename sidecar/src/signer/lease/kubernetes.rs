@@ -20,6 +20,9 @@ use crate::signer::guard::{RELEASED, Rules};
 /// Annotation with the last extrinsics, as a JSON array.
 const ATTEMPTS: &str = "mycelium.network/attempts";
 
+/// Annotation with the open requests of the holder that has released the lease.
+const HANDOVER: &str = "mycelium.network/handover";
+
 /// Label with the hotkey that the lease is for. The operator sets it.
 const HOTKEY: &str = "mycelium.network/hotkey";
 
@@ -106,6 +109,7 @@ impl KubernetesStore {
             duration: duration.map_or(fallback, Duration::from_secs),
             epoch: spec.lease_transitions.and_then(|count| u64::try_from(count).ok()).unwrap_or_default(),
             attempts,
+            handover: lease.metadata.annotations.and_then(|mut all| all.remove(HANDOVER)),
             version,
             alive: false,
         })
@@ -133,7 +137,10 @@ impl KubernetesStore {
             ..before
         });
         let attempts = serde_json::to_string(&record.attempts).expect("strings and numbers always serialize");
-        lease.metadata.annotations.get_or_insert_default().insert(ATTEMPTS.to_owned(), attempts);
+        let annotations = lease.metadata.annotations.get_or_insert_default();
+        annotations.insert(ATTEMPTS.to_owned(), attempts);
+        annotations.remove(HANDOVER);
+        annotations.extend(record.handover.clone().map(|requests| (HANDOVER.to_owned(), requests)));
         lease
     }
 }

@@ -4,6 +4,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::extrinsics::failure::SubmitError;
 use crate::extrinsics::journal::{Submission, check_key};
+use crate::extrinsics::open_request::OpenRequest;
 use crate::extrinsics::request::Request;
 use crate::extrinsics::second_signer::Watched;
 
@@ -45,6 +46,7 @@ pub(super) type Reply<T> = oneshot::Sender<Result<T, SubmitError>>;
 
 pub(super) enum Command {
     Submit { intent: Intent, reply: Reply<Submission> },
+    Inherit(Vec<OpenRequest>),
     Find { key: String, reply: Reply<Option<Submission>> },
     List { reply: Reply<Vec<Submission>> },
     Check { watched: Watched, reply: Reply<SubnetCheck> },
@@ -66,6 +68,14 @@ impl SubmitterHandle {
         check_key(&intent.key).map_err(wrong)?;
         intent.request.check().map_err(wrong)?;
         self.ask(|reply| Command::Submit { intent, reply }).await
+    }
+
+    /// Continues the requests of a stopped submitter. The gate must have the records of their extrinsics.
+    ///
+    /// # Errors
+    /// The submitter has ended.
+    pub async fn inherit(&self, requests: Vec<OpenRequest>) -> Result<(), SubmitError> {
+        self.commands.send(Command::Inherit(requests)).await.map_err(|_| SubmitError::Closed)
     }
 
     /// The request with this key, if the submitter remembers one.

@@ -28,6 +28,8 @@ pub(super) struct Waiter {
 pub(super) struct Job {
     pub(super) entry: Entry,
     pub(super) waiters: Vec<Waiter>,
+    /// Whether a stopped submitter has left this request. Its client cannot wait any more.
+    pub(super) is_inherited: bool,
     /// The last state of the chain in which no attempt was found. `None` before the first search.
     pub(super) seen: Option<Seen>,
     /// Number of the connection over which an attempt was sent last, and the best block at that time.
@@ -49,6 +51,7 @@ impl Job {
         Self {
             entry,
             waiters: Vec::new(),
+            is_inherited: false,
             seen: None,
             sent: None,
             not_before: 0,
@@ -91,10 +94,15 @@ impl Job {
         true
     }
 
-    /// Whether a client still waits.
+    /// Whether the request goes on without a client.
+    pub(super) fn needs_no_client(&self) -> bool {
+        self.is_inherited && self.entry.is_recent()
+    }
+
+    /// Whether a client still waits, or none is needed.
     pub(super) fn is_wanted(&mut self) -> bool {
         self.waiters.retain(|waiter| !waiter.reply.is_closed());
-        !self.waiters.is_empty()
+        !self.waiters.is_empty() || self.needs_no_client()
     }
 
     /// Responds to the callers that wait for this stage or an earlier one.

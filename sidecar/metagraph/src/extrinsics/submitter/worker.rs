@@ -23,6 +23,7 @@ use crate::extrinsics::journal::{
     Attempt, AttemptOutcome, CallResult, Entry, ExtrinsicHash, Journal, JournalError, Receipt, State, Submission,
 };
 use crate::extrinsics::link::{Era, Found, RpcLink, SignError, Tips, quiet};
+use crate::extrinsics::open_request::OpenRequest;
 use crate::extrinsics::plan::Plan;
 use crate::extrinsics::record::AttemptRecord;
 use crate::extrinsics::second_signer::Watched;
@@ -95,6 +96,8 @@ pub(super) struct Worker {
     commands: mpsc::Receiver<Command>,
     /// Requests in their order.
     queue: VecDeque<Job>,
+    /// The request that [`Self::tick`] has taken out of the queue. A stop drops its job.
+    current: Option<Entry>,
     /// Callers that wait for the check of a subnet.
     checks: Vec<(Watched, Reply<SubnetCheck>)>,
     /// The connection of the reader, if the submitter uses it.
@@ -129,6 +132,7 @@ impl Worker {
             journal,
             commands,
             queue,
+            current: None,
             checks: Vec::new(),
             shared: None,
             endpoint: 0,
@@ -137,13 +141,32 @@ impl Worker {
         }
     }
 
-    pub(super) async fn run(mut self, mut stop: oneshot::Receiver<()>) {
+    pub(super) async fn run(mut self, mut stop: oneshot::Receiver<()>) -> Vec<OpenRequest> {
         tokio::select! {
             _ = &mut stop => {}
             () = self.serve() => {}
         }
         // The journal stays locked until its last write is complete.
         self.journal.settle().await;
+        self.into_open_requests()
+    }
+
+    /// All recent requests without a final result, oldest first.
+    fn into_open_requests(mut self) -> Vec<OpenRequest> {
+        self.commands.close();
+        while let Ok(command) = self.commands.try_recv() {
+            // The error would end the task, which has ended.
+            let _ = self.accept(command);
+        }
+        // The journal has what was signed for the current request since it left the queue.
+        let current = self.current.map(|entry| match self.journal.get(&entry.key) {
+            Some(recorded) if !recorded.is_void() => recorded.clone(),
+            _ => entry,
+        });
+        let mut open: Vec<Entry> = current.into_iter().chain(self.queue.into_iter().map(|job| job.entry)).collect();
+        open.retain(|entry| entry.is_open() && entry.is_recent());
+        open.sort_by_key(|entry| entry.made_at_s);
+        open.into_iter().map(OpenRequest).collect()
     }
 
     fn is_idle(&self) -> bool {
@@ -337,6 +360,7 @@ impl Worker {
     fn accept(&mut self, command: Command) -> Result<(), End> {
         match command {
             Command::Submit { intent, reply } => return self.accept_intent(intent, reply),
+            Command::Inherit(requests) => requests.into_iter().for_each(|OpenRequest(entry)| self.inherit(entry)),
             Command::Check { watched, reply } => self.checks.push((watched, reply)),
             Command::Find { key, reply } => {
                 let queued = self.queue.iter().map(|job| &job.entry).find(|entry| entry.key == key);
@@ -388,6 +412,19 @@ impl Worker {
         self.probe(Step::Accepted)
     }
 
+    /// Adds a request of a stopped submitter, unless this one has its result.
+    fn inherit(&mut self, entry: Entry) {
+        if entry.signer != self.signatory.account() || !entry.is_recent() {
+            return;
+        }
+        if let Some(job) = self.queue.iter_mut().find(|job| job.entry.key == entry.key) {
+            job.is_inherited |= job.entry.is_for(&entry.request);
+        } else if self.journal.get(&entry.key).is_none_or(Entry::is_void) {
+            info!(key = entry.key, "continuing a submission of the previous signer");
+            self.queue.push_back(Job { is_inherited: true, ..Job::new(entry) });
+        }
+    }
+
     fn probe(&self, step: Step) -> Result<(), End> {
         match &self.config.probe {
             Some(probe) if probe.kill_after(step) => Err(End::Stop),
@@ -417,7 +454,7 @@ impl Worker {
             let Some(mut job) = self.queue.pop_front() else { break };
             let is_unsigned = job.entry.attempts.is_empty();
             let has_expired = job.is_wanted() && job.waiters.iter().all(|waiter| waiter.until <= now);
-            if is_unsigned && (has_expired || job.waiters.is_empty()) {
+            if is_unsigned && !job.needs_no_client() && (has_expired || job.waiters.is_empty()) {
                 let call = job.call();
                 let error = match job.trouble.clone().or_else(|| self.trouble.clone()) {
                     _ if !has_expired => SubmitError::Abandoned { call },
@@ -447,6 +484,7 @@ impl Worker {
         while let Some(mut job) = self.queue.remove(position) {
             job.retry_at.take_if(|at| *at <= Instant::now());
             let has_turn = may_begin || !job.entry.attempts.is_empty();
+            self.current = Some(job.entry.clone());
             let turn = match if has_turn { self.advance(&mut job, link).await } else { Ok(Turn::Wait) } {
                 Err(End::Lost(error)) if !error.is_connection_lost() => {
                     // The node responds, but rejects this call. The next block may change that.
@@ -457,6 +495,7 @@ impl Worker {
                 Err(End::Journal(error)) => Ok(self.reject(&mut job, error).await),
                 turn => turn,
             };
+            self.current = None;
             if !matches!(turn, Ok(Turn::Done)) {
                 may_begin &= job.is_included();
                 self.queue.insert(position, job);
@@ -779,9 +818,15 @@ impl Worker {
     /// Ends a request without success, if nothing of it can be included any more. Otherwise the request goes on, and its
     /// callers get the result of the extrinsic that is on its way.
     async fn reject(&mut self, job: &mut Job, error: SubmitError) -> Turn {
-        if job.is_out() {
+        // A new signer needs a moment, and no client would repeat an inherited request.
+        let is_early =
+            matches!(&error, SubmitError::Gate { source, .. } if matches!(source.class, FailureClass::WaitBlocks(_)));
+        if job.is_out() || (is_early && job.needs_no_client()) {
             job.trouble = Some(error.to_string());
             return Turn::Wait;
+        }
+        if job.is_inherited {
+            warn!(key = job.entry.key, %error, "a submission of the previous signer has failed");
         }
         let reason = error.chain_error().unwrap_or(error.reason()).to_owned();
         job.entry.state = State::Failed { reason, detail: error.to_string() };

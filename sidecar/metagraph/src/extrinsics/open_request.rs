@@ -1,0 +1,22 @@
+//! A request that a stopped submitter leaves to the next one, which may have another journal.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::journal::{Entry, now_s};
+
+/// Age up to which a submitter signs for a request of its predecessor. That is enough for a pod to move, and less than an epoch.
+const AGE_MAX: Duration = Duration::from_mins(15);
+
+/// A request without a final result, with its signed extrinsics. Its JSON is that of a file in the journal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct OpenRequest(pub(crate) Entry);
+
+impl Entry {
+    /// Whether the request is recent enough to be signed without a client.
+    pub(crate) fn is_recent(&self) -> bool {
+        now_s() < self.made_at_s.saturating_add(AGE_MAX.as_secs())
+    }
+}

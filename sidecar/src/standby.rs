@@ -1,0 +1,77 @@
+//! What a standby does in place of signing: it finds out when it has caught up with the group, and reads the chain while it leads.
+//!
+//! Only the leader needs the metagraph, because it writes roles and election weights into the log. Calls to the chain count against
+//! the same rate limit as those of the active replica.
+
+use std::time::Duration;
+
+use sidecar_metagraph::QuerierHandle;
+use sidecar_util::http::GroupRole;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+use crate::chain::node_status::NodeStatus;
+use crate::group::GroupMember;
+
+/// Time between two metagraphs of a standby that does not lead.
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_mins(30);
+
+/// The same for a leader. A new miner gets its rights in the store this much later.
+const LEADER_REFRESH_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Time between two checks of the role. The group announces no change of it.
+const ROLE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Pause after a failed request to the leader.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// Keeps [`NodeStatus::standby`] and a leader's metagraph current until `stop`.
+pub(crate) async fn run(
+    chain: QuerierHandle,
+    group: watch::Receiver<GroupMember>,
+    node: watch::Sender<NodeStatus>,
+    stop: CancellationToken,
+) {
+    let following = async { tokio::join!(catch_up(group.clone(), &node), refresh_while_leading(&chain, &group)) };
+    stop.run_until_cancelled(following).await;
+}
+
+/// A member that has caught up stays so until it starts again. An election must not make it unready, because a standby is needed
+/// most when the leader has failed.
+async fn catch_up(mut group: watch::Receiver<GroupMember>, node: &watch::Sender<NodeStatus>) {
+    loop {
+        node.send_modify(|node| node.standby = Some(false));
+        let member = group.borrow_and_update().running().cloned();
+        let catching_up = async {
+            if let Some(member) = member {
+                while member.confirm_read().await.is_err() {
+                    sleep(RETRY).await;
+                }
+                info!("the standby has caught up with the group");
+                node.send_modify(|node| node.standby = Some(true));
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = catching_up => {}
+            changed = group.changed() => if changed.is_err() {
+                return;
+            },
+        }
+    }
+}
+
+async fn refresh_while_leading(chain: &QuerierHandle, group: &watch::Receiver<GroupMember>) {
+    loop {
+        sleep(ROLE_INTERVAL).await;
+        let leads = group.borrow().status().is_some_and(|status| status.role == GroupRole::Leader);
+        if leads && chain.view().age().is_none_or(|age| age >= LEADER_REFRESH_INTERVAL) {
+            if let Err(problem) = chain.refresh().await {
+                debug!(%problem, "the standby cannot read the metagraph");
+            }
+            sleep(LEADER_REFRESH_INTERVAL).await;
+        }
+    }
+}
