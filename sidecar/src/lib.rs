@@ -10,7 +10,7 @@
 //! - `group` is the connection to the other validators.
 //! - `subnet` has the registry that these parts share, and `telemetry` their logs, metrics and traces.
 //! - `wallet` serves programs that know nothing of Mycelium, and `signer` uses the hotkey.
-//! - `net`, `network_file`, `subnet_file` and `watched_file` have listeners and files.
+//! - `net`, `network_file`, `subnet_file`, `watched_file` and `signals` have listeners, files and signals.
 
 mod app;
 mod axon;
@@ -22,6 +22,7 @@ mod net;
 mod network_file;
 mod program;
 mod run;
+mod signals;
 mod signer;
 mod standby;
 mod store;

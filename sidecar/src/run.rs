@@ -10,7 +10,6 @@ use sidecar_util::config::{NetworkConfig, NodeSettings};
 use sidecar_util::http::NodeKind;
 use sidecar_util::{Hotkey, NetUid, Sign};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::{TcpListenerStream, UnixListenerStream};
@@ -27,6 +26,7 @@ use crate::group::{self, GroupMember, GroupParts};
 use crate::http;
 use crate::net::socket::{bind_socket, listen};
 use crate::network_file::{NetworkFile, NetworkSource, parse_network};
+use crate::signals::stop_token;
 use crate::signer::keys::Keys;
 use crate::signer::{LeaseLocation, Policy, Signer, SignerParts};
 use crate::standby;
@@ -65,7 +65,7 @@ struct Sidecar {
     stop_core: CancellationToken,
     /// Cancelled when any task ends, also by a panic. The sidecar never runs with a part missing.
     ended_early: CancellationToken,
-    signals: [Signal; 2],
+    signalled: CancellationToken,
     sockets: Vec<PathBuf>,
 }
 
@@ -80,7 +80,7 @@ fn report_unused_files(data_dir: &std::path::Path) {
 
 impl Sidecar {
     async fn start(config: Config, keys: Keys) -> anyhow::Result<Self> {
-        let signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+        let signalled = stop_token()?;
         let (file, file_watch) = NetworkFile::of(&config.network).await?;
         let (settings, settings_watch) = open_optional(config.settings.as_ref(), parse_settings).await?;
         let (policy, policy_watch) = open_optional(config.signer_policy.as_ref(), Policy::parse).await?;
@@ -187,18 +187,16 @@ impl Sidecar {
             stop_group,
             stop_core,
             ended_early,
-            signals,
+            signalled,
             sockets: config.sockets,
         })
     }
 
     /// Runs until a signal or the end of a part, then stops all parts.
     async fn until_stopped(mut self) -> anyhow::Result<()> {
-        let [terminate, interrupt] = &mut self.signals;
         let mut outcome = loop {
             tokio::select! {
-                _ = terminate.recv() => break Ok(()),
-                _ = interrupt.recv() => break Ok(()),
+                () = self.signalled.cancelled() => break Ok(()),
                 () = self.ended_early.cancelled() => break Err(anyhow!("a task of the sidecar has ended: check the log")),
                 Ok(()) = self.networks.changed() => {
                     let (hotkey, interval) = (self.api.app.subnet.hotkey, self.refresh_interval);

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use clap::Args;
 use sidecar_gateway::{Config, Gateway, LOG_DIRECTIVES, parse_endpoints};
 use sidecar_util::{BlockHash, Endpoint};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use super::runtime;
 use crate::args::DEFAULTS;
+use crate::signals::stop_token;
 use crate::telemetry::{self, LogFormat};
 use crate::watched_file::open_optional;
 
@@ -53,11 +53,10 @@ pub(crate) struct GatewayArgs {
 pub(super) fn run(args: &GatewayArgs) -> anyhow::Result<()> {
     let _telemetry = telemetry::start(args.log_format, &format!("{},{LOG_DIRECTIVES}", args.log), None)?;
     runtime::server()?.block_on(async {
-        let [mut terminate, mut interrupt] = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+        let stop = stop_token()?;
         tokio::select! {
             failed = serve(args) => match failed? {},
-            _ = terminate.recv() => Ok(()),
-            _ = interrupt.recv() => Ok(()),
+            () = stop.cancelled() => Ok(()),
         }
     })
 }

@@ -1,8 +1,8 @@
 //! `idle`: waits for a signal. A pod needs a regular container, and a standby has no program.
 
-use super::runtime::StopSignals;
+use crate::signals::stop_token;
 
 pub(super) async fn run() -> anyhow::Result<()> {
-    StopSignals::new()?.received().await;
+    stop_token()?.cancelled().await;
     Ok(())
 }

@@ -1,10 +1,9 @@
-//! The Tokio runtimes of the commands, and their signals.
+//! The Tokio runtimes of the commands.
 
 use std::thread::available_parallelism;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The sidecar needs little CPU time. One thread per core would only cost memory on a large machine.
 const WORKER_THREADS_MAX: usize = 4;
@@ -19,24 +18,6 @@ pub(super) fn server() -> anyhow::Result<Runtime> {
 /// Runtime for a client command.
 pub(super) fn client() -> anyhow::Result<Runtime> {
     Ok(Builder::new_current_thread().enable_all().build()?)
-}
-
-/// SIGTERM and SIGINT. The first process of a container gets only the signals that it handles.
-pub(super) struct StopSignals([Signal; 2]);
-
-impl StopSignals {
-    pub(super) fn new() -> std::io::Result<Self> {
-        Ok(Self([signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]))
-    }
-
-    /// Waits for a signal. It may have arrived before the call.
-    pub(super) async fn received(&mut self) {
-        let [terminate, interrupt] = &mut self.0;
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    }
 }
 
 /// Each connection needs a file descriptor, and the two listeners accept up to 1024 connections each. The default limit

@@ -5,20 +5,21 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use sidecar_etcd::{AccessRules, Clients, Member, Settings, Users, serve};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_stream::wrappers::UnixListenerStream;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 use tracing::info;
 
 use super::StoreAddress;
 use crate::net::socket::bind_socket;
+use crate::signals::stop_token;
 
 /// Serves an empty store until a signal.
 ///
 /// # Errors
 /// The address cannot be used.
 pub(crate) async fn run(listen: &StoreAddress, access_file: Option<&Path>, quota_mib: u64) -> anyhow::Result<()> {
-    let signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+    let stop = stop_token()?;
     let clients = match access_file {
         Some(file) => Clients::Users(read_users(file)?),
         None => Clients::Unknown,
@@ -26,7 +27,7 @@ pub(crate) async fn run(listen: &StoreAddress, access_file: Option<&Path>, quota
     match listen {
         StoreAddress::Socket(path) => {
             let incoming = UnixListenerStream::new(bind_socket("--listen", path)?);
-            serve(incoming, start(quota_mib, listen, clients, signals)).await;
+            serve(incoming, start(quota_mib, listen, clients, stop)).await;
             std::fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))?;
         }
         StoreAddress::Tcp(address) => {
@@ -35,7 +36,7 @@ pub(crate) async fn run(listen: &StoreAddress, access_file: Option<&Path>, quota
             let address = StoreAddress::Tcp(incoming.local_addr()?);
             // Otherwise the kernel delays small responses by 40 ms.
             let incoming = incoming.with_nodelay(Some(true));
-            serve(incoming, start(quota_mib, &address, clients, signals)).await;
+            serve(incoming, start(quota_mib, &address, clients, stop)).await;
         }
     }
     info!("store stopped");
@@ -51,12 +52,7 @@ fn read_users(path: &Path) -> anyhow::Result<Users> {
 }
 
 /// Creates the store, which stops after a signal.
-fn start(
-    quota_mib: u64,
-    address: &StoreAddress,
-    clients: Clients,
-    [mut terminate, mut interrupt]: [Signal; 2],
-) -> Arc<Member> {
+fn start(quota_mib: u64, address: &StoreAddress, clients: Clients, stop: CancellationToken) -> Arc<Member> {
     let member = Arc::new(Member::new(Settings {
         name: "store".to_owned(),
         client_urls: vec![address.to_string()],
@@ -66,10 +62,7 @@ fn start(
     info!(%address, "store started");
     let stopped = member.clone();
     tokio::spawn(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
+        stop.cancelled().await;
         stopped.stop();
     });
     member

@@ -6,10 +6,8 @@ use anyhow::Context as _;
 use clap::Args;
 use sidecar_util::config::{Member, RemoteStore};
 use sidecar_util::{Sign, ValueError};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio_stream::wrappers::UnixListenerStream;
-use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 use tracing::info;
 
@@ -17,6 +15,7 @@ use super::{StoreCallerArgs, read_key};
 use crate::args::DEFAULTS;
 use crate::net::socket::bind_socket;
 use crate::network_file::check_peer;
+use crate::signals::stop_token;
 use crate::store::StoreAddress;
 use crate::store::remote::{certify, connect};
 use crate::telemetry::{self, LogFormat};
@@ -56,20 +55,11 @@ fn validator(text: &str) -> Result<Member, ValueError> {
 /// The hotkey file or the address cannot be used.
 pub(super) async fn run(args: &ConnectArgs) -> anyhow::Result<()> {
     let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
-    let [mut terminate, mut interrupt] = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+    let stop = stop_token()?;
     let key: Arc<dyn Sign> = Arc::new(read_key(&args.caller)?);
     let store =
         RemoteStore { group: args.caller.group.clone(), validators: args.validators.clone(), for_validators: false };
     let (_known, store) = watch::channel(store);
-    let stop = CancellationToken::new();
-    let stopped = stop.clone();
-    tokio::spawn(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-        stopped.cancel();
-    });
     let hotkey = key.hotkey();
     let tls = certify(&key, &store).await?;
     match &args.listen {

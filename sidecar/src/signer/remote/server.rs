@@ -20,7 +20,6 @@ use sidecar_metagraph::keys::HotkeyPair;
 use sidecar_util::http::ProblemBody;
 use sidecar_util::{Endpoint, NetUid, UnsignedExtrinsic, ValueError};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_rustls::TlsAcceptor;
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
@@ -31,6 +30,7 @@ use super::identity::{Identity, SignerId, create_identity};
 use super::{ALPN, BODY_BYTES_MAX, ExtrinsicBody, SIGN_PATH, SignBody, SignatureBody, WALLET_BODY_BYTES_MAX};
 use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
 use crate::net::tls;
+use crate::signals::stop_token;
 use crate::signer;
 use crate::signer::clock::{Clock as _, MachineClock};
 use crate::signer::keys;
@@ -102,21 +102,13 @@ pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
         chain: config.endpoint.clone().map(Chain::new),
         clients,
     });
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let stop = CancellationToken::new();
-    let stopping = async {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-        stop.cancel();
-    };
+    let stop = stop_token()?;
     let connecting = async {
         if let Some(chain) = &server.chain {
             stop.run_until_cancelled(Box::pin(chain.stay_connected())).await;
         }
     };
-    tokio::join!(serve(listener, acceptor, server.clone(), &stop), stopping, connecting);
+    tokio::join!(serve(listener, acceptor, server.clone(), &stop), connecting);
     info!("remote signer stopped");
     Ok(())
 }
