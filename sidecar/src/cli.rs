@@ -15,6 +15,7 @@ mod run;
 mod runtime;
 mod signer;
 mod snapshot;
+mod state;
 mod status;
 mod store;
 mod submissions;
@@ -106,6 +107,9 @@ pub(crate) enum Command {
     /// Restore the keys of a store from a snapshot
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Copy the directory of the program to the other replicas, through the store
+    #[command(subcommand)]
+    State(state::StateCommand),
     /// Do nothing until SIGTERM or SIGINT, then exit with code 0. Takes the place of the program in the pod of a standby
     Idle,
     /// Print the `OpenAPI` description of the HTTP API
@@ -130,6 +134,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Store(args) => store::run(&args)?,
         Command::Gateway(args) => gateway::run(&args)?,
         Command::Snapshot(SnapshotCommand::Restore(args)) => block_on(snapshot::run(&args))?,
+        Command::State(command) => block_on(state::run(command))?,
         Command::Idle => block_on(idle::run())?,
         Command::Openapi => client::show(http::description())?,
     }

@@ -29,7 +29,7 @@ use anyhow::{Context, bail};
 use async_trait::async_trait;
 use bytes::Bytes;
 use sidecar_consensus::{
-    Consensus, ConsensusConfig, ConsensusError, PeerReply, PeerRequest, PeerTransport, TransportError,
+    Consensus, ConsensusConfig, ConsensusError, PeerReply, PeerRequest, PeerTransport, TransportError, Writer,
 };
 use sidecar_etcd::{Clients, Member as StoreMember, Settings as StoreSettings};
 use sidecar_util::config::{GroupConfig, Member, NetworkConfig, NodeSettings};
@@ -78,7 +78,8 @@ pub(crate) enum GroupMember {
     /// The Network has no group yet, or this is the sidecar of a miner.
     #[default]
     Absent,
-    Running(Consensus),
+    /// All writes of a member need the same writer, because the group knows one key for each member.
+    Running(Consensus, Writer),
     /// The member cannot run. The status contains the reason.
     Failed(Arc<GroupStatus>),
 }
@@ -86,7 +87,7 @@ pub(crate) enum GroupMember {
 impl GroupMember {
     pub(crate) fn running(&self) -> Option<&Consensus> {
         match self {
-            Self::Running(consensus) => Some(consensus),
+            Self::Running(consensus, _) => Some(consensus),
             Self::Absent | Self::Failed(_) => None,
         }
     }
@@ -94,7 +95,7 @@ impl GroupMember {
     pub(crate) fn status(&self) -> Option<GroupStatus> {
         match self {
             Self::Absent => None,
-            Self::Running(consensus) => Some(consensus.status()),
+            Self::Running(consensus, _) => Some(consensus.status()),
             Self::Failed(status) => Some((**status).clone()),
         }
     }
@@ -225,7 +226,8 @@ impl Run<'_> {
             reserve_bytes: RESERVE_BYTES,
         };
         let consensus = Consensus::start(config, peers.clone(), followed.clone()).await?;
-        self.state.send_replace(GroupMember::Running(consensus.clone()));
+        let writer = consensus.writer(self.key.clone());
+        self.state.send_replace(GroupMember::Running(consensus.clone(), writer.clone()));
         let (restart, is_wanted) = watch::channel(false);
         consensus.share(self.key.clone(), networks.clone(), is_wanted);
         let mut store = None;
@@ -243,7 +245,7 @@ impl Run<'_> {
             () = stop.cancelled() => Ok(()),
             cause = consensus.stopped() => Err(anyhow::anyhow!(cause).context("the member of the Raft group has stopped")),
             served = &mut serving => Err(cause(served).context("the peer service has ended")),
-            error = self.offer_store(&mut store, &consensus, networks.clone()) => Err(error),
+            error = self.offer_store(&mut store, &consensus, &writer, networks.clone()) => Err(error),
             () = follow_restart(self.settings.clone(), &restart) => Ok(()),
             () = follow(networks, &group, &peers) => Ok(()),
             never = tls.keep_valid() => match never {},
@@ -269,6 +271,7 @@ impl Run<'_> {
         &self,
         store: &mut Option<Store>,
         consensus: &Consensus,
+        writer: &Writer,
         mut networks: watch::Receiver<Arc<NetworkConfig>>,
     ) -> anyhow::Error {
         let mut until_remote = async |is_remote: bool| {
@@ -278,7 +281,7 @@ impl Run<'_> {
         };
         loop {
             until_remote(false).await;
-            let open = match Store::open(self.store_socket, self.key, consensus).await {
+            let open = match Store::open(self.store_socket, self.key, consensus, writer).await {
                 Ok(open) => store.insert(open),
                 Err(error) => return error,
             };
@@ -324,9 +327,14 @@ struct Store {
 }
 
 impl Store {
-    async fn open(socket: &StoreSocket, key: &Arc<dyn Sign>, consensus: &Consensus) -> anyhow::Result<Self> {
+    async fn open(
+        socket: &StoreSocket,
+        key: &Arc<dyn Sign>,
+        consensus: &Consensus,
+        writer: &Writer,
+    ) -> anyhow::Result<Self> {
         let (socket, incoming) = socket.bind().await?;
-        let clients = Clients::Hotkey(consensus.writer(key.clone()));
+        let clients = Clients::Hotkey(writer.clone());
         let settings = settings(key, vec![format!("unix://{}", socket.path().display())], clients);
         let member = Arc::new(StoreMember::of_group(settings, consensus.clone()));
         let serving = tokio::spawn(sidecar_etcd::serve(incoming, member.clone()));

@@ -1,7 +1,8 @@
 //! The HTTP API, on TCP and on the unix socket.
 //!
 //! [`routes`] has the warp filters of all routes, with the role that each of them requires. `read`, `nodes`, `watch` and `chain`
-//! return data of the subnet. `consensus` and `store` explain the group and its store. `sign`, `submissions`, `requests` and
+//! return data of the subnet. `consensus` and `store` explain the group and its store, and `checkpoint` keeps the program's files
+//! there. `sign`, `submissions`, `requests` and
 //! `wallet` use the hotkey. `admin` is for the kubelet and Prometheus. `openapi` describes the API, and `reject` defines the errors
 //! and their status codes.
 //!
@@ -15,6 +16,7 @@
 
 mod admin;
 mod chain;
+mod checkpoint;
 mod commitments;
 mod consensus;
 mod cursor;

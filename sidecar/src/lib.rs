@@ -6,6 +6,7 @@
 //! - `program` and `cli` are the command line. `run` builds all parts from `config` and `args`, and owns the order of shutdown.
 //! - `http` serves the API from the handles in `app`.
 //! - `standby` has the tasks of a replica without a program.
+//! - `checkpoint` copies the program's directory through the store.
 //! - `axon` serves peers. `store` has the stores outside of the group, and `chain` passes chain data on.
 //! - `group` is the connection to the other validators.
 //! - `subnet` has the registry that these parts share, and `telemetry` their logs, metrics and traces.
@@ -15,6 +16,7 @@
 mod app;
 mod axon;
 mod chain;
+mod checkpoint;
 mod cli;
 mod group;
 mod http;

@@ -386,6 +386,23 @@ impl Signer {
         self.keys.hotkey()
     }
 
+    /// Encrypts data for the other replicas of this node.
+    pub(crate) fn cipher(&self) -> &Cipher {
+        &self.keys.cipher
+    }
+
+    /// Checks that this sidecar is the active one of its node. A program with the hotkey works without a lease, so then it is enough
+    /// that no other holder is known.
+    ///
+    /// # Errors
+    /// Why not.
+    pub(crate) fn check_active(&self) -> Result<(), NotHeld> {
+        match self.lease.held() {
+            Err(NotHeld::Unreachable { .. }) if self.is_mounted() => Ok(()),
+            held => held.map(drop),
+        }
+    }
+
     /// The account that pays the fees of extrinsics. `coldkey` is the owner of the hotkey, if it has one.
     pub(crate) fn payer(&self, coldkey: Option<Coldkey>) -> Coldkey {
         self.keys.signatory.payer(coldkey)

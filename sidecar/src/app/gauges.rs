@@ -20,6 +20,7 @@ use sidecar_util::{Hotkey, Metagraph, Tao};
 use tokio::sync::watch;
 
 use crate::chain::node_status::NodeStatus;
+use crate::checkpoint::now_ms;
 use crate::group::GroupMember;
 use crate::telemetry::metrics::{counter, gauge, measure};
 
@@ -47,6 +48,7 @@ impl Collector for Gauges {
         self.mechanisms(&mut encoder)?;
         self.submissions(&mut encoder)?;
         self.snapshots(&mut encoder)?;
+        self.checkpoint(&mut encoder)?;
         self.registry(&mut encoder)?;
         self.group(&mut encoder)?;
         self.store(&mut encoder)?;
@@ -169,6 +171,17 @@ impl Gauges {
         let time = time_s.map(|time_s| Duration::from_secs(time_s).as_secs_f64());
         let help = "Time of the last scheduled snapshot of the store since 1970";
         measure(encoder, "snapshot_time", help, Some(&Unit::Seconds), time)
+    }
+
+    fn checkpoint(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let checkpoint = self.node.borrow().checkpoint.clone();
+        let help = "1 if the last checkpoint of the program's directory failed or left out files, otherwise 0";
+        gauge(encoder, "checkpoint_problem", help, checkpoint.as_ref().map(|last| u64::from(last.problem.is_some())))?;
+        let (time_ms, bytes) = checkpoint.and_then(|last| Some((last.time_ms?, last.bytes))).unzip();
+        let age = time_ms.map(|time_ms| Duration::from_millis(now_ms().saturating_sub(time_ms)).as_secs_f64());
+        let help = "Time since the program's directory was last saved, or found equal to its checkpoint";
+        measure(encoder, "checkpoint_age", help, Some(&Unit::Seconds), age)?;
+        gauge(encoder, "checkpoint_size_bytes", "Size of the files in the newest checkpoint", bytes)
     }
 
     fn store(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use sidecar_consensus::{Consensus, StakeObservation};
 use sidecar_peer::Rules;
-use sidecar_store::access::{Observation, ObservedNeuron};
+use sidecar_store::access::{Observation, ObservedNeuron, built_in_limits};
+use sidecar_util::access::{Grantee, LimitRule, StoreAccess, StoreRole};
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::NodeKind;
 use sidecar_util::{Metagraph, Neuron};
@@ -85,7 +86,28 @@ pub(crate) fn access(metagraph: Option<&Metagraph>, network: &NetworkConfig) -> 
         neurons: metagraph.map_or_else(Vec::new, |metagraph| metagraph.neurons.iter().map(neuron).collect()),
         members: network.group.iter().flat_map(|group| &group.members).map(|member| member.hotkey).collect(),
         minimum_stake: network.minimum_stake,
-        access: network.store.clone(),
+        access: with_room_for_checkpoints(network),
         ..Observation::default()
     }
+}
+
+/// Adds half of the store's size to the built-in quota of each hotkey with replicas, because it stores two checkpoints during a change.
+/// A quota that the user has set stays.
+fn with_room_for_checkpoints(network: &NetworkConfig) -> StoreAccess {
+    let mut access = network.store.clone();
+    let quota_of_validators = |rules: &[LimitRule]| {
+        rules.iter().filter(|rule| rule.to == Grantee::Role(StoreRole::Validator)).find_map(|rule| rule.kibibytes)
+    };
+    if quota_of_validators(&access.limits).is_none() {
+        let kibibytes =
+            quota_of_validators(&built_in_limits()).map(|built_in| built_in + access.size_bytes() / 2 / 1024);
+        let replicas = network.group.iter().flat_map(|group| &group.members).filter(|member| member.replica > 0);
+        let hotkeys = replicas.map(|member| member.hotkey).filter(|hotkey| !access.owners.contains(hotkey));
+        for hotkey in hotkeys.collect::<BTreeSet<_>>() {
+            // The first rule for a caller counts.
+            let to = Grantee::Caller(hotkey.to_string());
+            access.limits.push(LimitRule { to, keys: None, kibibytes, requests_per_second: None });
+        }
+    }
+    access
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sidecar_metagraph::extrinsics::Submission;
-use sidecar_util::http::{LimitsStatus, SnapshotsStatus, SubmissionState, SubmissionsStatus};
+use sidecar_util::http::{CheckpointStatus, LimitsStatus, SnapshotsStatus, SubmissionState, SubmissionsStatus};
 use sidecar_util::{Metagraph, Neuron, Tao};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +35,8 @@ pub(crate) struct NodeStatus {
     pub(crate) commits: Commits,
     /// Kept current by [`crate::store::snapshots::run`].
     pub(crate) snapshots: Option<SnapshotsStatus>,
+    /// The last report of `state save`.
+    pub(crate) checkpoint: Option<CheckpointStatus>,
     /// For a standby, whether it has caught up with the group. Kept current by [`crate::standby::run`].
     pub(crate) standby: Option<bool>,
 }

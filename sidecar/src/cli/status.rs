@@ -5,6 +5,7 @@ use sidecar_util::wallet::WalletMode;
 
 use super::client::{ClientArgs, Output, connect, get, read, show, show_json};
 use super::output::{NONE, amount, list, or_none, share, state_of, word, yes_no};
+use crate::checkpoint::now_ms;
 
 pub(super) async fn run(args: &ClientArgs) -> anyhow::Result<()> {
     let value = get(&connect(args)?, "/v1/status", &vec![]).await?;
@@ -71,6 +72,11 @@ fn render(body: &StatusBody, output: Output) -> String {
             ("VOTERS", group.voters.len().to_string()),
         ]);
         rows.extend(group.problem.clone().map(|problem| ("GROUP PROBLEM", problem)));
+    }
+    if let Some(checkpoint) = &body.checkpoint {
+        let age_s = checkpoint.time_ms.map(|time_ms| now_ms().saturating_sub(time_ms) / 1000);
+        rows.push(("CHECKPOINT", or_none(age_s.map(|age_s| format!("{} bytes, {age_s}s old", checkpoint.bytes)))));
+        rows.extend(checkpoint.problem.clone().map(|problem| ("CHECKPOINT PROBLEM", problem)));
     }
     if output == Output::Wide {
         rows.extend([

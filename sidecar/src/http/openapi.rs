@@ -9,8 +9,8 @@ use utoipa::OpenApi;
 
 use super::principal::Role;
 use super::{
-    admin, chain, commitments, consensus, nodes, read, reject, requests, routes, sign, store, submissions, wallet,
-    watch,
+    admin, chain, checkpoint, commitments, consensus, nodes, read, reject, requests, routes, sign, store, submissions,
+    wallet, watch,
 };
 
 /// What is described.
@@ -52,6 +52,11 @@ use super::{
         wallet::sign,
         wallet::submit,
         wallet::report,
+        checkpoint::newest,
+        checkpoint::publish,
+        checkpoint::part,
+        checkpoint::add_part,
+        checkpoint::report,
     ),
     components(schemas(
         sidecar_util::http::ProblemBody,

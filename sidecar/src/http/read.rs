@@ -65,7 +65,7 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         submissions: node.submissions(held.map(|metagraph| &**metagraph)),
         snapshots: node.snapshots.clone(),
         wallet: app.wallet.get().map(|wallet| wallet.status()),
-        checkpoint: None,
+        checkpoint: node.checkpoint.clone(),
     };
     Ok(Status { body, network_file_error: app.network_error.borrow().clone() })
 }

@@ -12,6 +12,7 @@ use warp::reject::Reject;
 use warp::reply::Response;
 
 use super::typed;
+use crate::checkpoint::store::CheckpointError;
 use crate::net::body::BodyProblem;
 use crate::signer::{NotHeld, Refusal};
 
@@ -53,6 +54,8 @@ pub(crate) enum Problem {
     KeyDenied(String),
     /// There is no group of validators, or this sidecar cannot take part in it.
     NoGroup,
+    /// A checkpoint cannot be read or published.
+    Checkpoint(CheckpointError),
     /// Something is served here, by another method.
     MethodNotAllowed { allow: String },
     /// The sender has not proved the sidecar's hotkey.
@@ -101,6 +104,12 @@ impl From<SignerProblem> for Problem {
     }
 }
 
+impl From<CheckpointError> for Problem {
+    fn from(error: CheckpointError) -> Self {
+        Self::Checkpoint(error)
+    }
+}
+
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
         SignerProblem::Refused { refusal, key: None }.into()
@@ -133,6 +142,9 @@ impl Problem {
             Self::UnknownKey(_) => (StatusCode::NOT_FOUND, "unknown-key", "Unknown key"),
             Self::KeyDenied(_) => (StatusCode::FORBIDDEN, "key-denied", "No right to read the key"),
             Self::NoGroup => (StatusCode::SERVICE_UNAVAILABLE, "no-group", "No group of validators"),
+            Self::Checkpoint(_) => {
+                (StatusCode::SERVICE_UNAVAILABLE, "checkpoint-unavailable", "Checkpoint unavailable")
+            }
             Self::MethodNotAllowed { .. } => {
                 (StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", "Method not allowed")
             }
@@ -179,6 +191,7 @@ impl Problem {
                 the reason"
                     .to_owned()
             }
+            Self::Checkpoint(error) => error.to_string(),
             Self::MethodNotAllowed { allow } => format!("use one of these methods: {allow}"),
             Self::Forbidden => "send the request to the unix socket in MYCELIUM_SOCKET, or sign it with the sidecar's \
                 hotkey (btauth/1)"
@@ -225,6 +238,7 @@ impl Problem {
             Self::InvalidParameters(errors) => errors.iter().cloned().map(Into::into).collect(),
             _ => vec![],
         };
+        let reason = if let Self::Checkpoint(error) = &self { Some(error.reason().to_owned()) } else { None };
         let (kind, title) = (format!("{URN}{kind}"), title.to_owned());
         (
             status,
@@ -234,6 +248,7 @@ impl Problem {
                 status: status.as_u16(),
                 detail: self.detail(),
                 errors,
+                reason,
                 ..ProblemBody::default()
             },
         )
@@ -280,6 +295,7 @@ pub(crate) fn every_kind() -> Vec<Kind> {
         Problem::UnknownKey(String::new()),
         Problem::KeyDenied(String::new()),
         Problem::NoGroup,
+        Problem::Checkpoint(CheckpointError::NoGroup),
         Problem::MethodNotAllowed { allow: String::new() },
         Problem::Forbidden,
         Problem::Signature(AuthError::Signature),

@@ -17,8 +17,8 @@ use warp::{Filter, Rejection, path};
 use super::parameters::{Segment, query};
 use super::principal::Role::{self, Anonymous, Owner};
 use super::{
-    Call, Exchange, Problem, admin, chain, commitments, consensus, nodes, read, requests, sign, store, submissions,
-    wallet, watch,
+    Call, Exchange, Problem, admin, chain, checkpoint, commitments, consensus, nodes, read, requests, sign, store,
+    submissions, wallet, watch,
 };
 use crate::signer::WALLET_BODY_BYTES_MAX;
 
@@ -28,9 +28,13 @@ const BODY_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of HTTP requests to sign or to verify. For larger bodies, clients send the hash.
 const HTTP_BODY_BYTES_MAX: usize = 12 * 1024 * 1024;
 
+/// Maximum size of a checkpoint's list of parts, and of a part in base64. Both must fit into one value of the store.
+const CHECKPOINT_BODY_BYTES_MAX: usize = 1024 * 1024;
+
 type HotkeySegment = Segment<Hotkey>;
 type ColdkeySegment = Segment<Coldkey>;
 type NodeSegment = Segment<nodes::NodeId>;
+type PartSegment = Segment<checkpoint::PartId>;
 type KeySegment = Segment<sign::IdempotencyKey>;
 
 /// A method of a path.
@@ -100,6 +104,12 @@ fn router() -> Router {
         json(path!("v1" / "wallet" / "sign").and(post("/v1/wallet/sign", WALLET_BODY_BYTES_MAX)).then(wallet::sign)),
         submitted(path!("v1" / "wallet" / "calls").and(post("/v1/wallet/calls", BODY_BYTES_MAX)).then(wallet::submit)),
         json(path!("v1" / "wallet" / "report").and(post("/v1/wallet/report", BODY_BYTES_MAX)).map(wallet::report)),
+        // These routes copy the program's directory.
+        json(path!("v1" / "checkpoint").and(get("/v1/checkpoint", Owner)).then(checkpoint::newest)),
+        json(path!("v1" / "checkpoint").and(post("/v1/checkpoint", CHECKPOINT_BODY_BYTES_MAX)).then(checkpoint::publish)),
+        raw(path!("v1" / "checkpoint" / "parts" / PartSegment).and(get("/v1/checkpoint/parts/{id}", Owner)).map(checkpoint::part)),
+        json(path!("v1" / "checkpoint" / "parts").and(post("/v1/checkpoint/parts", CHECKPOINT_BODY_BYTES_MAX)).then(checkpoint::add_part)),
+        json(path!("v1" / "checkpoint" / "report").and(post("/v1/checkpoint/report", BODY_BYTES_MAX)).map(checkpoint::report)),
     ];
 
     // Without boxes, the type of the filter and the size of its future would grow with each route.

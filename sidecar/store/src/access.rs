@@ -108,6 +108,9 @@ pub struct ObservedNeuron {
 /// Keys that trusted validators change together. The Python client `etcd3` has its locks in `/locks/`.
 const COMMON: [&str; 2] = ["shared/", "/locks/"];
 
+/// Keys in which the sidecar of a validator keeps the checkpoint of its program. Programs list `validators/`, and expect their own values.
+pub const CHECKPOINTS: &str = "checkpoints/{hotkey}/";
+
 fn binding(to: Grantee, read: &[&str], write: &[&str]) -> Binding {
     let prefixes = |prefixes: &[&str]| prefixes.iter().filter_map(|prefix| prefix.parse().ok()).collect();
     Binding { to, read: prefixes(read), write: prefixes(write) }
@@ -167,7 +170,9 @@ pub fn next(previous: Option<&AccessTable>, observation: &Observation) -> Option
     let is_validator = |name: &String| callers.get(name).is_some_and(|standing| standing.role == StoreRole::Validator);
     let own = members.iter().map(Hotkey::to_string).filter(is_validator);
     let own = own.map(|name| binding(Grantee::Caller(name), &[""], &COMMON));
-    let bindings = own.chain(of_roles()).chain(access.bindings.iter().map(without_invalid_prefixes)).collect();
+    let checkpoints = binding(Grantee::Role(StoreRole::Validator), &[], &[CHECKPOINTS]);
+    let built_in = own.chain(of_roles()).chain([checkpoints]);
+    let bindings = built_in.chain(access.bindings.iter().map(without_invalid_prefixes)).collect();
     let limits = access.limits.iter().cloned().chain(built_in_limits()).collect();
     let deny = access.deny.clone();
     let table = AccessTable {

@@ -214,6 +214,23 @@ async fn the_second_waits_for_the_first_and_takes_over_what_it_released() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn open_requests_reach_the_next_holder_only() {
+    let (server, client) = ApiServer::start();
+    let first = Sidecar::start(&client, "first");
+    first.held().await;
+    first.lease.hand_over("requests".to_owned());
+    first.stop.cancel();
+    first.task.await.unwrap();
+    let annotation =
+        || server.lease.lock().as_ref().unwrap()["metadata"]["annotations"]["mycelium.network/handover"].clone();
+    assert_eq!(annotation(), json!("requests"));
+    let second = Sidecar::start(&client, "second");
+    second.held().await;
+    assert_eq!((second.lease.take_handover().as_deref(), annotation()), (Some("requests"), Value::Null));
+    assert_eq!(second.lease.take_handover(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_holder_that_died_is_replaced_after_its_whole_duration_on_our_clock_only() {
     let (server, client) = ApiServer::start();
     // Renewed long ago by its own clock, which says nothing.

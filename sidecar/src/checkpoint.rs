@@ -1,0 +1,90 @@
+//! Checkpoints: copies of the program's directory, which reach the other replicas through the store.
+//!
+//! `state save` and `state restore` run in containers that mount the directory. [`scan`] reads it, with [`sqlite`] for databases, and
+//! [`directory`] replaces its content. [`archive`] turns the files into parts. Both commands use the HTTP API, behind which
+//! [`store`] encrypts the parts and publishes a [`Checkpoint`] in one transaction. So the key stays in the sidecar.
+//!
+//! # Order
+//! Each start of the program is a *run*. Its number is the time of the start, or more if an earlier run has a higher number. The
+//! directory and the checkpoint both contain their run. A later run replaces an earlier one, and never the other way round. The lease
+//! epoch cannot give this order: a program with a mounted key may have no lease, and an old program can get the lease again.
+
+pub(crate) mod archive;
+pub(crate) mod directory;
+pub(crate) mod scan;
+pub(crate) mod store;
+
+mod files;
+mod sqlite;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Version of [`Checkpoint`] and of its parts.
+pub(crate) const VERSION: u32 = 1;
+
+/// A copy of the program's directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub(crate) struct Checkpoint {
+    /// Version of the format.
+    pub(crate) version: u32,
+    /// Start of the program that has written the files. A later start has a higher number.
+    pub(crate) run: u64,
+    /// Time of the copy, in milliseconds since 1970.
+    pub(crate) time_ms: u64,
+    /// Size of the files, in bytes.
+    pub(crate) bytes: u64,
+    /// Ids of the parts, in their order.
+    pub(crate) parts: Vec<String>,
+}
+
+/// Response of `GET /v1/checkpoint`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct NewestCheckpointBody {
+    /// The newest whole checkpoint; null if there is none.
+    pub(crate) checkpoint: Option<Checkpoint>,
+    /// Why the group may have a newer one; null if it has none.
+    pub(crate) warning: Option<String>,
+}
+
+/// Request of `POST /v1/checkpoint`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(examples(json!({"checkpoint": {"version": 1, "run": 1, "time_ms": 1, "bytes": 0, "parts": []}, "upload_bytes": 0})))]
+pub(crate) struct PublishRequest {
+    /// The checkpoint to publish.
+    pub(crate) checkpoint: Checkpoint,
+    /// Size of the missing parts, if it is known. The request fails if the store has no room for them.
+    #[schema(format = "uint64")]
+    pub(crate) upload_bytes: u64,
+}
+
+/// Response of `POST /v1/checkpoint`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct PublishBody {
+    /// Ids of the parts that the store lacks. If there are none, the checkpoint is the newest one.
+    pub(crate) missing: Vec<String>,
+}
+
+/// Request of `POST /v1/checkpoint/parts`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(examples(json!({"id": "e3b0c44298fc1c149afbf4c8996fb924", "data": "AwA="})))]
+pub(crate) struct PartRequest {
+    /// Id of the part.
+    pub(crate) id: String,
+    /// Content in base64.
+    #[schema(pattern = "^[A-Za-z0-9+/]*={0,2}$")]
+    pub(crate) data: String,
+}
+
+/// Milliseconds since 1970.
+pub(crate) fn now_ms() -> u64 {
+    u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or_default()
+}
+
+/// A size for messages.
+fn mebibytes(bytes: u64) -> String {
+    let tenths = bytes.saturating_mul(10).div_ceil(1 << 20);
+    format!("{}.{} MiB", tenths / 10, tenths % 10)
+}

@@ -1,0 +1,56 @@
+//! `state`: copies the program's directory to the store and back. [`crate::checkpoint`] has the design.
+
+mod restore;
+mod save;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use sidecar_client::{Address, Client};
+
+use crate::args::DEFAULTS;
+use crate::checkpoint::directory::Directory;
+use crate::telemetry::{self, LogFormat};
+
+/// Time for one response: longer than the sidecar waits for the group.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Commands for the program's directory.
+#[derive(Debug, Subcommand)]
+pub(crate) enum StateCommand {
+    /// Put the newest checkpoint into the directory, unless the directory is as new. Run this before each start of the program
+    Restore(StateArgs),
+    /// Save a checkpoint whenever the directory has changed, and a last one on SIGTERM. Run this beside the program
+    Save(save::SaveArgs),
+}
+
+/// Flags of both commands.
+#[derive(Debug, Args)]
+pub(crate) struct StateArgs {
+    /// Directory of the program
+    #[arg(long)]
+    dir: PathBuf,
+    /// Unix socket of the sidecar
+    #[arg(long, env = "MYCELIUM_SOCKET", default_value = DEFAULTS.socket)]
+    socket: PathBuf,
+    /// Log format
+    #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
+    log_format: LogFormat,
+}
+
+impl StateArgs {
+    /// Starts the log.
+    fn open(&self) -> anyhow::Result<(Directory, Client)> {
+        telemetry::start(self.log_format, DEFAULTS.log, None)?;
+        anyhow::ensure!(self.dir.is_dir(), "--dir: `{}` is not a directory: create or mount it", self.dir.display());
+        Ok((Directory { root: self.dir.clone() }, Client::new(Address::Socket(self.socket.clone()), TIMEOUT)))
+    }
+}
+
+pub(super) async fn run(command: StateCommand) -> anyhow::Result<()> {
+    match command {
+        StateCommand::Restore(args) => restore::run(&args).await,
+        StateCommand::Save(args) => save::run(&args).await,
+    }
+}
