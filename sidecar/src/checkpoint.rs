@@ -54,7 +54,7 @@ pub(crate) struct NewestCheckpointBody {
 pub(crate) struct PublishRequest {
     /// The checkpoint to publish.
     pub(crate) checkpoint: Checkpoint,
-    /// Size of the missing parts, if it is known. The request fails if the store has no room for them.
+    /// Size of the missing parts, or 0 if it is unknown. The request fails if the store has no room for them.
     #[schema(format = "uint64")]
     pub(crate) upload_bytes: u64,
 }

@@ -35,7 +35,7 @@ use crate::subnet::Subnet;
 use crate::subnet_file::SubnetFile;
 use crate::wallet::Wallet;
 use crate::wallet::files::{self, ColdkeyFile};
-use crate::watched_file::open_optional;
+use crate::watched_file::{FileContent, open_optional};
 
 /// Runs the sidecar until a signal, or until an error that only a restart can fix.
 ///
@@ -104,18 +104,7 @@ impl Sidecar {
         let requests = Arc::new(Requests::new(keys.hotkey.clone(), config.receiver, probe_interval));
         let requests = app.requests.get_or_init(|| requests).clone();
         let place = config.lease.clone().unwrap_or_else(|| LeaseLocation::of_machine(&keys.hotkey()));
-        let parts = SignerParts {
-            keys: keys.clone(),
-            policy,
-            settings: settings.content.clone(),
-            accept_foreign_before: config.accept_foreign_signer_before,
-            folder: config.data_dir.join("signer"),
-            chain: querier.handle(),
-            network: app.subnet.network.clone(),
-            metrics: app.subnet.metrics.signer(),
-            wallet: config.wallet.as_ref().map(|wallet| wallet.mode),
-        };
-        let signer = Signer::new(parts, &place)?;
+        let signer = Signer::new(signer_parts(&config, &keys, &app, policy, &settings.content), &place)?;
         app.signer.get_or_init(|| signer.clone());
 
         let [stop_serving, stop_group, stop_core] = std::array::from_fn(|_| CancellationToken::new());
@@ -226,6 +215,26 @@ impl Sidecar {
         }
         info!("sidecar stopped");
         outcome
+    }
+}
+
+fn signer_parts(
+    config: &Config,
+    keys: &Keys,
+    app: &App,
+    policy: FileContent<Policy>,
+    settings: &watch::Receiver<Arc<NodeSettings>>,
+) -> SignerParts {
+    SignerParts {
+        keys: keys.clone(),
+        policy,
+        settings: settings.clone(),
+        accept_foreign_before: config.accept_foreign_signer_before,
+        folder: config.data_dir.join("signer"),
+        chain: app.subnet.chain.clone(),
+        network: app.subnet.network.clone(),
+        metrics: app.subnet.metrics.signer(),
+        wallet: config.wallet.as_ref().map(|wallet| wallet.mode),
     }
 }
 

@@ -21,6 +21,10 @@ pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_mins(30);
 /// The same for a leader. A new miner gets its rights in the store this much later.
 const LEADER_REFRESH_INTERVAL: Duration = Duration::from_mins(1);
 
+/// Blocks after which a standby on a fast chain reads it earlier. A leader takes a metagraph that is 720 blocks behind the log for
+/// that of a restarted chain.
+const BLOCKS_BEHIND_MAX: u64 = 300;
+
 /// Time between two checks of the role. The group announces no change of it.
 const ROLE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -34,7 +38,7 @@ pub(crate) async fn run(
     node: watch::Sender<NodeStatus>,
     stop: CancellationToken,
 ) {
-    let following = async { tokio::join!(catch_up(group.clone(), &node), refresh_while_leading(&chain, &group)) };
+    let following = async { tokio::join!(catch_up(group.clone(), &node), refresh_when_needed(&chain, &group)) };
     stop.run_until_cancelled(following).await;
 }
 
@@ -63,11 +67,14 @@ async fn catch_up(mut group: watch::Receiver<GroupMember>, node: &watch::Sender<
     }
 }
 
-async fn refresh_while_leading(chain: &QuerierHandle, group: &watch::Receiver<GroupMember>) {
+async fn refresh_when_needed(chain: &QuerierHandle, group: &watch::Receiver<GroupMember>) {
     loop {
         sleep(ROLE_INTERVAL).await;
         let leads = group.borrow().status().is_some_and(|status| status.role == GroupRole::Leader);
-        if leads && chain.view().age().is_none_or(|age| age >= LEADER_REFRESH_INTERVAL) {
+        let view = chain.view();
+        let is_behind =
+            view.block.zip(view.finalized_block).is_some_and(|(read, last)| last > read + BLOCKS_BEHIND_MAX);
+        if is_behind || (leads && view.age().is_none_or(|age| age >= LEADER_REFRESH_INTERVAL)) {
             if let Err(problem) = chain.refresh().await {
                 debug!(%problem, "the standby cannot read the metagraph");
             }

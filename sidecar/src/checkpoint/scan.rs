@@ -236,7 +236,9 @@ impl Scan {
             match (&mut entry.content, &later.content) {
                 // Logs and journals change the time of their directory.
                 (Content::Directory, Content::Directory) => {}
-                (Content::File(bytes), Content::File(grown)) if has_lines && grown.starts_with(bytes) => {
+                (Content::File(bytes), Content::File(grown))
+                    if has_lines && grown.len() > bytes.len() && grown.starts_with(bytes) =>
+                {
                     bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
                 }
                 _ => return Err(path.clone()),

@@ -194,7 +194,9 @@ impl CheckpointStore<'_> {
         let missing = self.missing(&checkpoint);
         if !missing.is_empty() {
             self.remove_parts_except(newest.iter().chain([&checkpoint]), guard).await?;
-            self.check_room(missing.len() as u64, upload_bytes)?;
+            if upload_bytes > 0 {
+                self.check_room(missing.len() as u64, upload_bytes)?;
+            }
             return Ok(missing);
         }
         if newest.is_none_or(|newest| (newest.run, &newest.parts) != (checkpoint.run, &checkpoint.parts)) {

@@ -178,6 +178,8 @@ enum LeaseState {
     Theirs { record: LeaseRecord, since: Moment },
     /// Ours.
     Ours(Tenure),
+    /// It is never read.
+    Standby,
 }
 
 /// A lease that this process holds.
@@ -210,7 +212,6 @@ pub(crate) struct Guard {
     /// Open requests: those of the previous holder until they are taken, then those for the next one.
     handover: Option<String>,
     stopping: bool,
-    is_standby: bool,
 }
 
 impl Guard {
@@ -228,7 +229,6 @@ impl Guard {
             attempts: Vec::new(),
             handover: None,
             stopping: false,
-            is_standby: false,
         }
     }
 
@@ -244,7 +244,7 @@ impl Guard {
     pub(crate) fn held(&self, now: Moment) -> Result<Permit, NotHeld> {
         let unreachable = |other| self.error.clone().map_or(other, |error| NotHeld::Unreachable { error });
         match &self.belief {
-            _ if self.is_standby => Err(NotHeld::Standby),
+            LeaseState::Standby => Err(NotHeld::Standby),
             _ if self.stopping => Err(NotHeld::Released),
             LeaseState::Theirs { record: LeaseRecord { holder: Some(holder), epoch, .. }, .. } => {
                 Err(NotHeld::Foreign { holder: holder.clone(), epoch: *epoch })
@@ -305,7 +305,7 @@ impl Guard {
 
     /// Marks a process that never requests the lease.
     pub(crate) fn stand_by(&mut self) {
-        self.is_standby = true;
+        self.belief = LeaseState::Standby;
     }
 
     /// From now on nothing is signed; the next request gives the lease back.
@@ -364,6 +364,7 @@ impl Guard {
             // Counted as its end is: a lease that may have ended is renewed at once.
             LeaseState::Ours(tenure) => self.rules.renew_after.saturating_sub(tenure.sent.age_at_most(now)),
             _ if self.stopping => Duration::MAX,
+            LeaseState::Standby => Duration::MAX,
             LeaseState::Unknown | LeaseState::Absent => Duration::ZERO,
             LeaseState::Theirs { record, .. } if self.doubtful || record.alive => retry,
             LeaseState::Theirs { record, since } => {
@@ -391,7 +392,7 @@ impl Guard {
         let (me, lasts) = (Some(self.identity.clone()), self.rules.duration);
         match &self.belief {
             _ if self.doubtful => Request::Read,
-            LeaseState::Unknown => Request::Read,
+            LeaseState::Unknown | LeaseState::Standby => Request::Read,
             LeaseState::Absent => write(me, lasts, self.epoch_max + 1, None),
             LeaseState::Theirs { record, since } => {
                 let lapsed = !record.alive && since.age_at_least(now) >= self.lapse(record);

@@ -68,8 +68,8 @@ fn standby_is_a_member_that_leaves_lease_and_chain_alone() {
     for pod in &replicas.pods[1..] {
         let signer = pod.status().unwrap().signer.unwrap();
         assert_eq!((signer.state, &*signer.reason, signer.epoch), (SignerState::Waiting, "Standby", None));
-        let signed = pod.post("/v1/sign", &[], &json!({"domain": "bytes", "text": "hello"})).unwrap();
-        for answer in [set_weights(pod, "b"), signed] {
+        let message = pod.post("/v1/sign", &[], &json!({"domain": "bytes", "text": "hello"})).unwrap();
+        for answer in [set_weights(pod, "b"), message] {
             assert_eq!((answer.status, &answer.body["reason"]), (503, &json!("Standby")), "{}", answer.body);
         }
         assert!(!pod.path("wallet").exists());

@@ -39,7 +39,7 @@ async fn restore(directory: &Directory, client: &Client) -> anyhow::Result<()> {
         match download(client, is_newer).await {
             // A part is unknown if a newer checkpoint has just replaced this one.
             Err(error) if (error.is_unavailable() || is_unknown(&error)) && Instant::now() < deadline => {
-                sleep(RETRY).await
+                sleep(RETRY).await;
             }
             downloaded => break downloaded?,
         }
