@@ -43,6 +43,8 @@ pub(crate) struct Checkpoint {
 pub(crate) struct NewestCheckpointBody {
     /// The newest whole checkpoint; null if there is none.
     pub(crate) checkpoint: Option<Checkpoint>,
+    /// Revision of the store that has its parts.
+    pub(crate) revision: i64,
     /// Why the group may have a newer one; null if it has none.
     pub(crate) warning: Option<String>,
 }

@@ -16,8 +16,8 @@ use std::time::Duration;
 use sidecar_consensus::{Consensus, RequestError, Writer};
 use sidecar_store::access::{Access, CHECKPOINTS};
 use sidecar_store::keyspace::{
-    Command, Compare, CompareResult, CompareTarget, Delete, KeyRange, KeyValue, KeyspaceError, OPERATIONS_MAX,
-    Operation, Output, Put, Range, Transaction,
+    Command, Compare, CompareResult, CompareTarget, Delete, KeyRange, KeyValue, Keyspace, KeyspaceError,
+    OPERATIONS_MAX, Operation, Output, Put, Range, Transaction,
 };
 use sidecar_util::NetUid;
 use tokio::time::timeout;
@@ -103,7 +103,7 @@ impl CheckpointStore<'_> {
     }
 
     fn find(&self, range: &Range) -> Vec<KeyValue> {
-        // Only reads of old revisions can fail.
+        // A revision that is not in the history has no keys.
         self.member.replica().read(|keys| keys.range(range)).map(|found| found.keys).unwrap_or_default()
     }
 
@@ -111,8 +111,9 @@ impl CheckpointStore<'_> {
         self.find(&Range::new(KeyRange::new(key, []))).pop()
     }
 
-    fn decrypted(&self, key: &str) -> Option<Vec<u8>> {
-        self.cipher().decrypt(&self.context(key), self.get(key)?.value)
+    fn decrypted(&self, key: &str, revision: i64) -> Option<Vec<u8>> {
+        let found = self.find(&Range { revision, ..Range::new(KeyRange::new(key, [])) }).pop()?;
+        self.cipher().decrypt(&self.context(key), found.value)
     }
 
     fn put(&self, key: String, value: Vec<u8>) -> Operation {
@@ -120,23 +121,23 @@ impl CheckpointStore<'_> {
         Operation::Put(Put { key: key.into(), value, ..Put::default() })
     }
 
-    /// A part in the copy of this member.
-    pub(crate) fn part(&self, id: &str) -> Option<Vec<u8>> {
-        self.decrypted(&self.part_key(id))
+    /// A part in the copy of this member, at a revision or with 0 at the current one.
+    pub(crate) fn part(&self, id: &str, revision: i64) -> Option<Vec<u8>> {
+        self.decrypted(&self.part_key(id), revision)
     }
 
     /// The parts that are absent or damaged.
-    fn missing(&self, checkpoint: &Checkpoint) -> Vec<String> {
+    fn missing(&self, checkpoint: &Checkpoint, revision: i64) -> Vec<String> {
         let ids: BTreeSet<&String> = checkpoint.parts.iter().collect();
-        ids.into_iter().filter(|id| self.part(id).is_none()).cloned().collect()
+        ids.into_iter().filter(|id| self.part(id, revision).is_none()).cloned().collect()
     }
 
-    /// The last published checkpoint in the copy of this member.
+    /// The last published checkpoint in the copy of this member, at a revision or with 0 at the current one.
     ///
     /// # Errors
     /// It has another version.
-    pub(crate) fn published(&self) -> Result<Option<Checkpoint>, CheckpointError> {
-        let Some(json) = self.decrypted(&self.key("newest")) else { return Ok(None) };
+    pub(crate) fn published(&self, revision: i64) -> Result<Option<Checkpoint>, CheckpointError> {
+        let Some(json) = self.decrypted(&self.key("newest"), revision) else { return Ok(None) };
         let value: serde_json::Value = serde_json::from_slice(&json).unwrap_or_default();
         match value["version"].as_u64() {
             Some(version) if version != u64::from(VERSION) => Err(CheckpointError::OtherVersion(version)),
@@ -155,11 +156,18 @@ impl CheckpointStore<'_> {
     /// It has another version.
     pub(crate) async fn newest(&self) -> Result<NewestCheckpointBody, CheckpointError> {
         let mut warning = self.catch_up().await.err().map(|error| format!("using the local copy, because {error}"));
-        let checkpoint = self.published()?.filter(|checkpoint| self.missing(checkpoint).is_empty());
-        if checkpoint.is_none() && self.get(&self.key("newest")).is_some() {
+        // The next checkpoint can replace this one at any time, but the history keeps its parts for a while.
+        let (revision, checkpoint) = loop {
+            let revision = self.member.replica().read(Keyspace::revision);
+            let checkpoint = self.published(revision)?.filter(|found| self.missing(found, revision).is_empty());
+            if self.member.replica().read(Keyspace::compacted) <= revision {
+                break (revision, checkpoint);
+            }
+        };
+        if checkpoint.is_none() && self.get(&self.key("newest")).is_some_and(|newest| newest.mod_revision <= revision) {
             warning = Some("the checkpoint in the store is damaged, or belongs to another key or subnet".to_owned());
         }
-        Ok(NewestCheckpointBody { checkpoint, warning })
+        Ok(NewestCheckpointBody { checkpoint, revision, warning })
     }
 
     /// Stores a part of the next checkpoint.
@@ -185,13 +193,13 @@ impl CheckpointStore<'_> {
         // The guard is read first, so it covers everything that follows.
         let mut guard = self.get(&self.key("guard")).map_or(0, |guard| guard.mod_revision);
         self.signer.check_active().map_err(CheckpointError::NotHolder)?;
-        let newest = self.published()?;
+        let newest = self.published(0)?;
         if newest.as_ref().is_some_and(|newest| newest.run > checkpoint.run) {
             return Err(CheckpointError::Superseded);
         }
         self.check_rights()?;
 
-        let missing = self.missing(&checkpoint);
+        let missing = self.missing(&checkpoint, 0);
         if !missing.is_empty() {
             self.remove_parts_except(newest.iter().chain([&checkpoint]), guard).await?;
             if upload_bytes > 0 {

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use http::StatusCode;
 use serde::Serialize;
+use sidecar_util::ValueError;
 use sidecar_util::http::{CheckpointStatus, NodeKind};
 use tokio::time::timeout;
 use utoipa::{IntoResponses, ToSchema};
 use warp::reply::Response;
 
-use super::parameters::Segment;
+use super::parameters::{Query, Segment};
 use super::sign::{Outcome, bytes_of, held};
 use super::{Call, Problem, typed};
 use crate::app::App;
@@ -51,7 +52,7 @@ pub(crate) struct StoredPartBody {
 pub(crate) struct PartId(String);
 
 impl std::str::FromStr for PartId {
-    type Err = sidecar_util::ValueError;
+    type Err = ValueError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Ok(Self(text.to_owned()))
@@ -90,7 +91,7 @@ pub(crate) async fn newest(call: Call) -> Outcome<NewestCheckpointBody> {
     }
     match store(app) {
         Err(Problem::Checkpoint(error)) => {
-            Ok(NewestCheckpointBody { checkpoint: None, warning: Some(error.to_string()) })
+            Ok(NewestCheckpointBody { checkpoint: None, revision: 0, warning: Some(error.to_string()) })
         }
         store => Ok(store?.newest().await?),
     }
@@ -118,10 +119,13 @@ pub(crate) async fn publish(call: Call) -> Outcome<PublishBody> {
     path = "/v1/checkpoint/parts/{id}",
     operation_id = "checkpoint_part",
     tag = "pod",
-    params(("id" = String, Path, description = "Id of the part")),
+    params(
+        ("id" = String, Path, description = "Id of the part"),
+        ("revision" = inline(Option<i64>), Query, description = "Revision of the store, as in `GET /v1/checkpoint`. Default: the current one"),
+    ),
     responses(
         (status = 200, description = "Content", body = String, content_type = "application/octet-stream"),
-        (status = 400, description = "`urn:mycelium:invalid-parameter`: invalid id"),
+        (status = 400, description = "`urn:mycelium:invalid-parameter`: invalid id or revision"),
         (status = 404, description = "`urn:mycelium:unknown-key`: the store does not have the part"),
         (
             status = 503,
@@ -129,9 +133,12 @@ pub(crate) async fn publish(call: Call) -> Outcome<PublishBody> {
         ),
     )
 )]
-pub(crate) fn part(id: Segment<PartId>, call: Call) -> Outcome<Response> {
+pub(crate) fn part(id: Segment<PartId>, call: Call, mut query: Query) -> Outcome<Response> {
+    let number = |text: &str| text.parse().map_err(|_| "is not a whole number".to_owned());
+    let revision = query.one("revision", number).unwrap_or_default();
+    query.finish()?;
     let PartId(id) = id.value("id")?;
-    let data = store(&call.app)?.part(&id).ok_or(Problem::UnknownKey(id))?;
+    let data = store(&call.app)?.part(&id, revision).ok_or(Problem::UnknownKey(id))?;
     Ok(typed(StatusCode::OK, "application/octet-stream", data))
 }
 
@@ -169,7 +176,7 @@ pub(crate) fn report(call: Call) -> Outcome<CheckpointStatus> {
     let CheckpointStatus { time_ms, bytes, reason, problem } = call.json()?;
     let app = &call.app;
     let reported = || app.node.borrow().checkpoint.as_ref().and_then(|last| Some((last.time_ms?, last.bytes)));
-    let stored = || store(app).ok()?.published().ok()?.map(|checkpoint| (checkpoint.time_ms, checkpoint.bytes));
+    let stored = || store(app).ok()?.published(0).ok()?.map(|checkpoint| (checkpoint.time_ms, checkpoint.bytes));
     let (time_ms, bytes) = time_ms.map(|time_ms| (time_ms, bytes)).or_else(reported).or_else(stored).unzip();
     let shorten = |text: Option<String>, max| text.map(|text| text.chars().take(max).collect());
     let (reason, problem) = (shorten(reason, REASON_CHARS_MAX), shorten(problem, PROBLEM_CHARS_MAX));

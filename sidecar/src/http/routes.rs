@@ -107,7 +107,7 @@ fn router() -> Router {
         // These routes copy the program's directory.
         json(path!("v1" / "checkpoint").and(get("/v1/checkpoint", Owner)).then(checkpoint::newest)),
         json(path!("v1" / "checkpoint").and(post("/v1/checkpoint", CHECKPOINT_BODY_BYTES_MAX)).then(checkpoint::publish)),
-        raw(path!("v1" / "checkpoint" / "parts" / PartSegment).and(get("/v1/checkpoint/parts/{id}", Owner)).map(checkpoint::part)),
+        raw(path!("v1" / "checkpoint" / "parts" / PartSegment).and(get("/v1/checkpoint/parts/{id}", Owner)).and(query()).map(checkpoint::part)),
         json(path!("v1" / "checkpoint" / "parts").and(post("/v1/checkpoint/parts", CHECKPOINT_BODY_BYTES_MAX)).then(checkpoint::add_part)),
         json(path!("v1" / "checkpoint" / "report").and(post("/v1/checkpoint/report", BODY_BYTES_MAX)).map(checkpoint::report)),
     ];

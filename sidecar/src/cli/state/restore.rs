@@ -37,7 +37,7 @@ async fn restore(directory: &Directory, client: &Client) -> anyhow::Result<()> {
     let deadline = Instant::now() + SIDECAR_WAIT;
     let (checkpoint, archive) = loop {
         match download(client, is_newer).await {
-            // A part is unknown if a newer checkpoint has just replaced this one.
+            // A part is unknown if the history no longer has the revision of the checkpoint.
             Err(error) if (error.is_unavailable() || is_unknown(&error)) && Instant::now() < deadline => {
                 sleep(RETRY).await;
             }
@@ -67,7 +67,7 @@ async fn download(
     client: &Client,
     is_wanted: impl Fn(&Checkpoint) -> bool,
 ) -> Result<(Option<Checkpoint>, Option<anyhow::Result<Vec<u8>>>), ClientError> {
-    let NewestCheckpointBody { checkpoint, warning } =
+    let NewestCheckpointBody { checkpoint, revision, warning } =
         client.decode(&client.get("/v1/checkpoint", &[]).await?.bytes)?;
     if let Some(warning) = warning {
         warn!(warning, "the newest checkpoint may be missing");
@@ -77,7 +77,8 @@ async fn download(
     };
     let mut archive = Ok(Vec::new());
     for id in &wanted.parts {
-        let part = client.get(&format!("/v1/checkpoint/parts/{}", encode(id)), &[]).await?;
+        let part =
+            client.get(&format!("/v1/checkpoint/parts/{}", encode(id)), &[("revision", &revision.to_string())]).await?;
         archive = archive.and_then(|mut bytes| append_part(&mut bytes, id, &part.bytes).map(|()| bytes));
     }
     Ok((checkpoint, Some(archive)))
