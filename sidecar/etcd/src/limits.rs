@@ -2,6 +2,6 @@
 //! that are in flight.
 
 pub(crate) mod bandwidth;
+pub(crate) mod connection_memory;
 pub(crate) mod local_memory;
 pub(crate) mod rates;
-pub(crate) mod remote_memory;

@@ -1,7 +1,7 @@
 //! Memory for the large messages of the clients in this pod. Calls with such messages wait for each other, so any number of them is
 //! possible, and small ones never wait.
 //!
-//! Clients outside the group can be hostile, so `remote_memory` closes their connections instead.
+//! Clients outside the group can be hostile, so `connection_memory` closes their connections instead.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! or its token proves. They use the API of etcd, and send their changes with a call of its own, because only they can sign these.
 //!
 //! Everybody can connect, so each caller has limits for requests, watches, and the size of responses. All of them share a fixed amount
-//! of memory (`limits::remote_memory`) and of bytes per second (`limits::bandwidth`).
+//! of memory (`limits::connection_memory`) and of bytes per second (`limits::bandwidth`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use crate::limits::bandwidth::Busy;
+use crate::limits::connection_memory::ConnectionMemory;
 use crate::limits::local_memory::{self, Reservation};
-use crate::limits::remote_memory::ConnectionMemory;
 use crate::protocol::errors::{failure, with_data};
 use crate::services::admission::compatible;
 use crate::services::api::Api;

@@ -30,7 +30,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::limits::remote_memory::Part;
+use crate::limits::connection_memory::Part;
 use crate::protocol::calls::needs_leader;
 use crate::protocol::events::EncodedEvent;
 use crate::protocol::watch_ids::WatchIds;

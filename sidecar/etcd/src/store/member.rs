@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::limits::bandwidth::Shares;
+use crate::limits::connection_memory::Memory;
 use crate::limits::local_memory::MemoryBudget;
 use crate::limits::rates::Rates;
-use crate::limits::remote_memory::Memory;
 use crate::protocol::convert::{cluster_id, rejection};
 use crate::protocol::errors::{failure, not_signed};
 use crate::store::clients::{Caller, Clients};
