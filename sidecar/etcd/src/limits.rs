@@ -4,4 +4,5 @@
 pub(crate) mod bandwidth;
 pub(crate) mod connection_memory;
 pub(crate) mod local_memory;
+pub(crate) mod pod_memory;
 pub(crate) mod rates;

@@ -42,7 +42,10 @@ impl Client {
     }
 
     fn of(member: Member) -> Self {
-        let member = Arc::new(member);
+        Self::connected_to(Arc::new(member))
+    }
+
+    fn connected_to(member: Arc<Member>) -> Self {
         let (client, server) = tokio::io::duplex(64 * 1024);
         let connections = futures::stream::iter([Ok(server)]).chain(futures::stream::pending());
         tokio::spawn(serve(connections, member.clone()));

@@ -37,7 +37,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming, client, server};
 
 use self::rate::{Priority, RateQueue};
-use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, SUBMIT, WATCH, needs_leader};
+use crate::limits::pod_memory::PodMemory;
+use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, RESTORE, SUBMIT, WATCH, needs_leader};
 use crate::protocol::change::{Change, check_size};
 use crate::protocol::convert::{cluster_id, rejection};
 use crate::protocol::errors::failure;
@@ -82,8 +83,9 @@ where
     let cluster_id = cluster_id(&group);
     let (writer, sending) = Writer::new(Arc::new(RemoteGroup { id: group, members: members.clone() }), key);
     let forwarder = Forwarder { members, writer, cluster_id, stopping: stop.clone() };
+    let memory = Arc::new(PodMemory::default());
     tokio::select! {
-        () = listen(incoming, forwarder, &stop) => {}
+        () = listen(incoming, |close| memory.connect(forwarder.clone(), close), &stop) => {}
         () = sending => {}
     }
 }
@@ -257,7 +259,7 @@ impl Forwarder {
             "/etcdserverpb.Lease/LeaseGrant" => self.change::<LeaseGrantRequest>(path, message).await,
             "/etcdserverpb.Lease/LeaseRevoke" => self.change::<LeaseRevokeRequest>(path, message).await,
             // It has a stream of requests.
-            "/etcdserverpb.Maintenance/Restore" => {
+            RESTORE => {
                 Err(Status::unimplemented("only a validator can restore a snapshot: run the command in its pod"))
             }
             _ => self.members.call(path, &message, needs_leader).await,

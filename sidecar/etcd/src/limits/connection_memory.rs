@@ -1,4 +1,4 @@
-//! Memory for the clients outside the group. If it is full, a connection is closed to make room.
+//! Memory for a set of connections: those from outside the group, or those of a pod. If it is full, a connection is closed to make room.
 //!
 //! - Messages need memory while they are on their way. A client can send a request in parts, or not take a response. The connection
 //!   is closed whose message has the largest product of size and age.
@@ -7,11 +7,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
@@ -35,9 +37,47 @@ pub(crate) struct Memory {
 
 impl Default for Memory {
     fn default() -> Self {
-        let pool =
-            |max, choose| Arc::new(Mutex::new(Pool { max, choose, bytes: 0, next_id: 0, parts: BTreeMap::new() }));
-        Self { messages: pool(MESSAGE_BYTES_MAX, slowest), open: pool(OPEN_BYTES_MAX, largest) }
+        let pool = |max, choose| {
+            Arc::new(Mutex::new(Pool {
+                max,
+                choose,
+                bytes: 0,
+                next_id: 0,
+                parts: BTreeMap::new(),
+                freed: Arc::default(),
+            }))
+        };
+        Self { messages: pool(MESSAGE_BYTES_MAX, slowest), open: pool(OPEN_BYTES_MAX, |parts| largest(parts.values())) }
+    }
+}
+
+impl Memory {
+    /// Size of all connections, calls and watches.
+    pub(crate) fn open_bytes(&self) -> usize {
+        self.open.lock().bytes
+    }
+
+    /// Waits until all messages have at most `bytes_max`. If half of this size has not been sent within `time`, the connection with the
+    /// most of it is closed. Only one task may wait at a time.
+    pub(crate) async fn until_sent(&self, bytes_max: usize, time: Duration) {
+        loop {
+            let freed = {
+                let pool = &mut *self.messages.lock();
+                if pool.bytes <= bytes_max {
+                    return;
+                }
+                // The oldest parts come first.
+                let late = pool.parts.values().take_while(|used| used.since.elapsed() >= time);
+                if late.clone().map(|used| used.bytes).sum::<usize>() > bytes_max / 2
+                    && let Some(owner) = largest(late)
+                {
+                    pool.close(&owner);
+                }
+                pool.freed.clone()
+            };
+            // Parts also become late while nothing is freed.
+            let _ = timeout(time / 10, freed.notified()).await;
+        }
     }
 }
 
@@ -77,13 +117,13 @@ impl ConnectionMemory {
         (Body::new(body), part)
     }
 
-    /// Counts each frame of a response until the connection has sent it, and the call until the end of the response.
+    /// Counts each frame of a response until the connection has sent it, and the call until it has sent all of them.
     pub(crate) fn response(self, body: Body, call: Part) -> Body {
+        let call = Arc::new(call);
         Body::new(body.map_frame(move |frame| {
-            let _ = &call;
             frame.map_data(|data| {
                 let part = Part::new(&self.memory.messages, &self.owner, data.len());
-                Bytes::from_owner(CountedFrame { data, _part: part })
+                Bytes::from_owner(CountedFrame { data, _part: part, _call: call.clone() })
             })
         }))
     }
@@ -92,6 +132,7 @@ impl ConnectionMemory {
 struct CountedFrame {
     data: Bytes,
     _part: Part,
+    _call: Arc<Part>,
 }
 
 impl AsRef<[u8]> for CountedFrame {
@@ -115,6 +156,18 @@ struct Pool {
     bytes: usize,
     next_id: u64,
     parts: Parts,
+    /// Notified when `bytes` falls.
+    freed: Arc<Notify>,
+}
+
+impl Pool {
+    fn close(&mut self, owner: &Arc<Owner>) {
+        tracing::debug!(client = %owner.hotkey, "closed a connection to the store to free memory");
+        owner.close.cancel();
+        let freed = self.parts.extract_if(.., |_, used| Arc::ptr_eq(&used.owner, owner));
+        self.bytes -= freed.map(|(_, used)| used.bytes).sum::<usize>();
+        self.freed.notify_one();
+    }
 }
 
 type Parts = BTreeMap<u64, Used>;
@@ -132,15 +185,15 @@ fn slowest(parts: &Parts) -> Option<Arc<Owner>> {
     parts.values().max_by_key(weight).map(|used| used.owner.clone())
 }
 
-fn largest(parts: &Parts) -> Option<Arc<Owner>> {
+fn largest<'a>(parts: impl Iterator<Item = &'a Used> + Clone) -> Option<Arc<Owner>> {
     let mut of_hotkeys = BTreeMap::<&str, usize>::new();
     let mut of_connections = BTreeMap::<*const Owner, usize>::new();
-    for Used { bytes, owner, .. } in parts.values() {
+    for Used { bytes, owner, .. } in parts.clone() {
         *of_hotkeys.entry(&owner.hotkey).or_default() += bytes;
         *of_connections.entry(Arc::as_ptr(owner)).or_default() += bytes;
     }
     let size = |owner: &&Arc<Owner>| (of_hotkeys[&*owner.hotkey], of_connections[&Arc::as_ptr(owner)]);
-    parts.values().map(|used| &used.owner).max_by_key(size).cloned()
+    parts.map(|used| &used.owner).max_by_key(size).cloned()
 }
 
 /// A part of the memory, until this value is dropped or its connection is closed.
@@ -171,10 +224,7 @@ impl Part {
         while pool.bytes > pool.max
             && let Some(owner) = (pool.choose)(&pool.parts)
         {
-            tracing::debug!(hotkey = %owner.hotkey, "closed a connection from outside the group to free memory");
-            owner.close.cancel();
-            let freed = pool.parts.extract_if(.., |_, used| Arc::ptr_eq(&used.owner, &owner));
-            pool.bytes -= freed.map(|(_, used)| used.bytes).sum::<usize>();
+            pool.close(&owner);
         }
     }
 }
@@ -183,13 +233,12 @@ impl Drop for Part {
     fn drop(&mut self) {
         let pool = &mut *self.pool.lock();
         pool.bytes -= pool.parts.remove(&self.id).map_or(0, |used| used.bytes);
+        pool.freed.notify_one();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use http_body_util::Full;
 
     use super::*;

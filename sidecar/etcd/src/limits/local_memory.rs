@@ -1,7 +1,7 @@
-//! Memory for the large messages of the clients in this pod. Calls with such messages wait for each other, so any number of them is
-//! possible, and small ones never wait.
+//! Memory for the large messages of the clients in this pod. Calls with such messages wait for each other, because decoding, executing
+//! and encoding them needs several times their size.
 //!
-//! Clients outside the group can be hostile, so `connection_memory` closes their connections instead.
+//! `pod_memory` limits the sum of all messages. Clients outside the group can be hostile, so they have only `connection_memory`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,14 @@ use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use parking_lot::Mutex;
+use sidecar_consensus::RequestError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::{Request, Status};
+
+use crate::protocol::errors::{failure, with_data};
+use crate::protocol::listener::WAITING_REQUESTS_MAX;
 
 /// Size from which on a message is large, and unit of the memory.
 const UNIT_BYTES: u64 = 64 * 1024;
@@ -28,12 +32,17 @@ pub(crate) const OUTPUT_BYTES_MAX: u64 = UNITS as u64 * UNIT_BYTES;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The memory of all calls.
-#[derive(Debug)]
-pub(crate) struct MemoryBudget(Arc<Semaphore>);
+#[derive(Debug, Clone)]
+pub(crate) struct MemoryBudget {
+    units: Arc<Semaphore>,
+    /// The places of the requests that wait.
+    places: Arc<Semaphore>,
+}
 
 impl Default for MemoryBudget {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(UNITS as usize)))
+        let [units, places] = [UNITS, WAITING_REQUESTS_MAX].map(|permits| Arc::new(Semaphore::new(permits as usize)));
+        Self { units, places }
     }
 }
 
@@ -50,26 +59,36 @@ fn units(bytes: u64) -> u32 {
     u32::try_from(bytes / UNIT_BYTES).unwrap_or(UNITS).min(UNITS)
 }
 
-/// Size of the message that begins with a frame. Its length follows after one byte.
-fn message_bytes<E>(first: &Result<Frame<bytes::Bytes>, E>) -> u64 {
-    let data = first.as_ref().ok().and_then(Frame::data_ref);
-    let length = data.and_then(|data| data.get(1..)?.first_chunk());
-    length.map_or(0, |length| u32::from_be_bytes(*length).into())
-}
-
 impl MemoryBudget {
-    /// Lets a large request wait for memory before its message is read.
+    /// Lets a large request wait for memory before its message is read. The body fails if too many requests wait.
     pub(crate) fn request(&self, body: Body, reservation: Reservation) -> Body {
-        let budget = Some((self.0.clone(), reservation));
-        Body::new(StreamBody::new(stream::unfold((body, budget), |(mut body, budget)| async {
-            let frame = body.frame().await?;
-            if let Some((budget, reservation)) = budget
-                && let units @ 1.. = units(message_bytes(&frame))
+        let start = Some((self.clone(), reservation, Vec::new()));
+        Body::new(StreamBody::new(stream::unfold((body, start), |(mut body, mut start)| async {
+            let mut frame = body.frame().await?;
+            if let (Some((budget, reservation, prefix)), Ok(Some(data))) =
+                (&mut start, frame.as_ref().map(Frame::data_ref))
             {
-                *reservation.0.lock() = budget.acquire_many_owned(units).await.ok();
+                // A message begins with a flag and its length, which can arrive in several frames.
+                prefix.extend(data.iter().take(5 - prefix.len()));
+                if let [_, a, b, c, d] = prefix[..] {
+                    frame = budget.wait(reservation, u32::from_be_bytes([a, b, c, d]).into()).await.and(frame);
+                    start = None;
+                }
             }
-            Some((frame, (body, None)))
+            Some((frame, (body, start)))
         })))
+    }
+
+    async fn wait(&self, reservation: &Reservation, request_bytes: u64) -> Result<(), Status> {
+        if let units @ 1.. = units(request_bytes) {
+            let reason = || {
+                format!("{WAITING_REQUESTS_MAX} large requests of this pod are waiting: send fewer at the same time")
+            };
+            let refuse = |_| with_data(failure(RequestError::TooManyRequests), "reason", &reason());
+            let _place = self.places.try_acquire().map_err(refuse)?;
+            *reservation.0.lock() = self.units.clone().acquire_many_owned(units).await.ok();
+        }
+        Ok(())
     }
 
     /// Waits for the memory of a response. The memory of the request is free then, because a call that waits while it has some could
@@ -77,7 +96,7 @@ impl MemoryBudget {
     pub(crate) async fn response(&self, reservation: &Reservation, bytes: u64) -> Result<(), Status> {
         if let units @ 1.. = units(bytes) {
             reservation.0.lock().take();
-            let permit = timeout(WAIT_TIMEOUT, self.0.clone().acquire_many_owned(units)).await;
+            let permit = timeout(WAIT_TIMEOUT, self.units.clone().acquire_many_owned(units)).await;
             let permit = permit.ok().and_then(Result::ok);
             *reservation.0.lock() =
                 Some(permit.ok_or_else(|| Status::resource_exhausted("etcdserver: too many requests"))?);

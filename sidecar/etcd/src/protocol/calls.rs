@@ -11,6 +11,7 @@ pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 /// Paths of the calls with a stream of requests.
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+pub(crate) const RESTORE: &str = "/etcdserverpb.Maintenance/Restore";
 
 /// Whether a client wants an error while there is no leader.
 pub(crate) fn needs_leader(metadata: &MetadataMap) -> bool {

@@ -23,11 +23,18 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tower::Service;
 
-/// Maximum number of calls of a connection that are open at the same time. Some clients use one stream for each watch.
-const STREAMS_MAX: u32 = 65_536;
+/// Maximum number of calls of a connection that are open at the same time. The client queues further ones, which is the only
+/// backpressure for requests. Some clients use one stream for each watch.
+const STREAMS_MAX: u32 = 2048;
 
-/// Size of the data that a client sends before the store reads its request. Each connection of the pod can use this memory.
+/// Size of the data that a client sends before the store reads its request.
 const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
+
+/// Maximum number of requests that a service may leave unread.
+pub(crate) const WAITING_REQUESTS_MAX: u32 = 120;
+
+/// The unread requests must not fill the window of their connection. Otherwise the requests that they wait for never arrive.
+const CONNECTION_WINDOW_BYTES: u32 = (WAITING_REQUESTS_MAX + 8) * STREAM_WINDOW_BYTES;
 
 /// Time to finish open calls during shutdown.
 const GRACE: Duration = Duration::from_secs(5);
@@ -35,14 +42,22 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Pause after an error of `accept`, which happens if no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves the clients of a listener until `stop`, and finishes open calls. The service must always be ready.
-pub(crate) async fn listen<C, S>(incoming: impl Stream<Item = io::Result<C>>, service: S, stop: &CancellationToken)
-where
+/// Serves the clients of a listener until `stop`, and finishes open calls.
+///
+/// `connect` returns the service for a connection, which must always be ready. Its argument closes the connection.
+pub(crate) async fn listen<C, S>(
+    incoming: impl Stream<Item = io::Result<C>>,
+    connect: impl Fn(CancellationToken) -> S,
+    stop: &CancellationToken,
+) where
     C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send> + Clone + Send + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send> + Send + 'static,
 {
     let mut http = Builder::new(TokioExecutor::new());
-    http.max_concurrent_streams(STREAMS_MAX).initial_stream_window_size(STREAM_WINDOW_BYTES).auto_date_header(false);
+    http.max_concurrent_streams(STREAMS_MAX).auto_date_header(false);
+    http.initial_stream_window_size(STREAM_WINDOW_BYTES).initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    // The remaining frames of a refused request count as errors, and must not end the connection.
+    http.max_local_error_reset_streams(None);
     let (mut incoming, mut connections, graceful) = (pin!(incoming), JoinSet::new(), GracefulShutdown::new());
     while let Some(Some(accepted)) = stop.run_until_cancelled(incoming.next()).await {
         while connections.try_join_next().is_some() {}
@@ -54,12 +69,17 @@ where
                 continue;
             }
         };
-        let service = Mutex::new(service.clone());
+        let close = CancellationToken::new();
+        let service = Mutex::new(connect(close.clone()));
         let service = service_fn(move |request: Request<Incoming>| service.lock().call(request.map(Body::new)));
         let connection = graceful.watch(http.serve_connection(TokioIo::new(stream), service));
         connections.spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "the connection of a client of the store has failed");
+            match close.run_until_cancelled(connection).await {
+                Some(Ok(())) => {}
+                Some(Err(error)) => tracing::debug!(%error, "the connection of a client of the store has failed"),
+                None => tracing::warn!(
+                    "closed the connection of a client of the store to free memory: read all responses, and use fewer connections and watches"
+                ),
             }
         });
     }

@@ -48,8 +48,10 @@ pub async fn serve<S>(incoming: impl Stream<Item = io::Result<S>>, member: Arc<M
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
+    let services = Services::new(Api(member.clone(), None));
+    let connect = |close| member.pod_memory.connect(services.clone(), close);
     tokio::select! {
-        () = listen(incoming, Services::new(Api(member.clone(), None)), &member.stopping) => {}
+        () = listen(incoming, connect, &member.stopping) => {}
         () = member.expire_leases() => {}
     }
 }

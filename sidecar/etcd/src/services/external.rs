@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 use crate::limits::bandwidth::Busy;
 use crate::limits::connection_memory::ConnectionMemory;
 use crate::limits::local_memory::{self, Reservation};
+use crate::limits::pod_memory::WAITING_BYTES_MIN;
 use crate::protocol::errors::{failure, with_data};
 use crate::services::admission::compatible;
 use crate::services::api::Api;
@@ -93,10 +94,19 @@ impl Api {
         Ok(())
     }
 
-    /// Like [`Self::check_response`], and waits for the memory of other large responses.
+    /// Like [`Self::check_response`], and waits for the memory of other responses.
     pub(crate) async fn reserve(&self, reservation: &Reservation, bytes: u64, part: u64) -> Result<(), Status> {
         self.check_response(bytes, part)?;
-        if self.1.is_some() { Ok(()) } else { self.0.budget.response(reservation, part).await }
+        if self.1.is_some() || part < WAITING_BYTES_MIN {
+            return Ok(());
+        }
+        if local_memory::is_large(part) {
+            // This frees the reservations of a client that does not read.
+            self.0.pod_memory.until_room().await;
+            self.0.budget.response(reservation, part).await?;
+        }
+        self.0.pod_memory.until_room().await;
+        Ok(())
     }
 
     /// Executes commands that the client has signed.

@@ -15,7 +15,8 @@ use sidecar_store::keyspace::{Command, Keyspace, Output, Reply};
 use tonic::{Request, Response, Status};
 
 use crate::limits::bandwidth::STEP_BYTES;
-use crate::limits::local_memory::{self, Reservation};
+use crate::limits::local_memory::Reservation;
+use crate::limits::pod_memory::WAITING_BYTES_MIN;
 use crate::protocol::change::{Change, check_size};
 use crate::protocol::convert::{self, rejection};
 use crate::protocol::steps::decode_transaction;
@@ -41,7 +42,7 @@ impl Kv for Api {
     async fn range_stream(&self, request: Request<RangeRequest>) -> Result<Response<Self::RangeStreamStream>, Status> {
         let parts = match self.read(request).await? {
             Read::Whole(response) => stream::iter([Ok(response)]).boxed(),
-            Read::Parts(parts) => stream::iter(parts).boxed(),
+            Read::Parts(parts) => parts.into_stream().boxed(),
         };
         let response = |part| RangeStreamResponse { range_response: Some(part) };
         Ok(Response::new(parts.map_ok(response).boxed()))
@@ -92,7 +93,7 @@ impl Api {
                 (bytes, fits(bytes).then(|| keyspace.range(&range).map_err(rejection)))
             })
         };
-        let (bytes, mut output) = read(|bytes| !local_memory::is_large(bytes))?;
+        let (bytes, mut output) = read(|bytes| bytes < WAITING_BYTES_MIN)?;
         if output.is_none() {
             self.reserve(&reservation, bytes, bytes.min(PART_BYTES)).await?;
             if bytes <= PART_BYTES {

@@ -1,10 +1,9 @@
 //! Large reads. Their keys are taken from the history when the client has received the previous ones, so the whole response is never in
 //! memory.
 
-use std::iter;
 use std::sync::Arc;
 
-use futures::stream;
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderValue};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
@@ -39,17 +38,32 @@ impl RangeParts {
         Ok(Self { member: member.clone(), _hold: hold, reader, end: Some(end) })
     }
 
+    /// Reads each part when there is memory for it.
+    pub(crate) fn into_stream(self) -> impl Stream<Item = Result<RangeResponse, Status>> {
+        stream::unfold(self, async |mut parts| {
+            parts.end.as_ref()?;
+            parts.member.pod_memory.until_room().await;
+            Some((parts.next()?, parts))
+        })
+    }
+
     /// All parts as one message: the fields of a message can come in any order, and repeatedly.
     pub(crate) async fn into_message(self) -> Result<EncodedBody, Status> {
         let sizes = self.clone().map(|part| part.map(|part| part.encoded_len()));
         let size = tokio::task::spawn_blocking(|| sizes.sum::<Result<usize, Status>>()).await;
         let size = u32::try_from(size.map_err(|error| Status::internal(error.to_string()))??);
         let size = size.map_err(|_| Status::resource_exhausted("the response is too large: use `limit`"))?;
-        let prefix = Frame::data([&[0], &size.to_be_bytes()[..]].concat().into());
-        let parts = self.map(|part| part.map(|part| Frame::data(part.encode_to_vec().into())));
+        // A frame with only the prefix could wait for the client, and the call would keep its reservation with almost no counted memory.
+        let mut prefix = [&[0], &size.to_be_bytes()[..]].concat();
+        let parts = self.into_stream().map_ok(move |part| {
+            let mut bytes = std::mem::take(&mut prefix);
+            bytes.reserve_exact(part.encoded_len());
+            part.encode_raw(&mut bytes);
+            Frame::data(bytes.into())
+        });
         let status = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
-        let frames = iter::once(Ok(prefix)).chain(parts).chain(iter::once(Ok(Frame::trailers(status))));
-        Ok(EncodedBody::new(Body::new(StreamBody::new(stream::iter(frames)))))
+        let frames = parts.chain(stream::iter([Ok(Frame::trailers(status))]));
+        Ok(EncodedBody::new(Body::new(StreamBody::new(frames))))
     }
 }
 

@@ -30,7 +30,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::limits::connection_memory::Part;
+use crate::limits::connection_memory::{ConnectionMemory, Part};
 use crate::protocol::calls::needs_leader;
 use crate::protocol::events::EncodedEvent;
 use crate::protocol::watch_ids::WatchIds;
@@ -69,8 +69,10 @@ impl Watch for Api {
         // One part waits for a slow client. Everything else waits in the history.
         let (responses, receiver) = mpsc::channel(1);
         let needs_leader = needs_leader(request.metadata());
+        let memory = self.1.as_ref().map(|client| &client.memory).or_else(|| request.extensions().get()).cloned();
         let stream = WatchStream {
             api: self.clone(),
+            memory,
             member: self.0.clone(),
             caller: self.caller(request.metadata()).await?,
             judged: None,
@@ -93,6 +95,8 @@ impl Watch for Api {
 /// One stream with its watchers.
 struct WatchStream {
     api: Api,
+    /// `None` for the watches of locks and elections, whose call counts instead.
+    memory: Option<ConnectionMemory>,
     member: Arc<Member>,
     caller: Caller,
     /// The roles and rules by which all watchers were judged.
@@ -117,7 +121,8 @@ struct Watched {
     /// Whether nothing was sent since the last notification of progress.
     is_quiet: bool,
     /// A client outside the group has a limited number of them.
-    _place: Option<(OwnedSemaphorePermit, Part)>,
+    _place: Option<OwnedSemaphorePermit>,
+    _memory: Option<Part>,
 }
 
 impl WatchStream {
@@ -174,9 +179,7 @@ impl WatchStream {
         let (key, end) = (std::mem::take(&mut request.key), std::mem::take(&mut request.range_end));
         let range = KeyRange::new(if key.is_empty() { vec![0] } else { key }, end);
         let refused = self.api.authorise(&self.caller, &reads(&range)).await.err();
-        let place = self.api.1.as_ref().map(|client| {
-            client.watches.clone().try_acquire_owned().map(|permit| (permit, client.memory.watch(range.bytes())))
-        });
+        let place = self.api.1.as_ref().map(|client| client.watches.clone().try_acquire_owned());
         // The client can repeat a filter any number of times.
         let filters = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
         request.filters = filters.into_iter().filter(|filter| request.filters.contains(filter)).collect();
@@ -201,6 +204,7 @@ impl WatchStream {
             return self.send(revision, WatchResponse { cancel_reason: reason.to_owned(), ..refusal }).await;
         }
         let watch_id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        let memory = self.memory.as_ref().map(|memory| memory.watch(range.bytes()));
         let (start, stream) = (request.start_revision, self.changed.clone());
         let (revision, compacted, watcher) = self.member.update_watchers(|state, watchers| {
             let keyspace = state.keyspace();
@@ -227,7 +231,8 @@ impl WatchStream {
             self.progress = Some(interval);
         }
         let place = place.and_then(Result::ok);
-        self.watchers.insert(watch_id, Watched { watcher, options: request, is_quiet: true, _place: place });
+        self.watchers
+            .insert(watch_id, Watched { watcher, options: request, is_quiet: true, _place: place, _memory: memory });
         Ok(())
     }
 

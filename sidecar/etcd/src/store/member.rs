@@ -20,6 +20,7 @@ use tonic::Status;
 use crate::limits::bandwidth::Shares;
 use crate::limits::connection_memory::Memory;
 use crate::limits::local_memory::MemoryBudget;
+use crate::limits::pod_memory::PodMemory;
 use crate::limits::rates::Rates;
 use crate::protocol::convert::{cluster_id, rejection};
 use crate::protocol::errors::{failure, not_signed};
@@ -56,7 +57,8 @@ pub struct Member {
     /// Memory for the bodies of clients outside the group.
     pub(crate) memory: Arc<Memory>,
     pub(crate) shares: Shares,
-    /// Memory for the large messages of all other clients.
+    /// Memory for all other clients, and for their large messages.
+    pub(crate) pod_memory: Arc<PodMemory>,
     pub(crate) budget: MemoryBudget,
     /// The queue of requests that visit many keys.
     pub(crate) scans: tokio::sync::Mutex<()>,
@@ -117,6 +119,7 @@ impl Member {
             rates: Rates::default(),
             memory: Arc::default(),
             shares: Shares::default(),
+            pod_memory: Arc::default(),
             budget: MemoryBudget::default(),
             scans: tokio::sync::Mutex::default(),
             stopping: CancellationToken::new(),

@@ -2,6 +2,7 @@
 
 mod admission;
 mod forwarder;
+mod pod;
 
 use std::convert::Infallible;
 use std::time::UNIX_EPOCH;
@@ -27,7 +28,7 @@ use tonic::transport::Server;
 use tower::Service;
 
 use super::*;
-use crate::protocol::calls::{KEEP_ALIVE, SUBMIT};
+use crate::protocol::calls::{KEEP_ALIVE, SUBMIT, WATCH};
 use crate::protocol::errors::failure;
 use crate::protocol::listener::listen;
 use crate::{Login, Remote, Services, forward};
@@ -546,7 +547,7 @@ where
     Endpoint::from_static("http://store").connect_with_connector_lazy(tower::service_fn(move |_| {
         let ((client, server), services) = (tokio::io::duplex(64 * 1024), services.clone());
         let incoming = futures::stream::iter([Ok(server)]).chain(futures::stream::pending());
-        tokio::spawn(async move { listen(incoming, services, &CancellationToken::new()).await });
+        tokio::spawn(async move { listen(incoming, |_| services.clone(), &CancellationToken::new()).await });
         async { Ok::<_, std::io::Error>(TokioIo::new(client)) }
     }))
 }

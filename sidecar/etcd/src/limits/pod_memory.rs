@@ -1,0 +1,142 @@
+//! Memory for all clients of a local listener: the containers of a pod, or the clients of a standalone store.
+//!
+//! Their connections count in a [`Memory`] of their own, so clients outside the group cannot displace them. These clients are busy
+//! rather than hostile, so closing a connection is the last resort:
+//!
+//! - A response is built only when the earlier ones are almost sent.
+//! - A call or a request above its limit is refused. It cannot wait: its unread data would fill the HTTP/2 window of the connection, which
+//!   the accepted requests need.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::future::{BoxFuture, ready};
+use http::{Request, Response};
+use http_body_util::{BodyStream, StreamBody};
+use parking_lot::Mutex;
+use sidecar_consensus::RequestError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tonic::body::Body;
+use tower::Service;
+
+use crate::limits::connection_memory::{ConnectionMemory, Memory};
+use crate::protocol::calls::{KEEP_ALIVE, RESTORE, WATCH};
+use crate::protocol::errors::{failure, with_data};
+
+/// Size of all requests that have no response yet, in bytes.
+const REQUEST_BYTES_MAX: usize = 24 * 1024 * 1024;
+
+/// Size of all connections, calls and watches above which new calls are refused. All calls that one connection can have fit, and
+/// [`Memory`] closes no connection yet.
+const OPEN_BYTES_MAX: usize = 36 * 1024 * 1024;
+
+/// Size of the unsent responses above which the next ones wait.
+const UNSENT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// A smaller response never waits. The memory of its call covers it.
+pub(crate) const WAITING_BYTES_MIN: u64 = 4 * 1024;
+
+/// Time for a client to take its responses while others wait. A program can block its event loop for some seconds.
+const UNSENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The memory of all clients of a listener.
+#[derive(Debug)]
+pub(crate) struct PodMemory {
+    connections: Arc<Memory>,
+    /// Has a permit for each free byte.
+    requests: Arc<Semaphore>,
+    /// The queue of responses that wait.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Default for PodMemory {
+    fn default() -> Self {
+        let requests = Arc::new(Semaphore::new(REQUEST_BYTES_MAX));
+        Self { connections: Arc::default(), requests, turn: tokio::sync::Mutex::default() }
+    }
+}
+
+impl PodMemory {
+    /// Counts the memory of one connection to a service. The caller closes the connection when `close` is cancelled.
+    pub(crate) fn connect<S>(self: &Arc<Self>, service: S, close: CancellationToken) -> PodConnection<S> {
+        let memory = ConnectionMemory::new(self.connections.clone(), "pod".into(), close);
+        PodConnection { service, pod: self.clone(), memory }
+    }
+
+    /// Waits until another response may be built.
+    pub(crate) async fn until_room(&self) {
+        let _turn = self.turn.lock().await;
+        self.connections.until_sent(UNSENT_BYTES_MAX, UNSENT_TIMEOUT).await;
+    }
+
+    /// Counts a request while it arrives, and until both results are dropped. The body fails above the limit.
+    fn request(&self, body: Body) -> (Body, Arc<Mutex<Option<OwnedSemaphorePermit>>>) {
+        let (free, used) = (self.requests.clone(), Arc::new(Mutex::new(None::<OwnedSemaphorePermit>)));
+        let growing = used.clone();
+        let frames = BodyStream::new(body).map(move |frame| {
+            let frame = frame?;
+            let bytes = u32::try_from(frame.data_ref().map_or(0, Bytes::len)).unwrap_or(u32::MAX);
+            let more =
+                free.clone().try_acquire_many_owned(bytes).map_err(|_| busy("open requests", REQUEST_BYTES_MAX))?;
+            match &mut *growing.lock() {
+                Some(permit) => permit.merge(more),
+                first @ None => *first = Some(more),
+            }
+            Ok::<_, Status>(frame)
+        });
+        (Body::new(StreamBody::new(frames)), used)
+    }
+}
+
+fn busy(what: &str, max: usize) -> Status {
+    let reason = format!("the {what} of this pod have reached {} MiB: have fewer of them at the same time", max >> 20);
+    with_data(failure(RequestError::TooManyRequests), "reason", &reason)
+}
+
+/// A service for one connection. Its requests have the [`ConnectionMemory`] as an extension.
+pub(crate) struct PodConnection<S> {
+    service: S,
+    pod: Arc<PodMemory>,
+    memory: ConnectionMemory,
+}
+
+impl<S> Service<Request<Body>> for PodConnection<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.service.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if self.pod.connections.open_bytes() >= OPEN_BYTES_MAX {
+            return Box::pin(ready(Ok(busy("connections, calls and watches", OPEN_BYTES_MAX).into_http())));
+        }
+        let (memory, call) = (self.memory.clone(), self.memory.call());
+        request.extensions_mut().insert(memory.clone());
+
+        // Only one message of a stream is in memory at a time.
+        let mut request_memory = None;
+        if ![WATCH, KEEP_ALIVE, RESTORE].contains(&request.uri().path()) {
+            let (body, used) = self.pod.request(std::mem::take(request.body_mut()));
+            (*request.body_mut(), request_memory) = (body, Some(used));
+        }
+
+        let response = self.service.call(request);
+        Box::pin(async move {
+            let response = response.await?;
+            drop(request_memory);
+            Ok(response.map(|body| memory.response(body, call)))
+        })
+    }
+}
