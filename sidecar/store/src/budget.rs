@@ -20,6 +20,7 @@ impl Budget {
     /// Executes a command of a caller, or of the store itself, within the budget.
     ///
     /// Version 2 refuses a command above the budget. In version 1 the command must take effect, so only its reply is left out.
+    /// The values that it keeps with `ignore_value` need no memory, because versions share them.
     pub(crate) fn execute(
         &mut self,
         state: &mut ReplicatedState,

@@ -175,3 +175,21 @@ fn copies_of_a_value_count_for_the_whole_envelope() {
     assert_eq!(replies.iter().position(Result::is_err), Some(24));
     assert!(replies[255].is_ok(), "a command without a cost still takes effect");
 }
+
+/// Version 1 cannot refuse these commands, because members of earlier releases have executed them.
+#[test]
+fn version_1_keeps_one_copy_of_a_value_that_stays() {
+    let mut group = Group::new(ReplicatedState::default());
+    group.apply(&[transaction(vec![Operation::Put(put("a", 100_000))])]);
+    let copy = transaction(vec![Operation::Put(Put { ignore_value: true, ..put("a", 0) })]);
+    group.apply(&vec![copy; 256]);
+
+    let from_snapshot = ReplicatedState::decode(&group.state.encode()[..]).unwrap();
+    for state in [group.state, from_snapshot] {
+        let all = KeyRange::prefix([]);
+        let values: Vec<&[u8]> =
+            state.keyspace().events(&all, 0).unwrap().map(|event| event.borrowed().0.value).collect();
+        assert_eq!((values.len(), values[0].len()), (257, 100_000));
+        assert!(values.iter().all(|value| std::ptr::eq(*value, values[0])), "all versions share their memory");
+    }
+}

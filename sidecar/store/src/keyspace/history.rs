@@ -18,14 +18,16 @@ pub(super) struct Version {
     pub(super) lease: i64,
     /// The caller that has written this version.
     pub(super) writer: Writer,
-    pub(super) value: Box<[u8]>,
+    /// Versions share a value that `ignore_value` keeps, because logs of version 1 can keep it any number of times. All sizes count
+    /// it for each version, as a snapshot does.
+    pub(super) value: Arc<[u8]>,
     /// First step of the proof of the author. Only the current version of a key has one.
     pub(super) proof: Option<Arc<Step>>,
 }
 
 impl Version {
     pub(super) fn deletion(revision: i64) -> Self {
-        let value = Box::default();
+        let value = Arc::default();
         Self { mod_revision: revision, create_revision: 0, version: 0, lease: 0, writer: 0, value, proof: None }
     }
 

@@ -250,7 +250,8 @@ impl Keyspace {
 
     fn restore_record(&mut self, record: &Record<'_>) {
         let Record { mod_revision, create_revision, version, lease, writer, value, .. } = *record;
-        let value = value.into();
+        let kept = self.latest(record.key).map(|previous| &previous.value).filter(|previous| ***previous == *value);
+        let value = kept.map_or_else(|| value.into(), Arc::clone);
         let version = Version { mod_revision, create_revision, version, lease, writer, value, proof: None };
         let key = self.insert(record.key, version);
         if mod_revision >= self.compacted {
