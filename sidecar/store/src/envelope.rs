@@ -150,7 +150,7 @@ impl Writer {
 }
 
 /// The reason why an envelope has changed nothing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum EnvelopeError {
     #[error("the key of the sidecar is not certified, or another process with this hotkey has replaced the key")]
@@ -161,6 +161,9 @@ pub enum EnvelopeError {
     Repeated,
     #[error("the envelope has the number {found}, and the next one is {next}: send the missing envelopes first")]
     Gap { found: u64, next: u64 },
+    /// Never the result of a log entry. Only clients that have announced that they split envelopes get it.
+    #[error("the commands at the positions {positions:?} would fail: send each of them alone")]
+    Mixed { positions: Vec<usize> },
 }
 
 impl ReplicatedState {
@@ -294,7 +297,23 @@ impl ReplicatedState {
 
     /// Checks a command of a caller before the log, as `apply` would at this moment.
     pub fn check_request(&self, caller: &str, command: &keyspace::Command) -> Result<(), KeyspaceError> {
-        self.check_in_share(self.author(caller, command)?, command)
+        self.check_in_share(self.author(caller, command)?, command).map(drop)
+    }
+
+    /// Positions of the commands in an envelope that are expected to fail. Each one is checked against the present keys, with the quota
+    /// that the earlier ones leave. So a command that depends on an earlier one can be among them, and succeed afterwards.
+    pub fn failing_commands(&self, caller: &str, commands: &[keyspace::Command]) -> Vec<usize> {
+        let (mut used, mut failing) = (keyspace::Usage::default(), Vec::new());
+        for (position, command) in commands.iter().enumerate() {
+            let with_rest = |author: keyspace::Author<'_>| {
+                self.check_in_share(keyspace::Author { quota: author.quota.saturating_sub(used), ..author }, command)
+            };
+            match self.author(caller, command).and_then(with_rest) {
+                Ok(growth) => used += growth,
+                Err(_) => failing.push(position),
+            }
+        }
+        failing
     }
 
     /// The caller with its limits, if it has the rights and there is space.

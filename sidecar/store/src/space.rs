@@ -55,9 +55,10 @@ impl ReplicatedState {
         }
     }
 
-    /// Whether [`Self::execute_in_share`] would refuse a command.
-    pub(crate) fn check_in_share(&self, author: Author<'_>, command: &Command) -> Result<(), KeyspaceError> {
-        let check = |author| command.transaction().map_or(Ok(()), |changes| self.keyspace.check(changes, Some(author)));
+    /// Whether [`Self::execute_in_share`] would refuse a command. If not, returns how much more the author would store.
+    pub(crate) fn check_in_share(&self, author: Author<'_>, command: &Command) -> Result<Usage, KeyspaceError> {
+        let check =
+            |author| command.transaction().map_or(Ok(Usage::default()), |changes| self.keyspace.check(changes, author));
         self.without_room(author, command)?.map_or_else(|| check(author), |author| check(author).map_err(as_no_space))
     }
 

@@ -4,6 +4,8 @@
 //! little under load, and the commands of a caller take effect in their order.
 //!
 //! After a timeout, an empty envelope with the same number closes the gap.
+//!
+//! A member refuses an envelope as a whole. The commands that it has named then get an envelope each, and the others still share theirs.
 
 use std::fmt;
 use std::sync::Arc;
@@ -133,6 +135,13 @@ struct Session {
     is_in_doubt: bool,
 }
 
+/// The reply to the commands of an envelope.
+enum Sent {
+    Executed(Vec<KeysReply>),
+    /// Nothing has changed, because the commands at these positions would fail.
+    Mixed(Vec<usize>),
+}
+
 impl WriterTask {
     async fn run(mut self) {
         let (mut session, mut waiting) = (None, Vec::new());
@@ -159,12 +168,16 @@ impl WriterTask {
             }
             let start = Instant::now();
             match self.send(&mut session, &batch).await {
-                Ok(replies) => {
+                Ok(Sent::Executed(replies)) => {
                     delay = RequestError::TimedOut;
                     batch.into_iter().zip(replies).for_each(|(sent, reply)| drop(sent.caller.send(Ok(reply))));
                     self.gather(&mut waiting, count, start.elapsed()).await;
                 }
-                // A member refuses an envelope as a whole, also for a limit that only one command or their sum exceeds.
+                Ok(Sent::Mixed(positions)) => {
+                    let mark = |(position, sent)| Waiting { is_alone: positions.contains(&position), ..sent };
+                    waiting.splice(..0, batch.into_iter().enumerate().map(mark));
+                }
+                // All commands would fail, or their sum exceeds a limit.
                 Err(RequestError::Denied) if count > 1 => {
                     waiting.splice(..0, batch.into_iter().map(|refused| Waiting { is_alone: true, ..refused }));
                 }
@@ -194,7 +207,7 @@ impl WriterTask {
         }
     }
 
-    async fn send(&self, session: &mut Option<Session>, batch: &[Waiting]) -> Result<Vec<KeysReply>, RequestError> {
+    async fn send(&self, session: &mut Option<Session>, batch: &[Waiting]) -> Result<Sent, RequestError> {
         for _ in 0..KEYS_MAX {
             let current = match session {
                 Some(session) => session,
@@ -207,7 +220,12 @@ impl WriterTask {
             if !current.is_in_doubt {
                 let commands = batch.iter().map(|waiting| waiting.command.clone()).collect();
                 match self.submit(current, commands).await? {
-                    Reply::Envelope(Ok(replies)) => return Ok(replies),
+                    Reply::Envelope(Ok(replies)) => return Ok(Sent::Executed(replies)),
+                    Reply::Envelope(Err(EnvelopeError::Mixed { positions })) => {
+                        // Otherwise, the same envelope would follow.
+                        let is_split = batch.len() > 1 && positions.iter().any(|position| *position < batch.len());
+                        return if is_split { Ok(Sent::Mixed(positions)) } else { Err(RequestError::Denied) };
+                    }
                     Reply::Envelope(Err(EnvelopeError::Repeated)) => return Err(RequestError::TimedOut),
                     _ => {}
                 }
@@ -225,10 +243,11 @@ impl WriterTask {
             Ok(Reply::Envelope(Ok(_) | Err(EnvelopeError::Repeated))) => {
                 (session.next, session.is_in_doubt) = (session.next + 1, false);
             }
+            Ok(Reply::Envelope(Err(EnvelopeError::Mixed { .. })))
+            | Err(RequestError::Denied | RequestError::TooManyRequests) => {}
             Ok(Reply::Envelope(Err(error))) => {
                 tracing::info!(%error, "the group refused an envelope: will use a new key");
             }
-            Err(RequestError::Denied | RequestError::TooManyRequests) => {}
             _ => session.is_in_doubt = true,
         }
         reply

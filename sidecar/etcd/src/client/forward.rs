@@ -38,7 +38,7 @@ use tonic::{Code, Request, Response, Status, Streaming, client, server};
 
 use self::rate::{Priority, RateQueue};
 use crate::limits::pod_memory::PodMemory;
-use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, RESTORE, SUBMIT, WATCH, needs_leader};
+use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, RESTORE, SPLITS, SUBMIT, WATCH, needs_leader};
 use crate::protocol::change::{Change, check_size};
 use crate::protocol::convert::{cluster_id, rejection};
 use crate::protocol::errors::failure;
@@ -153,7 +153,10 @@ impl Members {
         let send = |member| async {
             let mut grpc = client::Grpc::new(member).max_decoding_message_size(usize::MAX);
             grpc.ready().await.map_err(|error: tonic::transport::Error| Status::from_error(Box::new(error)))?;
-            let request = with_leader(Request::new(message.clone()), needs_leader || is_renewal);
+            let mut request = with_leader(Request::new(message.clone()), needs_leader || is_renewal);
+            if path == SUBMIT {
+                request.metadata_mut().insert(SPLITS, tonic::metadata::MetadataValue::from_static("true"));
+            }
             let mut messages = grpc.server_streaming(request, path.clone(), RawCodec).await?.into_inner();
             // Until the first message, another member can still respond.
             let first = messages.message().await?;

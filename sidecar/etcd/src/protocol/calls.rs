@@ -5,6 +5,9 @@ use tonic::metadata::MetadataMap;
 /// Path of the call that executes an [`sidecar_consensus::ExternalRequest`].
 pub(crate) const SUBMIT: &str = "/mycelium.store.v1.Store/Submit";
 
+/// Metadata of this call: the client splits an envelope after [`sidecar_store::envelope::EnvelopeError::Mixed`].
+pub(crate) const SPLITS: &str = "splits-envelopes";
+
 /// Path of the call with a transaction.
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 

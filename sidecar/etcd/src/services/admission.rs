@@ -2,9 +2,12 @@
 //!
 //! This member may not have the latest state. So it refuses a command only after it has confirmed a read.
 //!
-//! An envelope from outside the group is signed as a whole. If it is refused, its number stays free. The sidecar of the client then
-//! sends each command again without a signature, and gets the reason. If only some commands would fail, the envelope goes to the log,
-//! because the others must take effect. Its caller pays for it several times.
+//! An envelope from outside the group is signed as a whole. If it is refused, its number stays free. If only some commands would fail,
+//! the reply names them, and the sidecar of the client signs the others again. It sends a command that is refused alone once more without
+//! a signature, and gets the reason.
+//!
+//! Sidecars of earlier releases do not split envelopes, and would lose the other commands. So their envelope goes to the log if any
+//! command can change something, and its caller pays for it several times.
 
 use std::sync::Arc;
 
@@ -21,7 +24,7 @@ use crate::protocol::errors::failure;
 use crate::services::api::Api;
 use crate::store::clients::Caller;
 
-/// An envelope with commands that fail counts this many times its size in addition.
+/// An envelope in the log with commands that fail counts this many times its size in addition.
 const FAILURE_PENALTY: u64 = 7;
 
 impl Api {
@@ -39,11 +42,13 @@ impl Api {
     }
 
     /// Checks a command of `bytes` that a client outside the group has signed. Returns its reply, if it needs no log entry.
+    /// `splits` is whether the client splits envelopes.
     pub(crate) async fn admit_signed(
         &self,
         caller: &Arc<str>,
         command: &mut Command,
         bytes: u64,
+        splits: bool,
     ) -> Result<Option<Reply>, Status> {
         let mut check = || {
             self.0.read_state(|state| match command {
@@ -58,14 +63,20 @@ impl Api {
             checked = check();
         }
         match (checked, command) {
-            (Ok(()), Command::Envelope(envelope)) => self.admit_commands(caller, envelope, bytes).await.map(|()| None),
+            (Ok(()), Command::Envelope(envelope)) => self.admit_commands(caller, envelope, bytes, splits).await,
             (Ok(()), _) => Ok(None),
             (Err(EnvelopeError::Repeated), Command::Envelope(envelope)) => Ok(Some(self.0.repeated(envelope))),
             (Err(error), _) => Ok(Some(Reply::Envelope(Err(error)))),
         }
     }
 
-    async fn admit_commands(&self, name: &Arc<str>, envelope: &Envelope, bytes: u64) -> Result<(), Status> {
+    async fn admit_commands(
+        &self,
+        name: &Arc<str>,
+        envelope: &Envelope,
+        bytes: u64,
+        splits: bool,
+    ) -> Result<Option<Reply>, Status> {
         let (caller, commands) = (Some(name.clone()), &envelope.commands);
         let transactions = || commands.iter().filter_map(keyspace::Command::transaction);
         let writes = &self.0.shares.writes;
@@ -82,21 +93,29 @@ impl Api {
         let cost = self.0.read(|keyspace| keyspace.cost(transactions(), ENTRY_COST_MAX));
         self.reserve(&Reservation::default(), cost, cost).await?;
 
-        let fails =
-            |command: &&keyspace::Command| self.0.read_state(|state| state.check_request(name, command).is_err());
-        let mut failures = commands.iter().filter(fails).count();
-        if failures > 0 {
+        let check = || self.0.read_state(|state| state.failing_commands(name, commands));
+        let mut failing = check();
+        if !failing.is_empty() {
             self.0.confirm_read().await?;
-            failures = commands.iter().filter(fails).count();
+            failing = check();
         }
-        // A command that fails changes nothing for the next one. So this is exact if all of them fail.
-        if failures > 0 && failures == commands.len() {
-            return Err(failure(RequestError::Denied));
+        if !failing.is_empty() {
+            // A command without an effect changes nothing for the next one. So this refusal is exact.
+            let has_effect = |(position, command): (usize, &keyspace::Command)| {
+                !failing.contains(&position) && !command.transaction().is_some_and(Transaction::is_read_only)
+            };
+            if !commands.iter().enumerate().any(has_effect) {
+                return Err(failure(RequestError::Denied));
+            }
+            if splits {
+                return Ok(Some(Reply::Envelope(Err(EnvelopeError::Mixed { positions: failing }))));
+            }
+            writes.spend(name, FAILURE_PENALTY * bytes);
         }
         // Only now, because the client sends refused commands again to get the reason.
         self.count_steps(&caller, uses.len());
-        writes.spend(name, cost + if failures > 0 { FAILURE_PENALTY * bytes } else { 0 });
-        Ok(())
+        writes.spend(name, cost);
+        Ok(None)
     }
 }
 

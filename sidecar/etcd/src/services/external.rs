@@ -19,6 +19,7 @@ use crate::limits::bandwidth::Busy;
 use crate::limits::connection_memory::ConnectionMemory;
 use crate::limits::local_memory::{self, Reservation};
 use crate::limits::pod_memory::WAITING_BYTES_MIN;
+use crate::protocol::calls::SPLITS;
 use crate::protocol::errors::{failure, with_data};
 use crate::services::admission::compatible;
 use crate::services::api::Api;
@@ -114,7 +115,7 @@ impl Api {
         let client =
             self.1.as_ref().ok_or_else(|| Status::unimplemented("this call is for clients outside the group"))?;
         self.caller(request.metadata()).await?;
-        let bytes = request.get_ref().len();
+        let (bytes, splits) = (request.get_ref().len(), request.metadata().contains_key(SPLITS));
         // Few requests have their turn at the same time, so only few are decoded.
         let _turn = self.0.shares.start_write(&client.name, bytes).await.map_err(|Busy| self.busy("write"))?;
         let mut signed = ExternalRequest::decode(&request.into_inner())
@@ -126,7 +127,7 @@ impl Api {
             if matches!(command, Command::Envelope(envelope) if envelope.hotkey != client.hotkey) {
                 return Err(failure(RequestError::NotSigned));
             }
-            known = self.admit_signed(&client.name, command, bytes as u64).await?;
+            known = self.admit_signed(&client.name, command, bytes as u64, splits).await?;
         }
         let reply = match known {
             Some(reply) => ExternalReply::Executed(reply),

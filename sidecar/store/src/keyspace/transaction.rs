@@ -104,6 +104,8 @@ struct Chosen<'a> {
     /// Whether each transaction has succeeded, in the order in which `run` needs this.
     branches: Vec<bool>,
     puts: Vec<&'a Put>,
+    /// How much more the author stores afterwards, at most.
+    growth: Usage,
 }
 
 /// What all versions of a transaction have in common.
@@ -183,9 +185,9 @@ impl Keyspace {
         Ok(self.run(transaction, &mut branches.into_iter(), Stamp { revision: self.revision + 1, writer }))
     }
 
-    /// Returns the error that [`Self::execute`] would return.
-    pub(crate) fn check(&self, transaction: &Transaction, author: Option<Author<'_>>) -> Result<(), KeyspaceError> {
-        self.choose(transaction, author).map(drop)
+    /// Returns the error that [`Self::execute`] would return, or how much more the author would store.
+    pub(crate) fn check(&self, transaction: &Transaction, author: Author<'_>) -> Result<Usage, KeyspaceError> {
+        self.choose(transaction, Some(author)).map(|chosen| chosen.growth)
     }
 
     /// Checks everything that can fail.
@@ -198,13 +200,13 @@ impl Keyspace {
         let mut chosen = Chosen::default();
         self.choose_branches(transaction, &mut chosen)?;
         if let Some(author) = author.filter(|_| !chosen.puts.is_empty()) {
-            self.check_quota(author, &chosen.puts)?;
+            chosen.growth = self.check_quota(author, &chosen.puts)?;
         }
         Ok(chosen)
     }
 
-    /// Checks what the author would store. Keys that the same transaction deletes still count.
-    fn check_quota(&self, Author { name, quota }: Author<'_>, puts: &[&Put]) -> Result<(), KeyspaceError> {
+    /// Checks what the author would store, and returns the growth. Keys that the same transaction deletes still count.
+    fn check_quota(&self, Author { name, quota }: Author<'_>, puts: &[&Put]) -> Result<Usage, KeyspaceError> {
         let (writer, used) = (self.writers.find(name), self.writers.usage(name));
         let (mut added, mut replaced) = (Usage::default(), Usage::default());
         for put in puts {
@@ -222,7 +224,7 @@ impl Keyspace {
         if added.bytes > replaced.bytes && used.bytes + added.bytes - replaced.bytes > quota.bytes {
             return Err(KeyspaceError::TooManyBytes { bytes: used.bytes, max: quota.bytes });
         }
-        Ok(())
+        Ok(added.saturating_sub(replaced))
     }
 
     /// Decides which operations are executed, and checks them.

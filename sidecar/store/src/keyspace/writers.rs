@@ -22,6 +22,10 @@ impl Usage {
     pub(super) fn of(key: &[u8], value: &[u8]) -> Self {
         Self { keys: 1, bytes: wide(key.len() + value.len()) }
     }
+
+    pub(crate) fn saturating_sub(self, other: Self) -> Self {
+        Self { keys: self.keys.saturating_sub(other.keys), bytes: self.bytes.saturating_sub(other.bytes) }
+    }
 }
 
 impl AddAssign for Usage {

@@ -1,13 +1,16 @@
 //! What reaches the log from a client outside the group.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use ed25519_dalek::SigningKey;
+use futures::future::join_all;
 use sidecar_store::keyspace::{self, KeyRange, KeyspaceError, Operation, Range};
 
 use super::*;
 use crate::RawCodec;
 
-/// A miner that signs its envelopes itself.
+/// A miner that signs its envelopes itself. Like the sidecars of earlier releases, it cannot split a refused one.
 struct Miner {
     group: Group,
     channel: Channel,
@@ -101,9 +104,71 @@ async fn commands_take_effect_if_only_their_sum_is_too_large() {
         let request = PutRequest { key: name.into(), prev_kv: true, ..PutRequest::default() };
         client.call::<_, PutResponse>("/etcdserverpb.KV/Put", request)
     };
-    for response in futures::future::join_all(names.map(replace)).await {
+    for response in join_all(names.map(replace)).await {
         assert_eq!(response.unwrap().prev_kv.unwrap().value.len(), 1_000_000);
     }
+    outside.stop.cancel();
+    group.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn command_that_changes_nothing_takes_no_refused_one_into_the_log() {
+    let miner = Miner::certified().await;
+    let commands = vec![fake::put("shared/a", "1"), keyspace::Command::Execute(keyspace::Transaction::default())];
+    assert_eq!(miner.submit(miner.envelope(1, commands)).await, (Err(Code::PermissionDenied), false));
+    miner.group.end().await;
+}
+
+/// Whether any file in a folder contains these bytes.
+fn is_on_disk(folder: &Path, bytes: &[u8]) -> bool {
+    std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).any(|path| {
+        if path.is_dir() {
+            return is_on_disk(&path, bytes);
+        }
+        // The entries of these tests are at the start of the log.
+        std::fs::read(path).unwrap().windows(bytes.len()).take(512 * 1024).any(|window| window == bytes)
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_commands_reach_no_disk_and_the_others_of_their_envelope_take_effect() {
+    let (group, key) = (Group::formed().await, FakeKey::new(8));
+    observe_external_clients(&group, hotkey(9), key.hotkey());
+    let (outside, own) = (Outside::new(&group, key.hotkey()), format!("miners/{}", key.hotkey()));
+    let client = outside.client(&group, key);
+    client.put(&format!("{own}/first"), "").await.unwrap();
+
+    // A miner may store 64 KiB. Each of the three large values would fit alone.
+    let writes = [
+        (format!("{own}/small-1"), 10, None),
+        (format!("{own}/small-2"), 10, None),
+        ("shared/denied".to_owned(), 10, Some("permission denied")),
+        (format!("{own}/large-1"), 30_000, None),
+        (format!("{own}/large-2"), 30_000, None),
+        (format!("{own}/large-3"), 30_000, Some("its limit is 65536")),
+        (format!("{own}/small-3"), 10, None),
+        (format!("{own}/small-4"), 10, None),
+    ];
+    let write = async |(position, (key, bytes, _)): (u64, &(String, usize, Option<&str>))| {
+        tokio::time::sleep(Duration::from_millis(position)).await;
+        client.put(key, vec![0; *bytes]).await
+    };
+    let proposals = || group.members.iter().map(|(member, ..)| member.proposals()).sum::<u64>();
+    // After this, the next envelope waits for bandwidth, and all writes gather behind it.
+    client.put("shared/first", vec![0; 200_000]).await.unwrap_err();
+    let (before, blocking) = (proposals(), format!("{own}/first"));
+    let (blocked, results) = tokio::join!(client.put(&blocking, ""), join_all((1..).zip(&writes).map(&write)));
+    blocked.unwrap();
+
+    let (leader, _) = group.leader();
+    for ((key, _, reason), result) in writes.iter().zip(results) {
+        match reason {
+            Some(reason) => assert!(result.unwrap_err().message().contains(reason), "{key}"),
+            None => assert!(result.is_ok(), "{key}: {result:?}"),
+        }
+        assert_eq!(is_on_disk(group.members[leader].2.path(), key.as_bytes()), reason.is_none(), "{key}");
+    }
+    assert_eq!(proposals() - before, 4, "the commands between two refused ones still share an envelope");
     outside.stop.cancel();
     group.end().await;
 }
