@@ -1,9 +1,15 @@
 //! Clients that use the store within their rights, and ask for more memory or disk than a member has.
 
+use std::io::Read as _;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
+use futures::future::join_all;
+use http::uri::PathAndQuery;
+use serde_json::json;
+use sidecar_consensus::free_space;
+use sidecar_etcd::RawCodec;
 use sidecar_etcd_api::etcdserverpb::kv_client::KvClient;
 use sidecar_etcd_api::etcdserverpb::request_op::Request;
 use sidecar_etcd_api::etcdserverpb::watch_client::WatchClient;
@@ -12,12 +18,14 @@ use sidecar_etcd_api::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,
     WatchResponse,
 };
+use sidecar_util::http::SignerState;
+use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
 use crate::chain::Devchain;
 use crate::pod::{Pod, network_of_group};
-use crate::support::{pair, seed, until};
+use crate::support::{PATIENCE, pair, seed, until};
 use crate::{KillOnDrop, has_leader};
 
 /// Two validators that own the store, and a miner that is connected to them.
@@ -147,7 +155,7 @@ async fn watches_that_do_not_read_need_little_memory_and_stop_no_write() {
     }
 
     // One revision has 16 MB of previous values for each watch.
-    let mut watches = futures::future::join_all((0..8).map(|_| store.watch(1))).await;
+    let mut watches = join_all((0..8).map(|_| store.watch(1))).await;
     let before = store.peaks_mb();
     let all = DeleteRangeRequest { key: "shared/".into(), range_end: "shared0".into(), prev_kv: false };
     validator.delete_range(all).await.unwrap();
@@ -181,4 +189,86 @@ async fn refused_writes_of_a_miner_stay_out_of_the_log() {
     assert_eq!(store.proposals(), before);
     store.miner.put(put(&store.answer, 1000)).await.unwrap();
     assert_eq!(store.proposals(), before + 1, "the miner needs no new key");
+}
+
+#[tokio::test]
+async fn container_that_reads_no_responses_needs_little_memory() {
+    let store = Store::start().await;
+    let mut validator = store.validator(1).await;
+    validator.put(put("a", 60_000)).await.unwrap();
+    let (before, stalled) = (store.peaks_mb(), connect(&store.pods[1].path("store.sock")).await);
+
+    // The responses have 120 MB together.
+    let start_read = async |_| {
+        let (mut grpc, key_a) = (Grpc::new(stalled.clone()), bytes::Bytes::from_static(b"\x0a\x01a"));
+        grpc.ready().await.unwrap();
+        let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
+        grpc.server_streaming(tonic::Request::new(key_a), path, RawCodec).await
+    };
+    let _unread = join_all((0..2000).map(&start_read)).await;
+    let read = validator.range(RangeRequest { key: "a".into(), ..RangeRequest::default() }).await.unwrap();
+    assert_eq!(read.get_ref().kvs[0].value.len(), 60_000);
+    store.assert_growth_below(before, 60);
+}
+
+/// A volume of 300 MiB in a mount namespace of its own.
+struct Volume {
+    path: PathBuf,
+    _namespace: KillOnDrop,
+}
+
+impl Volume {
+    /// `None` if this user may not create namespaces.
+    fn mount(folder: &Path) -> Option<Self> {
+        std::fs::create_dir(folder).unwrap();
+        let script = r#"mount -t tmpfs -o size=300m volume "$0" && echo && exec cat"#;
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--mount", "sh", "-c", script]).arg(folder);
+        let mut namespace = KillOnDrop(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?);
+        namespace.0.stdout.take()?.read_exact(&mut [0]).ok()?;
+        let path = format!("/proc/{}/root{}", namespace.0.id(), folder.display()).into();
+        Some(Self { path, _namespace: namespace })
+    }
+}
+
+#[tokio::test]
+async fn store_leaves_space_on_the_volume_for_the_journal_of_the_signer() {
+    let chain = Devchain::start(&[(1, 50_000)]);
+    let mut pod = Pod::new("validator", 1);
+    let Some(volume) = Volume::mount(&pod.path("volume")) else {
+        return eprintln!("skipped: `unshare --map-root-user --mount` cannot mount a tmpfs");
+    };
+    std::os::unix::fs::symlink(&volume.path, pod.path("data")).unwrap();
+    std::fs::write(volume.path.join("other-program"), vec![1; 80 << 20]).unwrap();
+    let mut network = network_of_group(&chain, std::slice::from_ref(&pod));
+    network.store.owners = vec![pod.hotkey];
+    pod.configure(&network);
+    pod.run();
+    has_leader(&pod);
+    until("the store", || UnixStream::connect(pod.path("store.sock")).ok());
+    let mut store = KvClient::new(connect(&pod.path("store.sock")).await);
+
+    // These keys would fit into the size of the store.
+    let mut written = 0;
+    while written < 50 && store.put(put(&written.to_string(), 1_000_000)).await.is_ok() {
+        written += 1;
+    }
+    assert!((1..50).contains(&written), "{written} values");
+    assert_refused(store.put(put("a", 1)).await, Code::ResourceExhausted, "database space exceeded");
+    let free_mib = free_space(&volume.path).unwrap() >> 20;
+    assert!((128..192).contains(&free_mib), "{free_mib} MiB are free");
+
+    pod.until("the signer", |status| status.signer.as_ref().is_some_and(|signer| signer.state == SignerState::Held));
+    let weights =
+        pod.post("/v1/weights", &[("idempotency-key", "a")], &json!({"uids": [0], "weights": [1.0]})).unwrap();
+    assert_eq!((weights.status, &weights.body["state"]), (200, &json!("finalized")), "{}", weights.body);
+    store.delete_range(DeleteRangeRequest { key: "0".into(), ..DeleteRangeRequest::default() }).await.unwrap();
+
+    std::fs::remove_file(volume.path.join("other-program")).unwrap();
+    let has_space = async {
+        while store.put(put("a", 1)).await.is_err() {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, has_space).await.unwrap();
 }
