@@ -14,7 +14,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::{ChangeMembers, Precondition, ServerState};
 use parking_lot::Mutex;
-use sidecar_store::charter::{Charter, Trust};
+use sidecar_store::charter::Trust;
 use sidecar_store::weights::{Observation, next};
 use sidecar_store::{Command, Reply, VERSION, access};
 use sidecar_util::config::{GroupConfig, Member, Tier};
@@ -30,7 +30,7 @@ use crate::rpc::network::Link;
 use crate::rpc::progress::Progress;
 use crate::rpc::wire::Hello;
 use crate::state::replica::Replica;
-use crate::state::rules::Rules;
+use crate::state::rules::{ParsedCharter, Rules};
 use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
 use crate::types::type_config::{NodeId, PeerNode, TypeConfig};
@@ -143,11 +143,12 @@ impl LeaderTask {
     }
 
     /// The charter with its rules, if the group has several owners. With rules that it cannot read, a leader changes nothing.
-    fn charter(&self) -> serde_json::Result<Option<(Arc<Charter>, Rules)>> {
+    fn charter(&self) -> Result<Option<(Arc<ParsedCharter>, Rules)>, ()> {
         let Some(charter) = self.link.directory.charter() else { return Ok(None) };
         let failed =
             |error: &_| tracing::error!(%error, "the founder's rules need a newer release: upgrade this sidecar");
-        Rules::of(&charter).inspect_err(failed).map(|rules| Some((charter, rules)))
+        let rules = charter.rules.as_ref().map_err(failed)?.clone();
+        Ok(Some((charter, rules)))
     }
 
     /// Returns whether the replicated roles match the chain.

@@ -25,7 +25,7 @@ use crate::election::campaign::Contact;
 use crate::rpc::network::Link;
 use crate::rpc::wire::{ReplyBody, RequestBody};
 use crate::state::replica::Replica;
-use crate::state::rules::{Rules, terms};
+use crate::state::rules::terms;
 use crate::storage::state_machine::Raft;
 
 /// Number of checks without a leader, although the founder replies, after which that is a problem. Joining takes about two.
@@ -161,7 +161,7 @@ impl OwnersTask {
 
     /// The signer shares the memory of the store, and the founder must not be able to exhaust it with a setting.
     fn too_small(&self, network: &NetworkConfig) -> Option<String> {
-        let size = Rules::of(&*self.link.directory.charter()?).ok()?.store.size_bytes();
+        let size = self.link.directory.charter()?.rules.as_ref().ok()?.store.size_bytes();
         let text = || format!("the founder's store has {} MiB: set `store.sizeMiB` to at least that", size >> 20);
         (size > network.store.size_bytes()).then(text)
     }

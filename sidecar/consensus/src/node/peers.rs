@@ -4,7 +4,7 @@ use std::io;
 
 use openraft::async_runtime::WatchReceiver;
 use sidecar_store::access::Use;
-use sidecar_store::charter::Trust;
+use sidecar_store::charter::{Charter, Trust};
 use sidecar_util::Hotkey;
 
 use crate::node::inner::Inner;
@@ -83,7 +83,9 @@ impl Inner {
             }
             RequestBody::Lease { id, renew } => Ok(ReplyBody::Lease(self.lease_of_leader(id, renew).await)),
             RequestBody::Progress => Ok(ReplyBody::Progress(self.progress())),
-            RequestBody::Charter => Ok(ReplyBody::Charter(self.directory.charter().as_deref().cloned())),
+            RequestBody::Charter => {
+                Ok(ReplyBody::Charter(self.directory.charter().map(|charter| Charter::clone(&charter))))
+            }
         }
     }
 

@@ -17,7 +17,6 @@ use crate::membership::restarts::Voter;
 use crate::node::inner::Inner;
 use crate::rpc::progress::Progress;
 use crate::rpc::wire::{ReplyBody, RequestBody};
-use crate::state::rules::Rules;
 use crate::types::type_config::NodeId;
 
 impl Inner {
@@ -136,8 +135,9 @@ impl Inner {
                 if let Some(ReplyBody::Progress(progress)) = request.await { progress } else { Vec::new() }
             }
         };
-        let charter = self.directory.charter().and_then(|charter| Some((Rules::of(&charter).ok()?, charter)));
-        let barred = charter.as_ref().map(|(rules, charter)| rules.barred(charter, self.access.borrow().as_deref()));
+        let charter = self.directory.charter();
+        let charter = charter.as_deref().and_then(|charter| Some((charter.rules.as_ref().ok()?, charter)));
+        let barred = charter.map(|(rules, charter)| rules.barred(charter, self.access.borrow().as_deref()));
         let live = self.replica.live();
         let standings = Standings {
             membership: &self.membership(),

@@ -8,12 +8,13 @@
 
 use std::sync::Arc;
 
-use sidecar_store::charter::{Charter, Trust};
+use sidecar_store::charter::Trust;
 use sidecar_util::config::{GroupConfig, Member, SharedGroup};
 use sidecar_util::{Hotkey, MemberId};
 use tokio::sync::watch;
 
 use crate::state::charter::KnownCharter;
+use crate::state::rules::ParsedCharter;
 use crate::types::type_config::{Membership, PeerNode};
 
 #[derive(Clone)]
@@ -28,7 +29,7 @@ impl Directory {
     }
 
     /// The charter of this group. The state of a restored group still has that of the old one.
-    pub(crate) fn charter(&self) -> Option<Arc<Charter>> {
+    pub(crate) fn charter(&self) -> Option<Arc<ParsedCharter>> {
         self.charter.get().filter(|charter| charter.group == self.group.borrow().cluster_id)
     }
 

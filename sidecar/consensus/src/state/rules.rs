@@ -1,6 +1,7 @@
 //! The rules that a leader applies: those of the charter, or those of its own file if the group has one owner.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -20,19 +21,35 @@ pub(crate) struct Rules {
     pub(crate) store: StoreAccess,
 }
 
-impl Rules {
-    /// # Errors
-    /// A newer release has signed the charter.
-    pub(crate) fn of(charter: &Charter) -> serde_json::Result<Self> {
-        serde_json::from_str(&charter.terms.rules)
-    }
+/// A charter with its parsed rules.
+#[derive(Debug)]
+pub(crate) struct ParsedCharter {
+    signed: Charter,
+    /// An error if a newer release has signed the charter.
+    pub(crate) rules: serde_json::Result<Rules>,
+}
 
+impl ParsedCharter {
+    pub(crate) fn new(signed: Charter) -> Self {
+        Self { rules: serde_json::from_str(&signed.terms.rules), signed }
+    }
+}
+
+impl Deref for ParsedCharter {
+    type Target = Charter;
+
+    fn deref(&self) -> &Charter {
+        &self.signed
+    }
+}
+
+impl Rules {
     /// What the roles follow from: the neurons that this member has read, with the rules and the validators of the founder.
     /// `None` if this release cannot read the rules.
-    pub(crate) fn observation(charter: Option<&Charter>, seen: Arc<Observation>) -> Option<Arc<Observation>> {
+    pub(crate) fn observation(charter: Option<&ParsedCharter>, seen: Arc<Observation>) -> Option<Arc<Observation>> {
         let Some(charter) = charter else { return Some(seen) };
         let (Self { minimum_stake, store: access, .. }, members) =
-            (Self::of(charter).ok()?, charter.terms.founders().collect());
+            (charter.rules.as_ref().ok()?.clone(), charter.terms.founders().collect());
         Some(Arc::new(Observation { members, minimum_stake, access, ..Arc::unwrap_or_clone(seen) }))
     }
 
