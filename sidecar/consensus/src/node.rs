@@ -246,7 +246,7 @@ impl Consensus {
         self.change_keys(Command::Keys(command)).await
     }
 
-    /// Executes a [`Command::Restore`] or a [`Command::RestorePart`] on all members. See [`sidecar_store::backup`].
+    /// Executes a [`Command::RestorePart`] on all members. See [`sidecar_store::backup`].
     ///
     /// # Errors
     /// There was no result in time.
@@ -276,7 +276,7 @@ impl Consensus {
         let command = match request {
             ExternalRequest::Generation => {
                 self.confirm_read().await?;
-                return Ok(ExternalReply::Generation(self.replica().read_state(|state| state.generation(&from))));
+                return Ok(ExternalReply::Generation(self.replica().read_state(|state| state.generation(from.into()))));
             }
             ExternalRequest::Submit(command) => command,
         };

@@ -46,10 +46,10 @@ pub fn is_complete(mut file: impl Read, size: u64) -> io::Result<bool> {
     Ok(digest.finalize()[..] == part)
 }
 
-/// Takes the first block out of the next bytes of a file. [`Command::Restore`] adds each block to a store, and the last one has the
-/// digest of all others. Returns `None` while the block is not complete, and after the last one.
+/// Takes the first block out of the next bytes of a file. [`Command::RestorePart`] adds each block to a store, and the last one has
+/// the digest of all others. Returns `None` while the block is not complete, and after the last one.
 ///
-/// [`Command::Restore`]: crate::Command::Restore
+/// [`Command::RestorePart`]: crate::Command::RestorePart
 ///
 /// # Errors
 /// The file is damaged, or no snapshot of a store.

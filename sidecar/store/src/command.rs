@@ -34,6 +34,8 @@ pub enum Command {
     /// Raises or ends the alarm of a member whose volume is almost full. The store refuses new data while there is an alarm.
     #[expect(missing_docs, reason = "the field names are clear")]
     SetAlarm { node_id: u64, is_full: bool },
+    /// Only in the logs of earlier releases: [`Command::RestorePart`] has replaced it.
+    ///
     /// Adds the next block of [`crate::backup`] to an empty store. All keys appear with the last block. An empty block gives up.
     #[expect(missing_docs, reason = "the field name is clear")]
     Restore {

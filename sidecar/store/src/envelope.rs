@@ -177,19 +177,13 @@ impl ReplicatedState {
         self.signed_group().is_none()
     }
 
-    /// Generation of the last certificate of a hotkey. Without one, the highest generation that was removed, because the hotkey may
-    /// have had it.
-    pub fn generation(&self, hotkey: &Hotkey) -> u64 {
-        let removed = self.v2.as_ref().map_or(0, |v2| v2.removed_generation);
-        self.writers.get(hotkey).map_or(removed, |writer| writer.certificate().generation)
-    }
-
-    /// The generation that the next certificate of a member must exceed.
-    pub fn generation_of(&self, member: MemberId) -> u64 {
-        let first = u64::from(member.replica) << REPLICA_SHIFT;
-        match member.replica {
-            0 => self.generation(&member.hotkey),
-            _ => self.writer(member).map_or(first, |writer| writer.signer.certificate.generation),
+    /// The generation that the next certificate of a member or a client must exceed.
+    pub fn generation(&self, member: MemberId) -> u64 {
+        match (self.writer(member), member.replica) {
+            (Some(writer), _) => writer.certificate().generation,
+            // The hotkey may have had the highest generation that was removed.
+            (None, 0) => self.v2.as_ref().map_or(0, |v2| v2.removed_generation),
+            (None, replica) => u64::from(replica) << REPLICA_SHIFT,
         }
     }
 
@@ -206,6 +200,19 @@ impl ReplicatedState {
         }
     }
 
+    fn set_writer(&mut self, member: MemberId, writer: Writer) {
+        match &mut self.v2 {
+            Some(v2) if member.replica > 0 => v2.replica_writers.insert(member, writer),
+            _ => self.writers.insert(member.hotkey, writer),
+        };
+    }
+
+    /// The key that must have signed an envelope.
+    fn writer_of(&self, envelope: &Envelope) -> Result<&Writer, EnvelopeError> {
+        let known = self.writer(self.sender(envelope.hotkey, envelope.sequence));
+        known.filter(|writer| Some(&*writer.signer.group) == self.signed_group()).ok_or(EnvelopeError::UnknownKey)
+    }
+
     /// Refuses an envelope that skips a number. Members check this before they propose the envelope of a client. `apply` does not,
     /// because existing logs can contain gaps.
     pub fn check_gap(&self, envelope: &Envelope) -> Result<(), EnvelopeError> {
@@ -216,9 +223,7 @@ impl ReplicatedState {
 
     /// Checks signature and number of an envelope before the log, as `apply` would at this moment.
     pub fn check_envelope(&self, envelope: &mut Envelope) -> Result<(), EnvelopeError> {
-        let known = self.writer(self.sender(envelope.hotkey, envelope.sequence));
-        let known = known.filter(|writer| Some(&*writer.signer.group) == self.signed_group());
-        let writer = known.ok_or(EnvelopeError::UnknownKey)?;
+        let writer = self.writer_of(envelope)?;
         envelope.verify(&writer.signer)?;
         if envelope.sequence <= writer.sequence { Err(EnvelopeError::Repeated) } else { self.check_gap(envelope) }
     }
@@ -234,7 +239,7 @@ impl ReplicatedState {
         if sender.replica > 0 && self.node_of(sender).is_none() {
             return Err(EnvelopeError::UnknownKey);
         }
-        if certificate.generation <= self.generation_of(sender) {
+        if certificate.generation <= self.generation(sender) {
             return Err(EnvelopeError::Repeated);
         }
         Ok(group)
@@ -244,11 +249,7 @@ impl ReplicatedState {
         let group = self.check_certificate(&certificate)?.to_owned();
         let sender = self.sender(certificate.hotkey, certificate.generation);
         let signer = Arc::new(Signer { group, certificate });
-        let writer = Writer { signer, sequence: u64::from(sender.replica) << REPLICA_SHIFT };
-        match &mut self.v2 {
-            Some(v2) if sender.replica > 0 => v2.replica_writers.insert(sender, writer),
-            _ => self.writers.insert(sender.hotkey, writer),
-        };
+        self.set_writer(sender, Writer { signer, sequence: u64::from(sender.replica) << REPLICA_SHIFT });
         Ok(())
     }
 
@@ -264,20 +265,14 @@ impl ReplicatedState {
 
     /// Verifies the signature, and adds the proofs of the values.
     fn check(&mut self, envelope: &mut Envelope) -> Result<(), EnvelopeError> {
-        let sender = self.sender(envelope.hotkey, envelope.sequence);
-        let group = self.access.as_ref().and_then(|table| table.group.as_deref());
-        let known = match &mut self.v2 {
-            Some(v2) if sender.replica > 0 => v2.replica_writers.get_mut(&sender),
-            _ => self.writers.get_mut(&sender.hotkey),
-        };
-        let known = known.filter(|writer| Some(&*writer.signer.group) == group);
-        let writer = known.ok_or(EnvelopeError::UnknownKey)?;
+        let writer = self.writer_of(envelope)?;
         let signer = writer.signer.clone();
         let (signature, rest, values) = envelope.verify(&signer)?;
         if envelope.sequence <= writer.sequence {
             return Err(EnvelopeError::Repeated);
         }
-        writer.sequence = envelope.sequence;
+        let sender = self.sender(envelope.hotkey, envelope.sequence);
+        self.set_writer(sender, Writer { signer: signer.clone(), sequence: envelope.sequence });
         let seal = Seal { signer, sequence: envelope.sequence, rest, signature: signature.to_bytes() };
         let steps = values.into_steps(seal, &self.keyspace.proofs);
         let mut proofs = steps.iter().flat_map(|step| std::iter::repeat_n(step, WIDTH));

@@ -36,7 +36,7 @@ impl ReplicatedState {
 
     /// Whether a caller is a miner or a validator of another owner, and these have used their half of the store. All leases count for
     /// this half.
-    pub fn is_share_full(&self, caller: &str) -> bool {
+    fn is_share_full(&self, caller: &str) -> bool {
         let (used, share) = (self.keyspace.data_bytes(), self.size_bytes() / 2);
         // The owner of a standalone store has chosen all users.
         let Some(table) = self.access.as_ref().filter(|table| table.block > 0) else { return false };

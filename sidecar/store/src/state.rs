@@ -40,11 +40,11 @@ pub struct ReplicatedState {
     pub(crate) alarms: BTreeSet<u64>,
     /// The last changes of the leadership, oldest first.
     pub(crate) elections: Vec<Election>,
-    /// Blocks of a snapshot that is being restored.
+    /// Blocks of an unfinished [`crate::Command::Restore`] in the log of an earlier release.
     pub(crate) restored: Vec<Vec<u8>>,
     /// Current roles and rules. Readers compare the pointer to find out whether they have changed.
     pub(crate) access: Option<Arc<AccessTable>>,
-    /// Current key of each caller.
+    /// Current key of replica 0 of each caller. Snapshots of version 1 have no place for other replicas.
     pub(crate) writers: BTreeMap<Hotkey, Writer>,
     pub(crate) keyspace: Keyspace,
     /// `None` while the state has version 1.

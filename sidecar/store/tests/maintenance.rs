@@ -97,7 +97,7 @@ impl Store {
 
     fn run(&mut self, seed: u8, command: keyspace::Command) -> Result<i64, KeyspaceError> {
         if !self.sequences.contains_key(&seed) {
-            self.state.apply(certify(seed, self.state.generation(&hotkey(seed)) + 1));
+            self.state.apply(certify(seed, self.state.generation(hotkey(seed).into()) + 1));
         }
         let sequence = self.sequences.entry(seed).or_default();
         *sequence += 1;

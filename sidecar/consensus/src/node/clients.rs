@@ -206,7 +206,7 @@ impl Group for Inner {
 
     async fn generation(&self, hotkey: &Hotkey) -> Result<u64, RequestError> {
         self.confirm_read().await?;
-        Ok(self.replica.read_state(|state| state.generation_of(MemberId { hotkey: *hotkey, ..self.id })))
+        Ok(self.replica.read_state(|state| state.generation(MemberId { hotkey: *hotkey, ..self.id })))
     }
 
     async fn submit(&self, command: Command) -> Result<Reply, RequestError> {

@@ -195,8 +195,7 @@ async fn three_replicas_of_one_hotkey_write_side_by_side_and_survive_a_failure()
     for writer in writers.iter().cycle().take(9) {
         writer.execute(put("shared/a", "1")).await.unwrap().unwrap();
     }
-    let generations =
-        ALL.map(|number| lab.get(12).replica().read_state(|state| state.generation_of(member(number).id())));
+    let generations = ALL.map(|number| lab.get(12).replica().read_state(|state| state.generation(member(number).id())));
     assert_eq!(generations, [1, (1 << 48) + 1, (2 << 48) + 1], "no replica has replaced the key of another");
     let author = lab.get(12).replica().read(|keyspace| keyspace.author(b"shared/a")).unwrap();
     assert_eq!(sidecar_store::proof::check(&author), Ok(hotkey(10)));

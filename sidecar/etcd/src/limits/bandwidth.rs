@@ -30,7 +30,7 @@ pub(crate) const STEP_BYTES: u64 = 128;
 const OPEN_WRITE_BYTES: u32 = 256 * 1024;
 
 /// Maximum wait of a request. After 3 seconds, the sidecar of a client sends its request to the next member.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Shortest and longest step of a wait. The part of a caller grows when others have paid.
 const STEP_MIN: Duration = Duration::from_millis(1);
@@ -65,7 +65,7 @@ impl Shares {
     /// Waits until a write may go to the log. Keep the permit until the write is applied.
     pub(crate) async fn start_write(&self, caller: &Arc<str>, bytes: usize) -> Result<SemaphorePermit<'_>, Busy> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).max(WRITE_BYTES_MIN);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         self.writes.wait_briefly(caller).await?;
         self.writes.spend(caller, bytes.into());
         let permit = timeout_at(deadline, self.open_writes.acquire_many(bytes.min(OPEN_WRITE_BYTES))).await;
@@ -126,8 +126,8 @@ impl Bandwidth {
     pub(crate) async fn wait_briefly(&self, caller: &str) -> Result<(), Busy> {
         match self.delay(caller) {
             None => Ok(()),
-            Some(delay) if delay > PATIENCE => Err(Busy),
-            Some(_) => timeout_at(Instant::now() + PATIENCE, self.wait(caller)).await.map_err(|_| Busy),
+            Some(delay) if delay > WAIT_TIMEOUT => Err(Busy),
+            Some(_) => timeout_at(Instant::now() + WAIT_TIMEOUT, self.wait(caller)).await.map_err(|_| Busy),
         }
     }
 

@@ -474,7 +474,7 @@ impl sidecar_consensus::Group for Lossy {
     }
 
     async fn generation(&self, hotkey: &Hotkey) -> Result<u64, RequestError> {
-        Ok(self.member.replica().read_state(|state| state.generation(hotkey)))
+        Ok(self.member.replica().read_state(|state| state.generation((*hotkey).into())))
     }
 
     async fn submit(&self, command: Command) -> Result<Reply, RequestError> {
@@ -533,7 +533,7 @@ async fn write_after_an_error_leaves_no_gap_and_is_not_overwritten_by_the_failed
         }
         assert_eq!(group.client(1).get("shared/a").await.unwrap().unwrap(), b"next");
     }
-    let generation = member.member.replica().read_state(|state| state.generation(&key.hotkey()));
+    let generation = member.member.replica().read_state(|state| state.generation(key.hotkey().into()));
     assert_eq!(generation, 1, "the hotkey signs only once");
     group.end().await;
 }
