@@ -4,6 +4,7 @@ mod amount;
 mod axon;
 mod common;
 pub mod conditions;
+mod failover;
 mod miner;
 mod network;
 mod reservation;
@@ -19,6 +20,7 @@ pub use common::{
     KeyRef, NetworkRef, PodTemplate, PodTemplateMeta, PullPolicy, SecretKeyRef, SidecarOverrides, StorageRetention,
     StorageSpec,
 };
+pub use failover::{CheckpointSpec, CheckpointStatus, FailoverSpec, ReplicaStatus};
 pub use miner::{Miner, MinerSpec};
 pub use network::{
     BindingSpec, ChainSpec, DenialSpec, ExternalMemberSpec, GroupSpec, GroupTiming, JoinSpec, LimitSpec, MemberStatus,

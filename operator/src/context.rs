@@ -17,10 +17,10 @@ use crate::cluster::triggers::Triggers;
 use crate::cluster::writes::ObjectWriter;
 use crate::model::node::{Kind, NodeKey};
 use crate::probes::chains::Chains;
+use crate::probes::leases::Leases;
 use crate::probes::sidecars::Sidecars;
 use crate::resources::pod::DefaultImage;
 use crate::rollout::disruptions::{Disruptions, Rollout};
-use crate::rollout::drains::Cordoned;
 use crate::rollout::ended_pods::EndedPods;
 use crate::telemetry::metrics::Metrics;
 
@@ -42,7 +42,7 @@ pub(crate) struct Context {
     pub(crate) file_throttle: Throttle,
     pub(crate) dry_runs: DryRuns,
     pub(crate) disruptions: Disruptions,
-    pub(crate) cordoned: Arc<Cordoned>,
+    pub(crate) leases: Leases,
     /// Image of Networks that name none.
     pub(crate) default_image: DefaultImage,
     /// Endpoints of Networks that name none.

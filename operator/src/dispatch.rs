@@ -27,7 +27,6 @@ use crate::model::node::{Kind, NodeKey};
 use crate::node::status;
 use crate::probes::chains::{ChainState, OnChange, Problem};
 use crate::probes::sidecars::OnStatusChange;
-use crate::rollout::drains::Cordoned;
 
 /// Starts one watch task per kind. Each updates its store or cache, and triggers the affected reconciles.
 pub(crate) struct Dispatcher {
@@ -123,9 +122,13 @@ impl Dispatcher {
     }
 
     fn watch_machines(&mut self) {
-        let cordoned = watcher::Config::default().fields(Cordoned::SELECTOR);
-        self.watch(self.everywhere(), cordoned, |ctx, event: Event<Machine>| {
-            trigger_nodes_on(&ctx.stores, &ctx.triggers, &ctx.cordoned.handle(&event));
+        self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<Machine>| {
+            ctx.caches.machines.handle(&event, |change| match change {
+                CacheEvent::Changed(machine) | CacheEvent::Deleted(machine) => {
+                    trigger_nodes_on(ctx, &machine.name_any())
+                }
+                CacheEvent::DeletedUnknown => trigger_all(ctx),
+            });
         });
     }
 
@@ -146,7 +149,8 @@ impl Dispatcher {
 /// Triggers the node, or else the Network, that an object was created for.
 fn trigger_owner(triggers: &Triggers, object: &ObjectMeta) {
     let label = |name: &str| object.labels.as_ref()?.get(name);
-    match (label(labels::KIND).and_then(|kind| Kind::parse(kind)), label(labels::NODE), &object.namespace) {
+    let name = label(labels::NODE).or_else(|| label(labels::REPLICA_OF));
+    match (label(labels::KIND).and_then(|kind| Kind::parse(kind)), name, &object.namespace) {
         (Some(kind), Some(name), Some(namespace)) => {
             triggers.node(&NodeKey { kind, namespace: namespace.clone(), name: name.clone() });
         }
@@ -158,16 +162,14 @@ fn trigger_all(ctx: &Context) {
     ctx.stores.keys_with(|_| true).iter().for_each(|key| ctx.triggers.node(key));
 }
 
-/// Triggers a reconcile of every Validator and Miner with a pod on one of the machines.
-fn trigger_nodes_on(stores: &Stores, triggers: &Triggers, machines: &[String]) {
-    if machines.is_empty() {
-        return;
-    }
-    tracing::info!(?machines, "Kubernetes nodes were cordoned or uncordoned");
-    let on_one = |status: &NodeStatus| {
-        status.pod.as_ref().and_then(|pod| pod.node.as_ref()).is_some_and(|machine| machines.contains(machine))
+/// Triggers a reconcile of every Validator and Miner with a pod on a machine.
+fn trigger_nodes_on(ctx: &Context, machine: &str) {
+    let is_on_it = |status: &NodeStatus| {
+        let machines =
+            status.pod.iter().map(|pod| &pod.node).chain(status.replicas.iter().map(|replica| &replica.node));
+        machines.flatten().any(|name| name == machine)
     };
-    stores.keys_with(on_one).iter().for_each(|key| triggers.node(key));
+    ctx.stores.keys_with(is_on_it).iter().for_each(|key| ctx.triggers.node(key));
 }
 
 /// Triggers the node whose sidecar has changed, and for a validator also its Network.

@@ -41,6 +41,7 @@ pub(crate) fn member(number: u8) -> MemberStatus {
     MemberStatus {
         hotkey: hotkey(number).to_string(),
         name: format!("default/v{number}"),
+        replica: None,
         address: format!("validator-v{number}.default.svc:9101"),
     }
 }

@@ -6,7 +6,9 @@
 pub(crate) mod conditions;
 pub(crate) mod genesis;
 pub(crate) mod labels;
+pub(crate) mod machine;
 pub(crate) mod neuron;
 pub(crate) mod node;
 pub(crate) mod pod_health;
 pub(crate) mod quantity;
+pub(crate) mod replicas;

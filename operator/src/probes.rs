@@ -3,4 +3,5 @@
 
 pub(crate) mod axons;
 pub(crate) mod chains;
+pub(crate) mod leases;
 pub(crate) mod sidecars;

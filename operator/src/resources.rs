@@ -1,5 +1,6 @@
 //! What the operator makes, one kind a file. Builders are pure: the same spec gives the same object.
 
+pub(crate) mod checkpoint;
 pub(crate) mod claim;
 pub(crate) mod config_map;
 pub(crate) mod disruption_budget;
@@ -15,6 +16,7 @@ pub(crate) mod service;
 pub(crate) mod service_account;
 pub(crate) mod settings;
 pub(crate) mod sidecar;
+pub(crate) mod standby;
 pub(crate) mod variables;
 pub(crate) mod wallet;
 

@@ -5,5 +5,4 @@
 
 pub(crate) mod decide;
 pub(crate) mod disruptions;
-pub(crate) mod drains;
 pub(crate) mod ended_pods;

@@ -29,10 +29,10 @@ use crate::network;
 use crate::node::{finalize, reconcile};
 use crate::probes::axons::Axons;
 use crate::probes::chains::Chains;
+use crate::probes::leases::Leases;
 use crate::probes::sidecars::{PollFn, Sidecars, poll};
 use crate::resources::pod::DefaultImage;
 use crate::rollout::disruptions::Disruptions;
-use crate::rollout::drains::Cordoned;
 use crate::rollout::ended_pods::EndedPods;
 use crate::telemetry::admin;
 use crate::telemetry::metrics::{Fleet, Metrics};
@@ -209,7 +209,7 @@ fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
         file_throttle: Throttle::default(),
         dry_runs: DryRuns::default(),
         disruptions: Disruptions::default(),
-        cordoned: Arc::new(Cordoned::default()),
+        leases: Leases::default(),
         default_image: DefaultImage {
             name: args.sidecar_image.clone(),
             pull_secrets: args.image_pull_secrets.iter().filter(|name| !name.is_empty()).cloned().collect(),

@@ -11,6 +11,8 @@
 //!    after it starts again.
 
 mod cluster;
+mod failover;
+mod machines;
 mod upgrade;
 
 use std::collections::BTreeMap;
@@ -42,6 +44,7 @@ use crate::clock::{self, SIMULATED_SINCE};
 use crate::cluster::watches::Watches;
 use crate::fixtures::api_server::{ApiServer, ResponseBody, failure, now, respond};
 use crate::fixtures::{GENESIS, hotkey};
+use crate::model::labels;
 use crate::resources::claim;
 use crate::run::{Clients, operate};
 use crate::telemetry::metrics::Metrics;
@@ -255,7 +258,7 @@ impl World {
     fn source(&self, pod: &Value) -> Value {
         let labels = &pod["metadata"]["labels"];
         let (kind, name) =
-            (labels["mycelium.network/kind"].as_str().unwrap(), labels["mycelium.network/node"].as_str().unwrap());
+            (labels["mycelium.network/kind"].as_str().unwrap(), labels["app.kubernetes.io/instance"].as_str().unwrap());
         let node = self.server.get(&format!("{NODES}/{kind}s/{name}")).unwrap_or_default();
         let network = self.server.get(NETWORK).unwrap_or_default();
         let account = self.server.get(&format!("{CORE}/serviceaccounts/{kind}-{name}")).unwrap_or_default();
@@ -287,12 +290,24 @@ impl World {
         let pod: Pod = serde_json::from_value(pod.clone()).unwrap();
         let claim =
             claim::mounted(&pod).and_then(|name| self.server.get(&format!("{CORE}/persistentvolumeclaims/{name}")));
-        let secret = self.server.get(&format!("{CORE}/secrets/{}-hotkey", pod.labels()[crate::model::labels::NODE]));
+        let secret = self.server.get(&format!("{CORE}/secrets/{}-hotkey", pod.labels()[labels::NODE]));
         let secret: Option<Secret> = secret.map(|secret| serde_json::from_value(secret).unwrap());
         let file = secret.and_then(|secret| secret.data?.remove("hotkey"));
         claim.zip(file).is_some_and(|(claim, file)| {
-            claim["metadata"]["labels"][crate::model::labels::HOTKEY] == public_hotkey(&file.0).unwrap().to_string()
+            claim["metadata"]["labels"][labels::HOTKEY] == public_hotkey(&file.0).unwrap().to_string()
         })
+    }
+
+    /// Whether the user has chosen another replica, or has asked for a volume back.
+    fn is_moved_by_user(&self, pod: &Value) -> bool {
+        let pod: Pod = serde_json::from_value(pod.clone()).unwrap();
+        let annotation = |path: String, name: &str| {
+            self.server.get(&path).unwrap_or_default()["metadata"]["annotations"][name].clone()
+        };
+        let active = annotation(path_of(&pod.labels()[labels::NODE], "Validator"), labels::ACTIVE_REPLICA);
+        let claim = format!("{CORE}/persistentvolumeclaims/{}", claim::mounted(&pod).unwrap());
+        active.as_str().is_some_and(|active| Some(active) != pod.labels().get(labels::REPLICA).map(String::as_str))
+            || annotation(claim, labels::LEFT_BEHIND).is_string()
     }
 
     /// A pod that works may only be deleted for a reason.
@@ -305,6 +320,8 @@ impl World {
             || !pod["metadata"]["deletionTimestamp"].is_null()
             || ready.next().is_none()
             || !self.cluster.lock().signs(pod["metadata"]["uid"].as_str().unwrap())
+            || !self.cluster.lock().machines.is_connected(pod["spec"]["nodeName"].as_str().unwrap())
+            || self.is_moved_by_user(&pod)
             || !self.has_its_hotkey(&pod)
         {
             return;
@@ -585,7 +602,7 @@ fn visible(mut object: Value) -> Value {
     let annotation = |name: &str| metadata["annotations"][name].clone();
     let mut labels = metadata["labels"].clone();
     if let Some(labels) = labels.as_object_mut() {
-        labels.remove(crate::model::labels::GROUP);
+        labels.remove(labels::GROUP);
     }
     if let Some(spec) = object["spec"].as_object_mut() {
         spec.remove("nodeName");
@@ -613,7 +630,7 @@ fn visible(mut object: Value) -> Value {
     });
     json!({
         "labels": labels,
-        "revision": [annotation(crate::model::labels::ASKED), annotation(crate::model::labels::MADE)],
+        "revision": [annotation(labels::ASKED), annotation(labels::MADE)],
         "owners": metadata["ownerReferences"],
         "finalizers": metadata["finalizers"],
         "deleted": !metadata["deletionTimestamp"].is_null(),

@@ -1030,6 +1030,13 @@ spec:
                         name:
                           description: "`namespace/name` of the Validator."
                           type: string
+                        replica:
+                          description: Number of the replica. Absent for replica 0.
+                          format: uint8
+                          maximum: 255.0
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
                       required:
                       - address
                       - hotkey

@@ -60,6 +60,10 @@ spec:
       name: Wallet
       priority: 1
       type: string
+    - jsonPath: .status.checkpoint.time
+      name: Checkpoint
+      priority: 1
+      type: date
     - jsonPath: .spec.networkRef.name
       name: Network
       priority: 1
@@ -77,7 +81,7 @@ spec:
       openAPIV3Schema:
         description: >-
           A validator of a subnet. The operator runs a Validator as one pod with one
-          hotkey and one volume.
+          hotkey, and optionally with standbys.
         properties:
           spec:
             description: Desired state of the Validator.
@@ -229,11 +233,29 @@ spec:
                 nullable: true
                 pattern: ^[1-9A-HJ-NP-Za-km-z]{46,50}$
                 type: string
+              failover:
+                description: "What happens if the pod's Kubernetes node dies or is drained. Default: the pod continues on another one."
+                nullable: true
+                properties:
+                  emptyStateAfterSeconds:
+                    description: |-
+                      Seconds for which the pod waits for its Kubernetes node if the volume of `state` cannot move, 30 to 2592000. Then it starts
+                      elsewhere with an empty state. Default: 10 minutes, and a validator also waits until its weights have reached half of
+                      the subnet's activity cutoff.
+                    format: uint32
+                    maximum: 2592000.0
+                    minimum: 30.0
+                    nullable: true
+                    type: integer
+                  enabled:
+                    default: true
+                    description: "Continue on another Kubernetes node, with new volumes if the old ones cannot move. Default: true."
+                    type: boolean
+                type: object
               failoverAfterSeconds:
                 description: |-
-                  Seconds after which the pod starts on another Kubernetes node if its own one is silent, 60 to 86400. The old pod can
-                  no longer submit then, because it has lost the signing lease. The volume must be available on other Kubernetes nodes.
-                  Default: the pod waits for its Kubernetes node.
+                  Seconds for which the pod's Kubernetes node must be silent before the pod moves, 60 to 86400. A pod that still renews its
+                  signing lease never moves. Default: the pod moves as soon as that lease has expired.
 
                   Example: `300`
                 format: uint32
@@ -300,6 +322,18 @@ spec:
                   Leave this Validator alone: the operator changes none of its objects, and does not restart its pod. The status is still
                   updated. Default: false.
                 type: boolean
+              replicas:
+                description: |-
+                  Number of pods on different Kubernetes nodes, 1 to 7. One runs your program. The others are standbys: they are members of the
+                  group, have a copy of `state`, and reserve the resources of the program. Use 3, so that the store survives a failure.
+                  Default: 1.
+
+                  Example: `3`
+                format: uint8
+                maximum: 7.0
+                minimum: 1.0
+                nullable: true
+                type: integer
               sidecar:
                 description: Overrides of the Network's sidecar settings.
                 nullable: true
@@ -996,6 +1030,27 @@ spec:
                   Example: `{}`
                 nullable: true
                 properties:
+                  checkpoint:
+                    description: "How the directory is copied to the standbys of a Validator with `replicas`. Default: every minute, up to 16 MiB."
+                    nullable: true
+                    properties:
+                      intervalSeconds:
+                        default: 60
+                        description: "Seconds between two checkpoints, 1 to 86400. Default: 60."
+                        format: uint32
+                        maximum: 86400.0
+                        minimum: 1.0
+                        type: integer
+                      maxMiB:
+                        default: 16
+                        description: |-
+                          Largest size of the directory in MiB, 1 to 256. A larger one is not copied, and the condition `StateCopied` says so.
+                          Default: 16.
+                        format: uint32
+                        maximum: 256.0
+                        minimum: 1.0
+                        type: integer
+                    type: object
                   path:
                     default: ~/.bittensor/miners
                     description: |-
@@ -4479,6 +4534,23 @@ spec:
               while the pod is stopped.
             nullable: true
             properties:
+              checkpoint:
+                description: Last copy of `spec.state` for the standbys.
+                nullable: true
+                properties:
+                  bytes:
+                    description: Size of the copy.
+                    format: uint64
+                    minimum: 0.0
+                    type: integer
+                  time:
+                    description: Last time at which the copy was equal to the directory.
+                    format: date-time
+                    type: string
+                required:
+                - bytes
+                - time
+                type: object
               conditions:
                 description: Conditions of the node. `Ready` gives the first problem to fix.
                 items:
@@ -4777,6 +4849,41 @@ spec:
                 required:
                 - name
                 type: object
+              replicas:
+                description: The active replica and the standbys. Absent without `spec.replicas`.
+                items:
+                  description: One replica of a Validator.
+                  properties:
+                    imageReady:
+                      description: Whether the Kubernetes node has pulled the images of the program.
+                      type: boolean
+                    node:
+                      description: Kubernetes node that runs the pod.
+                      nullable: true
+                      type: string
+                    pod:
+                      description: Name of the pod. Absent while there is none.
+                      nullable: true
+                      type: string
+                    ready:
+                      description: Whether the pod is ready.
+                      type: boolean
+                    replica:
+                      description: Number of the replica, from 0.
+                      format: uint8
+                      maximum: 255.0
+                      minimum: 0.0
+                      type: integer
+                    role:
+                      description: "`active` if the replica runs the program, or else `standby`."
+                      type: string
+                  required:
+                  - imageReady
+                  - ready
+                  - replica
+                  - role
+                  type: object
+                type: array
               sidecar:
                 description: State of the sidecar. Absent while the sidecar does not respond.
                 nullable: true

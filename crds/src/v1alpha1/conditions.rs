@@ -25,6 +25,12 @@ pub const VOTER: &str = "Voter";
 pub const SNAPSHOTS_WRITTEN: &str = "SnapshotsWritten";
 /// The node's persistent volumes are bound.
 pub const VOLUME_BOUND: &str = "VolumeBound";
+/// All standbys are ready to take over. Only with `spec.replicas`.
+pub const STANDBYS_READY: &str = "StandbysReady";
+/// The last checkpoint of `spec.state` has succeeded. Only with `spec.replicas`.
+pub const STATE_COPIED: &str = "StateCopied";
+/// A failover has left volumes on another Kubernetes node. The message names their data, and how to get it back. Absent otherwise.
+pub const DATA_LEFT_BEHIND: &str = "DataLeftBehind";
 /// The sidecar holds the signing lease of the hotkey. If not, reason and message are those of the sidecar's signer.
 pub const SIGNING: &str = "Signing";
 /// The hook has loaded in the program. Only with `spec.wallet` in mode `Sidecar`.
@@ -110,6 +116,10 @@ pub mod reason {
     pub const POD_FAILING: &str = "PodFailing";
     /// No Kubernetes node can run the pod.
     pub const POD_UNSCHEDULABLE: &str = "PodUnschedulable";
+    /// The pod's Kubernetes node is silent, off or drained, and the pod has not moved yet.
+    pub const WAITING_FOR_MACHINE: &str = "WaitingForMachine";
+    /// A volume could not follow its pod to another Kubernetes node.
+    pub const VOLUME_CANNOT_MOVE: &str = "VolumeCannotMove";
     /// The old pod is terminating. The operator creates the new pod after that.
     pub const REPLACING: &str = "Replacing";
     /// The pod waits, because another pod of the Network restarts first.

@@ -4,8 +4,8 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AxonExposure, AxonSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides, SignerSpec, StateSpec,
-    StorageSpec, WalletSpec,
+    AxonExposure, AxonSpec, FailoverSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides,
+    SignerSpec, StateSpec, StorageSpec, WalletSpec,
 };
 
 /// Desired state of the Miner.
@@ -116,9 +116,11 @@ pub struct MinerSpec {
     /// updated. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    /// Seconds after which the pod starts on another Kubernetes node if its own one is silent, 60 to 86400. The old pod can
-    /// no longer submit then, because it has lost the signing lease. The volume must be available on other Kubernetes nodes.
-    /// Default: the pod waits for its Kubernetes node.
+    /// What happens if the pod's Kubernetes node dies or is drained. Default: the pod continues on another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<FailoverSpec>,
+    /// Seconds for which the pod's Kubernetes node must be silent before the pod moves, 60 to 86400. A pod that still renews its
+    /// signing lease never moves. Default: the pod moves as soon as that lease has expired.
     ///
     /// Example: `300`
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -604,6 +604,9 @@ pub struct MemberStatus {
     pub hotkey: String,
     /// `namespace/name` of the Validator.
     pub name: String,
+    /// Number of the replica. Absent for replica 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<u8>,
     /// `host:port` at which the other validators reach this validator's sidecar.
     pub address: String,
 }

@@ -4,6 +4,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
+use super::CheckpointSpec;
+
 /// A persistent volume for the files of your program, such as its scores. `storage.retention` also applies to this volume.
 ///
 /// Example: `{path: /app/data, size: 10Gi}`
@@ -26,6 +28,9 @@ pub struct StateSpec {
     /// Storage class of the volume. Cannot be changed. Default: `storage.storageClassName`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_class_name: Option<String>,
+    /// How the directory is copied to the standbys of a Validator with `replicas`. Default: every minute, up to 16 MiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<CheckpointSpec>,
 }
 
 impl StateSpec {

@@ -5,7 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::WalletStatus;
+use super::{CheckpointStatus, ReplicaStatus, WalletStatus};
 
 /// Observed state of the Validator or Miner. The chain's values are updated even while the pod is stopped.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
@@ -39,6 +39,12 @@ pub struct NodeStatus {
     /// Pod of the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<PodStatus>,
+    /// The active replica and the standbys. Absent without `spec.replicas`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<ReplicaStatus>,
+    /// Last copy of `spec.state` for the standbys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<CheckpointStatus>,
     /// Wallet of the program. Absent without `spec.wallet`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wallet: Option<WalletStatus>,

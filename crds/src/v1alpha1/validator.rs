@@ -4,8 +4,8 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AxonExposure, AxonSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides, SignerSpec, StateSpec,
-    StorageSpec, WalletSpec,
+    AxonExposure, AxonSpec, FailoverSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides,
+    SignerSpec, StateSpec, StorageSpec, WalletSpec,
 };
 
 /// Desired state of the Validator.
@@ -19,7 +19,7 @@ use super::{
     derive = "PartialEq",
     shortname = "val",
     category = "bittensor",
-    doc = "A validator of a subnet. The operator runs a Validator as one pod with one hotkey and one volume.",
+    doc = "A validator of a subnet. The operator runs a Validator as one pod with one hotkey, and optionally with standbys.",
     validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name contains a dot: use letters, digits and dashes"),
     validation = Rule::new("size(self.metadata.name) <= 47").message("metadata.name is too long: use at most 47 characters"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
@@ -35,6 +35,7 @@ use super::{
     printcolumn(name = "Reason", type_ = "string", priority = "1", json_path = ".status.conditions[?(@.type==\"Ready\")].reason"),
     printcolumn(name = "Signs", type_ = "string", priority = "1", json_path = ".status.conditions[?(@.type==\"Signing\")].status"),
     printcolumn(name = "Wallet", type_ = "string", priority = "1", json_path = ".status.wallet.mode"),
+    printcolumn(name = "Checkpoint", type_ = "date", priority = "1", json_path = ".status.checkpoint.time"),
     printcolumn(name = "Network", type_ = "string", priority = "1", json_path = ".spec.networkRef.name"),
     printcolumn(name = "Hotkey", type_ = "string", priority = "1", json_path = ".status.hotkey"),
     printcolumn(name = "Update", type_ = "string", priority = "1", json_path = ".status.conditions[?(@.type==\"UpToDate\")].message"),
@@ -118,9 +119,19 @@ pub struct ValidatorSpec {
     /// updated. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    /// Seconds after which the pod starts on another Kubernetes node if its own one is silent, 60 to 86400. The old pod can
-    /// no longer submit then, because it has lost the signing lease. The volume must be available on other Kubernetes nodes.
-    /// Default: the pod waits for its Kubernetes node.
+    /// Number of pods on different Kubernetes nodes, 1 to 7. One runs your program. The others are standbys: they are members of the
+    /// group, have a copy of `state`, and reserve the resources of the program. Use 3, so that the store survives a failure.
+    /// Default: 1.
+    ///
+    /// Example: `3`
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 7))]
+    pub replicas: Option<u8>,
+    /// What happens if the pod's Kubernetes node dies or is drained. Default: the pod continues on another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<FailoverSpec>,
+    /// Seconds for which the pod's Kubernetes node must be silent before the pod moves, 60 to 86400. A pod that still renews its
+    /// signing lease never moves. Default: the pod moves as soon as that lease has expired.
     ///
     /// Example: `300`
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -8,11 +8,11 @@
 //! reconcile always sees the writes of the previous one. Only decisions that cannot be undone, such as handing over a
 //! hotkey, read from the API server.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::fmt::Debug;
 
 use crds::v1alpha1::HotkeyReservation;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolumeClaim, Pod, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::{Resource, ResourceExt as _};
@@ -21,6 +21,8 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::SetOnce;
+
+use crate::model::machine::Machine;
 
 mod facts;
 mod fields;
@@ -43,7 +45,7 @@ pub(crate) trait Cached:
     fn cache(caches: &Caches) -> &Cache<Self>;
 }
 
-/// The caches of all kinds that the operator makes, except Leases: sidecars change them all the time.
+/// The caches of machines, and of all kinds that the operator makes, except Leases: sidecars change them all the time.
 #[derive(Default)]
 pub(crate) struct Caches {
     pub(crate) pods: Cache<Pod>,
@@ -55,6 +57,7 @@ pub(crate) struct Caches {
     pub(crate) role_bindings: Cache<RoleBinding>,
     pub(crate) budgets: Cache<PodDisruptionBudget>,
     pub(crate) reservations: Cache<HotkeyReservation>,
+    pub(crate) machines: Cache<Node>,
 }
 
 impl Caches {
@@ -70,7 +73,13 @@ impl Caches {
             self.role_bindings.read.wait(),
             self.budgets.read.wait(),
             self.reservations.read.wait(),
+            self.machines.read.wait(),
         );
+    }
+
+    /// A machine by name, also if its Node was deleted.
+    pub(crate) fn machine(&self, name: &str) -> Machine {
+        self.machines.get("", name).unwrap_or_else(|| Machine::deleted(name))
     }
 }
 
@@ -83,8 +92,8 @@ pub(crate) struct Cache<K: Cached> {
 }
 
 struct Content<F> {
-    /// In boxes, because half of a table can be empty.
-    entries: HashMap<Key, Box<Entry<F>>>,
+    /// In boxes, because half of a tree node can be empty.
+    entries: BTreeMap<Key, Box<Entry<F>>>,
     /// What the list that is being read has named.
     listed: HashSet<Key>,
 }
@@ -110,7 +119,7 @@ pub(crate) enum CacheEvent<'a, K> {
 
 impl<K: Cached> Default for Cache<K> {
     fn default() -> Self {
-        Self { content: Mutex::new(Content { entries: HashMap::new(), listed: HashSet::new() }), read: SetOnce::new() }
+        Self { content: Mutex::new(Content { entries: BTreeMap::new(), listed: HashSet::new() }), read: SetOnce::new() }
     }
 }
 
@@ -195,6 +204,14 @@ impl<K: Cached> Cache<K> {
     pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<K::Facts> {
         let content = self.content.lock();
         content.entries.get(&(namespace.to_owned(), name.to_owned())).map(|entry| entry.facts.clone())
+    }
+
+    /// The facts of the objects in a namespace whose names start with `prefix`.
+    pub(crate) fn with_prefix(&self, namespace: &str, prefix: &str) -> Vec<K::Facts> {
+        let content = self.content.lock();
+        let following = content.entries.range((namespace.to_owned(), prefix.to_owned())..);
+        let matching = following.take_while(|(key, _)| key.0 == namespace && key.1.starts_with(prefix));
+        matching.map(|(_, entry)| entry.facts.clone()).collect()
     }
 
     /// The facts of all objects that `wanted` selects.

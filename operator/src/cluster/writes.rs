@@ -4,6 +4,7 @@ use std::fmt::Debug;
 
 use crds::v1alpha1::HotkeyReservation;
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions, ValidationDirective};
 use kube::{Client, Resource, ResourceExt as _};
@@ -11,7 +12,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use sidecar_util::Hotkey;
 
 use crate::cluster::caches::{Cached, Caches, Live, controller};
 use crate::error::{ApiContext as _, Error, is_lasting};
@@ -58,12 +58,39 @@ impl ObjectWriter<'_> {
     }
 
     pub(crate) async fn patch_pod(&self, key: &NodeKey, patch: &Value) -> Result<(), Error> {
-        let (namespace, name) = (&key.namespace, key.object_name());
+        self.patch_pod_named(&key.namespace, &key.object_name(), patch).await
+    }
+
+    pub(crate) async fn patch_pod_named(&self, namespace: &str, name: &str, patch: &Value) -> Result<(), Error> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
         let params = PatchParams { field_manager: Some(labels::FIELD_MANAGER.into()), ..PatchParams::default() };
-        let patched =
-            api.patch(&name, &params, &Patch::Strategic(patch)).await.inspect(|pod| self.caches.pods.put(pod));
+        let patched = api.patch(name, &params, &Patch::Strategic(patch)).await.inspect(|pod| self.caches.pods.put(pod));
         ignore_missing(patched).during(|| format!("patch Pod {namespace}/{name}"))
+    }
+
+    pub(crate) async fn add_ephemeral_containers(
+        &self,
+        namespace: &str,
+        name: &str,
+        patch: &Value,
+    ) -> Result<(), Error> {
+        let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
+        let patched = api.patch_ephemeral_containers(name, &PatchParams::default(), &Patch::Strategic(patch)).await;
+        ignore_missing(patched.inspect(|pod| self.caches.pods.put(pod)))
+            .during(|| format!("add ephemeral containers to Pod {namespace}/{name}"))
+    }
+
+    /// Releases an expired signing Lease as its holder would, so that the next sidecar need not wait for it again. Returns false if
+    /// the Lease has changed: then its holder lives.
+    pub(crate) async fn release_lease(&self, namespace: &str, name: &str, version: &str) -> Result<bool, Error> {
+        let api: Api<Lease> = Api::namespaced(self.client.clone(), namespace);
+        let patch = json!({
+            "metadata": { "resourceVersion": version },
+            "spec": { "holderIdentity": "", "leaseDurationSeconds": 1 },
+        });
+        let released = api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
+        let is_released = released.is_ok();
+        ignore_missing(released).map(|()| is_released).during(|| format!("release Lease {namespace}/{name}"))
     }
 
     /// Deletes this pod and no later one of the same name.
@@ -182,12 +209,11 @@ impl ObjectWriter<'_> {
         response.map(Some).during(|| format!("apply {} {namespace}/{name}", K::kind(&())))
     }
 
-    pub(crate) async fn label_claim(&self, namespace: &str, name: &str, hotkey: &Hotkey) -> Result<(), Error> {
+    pub(crate) async fn patch_claim(&self, namespace: &str, name: &str, patch: &Value) -> Result<(), Error> {
         let api: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), namespace);
-        let patch = json!({ "metadata": { "labels": { labels::HOTKEY: hotkey.to_string() } } });
-        let labelled = api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
-        ignore_missing(labelled.inspect(|claim| self.caches.claims.put(claim)))
-            .during(|| format!("label the claim {name}"))
+        let patched = api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await;
+        ignore_missing(patched.inspect(|claim| self.caches.claims.put(claim)))
+            .during(|| format!("patch the claim {name}"))
     }
 
     /// Deletes this reservation and no later one of the same name.

@@ -17,6 +17,20 @@ pub(crate) const KIND: &str = "mycelium.network/kind";
 /// Label: name of the Validator or Miner.
 pub(crate) const NODE: &str = "mycelium.network/node";
 
+/// Label of a pod: name of the Validator of which it is a replica. Only the active pod also has [`NODE`].
+pub(crate) const REPLICA_OF: &str = "mycelium.network/replica-of";
+/// Label of a pod: number of its replica.
+pub(crate) const REPLICA: &str = "mycelium.network/replica";
+pub(crate) const COMPONENT: &str = "app.kubernetes.io/component";
+pub(crate) const INSTANCE: &str = "app.kubernetes.io/instance";
+
+/// Annotation of a Validator: the replica that runs the program. Users can change it to move the program.
+pub(crate) const ACTIVE_REPLICA: &str = "mycelium.network/active-replica";
+/// Annotation of a claim: the Kubernetes node that has mounted it last.
+pub(crate) const MACHINE: &str = "mycelium.network/machine";
+/// Annotation of a claim: the time at which its replica got another claim. Users remove it to return to this one.
+pub(crate) const LEFT_BEHIND: &str = "mycelium.network/left-behind";
+
 /// Label of a signing Lease and of a volume: SS58 address of its hotkey.
 pub(crate) const HOTKEY: &str = "mycelium.network/hotkey";
 
@@ -53,8 +67,8 @@ pub(crate) const SIDECAR: &str = "sidecar";
 /// Labels of everything made for a node.
 pub(crate) fn of_node(key: &NodeKey, network: &str) -> BTreeMap<String, String> {
     let mut labels = of_network(network);
-    labels.insert("app.kubernetes.io/component".into(), key.kind.as_str().into());
-    labels.insert("app.kubernetes.io/instance".into(), key.name.clone());
+    labels.insert(COMPONENT.into(), key.kind.as_str().into());
+    labels.insert(INSTANCE.into(), key.name.clone());
     labels.insert(KIND.into(), key.kind.as_str().into());
     labels.insert(NODE.into(), key.name.clone());
     labels
@@ -72,4 +86,9 @@ pub(crate) fn of_network(network: &str) -> BTreeMap<String, String> {
 /// Labels that select a node's pod and nothing else.
 pub(crate) fn selector(key: &NodeKey) -> BTreeMap<String, String> {
     BTreeMap::from([(KIND.into(), key.kind.as_str().into()), (NODE.into(), key.name.clone())])
+}
+
+/// Labels that select the pod of a replica, whether it is active or a standby.
+pub(crate) fn of_replica(key: &NodeKey, replica: u8) -> BTreeMap<String, String> {
+    BTreeMap::from([(REPLICA_OF.into(), key.name.clone()), (REPLICA.into(), replica.to_string())])
 }

@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use crds::v1alpha1::{
-    AxonSpec, KeyRef, Miner, Network, NodeStatus, PodTemplate, ReservationHolder, SecretKeyRef, SidecarOverrides,
-    SignerSpec, StateSpec, StorageSpec, Validator, WalletMode, WalletSpec,
+    AxonSpec, CheckpointSpec, FailoverSpec, KeyRef, Miner, Network, NodeStatus, PodTemplate, ReservationHolder,
+    SecretKeyRef, SidecarOverrides, SignerSpec, StateSpec, StorageSpec, Validator, WalletMode, WalletSpec,
 };
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ObjectReference, PodSpec};
@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sidecar_util::Hotkey;
+use sidecar_util::{Hotkey, MemberId};
 
 use crate::model::labels;
 
@@ -102,6 +102,8 @@ pub(crate) struct NodeSpec {
     pub(crate) sidecar: SidecarOverrides,
     pub(crate) suspend: bool,
     pub(crate) paused: bool,
+    pub(crate) replicas: u8,
+    pub(crate) failover: FailoverSpec,
     pub(crate) failover_after: Option<Duration>,
 }
 
@@ -128,6 +130,11 @@ pub(crate) const AUTHORITIES_FILE: &str = "ca.crt";
 impl NodeSpec {
     pub(crate) fn wallet_mode(&self) -> Option<WalletMode> {
         self.wallet.as_ref().map(|wallet| wallet.mode)
+    }
+
+    /// `None` unless there is a state, and a standby to copy it to.
+    pub(crate) fn checkpoint(&self) -> Option<CheckpointSpec> {
+        self.state.as_ref().filter(|_| self.replicas > 1).map(|state| state.checkpoint.unwrap_or_default())
     }
 
     /// Names of the containers that get the socket, the wallet and the state: those that the spec names, or else the first one.
@@ -189,6 +196,8 @@ pub(crate) struct NodeObject {
     pub(crate) uid: String,
     pub(crate) generation: Option<i64>,
     pub(crate) has_finalizer: bool,
+    /// See [`labels::ACTIVE_REPLICA`].
+    pub(crate) active_replica: Option<u8>,
     pub(crate) spec: NodeSpec,
     pub(crate) status: NodeStatus,
     /// For events.
@@ -232,6 +241,12 @@ pub(crate) trait Node:
         NodeKey { kind: Self::KIND, namespace: self.namespace().unwrap_or_default(), name: self.name_any() }
     }
 
+    /// The replica that runs the program, if one is on record.
+    fn active_replica(&self) -> Option<u8> {
+        let number = self.annotations().get(labels::ACTIVE_REPLICA)?.parse().ok();
+        number.filter(|number| Self::KIND == Kind::Validator && *number <= MemberId::REPLICA_MAX)
+    }
+
     /// Everything a reconcile wants to know of the object itself.
     fn to_object(&self) -> NodeObject {
         NodeObject {
@@ -239,6 +254,7 @@ pub(crate) trait Node:
             uid: self.uid().unwrap_or_default(),
             generation: self.meta().generation,
             has_finalizer: self.finalizers().iter().any(|finalizer| finalizer == labels::FINALIZER),
+            active_replica: self.active_replica(),
             spec: self.node_spec(),
             status: self.node_status().cloned().unwrap_or_default(),
             reference: self.object_ref(&()),
@@ -267,6 +283,8 @@ impl Node for Validator {
             sidecar: spec.sidecar.clone().unwrap_or_default(),
             suspend: spec.suspend,
             paused: spec.paused,
+            replicas: spec.replicas.unwrap_or(1),
+            failover: spec.failover.clone().unwrap_or_default(),
             failover_after: spec.failover_after_seconds.map(|seconds| Duration::from_secs(seconds.into())),
         }
     }
@@ -300,6 +318,8 @@ impl Node for Miner {
             sidecar: spec.sidecar.clone().unwrap_or_default(),
             suspend: spec.suspend,
             paused: spec.paused,
+            replicas: 1,
+            failover: spec.failover.clone().unwrap_or_default(),
             failover_after: spec.failover_after_seconds.map(|seconds| Duration::from_secs(seconds.into())),
         }
     }

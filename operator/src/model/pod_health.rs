@@ -4,6 +4,8 @@ use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 
+use crate::model::labels;
+
 fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
     pod.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == type_)
 }
@@ -11,6 +13,22 @@ fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
 /// Whether all containers of the pod are ready, and the pod is there to stay.
 pub(crate) fn is_ready(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+}
+
+/// Whether the pod's machine has mounted its volumes. Only then does the pod get an address.
+pub(crate) fn has_started(pod: &Pod) -> bool {
+    pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some())
+}
+
+/// Whether the kubelet will start no container of the pod again.
+pub(crate) fn has_ended(pod: &Pod) -> bool {
+    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Failed" | "Succeeded"))
+}
+
+/// Whether the sidecar ran at the last report of the kubelet.
+pub(crate) fn sidecar_runs(pod: &Pod) -> bool {
+    let mut containers = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
+    containers.any(|container| container.name == labels::SIDECAR && container.started == Some(true))
 }
 
 /// Time since which the pod has been ready, or has not been ready.

@@ -117,7 +117,10 @@ fn group_config(network: &Network, group: &NetworkGroupStatus) -> Option<GroupCo
         members: group
             .members
             .iter()
-            .filter_map(|member| Some(Member::new(hotkey(&member.hotkey)?, member.address.clone())))
+            .filter_map(|member| {
+                let (replica, address) = (member.replica.unwrap_or_default(), member.address.clone());
+                Some(Member { hotkey: hotkey(&member.hotkey)?, replica, address })
+            })
             .collect(),
     })
 }

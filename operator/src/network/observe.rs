@@ -13,8 +13,8 @@ use sidecar_util::group::Observation;
 use super::{group, owners};
 use crate::context::Context;
 use crate::model::genesis::genesis;
-use crate::model::labels;
 use crate::model::node::{Kind, Node as _, NodeKey};
+use crate::model::{labels, replicas};
 use crate::probes::chains::ChainState;
 use crate::probes::sidecars::PollResult;
 use crate::resources::{claim, service};
@@ -96,9 +96,17 @@ fn members(ctx: &Context, network: &Network, validators: &[Validator]) -> Vec<Me
         // One that gets another hotkey leaves the group with the old one, while its pod still runs, and joins with the new one.
         let hotkey = held.iter().max_by_key(|hotkey| Some(**hotkey) != recorded)?;
         let key = validator.key();
-        Some(MemberStatus { hotkey: (*hotkey).to_owned(), address: service::peer_address(&key), name: key.path() })
+        let count = validator.spec.replicas.unwrap_or(1);
+        let member = |replica: u8| MemberStatus {
+            hotkey: (*hotkey).to_owned(),
+            replica: Some(replica).filter(|replica| *replica > 0),
+            address: service::peer_address(&key, Some(replica).filter(|_| count > 1)),
+            name: key.path(),
+        };
+        let numbers = replicas::numbers(validator.active_replica().unwrap_or_default(), count);
+        Some(numbers.into_iter().map(member).collect::<Vec<_>>())
     };
-    let mut members: Vec<MemberStatus> = validators.iter().filter_map(member).collect();
+    let mut members: Vec<MemberStatus> = validators.iter().filter_map(member).flatten().collect();
     members.sort_by(|a, b| a.hotkey.cmp(&b.hotkey));
     members
 }

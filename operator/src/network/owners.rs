@@ -146,7 +146,12 @@ mod tests {
             external: spec.external.iter().filter_map(|member| member.hotkey.parse().ok()).collect(),
             ..Observation::default()
         };
-        let own = [MemberStatus { hotkey: hotkey(1).to_string(), name: "a/b".into(), address: "b.a.svc:9101".into() }];
+        let own = [MemberStatus {
+            hotkey: hotkey(1).to_string(),
+            name: "a/b".into(),
+            replica: None,
+            address: "b.a.svc:9101".into(),
+        }];
         let group = with_founder(group::next(before, &own, &seen, Timestamp::UNIX_EPOCH).unwrap(), network);
         let reason = members_joined(network, Some(&group), &seen).map(|verdict| verdict.reason).unwrap_or_default();
         (group, reason)

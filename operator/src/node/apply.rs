@@ -3,13 +3,13 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use crds::v1alpha1::NodeStatus;
 use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::{NodeStatus, Validator};
 use futures::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
-use kube::api::{Api, DeleteParams, Patch};
+use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use serde_json::json;
 use sidecar_util::http::SignerState;
 use tokio::time::Instant;
@@ -21,12 +21,12 @@ use crate::cluster::stores::StoredNode;
 use crate::cluster::writes::{self, ignore_missing, refusal};
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
-use crate::model::labels;
 use crate::model::node::NodeObject;
+use crate::model::replicas::Placement;
+use crate::model::{labels, machine};
 use crate::node::observe::Observed;
 use crate::node::plan::{ApplyPhase, Disruption, DisruptionMethod, Plan, Step};
 use crate::probes::sidecars::PollResult;
-use crate::resources::service;
 use crate::rollout::decide::{Decision, DisruptionReason};
 
 /// The result of applying a plan.
@@ -36,6 +36,8 @@ pub(crate) struct Outcome {
     pub(crate) rejected: Option<String>,
     /// Reason and message of why the running pod is not the one that the spec asks for.
     pub(crate) behind: Option<(&'static str, String)>,
+    /// Why the pod has not left a machine that is not available.
+    pub(crate) waits_for_machine: Option<String>,
     /// Whether the node waits for other nodes.
     pub(crate) waits: bool,
     /// Whether a write has outdated the observation, so that the node must be requeued at once.
@@ -51,8 +53,10 @@ pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed,
     let behind = plan.rolled_back.map(|message| (reason::ROLLED_BACK, message));
     let rejected = observed.config_problem.clone();
     let mut outcome = Outcome { behind, rejected, requeue_after: plan.requeue_after, ..Outcome::default() };
+    outcome.waits_for_machine = plan.waits_for_machine;
     if let Some((claim, hotkey)) = &plan.label_claim {
-        ctx.writer().label_claim(&node.key.namespace, claim, hotkey).await?;
+        let patch = json!({ "metadata": { "labels": { labels::HOTKEY: hotkey.to_string() } } });
+        ctx.writer().patch_claim(&node.key.namespace, claim, &patch).await?;
     }
 
     let mut steps = plan.steps;
@@ -130,14 +134,17 @@ async fn apply_step(
             outcome.messages.push(EventMessage::normal("PodCreated", format!("created pod {}", desired.name_any())));
         }
         Step::PatchPod(patch) => ctx.writer().patch_pod(&node.key, &patch).await?,
-        Step::FailOver => {
-            if let Some(live) = &observed.pod {
-                ctx.writer().delete_pod_with(live, Some(0)).await?;
-                let machine = live.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
-                let text = format!("removed pod {}: its Kubernetes node `{machine}` does not respond", live.name_any());
-                outcome.messages.push(EventMessage::warning("FailedOver", text));
-                outcome.requeue_now = true;
-            }
+        Step::PatchStandby(name, patch) => ctx.writer().patch_pod_named(namespace, &name, &patch).await?,
+        Step::PullImages(name, patch) => ctx.writer().add_ephemeral_containers(namespace, &name, &patch).await?,
+        Step::PatchClaim(name, patch) => {
+            ctx.writer().patch_claim(namespace, &name, &patch).await?;
+            outcome.requeue_now = true;
+        }
+        Step::FailOver { lease, successor } => fail_over(ctx, node, observed, lease, successor, outcome).await?,
+        Step::Activate(replica) => activate(ctx, node, replica, outcome).await?,
+        Step::RemovePod { pod, force, why } => {
+            ctx.writer().delete_pod_with(&pod, force.then_some(0)).await?;
+            outcome.messages.push(EventMessage::normal("PodRemoved", format!("deleted pod {}: {why}", pod.name_any())));
         }
         Step::DeletePod(why) => {
             if let Some(live) = &observed.pod {
@@ -165,9 +172,8 @@ async fn apply_step(
                 outcome.requeue_now = true;
             }
         }
-        Step::DeleteAxonService => {
+        Step::DeleteService(name) => {
             let api: Api<Service> = Api::namespaced(ctx.client.clone(), namespace);
-            let name = service::axon_service_name(&node.key);
             ignore_missing(api.delete(&name, &DeleteParams::default()).await)
                 .during(|| format!("delete Service {namespace}/{name}"))?;
         }
@@ -181,6 +187,45 @@ async fn apply_step(
         | Step::Variables(_)
         | Step::Lease(_) => {}
     }
+    Ok(())
+}
+
+async fn fail_over(
+    ctx: &Context,
+    node: &NodeObject,
+    observed: &Observed,
+    lease: Option<(String, String)>,
+    successor: Option<u8>,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let Some(live) = &observed.pod else { return Ok(()) };
+    // The deletion triggers the next reconcile. This one is for a Lease that has changed.
+    outcome.requeue_after = Some(Placement::LEASE_RECHECK);
+    if let Some((name, version)) = lease
+        && !ctx.writer().release_lease(&node.key.namespace, &name, &version).await?
+    {
+        return Ok(());
+    }
+    if let Some(replica) = successor {
+        activate(ctx, node, replica, outcome).await?;
+    }
+    ctx.writer().delete_pod_with(live, Some(0)).await?;
+    let machine = machine::name_of(live).unwrap_or_default();
+    let text =
+        format!("removed pod {}: its signing Lease has expired, and `{machine}` does not respond", live.name_any());
+    outcome.messages.push(EventMessage::warning("FailedOver", text));
+    Ok(())
+}
+
+async fn activate(ctx: &Context, node: &NodeObject, replica: u8, outcome: &mut Outcome) -> Result<(), Error> {
+    let api: Api<Validator> = Api::namespaced(ctx.client.clone(), &node.key.namespace);
+    let patch =
+        json!({ "metadata": { "uid": node.uid, "annotations": { labels::ACTIVE_REPLICA: replica.to_string() } } });
+    let patched = api.patch(&node.key.name, &PatchParams::default(), &Patch::Merge(&patch)).await;
+    ctx.stores.validators.put(patched.during(|| format!("record the active replica of {}", node.key))?);
+    ctx.triggers.network(&node.spec.network);
+    outcome.messages.push(EventMessage::normal("Promoted", format!("replica {replica} runs the program")));
+    outcome.requeue_now = true;
     Ok(())
 }
 
@@ -217,8 +262,13 @@ async fn disrupt(
         outcome.messages.push(EventMessage::normal("SidecarUpdated", "the sidecar restarts with another image".into()));
         return ctx.writer().patch_pod(&node.key, patch).await;
     }
+    if let DisruptionMethod::StopStandby(pod) = method {
+        let step = Step::RemovePod { pod, force: false, why: "the active pod has changed" };
+        return Box::pin(apply_step(ctx, node, observed, step, outcome)).await;
+    }
     ctx.writer().delete_pod(live).await?;
     let why = match cause {
+        DisruptionReason::Replica => "the program moves to other volumes",
         DisruptionReason::Suspend => "the node is suspended",
         DisruptionReason::Delete => "the node is deleted",
         DisruptionReason::Repair => {

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::json;
-use sidecar_util::Hotkey;
+use sidecar_util::{Hotkey, MemberId};
 
 use crate::clock;
 use crate::cluster::events::{self, EventMessage};
@@ -15,12 +15,13 @@ use crate::cluster::stores::{Guarded, StoredNode};
 use crate::cluster::writes::{self, ignore_missing};
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error, chain};
-use crate::model::node::{Node, NodeKey, NodeObject};
-use crate::model::{labels, pod_health};
+use crate::model::node::{Kind, Node, NodeKey, NodeObject};
+use crate::model::{labels, machine, pod_health};
 use crate::node::apply::write_status;
 use crate::node::observe::{is_gone, sidecar_address};
 use crate::node::status;
 use crate::resources::pod::config_version_of;
+use crate::resources::standby;
 use crate::rollout::decide::{Decision, DisruptionReason, PodState};
 use crate::rollout::disruptions::Report;
 
@@ -71,9 +72,13 @@ pub(crate) async fn finalize<N: StoredNode>(ctx: &Context, node: &Guarded<N>) ->
         // The sidecar hands over and leaves the group as soon as it reads that it is no member any more.
         ctx.sidecars.locate(&key, sidecar_address(&pod));
         let file = node.0.as_ref().ok().and_then(|node| ctx.config_version(node.network(), &key)?.ok());
-        if file.is_some() && file.as_deref() != config_version_of(&pod) {
-            let annotations = json!({ labels::CONFIG_VERSION: file });
-            ctx.writer().patch_pod(&key, &json!({ "metadata": { "annotations": annotations } })).await?;
+        let standbys = (0..=MemberId::REPLICA_MAX).filter(|_| N::KIND == Kind::Validator);
+        let standbys = standbys.filter_map(|number| ctx.caches.pods.get(&key.namespace, &standby::name(&key, number)));
+        for member in standbys.map(|standby| standby.read()).chain([pod.clone()]) {
+            if file.is_some() && file.as_deref() != config_version_of(&member) {
+                let patch = json!({ "metadata": { "annotations": { labels::CONFIG_VERSION: file } } });
+                ctx.writer().patch_pod_named(&key.namespace, &member.name_any(), &patch).await?;
+            }
         }
         if let Decision::Wait { reason, message } = request_deletion(ctx, &key, node.0.as_ref().ok(), &pod) {
             report(ctx, node, &format!("the pod still runs: {message}")).await?;
@@ -89,6 +94,7 @@ pub(crate) async fn finalize<N: StoredNode>(ctx: &Context, node: &Guarded<N>) ->
     ctx.disruptions.forget(&key);
     ctx.dry_runs.forget(&key);
     ctx.hotkeys.forget(&key);
+    ctx.leases.forget(&key);
     ctx.ended_pods.forget(&key);
     if let Ok(node) = &node.0
         && node.node_spec().storage.retention == StorageRetention::Retain
@@ -119,7 +125,8 @@ fn request_deletion<N: Node>(ctx: &Context, key: &NodeKey, node: Option<&N>, pod
         hotkey,
         pod: if ready { PodState::Ready } else { PodState::Down },
         ready_since: pod_health::since(pod).filter(|_| ready),
-        cordoned: ctx.cordoned.has_machine_of(pod),
+        cordoned: machine::name_of(pod).is_some_and(|name| ctx.caches.machine(name).is_cordoned),
+        standbys: Vec::new(),
         failed: None,
     };
     ctx.disruptions.report(key, report, now);

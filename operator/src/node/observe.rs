@@ -14,7 +14,7 @@ use crate::cluster::caches::Reserved;
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
 use crate::model::node::{Kind, NodeObject};
-use crate::model::pod_health;
+use crate::model::replicas::{Placement, base_name};
 use crate::node::axon_address;
 use crate::probes::chains::ChainState;
 use crate::probes::sidecars::PollResult;
@@ -22,9 +22,9 @@ use crate::resources::last_good::{self, LastGood};
 use crate::resources::pod::Revision;
 use crate::resources::ports::SidecarPorts;
 use crate::resources::{claim, service, settings};
-use crate::rollout::drains;
 
 mod key_files;
+mod placement;
 mod reservations;
 mod volumes;
 
@@ -55,19 +55,17 @@ pub(crate) struct Observed {
     pub(crate) axon_service: Option<Service>,
     /// The claim that the pod mounts, or without a pod, the one that the next pod will mount.
     pub(crate) claim: Option<PersistentVolumeClaim>,
-    /// Name of the claim for the hotkey that the spec asks for.
+    /// Base name of the claims for the hotkey that the spec asks for.
     pub(crate) claim_name: String,
     /// Name and hotkey of a claim that lacks the hotkey label, if the spec asks for another hotkey now.
     pub(crate) unlabelled_claim: Option<(String, Hotkey)>,
-    /// The claim for `spec.state`.
-    pub(crate) program_claim: Option<PersistentVolumeClaim>,
+    /// The replicas with their volumes and machines.
+    pub(crate) placement: Placement,
     /// Whether there is a ConfigMap with settings that the sidecar applies while it runs.
     pub(crate) has_settings: bool,
     /// Whether the validator waits for its turn to restart. `None` unless its group has several owners.
     pub(crate) restart: Option<bool>,
     pub(crate) pod: Option<Pod>,
-    /// Time since which the pod's machine has been silent, if the node fails over.
-    pub(crate) machine_silent_since: Option<Timestamp>,
     /// The address of the axon that the sidecar publishes, or why there is none yet; `None` if it publishes none.
     pub(crate) axon: Option<Result<SocketAddr, String>>,
     /// The pod to go back to if this one does not work.
@@ -108,10 +106,9 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         }
         _ => Vec::new(),
     };
-    let volumes::Volume { claim_name, claim, old_hotkey } = volumes::volume(ctx, node, wanted.as_ref(), pod.as_ref());
-    let program_claim =
-        node.spec.state.as_ref().and_then(|_| ctx.caches.claims.get(namespace, &claim::program_name(&node.key)));
-    let program_claim = program_claim.map(|claim| claim.read());
+    let volumes::Volume { claim_name, old_claim, old_hotkey } =
+        volumes::volume(ctx, node, wanted.as_ref(), pod.as_ref());
+    let placement = placement::placement(ctx, node, &claim_name, pod.as_ref()).await?;
     let machine = machine_of(ctx, node, pod.as_ref()).await?;
     let axon = network.as_deref().filter(|_| node.spec.axon.publish).map(|network| {
         axon_address::find(&node.spec.axon, network, axon_service.as_ref(), pod.as_ref(), machine.as_ref())
@@ -134,10 +131,6 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         outdated,
         account_created: ctx.caches.service_accounts.get(namespace, &name).flatten(),
         axon,
-        machine_silent_since: machine
-            .as_ref()
-            .filter(|_| node.spec.failover_after.is_some())
-            .and_then(drains::silent_since),
         has_settings: ctx.caches.config_maps.get(namespace, &settings::name(&node.key)).is_some(),
         restart: (node.key.kind == Kind::Validator && network.as_deref().is_some_and(Network::shares_group))
             .then(|| ctx.disruptions.awaits_turn(&node.key)),
@@ -146,13 +139,13 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         // The last working pod of another hotkey must not return: that hotkey may have leaked.
         last_good: last_good(ctx, node, pod.as_ref())
             .await?
-            .filter(|record| claim::mounted(&record.pod) == Some(claim_name.as_str())),
+            .filter(|record| claim::mounted(&record.pod).map(base_name) == Some(claim_name.as_str())),
         sidecar: ctx.sidecars.last_poll(&node.key),
         config_version: config.as_ref().and_then(|config| config.clone().ok()),
         config_problem: config.and_then(Result::err),
-        claim,
+        claim: old_claim.or_else(|| placement.active.sidecar.claim.clone()),
         claim_name,
-        program_claim,
+        placement,
         pod,
         network,
     })
@@ -193,11 +186,10 @@ where
     api.get_opt(name).await.during(|| format!("get {} {namespace}/{name}", K::kind(&())))
 }
 
-/// The machine that runs the pod, if its address or its health matters.
+/// The machine that runs the pod, if its address matters.
 async fn machine_of(ctx: &Context, node: &NodeObject, pod: Option<&Pod>) -> Result<Option<Machine>, Error> {
     let Some(name) = pod.and_then(|pod| pod.spec.as_ref()?.node_name.as_ref()) else { return Ok(None) };
-    let fails_over = node.spec.failover_after.is_some() && !pod.is_some_and(pod_health::is_ready);
-    if !fails_over && !axon_address::is_of_machine(&node.spec.axon) {
+    if !axon_address::is_of_machine(&node.spec.axon) {
         return Ok(None);
     }
     // A list with one entry needs no other right than the watch of machines.

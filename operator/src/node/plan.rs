@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crds::v1alpha1::conditions::reason;
-use crds::v1alpha1::{HotkeyReservation, ReservationHolder, WalletMode};
+use crds::v1alpha1::{HotkeyReservation, ReservationHolder};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
-use sidecar_util::http::SignerState;
 use sidecar_util::{Hotkey, NetUid};
 
 use crate::model::genesis::genesis;
+use crate::model::machine::Machine;
 use crate::model::node::NodeObject;
-use crate::model::{labels, pod_health};
+use crate::model::{labels, pod_health, replicas};
 use crate::node::observe::{Observed, Reservation, pod_ip};
 use crate::node::signing_lease::SigningLeases;
 use crate::node::spec_check::spec_problem;
@@ -30,9 +30,12 @@ use crate::resources::ports::SidecarPorts;
 use crate::resources::settings::ObservedSettings;
 use crate::resources::sidecar::{TOKEN_LIFETIME, has_settings};
 use crate::resources::{
-    claim, lease, reservation, role, role_binding, service, service_account, settings, variables, wallet,
+    claim, lease, reservation, role, role_binding, service, service_account, settings, standby, variables,
 };
 use crate::rollout::decide::DisruptionReason;
+
+mod failover;
+mod standbys;
 
 /// One change in the cluster.
 #[derive(Debug, Clone, PartialEq)]
@@ -63,13 +66,30 @@ pub(crate) enum Step {
     /// Remove the pod; the reason goes into the event.
     DeletePod(&'static str),
     /// Remove the pod although its machine does not answer, so that another machine can run the next one.
-    FailOver,
+    FailOver {
+        /// Name and version of the expired Lease. The pod stays if the Lease has changed since.
+        lease: Option<(String, String)>,
+        /// The standby that becomes the active replica.
+        successor: Option<u8>,
+    },
+    /// Record which replica runs the program.
+    Activate(u8),
+    /// Remove a standby pod, or a pod that has not started. `force` does not wait for its kubelet.
+    RemovePod {
+        pod: Box<Pod>,
+        force: bool,
+        why: &'static str,
+    },
+    /// Patches for the object with the name.
+    PatchStandby(String, Value),
+    PullImages(String, Value),
+    PatchClaim(String, Value),
     /// Disrupt the pod as soon as the Network's other nodes allow it.
     Disrupt(Box<Disruption>),
     /// Record which pod works.
     Remember(Box<LastGood>),
-    /// Remove the axon's Service, which the exposure no longer asks for.
-    DeleteAxonService,
+    /// Remove a Service that the spec no longer asks for.
+    DeleteService(String),
 }
 
 /// When a step is applied. A phase begins after the previous one has ended.
@@ -120,6 +140,8 @@ pub(crate) enum DisruptionMethod {
     RestartSidecar(Value),
     /// Remove the pod.
     StopPod,
+    /// Remove a standby pod, to make room for the next one.
+    StopStandby(Box<Pod>),
 }
 
 /// Why a node gets no pod, or keeps the one it has as it is.
@@ -178,6 +200,8 @@ pub(crate) struct Plan {
     pub(crate) fallback: Option<Box<Pod>>,
     /// Why the node runs its last working pod and not the one that the spec asks for.
     pub(crate) rolled_back: Option<String>,
+    /// Why the pod has not left a machine that is not available.
+    pub(crate) waits_for_machine: Option<String>,
     /// Requeue delay, for decisions that depend on time.
     pub(crate) requeue_after: Option<Duration>,
 }
@@ -230,14 +254,18 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
     steps.extend(service::sidecar_service(node, ports).map(|service| Step::Service(Box::new(service))));
     match service::axon_service(node, observed.pod.as_ref()) {
         Some(axon) => steps.push(Step::Service(Box::new(axon))),
-        None if observed.axon_service.is_some() => steps.push(Step::DeleteAxonService),
+        None if observed.axon_service.is_some() => {
+            steps.push(Step::DeleteService(service::axon_service_name(&node.key)))
+        }
         None => {}
     }
+    let active = &observed.placement.active;
     if observed.old_hotkey.is_none() {
-        let claim = claim::claim(node, network, observed.claim.as_ref(), &observed.claim_name, hotkey);
-        steps.push(Step::Claim(Box::new(claim)));
+        let name = format!("{}{}", observed.claim_name, active.sidecar.suffix);
+        steps.push(Step::Claim(Box::new(claim::claim(node, network, observed.claim.as_ref(), &name, hotkey))));
     }
-    steps.extend(claim::program_claim(node, observed.program_claim.as_ref()).map(|claim| Step::Claim(Box::new(claim))));
+    steps.extend(claim::program_claim(node, active.program.as_ref()).map(|claim| Step::Claim(Box::new(claim))));
+    steps.extend(standbys::objects(node, observed, network, hotkey));
     steps.extend(variables::config_maps(node, network).into_iter().map(|map| Step::Variables(Box::new(map))));
     let axon = observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied());
     let settings = settings::config_map(node, ObservedSettings { axon, restart: observed.restart });
@@ -291,7 +319,9 @@ fn without_pod(observed: &Observed) -> Vec<Step> {
     let running = observed.pod.as_ref().is_some_and(|pod| pod.metadata.deletion_timestamp.is_none());
     let stop =
         Disruption { reason: DisruptionReason::Suspend, revision: String::new(), method: DisruptionMethod::StopPod };
-    release(observed).chain(running.then(|| Step::Disrupt(Box::new(stop)))).collect()
+    // The active pod needs the standbys for its last checkpoint.
+    let standbys = standbys::remove_all(&observed.placement).filter(|_| observed.pod.is_none());
+    release(observed).chain(running.then(|| Step::Disrupt(Box::new(stop)))).chain(standbys).collect()
 }
 
 fn plan_pod(
@@ -311,37 +341,55 @@ fn plan_pod(
         // The failure can be taken off the record, and that is not watched.
         plan.requeue_after = Some(PROVEN_AFTER);
     }
+    if !failover::plan(plan, node, observed, now) {
+        plan_active(plan, node, observed, leases, (asked_for, &wanted), now);
+    }
+    standbys::plan(plan, node, observed, &wanted, now);
+}
+
+/// Plans the pod of the active replica. `wanted` is the pod that the spec asks for, or the last working one.
+fn plan_active(
+    plan: &mut Plan,
+    node: &NodeObject,
+    observed: &Observed,
+    leases: &SigningLeases<'_>,
+    (asked_for, wanted): (&Pod, &Pod),
+    now: Timestamp,
+) {
+    let active = &observed.placement.active;
+    let wanted = standby::assign(wanted.clone(), node, active);
     let Some(live) = &observed.pod else {
         // A pod that is made before the file it mounts waits for the kubelet's next try.
-        if observed.config_version.is_some() {
+        if observed.config_version.is_some() && active.standby.is_none() {
             let other = observed.last_good.as_ref().filter(|record| Revision::of(&record.pod) != Revision::of(&wanted));
-            plan.fallback = other.map(|record| Box::new(record.pod_again(asked_for, leases.next())));
+            let other = other.map(|record| standby::assign(record.pod_again(asked_for, leases.next()), node, active));
+            plan.fallback = other.map(Box::new);
             plan.steps.push(Step::CreatePod(Box::new(wanted)));
         }
         return;
     };
-    let phase = live.status.as_ref().and_then(|status| status.phase.as_deref());
-    let has_ended = matches!(phase, Some("Failed" | "Succeeded"));
-    // A kubelet can be silent while its containers work.
-    let signs =
-        observed.sidecar.body().and_then(|body| body.signer.as_ref()).is_some_and(|it| it.state == SignerState::Held);
-    // A program with the hotkey goes on signing on a silent machine, whatever the spec says by now.
-    let may_fail_over = !has_ended && !signs && wallet::mode_of(live) != Some(WalletMode::Mounted);
-    let failover_after = node.spec.failover_after.filter(|_| may_fail_over);
-    if let (Some(after), Some(since)) = (failover_after, observed.machine_silent_since) {
-        let left = after.saturating_sub(Duration::try_from(now.duration_since(since)).unwrap_or_default());
-        if left.is_zero() {
-            plan.steps.push(Step::FailOver);
-        } else {
-            plan.requeue_after = Some(left);
+    if pod_health::has_ended(live) {
+        // The kubelet of a machine that was shut down would never confirm the deletion.
+        let is_down = observed.placement.machine_of(live).is_some_and(Machine::is_down);
+        match standbys::remove(&observed.placement, live, "the pod has ended") {
+            Some(_) if !is_down => plan.steps.push(Step::DeletePod("the pod has ended")),
+            step => plan.steps.extend(step),
         }
         return;
     }
     if live.metadata.deletion_timestamp.is_some() {
         return;
     }
-    if has_ended {
-        plan.steps.push(Step::DeletePod("the pod has ended"));
+    if node.active_replica.is_none() && replicas::of_pod(live) > 0 {
+        plan.steps.push(Step::Activate(active.number));
+    }
+    if observed.old_hotkey.is_none() && !standby::is_assigned(live, active) {
+        let (reason, method) = (DisruptionReason::Replica, DisruptionMethod::StopPod);
+        if pod_health::has_started(live) {
+            plan.steps.push(Step::Disrupt(Box::new(Disruption { reason, revision: String::new(), method })));
+        } else {
+            plan.steps.extend(standbys::remove(&observed.placement, live, "it gets other volumes"));
+        }
         return;
     }
     let (is, should) = (Revision::of(live), Revision::of(&wanted));
@@ -418,7 +466,7 @@ fn try_out(plan: &mut Plan, observed: &Observed, (live, made): (&Pod, &Pod), now
     let changed = live.annotations().get(labels::SIDECAR_CHANGED).and_then(|time| time.parse().ok());
     let age = now.duration_since(pod_health::since(live).max(changed).unwrap_or(now));
     let left = wait.saturating_sub(Duration::try_from(age).unwrap_or_default());
-    plan.requeue_after = Some(left);
+    plan.requeue_within(left);
     if !left.is_zero() {
         return;
     }

@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::model::node::NodeObject;
 use crate::model::pod_health;
+use crate::model::replicas::Replica;
 use crate::node::apply::{self, Outcome, write_status};
 use crate::node::observe::{Observed, observe};
 use crate::node::plan::{BlockedReason, blocked_reason, plan};
@@ -56,7 +57,7 @@ async fn reconcile_node<N: StoredNode>(node: &NodeObject, ctx: &Context) -> Resu
 
     let observed = Box::pin(observe(ctx, node)).await?;
     let now = clock::now();
-    if ctx.disruptions.report(&node.key, report(ctx, node, &observed), now) {
+    if ctx.disruptions.report(&node.key, report(node, &observed), now) {
         // The status of the Network aggregates its nodes.
         ctx.triggers.network(&node.spec.network);
     }
@@ -118,8 +119,10 @@ fn recheck(status: &NodeStatus, now: Timestamp) -> Duration {
 }
 
 /// The state of the node for rollout decisions.
-fn report(ctx: &Context, node: &NodeObject, observed: &Observed) -> Report {
+fn report(node: &NodeObject, observed: &Observed) -> Report {
     let ready = observed.pod.as_ref().filter(|pod| pod_health::is_ready(pod));
+    let placement = &observed.placement;
+    let is_ready = |replica: &Replica| replica.standby.as_ref().is_some_and(pod_health::is_ready);
     Report {
         network: node.spec.network.clone(),
         hotkey: node.recorded_hotkey().or_else(|| observed.hotkey.as_ref()?.as_ref().ok().copied()),
@@ -129,7 +132,8 @@ fn report(ctx: &Context, node: &NodeObject, observed: &Observed) -> Report {
             None if blocked_reason(node, observed).is_some() => PodState::Unwanted,
             _ => PodState::Down,
         },
-        cordoned: observed.pod.as_ref().is_some_and(|pod| ctx.cordoned.has_machine_of(pod)),
+        cordoned: placement.machines.iter().any(|machine| machine.is_cordoned),
+        standbys: placement.standbys.iter().filter(|replica| replica.sidecar.home.is_some()).map(is_ready).collect(),
         failed: observed.last_good.as_ref().and_then(LastGood::shared_failure),
     }
 }

@@ -44,6 +44,12 @@ pub(crate) fn spec_problem(node: &NodeObject, network: &Network) -> Option<Strin
     {
         return Some(error.of_field("signer.policy.otherCalls.contract").to_string());
     }
+    if spec.replicas > 1 && network.shares_group() {
+        return Some(format!(
+            "replicas: {} is not possible in a group with several owners, who list one address for each hotkey: set replicas to 1",
+            spec.replicas
+        ));
+    }
     let template = &spec.template.spec.read();
     let problem = template_problem(template, spec).or_else(|| host_problem(template, spec));
     let problem = problem.or_else(|| mounts::problem(spec, template));

@@ -27,6 +27,7 @@ use crate::node::signing_lease::SigningLeases;
 use crate::probes::sidecars::PollResult;
 
 mod ready;
+mod replicas;
 mod unregistered;
 pub(crate) mod wallet;
 mod weights;
@@ -62,6 +63,8 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
             pending: up_to_date.filter(|verdict| verdict.status == "False").map(|verdict| verdict.reason),
         }),
+        replicas: replicas::replicas(observed),
+        checkpoint: replicas::checkpoint(node, observed),
         wallet,
     }
 }
@@ -134,13 +137,15 @@ fn verdicts(
         verdicts.extend(snapshots_written(observed).map(|verdict| (c::SNAPSHOTS_WRITTEN, verdict)));
     }
     verdicts.push((c::VOLUME_BOUND, durable(observed)));
+    verdicts.extend(replicas::verdicts(node, observed));
     let signing = wallet::signing(observed).or_else(|| hotkey_shared(node, observed));
     verdicts.push((c::SIGNING, signing.unwrap_or_else(|| signer_held(observed))));
     verdicts.push((c::AXON_PUBLISHED, axon_published(node, observed, neuron)));
     verdicts.extend(wallet::verdicts(node, observed, wallet, now));
     keep_what_is_not_known_yet(&mut verdicts, node, observed);
     verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, blocked.as_ref())));
-    let ready = ready::ready(&verdicts, node, observed, now);
+    let waiting = outcome.waits_for_machine.clone().map(|message| Verdict::no(reason::WAITING_FOR_MACHINE, message));
+    let ready = waiting.unwrap_or_else(|| ready::ready(&verdicts, node, observed, now));
     verdicts.insert(0, (c::READY, ready));
     verdicts
 }
@@ -159,8 +164,8 @@ fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], node: &N
     let signs = hotkey_shared(node, observed).is_none();
     for (type_, verdict) in verdicts {
         let chain_unknown = OF_CHAIN.contains(type_) && !observed.chain.attempted;
-        let of_sidecar =
-            [c::VOTER, c::SNAPSHOTS_WRITTEN, c::WALLET_HOOK].contains(type_) || (*type_ == c::SIGNING && signs);
+        let of_sidecar = [c::VOTER, c::SNAPSHOTS_WRITTEN, c::STATE_COPIED, c::WALLET_HOOK].contains(type_)
+            || (*type_ == c::SIGNING && signs);
         let sidecar_unknown = of_sidecar && matches!(observed.sidecar, PollResult::NotPolled);
         if chain_unknown || sidecar_unknown {
             let on_record = node.status.conditions.iter().find(|condition| condition.type_ == *type_);
@@ -319,7 +324,17 @@ fn axon_published(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron
 
 fn durable(observed: &Observed) -> Verdict {
     let phase = |claim: &Option<PersistentVolumeClaim>| claim.as_ref()?.status.as_ref()?.phase.clone();
-    let of_program = phase(&observed.program_claim).filter(|phase| phase != "Bound");
+    let program = observed.placement.active.program.as_ref().and_then(|volume| volume.claim.clone());
+    if let Some(deleted) =
+        program.iter().chain(&observed.claim).find(|claim| claim.metadata.deletion_timestamp.is_some())
+    {
+        let message = format!(
+            "the PersistentVolumeClaim {} is being deleted, and goes with the pod: copy its data now if you need it",
+            deleted.name_any()
+        );
+        return Verdict::no(reason::DELETING, message);
+    }
+    let of_program = phase(&program).filter(|phase| phase != "Bound");
     match of_program.or_else(|| phase(&observed.claim)).as_deref() {
         Some("Bound") => Verdict::yes("the volume is bound"),
         Some(phase) => Verdict::no(

@@ -165,7 +165,17 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
     });
     let results: Vec<_> = body.mechanisms.iter().map(|one| (one.applied_block, one.lost_commit.clone())).collect();
     let weights = (results, body.submissions.as_ref().and_then(|all| all.unsupported.clone()));
-    (body.version.clone(), body.chain.synced, body.registry.total, group, signer, snapshots, wallet, weights)
+    (
+        body.version.clone(),
+        body.chain.synced,
+        body.registry.total,
+        group,
+        signer,
+        snapshots,
+        wallet,
+        weights,
+        body.checkpoint.clone(),
+    )
 }
 
 #[cfg(test)]

@@ -19,9 +19,11 @@ use sha2::{Digest as _, Sha256};
 use sidecar_util::Hotkey;
 use sidecar_util::access::SIZE_MIB_DEFAULT;
 
+use super::mounts::DATA_VOLUME;
 use super::owned_meta;
 use super::sidecar::{STATE_VOLUME, store_mib};
 use crate::model::node::{Kind, NodeKey, NodeObject};
+use crate::model::replicas::Volume;
 use crate::model::{labels, quantity};
 
 /// Name of the claim of a hotkey that is not the node's first one.
@@ -35,10 +37,19 @@ pub(crate) fn hotkey(claim: &PersistentVolumeClaim) -> Option<Hotkey> {
     claim.labels().get(labels::HOTKEY)?.parse().ok()
 }
 
-/// Name of the claim that a node's pod mounts.
+/// Name of the claim that the sidecar of a pod mounts.
 pub(crate) fn mounted(pod: &Pod) -> Option<&str> {
-    let state = pod.spec.as_ref()?.volumes.iter().flatten().find(|volume| volume.name == STATE_VOLUME)?;
-    Some(&state.persistent_volume_claim.as_ref()?.claim_name)
+    claim_of(pod, STATE_VOLUME)
+}
+
+/// Name of the claim for `spec.state` in a pod.
+pub(crate) fn mounted_by_program(pod: &Pod) -> Option<&str> {
+    claim_of(pod, DATA_VOLUME)
+}
+
+fn claim_of<'a>(pod: &'a Pod, volume: &str) -> Option<&'a str> {
+    let found = pod.spec.as_ref()?.volumes.iter().flatten().find(|found| found.name == volume)?;
+    Some(&found.persistent_volume_claim.as_ref()?.claim_name)
 }
 
 const PROGRAM_PREFIX: &str = "data-";
@@ -54,10 +65,11 @@ pub(crate) fn is_of_program(claim: &PersistentVolumeClaim) -> bool {
 }
 
 /// The claim for `spec.state`.
-pub(crate) fn program_claim(node: &NodeObject, live: Option<&PersistentVolumeClaim>) -> Option<PersistentVolumeClaim> {
+pub(crate) fn program_claim(node: &NodeObject, volume: Option<&Volume>) -> Option<PersistentVolumeClaim> {
     let state = node.spec.state.as_ref()?;
     let class = state.storage_class_name.clone().or_else(|| node.spec.storage.storage_class_name.clone());
-    Some(build(node, owned_meta(node, program_name(&node.key)), live, &state.size, class))
+    let name = format!("{}{}", program_name(&node.key), volume.map_or("", |volume| &volume.suffix));
+    Some(build(node, owned_meta(node, name), volume.and_then(|volume| volume.claim.as_ref()), &state.size, class))
 }
 
 /// The claim of a hotkey.
@@ -95,7 +107,7 @@ fn size(node: &NodeObject, network: &Network) -> Quantity {
 /// The claim belongs to the node only where it is to go with it: a volume that is to stay has no owner.
 fn build(
     node: &NodeObject,
-    meta: ObjectMeta,
+    mut meta: ObjectMeta,
     live: Option<&PersistentVolumeClaim>,
     wanted: &Quantity,
     storage_class_name: Option<String>,
@@ -104,6 +116,8 @@ fn build(
     let requests = live.and_then(|live| live.spec.as_ref()?.resources.as_ref()?.requests.as_ref());
     let size = requests.and_then(|requests| requests.get("storage"));
     let size = size.filter(|size| quantity::value(size) >= quantity::value(wanted)).unwrap_or(wanted);
+    // Argo CD prunes an object without an owner if this label has the name of an application.
+    meta.labels.get_or_insert_default().remove(labels::INSTANCE);
     let metadata = match node.spec.storage.retention {
         StorageRetention::Delete => meta,
         StorageRetention::Retain => ObjectMeta { owner_references: None, ..meta },

@@ -28,7 +28,7 @@ pub(super) const WALLETS: &str = ".bittensor/wallets";
 
 /// The emptyDir of the home directory, and the prefix of those in it.
 const HOME_VOLUME: &str = "mycelium-home";
-const DATA_VOLUME: &str = "mycelium-data";
+pub(crate) const DATA_VOLUME: &str = "mycelium-data";
 
 /// Prefixes of Python in its official images, in Linux distributions, and in the images of conda and `PyTorch`.
 const PYTHON_PREFIXES: [&str; 3] = ["/usr/local", "/usr", "/opt/conda"];
@@ -83,7 +83,7 @@ fn volume(node: &NodeObject, name: &str) -> Volume {
 }
 
 /// `of_pod` has `runAsUser` and `runAsNonRoot` of the pod.
-fn is_not_root(container: &Container, of_pod: Option<(Option<i64>, Option<bool>)>) -> bool {
+pub(super) fn is_not_root(container: &Container, of_pod: Option<(Option<i64>, Option<bool>)>) -> bool {
     let (user, non_root) = of_pod.unwrap_or_default();
     let own = container.security_context.as_ref();
     match own.and_then(|own| own.run_as_user).or(user) {

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use crds::v1alpha1::{AxonExposure, Network};
 use k8s_openapi::api::core::v1::{
-    Container, ContainerPort, EnvVar, LocalObjectReference, Pod, PodAffinityTerm, PodAntiAffinity, PodSpec,
+    Container, ContainerPort, EnvVar, LocalObjectReference, Pod, PodAffinityTerm, PodAntiAffinity, PodSpec, Toleration,
     WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -23,12 +23,12 @@ use super::sidecar::{
     SIDECAR_ID, SOCKET_DIR, SOCKET_VOLUME, mount, own_socket, sidecar, sidecar_image, snapshot_claim, store_tls_secret,
     volumes,
 };
-use super::{mounts, owned_meta, service_account, settings, variables};
+use super::{checkpoint, mounts, owned_meta, service_account, settings, variables};
 use crate::model::labels;
 use crate::model::node::{NodeObject, NodeSpec};
 
 /// Where the user's code finds the socket.
-const SOCKET_ENV: &str = "MYCELIUM_SOCKET";
+pub(super) const SOCKET_ENV: &str = "MYCELIUM_SOCKET";
 
 /// The sidecar's image, where neither node nor Network name another one.
 #[derive(Debug, Clone)]
@@ -140,6 +140,7 @@ fn asked(node: &NodeObject, context: PodContext<'_>, annotations: &BTreeMap<Stri
         ("chainPort", json!(sidecar.chain_port)),
         ("wallet", json!(wallet.as_ref().map(|wallet| (wallet, axon.program_port())))),
         ("state", json!(state.as_ref().map(|state| &state.path))),
+        ("checkpoint", json!(node.spec.checkpoint())),
     ];
     hash(with_present(asked, later))
 }
@@ -192,6 +193,7 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     let mut spec = node.spec.template.spec.read();
     add_defaults(node, &mut spec);
     add_spread(node, &mut spec);
+    add_tolerations(node, &mut spec);
     add_socket(node, &mut spec);
     mounts::add(node, &mut spec);
     variables::add(node, context.network, &mut spec);
@@ -201,7 +203,9 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     add_pull_secrets(&of_network.collect::<Vec<_>>(), &mut spec);
     spec.volumes.get_or_insert_default().extend(volumes(node, context));
     // The first of the init containers, so that the user's init containers can use it, too.
-    spec.init_containers.get_or_insert_default().insert(0, sidecar(node, context));
+    let sidecar = sidecar(node, context);
+    let checkpoint = checkpoint::containers(node, &spec, &sidecar);
+    spec.init_containers.get_or_insert_default().splice(0..0, [sidecar].into_iter().chain(checkpoint));
 
     let mut metadata = owned_meta(node, node.key.object_name());
     let template = node.spec.template.metadata.clone().unwrap_or_default();
@@ -240,6 +244,18 @@ fn add_defaults(node: &NodeObject, spec: &mut PodSpec) {
     let security = spec.security_context.get_or_insert_default();
     security.fs_group.get_or_insert(SIDECAR_ID);
     security.fs_group_change_policy.get_or_insert_with(|| "OnRootMismatch".into());
+}
+
+/// Kubernetes would evict the pod five minutes after its kubelet falls silent, also if the pod still signs. The Lease decides instead.
+fn add_tolerations(node: &NodeObject, spec: &mut PodSpec) {
+    let taints = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
+    for taint in taints.into_iter().filter(|_| node.spec.failover.enabled) {
+        let tolerations = spec.tolerations.get_or_insert_default();
+        if !tolerations.iter().any(|own| own.key.as_deref() == Some(taint)) {
+            let (operator, effect) = (Some("Exists".into()), Some("NoExecute".into()));
+            tolerations.push(Toleration { key: Some(taint.into()), operator, effect, ..Toleration::default() });
+        }
+    }
 }
 
 /// Asks the scheduler to put the nodes of a Network on different machines and zones, if there are enough. A template with

@@ -1,5 +1,7 @@
 //! The Services of a node: one for its sidecar, one for its axon.
 
+use std::collections::BTreeMap;
+
 use crds::v1alpha1::AxonExposure;
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -9,18 +11,32 @@ use kube::ResourceExt as _;
 use super::owned_meta;
 use super::ports::SidecarPorts;
 use crate::model::labels;
-use crate::model::node::{Kind, NodeObject};
+use crate::model::node::{Kind, NodeKey, NodeObject};
 
 /// The Service of a validator's sidecar: a steady address for the other members of the group. It leads to the pod before the pod
 /// is ready, too, because members of a group that is being founded wait for each other.
 ///
 /// Its own ports never change, so the addresses of the members do not depend on the `target` ports of the pod.
 pub(crate) fn sidecar_service(node: &NodeObject, target: SidecarPorts) -> Option<Service> {
-    (node.key.kind == Kind::Validator).then(|| Service {
-        metadata: owned_meta(node, node.key.object_name()),
+    (node.key.kind == Kind::Validator)
+        .then(|| of_sidecar(node, node.key.object_name(), labels::selector(&node.key), target))
+}
+
+/// The same for one of several replicas. [`sidecar_service`] then follows the active one.
+pub(crate) fn replica_service(node: &NodeObject, replica: u8, target: SidecarPorts) -> Service {
+    of_sidecar(node, replica_service_name(&node.key, replica), labels::of_replica(&node.key, replica), target)
+}
+
+pub(crate) fn replica_service_name(key: &NodeKey, replica: u8) -> String {
+    format!("replica{replica}-{}", key.name)
+}
+
+fn of_sidecar(node: &NodeObject, name: String, selector: BTreeMap<String, String>, target: SidecarPorts) -> Service {
+    Service {
+        metadata: owned_meta(node, name),
         spec: Some(ServiceSpec {
             type_: Some("ClusterIP".into()),
-            selector: Some(labels::selector(&node.key)),
+            selector: Some(selector),
             publish_not_ready_addresses: Some(true),
             ports: Some(vec![
                 port("http", SidecarPorts::STANDARD.http.into(), target.http.into()),
@@ -29,18 +45,19 @@ pub(crate) fn sidecar_service(node: &NodeObject, target: SidecarPorts) -> Option
             ..ServiceSpec::default()
         }),
         ..Service::default()
-    })
+    }
 }
 
-/// `host:port` of the peer service behind [`sidecar_service`].
-pub(crate) fn peer_address(key: &crate::model::node::NodeKey) -> String {
-    format!("{}.{}.svc:{}", key.object_name(), key.namespace, SidecarPorts::STANDARD.peer)
+/// `host:port` of the peer service behind [`replica_service`], or without a replica, behind [`sidecar_service`].
+pub(crate) fn peer_address(key: &NodeKey, replica: Option<u8>) -> String {
+    let service = replica.map_or_else(|| key.object_name(), |replica| replica_service_name(key, replica));
+    format!("{service}.{}.svc:{}", key.namespace, SidecarPorts::STANDARD.peer)
 }
 
 const AXON_PREFIX: &str = "axon-";
 
 /// Name of the axon's Service. It begins with a word that is no kind of node, so no node's own Service can have it.
-pub(crate) fn axon_service_name(key: &crate::model::node::NodeKey) -> String {
+pub(crate) fn axon_service_name(key: &NodeKey) -> String {
     format!("{AXON_PREFIX}{}", key.object_name())
 }
 

@@ -68,6 +68,8 @@ pub(crate) enum DisruptionReason {
     Hotkey,
     /// The spec of the node itself has changed.
     Edit,
+    /// The program moves to other volumes, or a standby follows a change of the active pod.
+    Replica,
     /// Settings that the node shares with others have changed, or the operator has another sidecar for it.
     Upgrade,
 }
@@ -76,7 +78,7 @@ impl DisruptionReason {
     /// Whether the other nodes can only delay it for [`Policy::max_delay`]: the user of this very node asked for it, or
     /// the node does not do its job.
     fn has_max_delay(self) -> bool {
-        matches!(self, Self::Delete | Self::Suspend | Self::Repair | Self::Hotkey | Self::Edit)
+        matches!(self, Self::Delete | Self::Suspend | Self::Repair | Self::Hotkey | Self::Edit | Self::Replica)
     }
 
     /// Whether the node is not meant to come back.
@@ -129,6 +131,8 @@ pub(crate) struct NodeView {
     pub(crate) vote: Vote,
     /// Whether the sidecar responds, follows the leader and has the log.
     pub(crate) caught_up: bool,
+    /// Number of its standbys that are ready and vote.
+    pub(crate) standby_votes: usize,
     /// Whether the group lets this validator restart now. `None` unless its voters have several owners.
     pub(crate) has_turn: Option<bool>,
     pub(crate) stake: Tao,
@@ -302,7 +306,8 @@ impl Round<'_> {
             return None;
         }
         let stays = |other: &&NodeView| other.votes() && other.caught_up && !self.is_going(other);
-        let (staying, voters) = (self.others(node).filter(stays).count(), self.group.voters);
+        let standbys: usize = self.nodes.iter().map(|node| node.standby_votes).sum();
+        let (staying, voters) = (self.others(node).filter(stays).count() + standbys, self.group.voters);
         (staying * 2 <= voters).then(|| {
             let message =
                 format!("without this validator only {staying} of {voters} voters of the group would be left");

@@ -39,8 +39,10 @@ pub(crate) struct Report {
     pub(crate) pod: PodState,
     /// Time since which the pod has been ready. Without it, the time of the first such report counts.
     pub(crate) ready_since: Option<Timestamp>,
-    /// Whether the pod's machine takes no new pods.
+    /// Whether the machine of one of its pods takes no new pods.
     pub(crate) cordoned: bool,
+    /// Whether each standby is ready, without those that have never started.
+    pub(crate) standbys: Vec<bool>,
     /// The last shared revision that the node could not run.
     pub(crate) failed: Option<String>,
 }
@@ -80,7 +82,9 @@ impl Disruptions {
         }
         let same = before.as_ref().filter(|before| before.report.pod == report.pod);
         let since = report.ready_since.or(same.map(|before| before.since)).unwrap_or(now);
-        let seen = |report: &Report| (report.pod, report.hotkey, report.cordoned, report.network.clone());
+        let seen = |report: &Report| {
+            (report.pod, report.hotkey, report.cordoned, report.standbys.clone(), report.network.clone())
+        };
         let changed = before.as_ref().is_none_or(|before| seen(&before.report) != seen(&report));
         let (request, awaits_turn) = before.map_or((None, false), |before| (before.request, before.awaits_turn));
         nodes.insert(key.clone(), NodeState { report, since, request, allowed_at, awaits_turn });
@@ -168,12 +172,13 @@ impl Rollout<'_> {
         };
         let counts =
             |view: &&NodeView| view.key.kind == Kind::Validator && view.pod != PodState::Unwanted && !given_up(view);
-        let evictable = |view: &NodeView| Evictable {
-            namespace: view.key.namespace.clone(),
-            up: view.pod == PodState::Ready,
-            leaving: nodes.get(&view.key).is_some_and(|node| node.report.cordoned),
-        };
-        group.known.then(|| budgets(&views.iter().filter(counts).map(evictable).collect::<Vec<_>>()))
+        let pods = views.iter().filter(counts).filter_map(|view| Some((view, &nodes.get(&view.key)?.report)));
+        let pods = pods.flat_map(|(view, report)| {
+            let evictable =
+                |up: bool| Evictable { namespace: view.key.namespace.clone(), up, leaving: report.cordoned };
+            report.standbys.iter().copied().chain([view.pod == PodState::Ready]).map(evictable)
+        });
+        group.known.then(|| budgets(&pods.collect::<Vec<_>>()))
     }
 
     /// A Network as [`decide`] sees it.
@@ -203,6 +208,7 @@ impl Rollout<'_> {
                 since: node.since,
                 vote: newest.zip(hotkey).map_or(Vote::Outside, |(group, hotkey)| vote(group, &hotkey)),
                 caught_up: newest.zip(own).is_some_and(|(newest, own)| has_caught_up(newest, own)),
+                standby_votes: newest.map_or(0, |group| standby_votes(group, &node.report)),
                 has_turn: own.and_then(|own| own.restart_turn),
                 stake: neuron.map_or(Tao::ZERO, |neuron| neuron.total_stake),
                 weights_due_in: metagraph
@@ -228,6 +234,12 @@ fn vote(group: &GroupStatus, hotkey: &Hotkey) -> Vote {
     }
 }
 
+/// The operator does not know which replicas vote, so it assumes that the active one and those that are down do.
+fn standby_votes(group: &GroupStatus, report: &Report) -> usize {
+    let votes = group.voters.iter().filter(|voter| Some(**voter) == report.hotkey).count();
+    votes.saturating_sub(1 + report.standbys.iter().filter(|is_ready| !**is_ready).count())
+}
+
 fn has_caught_up(newest: &GroupStatus, own: &GroupStatus) -> bool {
     own.leader == newest.leader && own.applied_index + LAG_MAX >= newest.applied_index
 }
@@ -251,8 +263,15 @@ mod tests {
         let state = |ready_since: Option<i64>, now: i64| {
             let pod = if ready_since.is_some() { PodState::Ready } else { PodState::Down };
             let ready_since = ready_since.map(at);
-            let report =
-                Report { network: "default".into(), hotkey: None, pod, ready_since, cordoned: false, failed: None };
+            let report = Report {
+                network: "default".into(),
+                hotkey: None,
+                pod,
+                ready_since,
+                cordoned: false,
+                standbys: Vec::new(),
+                failed: None,
+            };
             nodes.report(&key(), report, at(now));
             nodes.0.lock()[&key()].report.pod
         };

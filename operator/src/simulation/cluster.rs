@@ -16,12 +16,12 @@ use sidecar_util::http::{GroupRole, GroupStatus, NodeKind, SignerState, SignerSt
 use sidecar_util::{Hotkey, NetUid};
 use tokio::time::Instant;
 
+use super::machines::{Holder, Machines, NODES as MACHINES};
 use super::{LEASES, ROLES};
 use crate::fixtures::api_server::{ApiServer, now};
 use crate::fixtures::{GENESIS, status_body};
 use crate::resources::lease;
 
-const MACHINES: &str = "/api/v1/nodes/";
 const NAMESPACE: &str = "/api/v1/namespaces/default";
 /// Pods that run this image never become ready.
 pub(super) const BROKEN: &str = "example/broken";
@@ -61,6 +61,15 @@ struct Sidecar {
     /// Whether that is the Lease of its hotkey. The Secret may have changed since the pod was made.
     signs: bool,
     has_lease: bool,
+    is_standby: bool,
+    holder: Holder,
+}
+
+impl Sidecar {
+    /// The model has only the group of the first Network, with one member for each hotkey.
+    fn is_in_group(&self) -> bool {
+        self.kind == NodeKind::Validator && self.netuid == NetUid(1) && !self.is_standby
+    }
 }
 
 /// The content of a volume.
@@ -81,6 +90,7 @@ struct Group {
 
 #[derive(Default, Debug)]
 pub(super) struct Cluster {
+    pub(super) machines: Machines,
     pods: BTreeMap<String, Pod>,
     volumes: BTreeMap<String, Volume>,
     groups: BTreeMap<String, Group>,
@@ -100,7 +110,10 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Time of the next step that needs no change on the API server.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.pods.values().filter_map(|pod| pod.due).min()
+        self.machines
+            .has_local_volumes
+            .then(Instant::now)
+            .or_else(|| self.pods.values().filter_map(|pod| pod.due).min())
     }
 
     /// Does what is due.
@@ -113,9 +126,17 @@ impl Cluster {
             change(server, &path, |claim| claim["status"] = json!({ "phase": "Bound" }));
         }
         let pods = server.all_with_paths(&format!("{NAMESPACE}/pods/"));
-        self.pods.retain(|uid, _| pods.iter().any(|(_, pod)| pod["metadata"]["uid"] == **uid));
+        // A silent kubelet does not learn that a pod was removed by force.
+        let is_silent = |pod: &Pod| self.machines.failure(&pod.machine).is_some();
+        self.pods.retain(|uid, pod| is_silent(pod) || pods.iter().any(|(_, pod)| pod["metadata"]["uid"] == **uid));
+        let marked = self.machines.mark_silent(server);
         for (path, object) in pods {
-            self.step_pod(server, rng, &path, &object);
+            let machine = object["spec"]["nodeName"].as_str().unwrap_or_default();
+            if self.machines.failure(machine).is_none() {
+                self.step_pod(server, rng, &path, &object);
+            } else if marked.iter().any(|marked| marked == machine) && object["status"]["podIP"].is_string() {
+                change(server, &path, |object| object["status"]["conditions"][1]["status"] = json!("False"));
+            }
         }
         self.renew_leases(server);
         self.step_group(server);
@@ -185,20 +206,19 @@ impl Cluster {
         pod.due = None;
         match pod.stage {
             Stage::Ending => {
+                pod.sidecar.iter().for_each(|own| Holder::release(server, &format!("{LEASES}/{}", own.lease), uid));
                 server.remove(path);
                 self.pods.remove(uid);
             }
             Stage::Scheduling => {
-                let open = |machine: &&Value| machine["spec"]["unschedulable"] != true;
-                let machines = server.all(MACHINES);
-                let Some(machine) = machines.iter().filter(open).min_by_key(|machine| {
-                    let name = machine["metadata"]["name"].as_str().unwrap();
-                    server.select(|_, pod| (pod["spec"]["nodeName"] == name).then_some(())).len()
-                }) else {
+                let Some(machine) = self.machines.schedule(server, object) else {
+                    let condition = json!({ "type": "PodScheduled", "status": "False" });
+                    change(server, path, |object| object["status"]["conditions"] = json!([condition]));
                     pod.due = wait(1..5);
                     return;
                 };
-                pod.machine = machine["metadata"]["name"].as_str().unwrap().to_owned();
+                change(server, path, |object| object["status"] = json!({}));
+                pod.machine = machine;
                 (pod.stage, pod.due) = (Stage::Starting, wait(2..12));
                 change(server, path, |object| object["spec"]["nodeName"] = json!(pod.machine));
             }
@@ -232,6 +252,12 @@ impl Cluster {
         }
     }
 
+    /// A machine returns, and its kubelet reports again.
+    pub(super) fn repair(&mut self, server: &ApiServer, machine: &str) {
+        self.machines.repair(server, machine);
+        self.pods.values_mut().filter(|pod| pod.machine == machine).for_each(|pod| pod.ready = false);
+    }
+
     fn check_signers(&mut self) {
         let signers = self.pods.values().filter_map(|pod| Some((pod, pod.sidecar.as_ref().filter(|one| one.signs)?)));
         for (pod, one) in signers.clone() {
@@ -239,7 +265,9 @@ impl Cluster {
             let is_earlier = pod.ready && pod.images.first().and_then(Value::as_str) == self.earlier_image;
             let collides = |other: &Sidecar| {
                 let both_sign = one.has_lease && other.has_lease;
-                other.netuid == one.netuid || (both_sign && (is_earlier || other.lease == one.lease))
+                // A pod that was removed by force runs on, and only its Lease stops it.
+                (other.netuid == one.netuid && (both_sign || !self.machines.has_local_volumes))
+                    || (both_sign && (is_earlier || other.lease == one.lease))
             };
             let mut others = signers.clone().filter(|(other, _)| other.ip != pod.ip).map(|(_, other)| other);
             if let Some(other) = others.find(|other| other.hotkey == one.hotkey && collides(other)) {
@@ -259,12 +287,20 @@ impl Cluster {
     }
 
     fn renew_leases(&mut self, server: &ApiServer) {
-        for sidecar in self.pods.values_mut().filter_map(|pod| pod.sidecar.as_mut()) {
+        for (uid, pod) in &mut self.pods {
+            let Some(sidecar) = &mut pod.sidecar else { continue };
             let role = server.get(&format!("{ROLES}/{}", sidecar.node)).unwrap_or_default();
             let right = &role["rules"][0];
             let may_update = right["resourceNames"][0] == sidecar.lease && right["verbs"][1] == "update";
             sidecar.has_lease =
                 sidecar.signs && may_update && server.get(&format!("{LEASES}/{}", sidecar.lease)).is_some();
+            // Renewals make a schedule much slower, and matter only if machines fail.
+            if self.machines.has_local_volumes && sidecar.has_lease {
+                if self.machines.is_connected(&pod.machine) {
+                    sidecar.holder.step(server, &format!("{LEASES}/{}", sidecar.lease), uid);
+                }
+                sidecar.has_lease = sidecar.holder.holds();
+            }
         }
     }
 
@@ -281,7 +317,12 @@ impl Cluster {
 
     /// What the sidecar at an address says.
     pub(super) fn poll(&self, ip: IpAddr) -> Option<StatusBody> {
-        let sidecar = self.pods.values().find(|pod| pod.ip == ip)?.sidecar.as_ref()?;
+        let sidecar = self
+            .pods
+            .values()
+            .find(|pod| pod.ip == ip && self.machines.is_connected(&pod.machine))?
+            .sidecar
+            .as_ref()?;
         let (state, reason) =
             if sidecar.has_lease { (SignerState::Held, "Held") } else { (SignerState::Unreachable, "Unreachable") };
         let signer = SignerStatus { state, held_since: None, epoch: None, reason: reason.into(), detail: None };
@@ -295,7 +336,7 @@ impl Cluster {
     }
 
     fn group_status(&self, sidecar: &Sidecar) -> Option<GroupStatus> {
-        let named = self.named_group.as_ref().filter(|_| sidecar.kind == NodeKind::Validator)?;
+        let named = self.named_group.as_ref().filter(|_| sidecar.is_in_group())?;
         let Some(id) = self.volumes[&sidecar.volume].group.clone() else {
             return Some(GroupStatus { cluster_id: named.clone(), ..GroupStatus::default() });
         };
@@ -329,10 +370,9 @@ impl Cluster {
             file.and_then(|file| serde_json::from_str::<NetworkConfig>(file["data"]["network.json"].as_str()?).ok());
         let Some(config) = file.and_then(|file| file.group) else { return };
         self.named_group = Some(config.cluster_id.clone());
-        let sidecars = self.pods.values().filter_map(|pod| pod.sidecar.as_ref());
-        let validators = sidecars.filter(|sidecar| sidecar.kind == NodeKind::Validator);
-        let running: Vec<(Hotkey, String)> =
-            validators.map(|sidecar| (sidecar.hotkey, sidecar.volume.clone())).collect();
+        let connected = self.pods.values().filter(|pod| self.machines.is_connected(&pod.machine));
+        let sidecars = connected.filter_map(|pod| pod.sidecar.as_ref()).filter(|sidecar| sidecar.is_in_group());
+        let running: Vec<(Hotkey, String)> = sidecars.map(|sidecar| (sidecar.hotkey, sidecar.volume.clone())).collect();
         let running = running.into_iter().filter(|(hotkey, volume)| self.takes_part(&config, *hotkey, volume));
         let running: BTreeMap<Hotkey, String> = running.collect::<Vec<_>>().into_iter().collect();
         let id = &config.cluster_id;
@@ -408,6 +448,7 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
     let claim = object("persistentvolumeclaims", &volume("mycelium-state")["persistentVolumeClaim"]["claimName"])?;
     let hotkey = public_hotkey(&secret.data?.get("hotkey")?.0).unwrap();
     let netuid = NetUid(if labels["mycelium.network/network"] == "default" { 1 } else { 2 });
+    let is_standby = labels["mycelium.network/node"].is_null();
     Some(Sidecar {
         node: pod["metadata"]["name"].as_str()?.to_owned(),
         kind: if labels["mycelium.network/kind"] == "validator" { NodeKind::Validator } else { NodeKind::Miner },
@@ -415,8 +456,11 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
         netuid,
         volume: claim["metadata"]["uid"].as_str()?.to_owned(),
         lease: lease.to_owned(),
-        signs: [Some(netuid), None].into_iter().any(|netuid| lease == lease::name(GENESIS, netuid, &hotkey)),
+        signs: !is_standby
+            && [Some(netuid), None].into_iter().any(|netuid| lease == lease::name(GENESIS, netuid, &hotkey)),
         has_lease: true,
+        is_standby,
+        holder: Holder::default(),
     })
 }
 
@@ -433,6 +477,7 @@ fn set_status(server: &ApiServer, path: &str, pod: &Pod) {
             "phase": "Running",
             "podIP": pod.ip.to_string(),
             "conditions": [condition("PodScheduled", "True"), condition("Ready", ready)],
+            "initContainerStatuses": [{ "name": "sidecar", "image": "", "imageID": "", "ready": true, "restartCount": 0, "started": true }],
             "containerStatuses": [container],
         });
     });

@@ -6,7 +6,7 @@ use crds::Json;
 use crds::v1alpha1::{HotkeyReservation, HotkeyReservationSpec};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Container, ContainerStatus, PersistentVolumeClaim, Pod, Service, ServiceAccount,
+    ConfigMap, Container, ContainerStatus, Node, PersistentVolumeClaim, Pod, Service, ServiceAccount,
 };
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
@@ -16,6 +16,8 @@ use serde::de::DeserializeOwned;
 
 use super::{Cache, Cached, Caches};
 use crate::model::labels;
+use crate::model::machine::Machine;
+use crate::resources::mounts::DATA_VOLUME;
 use crate::resources::sidecar::{SETTINGS_VOLUME, STATE_VOLUME};
 use crate::resources::wallet::{HOOK_VOLUME, WALLET_VOLUME};
 use crate::resources::{last_good, service};
@@ -36,7 +38,8 @@ impl Cached for Pod {
         let mut pod = self.clone();
         if let Some(spec) = &mut pod.spec {
             (spec.affinity, spec.tolerations, spec.topology_spread_constraints) = (None, None, None);
-            let read = |name: &str| [SETTINGS_VOLUME, STATE_VOLUME, WALLET_VOLUME, HOOK_VOLUME].contains(&name);
+            let read =
+                |name: &str| [SETTINGS_VOLUME, STATE_VOLUME, DATA_VOLUME, WALLET_VOLUME, HOOK_VOLUME].contains(&name);
             spec.volumes.iter_mut().for_each(|volumes| volumes.retain(|volume| read(&volume.name)));
             for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
                 let Container { name, image, resources, ports, restart_policy, .. } = std::mem::take(container);
@@ -70,6 +73,20 @@ impl Cached for PersistentVolumeClaim {
 
     fn cache(caches: &Caches) -> &Cache<Self> {
         &caches.claims
+    }
+}
+
+impl Cached for Node {
+    type Facts = Machine;
+
+    const IS_APPLIED: bool = false;
+
+    fn facts(&self) -> Self::Facts {
+        Machine::of(self)
+    }
+
+    fn cache(caches: &Caches) -> &Cache<Self> {
+        &caches.machines
     }
 }
 

@@ -7,11 +7,19 @@ use sidecar_util::Hotkey;
 use crate::context::Context;
 use crate::model::labels;
 use crate::model::node::NodeObject;
+use crate::model::replicas::base_name;
 use crate::resources::claim;
 
-/// Name of the claim with the volume of a node's hotkey, and the claim if it exists.
+/// The claims of all replicas and generations with a base name.
+pub(super) fn claims_named(ctx: &Context, node: &NodeObject, base: &str) -> Vec<PersistentVolumeClaim> {
+    let (claims, namespace) = (&ctx.caches.claims, &node.key.namespace);
+    let all = claims.get(namespace, base).into_iter().chain(claims.with_prefix(namespace, &format!("{base}.")));
+    all.map(|claim| claim.read()).collect()
+}
+
+/// Base name of the claims of a node's hotkey, and one of them if there is any.
 pub(super) fn claim_of(ctx: &Context, node: &NodeObject, hotkey: &Hotkey) -> (String, Option<PersistentVolumeClaim>) {
-    let get = |name: &str| ctx.caches.claims.get(&node.key.namespace, name).map(|claim| claim.read());
+    let get = |name: &str| claims_named(ctx, node, name).into_iter().next();
     let (first, later) = (node.key.claim_name(), claim::later_name(&node.key, hotkey));
     if let Some(claim) = get(&later) {
         return (later, Some(claim));
@@ -32,20 +40,19 @@ pub(super) fn unlabelled_claim(ctx: &Context, node: &NodeObject, wanted: Option<
     (!claim?.labels().contains_key(labels::HOTKEY)).then_some((name, recorded))
 }
 
-/// The claim for the wanted hotkey, and the claim and hotkey of a pod that has another one.
+/// Base name of the claims for the wanted hotkey, and the claim and hotkey of a pod that has another one.
 pub(super) struct Volume {
     pub(super) claim_name: String,
-    pub(super) claim: Option<PersistentVolumeClaim>,
+    pub(super) old_claim: Option<PersistentVolumeClaim>,
     pub(super) old_hotkey: Option<Hotkey>,
 }
 
 pub(super) fn volume(ctx: &Context, node: &NodeObject, wanted: Option<&Hotkey>, pod: Option<&Pod>) -> Volume {
-    let (claim_name, claim) =
-        wanted.map_or_else(|| (node.key.claim_name(), None), |hotkey| claim_of(ctx, node, hotkey));
-    let Some(mounted) = pod.and_then(claim::mounted).filter(|mounted| *mounted != claim_name) else {
-        return Volume { claim_name, claim, old_hotkey: None };
+    let claim_name = wanted.map_or_else(|| node.key.claim_name(), |hotkey| claim_of(ctx, node, hotkey).0);
+    let Some(mounted) = pod.and_then(claim::mounted).filter(|mounted| base_name(mounted) != claim_name) else {
+        return Volume { claim_name, old_claim: None, old_hotkey: None };
     };
-    let claim = ctx.caches.claims.get(&node.key.namespace, mounted).map(|claim| claim.read());
-    let old_hotkey = claim.as_ref().and_then(claim::hotkey).or_else(|| node.recorded_hotkey());
-    Volume { claim_name, claim, old_hotkey }
+    let old_claim = ctx.caches.claims.get(&node.key.namespace, mounted).map(|claim| claim.read());
+    let old_hotkey = old_claim.as_ref().and_then(claim::hotkey).or_else(|| node.recorded_hotkey());
+    Volume { claim_name, old_claim, old_hotkey }
 }

@@ -33,7 +33,12 @@ fn kinds(steps: &[Step]) -> Vec<&'static str> {
         Step::Claim(_) => "claim",
         Step::Settings(_) => "settings",
         Step::Variables(_) => "variables",
-        Step::FailOver => "fail over",
+        Step::FailOver { .. } => "fail over",
+        Step::Activate(_) => "activate",
+        Step::RemovePod { .. } => "remove pod",
+        Step::PatchStandby(..) => "patch standby",
+        Step::PullImages(..) => "pull images",
+        Step::PatchClaim(..) => "patch claim",
         Step::CreatePod(_) => "create pod",
         Step::PatchPod(_) => "patch pod",
         Step::DeletePod(_) => "delete pod",
@@ -41,9 +46,10 @@ fn kinds(steps: &[Step]) -> Vec<&'static str> {
             DisruptionMethod::ReplacePod { .. } => "replace pod",
             DisruptionMethod::RestartSidecar(_) => "restart sidecar",
             DisruptionMethod::StopPod => "stop pod",
+            DisruptionMethod::StopStandby(_) => "stop standby",
         },
         Step::Remember(_) => "remember",
-        Step::DeleteAxonService => "delete axon service",
+        Step::DeleteService(_) => "delete service",
     };
     steps.iter().map(kind).collect()
 }
@@ -511,7 +517,7 @@ fn an_exposed_axon_gets_a_service_and_loses_it_again() {
     assert_eq!(axon.name_any(), "axon-validator-v1");
     assert_eq!(axon.spec.as_ref().unwrap().ports.as_ref().unwrap()[0].node_port, Some(30500));
     let hidden = steps(&validator(|_| {}), &Observed { axon_service: Some((**axon).clone()), ..observed() });
-    assert!(kinds(&hidden).contains(&"delete axon service"));
+    assert!(kinds(&hidden).contains(&"delete service"));
 }
 
 #[test]
@@ -971,39 +977,6 @@ fn templates_that_reach_the_hotkey_or_take_the_ports_of_the_sidecar_are_refused(
         spec["containers"][0]["ports"] = json!([{ "containerPort": 8091 }]);
     });
     assert_eq!(blocked_reason(&harmless, &observed()), None);
-}
-
-#[test]
-fn a_pod_on_a_silent_machine_starts_elsewhere_if_the_user_asked_for_it() {
-    let silent = |seconds: i64, node: &NodeObject| {
-        let mut pod = running(node, &observed());
-        pod.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(now()));
-        let since = Timestamp::from_second(now().as_second() - seconds).unwrap();
-        let observed = Observed { pod: Some(pod), machine_silent_since: Some(since), ..observed() };
-        plan(node, &observed, &image(IMAGE), now())
-    };
-    let failing_over = validator(|value| value["spec"]["failoverAfterSeconds"] = json!(300));
-    assert!(kinds(&silent(300, &failing_over).steps).contains(&"fail over"));
-    let early = silent(200, &failing_over);
-    assert!(!kinds(&early.steps).contains(&"fail over"));
-    assert_eq!(early.requeue_after, Some(Duration::from_secs(100)));
-    assert!(!kinds(&silent(3000, &validator(|_| {})).steps).contains(&"fail over"));
-}
-
-#[test]
-fn failover_keeps_a_pod_that_signs_and_does_not_delay_an_ended_one() {
-    let node = validator(|value| value["spec"]["failoverAfterSeconds"] = json!(300));
-    let after = |seconds: i64, phase: &str, sidecar: PollResult| {
-        let mut pod = running(&node, &observed());
-        pod.status.as_mut().unwrap().phase = Some(phase.into());
-        let machine_silent_since = Timestamp::from_second(now().as_second() - seconds).ok();
-        kinds(&steps(&node, &Observed { pod: Some(pod), machine_silent_since, sidecar, ..observed() })[LASTING.len()..])
-    };
-    let signer = serde_json::from_value(json!({ "state": "held", "reason": "Held" })).map(Some).unwrap();
-    let signing = PollResult::Status(Arc::new(StatusBody { signer, ..status_body() }));
-    assert_eq!(after(300, "Running", PollResult::Unreachable), ["fail over"]);
-    assert_eq!(after(300, "Running", signing), [""; 0]);
-    assert_eq!(after(1, "Failed", PollResult::Unreachable), ["delete pod"]);
 }
 
 #[test]

@@ -63,7 +63,7 @@ impl World {
             metrics: Metrics::new(),
             dry_runs: DryRuns::default(),
             disruptions: Disruptions::default(),
-            cordoned: Arc::default(),
+            leases: crate::probes::leases::Leases::default(),
             default_image: DefaultImage { name: "example/sidecar:1".into(), pull_secrets: Vec::new() },
             default_endpoints: Vec::new(),
             versions: parking_lot::Mutex::default(),

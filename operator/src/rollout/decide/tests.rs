@@ -21,6 +21,7 @@ fn validator(number: u64, vote: Vote) -> NodeView {
         since: at(-1000),
         vote,
         caught_up: true,
+        standby_votes: 0,
         has_turn: None,
         stake: Tao::from_rao(number),
         weights_due_in: None,

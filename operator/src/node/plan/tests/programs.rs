@@ -2,8 +2,6 @@
 
 use std::path::Path;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-
 use super::*;
 use crate::node::observe::sidecar_address;
 
@@ -192,16 +190,6 @@ fn without_the_hook_another_user_than_root_gets_a_home() {
     assert_eq!(home(json!({ "state": {} }), 0), None);
     assert_eq!(home(json!({ "state": { "path": "/data" } }), 1000), None);
     assert_eq!(home(json!({ "wallet": {} }), 1000), None);
-}
-
-#[test]
-fn a_pod_with_the_hotkey_never_fails_over() {
-    let mut pod = running(&with(&json!({ "wallet": { "mode": "Mounted" } })), &observed());
-    pod.metadata.deletion_timestamp = Some(Time(now()));
-    let silent =
-        Observed { pod: Some(pod.facts().read()), machine_silent_since: Some(Timestamp::UNIX_EPOCH), ..observed() };
-    let edited = with(&json!({ "wallet": {}, "failoverAfterSeconds": 60 }));
-    assert!(!kinds(&steps(&edited, &silent)).contains(&"fail over"));
 }
 
 #[test]

@@ -1,0 +1,83 @@
+//! What the operator needs to know of a Kubernetes node. Pure.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, Pod};
+use kube::ResourceExt as _;
+
+/// Taints that an administrator or a cloud gives to a machine that is switched off.
+const OFF: [&str; 2] = ["node.kubernetes.io/out-of-service", "node.cloudprovider.kubernetes.io/shutdown"];
+/// Taints of machines that are being emptied without a cordon.
+const CLOSED: [&str; 3] =
+    ["node.kubernetes.io/disk-pressure", "karpenter.sh/disrupted", "ToBeDeletedByClusterAutoscaler"];
+
+/// A Kubernetes node.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Machine {
+    pub(crate) name: String,
+    pub(crate) labels: BTreeMap<String, String>,
+    /// Whether it takes no new pods, as during `kubectl drain`.
+    pub(crate) is_cordoned: bool,
+    /// Whether it is known to run nothing.
+    pub(crate) is_off: bool,
+    /// Time since which it has not reported that it works. Its containers may still run.
+    pub(crate) silent_since: Option<Timestamp>,
+}
+
+impl Machine {
+    pub(crate) fn of(node: &Node) -> Self {
+        let taints = || node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        let has_taint = |keys: &[&str]| taints().any(|taint| keys.contains(&taint.key.as_str()));
+        let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let silent = conditions.find(|condition| condition.type_ == "Ready" && condition.status != "True");
+        Self {
+            name: node.name_any(),
+            labels: node.labels().clone(),
+            is_cordoned: node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)) || has_taint(&CLOSED),
+            is_off: has_taint(&OFF),
+            silent_since: silent.and_then(|silent| silent.last_transition_time.as_ref()).map(|time| time.0),
+        }
+    }
+
+    /// A machine whose Node was deleted. Kubernetes takes it for one that is off.
+    pub(crate) fn deleted(name: &str) -> Self {
+        Self { name: name.to_owned(), is_off: true, ..Self::default() }
+    }
+
+    /// Whether its kubelet can neither start nor stop containers.
+    pub(crate) fn is_down(&self) -> bool {
+        self.is_off || self.silent_since.is_some()
+    }
+
+    /// Whether a new pod can start on it, if the scheduler agrees.
+    pub(crate) fn is_available(&self) -> bool {
+        !self.is_down() && !self.is_cordoned
+    }
+
+    /// Whether it can mount a volume with this node affinity.
+    pub(crate) fn matches(&self, selector: &NodeSelector) -> bool {
+        selector.node_selector_terms.iter().any(|term| {
+            let mut labels = term.match_expressions.iter().flatten();
+            // The name is the only field that Kubernetes allows here.
+            let mut fields = term.match_fields.iter().flatten();
+            labels.all(|rule| allows(rule, self.labels.get(&rule.key)))
+                && fields.all(|rule| allows(rule, Some(&self.name)))
+        })
+    }
+}
+
+fn allows(rule: &NodeSelectorRequirement, value: Option<&String>) -> bool {
+    let is_listed = value.is_some_and(|value| rule.values.iter().flatten().any(|listed| listed == value));
+    match rule.operator.as_str() {
+        "In" => is_listed,
+        "NotIn" => !is_listed,
+        "DoesNotExist" => value.is_none(),
+        _ => value.is_some(),
+    }
+}
+
+/// Name of the machine that the scheduler has chosen for a pod.
+pub(crate) fn name_of(pod: &Pod) -> Option<&str> {
+    pod.spec.as_ref()?.node_name.as_deref()
+}

@@ -1,0 +1,250 @@
+//! Moves the active pod away from a machine that has died or is drained. Pure.
+//!
+//! A pod is *lost* if nobody renews its signing Lease and its machine is silent. The lost pod is removed without its kubelet, which
+//! ends its token. Then the first of these applies:
+//!
+//! 1. A standby becomes the active replica.
+//! 2. The volumes can move, and the scheduler finds a machine.
+//! 3. Only the sidecar's volume cannot move, and is left behind at once.
+//! 4. The program's volume cannot move. The pod waits, because old weights are better than weights from empty scores, and later
+//!    leaves its volumes behind.
+//!
+//! Only the scheduler knows whether another machine can run the pod. So a replica returns to its old volumes if their machine is back
+//! before the new ones were used.
+
+use std::time::Duration;
+
+use crds::v1alpha1::WalletMode;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use super::{Plan, Step};
+use crate::model::machine::{self, Machine};
+use crate::model::node::{Kind, NodeObject};
+use crate::model::replicas::{self, Placement, Reach, Replica, Volume};
+use crate::model::{labels, pod_health};
+use crate::node::observe::Observed;
+use crate::resources::{standby, wallet};
+
+/// Default of `failover.emptyStateAfterSeconds`. A reboot takes less, and so does the forced detach of a cloud disk.
+pub(super) const WAIT_MIN: Duration = Duration::from_mins(10);
+/// Requeue delay of a pod that waits for its machine. Only the machines of scheduled pods trigger a reconcile.
+pub(super) const RECHECK: Duration = Duration::from_secs(10);
+
+/// Adds the steps of a failover. Returns whether the active pod needs no other plan.
+pub(super) fn plan(plan: &mut Plan, node: &NodeObject, observed: &Observed, now: Timestamp) -> bool {
+    let (placement, pod) = (&observed.placement, observed.pod.as_ref());
+    let steps = plan.steps.len();
+    record_volumes(plan, &placement.active, pod, now);
+    if let Some(pod) =
+        pod.filter(|pod| placement.machine_of(pod).is_some_and(Machine::is_down) || placement.lease.is_some())
+    {
+        return !pod_health::has_ended(pod) && plan_lost(plan, node, observed, pod, now);
+    }
+    if pod.is_some_and(pod_health::has_started) {
+        return false;
+    }
+    // The next steps depend on the claims that these ones change.
+    if plan.steps.len() > steps {
+        return true;
+    }
+    node.spec.failover.enabled && plan_stranded(plan, node, observed, now)
+}
+
+/// Keeps the annotations of a replica's claims up to date.
+pub(super) fn record_volumes(plan: &mut Plan, replica: &Replica, pod: Option<&Pod>, now: Timestamp) {
+    let mounted_on = pod.filter(|pod| pod_health::has_started(pod) && standby::is_assigned(pod, replica));
+    let mounted_on = mounted_on.and_then(machine::name_of);
+    for volume in replica.volumes() {
+        let moved =
+            volume.claim.as_ref().filter(|claim| mounted_on.is_some() && replicas::home_of(claim) != mounted_on);
+        // Claims of earlier releases also have a label for which Argo CD prunes them.
+        let metadata = json!({ "annotations": { labels::MACHINE: mounted_on }, "labels": { labels::INSTANCE: null } });
+        plan.steps.extend(moved.map(|claim| Step::PatchClaim(claim.name_any(), json!({ "metadata": metadata }))));
+        plan.steps.extend(volume.superseded.clone().map(|claim| annotate(claim, labels::LEFT_BEHIND, json!(now))));
+        let returned = volume.returned.clone().filter(|_| mounted_on.is_none());
+        plan.steps.extend(returned.map(|claim| annotate(claim, labels::LEFT_BEHIND, Value::Null)));
+    }
+}
+
+fn annotate(claim: String, name: &str, value: Value) -> Step {
+    let annotations = Value::Object([(name.to_owned(), value)].into_iter().collect());
+    Step::PatchClaim(claim, json!({ "metadata": { "annotations": annotations } }))
+}
+
+/// The steps that give a replica new claims in place of these.
+pub(super) fn leave_behind<'a>(volumes: impl IntoIterator<Item = &'a Volume>, now: Timestamp) -> Vec<Step> {
+    let claims = volumes.into_iter().filter_map(|volume| volume.claim.as_ref());
+    claims.map(|claim| annotate(claim.name_any(), labels::LEFT_BEHIND, json!(now))).collect()
+}
+
+/// The pod's machine is down, or its sidecar has vanished.
+fn plan_lost(plan: &mut Plan, node: &NodeObject, observed: &Observed, pod: &Pod, now: Timestamp) -> bool {
+    let placement = &observed.placement;
+    let Some(machine) = placement.machine_of(pod) else { return false };
+    if !node.spec.failover.enabled {
+        plan.wait_for(machine, "set spec.failover.enabled to true to continue on another one");
+        return false;
+    }
+    let Some(lease) = &placement.lease else { return false };
+    // A program with the hotkey goes on signing on a silent machine, whatever the spec says by now.
+    if wallet::mode_of(pod) == Some(WalletMode::Mounted) && !machine.is_off {
+        if machine.is_down() {
+            plan.wait_for(machine, &needs_taint(machine));
+        }
+        return machine.is_down();
+    }
+    let is_due = match (node.spec.failover_after, machine.silent_since) {
+        _ if machine.is_off => true,
+        (after, Some(since)) => age(since, now) >= after.unwrap_or_default(),
+        // A sidecar that never got its Lease would fail on the next standby too.
+        (after, None) => after.is_none() && lease.has_holder,
+    };
+    if !lease.is_expired || !is_due {
+        plan.requeue_within(if lease.is_expired { RECHECK } else { Placement::LEASE_RECHECK });
+        if machine.is_down() {
+            plan.wait_for(machine, "the pod moves when its signing Lease has expired");
+        }
+        return machine.is_down();
+    }
+
+    // The operator may have stopped after it had chosen the successor.
+    let has_successor = replicas::of_pod(pod) != placement.active.number;
+    let successor = successor(placement).filter(|_| !has_successor);
+    if !has_successor && successor.is_none() {
+        plan.requeue_within(RECHECK);
+        if !machine.is_down() {
+            return false;
+        }
+        if let Some(obstacle) = obstacle(node, observed, lost_since(machine, Some(pod), now), now) {
+            plan.wait_for(machine, &obstacle);
+            return true;
+        }
+    }
+    let lease = lease.object.clone().filter(|_| lease.has_holder);
+    plan.steps.push(Step::FailOver { lease, successor });
+    true
+}
+
+/// The pod does not exist or has not started, and a machine with its volumes may not be available.
+fn plan_stranded(plan: &mut Plan, node: &NodeObject, observed: &Observed, now: Timestamp) -> bool {
+    let (placement, pod) = (&observed.placement, observed.pod.as_ref());
+    let active = &placement.active;
+    let Some(home) = active.volumes().find_map(Volume::stranded_on) else { return false };
+    if pod.is_some_and(|pod| !standby::is_assigned(pod, active)) {
+        return false;
+    }
+    plan.requeue_within(RECHECK);
+    // Somebody may have removed the old pod by force.
+    if node.spec.wallet_mode() == Some(WalletMode::Mounted) && home.is_down() && !home.is_off {
+        plan.wait_for(home, &needs_taint(home));
+        return pod.is_none();
+    }
+    if let Some(successor) = successor(placement) {
+        plan.steps.push(Step::Activate(successor));
+        return true;
+    }
+    let since = lost_since(home, pod, now);
+    if let Some(obstacle) = obstacle(node, observed, since, now) {
+        plan.wait_for(home, &obstacle);
+        return false;
+    }
+
+    let with_reach = |reach: Reach| active.volumes().filter(|volume| volume.reach == reach).collect::<Vec<_>>();
+    let mut left = with_reach(Reach::Pinned);
+    if left.is_empty() && has_waited(node, observed, since, now) {
+        left = match pod.map(machine::name_of) {
+            // No machine that can mount the volumes has room for the pod.
+            Some(None) => with_reach(Reach::Some),
+            // The disks stay attached to the silent machine.
+            Some(Some(_)) if !home.is_off && home.is_down() => {
+                active.volumes().filter(|volume| volume.stranded_on().is_some()).collect()
+            }
+            _ => Vec::new(),
+        };
+    }
+    let leaves = !left.is_empty();
+    plan.steps.extend(leave_behind(left, now));
+    leaves
+}
+
+/// The standby that can run the program. Without a majority of the group none is ready, and signing does not wait for that.
+fn successor(placement: &Placement) -> Option<u8> {
+    let candidates = placement.standbys.iter().filter_map(|replica| {
+        let pod = replica.standby.as_ref().filter(|pod| pod.metadata.deletion_timestamp.is_none())?;
+        let can_run = pod_health::sidecar_runs(pod) && placement.machine_of(pod)?.is_available();
+        can_run.then(|| (!pod_health::is_ready(pod), !standby::has_images(pod), replica.number))
+    });
+    candidates.min().map(|(.., number)| number)
+}
+
+/// Why the active replica cannot start on another machine yet.
+fn obstacle(node: &NodeObject, observed: &Observed, since: Timestamp, now: Timestamp) -> Option<String> {
+    let placement = &observed.placement;
+    if !placement.has_spare_machine {
+        return Some("no other Kubernetes node is available: add one".into());
+    }
+    placement.active.program.as_ref().filter(|volume| volume.reach == Reach::Pinned)?;
+    let when = match node.spec.failover.empty_state_after_seconds {
+        Some(seconds) => format!("after {seconds} seconds"),
+        None if sets_weights(node) => "when its weights have reached half of the activity cutoff".into(),
+        None => "after 10 minutes".into(),
+    };
+    (!has_waited(node, observed, since, now)).then(|| {
+        format!(
+            "the volume of spec.state cannot move, so the program starts elsewhere with an empty state {when}: \
+             set spec.failover.emptyStateAfterSeconds to change that"
+        )
+    })
+}
+
+fn sets_weights(node: &NodeObject) -> bool {
+    let last = node.status.neuron.as_ref().map(|neuron| neuron.last_weights_block);
+    node.key.kind == Kind::Validator && last.is_some_and(|block| block > 0)
+}
+
+/// Whether an empty state is better than waiting any longer.
+fn has_waited(node: &NodeObject, observed: &Observed, since: Timestamp, now: Timestamp) -> bool {
+    if let Some(seconds) = node.spec.failover.empty_state_after_seconds {
+        return age(since, now).as_secs() >= seconds.into();
+    }
+    let are_old = || {
+        let (metagraph, neuron) = (observed.chain.metagraph.as_ref()?, node.status.neuron.as_ref()?);
+        Some(metagraph.block.saturating_sub(neuron.last_weights_block) >= metagraph.limits.activity_cutoff / 2)
+    };
+    age(since, now) >= WAIT_MIN && (!sets_weights(node) || are_old() == Some(true))
+}
+
+/// Time since which a pod has waited for a machine. Nothing records the time of a drain, except the pod that followed it.
+pub(super) fn lost_since(machine: &Machine, pod: Option<&Pod>, now: Timestamp) -> Timestamp {
+    machine.silent_since.or_else(|| pod_health::since(pod?)).unwrap_or(now)
+}
+
+pub(super) fn age(since: Timestamp, now: Timestamp) -> Duration {
+    Duration::try_from(now.duration_since(since)).unwrap_or_default()
+}
+
+fn needs_taint(machine: &Machine) -> String {
+    format!(
+        "the program has the hotkey and may still sign: switch the machine off, and then run \
+         `kubectl taint node {} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`",
+        machine.name
+    )
+}
+
+impl Plan {
+    fn wait_for(&mut self, machine: &Machine, detail: &str) {
+        let state = match machine {
+            Machine { is_off: true, .. } => "is off",
+            Machine { silent_since: Some(_), .. } => "does not respond",
+            _ => "takes no pods",
+        };
+        self.waits_for_machine = Some(format!("the Kubernetes node `{}` {state}: {detail}", machine.name));
+    }
+
+    pub(super) fn requeue_within(&mut self, delay: Duration) {
+        self.requeue_after = Some(self.requeue_after.map_or(delay, |earlier| earlier.min(delay)));
+    }
+}

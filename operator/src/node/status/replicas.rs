@@ -1,0 +1,119 @@
+//! The status of standbys, of checkpoints, and of volumes that were left behind. Pure.
+
+use crds::v1alpha1::conditions::{self as c, reason};
+use crds::v1alpha1::{CheckpointStatus, ReplicaStatus};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+
+use super::{Verdict, silent};
+use crate::model::node::{Kind, NodeObject};
+use crate::model::replicas::{Placement, Replica, home_of};
+use crate::model::{labels, machine, pod_health};
+use crate::node::observe::Observed;
+use crate::resources::{claim, standby};
+
+/// Empty without standbys.
+pub(super) fn replicas(observed: &Observed) -> Vec<ReplicaStatus> {
+    let placement = &observed.placement;
+    let status = |replica: &Replica| {
+        let is_active = replica.number == placement.active.number;
+        let pod = if is_active { observed.pod.as_ref() } else { replica.standby.as_ref() };
+        let pod = pod.filter(|pod| standby::is_assigned(pod, replica));
+        let ready = pod.is_some_and(pod_health::is_ready);
+        ReplicaStatus {
+            replica: replica.number,
+            role: if is_active { "active" } else { "standby" }.into(),
+            pod: pod.map(Pod::name_any),
+            node: pod.and_then(machine::name_of).map(str::to_owned),
+            ready,
+            image_ready: if is_active { ready } else { pod.is_some_and(standby::has_images) },
+        }
+    };
+    let mut all: Vec<_> = placement.replicas().filter(|_| !placement.standbys.is_empty()).map(status).collect();
+    all.sort_by_key(|status| status.replica);
+    all
+}
+
+/// The last known checkpoint stays while the sidecar is silent, because that is when its age matters.
+pub(super) fn checkpoint(node: &NodeObject, observed: &Observed) -> Option<CheckpointStatus> {
+    node.spec.checkpoint()?;
+    let reported = observed.sidecar.body().and_then(|body| body.checkpoint.as_ref()).and_then(|checkpoint| {
+        let time = Timestamp::from_second(i64::try_from(checkpoint.time_ms? / 1000).ok()?).ok()?;
+        Some(CheckpointStatus { time: Time(time), bytes: checkpoint.bytes })
+    });
+    reported.or_else(|| node.status.checkpoint.clone())
+}
+
+/// The conditions that apply to the node.
+pub(super) fn verdicts(node: &NodeObject, observed: &Observed) -> impl Iterator<Item = (&'static str, Verdict)> {
+    let placement = &observed.placement;
+    let standbys = (!placement.standbys.is_empty()).then(|| (c::STANDBYS_READY, standbys_ready(node, placement)));
+    let copied = node.spec.checkpoint().map(|_| (c::STATE_COPIED, state_copied(observed)));
+    let left = (!placement.left_behind.is_empty()).then(|| (c::DATA_LEFT_BEHIND, data_left_behind(node, observed)));
+    [standbys, copied, left].into_iter().flatten()
+}
+
+fn standbys_ready(node: &NodeObject, placement: &Placement) -> Verdict {
+    let problem = |replica: &Replica| {
+        let name = standby::name(&node.key, replica.number);
+        let Some(pod) = &replica.standby else {
+            let message =
+                format!("{name} is created when the active pod has a Kubernetes node: see the condition UpToDate");
+            return Some(Verdict::no(reason::POD_STARTING, message));
+        };
+        let (reason, message) = pod_health::fault(pod)?;
+        let own = placement.machine_of(pod).filter(|machine| machine.is_down());
+        Some(match own.or_else(|| replica.sidecar.stranded_on()) {
+            Some(home) => {
+                let message =
+                    format!("{name} waits for the Kubernetes node `{}`: bring it back, or add another one", home.name);
+                Verdict::no(reason::WAITING_FOR_MACHINE, message)
+            }
+            None if reason == reason::POD_UNSCHEDULABLE => {
+                let fix = "each replica needs a Kubernetes node of its own: add one, or lower spec.replicas";
+                Verdict::no(reason, format!("{name}: {fix} ({message})"))
+            }
+            None => Verdict::no(reason, format!("{name}: {message}")),
+        })
+    };
+    placement.standbys.iter().find_map(problem).unwrap_or_else(|| Verdict::yes("all standbys are ready"))
+}
+
+fn state_copied(observed: &Observed) -> Verdict {
+    let Some(sidecar) = observed.sidecar.body() else { return silent() };
+    match sidecar.checkpoint.clone().map(|checkpoint| (checkpoint.reason.zip(checkpoint.problem), checkpoint.time_ms)) {
+        Some((Some((reason, problem)), _)) => Verdict::no(&reason, problem),
+        Some((None, Some(_))) => Verdict::yes("the store has a checkpoint of the directory"),
+        _ => Verdict::unknown("there is no checkpoint yet"),
+    }
+}
+
+fn data_left_behind(node: &NodeObject, observed: &Observed) -> Verdict {
+    let claims = &observed.placement.left_behind;
+    let describe = |claim: &PersistentVolumeClaim| {
+        let (name, machine) = (claim.name_any(), home_of(claim).unwrap_or_default());
+        format!("{name} on `{machine}` has {}", content(node, observed, claim))
+    };
+    let (namespace, names) = (&node.key.namespace, claims.iter().map(PersistentVolumeClaim::name_any));
+    let names = names.collect::<Vec<_>>().join(" ");
+    let message = format!(
+        "{}. To run with the old data when the Kubernetes node is back: `kubectl -n {namespace} annotate pvc {names} {}-`. \
+         If you do not need it: `kubectl -n {namespace} delete pvc {names}`",
+        claims.iter().map(describe).collect::<Vec<_>>().join("; "),
+        labels::LEFT_BEHIND,
+    );
+    Verdict { status: "True", reason: reason::VOLUME_CANNOT_MOVE.into(), message }
+}
+
+fn content(node: &NodeObject, observed: &Observed, claim: &PersistentVolumeClaim) -> &'static str {
+    let group = observed.network.as_ref().and_then(|network| network.status.as_ref()?.group.as_ref());
+    let group = group.filter(|group| group.has_keys && claim.labels().get(labels::GROUP) == Some(&group.cluster_id));
+    match group {
+        _ if claim::is_of_program(claim) => "the files of spec.state",
+        _ if node.key.kind == Kind::Miner => "the journal of extrinsics",
+        Some(group) if group.leader.is_none() && group.members.len() == 1 => "the only copy of the store",
+        _ => "the journal of extrinsics and a copy of the store",
+    }
+}

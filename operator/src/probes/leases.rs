@@ -1,0 +1,99 @@
+//! Finds out whether a signing Lease has expired, without trusting the clock of its holder alone.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::ResourceExt as _;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::model::node::NodeKey;
+use crate::model::replicas::LeaseState;
+
+/// A sidecar that works has renewed its Lease within this time.
+const RENEWED_WITHIN: Duration = Duration::from_secs(20);
+/// Of the time between two reads, only this much counts. A longer gap can be an outage of the API server, in which nobody could renew.
+const GAP_MAX: Duration = Duration::from_secs(5);
+
+/// The Leases of pods that may be lost.
+#[derive(Default)]
+pub(crate) struct Leases(Mutex<HashMap<NodeKey, Sighting>>);
+
+struct Sighting {
+    version: Option<String>,
+    last_read: Instant,
+    unchanged_for: Duration,
+}
+
+impl Leases {
+    /// Records a read of a node's Lease.
+    pub(crate) fn observe(&self, node: &NodeKey, lease: Option<&Lease>, now: Timestamp) -> LeaseState {
+        let version = lease.and_then(kube::ResourceExt::resource_version);
+        let mut sightings = self.0.lock();
+        let before = sightings.remove(node).filter(|before| before.version == version);
+        let unchanged_for =
+            before.map_or(Duration::ZERO, |before| before.unchanged_for + before.last_read.elapsed().min(GAP_MAX));
+        sightings.insert(node.clone(), Sighting { version: version.clone(), last_read: Instant::now(), unchanged_for });
+
+        let spec = lease.and_then(|lease| lease.spec.clone()).unwrap_or_default();
+        let duration = spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
+        let age = spec.renew_time.and_then(|time| Duration::try_from(now.duration_since(time.0)).ok());
+        let age = age.unwrap_or_default().max(unchanged_for);
+        LeaseState {
+            object: lease.map(|lease| lease.name_any()).zip(version),
+            has_holder: spec.holder_identity.is_some_and(|holder| !holder.is_empty()),
+            is_expired: unchanged_for >= RENEWED_WITHIN && age.as_secs() >= duration.unwrap_or_default(),
+        }
+    }
+
+    /// The node's pod is not suspected any more.
+    pub(crate) fn forget(&self, node: &NodeKey) {
+        self.0.lock().remove(node);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixtures::key;
+
+    /// Seconds after which a Lease counts as expired, if it is read in the given intervals.
+    async fn expires_after(
+        renewed_at: i64,
+        gaps: impl IntoIterator<Item = u64>,
+        version: fn(u64) -> u64,
+    ) -> Option<u64> {
+        let (leases, mut second) = (Leases::default(), 0);
+        let at = |second: i64| Timestamp::from_second(1000 + second).unwrap();
+        for gap in gaps {
+            let renewed = format!("{:.6}", at(renewed_at));
+            let spec = json!({ "holderIdentity": "a", "leaseDurationSeconds": 30, "renewTime": renewed });
+            let lease =
+                json!({ "metadata": { "name": "l", "resourceVersion": version(second).to_string() }, "spec": spec });
+            let lease = serde_json::from_value(lease).unwrap();
+            if leases.observe(&key(), Some(&lease), at(second.cast_signed())).is_expired {
+                return Some(second);
+            }
+            tokio::time::advance(Duration::from_secs(gap)).await;
+            second += gap;
+        }
+        None
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lease_expires_whatever_the_clock_of_its_holder_says() {
+        assert_eq!(expires_after(-6, [2; 50], |_| 1).await, Some(24));
+        assert_eq!(expires_after(-900, [2; 50], |_| 1).await, Some(20), "its clock is behind");
+        assert_eq!(expires_after(900, [2; 50], |_| 1).await, Some(30), "its clock is ahead");
+        assert_eq!(expires_after(-900, [2; 50], |second| second / 18).await, None, "it renews");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn outage_of_the_api_server_does_not_count() {
+        assert_eq!(expires_after(0, [2, 600, 2, 2, 2], |_| 1).await, None);
+    }
+}

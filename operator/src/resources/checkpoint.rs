@@ -1,0 +1,76 @@
+//! The containers that copy the directory of `spec.state` between the replicas of a validator.
+//!
+//! One restores the last checkpoint before the program starts. The other one saves checkpoints. It is a native sidecar, so it stops after
+//! the program and before the sidecar, and the last checkpoint has everything. The sidecar cannot do this itself, because the files
+//! belong to the program's user.
+
+use k8s_openapi::api::core::v1::{Capabilities, Container, EnvVar, PodSpec, ResourceRequirements, SecurityContext};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+
+use super::mounts::{DATA_VOLUME, is_not_root};
+use super::pod::SOCKET_ENV;
+use super::sidecar::{SOCKET_DIR, SOCKET_VOLUME, mount};
+use crate::model::node::NodeObject;
+
+const RESTORE: &str = "mycelium-restore";
+const SAVE: &str = "mycelium-checkpoint";
+const DIR: &str = "/var/lib/mycelium-state";
+
+/// Whether a container is one of the two.
+pub(super) fn is_own(container: &Container) -> bool {
+    [RESTORE, SAVE].contains(&container.name.as_str())
+}
+
+/// The init containers that follow the sidecar.
+pub(super) fn containers(node: &NodeObject, spec: &PodSpec, sidecar: &Container) -> Vec<Container> {
+    let Some(checkpoint) = node.spec.checkpoint() else { return Vec::new() };
+    let socket =
+        EnvVar { name: SOCKET_ENV.into(), value: Some(format!("{SOCKET_DIR}/sidecar.sock")), value_from: None };
+    // A checkpoint is in memory as files, as an archive, and in requests.
+    let limit = Quantity(format!("{}Mi", 64 + 4 * checkpoint.max_mib));
+    let requests = [("cpu".into(), Quantity("10m".into())), ("memory".into(), Quantity("16Mi".into()))];
+    let container = |name: &str, args: &[String]| Container {
+        name: name.into(),
+        image: sidecar.image.clone(),
+        image_pull_policy: sidecar.image_pull_policy.clone(),
+        args: Some([&["state".to_owned()], args, &[format!("--dir={DIR}")]].concat()),
+        env: Some(vec![socket.clone()]),
+        volume_mounts: Some(vec![mount(SOCKET_VOLUME, SOCKET_DIR, true), mount(DATA_VOLUME, DIR, false)]),
+        resources: Some(ResourceRequirements {
+            requests: Some(requests.clone().into()),
+            limits: Some([("memory".into(), limit.clone())].into()),
+            claims: None,
+        }),
+        security_context: Some(security_context(node, spec, sidecar)),
+        termination_message_policy: sidecar.termination_message_policy.clone(),
+        ..Container::default()
+    };
+    let save = [
+        "save".to_owned(),
+        format!("--interval-s={}", checkpoint.interval_seconds),
+        format!("--max-mib={}", checkpoint.max_mib),
+    ];
+    vec![
+        container(RESTORE, &["restore".to_owned()]),
+        Container { restart_policy: Some("Always".into()), ..container(SAVE, &save) },
+    ]
+}
+
+/// The user of the program if the template names one. Otherwise root, because the operator cannot see the user of an image.
+fn security_context(node: &NodeObject, spec: &PodSpec, sidecar: &Container) -> SecurityContext {
+    let restricted = sidecar.security_context.clone().unwrap_or_default();
+    let names = node.spec.programs(spec);
+    let program = spec.containers.iter().find(|container| names.contains(&container.name));
+    let of_pod = spec.security_context.as_ref().map(|security| (security.run_as_user, security.run_as_non_root));
+    if let Some(program) = program.filter(|program| is_not_root(program, of_pod)) {
+        let own = program.security_context.clone().unwrap_or_default();
+        return SecurityContext { run_as_user: own.run_as_user, run_as_group: own.run_as_group, ..restricted };
+    }
+    let add = ["CHOWN", "DAC_OVERRIDE", "FOWNER"].map(String::from);
+    SecurityContext {
+        run_as_user: Some(0),
+        run_as_non_root: Some(false),
+        capabilities: Some(Capabilities { add: Some(add.into()), drop: Some(vec!["ALL".into()]) }),
+        ..restricted
+    }
+}

@@ -1,0 +1,290 @@
+//! One hotkey on two subnets, with local volumes, on machines that freeze, are cut off and are drained.
+//!
+//! After each failure, every subnet has a program that can set weights again in the time that its spec promises. No subnet has two
+//! signers, a pod that signs is never removed, and no claim is deleted.
+
+use super::machines::{self, Failure};
+use super::*;
+
+/// Names of the Validators, and of their Networks.
+const VALIDATORS: [(&str, &str); 2] = [("v1", "default"), ("v2", "second")];
+const EMPTY_STATE_AFTER: u64 = 300;
+
+/// What a Validator asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Setup {
+    Plain,
+    State,
+    Standbys,
+    NoFailover,
+    Mounted,
+}
+
+/// What happens to a machine. `None` is a drain.
+type Event = Option<Failure>;
+
+impl Setup {
+    fn spec(self, name: &str, network: &str) -> Value {
+        let mut spec = spec_of(name, "example/node:2");
+        spec["networkRef"]["name"] = json!(network);
+        match self {
+            Self::Plain => {}
+            Self::State => {
+                (spec["state"], spec["failover"]) = (json!({}), json!({ "emptyStateAfterSeconds": EMPTY_STATE_AFTER }))
+            }
+            Self::Standbys => (spec["state"], spec["replicas"]) = (json!({}), json!(3)),
+            Self::NoFailover => spec["failover"] = json!({ "enabled": false }),
+            Self::Mounted => spec["wallet"] = json!({ "mode": "Mounted" }),
+        }
+        spec
+    }
+
+    /// Seconds after which the program runs on another machine, with the slow kubelets of the simulation. `None` for never.
+    fn moves_after(self, event: Event) -> Option<std::ops::Range<u64>> {
+        match (self, event) {
+            (_, Some(Failure::Kubelet)) | (Self::NoFailover, _) | (Self::Mounted, Some(_)) => None,
+            (Self::Plain | Self::Standbys | Self::Mounted, None) => Some(0..45),
+            (Self::Standbys, Some(_)) => Some(20..65),
+            (Self::Plain, Some(_)) => Some(50..100),
+            (Self::State, _) => Some(EMPTY_STATE_AFTER..EMPTY_STATE_AFTER + 120),
+        }
+    }
+}
+
+impl World {
+    /// Starts the fleet, and waits until it has settled.
+    async fn start_fleet(self: &Arc<Self>, setups: [Setup; 2]) {
+        self.cluster.lock().machines.has_local_volumes = true;
+        self.apply_manifests();
+        for (name, _, kind) in FLEET {
+            self.server.remove(&path_of(name, kind));
+        }
+        for ((name, network), setup) in VALIDATORS.into_iter().zip(setups) {
+            self.set_secret(name, 1);
+            self.apply(&path_of(name, "Validator"), "Validator", &setup.spec(name, network));
+        }
+        tokio::spawn(Arc::clone(self).keep_operator("a"));
+        sleep(Duration::from_mins(3)).await;
+    }
+
+    fn pod(&self, name: &str) -> Value {
+        self.server.get(&format!("{CORE}/pods/validator-{name}")).unwrap_or_default()
+    }
+
+    /// The machine on which a Validator's program can set weights.
+    fn works_on(&self, name: &str) -> Option<String> {
+        let (pod, cluster) = (self.pod(name), self.cluster.lock());
+        let machine = pod["spec"]["nodeName"].as_str().filter(|machine| cluster.machines.is_connected(machine))?;
+        let signs = cluster.lease_holders().contains(pod["metadata"]["uid"].as_str()?);
+        (signs && pod["metadata"]["deletionTimestamp"].is_null()).then(|| machine.to_owned())
+    }
+
+    fn condition(&self, name: &str, type_: &str) -> Value {
+        let node = self.server.get(&path_of(name, "Validator")).unwrap();
+        let mut conditions = node["status"]["conditions"].as_array().unwrap().iter();
+        conditions.find(|condition| condition["type"] == type_).cloned().unwrap_or_default()
+    }
+
+    fn strike(&self, machine: &str, event: Event) {
+        self.log(format!("machine {machine}: {event:?}"));
+        if let Some(failure) = event {
+            return self.cluster.lock().machines.fail(machine, failure);
+        }
+        change(&self.server, &format!("{}{machine}", machines::NODES), |node| {
+            node["spec"]["unschedulable"] = json!(true)
+        });
+        let pods = self.server.all_with_paths("/pods/");
+        pods.iter()
+            .filter(|(_, pod)| pod["spec"]["nodeName"] == machine)
+            .for_each(|(path, _)| self.server.delete(path));
+    }
+
+    async fn repair(&self, machine: &str) {
+        self.log(format!("machine {machine} returns"));
+        self.cluster.lock().repair(&self.server, machine);
+        sleep(Duration::from_mins(3)).await;
+    }
+
+    /// Lets one machine fail and return.
+    async fn round(&self, setups: [Setup; 2], machine: &str, event: Event) -> Result<(), String> {
+        let before = VALIDATORS.map(|(name, _)| (self.works_on(name), self.pod(name)["metadata"]["uid"].clone()));
+        let claims = self.server.all("/persistentvolumeclaims/").len();
+        self.strike(machine, event);
+        let mut moved = [None; 2];
+        for second in 0..EMPTY_STATE_AFTER + 150 {
+            sleep(Duration::from_secs(1)).await;
+            self.check()?;
+            for ((name, _), moved) in VALIDATORS.iter().zip(&mut moved) {
+                *moved = moved.or(self.works_on(name).filter(|other| other != machine).map(|_| second));
+            }
+        }
+        for (index, (name, _)) in VALIDATORS.into_iter().enumerate() {
+            let ((home, uid), moved) = (&before[index], moved[index]);
+            let is_hit = home.as_deref().ok_or(format!("{name} did not work before"))? == machine;
+            let is_as_promised = match setups[index].moves_after(event).filter(|_| is_hit) {
+                Some(range) => moved.is_some_and(|seconds| range.contains(&seconds)),
+                None if is_hit && event.is_none() => moved.is_none(),
+                None => self.pod(name)["metadata"]["uid"] == *uid,
+            };
+            if !is_as_promised {
+                return Err(format!("{name} with {:?} moved after {moved:?} s of {event:?}", setups[index]));
+            }
+        }
+        self.repair(machine).await;
+        for ((name, _), setup) in VALIDATORS.into_iter().zip(setups) {
+            let has_standbys = self.condition(name, "StandbysReady")["status"] == "True";
+            if self.works_on(name).is_none() || has_standbys != (setup == Setup::Standbys) {
+                return Err(format!("{name} has not recovered"));
+            }
+        }
+        assert!(self.server.all("/persistentvolumeclaims/").len() >= claims);
+        self.check()
+    }
+}
+
+fn play(seed: u64, schedule: impl AsyncFnOnce(Arc<World>) -> Result<(), String>) {
+    let (world, played) = on_paused_clock(seed, schedule);
+    played.unwrap_or_else(|problem| panic!("{}\nSEED={seed}: {problem}", world.trace.lock().join("\n")));
+}
+
+#[test]
+fn every_subnet_continues_when_machines_fail() {
+    let first = number("SEED").or(number("TEST_SEED")).unwrap_or(0);
+    let count = if number("SEED").is_some() { 1 } else { number("SEEDS").unwrap_or(3) };
+    for seed in (0..count).map(|index| first.wrapping_add(index)) {
+        play(seed, async |world| {
+            let others = [Setup::Plain, Setup::State, Setup::Standbys, Setup::NoFailover, Setup::Mounted];
+            let setups = [others[usize::try_from(seed % 3).unwrap()], world.events.pick(&others)];
+            world.start_fleet(setups).await;
+            *world.faults.lock() = Faults { refused: world.events.pick(&[0.0, 0.02]), ..Faults::default() };
+            for _ in 0..3 {
+                let machine = world.works_on(world.events.pick(&VALIDATORS).0).ok_or("a validator does not work")?;
+                let event =
+                    world.events.pick(&[None, Some(Failure::Frozen), Some(Failure::CutOff), Some(Failure::Kubelet)]);
+                world.round(setups, &machine, event).await?;
+            }
+            *world.faults.lock() = Faults::default();
+            sleep(Duration::from_mins(1)).await;
+            world.idle(Duration::from_mins(2)).await
+        });
+    }
+}
+
+#[test]
+fn condition_names_the_data_left_behind_and_its_command_brings_it_back() {
+    play(0, async |world| {
+        let setups = [Setup::State, Setup::Plain];
+        world.start_fleet(setups).await;
+        let (home, volumes) = (world.works_on("v1").unwrap(), world.pod("v1")["spec"]["volumes"].clone());
+        world.round(setups, &home, Some(Failure::Frozen)).await?;
+
+        let message = world.condition("v1", "DataLeftBehind")["message"].as_str().unwrap().to_owned();
+        assert!(message.contains(&format!("data-validator-v1 on `{home}` has the files of spec.state")), "{message}");
+        let claims =
+            message.split_once("annotate pvc ").unwrap().1.split_once(&format!(" {}-", labels::LEFT_BEHIND)).unwrap().0;
+        for claim in claims.split(' ') {
+            change(&world.server, &format!("{CORE}/persistentvolumeclaims/{claim}"), |claim| {
+                claim["metadata"]["annotations"].as_object_mut().unwrap().remove(labels::LEFT_BEHIND);
+            });
+        }
+        sleep(Duration::from_mins(2)).await;
+        assert_eq!((world.works_on("v1"), &world.pod("v1")["spec"]["volumes"]), (Some(home), &volumes));
+        assert!(world.condition("v1", "DataLeftBehind")["message"].as_str().unwrap().contains("data-validator-v1.0.1"));
+        world.check()
+    });
+}
+
+#[test]
+fn volumes_return_if_no_other_machine_has_used_new_ones() {
+    play(0, async |world| {
+        world.start_fleet([Setup::Plain; 2]).await;
+        let (home, volumes) = (world.works_on("v1").unwrap(), world.pod("v1")["spec"]["volumes"].clone());
+        // The operator cannot know that the other machines have no room.
+        world.cluster.lock().machines.full = MACHINES.into_iter().filter(|other| *other != home).collect();
+        world.strike(&home, Some(Failure::Frozen));
+        sleep(Duration::from_mins(5)).await;
+        assert_eq!(world.condition("v1", "DataLeftBehind")["status"], "True");
+
+        world.repair(&home).await;
+        assert_eq!((world.works_on("v1"), &world.pod("v1")["spec"]["volumes"]), (Some(home), &volumes));
+        assert_eq!(world.condition("v1", "DataLeftBehind"), Value::Null);
+        world.check()
+    });
+}
+
+#[test]
+fn pods_stay_if_all_machines_fail() {
+    play(0, async |world| {
+        world.start_fleet([Setup::Plain, Setup::Standbys]).await;
+        let pod = world.pod("v1")["metadata"]["uid"].clone();
+        MACHINES.iter().for_each(|machine| world.strike(machine, Some(Failure::CutOff)));
+        sleep(Duration::from_mins(30)).await;
+        assert_eq!(world.pod("v1")["metadata"]["uid"], pod);
+        assert!(world.condition("v1", "Ready")["message"].as_str().unwrap().contains("no other Kubernetes node"));
+
+        for machine in MACHINES {
+            world.cluster.lock().repair(&world.server, machine);
+        }
+        sleep(Duration::from_mins(3)).await;
+        assert!(VALIDATORS.iter().all(|(name, _)| world.works_on(name).is_some()));
+        assert!(VALIDATORS.iter().all(|(name, _)| world.condition(name, "DataLeftBehind").is_null()));
+        world.check()
+    });
+}
+
+#[test]
+fn mounted_key_moves_when_its_machine_is_known_to_be_off() {
+    play(0, async |world| {
+        world.start_fleet([Setup::Mounted; 2]).await;
+        let home = world.works_on("v1").unwrap();
+        world.strike(&home, Some(Failure::Frozen));
+        sleep(Duration::from_mins(30)).await;
+        assert!(
+            world.condition("v1", "Ready")["message"]
+                .as_str()
+                .unwrap()
+                .contains(&format!("kubectl taint node {home} "))
+        );
+
+        let taint = json!([{ "key": "node.kubernetes.io/out-of-service", "effect": "NoExecute" }]);
+        change(&world.server, &format!("{}{home}", machines::NODES), |node| node["spec"]["taints"] = taint);
+        sleep(Duration::from_mins(1)).await;
+        assert!(world.works_on("v1").is_some_and(|machine| machine != home));
+        world.check()
+    });
+}
+
+#[test]
+fn standbys_follow_edits_moves_and_the_number_of_replicas() {
+    play(0, async |world| {
+        world.start_fleet([Setup::Standbys, Setup::Plain]).await;
+        let node = path_of("v1", "Validator");
+        let standbys = || world.server.all("/pods/standby");
+        let after = async |edit: &dyn Fn(&mut Value)| {
+            world.edit(&node, edit);
+            sleep(Duration::from_mins(10)).await;
+        };
+        assert_eq!(world.server.all("/poddisruptionbudgets/mycelium-default")[0]["spec"]["minAvailable"], 2);
+
+        after(&|spec| spec["template"]["spec"]["containers"][0]["image"] = json!("example/node:3")).await;
+        let images: Vec<_> =
+            standbys().iter().map(|pod| pod["spec"]["ephemeralContainers"][0]["image"].clone()).collect();
+        assert_eq!(images, ["example/node:3"; 2]);
+
+        let machine = standbys()[1]["spec"]["nodeName"].as_str().map(str::to_owned);
+        change(&world.server, &node, |node| node["metadata"]["annotations"][labels::ACTIVE_REPLICA] = json!("2"));
+        after(&|_| {}).await;
+        assert_eq!(world.works_on("v1"), machine);
+
+        after(&|spec| spec["replicas"] = json!(4)).await;
+        assert!(world.condition("v1", "StandbysReady")["message"].as_str().unwrap().contains("lower spec.replicas"));
+        assert_eq!(world.server.all("/poddisruptionbudgets/mycelium-default")[0]["spec"]["minAvailable"], 2);
+
+        after(&|spec| spec["replicas"] = json!(1)).await;
+        assert_eq!(
+            (world.works_on("v1"), standbys().len(), world.server.all("/services/replica").len()),
+            (machine, 0, 0)
+        );
+        world.check()
+    });
+}
