@@ -224,8 +224,9 @@ impl Observation {
         led.max_by_key(|report| (report.term, report.role == GroupRole::Leader))
     }
 
+    /// A member that has left again has no role, but still knows the voters.
     fn has_joined(&self, cluster_id: &str) -> bool {
-        self.reports_of(cluster_id).any(|report| report.role != GroupRole::None)
+        self.reports_of(cluster_id).any(|report| report.role != GroupRole::None || !report.voters.is_empty())
     }
 
     /// `leaderless_for` is from the last observation, so a new leader counts.

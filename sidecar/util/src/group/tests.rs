@@ -429,3 +429,10 @@ proptest! {
         prop_assert_eq!(world.led().len(), 1, "{:#?}", world);
     }
 }
+
+#[test]
+fn group_whose_bootstrap_member_left_unseen_counts_as_bootstrapped() {
+    let left = GroupStatus { voters: vec![hotkey(1)], ..report("a", GroupRole::None, 9) };
+    let after = next(Some(&record(false, &[], false)), &seen(&[2, 3]).with(3, left), || "b".into()).unwrap();
+    assert_eq!(after, record(true, &[1], false));
+}
