@@ -134,7 +134,7 @@ async fn apply_step(
             outcome.messages.push(EventMessage::normal("PodCreated", format!("created pod {}", desired.name_any())));
         }
         Step::PatchPod(patch) => ctx.writer().patch_pod(&node.key, &patch).await?,
-        Step::PatchStandby(name, patch) => ctx.writer().patch_pod_named(namespace, &name, &patch).await?,
+        Step::PatchNamedPod(name, patch) => ctx.writer().patch_pod_named(namespace, &name, &patch).await?,
         Step::PullImages(name, patch) => ctx.writer().add_ephemeral_containers(namespace, &name, &patch).await?,
         Step::PatchClaim(name, patch) => {
             ctx.writer().patch_claim(namespace, &name, &patch).await?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crds::v1alpha1::Network;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node as Machine, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, ListParams};
 use sidecar_util::{Hotkey, NetUid};
 
@@ -46,6 +47,8 @@ pub(crate) struct Observed {
     pub(crate) old_hotkey: Option<Hotkey>,
     /// The node that may run the hotkey on the subnet.
     pub(crate) reservation: Reservation,
+    /// That reservation as an owner of other objects, if this node holds it.
+    pub(crate) reservation_owner: Option<OwnerReference>,
     /// The node that an earlier release allowed to sign with the hotkey, as the only one on all subnets.
     pub(crate) shared_reservation: Reservation,
     /// Reservations of other hotkeys, which neither the spec nor the pod needs any more.
@@ -126,6 +129,10 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
         hotkey: Some(hotkey),
         old_hotkey,
+        reservation_owner: network
+            .as_deref()
+            .zip(old_hotkey.or(wanted))
+            .and_then(|(network, hotkey)| reservations::as_owner(ctx, node, network, &hotkey)),
         reservation,
         shared_reservation,
         outdated,

@@ -35,6 +35,7 @@ use crate::resources::{
 use crate::rollout::decide::DisruptionReason;
 
 mod failover;
+mod owners;
 mod standbys;
 
 /// One change in the cluster.
@@ -81,7 +82,7 @@ pub(crate) enum Step {
         why: &'static str,
     },
     /// Patches for the object with the name.
-    PatchStandby(String, Value),
+    PatchNamedPod(String, Value),
     PullImages(String, Value),
     PatchClaim(String, Value),
     /// Disrupt the pod as soon as the Network's other nodes allow it.
@@ -293,6 +294,7 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
         return plan;
     }
     plan_pod(&mut plan, node, observed, &leases, &asked_for, now);
+    owners::add_reservation(&mut plan, node, observed);
     plan
 }
 

@@ -1,9 +1,10 @@
 //! Finds out which node holds a hotkey.
 
-use crds::v1alpha1::{Miner, Network, ReservationHolder, Validator};
+use crds::v1alpha1::{HotkeyReservation, Miner, Network, ReservationHolder, Validator};
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt as _;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::Api;
+use kube::{Resource as _, ResourceExt as _};
 use sidecar_util::{Hotkey, NetUid};
 
 use super::volumes::claim_of;
@@ -98,5 +99,18 @@ pub(super) async fn reservation_of(
         Some(found) if found.spec.holder.uid == node.uid => Reservation::Held,
         Some(found) if is_gone(ctx, &found.spec.holder).await? => Reservation::Abandoned { name, uid: found.uid },
         Some(found) => Reservation::Taken(found.spec.holder),
+    })
+}
+
+/// The reservation of a hotkey on the subnet as an owner, if the node holds it.
+pub(super) fn as_owner(ctx: &Context, node: &NodeObject, network: &Network, hotkey: &Hotkey) -> Option<OwnerReference> {
+    let name = reservation::name(genesis(network)?, Some(NetUid(network.spec.netuid)), hotkey);
+    let held = ctx.caches.reservations.get("", &name).filter(|held| held.spec.holder.uid == node.uid)?;
+    Some(OwnerReference {
+        api_version: HotkeyReservation::api_version(&()).into(),
+        kind: HotkeyReservation::kind(&()).into(),
+        name,
+        uid: held.uid?,
+        ..OwnerReference::default()
     })
 }

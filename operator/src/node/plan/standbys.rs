@@ -84,8 +84,9 @@ pub(super) fn plan(plan: &mut Plan, node: &NodeObject, observed: &Observed, want
             let disruption = Disruption { reason: DisruptionReason::Replica, revision: String::new(), method };
             plan.steps.push(Step::Disrupt(Box::new(disruption)));
         } else {
-            plan.steps
-                .extend(pod_patch(live, &desired, is_outdated).map(|patch| Step::PatchStandby(live.name_any(), patch)));
+            plan.steps.extend(
+                pod_patch(live, &desired, is_outdated).map(|patch| Step::PatchNamedPod(live.name_any(), patch)),
+            );
             if !is_outdated && pod_health::has_started(live) && !standby::pulls_images(live) {
                 plan.steps.push(Step::PullImages(live.name_any(), standby::pull_images(wanted)));
             }

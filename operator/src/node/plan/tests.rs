@@ -36,7 +36,7 @@ fn kinds(steps: &[Step]) -> Vec<&'static str> {
         Step::FailOver { .. } => "fail over",
         Step::Activate(_) => "activate",
         Step::RemovePod { .. } => "remove pod",
-        Step::PatchStandby(..) => "patch standby",
+        Step::PatchNamedPod(..) => "patch named pod",
         Step::PullImages(..) => "pull images",
         Step::PatchClaim(..) => "patch claim",
         Step::CreatePod(_) => "create pod",

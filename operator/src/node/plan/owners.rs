@@ -1,0 +1,38 @@
+//! Keeps the members of a group alive until the finalizer has taken them out of it. Pure.
+//!
+//! A foreground deletion, which Argo CD uses, removes all objects of a Validator at once, and the group can lose its majority. The garbage
+//! collector spares an object that has a second owner. So pods and their Services also belong to the reservation of the hotkey, which the
+//! finalizer deletes last.
+
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use super::{Plan, Step};
+use crate::model::node::{Kind, NodeObject};
+use crate::node::observe::Observed;
+use crate::resources::service;
+
+pub(super) fn add_reservation(plan: &mut Plan, node: &NodeObject, observed: &Observed) {
+    let Some(reservation) = observed.reservation_owner.as_ref().filter(|_| node.key.kind == Kind::Validator) else {
+        return;
+    };
+    let owners = vec![node.owner.clone(), reservation.clone()];
+    let created = plan.steps.iter_mut().filter_map(|step| match step {
+        Step::CreatePod(pod) => Some(&mut pod.metadata),
+        Step::Service(service) if !service::is_of_axon(&service.name_any()) => Some(&mut service.metadata),
+        _ => None,
+    });
+    for metadata in created.chain(plan.fallback.as_mut().map(|pod| &mut pod.metadata)) {
+        metadata.owner_references = Some(owners.clone());
+    }
+
+    let pods = observed.pod.iter().chain(observed.placement.replicas().filter_map(|replica| replica.standby.as_ref()));
+    // A pod of an earlier Validator with this name is on its way out.
+    for pod in pods.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
+        let has = |uid: &str| pod.owner_references().iter().any(|owner| owner.uid == uid);
+        if has(&node.uid) && !has(&reservation.uid) {
+            plan.steps
+                .insert(0, Step::PatchNamedPod(pod.name_any(), json!({ "metadata": { "ownerReferences": owners } })));
+        }
+    }
+}
