@@ -13,6 +13,7 @@ mod state;
 mod status;
 mod validator;
 mod wallet;
+mod watchdog;
 
 pub use amount::TaoAmount;
 pub use axon::{AxonExposure, AxonGateSpec, AxonSpec, RequestScheme};
@@ -39,6 +40,7 @@ pub use status::{
 };
 pub use validator::{Validator, ValidatorSpec};
 pub use wallet::{WalletLibrary, WalletMode, WalletRefusal, WalletSpec, WalletStatus};
+pub use watchdog::{Proof, WatchdogSpec, WatchdogStatus};
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt as _;

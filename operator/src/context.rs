@@ -15,13 +15,16 @@ use crate::cluster::stores::Stores;
 use crate::cluster::throttle::Throttle;
 use crate::cluster::triggers::Triggers;
 use crate::cluster::writes::ObjectWriter;
+use crate::error::Error;
 use crate::model::node::{Kind, NodeKey};
 use crate::probes::chains::Chains;
 use crate::probes::leases::Leases;
+use crate::probes::ports::Ports;
 use crate::probes::sidecars::Sidecars;
 use crate::resources::pod::DefaultImage;
 use crate::rollout::disruptions::{Disruptions, Rollout};
 use crate::rollout::ended_pods::EndedPods;
+use crate::rollout::endpoints::{EndpointList, Endpoints};
 use crate::telemetry::metrics::Metrics;
 
 /// What all reconciles share.
@@ -32,6 +35,8 @@ pub(crate) struct Context {
     pub(crate) hotkeys: Hotkeys,
     pub(crate) chains: Arc<Chains>,
     pub(crate) sidecars: Arc<Sidecars>,
+    pub(crate) ports: Ports,
+    pub(crate) endpoints: Endpoints,
     pub(crate) triggers: Arc<Triggers>,
     pub(crate) recorder: Recorder,
     pub(crate) metrics: Metrics,
@@ -82,6 +87,20 @@ impl Context {
     /// A Network by name.
     pub(crate) fn network(&self, name: &str) -> Option<Arc<Network>> {
         self.stores.network(name)
+    }
+
+    /// The endpoints that the nodes of a Network use.
+    pub(crate) async fn endpoints_in_force(&self, network: &Network) -> Result<EndpointList, Error> {
+        let wanted = EndpointList::of_spec(network, &self.default_endpoints);
+        self.endpoints.in_force((&self.client, &self.caches), network, wanted).await
+    }
+
+    /// A Network without the endpoints that have yet to answer.
+    pub(crate) async fn network_of_nodes(&self, name: &str) -> Result<Option<Arc<Network>>, Error> {
+        let Some(mut network) = self.network(name) else { return Ok(None) };
+        let EndpointList { urls, is_default } = self.endpoints_in_force(&network).await?;
+        Arc::make_mut(&mut network).spec.chain.endpoints = if is_default { Vec::new() } else { urls };
+        Ok(Some(network))
     }
 
     /// Hash of the Network's file as a node reads it, or why the file is not in the node's namespace; `None` until it was written

@@ -5,6 +5,7 @@
 
 pub(crate) mod conditions;
 pub(crate) mod genesis;
+pub(crate) mod images;
 pub(crate) mod labels;
 pub(crate) mod machine;
 pub(crate) mod neuron;

@@ -2,7 +2,9 @@
 //! status, the file `network.json` for the sidecars, and the disruption budgets.
 
 mod budget;
+mod endpoints;
 mod file;
+mod finalizer;
 mod group;
 mod observe;
 mod owners;
@@ -13,7 +15,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crds::v1alpha1::{Network, NetworkGroupStatus, NetworkStatus};
+use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::{Network, NetworkGroupStatus, NetworkStatus, conditions as c};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, DeleteParams, Patch};
 use kube::{Resource as _, ResourceExt as _};
@@ -29,6 +32,7 @@ use crate::cluster::throttle::RECONCILE_INTERVAL;
 use crate::cluster::writes::{self, ignore_missing, refusal};
 use crate::context::{Context, NetworkVersion};
 use crate::error::{ApiContext as _, Error};
+use crate::model::conditions::{Verdict, conditions};
 use crate::model::labels;
 use crate::model::node::Kind;
 use crate::resources::{config_map, disruption_budget};
@@ -37,6 +41,8 @@ use crate::resources::{config_map, disruption_budget};
 const RESYNC: Duration = Duration::from_mins(1);
 /// The same for a Network whose group has no leader: the next step depends on the time since then.
 const LEADERLESS_RECHECK: Duration = Duration::from_secs(10);
+/// The same while a new endpoint has yet to answer.
+const ENDPOINT_RECHECK: Duration = Duration::from_secs(2);
 
 /// Namespaces without validators get the list of validators this often. To the kubelets, it makes no difference: they
 /// hand on a changed file within a minute or so.
@@ -50,7 +56,7 @@ pub(crate) async fn reconcile(guarded: &Guarded<Network>, ctx: &Context) -> Resu
     }
     ctx.chains.retain(|name| ctx.network(name).is_some());
     let result = match &guarded.0 {
-        Ok(network) if network.metadata.deletion_timestamp.is_none() => reconcile_network(network, ctx).await.map(Some),
+        Ok(network) if ctx.network(&network.name_any()).is_some() => reconcile_network(network, ctx).await.map(Some),
         Ok(_) => Ok(None),
         Err(invalid) => {
             tracing::error!(network = ?invalid.metadata.name, error = %invalid.error, "cannot parse the Network");
@@ -65,19 +71,35 @@ pub(crate) async fn reconcile(guarded: &Guarded<Network>, ctx: &Context) -> Resu
 pub(crate) fn forget(name: &str, ctx: &Context) {
     ctx.chains.retain(|known| known != name);
     ctx.versions.lock().remove(name);
+    ctx.endpoints.forget(name);
     ctx.trigger_nodes_of(name);
 }
 
 #[tracing::instrument(skip_all, fields(network = network.name_any()))]
 async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration, Error> {
-    let network = &with_endpoints(network, &ctx.default_endpoints);
+    let nodes = ctx.stores.keys_of(&network.name_any()).len();
+    let is_deleted = network.metadata.deletion_timestamp.is_some();
+    if is_deleted && nodes == 0 {
+        // Removes the copies of the file, which have no owner any more.
+        write_file(ctx, network, None).await?;
+        return finalizer::set(ctx, network, false).await.map(|_| RESYNC);
+    }
+    let mut network = finalizer::set(ctx, network, nodes > 0).await?;
+    let (endpoints, accepted) = endpoints::accept(ctx, &network).await?;
+    network.spec.chain.endpoints.clone_from(&endpoints.urls);
+    let network = &network;
     ctx.chains.follow(network);
     let now = clock::now();
     let observed = observe::observe(network, ctx, now);
     let before = network.status.clone().unwrap_or_default();
     let group = group::next(before.group.as_ref(), &observed.members, &observed.group, now);
     let group = group.map(|group| owners::with_founder(group, network));
-    let status = status::network_status(network, &observed, group, now);
+    let mut status = status::network_status(network, &observed, group, now);
+    status.chain.get_or_insert_default().endpoints_hash = Some(endpoints.hash());
+    let tries_endpoints = !accepted.holds();
+    let verdicts =
+        [(c::ENDPOINTS_ACCEPTED, accepted)].into_iter().chain(is_deleted.then(|| (c::IN_USE, in_use(nodes))));
+    status.conditions.extend(conditions(&before.conditions, verdicts, network.metadata.generation, now));
     // The identity of the group is on record before any sidecar reads it: founded twice is worse than founded late.
     if status::worth_writing(&before, &status) {
         write_status(ctx, network, &status).await?;
@@ -85,18 +107,18 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
     let messages = events::of_conditions(&before.conditions, &status.conditions);
     events::publish(&ctx.recorder, &network.object_ref(&()), &messages).await;
     let written = write_file(ctx, network, status.group.as_ref()).await;
-    write_budgets(ctx, network).await.and(written)?;
+    // A deletion in the foreground removes the budgets, and would remove new ones again.
+    if is_deleted { Ok(()) } else { write_budgets(ctx, network).await }.and(written)?;
+    if tries_endpoints {
+        return Ok(ENDPOINT_RECHECK);
+    }
     let leaderless = status.group.is_some_and(|group| group.leader.is_none() && !group.members.is_empty());
     Ok(if leaderless { LEADERLESS_RECHECK } else { RESYNC })
 }
 
-/// The Network with the default endpoints, if it names none.
-fn with_endpoints(network: &Network, default: &[String]) -> Network {
-    let mut network = network.clone();
-    if network.spec.chain.endpoints.is_empty() {
-        network.spec.chain.endpoints = default.to_vec();
-    }
-    network
+fn in_use(nodes: usize) -> Verdict {
+    let message = format!("the Network is deleted, and works until its {nodes} Validators and Miners are deleted, too");
+    Verdict { reason: reason::DELETING.into(), ..Verdict::yes(message) }
 }
 
 /// Writes the file into every namespace that has nodes of the Network, and triggers the nodes. A namespace that refuses

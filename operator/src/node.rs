@@ -1,8 +1,8 @@
 //! The reconcile of a Validator or Miner.
 //!
 //! [`reconcile`] adds the finalizer, and then runs [`observe`], [`plan`] (pure), [`apply`] and [`status`] (pure).
-//! [`finalize`] handles a deleted node. An invalid spec changes nothing: the pod keeps running, and the condition
-//! `InvalidSpec` has the reason and the fix.
+//! [`finalize`] handles a deleted node. An invalid spec changes nothing: the last working pod keeps running, and the
+//! condition `InvalidSpec` has the reason and the fix.
 
 pub(crate) mod apply;
 mod axon_address;
@@ -13,3 +13,4 @@ pub(crate) mod reconcile;
 mod signing_lease;
 mod spec_check;
 pub(crate) mod status;
+mod watchdog;

@@ -30,10 +30,12 @@ use crate::node::{finalize, reconcile};
 use crate::probes::axons::Axons;
 use crate::probes::chains::Chains;
 use crate::probes::leases::Leases;
+use crate::probes::ports::{DialFn, Ports, dial};
 use crate::probes::sidecars::{PollFn, Sidecars, poll};
 use crate::resources::pod::DefaultImage;
 use crate::rollout::disruptions::Disruptions;
 use crate::rollout::ended_pods::EndedPods;
+use crate::rollout::endpoints::Endpoints;
 use crate::telemetry::admin;
 use crate::telemetry::metrics::{Fleet, Metrics};
 
@@ -49,7 +51,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let watches = Arc::new(Watches::default());
     let endpoints = tokio::spawn(admin::serve(args.listen, metrics.clone(), Arc::clone(&watches), stop.clone()));
     let (client, watching) = kube_clients().await?;
-    let clients = Clients { client, watching, connect: Arc::new(SubxtConnect), poll: Arc::new(poll) };
+    let clients =
+        Clients { client, watching, connect: Arc::new(SubxtConnect), poll: Arc::new(poll), dial: Arc::new(dial) };
     let result = operate(&args, clients, metrics, watches, &stop).await;
     stop.cancel();
     endpoints.await.context("the HTTP server panicked")??;
@@ -66,6 +69,8 @@ pub(crate) struct Clients {
     pub(crate) connect: Arc<dyn Connect>,
     /// Requests the status of a sidecar.
     pub(crate) poll: PollFn,
+    /// Connects to the program of a miner.
+    pub(crate) dial: DialFn,
 }
 
 /// Waits for the Lease, and runs the controllers until `stop` or until the Lease is lost.
@@ -189,7 +194,7 @@ async fn run_nodes<N: StoredNode>(ctx: &Arc<Context>, trigger: &Trigger<Guarded<
 }
 
 fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
-    let Clients { client, connect, poll, .. } = clients;
+    let Clients { client, connect, poll, dial, .. } = clients;
     let (stores, triggers) = (Stores::default(), Arc::new(Triggers::default()));
     let on_chain_change = dispatch::on_chain_change(stores.clone(), Arc::clone(&triggers));
     let on_sidecar_change = dispatch::on_sidecar_change(stores.clone(), Arc::clone(&triggers));
@@ -197,6 +202,8 @@ fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
     Context {
         chains: Arc::new(Chains::new(connect, on_chain_change)),
         sidecars: Arc::new(Sidecars::new(poll, on_sidecar_change)),
+        ports: Ports::new(dial),
+        endpoints: Endpoints::default(),
         recorder: Recorder::new(client.clone(), reporter),
         client,
         stores,

@@ -13,11 +13,12 @@
 mod cluster;
 mod failover;
 mod machines;
+mod releases;
 mod upgrade;
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -54,6 +55,10 @@ const NODES: &str = "/apis/mycelium.network/v1alpha1/namespaces/default";
 const NETWORK: &str = "/apis/mycelium.network/v1alpha1/networks/default";
 /// A Network whose subnet the chain does not have. Its pods run all the same.
 const SECOND_NETWORK: &str = "/apis/mycelium.network/v1alpha1/networks/second";
+/// Two endpoints of the first chain, and the one of a chain with the second subnet. All others refuse connections.
+const CHAIN: &str = "ws://chain:9944";
+const MIRROR: &str = "ws://mirror:9944";
+const SECOND_CHAIN: &str = "ws://second:9944";
 const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 const CORE: &str = "/api/v1/namespaces/default";
@@ -109,6 +114,9 @@ impl Dice {
 struct World {
     server: Arc<ApiServer>,
     chain: FakeChain,
+    second_chain: FakeChain,
+    /// Whether the scenario makes the blocks.
+    own_blocks: AtomicBool,
     start: Instant,
     /// Decides what happens.
     events: Dice,
@@ -138,6 +146,8 @@ impl World {
         Arc::new(Self {
             server: ApiServer::start().0,
             chain: chain.with_genesis(GENESIS.parse().unwrap()).with_block_time(Some(BLOCK_TIME)),
+            second_chain: FakeChain::new(NetUid(2), Vec::new()).with_genesis(GENESIS.parse().unwrap()),
+            own_blocks: AtomicBool::default(),
             start: Instant::now(),
             events: Dice::new(seed),
             chance: Dice::new(seed),
@@ -165,10 +175,12 @@ impl World {
             let args = Args::parse_from(args);
             let (killed, stop) = (CancellationToken::new(), CancellationToken::new());
             self.operators.lock().insert(replica.into(), killed.clone());
+            let chains = [(CHAIN, &self.chain), (MIRROR, &self.chain), (SECOND_CHAIN, &self.second_chain)];
             let clients = Clients {
                 client: self.client(replica, &killed),
                 watching: self.client(replica, &killed),
-                connect: Arc::new(self.chain.clone()),
+                connect: Arc::new(BTreeMap::from(chains.map(|(url, chain)| (url.to_owned(), chain.clone())))),
+                dial: Arc::new(|_| Box::pin(async { false })),
                 poll: {
                     let world = Arc::clone(&self);
                     Arc::new(move |address| {
@@ -278,6 +290,10 @@ impl World {
 
     /// Records what a new pod was made from. Right after an event, the operator may not know the event yet.
     fn remember_source(&self, pod: &Value) {
+        // The last working pod stands in until the one of the spec may run.
+        if pod["metadata"]["annotations"][crate::model::labels::RESTORED].is_string() {
+            return;
+        }
         let path = format!("{CORE}/pods/{}", pod["metadata"]["name"].as_str().unwrap());
         if let Some(pod) = self.server.get(&path).filter(|_| self.last_event.lock().elapsed() > Duration::from_secs(5))
         {
@@ -347,7 +363,7 @@ impl World {
     async fn keep_chain(self: Arc<Self>) {
         loop {
             sleep(BLOCK_TIME).await;
-            if !self.cluster.lock().chain_stalled {
+            if !self.cluster.lock().chain_stalled && !self.own_blocks.load(Ordering::Relaxed) {
                 self.chain.advance();
             }
         }
@@ -364,7 +380,7 @@ impl World {
                 server.put(&path, object);
             }
         }
-        let chain = json!({ "endpoints": ["ws://chain:9944"], "genesisHash": GENESIS });
+        let chain = json!({ "endpoints": [CHAIN], "genesisHash": GENESIS });
         let network = server.get(NETWORK).unwrap_or_default();
         let group = &network["status"]["group"];
         let since = group["leaderlessSince"].as_str().and_then(|since| since.parse::<Timestamp>().ok());

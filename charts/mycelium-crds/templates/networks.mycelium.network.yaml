@@ -867,6 +867,12 @@ spec:
                     description: WebSocket endpoint in use.
                     nullable: true
                     type: string
+                  endpointsHash:
+                    description: >-
+                      Hash of the endpoints that the nodes use. The condition `EndpointsAccepted`
+                      shows whether they are those of the spec.
+                    nullable: true
+                    type: string
                   genesisHash:
                     description: Genesis hash of the chain that the Network uses.
                     nullable: true

@@ -4508,6 +4508,32 @@ spec:
                     maxItems: 8
                     type: array
                 type: object
+              watchdog:
+                description: |-
+                  When a changed pod that sets no weights is rolled back, and when a pod without weights restarts. Default: rollback
+                  after one and a half times the usual time between weights, and no restart.
+                nullable: true
+                properties:
+                  restartAfterEpochs:
+                    description: |-
+                      Epochs without weights after which the pod restarts, 1 to 100. Half an epoch is added. Only for validators. Default: the
+                      pod does not restart.
+                    format: uint32
+                    maximum: 100.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  trialEpochs:
+                    description: |-
+                      Epochs in which a changed pod must set weights, or a miner's axon must answer, 0 to 100. Half an epoch is added. After
+                      that, the last working pod returns. With 0, a ready pod is enough. Default: the validator's usual time between
+                      weights, and 75 blocks for a miner.
+                    format: uint32
+                    maximum: 100.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
             required:
             - template
             type: object
@@ -4963,6 +4989,63 @@ spec:
                     type: string
                 required:
                 - mode
+                type: object
+              watchdog:
+                description: Whether the pod works, and when the operator gives it up.
+                nullable: true
+                properties:
+                  countingSinceBlock:
+                    description: Block since which the pod has had no hindrance.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  deadlineBlock:
+                    description: >-
+                      Block at which the operator rolls the pod back or restarts it, unless the pod
+                      works by then.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  hindrance:
+                    description: >-
+                      Cause outside the pod that keeps it from working, such as the chain. There is
+                      no deadline while it lasts.
+                    nullable: true
+                    type: string
+                  intervalBlocks:
+                    description: >-
+                      Usual number of blocks between two weights. Absent until one pod has set
+                      weights twice.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  newestWeightsBlock:
+                    description: Block of the validator's newest weights or commit, in any mechanism.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  proof:
+                    description: How a pod has shown that it works.
+                    enum:
+                    - Ready
+                    - Axon
+                    - Weights
+                    nullable: true
+                    type: string
+                  run:
+                    description: Hash of the pod and its images, once the pod has been ready.
+                    nullable: true
+                    type: string
+                  startedBlock:
+                    description: Block at which the pod was ready for the first time.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                 type: object
             type: object
         required:

@@ -41,6 +41,10 @@ pub const WALLET_REQUESTS: &str = "WalletRequests";
 pub const UP_TO_DATE: &str = "UpToDate";
 /// The endpoint answers without a long wait for its rate limit. If this stays false, the fleet needs its own node.
 pub const ENDPOINT_SUFFICIENT: &str = "EndpointSufficient";
+/// The nodes use the endpoints of the Network's spec. A new endpoint must answer first.
+pub const ENDPOINTS_ACCEPTED: &str = "EndpointsAccepted";
+/// The Network is deleted, and stays until its nodes are gone. Absent otherwise.
+pub const IN_USE: &str = "InUse";
 /// The Raft group of the validators has a leader.
 pub const LEADER_ELECTED: &str = "LeaderElected";
 /// The validators of all owners are in the group. Only with `group.external` or `group.join`.
@@ -137,7 +141,11 @@ pub mod reason {
     pub const WEIGHTS_DUE: &str = "WeightsDue";
     /// The pod is not replaced, because the same change failed on another node.
     pub const HELD_BACK: &str = "HeldBack";
-    /// The new pod did not become ready, so the last working pod runs again.
+    /// The pod waits, because one node of the cluster tries a shared change first.
+    pub const AWAITING_CANARY: &str = "AwaitingCanary";
+    /// A new endpoint does not serve the chain, so the nodes keep their endpoints.
+    pub const ENDPOINT_FAILED: &str = "EndpointFailed";
+    /// The new pod does not work, so the last working pod runs again.
     pub const ROLLED_BACK: &str = "RolledBack";
     /// The persistent volume is not bound.
     pub const VOLUME_PENDING: &str = "VolumePending";

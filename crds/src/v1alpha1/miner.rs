@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AxonExposure, AxonSpec, FailoverSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides,
-    SignerSpec, StateSpec, StorageSpec, WalletSpec,
+    SignerSpec, StateSpec, StorageSpec, WalletSpec, WatchdogSpec,
 };
 
 /// Desired state of the Miner.
@@ -38,6 +38,8 @@ use super::{
     printcolumn(name = "Update", type_ = "string", priority = "1", json_path = ".status.conditions[?(@.type==\"UpToDate\")].message"),
     selectable = ".spec.networkRef.name"
 )]
+#[x_kube(validation = Rule::new("!has(self.watchdog) || !has(self.watchdog.restartAfterEpochs)")
+    .message("watchdog.restartAfterEpochs counts epochs without weights, and a miner sets none: remove it, and give the container a livenessProbe"))]
 #[x_kube(validation = Rule::new("has(self.hotkeySecretRef) || (has(self.signer) && (has(self.signer.remote) || has(self.signer.delegate)))")
     .message("hotkeySecretRef is required: name the Secret with the hotkey file, or set signer.remote or signer.delegate"))]
 #[x_kube(validation = Rule::new("!has(self.hotkeySecretRef) || !has(self.signer) || !(has(self.signer.remote) || has(self.signer.delegate))")
@@ -94,6 +96,9 @@ pub struct MinerSpec {
     /// Example: `{}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StateSpec>,
+    /// When a changed pod whose axon does not answer is rolled back. Default: after 75 blocks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watchdog: Option<WatchdogSpec>,
     /// Accept a `template` with privileged containers, capabilities such as `SYS_ADMIN`, host paths such as the Docker socket,
     /// `hostPID` or `shareProcessNamespace`. Such a container can read the hotkeys of all pods on its Kubernetes node: use
     /// `signer.remote`, or a Kubernetes node for this pod alone. Default: false.

@@ -514,6 +514,9 @@ pub struct NetworkChainStatus {
     /// WebSocket endpoint in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
+    /// Hash of the endpoints that the nodes use. The condition `EndpointsAccepted` shows whether they are those of the spec.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoints_hash: Option<String>,
     /// Genesis hash of the chain that the Network uses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis_hash: Option<String>,

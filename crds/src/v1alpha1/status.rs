@@ -5,7 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{CheckpointStatus, ReplicaStatus, WalletStatus};
+use super::{CheckpointStatus, ReplicaStatus, WalletStatus, WatchdogStatus};
 
 /// Observed state of the Validator or Miner. The chain's values are updated even while the pod is stopped.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
@@ -30,6 +30,9 @@ pub struct NodeStatus {
     /// Commits of weights that the chain has dropped, one for each mechanism in which it has applied no newer weights.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_commits: Vec<LostCommitStatus>,
+    /// Whether the pod works, and when the operator gives it up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watchdog: Option<WatchdogStatus>,
     /// State of the sidecar. Absent while the sidecar does not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar: Option<SidecarStatus>,

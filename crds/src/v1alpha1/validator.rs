@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AxonExposure, AxonSpec, FailoverSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides,
-    SignerSpec, StateSpec, StorageSpec, WalletSpec,
+    SignerSpec, StateSpec, StorageSpec, WalletSpec, WatchdogSpec,
 };
 
 /// Desired state of the Validator.
@@ -97,6 +97,10 @@ pub struct ValidatorSpec {
     /// Example: `{}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StateSpec>,
+    /// When a changed pod that sets no weights is rolled back, and when a pod without weights restarts. Default: rollback
+    /// after one and a half times the usual time between weights, and no restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watchdog: Option<WatchdogSpec>,
     /// Accept a `template` with privileged containers, capabilities such as `SYS_ADMIN`, host paths such as the Docker socket,
     /// `hostPID` or `shareProcessNamespace`. Such a container can read the hotkeys of all pods on its Kubernetes node: use
     /// `signer.remote`, or a Kubernetes node for this pod alone. Default: false.

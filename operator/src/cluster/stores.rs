@@ -14,6 +14,7 @@ use tokio::sync::SetOnce;
 
 use crate::cluster::caches::version;
 use crate::cluster::watches::strip;
+use crate::model::labels;
 use crate::model::node::{Kind, Node, NodeKey};
 
 /// An object whose spec may not be readable, as after a downgrade; one such object must not stop the watch of all others.
@@ -104,15 +105,13 @@ impl Stores {
         tokio::join!(self.networks.read.wait(), self.validators.read.wait(), self.miners.read.wait());
     }
 
-    /// A Network by name.
+    /// A Network by name. One that is deleted counts for as long as it waits for its nodes.
     pub(crate) fn network(&self, name: &str) -> Option<Arc<Network>> {
         let found = self.networks.store.get(&ObjectRef::new(name))?;
-        found
-            .0
-            .as_ref()
-            .ok()
-            .filter(|network| network.metadata.deletion_timestamp.is_none())
-            .map(|network| Arc::new(network.clone()))
+        let waits = |network: &Network| network.finalizers().iter().any(|name| name == labels::NETWORK_FINALIZER);
+        let found =
+            found.0.as_ref().ok().filter(|network| network.metadata.deletion_timestamp.is_none() || waits(network));
+        found.map(|network| Arc::new(network.clone()))
     }
 
     /// Why a Network cannot be read although it exists.
@@ -158,6 +157,11 @@ impl Stores {
         keys
     }
 
+    /// Keys of all nodes.
+    pub(crate) fn all_keys(&self) -> Vec<NodeKey> {
+        [self.validators.keys(|_| true), self.miners.keys(|_| true)].concat()
+    }
+
     /// Uid and Network of a node.
     pub(crate) fn node(&self, key: &NodeKey) -> Option<(String, String)> {
         fn find<N: Node>(watched: &Watched<N>, key: &NodeKey) -> Option<(String, String)> {
@@ -169,6 +173,12 @@ impl Stores {
             Kind::Validator => find(&self.validators, key),
             Kind::Miner => find(&self.miners, key),
         }
+    }
+
+    pub(crate) fn is_gated_miner(&self, key: &NodeKey) -> bool {
+        let found = self.miners.store.get(&ObjectRef::new(&key.name).within(&key.namespace));
+        key.kind == Kind::Miner
+            && found.is_some_and(|found| found.0.as_ref().is_ok_and(|miner| miner.spec.axon.gate.is_some()))
     }
 
     /// Whether the holder of a reservation is known to exist.

@@ -9,6 +9,8 @@ pub(crate) const FIELD_MANAGER: &str = "mycelium-operator";
 
 /// Holds a node back from deletion until its pod is gone and its hotkey is free.
 pub(crate) const FINALIZER: &str = "mycelium.network/release";
+/// Holds a Network back from deletion until its nodes are gone.
+pub(crate) const NETWORK_FINALIZER: &str = "mycelium.network/nodes";
 
 /// Label: name of the Network.
 pub(crate) const NETWORK: &str = "mycelium.network/network";
@@ -47,6 +49,8 @@ pub(crate) const MADE: &str = "mycelium.network/settings-hash";
 pub(crate) const SIDECAR_IMAGE: &str = "mycelium.network/sidecar-image";
 /// Annotation of a pod: the time at which its sidecar got another image.
 pub(crate) const SIDECAR_CHANGED: &str = "mycelium.network/sidecar-changed";
+/// Annotation of a pod that was made from the last working one, because the spec is invalid or a shared change is not proven.
+pub(crate) const RESTORED: &str = "mycelium.network/restored";
 /// Annotation of a pod: the port at which it receives the requests of peers.
 pub(crate) const AXON_PORT: &str = "mycelium.network/axon-port";
 /// Annotation: name of the signing Lease that the pod may hold.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crds::v1alpha1::{
     AxonSpec, CheckpointSpec, FailoverSpec, KeyRef, Miner, Network, NodeStatus, PodTemplate, ReservationHolder,
     SecretKeyRef, SidecarOverrides, SignerSpec, StateSpec, StorageSpec, Validator, WalletMode, WalletSpec,
+    WatchdogSpec,
 };
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ObjectReference, PodSpec};
@@ -96,6 +97,7 @@ pub(crate) struct NodeSpec {
     pub(crate) template: PodTemplate,
     pub(crate) wallet: Option<WalletSpec>,
     pub(crate) state: Option<StateSpec>,
+    pub(crate) watchdog: WatchdogSpec,
     pub(crate) allow_host_access: bool,
     pub(crate) axon: AxonSpec,
     pub(crate) storage: StorageSpec,
@@ -277,6 +279,7 @@ impl Node for Validator {
             template: spec.template.clone(),
             wallet: spec.wallet.clone(),
             state: spec.state.clone(),
+            watchdog: spec.watchdog.clone().unwrap_or_default(),
             allow_host_access: spec.allow_host_access,
             axon: spec.axon.clone(),
             storage: spec.storage.clone(),
@@ -312,6 +315,7 @@ impl Node for Miner {
             template: spec.template.clone(),
             wallet: spec.wallet.clone(),
             state: spec.state.clone(),
+            watchdog: spec.watchdog.clone().unwrap_or_default(),
             allow_host_access: spec.allow_host_access,
             axon: spec.axon.clone(),
             storage: spec.storage.clone(),

@@ -100,6 +100,7 @@ fn chain_status(chain: &ChainState, before: Option<&NetworkChainStatus>, pinned:
             // Right after the start of an operator the chain was not read.
             None => before.endpoint.clone().filter(|_| !chain.attempted),
         },
+        endpoints_hash: before.endpoints_hash,
         // A Network never moves to another chain by itself. A hash in the spec moves it, once that chain serves the subnet.
         genesis_hash: if pinned { served.or(before.genesis_hash) } else { before.genesis_hash.or(served) },
         subnet_registered_at: chain.registered_at.or(before.subnet_registered_at),

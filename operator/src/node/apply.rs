@@ -164,10 +164,9 @@ async fn apply_step(
         }
         Step::Disrupt(disruption) => disrupt(ctx, node, observed, *disruption, outcome).await?,
         Step::Remember(record) => {
-            ctx.writer().apply_if_needed(namespace, record.config_map(node)).await?;
+            outcome.requeue_now |= ctx.writer().apply_if_needed(namespace, record.config_map(node)).await?;
             if let Some(failure) = &record.failure {
-                let text =
-                    format!("the last working pod returns, because the new pod did not become ready: {}", failure.why);
+                let text = format!("the last working pod returns, because the new pod does not work: {}", failure.why);
                 outcome.messages.push(EventMessage::warning(reason::ROLLED_BACK, text));
                 outcome.requeue_now = true;
             }
@@ -275,6 +274,8 @@ async fn disrupt(
             "the sidecar cannot sign, because its token, its hotkey or its Lease is out of date"
         }
         DisruptionReason::Hotkey => "the node gets another hotkey",
+        DisruptionReason::Rollback => "it does not work, and the last working pod returns",
+        DisruptionReason::Stalled => "it has set no weights for the epochs of watchdog.restartAfterEpochs",
         DisruptionReason::Edit => "the spec has changed",
         DisruptionReason::Upgrade => "the Network's settings have changed",
     };

@@ -1,6 +1,7 @@
 //! Collects the current state of a node: its objects, hotkey, reservations, chain and sidecar. It writes nothing to the
 //! cluster.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -20,13 +21,13 @@ use crate::node::axon_address;
 use crate::probes::chains::ChainState;
 use crate::probes::sidecars::PollResult;
 use crate::resources::last_good::{self, LastGood};
-use crate::resources::pod::Revision;
 use crate::resources::ports::SidecarPorts;
 use crate::resources::{claim, service, settings};
 
 mod key_files;
 mod placement;
 mod reservations;
+mod trial;
 mod volumes;
 
 #[cfg(test)]
@@ -73,6 +74,10 @@ pub(crate) struct Observed {
     pub(crate) axon: Option<Result<SocketAddr, String>>,
     /// The pod to go back to if this one does not work.
     pub(crate) last_good: Option<LastGood>,
+    /// Whether the program of a miner accepts connections. Only checked until the pod has proven that.
+    pub(crate) axon_answers: bool,
+    /// The shared changes that the next pod may have. Only known while there is no pod.
+    pub(crate) cleared_changes: Option<BTreeSet<String>>,
     pub(crate) sidecar: PollResult,
     /// Hash of the Network's file as it stands in the node's namespace; `None` while it is not known to stand there.
     pub(crate) config_version: Option<String>,
@@ -84,7 +89,7 @@ pub(crate) struct Observed {
 pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed, Error> {
     let namespace = &node.key.namespace;
     let name = node.key.object_name();
-    let network = ctx.network(&node.spec.network);
+    let network = ctx.network_of_nodes(&node.spec.network).await?;
     let sidecar = ctx.sidecars.last_poll(&node.key);
     // A sidecar that has restarted runs the hotkey that the Secret has now.
     let is_confirmed = |known: &Hotkey| sidecar.body().is_none_or(|body| body.hotkey == *known);
@@ -124,7 +129,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         ),
         None => Default::default(),
     };
-    Ok(Observed {
+    let observed = Observed {
         unlabelled_claim: volumes::unlabelled_claim(ctx, node, wanted.as_ref()),
         chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
         hotkey: Some(hotkey),
@@ -155,7 +160,9 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         placement,
         pod,
         network,
-    })
+        ..Observed::default()
+    };
+    Ok(trial::complete(ctx, node, observed))
 }
 
 /// Address of a pod's sidecar while the pod is there to stay.
@@ -175,8 +182,8 @@ pub(crate) fn sidecar_address(pod: &Pod) -> Option<SocketAddr> {
 async fn last_good(ctx: &Context, node: &NodeObject, pod: Option<&Pod>) -> Result<Option<LastGood>, Error> {
     let name = last_good::name(&node.key);
     let Some(proven) = ctx.caches.config_maps.get(&node.key.namespace, &name) else { return Ok(None) };
-    if let Some(pod) = pod.filter(|pod| proven == Some(Revision::of(pod).to_string())) {
-        return Ok(Some(LastGood { pod: pod.clone(), failure: None }));
+    if let Some(record) = proven.zip(pod).and_then(|(proven, pod)| proven.with(pod)) {
+        return Ok(Some(record));
     }
     let record = get::<ConfigMap>(ctx, &node.key.namespace, &name).await?;
     Ok(record.and_then(|record| LastGood::read(node, &record)))

@@ -2,13 +2,13 @@
 //!
 //! A pod is replaced by deleting it, seeing it gone, and making the new one: two pods of a node would be two signers.
 //! A node that gets another hotkey first reserves it, then replaces its pod, and then releases the old hotkey.
-//! Whatever is wrong with a spec, a pod that runs is left alone until the spec is corrected.
+//! Whatever is wrong with a spec, a pod that works is left alone until the spec is corrected.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crds::v1alpha1::conditions::reason;
-use crds::v1alpha1::{HotkeyReservation, ReservationHolder};
+use crds::v1alpha1::{HotkeyReservation, Network, ReservationHolder};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
@@ -20,11 +20,12 @@ use sidecar_util::{Hotkey, NetUid};
 use crate::model::genesis::genesis;
 use crate::model::machine::Machine;
 use crate::model::node::NodeObject;
-use crate::model::{labels, pod_health, replicas};
+use crate::model::replicas::{self, Replica};
+use crate::model::{labels, pod_health};
 use crate::node::observe::{Observed, Reservation, pod_ip};
 use crate::node::signing_lease::SigningLeases;
 use crate::node::spec_check::spec_problem;
-use crate::resources::last_good::{self, Failure, LastGood};
+use crate::resources::last_good::LastGood;
 use crate::resources::pod::{DefaultImage, PodContext, Revision, config_version_of, is_asked_in_earlier_form, pod};
 use crate::resources::ports::SidecarPorts;
 use crate::resources::settings::ObservedSettings;
@@ -37,6 +38,7 @@ use crate::rollout::decide::DisruptionReason;
 mod failover;
 mod owners;
 mod standbys;
+mod trial;
 
 /// One change in the cluster.
 #[derive(Debug, Clone, PartialEq)]
@@ -207,19 +209,17 @@ pub(crate) struct Plan {
     pub(crate) requeue_after: Option<Duration>,
 }
 
+impl Plan {
+    fn requeue_within(&mut self, delay: Duration) {
+        self.requeue_after = Some(self.requeue_after.map_or(delay, |other| other.min(delay)));
+    }
+}
+
 impl From<Vec<Step>> for Plan {
     fn from(steps: Vec<Step>) -> Self {
         Self { steps, ..Self::default() }
     }
 }
-
-/// A pod that has been ready for this long works. One that crashes again and again is ready for moments.
-const PROVEN_AFTER: Duration = Duration::from_mins(1);
-/// The last working pod returns after this time if a container fails, if no machine can run the pod, and if the pod is just not
-/// ready. A machine may have to be started first, and some validators load large models.
-const FAILING_MAX: Duration = Duration::from_mins(1);
-const UNSCHEDULABLE_MAX: Duration = Duration::from_mins(5);
-const STARTING_MAX: Duration = Duration::from_mins(15);
 
 /// The steps that bring a node nearer to its spec.
 pub(crate) fn plan(node: &NodeObject, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
@@ -234,6 +234,7 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
         Some(BlockedReason::Suspended) => {
             return Plan::from([without_pod(observed), Vec::from_iter(leases.upgrade_step(default_image))].concat());
         }
+        Some(BlockedReason::Invalid { .. }) => return trial::keep_working(node, observed, &leases, now),
         Some(_) => return Plan::default(),
     }
     let Some(Ok(hotkey)) = &observed.hotkey else { return Plan::default() };
@@ -260,12 +261,7 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
         }
         None => {}
     }
-    let active = &observed.placement.active;
-    if observed.old_hotkey.is_none() {
-        let name = format!("{}{}", observed.claim_name, active.sidecar.suffix);
-        steps.push(Step::Claim(Box::new(claim::claim(node, network, observed.claim.as_ref(), &name, hotkey))));
-    }
-    steps.extend(claim::program_claim(node, active.program.as_ref()).map(|claim| Step::Claim(Box::new(claim))));
+    steps.extend(claims(node, observed, network, hotkey, &observed.placement.active));
     steps.extend(standbys::objects(node, observed, network, hotkey));
     steps.extend(variables::config_maps(node, network).into_iter().map(|map| Step::Variables(Box::new(map))));
     let axon = observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied());
@@ -296,6 +292,15 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
     plan_pod(&mut plan, node, observed, &leases, &asked_for, now);
     owners::add_reservation(&mut plan, node, observed);
     plan
+}
+
+/// The claims of a replica. That of a new hotkey waits until the old pod is gone.
+fn claims(node: &NodeObject, observed: &Observed, network: &Network, hotkey: &Hotkey, replica: &Replica) -> Vec<Step> {
+    let name = format!("{}{}", observed.claim_name, replica.sidecar.suffix);
+    let of_sidecar = claim::claim(node, network, replica.sidecar.claim.as_ref(), &name, hotkey);
+    let of_sidecar = observed.old_hotkey.is_none().then_some(of_sidecar);
+    let claims = of_sidecar.into_iter().chain(claim::program_claim(node, replica.program.as_ref()));
+    claims.map(|claim| Step::Claim(Box::new(claim))).collect()
 }
 
 /// Takes the hotkey on the subnet, unless a node has it.
@@ -339,9 +344,9 @@ fn plan_pod(
         && let Some(failure) = record.failure_of(asked_for)
     {
         wanted = record.pod_again(asked_for, leases.next());
-        plan.rolled_back = Some(rolled_back(node, failure));
+        plan.rolled_back = Some(trial::rolled_back(node, record, failure));
         // The failure can be taken off the record, and that is not watched.
-        plan.requeue_after = Some(PROVEN_AFTER);
+        plan.requeue_after = Some(trial::PROVEN_AFTER);
     }
     if !failover::plan(plan, node, observed, now) {
         plan_active(plan, node, observed, leases, (asked_for, &wanted), now);
@@ -363,6 +368,7 @@ fn plan_active(
     let Some(live) = &observed.pod else {
         // A pod that is made before the file it mounts waits for the kubelet's next try.
         if observed.config_version.is_some() && active.standby.is_none() {
+            let wanted = standby::assign(trial::next_pod(node, observed, leases, wanted), node, active);
             let other = observed.last_good.as_ref().filter(|record| Revision::of(&record.pod) != Revision::of(&wanted));
             let other = other.map(|record| standby::assign(record.pod_again(asked_for, leases.next()), node, active));
             plan.fallback = other.map(Box::new);
@@ -371,12 +377,7 @@ fn plan_active(
         return;
     };
     if pod_health::has_ended(live) {
-        // The kubelet of a machine that was shut down would never confirm the deletion.
-        let is_down = observed.placement.machine_of(live).is_some_and(Machine::is_down);
-        match standbys::remove(&observed.placement, live, "the pod has ended") {
-            Some(_) if !is_down => plan.steps.push(Step::DeletePod("the pod has ended")),
-            step => plan.steps.extend(step),
-        }
+        plan.steps.extend(remove_ended(observed, live));
         return;
     }
     if live.metadata.deletion_timestamp.is_some() {
@@ -403,8 +404,10 @@ fn plan_active(
     let replace = is.asked != should.asked || is.made != should.made || lacks_settings || lacks_lease;
     plan.steps.extend(pod_patch(live, &wanted, replace).map(Step::PatchPod));
     let repair = lacks_lease || has_rejected_token(node, observed, live, now) || has_outdated_hotkey(observed);
-    if is == should && !lacks_settings && !repair {
-        try_out(plan, observed, (live, asked_for), now);
+    // A pod that waits for its machine has no fault.
+    let is_judged = !repair && plan.waits_for_machine.is_none();
+    let is_given_up = is_judged && trial::try_out(plan, node, observed, (live, Some(asked_for)), now);
+    if is_given_up || (is == should && !lacks_settings && !repair) {
         return;
     }
     let edited = (is.asked != should.asked && !is.asked.is_empty()) || lacks_settings;
@@ -417,6 +420,7 @@ fn plan_active(
         reason: match own {
             _ if observed.old_hotkey.is_some() => DisruptionReason::Hotkey,
             _ if repair => DisruptionReason::Repair,
+            _ if plan.rolled_back.is_some() => DisruptionReason::Rollback,
             true => DisruptionReason::Edit,
             false => DisruptionReason::Upgrade,
         },
@@ -427,6 +431,13 @@ fn plan_active(
             DisruptionMethod::RestartSidecar(restart)
         },
     })));
+}
+
+fn remove_ended(observed: &Observed, live: &Pod) -> Option<Step> {
+    const WHY: &str = "the pod has ended";
+    // The kubelet of a machine that was shut down would never confirm the deletion.
+    let is_down = observed.placement.machine_of(live).is_some_and(Machine::is_down);
+    standbys::remove(&observed.placement, live, WHY).map(|forced| if is_down { forced } else { Step::DeletePod(WHY) })
 }
 
 /// Whether the API server rejects the token of the pod, because its ServiceAccount was deleted and created again. The sidecar cannot
@@ -444,52 +455,6 @@ fn has_rejected_token(node: &NodeObject, observed: &Observed, live: &Pod, now: T
 fn has_outdated_hotkey(observed: &Observed) -> bool {
     let wanted = observed.hotkey.as_ref().and_then(|hotkey| hotkey.as_ref().ok());
     observed.sidecar.body().zip(wanted).is_some_and(|(sidecar, wanted)| sidecar.hotkey != *wanted)
-}
-
-/// Records a new pod that works, and gives up one that does not if there was one that did.
-fn try_out(plan: &mut Plan, observed: &Observed, (live, made): (&Pod, &Pod), now: Timestamp) {
-    let (revision, record) = (Revision::of(made), observed.last_good.as_ref());
-    // Sidecars are not ready without the chain, and that is not the new pod's fault.
-    if Revision::of(live) != revision
-        || record.is_some_and(|record| Revision::of(&record.pod) == revision)
-        || observed.chain.problem.is_some()
-    {
-        return;
-    }
-    let fault = pod_health::fault(live);
-    let wait = match &fault {
-        None => PROVEN_AFTER,
-        Some(_) if record.is_none() => return,
-        Some((reason::POD_FAILING, _)) => FAILING_MAX,
-        Some((reason::POD_UNSCHEDULABLE, _)) => UNSCHEDULABLE_MAX,
-        Some(_) => STARTING_MAX,
-    };
-    // Until the kubelet has stopped the old sidecar, the pod is as ready as before.
-    let changed = live.annotations().get(labels::SIDECAR_CHANGED).and_then(|time| time.parse().ok());
-    let age = now.duration_since(pod_health::since(live).max(changed).unwrap_or(now));
-    let left = wait.saturating_sub(Duration::try_from(age).unwrap_or_default());
-    plan.requeue_within(left);
-    if !left.is_zero() {
-        return;
-    }
-    let record = match (fault, record) {
-        (Some((_, why)), Some(record)) => {
-            let failure = Failure { revision: revision.to_string(), why };
-            LastGood { pod: record.pod.clone(), failure: Some(failure) }
-        }
-        _ => LastGood { pod: made.clone(), failure: None },
-    };
-    plan.steps.push(Step::Remember(Box::new(record)));
-}
-
-fn rolled_back(node: &NodeObject, failure: &Failure) -> String {
-    format!(
-        "the last working pod runs again, because the new pod did not become ready: {}: correct the spec, or try the same pod \
-         again with `kubectl -n {} patch configmap {} --type=merge --patch='{{\"data\":{{\"failed\":null}}}}'`",
-        failure.why,
-        node.key.namespace,
-        last_good::name(&node.key)
-    )
 }
 
 /// What is to be put right in a running pod: labels and annotations. Those that say how the pod was made change with the pod.

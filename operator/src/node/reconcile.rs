@@ -19,7 +19,7 @@ use crate::model::replicas::Replica;
 use crate::node::apply::{self, Outcome, write_status};
 use crate::node::observe::{Observed, observe};
 use crate::node::plan::{BlockedReason, blocked_reason, plan};
-use crate::node::{finalize, status};
+use crate::node::{finalize, status, watchdog};
 use crate::resources::last_good::LastGood;
 use crate::rollout::decide::PodState;
 use crate::rollout::disruptions::Report;
@@ -62,6 +62,7 @@ async fn reconcile_node<N: StoredNode>(node: &NodeObject, ctx: &Context) -> Resu
         ctx.triggers.network(&node.spec.network);
     }
 
+    ctx.disruptions.stand(&node.key, watchdog::standing(node, &observed, now));
     let plan = plan(node, &observed, &ctx.default_image, now);
 
     let outcome = apply::apply(ctx, node, &observed, plan).await?;

@@ -49,6 +49,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             None => node.status.neuron.clone(),
         },
         lost_commits: weights::lost_commits(node, observed, neuron),
+        watchdog: super::watchdog::status(node, observed, now),
         sidecar: match &observed.sidecar {
             PollResult::NotPolled => node.status.sidecar.clone(),
             answer => answer.body().map(sidecar_status),
@@ -76,7 +77,7 @@ fn hotkey(node: &NodeObject, observed: &Observed) -> Option<Hotkey> {
 }
 
 /// The node's own neuron in the metagraph.
-fn neuron<'a>(node: &NodeObject, observed: &'a Observed) -> Option<&'a Neuron> {
+pub(super) fn neuron<'a>(node: &NodeObject, observed: &'a Observed) -> Option<&'a Neuron> {
     observed.chain.metagraph.as_ref()?.by_hotkey(&hotkey(node, observed)?)
 }
 
@@ -472,7 +473,9 @@ pub(crate) fn chain_changed(
     let stake_turned = node.conditions.iter().find(sufficient).is_some_and(|condition| {
         neuron.is_some_and(|neuron| (neuron.total_stake >= minimum_stake) != (condition.status == "True"))
     });
-    stake_turned || worth_writing(node, &after, Some(metagraph.tempo))
+    let deadline = node.watchdog.as_ref().and_then(|watchdog| watchdog.deadline_block);
+    let is_late = deadline.is_some_and(|deadline| metagraph.block >= deadline);
+    is_late || stake_turned || worth_writing(node, &after, Some(metagraph.tempo))
 }
 
 /// A status without the values that move by themselves from block to block.

@@ -76,6 +76,20 @@ struct Source {
 }
 
 impl Source {
+    fn querier(&self, network: &Network, connect: &Arc<dyn Connect>) -> Querier {
+        let config = ChainConfig {
+            endpoints: self.endpoints.clone(),
+            // Only the newest block is read here.
+            archive_endpoints: Vec::new(),
+            netuid: self.netuid,
+            genesis_hash: self.genesis_hash,
+            registered_at: self.registered_at,
+            hotkey: None,
+            min_interval: REFRESH_INTERVAL,
+        };
+        Querier::resume(config, Arc::clone(connect), confirmed_registration(network))
+    }
+
     fn of(network: &Network) -> Self {
         Self {
             endpoints: network.spec.chain.endpoints.iter().map(|url| url.as_str().into()).collect(),
@@ -100,13 +114,15 @@ pub(crate) type OnChange = Arc<dyn Fn(&str, &ChainState) + Send + Sync>;
 /// The chains of all Networks.
 pub(crate) struct Chains {
     by_network: Mutex<HashMap<String, Chain>>,
+    /// By Network: one querier for each new endpoint.
+    trials: Mutex<HashMap<String, Vec<(Source, Querier)>>>,
     connect: Arc<dyn Connect>,
     on_change: OnChange,
 }
 
 impl Chains {
     pub(crate) fn new(connect: Arc<dyn Connect>, on_change: OnChange) -> Self {
-        Self { by_network: Mutex::default(), connect, on_change }
+        Self { by_network: Mutex::default(), trials: Mutex::default(), connect, on_change }
     }
 
     /// Reads the chain that the Network names from now on.
@@ -118,26 +134,33 @@ impl Chains {
             return;
         }
         tracing::info!(network = name, endpoints = ?source.endpoints, netuid = %source.netuid, "watching the chain");
-        let config = ChainConfig {
-            endpoints: source.endpoints.clone(),
-            // Only the newest block is read here.
-            archive_endpoints: Vec::new(),
-            netuid: source.netuid,
-            genesis_hash: source.genesis_hash,
-            registered_at: source.registered_at,
-            hotkey: None,
-            min_interval: REFRESH_INTERVAL,
-        };
-        let querier = Querier::resume(config, Arc::clone(&self.connect), confirmed_registration(network));
+        let querier = source.querier(network, &self.connect);
         let view = querier.watch();
         let notifier =
             AbortOnDropHandle::new(tokio::spawn(notify(name.clone(), view.clone(), Arc::clone(&self.on_change))));
         chains.insert(name, Chain { source, view, querier, _notifier: notifier });
     }
 
+    /// Reads the chain through each of these endpoints from now on, and through no others that were tried for the Network.
+    pub(crate) fn try_endpoints(&self, network: &Network, urls: &[String]) -> Vec<(String, ChainState)> {
+        let mut trials = self.trials.lock();
+        let trials = trials.entry(network.name_any()).or_default();
+        let mut before = std::mem::take(trials);
+        let state = |url: &String| {
+            let source = Source { endpoints: vec![url.as_str().into()], ..Source::of(network) };
+            let running = before.extract_if(.., |(known, _)| *known == source).next();
+            let querier = running.map_or_else(|| source.querier(network, &self.connect), |(_, querier)| querier);
+            let state = ChainState::from(&*querier.view());
+            trials.push((source, querier));
+            (url.clone(), state)
+        };
+        urls.iter().map(state).collect()
+    }
+
     /// Stops reading chains of Networks that are gone.
     pub(crate) fn retain(&self, exists: impl Fn(&str) -> bool) {
         self.by_network.lock().retain(|name, _| exists(name));
+        self.trials.lock().retain(|name, _| exists(name));
     }
 
     /// The view of a Network's chain, empty before the first read.
@@ -148,6 +171,7 @@ impl Chains {
 
     /// Closes every connection.
     pub(crate) async fn shutdown(&self) {
+        self.trials.lock().clear();
         let chains: Vec<Chain> = self.by_network.lock().drain().map(|(_, chain)| chain).collect();
         for chain in chains {
             chain.querier.shutdown().await;

@@ -19,12 +19,14 @@ pub(crate) fn name(network: &str) -> String {
 
 pub(crate) fn config_map(network: &Network, namespace: &str, file: String) -> ConfigMap {
     let network_name = network.name_any();
+    // A deletion in the foreground would remove the file while nodes still mount it.
+    let owner = network.controller_owner_ref(&()).filter(|_| network.metadata.deletion_timestamp.is_none());
     ConfigMap {
         metadata: ObjectMeta {
             name: Some(name(&network_name)),
             namespace: Some(namespace.to_owned()),
             labels: Some(labels::of_network(&network_name)),
-            owner_references: network.controller_owner_ref(&()).map(|owner| vec![owner]),
+            owner_references: owner.map(|owner| vec![owner]),
             ..ObjectMeta::default()
         },
         data: Some(BTreeMap::from([(FILE.into(), file)])),

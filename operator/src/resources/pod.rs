@@ -183,7 +183,7 @@ fn with_present<const N: usize>(mut value: Value, later: [(&str, Value); N]) -> 
 }
 
 /// The order of keys depends on how `serde_json` was built, and the hash must not.
-pub(super) fn hash(mut value: Value) -> String {
+pub(crate) fn hash(mut value: Value) -> String {
     value.sort_all_objects();
     hex::encode(&Sha256::digest(value.to_string())[..8])
 }

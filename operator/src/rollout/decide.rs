@@ -64,6 +64,10 @@ pub(crate) enum DisruptionReason {
     Suspend,
     /// The sidecar cannot sign until the node has another pod.
     Repair,
+    /// The pod does not work, and the last working one returns.
+    Rollback,
+    /// The validator has set no weights for too long.
+    Stalled,
     /// The node gets another hotkey. In the group, one member leaves and another one joins.
     Hotkey,
     /// The spec of the node itself has changed.
@@ -78,7 +82,7 @@ impl DisruptionReason {
     /// Whether the other nodes can only delay it for [`Policy::max_delay`]: the user of this very node asked for it, or
     /// the node does not do its job.
     fn has_max_delay(self) -> bool {
-        matches!(self, Self::Delete | Self::Suspend | Self::Repair | Self::Hotkey | Self::Edit | Self::Replica)
+        self != Self::Upgrade
     }
 
     /// Whether the node is not meant to come back.
@@ -140,6 +144,8 @@ pub(crate) struct NodeView {
     pub(crate) weights_due_in: Option<u64>,
     /// The last [`DisruptionRequest::revision`] that the node could not run.
     pub(crate) failed: Option<String>,
+    /// Why the request must wait for a node of any Network.
+    pub(crate) canary: Option<Objection>,
 }
 
 impl NodeView {
@@ -197,7 +203,8 @@ struct Round<'a> {
     going: Vec<&'a NodeView>,
 }
 
-type Objection = (&'static str, String);
+/// Reason and message.
+pub(crate) type Objection = (&'static str, String);
 
 impl Round<'_> {
     /// What speaks against disrupting a node now.
@@ -205,6 +212,9 @@ impl Round<'_> {
         if self.policy.paused && request.reason == DisruptionReason::Upgrade {
             let message = "the Network has spec.rollout.paused: set it to false to continue the rollout";
             return Some((reason::ROLLOUT_PAUSED, message.into()));
+        }
+        if node.canary.is_some() {
+            return node.canary.clone();
         }
         if request.reason.has_max_delay() && self.age(request.since) >= self.policy.max_delay {
             return None;
@@ -222,7 +232,7 @@ impl Round<'_> {
             .or_else(|| self.leader_too_early(node, request))
             .or_else(majority)
             .or_else(|| self.settling(node))
-            .or_else(|| self.weights_due(node))
+            .or_else(|| self.weights_due(node, request))
             .or_else(|| self.not_its_turn(node, request))
     }
 
@@ -276,6 +286,7 @@ impl Round<'_> {
         let goes_first = |other: &&NodeView| {
             other.pod == PodState::Ready
                 && other.votes()
+                && other.canary.is_none()
                 && other.request.as_ref().is_some_and(|request| self.held_back(other, request).is_none())
         };
         let other = self.others(node).find(goes_first)?;
@@ -336,8 +347,9 @@ impl Round<'_> {
         Some((reason::SETTLING, format!("{} has just restarted, and this pod follows", other.key)))
     }
 
-    fn weights_due(&self, node: &NodeView) -> Option<Objection> {
-        node.weights_due_in.filter(|blocks| *blocks <= self.policy.weights_window)?;
+    fn weights_due(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+        let is_idle = matches!(request.reason, DisruptionReason::Rollback | DisruptionReason::Stalled);
+        node.weights_due_in.filter(|blocks| !is_idle && *blocks <= self.policy.weights_window)?;
         let message =
             "the validator has yet to set weights in this epoch, which ends soon: the pod restarts after that";
         Some((reason::WEIGHTS_DUE, message.to_owned()))

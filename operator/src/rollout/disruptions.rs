@@ -4,9 +4,10 @@
 //! Nothing is stored. After a start of the operator every node reports again, and until then no working validator is
 //! disrupted.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use crds::v1alpha1::Proof;
 use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -18,6 +19,7 @@ use crate::cluster::triggers::Triggers;
 use crate::model::node::{Kind, NodeKey};
 use crate::probes::chains::Chains;
 use crate::probes::sidecars::{PollResult, Sidecars};
+use crate::rollout::canary::{Canaries, Standing};
 use crate::rollout::decide::{
     Decision, DisruptionReason, DisruptionRequest, Evictable, Group, NodeView, PodState, Policy, Vote, budgets, decide,
 };
@@ -55,11 +57,15 @@ struct NodeState {
     allowed_at: Option<Timestamp>,
     /// Whether only the turn in its group is missing.
     awaits_turn: bool,
+    standing: Standing,
+    /// The last request that was granted, with the time of the decision.
+    granted: Option<DisruptionRequest>,
 }
 
 impl NodeState {
     fn allow(&mut self, now: Timestamp) {
-        (self.request, self.report.pod, self.since, self.allowed_at) = (None, PodState::Down, now, Some(now));
+        self.granted = self.request.take().map(|request| DisruptionRequest { since: now, ..request });
+        (self.report.pod, self.since, self.allowed_at) = (PodState::Down, now, Some(now));
     }
 }
 
@@ -86,9 +92,26 @@ impl Disruptions {
             (report.pod, report.hotkey, report.cordoned, report.standbys.clone(), report.network.clone())
         };
         let changed = before.as_ref().is_none_or(|before| seen(&before.report) != seen(&report));
-        let (request, awaits_turn) = before.map_or((None, false), |before| (before.request, before.awaits_turn));
-        nodes.insert(key.clone(), NodeState { report, since, request, allowed_at, awaits_turn });
+        let kept = before.map(|before| (before.request, before.awaits_turn, before.standing, before.granted));
+        let (request, awaits_turn, standing, granted) = kept.unwrap_or_default();
+        nodes.insert(key.clone(), NodeState { report, since, request, allowed_at, awaits_turn, standing, granted });
         changed
+    }
+
+    /// Stores the shared revisions of a node that has reported.
+    pub(crate) fn stand(&self, key: &NodeKey, standing: Standing) {
+        if let Some(node) = self.0.lock().get_mut(key) {
+            node.standing = standing;
+        }
+    }
+
+    /// The shared changes that a new pod of the node may have: the proven ones, and those for which its last pod was deleted.
+    pub(crate) fn cleared_changes(&self, key: &NodeKey, required: Proof, now: Timestamp) -> BTreeSet<String> {
+        let nodes = self.0.lock();
+        let mut cleared = canaries(&nodes, true, now).cleared_for(&Standing { required, ..Standing::default() });
+        let granted = nodes.get(key).and_then(|node| node.granted.as_ref());
+        cleared.extend(granted.iter().flat_map(|granted| granted.revision.split_whitespace()).map(str::to_owned));
+        cleared
     }
 
     /// Whether all these nodes have reported since the operator started.
@@ -145,7 +168,12 @@ impl Rollout<'_> {
         let same = node.request.take().filter(|request| request.reason == reason && request.revision == revision);
         node.request = Some(same.unwrap_or(DisruptionRequest { reason, revision, since: now }));
         let network = node.report.network.clone();
-        let (group, views) = self.views(&nodes, &network);
+        let (group, mut views) = self.views(&nodes, &network);
+        let canaries = canaries(&nodes, self.stores.all_keys().iter().all(|key| nodes.contains_key(key)), now);
+        for view in &mut views {
+            let standing = &nodes[&view.key].standing;
+            view.canary = view.request.as_ref().and_then(|request| canaries.objection(&view.key, standing, request));
+        }
         let mut decisions = decide(&Policy::of(self.stores.network(&network).as_deref()), group, &views, now);
         let decision = decisions.remove(key).unwrap_or(Decision::Go);
         if let Some(node) = nodes.get_mut(key) {
@@ -216,10 +244,15 @@ impl Rollout<'_> {
                     .zip(neuron)
                     .and_then(|(metagraph, neuron)| due_in(metagraph, neuron)),
                 failed: node.report.failed.clone(),
+                canary: None,
             }
         };
         (group, nodes.iter().map(view).collect())
     }
+}
+
+fn canaries(nodes: &HashMap<NodeKey, NodeState>, is_complete: bool, now: Timestamp) -> Canaries<'_> {
+    Canaries::new(nodes.iter().map(|(key, node)| (key, &node.standing, node.granted.as_ref())), is_complete, now)
 }
 
 fn vote(group: &GroupStatus, hotkey: &Hotkey) -> Vote {

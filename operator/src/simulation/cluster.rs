@@ -46,6 +46,8 @@ struct Pod {
     /// Images that run.
     images: Vec<Value>,
     ready: bool,
+    /// Whether the program runs and does nothing.
+    hangs: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -178,6 +180,7 @@ impl Cluster {
                 sidecar: None,
                 images: Vec::new(),
                 ready: false,
+                hangs: false,
             };
             self.pods.insert(uid.to_owned(), pod);
         }
@@ -313,6 +316,21 @@ impl Cluster {
     /// Whether the sidecar of a pod can sign.
     pub(super) fn signs(&self, uid: &str) -> bool {
         self.pods.get(uid).and_then(|pod| pod.sidecar.as_ref()).is_some_and(|sidecar| sidecar.signs)
+    }
+
+    /// The image of the program that works in a node's pod, beside a sidecar that signs.
+    pub(super) fn program(&self, node: &str) -> Option<String> {
+        let signs = |pod: &&Pod| pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.node == node && sidecar.has_lease);
+        let mut connected = self.pods.values().filter(|pod| self.machines.is_connected(&pod.machine));
+        let pod = connected.find(signs).filter(|pod| pod.ready && !pod.hangs && pod.stage == Stage::Running)?;
+        Some(pod.images.last()?.as_str()?.to_owned())
+    }
+
+    /// The program of a node's pod does nothing any more.
+    pub(super) fn hang(&mut self, node: &str) {
+        for pod in self.pods.values_mut() {
+            pod.hangs |= pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.node == node);
+        }
     }
 
     /// What the sidecar at an address says.

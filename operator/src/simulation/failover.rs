@@ -59,6 +59,7 @@ impl World {
         for (name, _, kind) in FLEET {
             self.server.remove(&path_of(name, kind));
         }
+        self.edit(SECOND_NETWORK, |spec| spec["chain"]["endpoints"] = json!([SECOND_CHAIN]));
         for ((name, network), setup) in VALIDATORS.into_iter().zip(setups) {
             self.set_secret(name, 1);
             self.apply(&path_of(name, "Validator"), "Validator", &setup.spec(name, network));
@@ -72,7 +73,7 @@ impl World {
     }
 
     /// The machine on which a Validator's program can set weights.
-    fn works_on(&self, name: &str) -> Option<String> {
+    pub(super) fn works_on(&self, name: &str) -> Option<String> {
         let (pod, cluster) = (self.pod(name), self.cluster.lock());
         let machine = pod["spec"]["nodeName"].as_str().filter(|machine| cluster.machines.is_connected(machine))?;
         let signs = cluster.lease_holders().contains(pod["metadata"]["uid"].as_str()?);
@@ -85,7 +86,7 @@ impl World {
         conditions.find(|condition| condition["type"] == type_).cloned().unwrap_or_default()
     }
 
-    fn strike(&self, machine: &str, event: Event) {
+    pub(super) fn strike(&self, machine: &str, event: Event) {
         self.log(format!("machine {machine}: {event:?}"));
         if let Some(failure) = event {
             return self.cluster.lock().machines.fail(machine, failure);
@@ -228,6 +229,25 @@ fn pods_stay_if_all_machines_fail() {
         sleep(Duration::from_mins(3)).await;
         assert!(VALIDATORS.iter().all(|(name, _)| world.works_on(name).is_some()));
         assert!(VALIDATORS.iter().all(|(name, _)| world.condition(name, "DataLeftBehind").is_null()));
+        world.check()
+    });
+}
+
+#[test]
+fn invalid_spec_does_not_stop_a_failover() {
+    play(0, async |world| {
+        let setups = [Setup::Plain, Setup::Standbys];
+        world.start_fleet(setups).await;
+        for (name, _) in VALIDATORS {
+            world.edit(&path_of(name, "Validator"), |spec| spec["coldkey"] = json!("mistyped"));
+        }
+        for (name, _) in VALIDATORS {
+            let home = world.works_on(name).unwrap();
+            world.strike(&home, Some(Failure::Frozen));
+            sleep(Duration::from_mins(2)).await;
+            assert!(world.works_on(name).is_some_and(|machine| machine != home), "{name}");
+            world.repair(&home).await;
+        }
         world.check()
     });
 }

@@ -50,10 +50,11 @@ impl Cached for Pod {
         if let Some(status) = &mut pod.status {
             let statuses = [&mut status.init_container_statuses, &mut status.container_statuses];
             for container in statuses.into_iter().flatten().flatten() {
-                let ContainerStatus { name, image, ready, started, restart_count, state, last_state, .. } =
+                let ContainerStatus { name, image, image_id, ready, started, restart_count, state, last_state, .. } =
                     std::mem::take(container);
                 let rest = ContainerStatus::default();
-                *container = ContainerStatus { name, image, ready, started, restart_count, state, last_state, ..rest };
+                *container =
+                    ContainerStatus { name, image, image_id, ready, started, restart_count, state, last_state, ..rest };
             }
         }
         text(pod)
@@ -92,10 +93,10 @@ impl Cached for Node {
 
 impl Cached for ConfigMap {
     /// Of the record of a working pod: which pod that is, if no later one has failed.
-    type Facts = Option<String>;
+    type Facts = Option<last_good::Proven>;
 
     fn facts(&self) -> Self::Facts {
-        last_good::proven(self)
+        last_good::Proven::of(self)
     }
 
     fn cache(caches: &Caches) -> &Cache<Self> {
@@ -195,6 +196,7 @@ mod tests {
         assert_eq!(kept["spec"]["nodeSelector"]["disk"], "fast");
         assert_eq!(kept["status"]["podIP"], "10.0.0.1");
         assert_eq!(kept["status"]["containerStatuses"][0]["ready"], true);
+        assert_eq!(kept["status"]["containerStatuses"][0]["imageID"], "long");
         assert_eq!(kept["metadata"], json!({ "name": "a", "annotations": { "a": "b" } }));
     }
 }

@@ -243,8 +243,4 @@ impl Plan {
         };
         self.waits_for_machine = Some(format!("the Kubernetes node `{}` {state}: {detail}", machine.name));
     }
-
-    pub(super) fn requeue_within(&mut self, delay: Duration) {
-        self.requeue_after = Some(self.requeue_after.map_or(delay, |earlier| earlier.min(delay)));
-    }
 }

@@ -11,7 +11,7 @@ use kube::ResourceExt as _;
 use sidecar_util::Hotkey;
 
 use super::failover::{self, RECHECK, WAIT_MIN};
-use super::{Disruption, DisruptionMethod, Plan, Step, pod_patch};
+use super::{Disruption, DisruptionMethod, Plan, Step, claims, pod_patch};
 use crate::model::machine::{self, Machine};
 use crate::model::node::NodeObject;
 use crate::model::pod_health;
@@ -31,11 +31,7 @@ pub(super) fn objects(node: &NodeObject, observed: &Observed, network: &Network,
         let ports = pod.map_or_else(|| SidecarPorts::of_spec(&node.spec), SidecarPorts::of_pod);
         steps.push(Step::Service(Box::new(service::replica_service(node, replica.number, ports))));
     }
-    for replica in placement.standbys.iter().filter(|_| observed.old_hotkey.is_none()) {
-        let name = format!("{}{}", observed.claim_name, replica.sidecar.suffix);
-        steps.push(Step::Claim(Box::new(claim::claim(node, network, replica.sidecar.claim.as_ref(), &name, hotkey))));
-        steps.extend(claim::program_claim(node, replica.program.as_ref()).map(|claim| Step::Claim(Box::new(claim))));
-    }
+    steps.extend(placement.standbys.iter().flat_map(|replica| claims(node, observed, network, hotkey, replica)));
     steps
 }
 
@@ -43,10 +39,7 @@ pub(super) fn objects(node: &NodeObject, observed: &Observed, network: &Network,
 pub(super) fn plan(plan: &mut Plan, node: &NodeObject, observed: &Observed, wanted: &Pod, now: Timestamp) {
     let placement = &observed.placement;
     remove_surplus(plan, node, observed);
-    // The old active pod needs the standby's vote for its last checkpoint.
-    if observed.pod.is_none() {
-        plan.steps.extend(placement.active.standby.iter().filter_map(|pod| remove(placement, pod, "it is promoted")));
-    }
+    plan.steps.extend(promote(observed));
     if observed.old_hotkey.is_some() {
         return;
     }
@@ -92,6 +85,12 @@ pub(super) fn plan(plan: &mut Plan, node: &NodeObject, observed: &Observed, want
             }
         }
     }
+}
+
+/// Makes room for the active pod. The old one needs the standby's vote for its last checkpoint, so it goes first.
+pub(super) fn promote(observed: &Observed) -> Option<Step> {
+    let standby = observed.placement.active.standby.as_ref().filter(|_| observed.pod.is_none())?;
+    remove(&observed.placement, standby, "it is promoted")
 }
 
 /// Whether a standby is about to become ready. One that has no machine does not hold the others up.

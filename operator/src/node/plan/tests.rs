@@ -11,9 +11,11 @@ use crate::fixtures::{GENESIS, bad_hotkey_file, hotkey, observed, status_body, v
 use crate::model::node::Node as _;
 use crate::node::observe::FileCause;
 use crate::probes::sidecars::PollResult;
+use crate::resources::last_good::Failure;
 use crate::resources::pod::DefaultImage;
 
 mod programs;
+mod trial;
 mod upgrade;
 
 const IMAGE: &str = "example/sidecar:1";
@@ -366,7 +368,11 @@ fn what_failed_on_one_node_is_known_only_if_others_share_it() {
     let record = |asked: &str| {
         let mut pod = running(&validator(|_| {}), &observed());
         pod.annotations_mut().insert(labels::ASKED.into(), "a1".into());
-        LastGood { pod, failure: Some(Failure { revision: format!("{asked} m2 image:2"), why: String::new() }) }
+        LastGood {
+            pod,
+            failure: Some(Failure { revision: format!("{asked} m2 image:2"), why: String::new() }),
+            ..LastGood::default()
+        }
     };
     assert_eq!(record("a1").shared_failure().as_deref(), Some("m2 image:2"));
     assert_eq!(record("a2").shared_failure(), None, "the user's own edit may be the reason");
@@ -531,7 +537,9 @@ fn a_volume_never_shrinks() {
     let size = |live: &str, wanted: &str| {
         let node = validator(|value| value["spec"]["storage"] = json!({ "size": wanted }));
         let claim = json!({ "metadata": {}, "spec": { "resources": { "requests": { "storage": live } } } });
-        let all = steps(&node, &Observed { claim: serde_json::from_value(claim).unwrap(), ..observed() });
+        let mut observed = observed();
+        observed.placement.active.sidecar.claim = serde_json::from_value(claim).unwrap();
+        let all = steps(&node, &observed);
         let claim = all.into_iter().find_map(|step| match step {
             Step::Claim(claim) => Some(claim),
             _ => None,
@@ -1020,7 +1028,7 @@ fn readiness_of_the_old_sidecar_does_not_prove_a_new_image() {
 fn pod_and_record_without_an_owner_are_adopted() {
     let node = validator(|_| {});
     let mut pod = running(&node, &observed());
-    let record = LastGood { pod: pod.clone(), failure: None };
+    let record = LastGood { pod: pod.clone(), ..LastGood::default() };
     let owners = pod.metadata.owner_references.take();
     let all = steps(&node, &Observed { pod: Some(pod), ..observed() });
     assert_eq!(all.last(), Some(&Step::PatchPod(json!({ "metadata": { "ownerReferences": owners } }))));

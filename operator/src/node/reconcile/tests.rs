@@ -51,6 +51,8 @@ impl World {
         let ctx = Context {
             chains: Arc::new(Chains::new(Arc::new(SubxtConnect), Arc::new(|_, _| {}))),
             sidecars: Arc::new(Sidecars::new(Arc::new(poll), Arc::new(|_| {}))),
+            ports: crate::probes::ports::Ports::new(Arc::new(|_| Box::pin(async { false }))),
+            endpoints: <_>::default(),
             recorder: Recorder::new(client.clone(), reporter),
             client,
             stores,

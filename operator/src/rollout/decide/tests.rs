@@ -26,6 +26,7 @@ fn validator(number: u64, vote: Vote) -> NodeView {
         stake: Tao::from_rao(number),
         weights_due_in: None,
         failed: None,
+        canary: None,
     }
 }
 

@@ -87,7 +87,7 @@ fn the_holder_keeps_its_pod_and_the_shared_lease_until_its_next_pod() {
 fn the_shared_reservation_stays_while_an_earlier_sidecar_runs_or_can_return() {
     let releases = |node: &NodeObject, pod: Option<&str>, last_good: &str| {
         let made = |image| with_image(running(&validator(|_| {}), &holding()), image);
-        let last_good = Some(LastGood { pod: made(last_good), failure: None });
+        let last_good = Some(LastGood { pod: made(last_good), ..LastGood::default() });
         let release = Step::Release { name: reservation::name(GENESIS, None, &hotkey(1)), uid: None };
         steps(node, &Observed { pod: pod.map(made), last_good, ..holding() }).contains(&release)
     };
@@ -137,7 +137,8 @@ fn a_pod_with_a_mounted_wallet_stays_without_a_lease() {
 fn a_rolled_back_pod_gets_the_lease_that_its_role_names() {
     let bad = validator(|value| value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("typo"));
     let failure = Failure { revision: Revision::of(&earlier_pod(&bad)).to_string(), why: String::new() };
-    let last_good = Some(LastGood { pod: earlier_pod(&validator(|_| {})), failure: Some(failure) });
+    let last_good =
+        Some(LastGood { pod: earlier_pod(&validator(|_| {})), failure: Some(failure), ..LastGood::default() });
     let known = Observed { last_good, ..observed() };
     let pod = running(&bad, &known);
     assert_eq!(pod.spec.as_ref().unwrap().containers[0].image.as_deref(), Some("example/validator:1"));

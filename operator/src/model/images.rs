@@ -1,0 +1,66 @@
+//! The images that the containers of a pod really run. A tag can move, and a digest cannot. Pure.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
+use oci_client::Reference;
+
+use crate::model::labels;
+
+/// Images in the form `repository@digest`, by the name of their container.
+pub(crate) type Images = BTreeMap<String, String>;
+
+/// The user's containers, with their status.
+fn containers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
+    let all = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+    all.filter(|container| container.name != labels::SIDECAR).filter_map(|container| {
+        let status = pod.status.as_ref()?;
+        let mut statuses =
+            [&status.container_statuses, &status.init_container_statuses].into_iter().flatten().flatten();
+        Some((container, statuses.find(|status| status.name == container.name)?))
+    })
+}
+
+/// An image that was copied to the machine has no digest, or one in a repository from which it cannot be pulled.
+fn running(container: &Container, status: &ContainerStatus) -> Option<String> {
+    let id = status.image_id.trim_start_matches("docker-pullable://");
+    let asked: Reference = container.image.as_ref()?.parse().ok()?;
+    let found: Reference = id.parse().ok()?;
+    let is_same = asked.registry() == found.registry() && asked.repository() == found.repository();
+    (is_same && found.digest().is_some()).then(|| id.to_owned())
+}
+
+/// The images of the user's containers, as far as the kubelet has reported their digests.
+pub(crate) fn of(pod: &Pod) -> Images {
+    containers(pod)
+        .filter_map(|(container, status)| Some((container.name.clone(), running(container, status)?)))
+        .collect()
+}
+
+pub(crate) fn digest(image: &str) -> Option<&str> {
+    Some(image.split_once('@')?.1)
+}
+
+/// Whether a tag of the pod has led to another image than these, or to none.
+pub(crate) fn have_moved(known: &Images, pod: &Pod) -> bool {
+    containers(pod).any(|(container, status)| {
+        let Some(known) = known.get(&container.name) else { return false };
+        let waits_for = status.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
+        let is_missing = matches!(waits_for, Some("ErrImagePull" | "ImagePullBackOff"));
+        let is_other = running(container, status).is_some_and(|image| digest(&image) != digest(known));
+        container.image.as_deref().and_then(digest).is_none() && (is_missing || is_other)
+    })
+}
+
+/// Makes the containers run these images.
+pub(crate) fn pin(pod: &mut Pod, images: &Images) {
+    let Some(spec) = &mut pod.spec else { return };
+    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+        let Some(image) = images.get(&container.name) else { continue };
+        container.image = Some(image.clone());
+        // A machine that has the image needs no registry.
+        if container.image_pull_policy.as_deref() != Some("Never") {
+            container.image_pull_policy = Some("IfNotPresent".into());
+        }
+    }
+}

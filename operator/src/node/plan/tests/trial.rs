@@ -1,0 +1,279 @@
+//! A pod is judged by its work, and not for causes outside of it.
+
+use crds::v1alpha1::{Proof, WatchdogStatus};
+use sidecar_util::http::{CommitStatus, MechanismStatus, RevealState, SignerStatus};
+use sidecar_util::{Metagraph, Score};
+
+use sidecar_util::http::SignerState;
+
+use super::*;
+use crate::fixtures::{condition, metagraph};
+use crate::node::watchdog;
+use crate::probes::chains::Problem;
+
+const DIGEST: &str = "sha256:1111111111111111111111111111111111111111111111111111111111111111";
+const OTHER_DIGEST: &str = "sha256:2222222222222222222222222222222222222222222222222222222222222222";
+
+/// A node with a ready pod, on a subnet with a tempo of 40. It starts at block 100, and the last weights are of block 90.
+struct Run {
+    node: NodeObject,
+    observed: Observed,
+}
+
+fn with_image(image: &str, watchdog: &Value) -> NodeObject {
+    validator(|value| {
+        value["spec"]["template"]["spec"]["containers"][0]["image"] = json!(image);
+        value["spec"]["watchdog"] = watchdog.clone();
+    })
+}
+
+fn pulled(mut pod: Pod, id: &str) -> Pod {
+    pod.status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0].image_id = id.into();
+    pod
+}
+
+fn ready_pod(node: &NodeObject) -> Pod {
+    let mut pod = aged(running(node, &observed()), 600, true, None);
+    pod.metadata.creation_timestamp = serde_json::from_value(json!(now() - Duration::from_mins(10))).unwrap();
+    pod
+}
+
+fn sidecar(state: SignerState) -> StatusBody {
+    let signer = SignerStatus { state, held_since: None, epoch: None, reason: String::new(), detail: None };
+    StatusBody { signer: Some(signer), ..status_body() }
+}
+
+impl Run {
+    /// The pod on record has the image `example/validator:1`, and has shown `proof`.
+    fn new(image: &str, proof: Proof, watchdog: &Value) -> Self {
+        let mut node = with_image(image, watchdog);
+        let record = LastGood { pod: running(&validator(|_| {}), &observed()), proof, ..LastGood::default() };
+        let sidecar = PollResult::Status(Arc::new(sidecar(SignerState::Held)));
+        let observed = Observed { pod: Some(ready_pod(&node)), last_good: Some(record), sidecar, ..observed() };
+        node.status.watchdog = Some(WatchdogStatus { interval_blocks: Some(40), ..WatchdogStatus::default() });
+        Self { node, observed }
+    }
+
+    fn changed() -> Self {
+        Self::new("example/validator:2", Proof::Weights, &json!({}))
+    }
+
+    fn chain(&mut self) -> &mut Metagraph {
+        Arc::make_mut(self.observed.chain.metagraph.as_mut().unwrap())
+    }
+
+    /// Reconciles at a block, and returns what happens to the pod.
+    fn at(&mut self, block: u64) -> String {
+        self.chain().block = block;
+        let last = steps(&self.node, &self.observed).pop();
+        self.node.status.watchdog = watchdog::status(&self.node, &self.observed, now());
+        match last {
+            Some(Step::Remember(record)) => {
+                let result =
+                    record.failure.as_ref().map_or(format!("{:?}", record.proof), |failure| failure.why.clone());
+                self.observed.last_good = Some(*record);
+                result
+            }
+            Some(Step::Disrupt(disruption)) => format!("{:?}", disruption.reason),
+            _ => String::new(),
+        }
+    }
+
+    fn weights_at(&mut self, block: u64) -> String {
+        self.chain().neurons[0].last_update = block;
+        self.at(block)
+    }
+
+    /// The pod that is created after this one is gone.
+    fn next_pod(&self) -> Option<Pod> {
+        let all = steps(&self.node, &Observed { pod: None, ..self.observed.clone() });
+        all.into_iter().find_map(|step| if let Step::CreatePod(pod) = step { Some(*pod) } else { None })
+    }
+
+    fn next_image(&self) -> Option<String> {
+        self.next_pod()?.spec?.containers.remove(0).image
+    }
+}
+
+const IDLE: &str = "it has set no weights in time";
+
+#[test]
+fn a_pod_that_runs_without_weights_is_rolled_back_and_never_recorded() {
+    let mut run = Run::changed();
+    assert_eq!([100, 159, 160, 161].map(|block| run.at(block)), ["", "", IDLE, "Rollback"]);
+    assert_eq!(run.next_image().unwrap(), "example/validator:1");
+}
+
+#[test]
+fn weights_of_the_pod_itself_prove_it() {
+    let mut run = Run::changed();
+    run.at(100);
+    assert_eq!(run.weights_at(102), "", "the previous pod may have sent them");
+    assert_eq!(run.weights_at(142), "Weights");
+    assert_eq!(run.at(1000), "", "no restart unless the spec asks for it");
+}
+
+#[test]
+fn committed_weights_delay_the_deadline_and_prove_the_pod_when_they_are_applied() {
+    let mut run = Run::changed();
+    run.at(100);
+    let commit =
+        CommitStatus { block: 140, reveal_block: 200, reveal_round: 1, state: RevealState::Committed, problem: None };
+    let mut applied = |block: u64, at: u64| {
+        let mechanism = MechanismStatus {
+            mechanism: 0,
+            weights_age_blocks: None,
+            next_weights_block: 0,
+            incentive: Score::default(),
+            applied_block: Some(block),
+            last_commit: Some(commit.clone()),
+            lost_commit: None,
+        };
+        let body = StatusBody { mechanisms: vec![mechanism], ..sidecar(SignerState::Held) };
+        run.observed.sidecar = PollResult::Status(Arc::new(body));
+        run.chain().neurons[0].last_update = 140;
+        run.at(at)
+    };
+    assert_eq!([applied(90, 199), applied(140, 199)], ["", "Weights"]);
+}
+
+#[test]
+fn the_deadline_follows_the_habit_of_the_program_the_rate_limit_and_the_spec() {
+    let deadline = |mut run: Run, change: fn(&mut Run)| {
+        change(&mut run);
+        run.at(100);
+        run.node.status.watchdog.unwrap().deadline_block.map(|block| block - 100)
+    };
+    assert_eq!(deadline(Run::changed(), |run| run.chain().limits.weights_rate_limit = 100), Some(150));
+    let unknown = |run: &mut Run| (run.node.status.watchdog, run.chain().limits.activity_cutoff) = (None, 5000);
+    assert_eq!(deadline(Run::changed(), unknown), Some(2500));
+    let with = |watchdog: Value| Run::new("example/validator:2", Proof::Weights, &watchdog);
+    assert_eq!(deadline(with(json!({ "trialEpochs": 3, "restartAfterEpochs": 1 })), |_| {}), Some(140));
+    assert_eq!(with(json!({ "trialEpochs": 0 })).at(100), "Ready");
+
+    let mut slow = Run::new("example/validator:1", Proof::Weights, &json!({}));
+    slow.at(100);
+    let intervals = [110, 310, 312].map(|block| {
+        slow.weights_at(block);
+        slow.node.status.watchdog.as_ref().unwrap().interval_blocks.unwrap()
+    });
+    assert_eq!(intervals, [40, 200, 150], "only gaps within one pod count, and a short one changes little");
+}
+
+#[test]
+fn readiness_is_enough_for_a_validator_that_never_set_weights_or_cannot() {
+    assert_eq!(Run::new("example/validator:2", Proof::Ready, &json!({})).at(100), "Ready");
+    let (mut without_permit, mut unregistered) = (Run::changed(), Run::changed());
+    without_permit.chain().neurons[0].validator_permit = false;
+    *unregistered.chain() = metagraph(&[]);
+    assert_eq!([without_permit.at(100), unregistered.at(100)], ["Ready", "Ready"]);
+}
+
+#[test]
+fn a_cause_outside_the_pod_starts_the_count_again() {
+    let causes: [fn(&mut Observed); 4] = [
+        |observed| observed.chain.problem = Some(Problem { reason: "EndpointDown", message: String::new() }),
+        |observed| observed.sidecar = PollResult::Status(Arc::new(sidecar(SignerState::ForeignSigner))),
+        |observed| {
+            let mut body = sidecar(SignerState::Held);
+            body.chain.synced = false;
+            observed.sidecar = PollResult::Status(Arc::new(body));
+        },
+        |observed| {
+            let status = Arc::make_mut(observed.network.as_mut().unwrap()).status.get_or_insert_default();
+            status.conditions.push(condition("EndpointSufficient", "False", "BudgetShort"));
+        },
+    ];
+    for cause in causes {
+        let stalled = Run::new("example/validator:1", Proof::Weights, &json!({ "restartAfterEpochs": 1 }));
+        for (mut run, end) in [(Run::changed(), IDLE), (stalled, "Stalled")] {
+            run.at(100);
+            let well = run.observed.clone();
+            cause(&mut run.observed);
+            assert_eq!(run.at(500), "");
+            assert!(run.node.status.watchdog.as_ref().unwrap().hindrance.is_some());
+            run.observed = well;
+            assert_eq!([501, 560, 561].map(|block| run.at(block)), ["", "", end]);
+        }
+    }
+}
+
+#[test]
+fn a_program_that_crashed_without_the_chain_gets_another_start() {
+    let result = |chain_back_for: u64| {
+        let mut run = Run::changed();
+        run.observed.pod = Some(aged(ready_pod(&run.node), 590, false, Some("CrashLoopBackOff")));
+        let mut synced = condition("ChainSynced", "True", "AsExpected");
+        synced.last_transition_time.0 = now() - Duration::from_secs(chain_back_for);
+        run.node.status.conditions.push(synced);
+        run.at(100).contains("CrashLoopBackOff")
+    };
+    assert_eq!([1, 359, 360, 601].map(result), [false, false, true, true]);
+}
+
+#[test]
+fn a_miner_that_answered_must_answer_again() {
+    let run = |answers: bool| {
+        let mut run = Run::new("example/validator:2", Proof::Axon, &json!({}));
+        run.node = miner();
+        (run.observed.pod, run.observed.axon_answers) = (Some(ready_pod(&run.node)), answers);
+        [100, 174, 175].map(|block| run.at(block))
+    };
+    assert_eq!(run(true), ["Axon", "", ""]);
+    assert_eq!(run(false), ["", "", "its axon has not answered in time"]);
+}
+
+#[test]
+fn the_recorded_digest_returns_if_the_tag_moves_to_a_broken_image() {
+    let mut run = Run::new("example/validator:1", Proof::Ready, &json!({}));
+    let good = format!("docker.io/example/validator@{DIGEST}");
+    run.observed.pod = Some(pulled(ready_pod(&run.node), &good));
+    assert_eq!([run.at(100), run.at(101)], ["Ready", ""], "the record of an earlier release gets the digest");
+
+    let crashing = aged(ready_pod(&run.node), 60, false, Some("CrashLoopBackOff"));
+    run.observed.pod = Some(pulled(crashing, &format!("docker.io/example/validator@{OTHER_DIGEST}")));
+    assert!(run.at(102).contains("CrashLoopBackOff"));
+    assert_eq!((run.at(103), run.next_image().unwrap()), ("Rollback".into(), good.clone()));
+    assert_eq!(run.observed.last_good.as_ref().unwrap().shared_failure(), None, "other nodes are not held back");
+    run.observed.pod = Some(pulled(aged(run.next_pod().unwrap(), 600, true, None), &good));
+    assert_eq!(run.at(104), "");
+}
+
+#[test]
+fn an_image_that_was_copied_to_the_machine_is_not_pinned() {
+    for id in [DIGEST.to_owned(), format!("docker.io/library/import-2026-01-01@{DIGEST}")] {
+        assert!(crate::model::images::of(&pulled(ready_pod(&validator(|_| {})), &id)).is_empty(), "{id}");
+    }
+}
+
+#[test]
+fn the_last_working_pod_returns_after_an_invalid_edit() {
+    let mut run = Run::changed();
+    run.node.status.hotkey = Some(hotkey(1).to_string());
+    run.node.spec.hotkey = Some("no address".into());
+    run.observed.hotkey = Some(Err(bad_hotkey_file(FileCause::Missing)));
+    assert_eq!(run.next_image().unwrap(), "example/validator:1");
+    run.node.spec.suspend = true;
+    assert_eq!(run.next_image(), None);
+
+    // The pod on trial is judged although the spec has become invalid since.
+    let mut run = Run::changed();
+    run.node = validator(|value| value["spec"]["template"]["spec"]["containers"][0]["name"] = json!("sidecar"));
+    assert_eq!(invalid(&run.node, &run.observed).0, reason::INVALID_FIELD);
+    assert_eq!([100, 160, 161].map(|block| run.at(block)), ["", IDLE, "Rollback"]);
+    assert_eq!(run.next_image().unwrap(), "example/validator:1");
+}
+
+#[test]
+fn an_evicted_pod_gets_no_sidecar_that_is_not_proven() {
+    let run = Run::new("example/validator:1", Proof::Weights, &json!({}));
+    let sidecar_with = |cleared: &str| {
+        let observed =
+            Observed { pod: None, cleared_changes: Some([cleared.to_owned()].into()), ..run.observed.clone() };
+        let Some(Step::CreatePod(pod)) = plan(&run.node, &observed, &image("sidecar:2"), now()).steps.pop() else {
+            panic!()
+        };
+        sidecar_of(&pod).image.clone().unwrap()
+    };
+    assert_eq!([sidecar_with("other"), sidecar_with("sidecar:2")], [IMAGE, "sidecar:2"]);
+}

@@ -1,0 +1,231 @@
+//! Counts the blocks in which a pod could have worked, and computes its deadline. Pure.
+//!
+//! The count is in the status, so it survives a restart of the operator. It starts again after each hindrance, because a program
+//! that failed to set weights during an outage may try again only in the next epoch. `plan/trial.rs` acts on the result.
+
+use std::time::Duration;
+
+use crds::v1alpha1::conditions::{self as c, reason};
+use crds::v1alpha1::{AxonExposure, Proof, WalletMode, WatchdogStatus};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use serde_json::json;
+use sidecar_util::http::SignerState;
+use sidecar_util::{Metagraph, Neuron};
+
+use crate::model::node::{Kind, NodeObject};
+use crate::model::{images, labels, pod_health};
+use crate::node::observe::{Observed, Reservation};
+use crate::node::plan::{BlockedReason, blocked_reason};
+use crate::node::status::neuron;
+use crate::probes::sidecars::PollResult;
+use crate::resources::last_good::LastGood;
+use crate::resources::pod::{Revision, hash};
+use crate::resources::wallet;
+use crate::rollout::canary::{Health, Standing};
+
+/// Weights this close to the start of a pod can be those of the previous pod: the operator reads final blocks only.
+const IN_FLIGHT_BLOCKS: u64 = 5;
+/// Time for the axon of a miner: 15 minutes of the public chain, as for a pod that does not become ready.
+const AXON_BLOCKS: u64 = 75;
+/// The kubelet has restarted a changed sidecar after this time, even if the pod never looked unready.
+const SIDECAR_RESTART_MAX: Duration = Duration::from_mins(1);
+
+/// The next `status.watchdog`.
+pub(crate) fn status(node: &NodeObject, observed: &Observed, now: Timestamp) -> Option<WatchdogStatus> {
+    let Some(metagraph) = observed.chain.metagraph.as_deref() else { return node.status.watchdog.clone() };
+    let mut status = node.status.watchdog.clone().unwrap_or_default();
+    let pod = observed.pod.as_ref().filter(|pod| pod.metadata.deletion_timestamp.is_none());
+
+    let run = pod.map(run);
+    if status.run != run {
+        let has_started = observed.chain.problem.is_none() && pod.is_some_and(|pod| has_started(pod, now));
+        status.run = run.filter(|_| has_started);
+        status.started_block = has_started.then_some(metagraph.block);
+        status.counting_since_block = None;
+    }
+
+    if !matches!(observed.sidecar, PollResult::NotPolled) {
+        status.hindrance = hindrance(node, observed).map(str::to_owned);
+        let counts = status.run.is_some() && status.hindrance.is_none();
+        status.counting_since_block = counts.then(|| status.counting_since_block.unwrap_or(metagraph.block));
+    }
+    if node.key.kind == Kind::Validator {
+        note_weights(&mut status, neuron(node, observed).and_then(|neuron| newest_weights(metagraph, neuron)));
+    }
+
+    let record = observed.last_good.as_ref().zip(pod).filter(|(record, pod)| record.is_of(pod));
+    status.proof = record.map(|(record, _)| record.proof);
+    status.deadline_block = deadline(node, observed, metagraph, &status);
+    (status != WatchdogStatus::default()).then_some(status)
+}
+
+/// Changes whenever other code runs: with the pod, its sidecar, or the image behind a tag.
+fn run(pod: &Pod) -> String {
+    hash(json!([pod.uid(), pod.annotations().get(labels::SIDECAR_CHANGED), images::of(pod)]))
+}
+
+/// Time at which the sidecar got another image.
+pub(crate) fn sidecar_changed(pod: &Pod) -> Option<Timestamp> {
+    pod.annotations().get(labels::SIDECAR_CHANGED)?.parse().ok()
+}
+
+/// Until the kubelet has stopped the old sidecar, the pod is as ready as before.
+fn has_started(pod: &Pod, now: Timestamp) -> bool {
+    let has_restarted =
+        |changed: Timestamp| pod_health::since(pod) > Some(changed) || now >= changed + SIDECAR_RESTART_MAX;
+    pod_health::is_ready(pod) && sidecar_changed(pod).is_none_or(has_restarted)
+}
+
+fn newest_weights(metagraph: &Metagraph, neuron: &Neuron) -> Option<u64> {
+    metagraph.mechanisms_of(neuron).filter(|values| values.has_set_weights).map(|values| values.last_update).max()
+}
+
+fn note_weights(status: &mut WatchdogStatus, newest: Option<u64>) {
+    if let (Some(before), Some(newest), Some(since)) =
+        (status.newest_weights_block, newest, status.counting_since_block)
+        && (since..newest).contains(&before)
+    {
+        // One short gap, such as between two mechanisms, must not hide the long ones.
+        let faded = status.interval_blocks.map_or(0, |interval| interval - interval / 4);
+        status.interval_blocks = Some(faded.max(newest - before));
+    }
+    status.newest_weights_block = newest;
+}
+
+/// What keeps the node from working, unless its pod is to blame.
+fn hindrance(node: &NodeObject, observed: &Observed) -> Option<&'static str> {
+    if observed.chain.problem.is_some() {
+        return Some("the operator cannot read the chain");
+    }
+    let mut of_network =
+        observed.network.iter().flat_map(|network| &network.status).flat_map(|status| &status.conditions);
+    if of_network.any(|condition| condition.type_ == c::ENDPOINT_SUFFICIENT && condition.status == "False") {
+        return Some("calls wait for the rate limit of the endpoint");
+    }
+    let Some(neuron) = neuron(node, observed) else { return Some("the hotkey is not registered") };
+    if node.key.kind == Kind::Validator && !neuron.validator_permit {
+        return Some("the hotkey has no validator permit");
+    }
+
+    let (sidecar, pod) = observed.sidecar.body().zip(observed.pod.as_ref())?;
+    let signer = sidecar.signer.as_ref().map(|signer| signer.state);
+    let needs_signer = node.key.kind == Kind::Validator && wallet::mode_of(pod) != Some(WalletMode::Mounted);
+    let submissions = sidecar.submissions.clone().unwrap_or_default();
+    let is_new =
+        observed.last_good.as_ref().is_some_and(|record| Revision::of(&record.pod).image != Revision::of(pod).image);
+    match signer {
+        Some(SignerState::ForeignSigner) if needs_signer => Some("another process signs with the hotkey"),
+        Some(SignerState::Starting | SignerState::Waiting) if needs_signer => Some("the sidecar waits for its Lease"),
+        _ if needs_signer && submissions.fee_unpaid => Some("the account cannot pay the fee"),
+        // The rest can be faults of a new sidecar.
+        _ if is_new => None,
+        _ if !sidecar.chain.synced => Some("the sidecar cannot read the chain"),
+        _ if !needs_signer => None,
+        _ if submissions.unsupported.is_some() => Some("the sidecar does not support the runtime of the chain"),
+        Some(SignerState::Held) => None,
+        _ => Some("the sidecar cannot sign"),
+    }
+}
+
+/// What a changed pod must show: as much as the last working one, if the node still can.
+pub(crate) fn required_proof(node: &NodeObject, observed: &Observed) -> Proof {
+    let proof = observed.last_good.as_ref().map(|record| record.proof).unwrap_or_default();
+    let is_possible = match proof {
+        Proof::Weights => neuron(node, observed).is_some_and(|neuron| neuron.validator_permit),
+        Proof::Axon => node.spec.axon.exposure != AxonExposure::None,
+        Proof::Ready => true,
+    };
+    if is_possible && node.spec.watchdog.trial_epochs != Some(0) { proof } else { Proof::Ready }
+}
+
+/// Whether the running pod has set weights. Committed ones count when the chain has applied them.
+pub(crate) fn has_set_weights(observed: &Observed, status: &WatchdogStatus) -> bool {
+    let Some(started) = status.started_block else { return false };
+    let mechanisms = || observed.sidecar.body().into_iter().flat_map(|sidecar| &sidecar.mechanisms);
+    let commits = mechanisms().any(|one| one.last_commit.as_ref().is_some_and(|commit| commit.block > started));
+    let is_own = |block: Option<u64>| block > Some(started + IN_FLIGHT_BLOCKS);
+    is_own(status.newest_weights_block) && (!commits || mechanisms().any(|one| is_own(one.applied_block)))
+}
+
+/// Blocks in which a validator can set weights once: an epoch, unless the rate limit is longer.
+pub(crate) fn period(metagraph: &Metagraph) -> u64 {
+    u64::from(metagraph.tempo).max(metagraph.limits.weights_rate_limit)
+}
+
+/// Blocks after which weights are overdue. Half an interval is left for inclusion and finality. Then a validator that sets
+/// weights in each epoch is back before it misses a second one.
+pub(crate) fn patience(metagraph: &Metagraph, status: &WatchdogStatus) -> u64 {
+    let usual = status.interval_blocks.map_or(metagraph.limits.activity_cutoff / 2, |interval| interval * 3 / 2);
+    usual.max(period(metagraph) * 3 / 2)
+}
+
+/// Whether the last weights are older than the validator's habit explains.
+pub(crate) fn is_overdue(metagraph: &Metagraph, status: &WatchdogStatus) -> bool {
+    status.newest_weights_block.is_none_or(|newest| metagraph.block > newest + patience(metagraph, status))
+}
+
+/// Whether the pod must still do more than be ready, and the last working pod returns otherwise.
+pub(crate) fn awaits_work(node: &NodeObject, observed: &Observed) -> bool {
+    let is_new = observed.last_good.as_ref().zip(observed.pod.as_ref()).is_some_and(|(record, pod)| !record.is_of(pod));
+    is_new && required_proof(node, observed) != Proof::Ready
+}
+
+/// Whether a pod can follow the running one.
+pub(crate) fn may_replace(node: &NodeObject, observed: &Observed) -> bool {
+    match blocked_reason(node, observed) {
+        None => true,
+        // The Secret that cannot be read can be the one of the last working pod.
+        Some(BlockedReason::Invalid { reason: reason::INVALID_FIELD, .. }) => {
+            may_restore(node, observed) && matches!(observed.hotkey, Some(Ok(_)))
+        }
+        Some(_) => false,
+    }
+}
+
+/// Whether the last working pod may run in place of an invalid spec.
+pub(crate) fn may_restore(node: &NodeObject, observed: &Observed) -> bool {
+    let is_wanted = !node.spec.suspend && !node.spec.paused;
+    is_wanted && observed.reservation == Reservation::Held && observed.last_good.is_some()
+}
+
+/// The node as a canary of shared changes.
+pub(crate) fn standing(node: &NodeObject, observed: &Observed, now: Timestamp) -> Standing {
+    let (record, required) = (observed.last_good.as_ref(), required_proof(node, observed));
+    let sets_weights = || {
+        let status = status(node, observed, now).filter(|status| status.hindrance.is_none());
+        observed.chain.metagraph.as_ref().zip(status).is_some_and(|(metagraph, status)| !is_overdue(metagraph, &status))
+    };
+    Standing {
+        running: observed.pod.as_ref().map(|pod| Revision::of(pod).shared()).unwrap_or_default(),
+        proven: record.map(|record| (Revision::of(&record.pod).shared(), record.proof)),
+        failed: record.and_then(LastGood::shared_failure),
+        required,
+        // Right after its start, the operator has yet to read the chain.
+        is_judged: !node.spec.paused && (observed.chain.problem.is_none() || !observed.chain.attempted),
+        health: match observed.pod.as_ref().filter(|pod| pod_health::is_ready(pod)) {
+            None => Health::Down,
+            Some(_) if observed.chain.problem.is_none() && (required != Proof::Weights || sets_weights()) => {
+                Health::Works
+            }
+            Some(_) => Health::Idle,
+        },
+    }
+}
+
+fn deadline(node: &NodeObject, observed: &Observed, metagraph: &Metagraph, status: &WatchdogStatus) -> Option<u64> {
+    let since = status.counting_since_block?.max(status.newest_weights_block.unwrap_or(0));
+    let epochs = |epochs: u32| u64::from(epochs) * period(metagraph) + period(metagraph) / 2;
+    let spec = &node.spec.watchdog;
+    let blocks = match node.key.kind {
+        // A restart would start the trial again.
+        Kind::Validator if awaits_work(node, observed) => {
+            spec.trial_epochs.map_or_else(|| patience(metagraph, status), epochs)
+        }
+        Kind::Miner if awaits_work(node, observed) => spec.trial_epochs.map_or(AXON_BLOCKS, epochs),
+        Kind::Validator => epochs(spec.restart_after_epochs?),
+        Kind::Miner => return None,
+    };
+    may_replace(node, observed).then_some(since + blocks)
+}
