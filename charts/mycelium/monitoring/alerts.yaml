@@ -15,6 +15,26 @@ groups:
           summary: "The weights of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} are older than half of the activity cutoff"
           description: "The last weights are {{ $value }} blocks old. When they reach the activity cutoff, the validator earns no more dividends."
           runbook_url: docs/runbooks/MyceliumWeightsOld.md
+      - alert: MyceliumWeightsLate
+        expr: >-
+          max by (cluster, network, kind, namespace, name) (mycelium_node_weights_age_blocks)
+          > 2 * max by (cluster, network, kind, namespace, name) (mycelium_node_weights_interval_blocks)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is late with its weights"
+          description: "The last weights are {{ $value }} blocks old, more than twice the usual time."
+          runbook_url: docs/runbooks/MyceliumWeightsLate.md
+      - alert: MyceliumRolledBack
+        expr: >-
+          max by (cluster, network, kind, namespace, name) (mycelium_node_rolled_back) == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} was rolled back"
+          description: "A change did not work, and the last working pod runs again. `kubectl describe` shows the cause."
+          runbook_url: docs/runbooks/MyceliumRolledBack.md
       - alert: MyceliumNotSigning
         expr: >-
           max by (cluster, network, kind, namespace, name) (mycelium_node_signing) == 0
@@ -105,6 +125,23 @@ groups:
           summary: "The axon of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is unreachable"
           description: "The operator cannot connect to the address that the chain shows to peers."
           runbook_url: docs/runbooks/MyceliumAxonUnreachable.md
+      - alert: MyceliumAxonSilent
+        expr: >-
+          label_join(
+          max by (cluster, network, kind, namespace, name) (mycelium_node_axon_gate)
+          and max by (cluster, network, kind, namespace, name) (mycelium_node_axon_reachable) == 1,
+          "pod", "-", "kind", "name")
+          and on (cluster, namespace, pod) mycelium_sidecar_build_info
+          unless on (cluster, namespace, pod) (
+          increase(mycelium_sidecar_axon_requests_total{result="ok"}[10m]) > 0
+          or mycelium_sidecar_axon_requests_total{result="ok"} unless mycelium_sidecar_axon_requests_total offset 10m)
+        for: 110m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The axon of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} gets no verified request"
+          description: "For two hours, the axon gate has passed no request to the program. A firewall may block the validators."
+          runbook_url: docs/runbooks/MyceliumAxonSilent.md
       - alert: MyceliumCommitNotRevealed
         expr: >-
           max by (cluster, network, kind, namespace, name) (mycelium_node_reveal_overdue) == 1

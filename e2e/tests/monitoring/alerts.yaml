@@ -69,6 +69,51 @@ tests:
         exp_samples:
           - { labels: '{alertname="MyceliumSnapshotFailed"}', value: 1 }
 
+  - name: Late weights fire long before the cutoff, and a rollback at once
+    interval: 1m
+    input_series:
+      - { series: 'mycelium_node_weights_age_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 700+5x20 }
+      - { series: 'mycelium_node_weights_interval_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 360x20 }
+      - { series: 'mycelium_node_activity_cutoff_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 5000x20 }
+      - { series: 'mycelium_node_rolled_back{network="default", kind="validator", namespace="a", name="v"}', values: 1x9 0x10 }
+      - { series: 'mycelium_network_chain_synced{network="default"}', values: 1x20 }
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 9m
+        exp_samples:
+          - { labels: '{alertname="MyceliumRolledBack"}', value: 1 }
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="MyceliumWeightsLate"}', value: 1 }
+
+  - name: A gate without verified requests fires, whether it has had any or not
+    interval: 1m
+    input_series:
+      - { series: 'mycelium_node_axon_reachable{network="default", kind="miner", namespace="a", name="never"}', values: 1x150 }
+      - { series: 'mycelium_node_axon_gate{network="default", kind="miner", namespace="a", name="never"}', values: 1x150 }
+      - { series: 'mycelium_sidecar_build_info{namespace="a", pod="miner-never"}', values: 1x150 }
+      - { series: 'mycelium_node_axon_reachable{network="default", kind="miner", namespace="a", name="stopped"}', values: 1x150 }
+      - { series: 'mycelium_node_axon_gate{network="default", kind="miner", namespace="a", name="stopped"}', values: 1x150 }
+      - { series: 'mycelium_sidecar_build_info{namespace="a", pod="miner-stopped"}', values: 1x150 }
+      - { series: 'mycelium_sidecar_axon_requests_total{namespace="a", pod="miner-stopped", result="ok"}', values: 0+1x5 5x145 }
+      - { series: 'mycelium_node_axon_reachable{network="default", kind="miner", namespace="a", name="busy"}', values: 1x150 }
+      - { series: 'mycelium_node_axon_gate{network="default", kind="miner", namespace="a", name="busy"}', values: 1x150 }
+      - { series: 'mycelium_sidecar_build_info{namespace="a", pod="miner-busy"}', values: 1x150 }
+      - { series: 'mycelium_sidecar_axon_requests_total{namespace="a", pod="miner-busy", result="ok"}', values: 0+1x150 }
+      - { series: 'mycelium_node_axon_reachable{network="default", kind="miner", namespace="a", name="first"}', values: 1x150 }
+      - { series: 'mycelium_node_axon_gate{network="default", kind="miner", namespace="a", name="first"}', values: 1x150 }
+      - { series: 'mycelium_sidecar_build_info{namespace="a", pod="miner-first"}', values: 1x150 }
+      - { series: 'mycelium_sidecar_axon_requests_total{namespace="a", pod="miner-first", result="ok"}', values: _x60 1x90 }
+      - { series: 'mycelium_node_axon_reachable{network="default", kind="miner", namespace="a", name="plain"}', values: 1x150 }
+      - { series: 'mycelium_sidecar_build_info{namespace="a", pod="miner-plain"}', values: 1x150 }
+    promql_expr_test:
+      - expr: 'count by (name) (ALERTS{alertstate="firing", alertname="MyceliumAxonSilent"})'
+        eval_time: 130m
+        exp_samples:
+          - { labels: '{name="never"}', value: 1 }
+          - { labels: '{name="stopped"}', value: 1 }
+
   - name: A lost commit of one mechanism fires, also without a sidecar
     interval: 1m
     input_series:

@@ -57,6 +57,7 @@ struct NodeFacts<'a> {
     /// The last response of the sidecar, if it responds.
     sidecar: Option<&'a StatusBody>,
     axon_reachable: Option<bool>,
+    has_gate: bool,
 }
 
 impl NodeFacts<'_> {
@@ -91,7 +92,7 @@ type NodeGauge = (&'static str, &'static str, fn(&NodeFacts<'_>) -> Option<f64>)
 type MechanismGauge = (&'static str, &'static str, fn(&NodeFacts<'_>, NeuronMechanism) -> Option<f64>);
 type NetworkGauge = (&'static str, &'static str, fn(&Network, &ChainState) -> Option<f64>);
 
-const OF_NODES: [NodeGauge; 18] = [
+const OF_NODES: [NodeGauge; 21] = [
     ("ready", "1 if the condition Ready is true, otherwise 0. Absent while the node is suspended", |node| {
         node.unless_suspended(is_true(&node.status.conditions, c::READY))
     }),
@@ -124,6 +125,16 @@ const OF_NODES: [NodeGauge; 18] = [
         },
     ),
     (
+        "weights_interval_blocks",
+        "Usual number of blocks between two weights of the validator, and at least one epoch. Absent before its first weights",
+        |node| {
+            let (metagraph, watchdog) = (node.chain?.0, node.status.watchdog.as_ref()?);
+            watchdog.newest_weights_block?;
+            let least = metagraph.limits.weights_rate_limit.max(metagraph.tempo.into());
+            Some(number(watchdog.interval_blocks.unwrap_or(0).max(least)))
+        },
+    ),
+    (
         "activity_cutoff_blocks",
         "Blocks after which the weights of the validator no longer count without an update",
         |node| node.validator().and(node.chain).map(|(metagraph, _)| number(metagraph.limits.activity_cutoff)),
@@ -149,6 +160,10 @@ const OF_NODES: [NodeGauge; 18] = [
         "1 if the operator can connect to the published axon, otherwise 0. Absent without an axon and while the node is suspended",
         |node| node.unless_suspended(node.axon_reachable?),
     ),
+    ("axon_gate", "1 if the miner has an axon gate. Absent otherwise", |node| node.has_gate.then_some(1.0)),
+    ("rolled_back", "1 if the last working pod runs because a change has failed, otherwise 0", |node| {
+        Some(flag(node.status.conditions.iter().any(|condition| condition.reason == c::reason::ROLLED_BACK)))
+    }),
     (
         "reveal_overdue",
         "1 if the chain has not revealed the last committed weights in time, otherwise 0. Absent while the sidecar does not \
@@ -247,7 +262,7 @@ type Sample<L, const N: usize> = (L, [Option<f64>; N]);
 #[derive(Default)]
 struct Samples {
     networks: Vec<Sample<NetworkLabels, 5>>,
-    nodes: Vec<Sample<NodeLabels, 18>>,
+    nodes: Vec<Sample<NodeLabels, 21>>,
     mechanisms: Vec<Sample<MechanismLabels, 3>>,
 }
 
@@ -283,6 +298,7 @@ impl Fleet {
             }),
             sidecar: answer.body(),
             axon_reachable: self.axons.is_reachable(key),
+            has_gate: self.stores.is_gated_miner(key),
         };
         let labels = NodeLabels {
             network: network.to_owned(),
@@ -379,7 +395,12 @@ mod tests {
         .unwrap();
         assert_eq!(
             series(vec![validator]),
-            ["mycelium_node_ready 1.0", "mycelium_node_signing 0.0", "mycelium_node_leader 0.0"]
+            [
+                "mycelium_node_ready 1.0",
+                "mycelium_node_signing 0.0",
+                "mycelium_node_leader 0.0",
+                "mycelium_node_rolled_back 0.0"
+            ]
         );
         assert_eq!(series(Vec::new()), Vec::<String>::new());
     }
@@ -392,7 +413,14 @@ mod tests {
         let status = NodeStatus { lost_commits, ..NodeStatus::default() };
         let neuron = &metagraph.neurons[0];
         let chain = Some((&metagraph, Some(neuron)));
-        let facts = NodeFacts { kind: Kind::Validator, status: &status, chain, sidecar: None, axon_reachable: None };
+        let facts = NodeFacts {
+            kind: Kind::Validator,
+            status: &status,
+            chain,
+            sidecar: None,
+            axon_reachable: None,
+            has_gate: false,
+        };
         let values = |values| OF_MECHANISMS.map(|(.., value)| value(&facts, values));
         let values: Vec<_> = metagraph.mechanisms_of(neuron).map(values).collect();
         assert_eq!(values, [[10.0, 0.0, 0.0].map(Some), [60.0, 0.0, 1.0].map(Some)]);
@@ -404,7 +432,8 @@ mod tests {
         let status = NodeStatus::default();
         let values = |metagraph: &Metagraph, kind: Kind| {
             let chain = Some((metagraph, metagraph.by_hotkey(&hotkey(1))));
-            let facts = NodeFacts { kind, status: &status, chain, sidecar: None, axon_reachable: None };
+            let facts =
+                NodeFacts { kind, status: &status, chain, sidecar: None, axon_reachable: None, has_gate: false };
             ["validator_permit", "weights_age_blocks"]
                 .map(|name| OF_NODES.iter().find(|(found, ..)| *found == name).unwrap().2(&facts))
         };
