@@ -5,8 +5,9 @@ operator:
     # Default: the chart's appVersion.
     tag: ""
     pullPolicy: IfNotPresent
-  # Number of replicas, 0 to 5. Only one replica is active. If it fails, another replica takes over.
-  replicas: 1
+  # Number of replicas, 0 to 5. Only one replica is active. If it fails, another replica takes over within 15 seconds.
+  # The replicas prefer different Kubernetes nodes.
+  replicas: 2
   # Namespaces whose validators and miners the operator runs. It has no rights in other namespaces. Default: all namespaces.
   namespaces: []
   # Log filter, such as `info` or `info,operator=debug`.
@@ -15,6 +16,7 @@ operator:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 256Mi }
   nodeSelector: {}
+  # A pod on a Kubernetes node that is not ready or unreachable is replaced after 10 seconds, unless you tolerate these taints here.
   tolerations: []
   affinity: {}
 
@@ -33,13 +35,16 @@ imagePullSecrets: []
 # endpoint, or if `devchain.enabled` is true. docs/gateway.md describes it.
 gateway:
   # WebSocket endpoints of the chain (`wss://` or `ws://`), at most 8, in order of preference. The pods use them directly while
-  # the gateway is down, so they are not secret.
+  # no gateway works, so they are not secret.
   endpoints: []
   # Secret in the namespace of the release, with one endpoint in each line, for URLs with an API key. They are preferred to
-  # `endpoints`. Only the gateway reads them, so a second gateway runs as a standby.
+  # `endpoints`. Only the gateways read them.
   endpointsSecret:
     name: ""
     key: endpoints
+  # Run a second gateway, if possible on another Kubernetes node. Pods use it only while the first one is down. Always true with
+  # `endpointsSecret`.
+  standby: true
   # Expected genesis hash of the chain. Default: that of the first endpoint that answers.
   genesisHash: ""
   # Maximum number of calls a second to each endpoint. Default: the gateway finds the limit from the endpoint's refusals.
@@ -50,7 +55,21 @@ gateway:
     requests: { cpu: 50m, memory: 96Mi }
     limits: { memory: 512Mi }
   nodeSelector: {}
+  # The same default applies as in `operator.tolerations`.
   tolerations: []
+
+# NetworkPolicies that allow the connections of all pods, and refuse other incoming ones. docs/network-policy.md describes them.
+networkPolicy:
+  enabled: false
+  # All namespaces with validators or miners. They must exist. Default: `operator.namespaces`.
+  namespaces: []
+  # TCP ports of validators and miners that everybody can reach: those of your axons. 9103 is the default of the axon gate.
+  publicPorts: [8091, 9103]
+  # Further sources that can reach all ports of all pods, such as Prometheus. The format is that of `from` in a NetworkPolicy.
+  trustedPeers: []
+  # Destinations besides DNS and the pods of Mycelium, as `egress` rules of a NetworkPolicy. They must include the API server and
+  # the chain endpoints. Default: all destinations.
+  egress: [{}]
 
 # The Network `default`. A Validator or Miner without `networkRef` belongs to this Network.
 network:

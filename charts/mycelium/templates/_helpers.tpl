@@ -41,14 +41,21 @@ app.kubernetes.io/component: gateway
 {{- end }}
 {{- end }}
 
-{{/* JSON list of the gateways. Sidecars cannot fall back on secret endpoints, so these get a standby. */}}
+{{/*
+JSON list of the gateways. The standby has its own Service, because replicas behind one Service would share the clients, and each
+would spend the whole budget of the endpoint. Sidecars cannot fall back on secret endpoints, so these always get a standby.
+*/}}
 {{- define "mycelium.gateway.names" -}}
-{{- $name := printf "%s-gateway" .Release.Name }}
-{{- if dig "endpointsSecret" "name" "" (.Values.gateway | default dict) }}
-{{- list $name (printf "%s-standby" $name) | toJson }}
-{{- else }}
-{{- include "mycelium.gateway.endpoints" . | empty | ternary list (list $name) | toJson }}
+{{- $gateway := .Values.gateway | default dict }}
+{{- $secret := dig "endpointsSecret" "name" "" $gateway }}
+{{- $names := list }}
+{{- if or $secret (include "mycelium.gateway.endpoints" .) }}
+{{- $names = append $names (printf "%s-gateway" .Release.Name) }}
+{{- if or $secret (dig "standby" true $gateway) }}
+{{- $names = append $names (printf "%s-gateway-standby" .Release.Name) }}
 {{- end }}
+{{- end }}
+{{- toJson $names }}
 {{- end }}
 
 {{/* Endpoints of Networks that name none, separated by commas: the gateways, and then their endpoints. */}}
@@ -86,6 +93,26 @@ runAsUser: 65532
 runAsGroup: 65532
 fsGroup: 65532
 seccompProfile: { type: RuntimeDefault }
+{{- end }}
+
+{{/*
+Tolerations of a pod. Argument: those of the user. Kubernetes would leave the pod on a failed machine for five minutes.
+These pods have no disruption budget, because any budget blocks the drain of a cluster's only machine.
+*/}}
+{{- define "mycelium.tolerations" -}}
+{{- $all := . | default list }}
+{{- range $taint := list "node.kubernetes.io/not-ready" "node.kubernetes.io/unreachable" }}
+{{- $tolerated := false }}
+{{- range $all }}
+{{- if and (eq (.key | default $taint) $taint) (eq (.effect | default "NoExecute") "NoExecute") }}
+{{- $tolerated = true }}
+{{- end }}
+{{- end }}
+{{- if not $tolerated }}
+{{- $all = append $all (dict "key" $taint "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 10) }}
+{{- end }}
+{{- end }}
+{{- toYaml $all }}
 {{- end }}
 
 {{- define "mycelium.imagePullSecrets" -}}

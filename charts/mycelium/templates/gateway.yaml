@@ -91,12 +91,13 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {{- include "mycelium.gateway.selector" $ | nindent 20 }}
+                  # A gateway that also avoided its own old pod could join the other gateway during an upgrade.
+                  matchExpressions:
+                    - { key: mycelium.network/gateway, operator: NotIn, values: [{{ $name }}] }
       {{- with $gateway.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with $gateway.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      tolerations: {{- include "mycelium.tolerations" $gateway.tolerations | nindent 8 }}
 ---
 # The gateway has no authentication, so the Service is for the cluster only.
 apiVersion: v1

@@ -70,9 +70,15 @@ spec:
       {{- with .Values.operator.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.operator.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      tolerations: {{- include "mycelium.tolerations" .Values.operator.tolerations | nindent 8 }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "mycelium.operator.selector" . | nindent 14 }}
+          # Otherwise the old pods of an upgrade could push the new ones to the same machine.
+          matchLabelKeys: [pod-template-hash]
       {{- with .Values.operator.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -29,7 +29,8 @@ fn weights_continue_while_the_gateway_is_down() -> Result<()> {
             Ok(())
         })
     };
-    let scale = |replicas| world.run(&["--namespace", SYSTEM, "scale", "deployment/mycelium-gateway", replicas]);
+    let gateways = "--selector=app.kubernetes.io/component=gateway";
+    let scale = |replicas| world.run(&["--namespace", SYSTEM, "scale", "deployment", gateways, replicas]);
     reads("mycelium-gateway")?;
     scale("--replicas=0")?;
     let without_gateway = (|| {

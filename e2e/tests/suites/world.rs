@@ -96,14 +96,16 @@ impl World {
         Ok(service["spec"]["clusterIP"].as_str().context("the axon has no Service")?.to_owned())
     }
 
-    /// Name of the operator's pod.
+    /// Name of the operator's active pod, or of another one while none is active.
     pub(crate) fn operator_pod(&self) -> Result<String> {
         let selector = "app.kubernetes.io/component=operator";
         let pods = self.kubectl.json(&["--namespace", SYSTEM, "get", "pods", "--selector", selector])?;
+        let lease = self.kubectl.json(&["--namespace", SYSTEM, "get", "lease", "mycelium-operator"])?;
         let running =
-            pods["items"].as_array().into_iter().flatten().find(|pod| pod["metadata"]["deletionTimestamp"].is_null());
-        let name = running.and_then(|pod| pod["metadata"]["name"].as_str()).context("the operator has no pod")?;
-        Ok(name.to_owned())
+            pods["items"].as_array().into_iter().flatten().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
+        let names = running.filter_map(|pod| pod["metadata"]["name"].as_str());
+        let name = names.max_by_key(|name| lease["spec"]["holderIdentity"] == *name);
+        Ok(name.context("the operator has no pod")?.to_owned())
     }
 
     /// Number of restarts of the operator's container.

@@ -1,0 +1,64 @@
+{{- /* After `--reuse-values` the defaults of values.yaml can be missing, so they are repeated here. */}}
+{{- $policy := .Values.networkPolicy | default dict }}
+{{- if $policy.enabled }}
+{{- $namespaces := $policy.namespaces | default .Values.operator.namespaces }}
+{{- if not $namespaces }}
+{{- fail "networkPolicy.namespaces is empty: list all namespaces with validators or miners, such as networkPolicy.namespaces={default}" }}
+{{- end }}
+
+{{- /* Sources and destinations. No rule names a port of the sidecar, so the rules hold for every `sidecar.httpPort` and `peerPort`. */}}
+{{- $selectors := dict }}
+{{- range list "operator" "gateway" "devchain" }}
+{{- $_ := set $selectors . (dict "matchLabels" (include (printf "mycelium.%s.selector" .) $ | fromYaml)) }}
+{{- end }}
+{{- $hasNetwork := dict "key" "mycelium.network/network" "operator" "Exists" }}
+{{- $_ := set $selectors "nodes" (dict "matchLabels" (dict "app.kubernetes.io/managed-by" "mycelium") "matchExpressions" (list $hasNetwork)) }}
+{{- $places := dict "nodes" $namespaces }}
+{{- $peers := dict }}
+{{- range $part, $selector := $selectors }}
+{{- $_ := set $places $part (get $places $part | default (list $.Release.Namespace)) }}
+{{- $inNamespaces := dict "key" "kubernetes.io/metadata.name" "operator" "In" "values" (get $places $part) }}
+{{- $_ := set $peers $part (dict "podSelector" $selector "namespaceSelector" (dict "matchExpressions" (list $inNamespaces))) }}
+{{- end }}
+
+{{- /* The parts that each part connects to. */}}
+{{- $calls := dict "operator" (list "gateway" "nodes") "nodes" (list "gateway" "nodes") "gateway" list }}
+{{- if .Values.devchain.enabled }}
+{{- range $part := keys $calls }}
+{{- $_ := set $calls $part (append (get $calls $part) "devchain") }}
+{{- end }}
+{{- $_ := set $calls "devchain" list }}
+{{- end }}
+
+{{- range $part, $destinations := $calls }}
+{{- $sources := $policy.trustedPeers | default list }}
+{{- range $source, $called := $calls }}
+{{- if has $part $called }}{{ $sources = append $sources (get $peers $source) }}{{ end }}
+{{- end }}
+{{- $ingress := list }}
+{{- with $sources }}{{ $ingress = append $ingress (dict "from" .) }}{{ end }}
+{{- if eq $part "nodes" }}
+{{- range dig "publicPorts" (list 8091 9103) $policy }}
+{{- $ingress = append $ingress (dict "ports" (list (dict "protocol" "TCP" "port" .))) }}
+{{- end }}
+{{- end }}
+{{- $egress := list (dict "ports" (list (dict "protocol" "UDP" "port" 53) (dict "protocol" "TCP" "port" 53))) }}
+{{- range $destinations }}{{ $egress = append $egress (dict "to" (list (get $peers .))) }}{{ end }}
+{{- range $namespace := get $places $part }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $.Release.Name }}-{{ $part }}
+  namespace: {{ $namespace | quote }}
+  labels: {{- include "mycelium.labels" $ | nindent 4 }}
+spec:
+  podSelector: {{- get $selectors $part | toYaml | nindent 4 }}
+  policyTypes: [Ingress, Egress]
+  {{- with $ingress }}
+  ingress: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  egress: {{- dig "egress" (list dict) $policy | concat $egress | toYaml | nindent 4 }}
+{{- end }}
+{{- end }}
+{{- end }}
