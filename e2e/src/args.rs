@@ -7,6 +7,7 @@ use clap::{Args as ClapArgs, Parser, Subcommand};
 use crate::{
     cluster::addresses::DEFAULT_NETWORK,
     cluster::choice::Kind,
+    cluster::machine::Failure,
     cluster::{NODES_MAX, StoreKind, Wanted},
     image::SubnetImage,
 };
@@ -49,6 +50,18 @@ pub enum Command {
     SubnetImage {
         /// Content of the image.
         image: SubnetImage,
+    },
+    /// Let a node of the local cluster fail.
+    Fail {
+        /// Name of the node, such as `mycelium-2`.
+        node: String,
+        /// Kind of failure.
+        failure: Failure,
+    },
+    /// End the failure of a node.
+    Resume {
+        /// Name of the node.
+        node: String,
     },
     /// Publish the images and charts of the checkout to an OCI registry.
     Release(ReleaseArgs),

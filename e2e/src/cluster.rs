@@ -8,6 +8,7 @@ pub mod choice;
 mod control_plane;
 pub mod daemon;
 pub mod kind;
+pub mod machine;
 mod network;
 mod node;
 mod objects;
@@ -129,6 +130,11 @@ impl Cluster {
         Kubectl::new(self.site.programs.path("kubectl"), self.site.layout.kubeconfig())
     }
 
+    /// Addresses of the cluster's network.
+    pub fn addresses(&self) -> Addresses {
+        self.site.addresses
+    }
+
     /// Names of the nodes.
     pub fn nodes(&self) -> &[String] {
         &self.site.nodes
@@ -154,6 +160,7 @@ impl Cluster {
         node::write_cni(site)?;
         for name in &site.nodes {
             node::ensure_cgroup(site.layout.name(), name)?;
+            self.machine(name)?.resume()?;
             runtimes.push(node::containerd(site, name, &pause.reference())?);
         }
         progress.step("store, containerd", |step| self.ensure(step, &runtimes))?;

@@ -35,6 +35,8 @@ pub fn run(args: Args) -> Result<()> {
         Command::Deploy => session.deploy(),
         Command::Images => session.images(),
         Command::SubnetImage { image } => session.subnet_image(image),
+        Command::Fail { node, failure } => session.running_as_root()?.machine(&node)?.fail(failure),
+        Command::Resume { node } => session.running_as_root()?.machine(&node)?.resume(),
         Command::Release(args) => session.release(&args),
         Command::Status => print(&status_table(&Cluster::status(&session.layout)?)),
         Command::Kubeconfig => print(&format!("{}\n", session.kubeconfig()?.display())),
@@ -180,6 +182,12 @@ impl Session {
             bail!("there is no cluster in `{}`: run `make up` first", self.layout.home().display());
         }
         Cluster::open(&self.layout, Programs::chosen(&self.layout)?, &Wanted::default())
+    }
+
+    fn running_as_root(&self) -> Result<Cluster> {
+        let cluster = self.running()?;
+        continue_as_root(&self.layout)?;
+        Ok(cluster)
     }
 
     fn programs(&self) -> Result<Programs> {

@@ -30,6 +30,10 @@ pub(super) fn processes(layout: &Layout, registry: &Registry) -> Result<usize> {
     let begun = Instant::now();
     let mut ended = 0;
     stop_kubelets(layout, registry);
+    // With cgroup v1, a frozen process does not exit.
+    for node in fs::read_dir(layout.cluster().join("nodes")).into_iter().flatten().flatten() {
+        super::machine::set_frozen(layout, &node.file_name().to_string_lossy(), false)?;
+    }
     // A process can start another one before it is killed, so the loop repeats until no process is left.
     loop {
         let mut pids = contained(layout);
@@ -128,7 +132,7 @@ fn stop_kubelets(layout: &Layout, registry: &Registry) {
 }
 
 /// Processes in the cluster's cgroups: everything that runs in a pod.
-fn contained(layout: &Layout) -> Vec<i32> {
+pub(super) fn contained(layout: &Layout) -> Vec<i32> {
     let mut pids = Vec::new();
     for root in cgroup_roots(layout) {
         walk(&root, &mut |folder| {
