@@ -184,7 +184,9 @@ bench: ## Measure speed, memory and sizes (ONLY=prefix|store, RSS_MINUTES=60, KI
 .PHONY: measure
 measure: build package
 	@# The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
-	@cargo bench --quiet --profile $(PROFILE) --workspace --bench build --bench devchain --bench operator --bench sidecar --bench store --no-fail-fast -- --only '$(ONLY)' \
+	@# The failover is measured on the cluster of the tests, next to that of `make up`.
+	@MYCELIUM_CLUSTER_NAME=mycelium-test MYCELIUM_NETWORK=$(or $(TEST_NETWORK),10.46.0.0/15) \
+		cargo bench --quiet --profile $(PROFILE) --workspace --bench build --bench devchain --bench failover --bench operator --bench sidecar --bench store --no-fail-fast -- --only '$(ONLY)' \
 		--report $(CURDIR)/target/bench/report.json
 
 # ---- checks ------------------------------------------------------------------------------------------

@@ -4,6 +4,7 @@
 //! restores the quickstart. The tests in `isolated` run at the same time.
 
 mod chain;
+mod failover;
 mod fields;
 mod gateway;
 mod group;

@@ -1,0 +1,54 @@
+//! Times of a failover on a local cluster with three nodes. The scenarios are those of the test suite, with all their checks.
+
+use std::process::{Command, ExitCode};
+
+use anyhow::Result;
+use e2e::bench::{self, Bench, Good, Measured};
+use e2e::cluster::machine::Failure;
+use e2e::command;
+use e2e::kubectl::Kubectl;
+
+#[path = "../tests/suites/failover"]
+#[expect(dead_code, reason = "only some scenarios are measured")]
+mod scenarios {
+    pub(crate) mod fleet;
+    mod machines;
+    mod observer;
+    pub(crate) mod single;
+    pub(crate) mod standbys;
+}
+
+use scenarios::fleet::{CHECKOUT, CLUSTER};
+use scenarios::{single, standbys};
+
+fn cluster(words: &[&str]) -> Result<()> {
+    command::run(Command::new(CLUSTER).args(words).current_dir(CHECKOUT)).map(drop)
+}
+
+/// Measures on a new cluster, so that all programs have the profile of this one.
+fn on_new_cluster<T>(measure: impl FnOnce() -> Result<T>) -> Result<T> {
+    anyhow::ensure!(
+        Kubectl::of_running_cluster().is_err(),
+        "the measurement starts its own cluster: remove the one that runs, or set MYCELIUM_CLUSTER_NAME"
+    );
+    let measured = cluster(&["up", "--cluster=local", "--nodes=3"])
+        .and_then(|()| cluster(&["kubectl", "delete", "validators,miners", "--all", "--namespace=quickstart"]))
+        .and_then(|()| measure());
+    let removed = cluster(&["down"]);
+    measured.and_then(|measured| removed.map(|()| measured))
+}
+
+fn main() -> ExitCode {
+    let row = |name, unit, ours, bar| Measured { name, unit, ours, baseline: None, bar: Some((Good::Below, bar)) };
+    bench::run(vec![
+        Bench::new(&["failover_default_s"], || {
+            let seconds = on_new_cluster(|| single::leave_and_return(Failure::Freeze))?;
+            Ok(vec![row("failover_default_s", "s", seconds, 120.0)])
+        }),
+        Bench::new(&["failover_standby_s", "standby_rss_mb"], || {
+            let (seconds, megabytes) = on_new_cluster(standbys::freeze)?;
+            Ok(vec![row("failover_standby_s", "s", seconds, 45.0), row("standby_rss_mb", "MB", megabytes, 60.0)])
+        }),
+        Bench::new(&["switchover_s"], || Ok(vec![row("switchover_s", "s", on_new_cluster(standbys::drain)?, 10.0)])),
+    ])
+}

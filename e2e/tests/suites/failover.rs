@@ -1,0 +1,63 @@
+//! Weights continue when a machine fails. The tests need a local cluster with three nodes, and run one after the other.
+
+mod fleet;
+mod machines;
+mod observer;
+mod single;
+mod standbys;
+mod system;
+
+use anyhow::Result;
+use e2e::cluster::machine::Failure;
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn frozen_machine_loses_its_validators_until_the_user_moves_them_back() -> Result<()> {
+    println!("failover_default_s {:.1}", single::leave_and_return(Failure::Freeze)?);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn validators_that_are_cut_off_stop_signing_and_continue_elsewhere() -> Result<()> {
+    single::leave_and_return(Failure::CutOff).map(drop)
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn drained_validators_leave_their_local_volumes_behind() -> Result<()> {
+    single::drain()
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn state_mounted_key_and_disabled_failover_wait_for_the_machine() -> Result<()> {
+    single::wait_for_machine()
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn silent_kubelet_keeps_its_pods() -> Result<()> {
+    single::stop_kubelet()
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn standby_continues_from_the_last_checkpoint_after_a_freeze() -> Result<()> {
+    let (seconds, megabytes) = standbys::freeze()?;
+    println!("failover_standby_s {seconds:.1}\nstandby_rss_mb {megabytes:.1}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn standby_continues_with_all_files_after_a_drain() -> Result<()> {
+    println!("switchover_s {:.1}", standbys::drain()?);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn more_replicas_than_machines_are_reported() -> Result<()> {
+    standbys::too_many()
+}
