@@ -19,6 +19,8 @@ MDBOOK := $(TOOLS)/mdbook/0.5.2/bin/mdbook
 export NEXTEST := $(TOOLS)/cargo-nextest/0.9.132/bin/cargo-nextest
 SHELLCHECK := $(TOOLS)/shellcheck/0.11.0/bin/shellcheck
 export HELM := $(TOOLS)/$(subst =,/,$(shell grep helm e2e/programs/packages.txt))/bin/helm
+# The charts must also work with Helm 4, which applies objects on the server.
+export HELM_4 := $(TOOLS)/kubernetes-helm/4.2.0/bin/helm
 # Programs that tests start.
 export MYCELIUM_DEVCHAIN := $(BIN)/mycelium-devchain
 export MYCELIUM_OPERATOR := $(BIN)/mycelium-operator
@@ -115,7 +117,7 @@ generate-etcd: ## Generate the messages of etcd's API from sidecar/etcd/api/prot
 
 # ---- tests -----------------------------------------------------------------------------------------
 
-TESTED := build package $(VENV)/.test $(NEXTEST) $(HELM)
+TESTED := build package $(VENV)/.test $(NEXTEST) $(HELM) $(HELM_4)
 
 .PHONY: test
 test: preflight-tests $(TESTED) ## Run the tests and print the totals. They start a cluster of their own (ONLY=steps of .ci/test, TEST_SEED=0)

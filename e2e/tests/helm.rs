@@ -1,0 +1,82 @@
+//! Helm 3 and Helm 4 install and upgrade the charts. Helm 4 applies objects on the server, and fails if another program owns a field.
+//!
+//! The test starts a cluster and removes it again.
+
+use std::{process::Command, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use e2e::{command, kubectl::Kubectl, layout::Layout, wait::wait_until};
+use serde_json::json;
+
+const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const PATIENCE: Duration = Duration::from_mins(2);
+
+fn cluster(words: &[&str]) -> Result<String> {
+    command::run(Command::new(env!("CARGO_BIN_EXE_mycelium-cluster")).args(words).current_dir(CHECKOUT))
+}
+
+/// Imports the images, and returns the flags that select them.
+fn image_tags() -> Result<String> {
+    let table = cluster(&["images"])?;
+    let images = table.split_whitespace().filter_map(|word| word.strip_prefix("mycelium/")?.split_once(':'));
+    let of_chart = images.filter(|(name, _)| ["operator", "sidecar", "devchain"].contains(name));
+    Ok(of_chart.map(|(name, tag)| format!("--set-string={name}.image.tag={tag}")).collect::<Vec<_>>().join(" "))
+}
+
+/// Runs the Helm whose path is in a variable.
+fn helm(variable: &str, words: &str) -> Result<String> {
+    let program = std::env::var_os(variable).with_context(|| format!("{variable} is not set: run `make e2e`"))?;
+    let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(Into::into))?;
+    let mut helm = Command::new(program);
+    helm.args(words.split_whitespace()).arg("--namespace=bittensor");
+    command::run(helm.env("KUBECONFIG", layout.kubeconfig()).current_dir(CHECKOUT))
+}
+
+/// Installs with one Helm, and upgrades with the others in turn. The release does not have the usual name.
+fn install_and_upgrade(first: &str, later: &[&str]) -> Result<()> {
+    let kubectl = Kubectl::of_running_cluster()?;
+    let until_applied = |stake: &str| {
+        wait_until(PATIENCE, "the status of the Network", || {
+            let network = kubectl.json(&["get", "network", "default"])?;
+            let (metadata, status) = (&network["metadata"], &network["status"]);
+            ensure!(network["spec"]["minimumStake"] == stake, "{}", network["spec"]);
+            ensure!(status["observedGeneration"] == metadata["generation"], "{status}");
+            ensure!(status["chain"]["genesisHash"].is_string(), "{status}");
+            Ok(metadata["finalizers"].clone())
+        })
+    };
+    helm(first, "install crds charts/mycelium-crds --create-namespace --wait")?;
+    let values = format!("{} --set=devchain.enabled=true,networkPolicy.namespaces={{default}}", image_tags()?);
+    helm(first, &format!("install tao charts/mycelium --wait {values}"))?;
+    until_applied("1000")?;
+    let own_finalizers = |finalizers: &[&str]| {
+        let metadata = json!({ "name": "default", "finalizers": finalizers });
+        let network = json!({ "apiVersion": "mycelium.network/v1alpha1", "kind": "Network", "metadata": metadata });
+        kubectl.apply(network.to_string().as_bytes())
+    };
+    own_finalizers(&["mycelium.network/test"])?;
+    let finalizers = until_applied("1000")?;
+
+    for (round, program) in later.iter().enumerate() {
+        let stake = format!("200{round}");
+        helm(program, "upgrade crds charts/mycelium-crds --wait")?;
+        let changes = format!("--set-string=network.minimumStake={stake} --set=networkPolicy.enabled=true");
+        helm(program, &format!("upgrade tao charts/mycelium --wait --reuse-values {changes}"))?;
+        ensure!(until_applied(&stake)? == finalizers, "{program} has changed the finalizers");
+    }
+    // The Network would stay after an uninstall.
+    own_finalizers(&[])?;
+    kubectl.run(&["delete", "network", "default", "--timeout=1m"])?;
+    helm(first, "uninstall tao crds --wait").map(drop)
+}
+
+#[test]
+#[ignore = "starts a cluster"]
+fn helm_3_and_4_upgrade_a_network_with_status_and_finalizers() -> Result<()> {
+    ensure!(Kubectl::of_running_cluster().is_err(), "this test needs an empty cluster: run `make e2e`");
+    let result = cluster(&["start", "--cluster=local"])
+        .and_then(|_| install_and_upgrade("HELM_4", &["HELM_4", "HELM"]).context("installed with Helm 4"))
+        .and_then(|()| install_and_upgrade("HELM", &["HELM", "HELM_4"]).context("installed with Helm 3"));
+    let removed = cluster(&["down"]);
+    result.and(removed.map(drop))
+}
