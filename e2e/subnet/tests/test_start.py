@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -31,6 +32,22 @@ def test_process_without_a_library_loads_only_the_finder() -> None:
     added = set(with_hook(code).split()) - set(output(python("bittensor-10"), "-c", code, env={}).split())
     assert {name for name in added if "mycelium" in name} == {"mycelium_hook"}
     assert not added & {"json", "re", "socket", "threading", "typing"}
+
+
+def test_sigterm_ends_process_one_and_its_children_as_usual() -> None:
+    code = """
+import os, signal
+if (child := os.fork()) == 0:
+    os.kill(os.getpid(), signal.SIGTERM)
+    os._exit(0)
+print(os.getpid(), os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), flush=True)
+os.kill(1, signal.SIGTERM) if os.getpid() == 1 else None
+print("survived")
+"""
+    command = ["unshare", "--map-root-user", "--pid", "--fork", str(python("bittensor-10")), "-B", "-c", code]
+    variables = {"PATH": os.environ["PATH"], "PYTHONPATH": str(HOOK / "src")}
+    ended = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+    assert (ended.stdout, ended.returncode) == ("1 -15\n", 143), ended.stderr
 
 
 def test_hidden_sitecustomize_runs_once(tmp_path: Path) -> None:

@@ -117,8 +117,7 @@ impl Fleet {
             "networkRef": { "name": network },
             "hotkeySecretRef": { "name": "hotkey" },
             "wallet": {},
-            // As process 1, the program ignores SIGTERM. Each planned move would wait 30 seconds for it.
-            "template": { "spec": { "containers": [program], "terminationGracePeriodSeconds": 2 } },
+            "template": { "spec": { "containers": [program] } },
         });
         for (field, value) in fields.as_object().into_iter().flatten() {
             spec[field] = value.clone();

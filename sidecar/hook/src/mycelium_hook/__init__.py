@@ -38,6 +38,7 @@ def start() -> None:
     if _Finder not in sys.meta_path:
         sys.meta_path.insert(0, _Finder)
         _find_home()
+        _stop_on_sigterm()
         _run_hidden_sitecustomize()
 
 
@@ -91,6 +92,24 @@ def _find_home() -> None:
         # Child processes must still find the packages of `pip install --user`.
         os.environ.setdefault("PYTHONUSERBASE", os.path.expanduser("~/.local"))
         os.environ["HOME"] = home
+
+
+def _stop_on_sigterm() -> None:
+    """Let SIGTERM end process 1 like any other. The kernel ignores it there, so each move of a pod would wait 30 seconds."""
+    if os.getpid() != 1:
+        return
+    import signal
+
+    def stop(number: int, _frame: object) -> None:
+        os._exit(128 + number)
+
+    def restore_default() -> None:
+        if signal.getsignal(signal.SIGTERM) is stop:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+    if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+        signal.signal(signal.SIGTERM, stop)
+        os.register_at_fork(after_in_child=restore_default)
 
 
 def _run_hidden_sitecustomize() -> None:
