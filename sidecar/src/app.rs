@@ -40,6 +40,8 @@ pub(crate) struct App {
     pub(crate) wallet: OnceLock<Arc<Wallet>>,
     /// Kept current by [`crate::chain::node_status::run`].
     pub(crate) node: watch::Sender<NodeStatus>,
+    /// Whether a `state save` has reported, and has yet to report its last checkpoint.
+    pub(crate) is_saving: watch::Sender<bool>,
 }
 
 impl App {
@@ -73,6 +75,7 @@ impl App {
             wallet: OnceLock::new(),
             reads,
             node,
+            is_saving: watch::Sender::new(false),
             bodies: Budget::new(MEMORY_BYTES_MAX),
         }
     }

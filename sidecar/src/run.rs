@@ -37,6 +37,10 @@ use crate::wallet::Wallet;
 use crate::wallet::files::{self, ColdkeyFile};
 use crate::watched_file::{FileContent, open_optional};
 
+/// If the program ignores SIGTERM, `state save` and the sidecar get that signal together, two seconds before they are killed. The rest of
+/// that time is for the release of the lease.
+const LAST_CHECKPOINT_WAIT: Duration = Duration::from_millis(1200);
+
 /// Runs the sidecar until a signal, or until an error that only a restart can fix.
 ///
 /// # Errors
@@ -194,6 +198,8 @@ impl Sidecar {
             }
         };
         info!(failed = outcome.is_err(), "sidecar is stopping");
+        let mut is_saving = self.api.app.is_saving.subscribe();
+        let _ = tokio::time::timeout(LAST_CHECKPOINT_WAIT, is_saving.wait_for(|is_saving| !is_saving)).await;
         // Every step runs, also after a panic of a task. Otherwise the signer would keep its lease.
         self.stop_serving.cancel();
         self.api.close_watchers();

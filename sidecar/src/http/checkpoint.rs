@@ -166,13 +166,16 @@ pub(crate) async fn add_part(call: Call) -> Outcome<StoredPartBody> {
     path = "/v1/checkpoint/report",
     operation_id = "checkpoint_report",
     tag = "pod",
+    params(("last" = inline(Option<bool>), Query, description = "No checkpoint follows. A sidecar that stops waits a moment for this report")),
     request_body = CheckpointStatus,
     responses(
         (status = 200, description = "Status of the checkpoints", body = CheckpointStatus),
-        (status = 400, description = "`urn:mycelium:invalid-body`: invalid JSON body"),
+        (status = 400, description = "`urn:mycelium:invalid-body`: invalid JSON body\n\n`urn:mycelium:invalid-parameter`: invalid `last`"),
     )
 )]
-pub(crate) fn report(call: Call) -> Outcome<CheckpointStatus> {
+pub(crate) fn report(call: Call, mut query: Query) -> Outcome<CheckpointStatus> {
+    let is_last = query.one("last", |text| text.parse().map_err(|_| "is neither true nor false".to_owned()));
+    query.finish()?;
     let CheckpointStatus { time_ms, bytes, reason, problem } = call.json()?;
     let app = &call.app;
     let reported = || app.node.borrow().checkpoint.as_ref().and_then(|last| Some((last.time_ms?, last.bytes)));
@@ -182,5 +185,6 @@ pub(crate) fn report(call: Call) -> Outcome<CheckpointStatus> {
     let (reason, problem) = (shorten(reason, REASON_CHARS_MAX), shorten(problem, PROBLEM_CHARS_MAX));
     let status = CheckpointStatus { time_ms, bytes: bytes.unwrap_or_default(), reason, problem };
     app.node.send_modify(|node| node.checkpoint = Some(status.clone()));
+    app.is_saving.send_replace(is_last != Some(true));
     Ok(status)
 }

@@ -109,7 +109,7 @@ fn router() -> Router {
         json(path!("v1" / "checkpoint").and(post("/v1/checkpoint", CHECKPOINT_BODY_BYTES_MAX)).then(checkpoint::publish)),
         raw(path!("v1" / "checkpoint" / "parts" / PartSegment).and(get("/v1/checkpoint/parts/{id}", Owner)).and(query()).map(checkpoint::part)),
         json(path!("v1" / "checkpoint" / "parts").and(post("/v1/checkpoint/parts", CHECKPOINT_BODY_BYTES_MAX)).then(checkpoint::add_part)),
-        json(path!("v1" / "checkpoint" / "report").and(post("/v1/checkpoint/report", BODY_BYTES_MAX)).map(checkpoint::report)),
+        json(path!("v1" / "checkpoint" / "report").and(post("/v1/checkpoint/report", BODY_BYTES_MAX)).and(query()).map(checkpoint::report)),
     ];
 
     // Without boxes, the type of the filter and the size of its future would grow with each route.

@@ -100,12 +100,12 @@ pub(super) async fn run(args: &SaveArgs) -> anyhow::Result<()> {
     while !stop.is_cancelled() {
         let Some(result) = saver.save(stop.cancelled()).await else { break };
         let pause = if result.as_ref().is_err_and(Failure::is_temporary) { interval.min(RETRY) } else { interval };
-        saver.report(result).await;
+        saver.report(result, false).await;
         stop.run_until_cancelled(sleep(pause)).await;
     }
     let late = || Err(Failure::unavailable("the last checkpoint took too long: check the group of validators"));
     let result = saver.save(sleep(LAST_DEADLINE)).await.unwrap_or_else(late);
-    saver.report(result).await;
+    saver.report(result, true).await;
     Ok(())
 }
 
@@ -174,7 +174,7 @@ impl Saver {
         self.client.decode(&self.client.post(path, json, None).await?)
     }
 
-    async fn report(&mut self, result: Result<CheckpointStatus, Failure>) {
+    async fn report(&mut self, result: Result<CheckpointStatus, Failure>, is_last: bool) {
         let status = result.unwrap_or_else(|Failure { reason, problem }| CheckpointStatus {
             reason: Some(reason),
             problem: Some(problem),
@@ -185,6 +185,7 @@ impl Saver {
         }
         self.logged.clone_from(&status.problem);
         // A sidecar that misses a report gets the next one.
-        let _ = timeout(REPORT_DEADLINE, self.post::<IgnoredAny>("/v1/checkpoint/report", &status)).await;
+        let path = format!("/v1/checkpoint/report?last={is_last}");
+        let _ = timeout(REPORT_DEADLINE, self.post::<IgnoredAny>(&path, &status)).await;
     }
 }
