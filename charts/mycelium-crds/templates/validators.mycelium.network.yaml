@@ -4554,6 +4554,8 @@ spec:
               rule: "!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.axon) || !has(self.axon.publish) || !self.axon.publish"
             - message: "wallet.mode Mounted excludes failoverAfterSeconds, because the program on a silent Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"
               rule: "!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.failoverAfterSeconds)"
+            - message: "replicas needs the hotkey, because standbys are members of the group: add signer.remote, or set replicas to 1"
+              rule: "!has(self.replicas) || self.replicas == 1 || !has(self.signer) || !has(self.signer.delegate) || has(self.signer.remote)"
           status:
             description: >-
               Observed state of the Validator or Miner. The chain's values are updated even

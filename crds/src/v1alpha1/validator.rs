@@ -53,6 +53,8 @@ use super::{
     .message("wallet.mode Mounted excludes axon.publish, because the sidecar submits nothing: let your program publish the axon, or use mode Sidecar"))]
 #[x_kube(validation = Rule::new("!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.failoverAfterSeconds)")
     .message("wallet.mode Mounted excludes failoverAfterSeconds, because the program on a silent Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"))]
+#[x_kube(validation = Rule::new("!has(self.replicas) || self.replicas == 1 || !has(self.signer) || !has(self.signer.delegate) || has(self.signer.remote)")
+    .message("replicas needs the hotkey, because standbys are members of the group: add signer.remote, or set replicas to 1"))]
 #[serde(rename_all = "camelCase")]
 pub struct ValidatorSpec {
     /// Network of the subnet to validate on. Cannot be changed: delete the Validator and create a new one.

@@ -27,7 +27,7 @@ pub(super) fn containers(node: &NodeObject, spec: &PodSpec, sidecar: &Container)
     let socket =
         EnvVar { name: SOCKET_ENV.into(), value: Some(format!("{SOCKET_DIR}/sidecar.sock")), value_from: None };
     // A checkpoint is in memory as files, as an archive, and in requests.
-    let limit = Quantity(format!("{}Mi", 64 + 4 * checkpoint.max_mib));
+    let limit = Quantity(format!("{}Mi", 64 + 6 * checkpoint.max_mib));
     let requests = [("cpu".into(), Quantity("10m".into())), ("memory".into(), Quantity("16Mi".into()))];
     let container = |name: &str, args: &[String]| Container {
         name: name.into(),

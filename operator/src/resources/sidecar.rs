@@ -46,6 +46,7 @@ const STATE_DIR: &str = "/var/lib/mycelium";
 const SETTINGS_DIR: &str = "/etc/mycelium-node";
 const POLICY_DIR: &str = "/etc/mycelium-policy";
 const SNAPSHOTS_DIR: &str = "/var/lib/mycelium-snapshots";
+pub(super) const SNAPSHOTS_ENV: &str = "MYCELIUM_SNAPSHOT_DIR";
 const STORE_TLS_DIR: &str = "/var/run/secrets/mycelium-store-tls";
 const AUTHORITIES_DIR: &str = "/etc/mycelium-authorities";
 /// Certificates of the public authorities in the sidecar's image.
@@ -282,7 +283,7 @@ fn env(node: &NodeObject, network: &Network) -> Vec<EnvVar> {
         env.push(set("SSL_CERT_DIR", PUBLIC_AUTHORITIES_DIR.into()));
     }
     if snapshot_claim(node, network).is_some() {
-        env.push(set("MYCELIUM_SNAPSHOT_DIR", format!("{SNAPSHOTS_DIR}/{}", node.key.name)));
+        env.push(set(SNAPSHOTS_ENV, format!("{SNAPSHOTS_DIR}/{}", node.key.name)));
     }
     env.extend(store_tls_secret(node, network).map(|_| set("MYCELIUM_STORE_TLS_DIR", STORE_TLS_DIR.into())));
     env.extend(chain_port(&node.spec, network).map(|port| set("MYCELIUM_CHAIN_LISTEN", format!("127.0.0.1:{port}"))));

@@ -14,7 +14,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::mounts::DATA_VOLUME;
-use super::sidecar::STATE_VOLUME;
+use super::sidecar::{SNAPSHOTS_ENV, STATE_VOLUME};
 use super::{checkpoint, claim};
 use crate::model::labels;
 use crate::model::node::{NodeKey, NodeObject};
@@ -47,6 +47,11 @@ pub(crate) fn assign(mut pod: Pod, node: &NodeObject, replica: &Replica) -> Pod 
     }
     if let Some(sidecar) = sidecar_of(&mut pod) {
         let env = sidecar.env.get_or_insert_default();
+        // All replicas write snapshots, and each prunes its own directory of the shared claim.
+        let snapshots = env.iter_mut().filter(|variable| variable.name == SNAPSHOTS_ENV && replica.number > 0);
+        for directory in snapshots.filter_map(|variable| variable.value.as_mut()) {
+            *directory = format!("{}.{}", replicas::base_name(directory), replica.number);
+        }
         env.retain(|variable| variable.name != REPLICA_ENV);
         env.extend((replica.number > 0).then(|| variable(REPLICA_ENV, &replica.number.to_string())));
     }
