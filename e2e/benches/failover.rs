@@ -49,6 +49,8 @@ fn main() -> ExitCode {
             let (seconds, megabytes) = on_new_cluster(standbys::freeze)?;
             Ok(vec![row("failover_standby_s", "s", seconds, 45.0), row("standby_rss_mb", "MB", megabytes, 60.0)])
         }),
-        Bench::new(&["switchover_s"], || Ok(vec![row("switchover_s", "s", on_new_cluster(standbys::drain)?, 10.0)])),
+        Bench::new(&["switchover_s"], || {
+            Ok(vec![row("switchover_s", "s", on_new_cluster(|| standbys::drain(false))?, 10.0)])
+        }),
     ])
 }

@@ -52,8 +52,20 @@ fn standby_continues_from_the_last_checkpoint_after_a_freeze() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster with three nodes"]
 fn standby_continues_with_all_files_after_a_drain() -> Result<()> {
-    println!("switchover_s {:.1}", standbys::drain()?);
+    println!("switchover_s {:.1}", standbys::drain(false)?);
     Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn program_that_ignores_sigterm_keeps_its_files_in_a_drain() -> Result<()> {
+    standbys::drain(true).map(drop)
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn replicas_can_be_added_to_a_running_validator_and_removed() -> Result<()> {
+    standbys::scale()
 }
 
 #[test]

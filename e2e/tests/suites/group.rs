@@ -95,7 +95,7 @@ fn all_members_have_the_same_state() -> Result<()> {
 }
 
 /// Deletes validators of the quickstart with one command, and returns their manifests.
-fn delete(world: &World, names: &[&str]) -> Result<Vec<Value>> {
+fn delete(world: &World, names: &[&str], cascade: &str) -> Result<Vec<Value>> {
     let mut manifests = Vec::new();
     for name in names {
         let live = world.get("validator", name)?;
@@ -103,7 +103,9 @@ fn delete(world: &World, names: &[&str]) -> Result<Vec<Value>> {
         let (version, kind) = (&live["apiVersion"], &live["kind"]);
         manifests.push(json!({ "apiVersion": version, "kind": kind, "metadata": metadata, "spec": live["spec"] }));
     }
-    world.run(&[&["--namespace", NAMESPACE, "delete", "validator", "--wait=false"], names].concat())?;
+    world.run(
+        &[&["--namespace", NAMESPACE, "delete", "validator", "--wait=false", "--cascade", cascade], names].concat(),
+    )?;
     Ok(manifests)
 }
 
@@ -124,7 +126,8 @@ fn remaining_validator_leads_after_the_others_were_deleted() -> Result<()> {
     let world = World::at_rest()?;
     until_leader(&world, "val-1", 3, PATIENCE)?;
     let started = Instant::now();
-    let mut deleted = delete(&world, &["val-1", "val-2"])?;
+    // This is how Argo CD prunes. Kubernetes would delete the pods before the members have left.
+    let mut deleted = delete(&world, &["val-1", "val-2"], "foreground")?;
     until_leader(&world, "val-3", 1, PATIENCE)?;
     println!("two of three deleted: the third led alone after {:?}", started.elapsed());
     let second = deleted.remove(1);
@@ -137,7 +140,7 @@ fn remaining_validator_leads_after_the_others_were_deleted() -> Result<()> {
     world.kubectl.apply(second.to_string().as_bytes())?;
     until_leader(&world, "val-3", 2, PATIENCE)?;
     let started = Instant::now();
-    deleted.extend(delete(&world, &["val-3"])?);
+    deleted.extend(delete(&world, &["val-3"], "background")?);
     until_leader(&world, "val-2", 1, PATIENCE)?;
     println!("leader of two deleted: the other led alone after {:?}", started.elapsed());
     wait_until(PATIENCE, "the deleted Validator to be gone", || {

@@ -43,7 +43,7 @@ ThreadingHTTPServer((sys.argv[1], int(sys.argv[2])), Miner).serve_forever()
 pub(super) struct Fleet {
     pub(super) machines: Machines,
     namespace: TestNamespace,
-    image: String,
+    pub(super) image: String,
     observer: RefCell<Observer>,
     begun: Instant,
 }

@@ -50,10 +50,15 @@ impl Pod {
         lines.filter(|(_, line)| line["event"] == "weights" && line["success"] == true).map(|(time, _)| *time)
     }
 
-    fn holds_lease(&self) -> Result<bool> {
+    /// The status of the sidecar.
+    pub(super) fn status(&self) -> Result<Value> {
         let url = format!("http://{}:{HTTP_PORT}/v1/status", self.address);
         let status = command::run(Command::new("curl").args(["--silent", "--noproxy", "*", "--max-time", "1", &url]))?;
-        Ok(serde_json::from_str::<Value>(&status)?["signer"]["state"] == "held")
+        Ok(serde_json::from_str(&status)?)
+    }
+
+    fn holds_lease(&self) -> Result<bool> {
+        Ok(self.status()?["signer"]["state"] == "held")
     }
 
     fn read_log(&mut self, machines: &Machines, namespace: &str) {

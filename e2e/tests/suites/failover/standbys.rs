@@ -20,17 +20,22 @@ const KEY: &[u8] = b"shared/failover";
 const NOTE: &str = "pathlib.Path.home().joinpath('.bittensor/miners/note')";
 
 /// Starts both validators, and writes a key into the store of `a`. Returns the active pod of `a`.
-fn start(fleet: &Fleet) -> Result<Pod> {
-    let state = json!({ "checkpoint": { "intervalSeconds": 5 } });
-    fleet.deploy("a", &json!({ "replicas": 3, "state": state, "axon": { "exposure": "ClusterIP" } }))?;
+fn start(fleet: &Fleet, mut fields: Value) -> Result<Pod> {
+    fields["replicas"] = json!(3);
+    fields["axon"] = json!({ "exposure": "ClusterIP" });
+    fleet.deploy("a", &fields)?;
     fleet.deploy("b", &json!({}))?;
     fleet.until_weights("b")?;
     let active = fleet.until_weights("a")?;
     until_standbys(fleet)?;
     until_axon_leads_to(fleet, &active)?;
-    let put = || PutRequest { key: KEY.into(), value: KEY.into(), ..PutRequest::default() };
-    fleet.until("a write to the store", || store(fleet, &active, async |mut store| Ok(store.put(put()).await?)))?;
+    put_key(fleet, &active)?;
     Ok(active)
+}
+
+fn put_key(fleet: &Fleet, pod: &Pod) -> Result<()> {
+    let put = || PutRequest { key: KEY.into(), value: KEY.into(), ..PutRequest::default() };
+    fleet.until("a write to the store", || store(fleet, pod, async |mut store| Ok(store.put(put()).await?))).map(drop)
 }
 
 /// Waits until `a` has one active pod and two standbys, each on its own machine. Returns the standbys.
@@ -129,7 +134,7 @@ fn until_eviction_is_refused(fleet: &Fleet, pod: &str) -> Result<()> {
 /// The machine of the active pod freezes and returns. Returns the seconds until the move, and the megabytes of the larger standby.
 pub(crate) fn freeze() -> Result<(f64, f64)> {
     Fleet::run(|fleet| {
-        let old = start(fleet)?;
+        let old = start(fleet, json!({ "state": { "checkpoint": { "intervalSeconds": 5 } } }))?;
         let points = write_note(fleet)?;
         // The status has whole seconds, and a checkpoint of this second may be older than the file.
         let written = k8s_openapi::jiff::Timestamp::now();
@@ -163,9 +168,17 @@ pub(crate) fn freeze() -> Result<(f64, f64)> {
 }
 
 /// The machine of the active pod is drained. Returns the seconds until the move.
-pub(crate) fn drain() -> Result<f64> {
+pub(crate) fn drain(ignores_sigterm: bool) -> Result<f64> {
     Fleet::run(|fleet| {
-        let old = start(fleet)?;
+        // Only the last checkpoint can have the files.
+        let mut fields = json!({ "state": { "checkpoint": { "intervalSeconds": 3600 } } });
+        if ignores_sigterm {
+            let script = "import runpy, signal; signal.signal(15, signal.SIG_IGN); runpy.run_path('validator.py', run_name='__main__')";
+            let program =
+                json!({ "name": PROGRAM, "image": fleet.image, "args": ["python3", "-c", script, "--interval=3"] });
+            fields["template"] = json!({ "spec": { "containers": [program], "terminationGracePeriodSeconds": 5 } });
+        }
+        let old = start(fleet, fields)?;
         let points = write_note(fleet)?;
         let begun = Instant::now();
         let drain = fleet.machines.drain(&old.machine)?;
@@ -189,5 +202,47 @@ pub(crate) fn too_many() -> Result<()> {
             ensure!(ready["status"] == "False" && text(&ready["message"]).contains("replicas"), "{ready}");
             Ok(())
         })
+    })
+}
+
+/// A validator with a key in its store gets standbys, moves to one of them, and loses them again.
+pub(crate) fn scale() -> Result<()> {
+    Fleet::run(|fleet| {
+        fleet.deploy("a", &json!({ "state": {}, "axon": { "exposure": "ClusterIP" } }))?;
+        fleet.deploy("b", &json!({}))?;
+        put_key(fleet, &fleet.until_weights("a")?)?;
+        let points = write_note(fleet)?;
+        let scale = |count: u8| {
+            fleet.kubectl(&[
+                "patch",
+                "validator",
+                "a",
+                "--type=merge",
+                "--patch",
+                &json!({ "spec": { "replicas": count } }).to_string(),
+            ])?;
+            fleet.until(&format!("{count} voters"), || {
+                let status = fleet.active("a")?.status()?;
+                ensure!(items(&status["group"]["voters"]).count() == usize::from(count), "{}", status["group"]);
+                fleet.active("a")
+            })
+        };
+        scale(3)?;
+        until_standbys(fleet)?;
+        fleet.until_condition("a", "StateCopied", "True")?;
+
+        let old = fleet.active("a")?;
+        fleet.kubectl(&["annotate", "validator", "a", "mycelium.network/active-replica=2"])?;
+        let moved = fleet.until_moved("a", &old)?;
+        until_standbys(fleet)?;
+        scale(1)?;
+        let new = fleet.until("one pod without checkpoints", || {
+            let pods = fleet.get("pods", "--selector=mycelium.network/replica-of=a")?;
+            let pod = fleet.active("a")?;
+            ensure!(items(&pods["items"]).count() == 1 && pod.uid != moved.uid && pod.runs, "there are others");
+            Ok(pod)
+        })?;
+        ensure!(new.claims == moved.claims, "{:?} instead of {:?}", new.claims, moved.claims);
+        check_continued(fleet, &new, points)
     })
 }
