@@ -11,6 +11,7 @@ mod reservation;
 mod signer;
 mod state;
 mod status;
+mod updates;
 mod validator;
 mod wallet;
 mod watchdog;
@@ -38,6 +39,7 @@ pub use status::{
     AxonStatus, GroupMemberStatus, LostCommitStatus, NeuronMechanismStatus, NeuronStatus, NodeStatus, PodStatus,
     SidecarStatus,
 };
+pub use updates::{Day, UpdateWindow, UpdatesSpec, UpdatesStatus};
 pub use validator::{Validator, ValidatorSpec};
 pub use wallet::{WalletLibrary, WalletMode, WalletRefusal, WalletSpec, WalletStatus};
 pub use watchdog::{Proof, WatchdogSpec, WatchdogStatus};

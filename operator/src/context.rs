@@ -20,6 +20,7 @@ use crate::model::node::{Kind, NodeKey};
 use crate::probes::chains::Chains;
 use crate::probes::leases::Leases;
 use crate::probes::ports::Ports;
+use crate::probes::registries::Registries;
 use crate::probes::sidecars::Sidecars;
 use crate::resources::pod::DefaultImage;
 use crate::rollout::disruptions::{Disruptions, Rollout};
@@ -36,6 +37,7 @@ pub(crate) struct Context {
     pub(crate) chains: Arc<Chains>,
     pub(crate) sidecars: Arc<Sidecars>,
     pub(crate) ports: Ports,
+    pub(crate) registries: Registries,
     pub(crate) endpoints: Endpoints,
     pub(crate) triggers: Arc<Triggers>,
     pub(crate) recorder: Recorder,

@@ -7,7 +7,7 @@
 //! - `node` and `network` are the reconciles. They do not depend on what triggered them.
 //! - `context` holds what they share.
 //! - `rollout` decides about disruptions, and `telemetry` serves health and metrics.
-//! - `probes` reads chains, sidecars and axons.
+//! - `probes` reads chains, sidecars, axons and registries.
 //! - `cluster` reads from and writes to the API server.
 //! - `resources` builds the Kubernetes objects.
 //! - `model` has the shared types.

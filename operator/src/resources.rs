@@ -17,6 +17,7 @@ pub(crate) mod service_account;
 pub(crate) mod settings;
 pub(crate) mod sidecar;
 pub(crate) mod standby;
+pub(crate) mod update_record;
 pub(crate) mod variables;
 pub(crate) mod wallet;
 

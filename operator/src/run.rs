@@ -31,6 +31,7 @@ use crate::probes::axons::Axons;
 use crate::probes::chains::Chains;
 use crate::probes::leases::Leases;
 use crate::probes::ports::{DialFn, Ports, dial};
+use crate::probes::registries::{CheckFn, Registries, oci};
 use crate::probes::sidecars::{PollFn, Sidecars, poll};
 use crate::resources::pod::DefaultImage;
 use crate::rollout::disruptions::Disruptions;
@@ -51,8 +52,14 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let watches = Arc::new(Watches::default());
     let endpoints = tokio::spawn(admin::serve(args.listen, metrics.clone(), Arc::clone(&watches), stop.clone()));
     let (client, watching) = kube_clients().await?;
-    let clients =
-        Clients { client, watching, connect: Arc::new(SubxtConnect), poll: Arc::new(poll), dial: Arc::new(dial) };
+    let clients = Clients {
+        client,
+        watching,
+        connect: Arc::new(SubxtConnect),
+        poll: Arc::new(poll),
+        dial: Arc::new(dial),
+        check: Arc::new(oci::check),
+    };
     let result = operate(&args, clients, metrics, watches, &stop).await;
     stop.cancel();
     endpoints.await.context("the HTTP server panicked")??;
@@ -71,6 +78,8 @@ pub(crate) struct Clients {
     pub(crate) poll: PollFn,
     /// Connects to the program of a miner.
     pub(crate) dial: DialFn,
+    /// Asks a registry for its newest image.
+    pub(crate) check: CheckFn,
 }
 
 /// Waits for the Lease, and runs the controllers until `stop` or until the Lease is lost.
@@ -168,6 +177,7 @@ async fn run_controllers(ctx: Arc<Context>, stop: CancellationToken) -> anyhow::
     tokio::select! {
         () = controllers => {}
         () = abandoned => {}
+        () = ctx.registries.follow_version_keys(&ctx.chains) => {}
         () = grace_period => tracing::warn!(grace = ?GRACE, "stopping before all reconciles have finished"),
     }
     sidecars.await.context("the task that polls the sidecars panicked")?;
@@ -194,7 +204,7 @@ async fn run_nodes<N: StoredNode>(ctx: &Arc<Context>, trigger: &Trigger<Guarded<
 }
 
 fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
-    let Clients { client, connect, poll, dial, .. } = clients;
+    let Clients { client, connect, poll, dial, check, .. } = clients;
     let (stores, triggers) = (Stores::default(), Arc::new(Triggers::default()));
     let on_chain_change = dispatch::on_chain_change(stores.clone(), Arc::clone(&triggers));
     let on_sidecar_change = dispatch::on_sidecar_change(stores.clone(), Arc::clone(&triggers));
@@ -203,6 +213,7 @@ fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
         chains: Arc::new(Chains::new(connect, on_chain_change)),
         sidecars: Arc::new(Sidecars::new(poll, on_sidecar_change)),
         ports: Ports::new(dial),
+        registries: Registries::new(client.clone(), check, Arc::clone(&triggers)),
         endpoints: Endpoints::default(),
         recorder: Recorder::new(client.clone(), reporter),
         client,

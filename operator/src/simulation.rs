@@ -46,6 +46,7 @@ use crate::cluster::watches::Watches;
 use crate::fixtures::api_server::{ApiServer, ResponseBody, failure, now, respond};
 use crate::fixtures::{GENESIS, hotkey};
 use crate::model::labels;
+use crate::probes::registries::Answer;
 use crate::resources::claim;
 use crate::run::{Clients, operate};
 use crate::telemetry::metrics::Metrics;
@@ -117,6 +118,8 @@ struct World {
     second_chain: FakeChain,
     /// Whether the scenario makes the blocks.
     own_blocks: AtomicBool,
+    /// The newest image of all repositories, and the number of checks.
+    registry: Mutex<(Option<Answer>, u32)>,
     start: Instant,
     /// Decides what happens.
     events: Dice,
@@ -148,6 +151,7 @@ impl World {
             chain: chain.with_genesis(GENESIS.parse().unwrap()).with_block_time(Some(BLOCK_TIME)),
             second_chain: FakeChain::new(NetUid(2), Vec::new()).with_genesis(GENESIS.parse().unwrap()),
             own_blocks: AtomicBool::default(),
+            registry: Mutex::default(),
             start: Instant::now(),
             events: Dice::new(seed),
             chance: Dice::new(seed),
@@ -181,6 +185,14 @@ impl World {
                 watching: self.client(replica, &killed),
                 connect: Arc::new(BTreeMap::from(chains.map(|(url, chain)| (url.to_owned(), chain.clone())))),
                 dial: Arc::new(|_| Box::pin(async { false })),
+                check: {
+                    let world = Arc::clone(&self);
+                    Arc::new(move |_, _| {
+                        let (answer, checks) = &mut *world.registry.lock();
+                        *checks += 1;
+                        Box::pin(std::future::ready(answer.clone().expect("the scenario has a registry")))
+                    })
+                },
                 poll: {
                     let world = Arc::clone(&self);
                     Arc::new(move |address| {

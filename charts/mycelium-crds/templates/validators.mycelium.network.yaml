@@ -4452,6 +4452,97 @@ spec:
                 required:
                 - spec
                 type: object
+              updates:
+                description: |-
+                  Update the image of a container from its registry, and go back if the new one does not work. Default: no updates.
+
+                  Example: `{}`
+                nullable: true
+                properties:
+                  approvedDigest:
+                    description: "Digest of the image that you approve: `sha256:` and 64 hexadecimal digits."
+                    nullable: true
+                    pattern: ^sha256:[0-9a-f]{64}$
+                    type: string
+                  container:
+                    description: "Name of the container in `template`. Default: the first container of `sidecar.containers`, or of the template."
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  delaySeconds:
+                    description: "Seconds for which an image must have been the newest one before the pod gets it, at most 30 days. Default: 0."
+                    format: uint32
+                    maximum: 2592000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  intervalSeconds:
+                    description: |-
+                      Seconds between two checks of the registry, 10 to 86400. A raised version key of the subnet starts a check earlier.
+                      Default: 300.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 10.0
+                    nullable: true
+                    type: integer
+                  plainHttp:
+                    description: "Connect to the registry without TLS, also with the credentials of the pull secret. Default: false."
+                    type: boolean
+                  requireApproval:
+                    description: "Update only to the image with `approvedDigest`. The condition `ImageCurrent` names the digest that waits. Default: false."
+                    type: boolean
+                  tag:
+                    description: "Tag to follow. Default: the tag of the container's image."
+                    nullable: true
+                    pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$
+                    type: string
+                  versions:
+                    description: |-
+                      Follow the highest tag in this range of versions. Tags have the form `1.4.2` or `v1.4.2`, and others are ignored.
+
+                      Example: `">=1.4, <3"`
+                    maxLength: 128
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  window:
+                    description: "Time of the week in which updates start. A rollback does not wait for it. Default: any time."
+                    nullable: true
+                    properties:
+                      days:
+                        description: "Days on which the window opens. Default: all days."
+                        items:
+                          description: A day of the week.
+                          enum:
+                          - Mon
+                          - Tue
+                          - Wed
+                          - Thu
+                          - Fri
+                          - Sat
+                          - Sun
+                          type: string
+                        maxItems: 7
+                        type: array
+                      end:
+                        description: >-
+                          Time at which the window closes, as `HH:MM` in UTC. If this is not after
+                          `start`, it closes on the next day.
+                        pattern: ^([01][0-9]|2[0-3]):[0-5][0-9]$
+                        type: string
+                      start:
+                        description: Time at which the window opens, as `HH:MM` in UTC.
+                        pattern: ^([01][0-9]|2[0-3]):[0-5][0-9]$
+                        type: string
+                    required:
+                    - end
+                    - start
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: "updates has tag and versions: remove one of them"
+                  rule: "!has(self.tag) || !has(self.versions)"
               wallet:
                 description: |-
                   Give a wallet to a program that uses the Bittensor SDK or Fiber, so that the program runs unmodified. Applies to the
@@ -4932,6 +5023,26 @@ spec:
                 - synced
                 - version
                 type: object
+              updates:
+                description: Images that `spec.updates` has found. Absent without that field.
+                nullable: true
+                properties:
+                  available:
+                    description: >-
+                      Newest image in the registry, if it is another one. The condition
+                      `ImageCurrent` shows what it waits for.
+                    nullable: true
+                    type: string
+                  failed:
+                    description: The last 20 images that were rolled back.
+                    items:
+                      type: string
+                    type: array
+                  image:
+                    description: Image that the pod runs or gets, with its digest.
+                    nullable: true
+                    type: string
+                type: object
               wallet:
                 description: Wallet of the program. Absent without `spec.wallet`.
                 nullable: true
@@ -4997,7 +5108,7 @@ spec:
                 nullable: true
                 properties:
                   countingSinceBlock:
-                    description: Block since which the pod has had no hindrance.
+                    description: Block from which the deadline is counted, unless there are newer weights.
                     format: uint64
                     minimum: 0.0
                     nullable: true
@@ -5006,6 +5117,12 @@ spec:
                     description: >-
                       Block at which the operator rolls the pod back or restarts it, unless the pod
                       works by then.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  hinderedSinceBlock:
+                    description: Block at which the hindrance began.
                     format: uint64
                     minimum: 0.0
                     nullable: true
@@ -5038,6 +5155,9 @@ spec:
                     - Weights
                     nullable: true
                     type: string
+                  recounted:
+                    description: Whether a hindrance has started the count again since the last weights.
+                    type: boolean
                   run:
                     description: Hash of the pod and its images, once the pod has been ready.
                     nullable: true

@@ -39,6 +39,8 @@ pub const WALLET_HOOK: &str = "WalletHook";
 pub const WALLET_REQUESTS: &str = "WalletRequests";
 /// The running pod matches the spec. If not, reason and message show what the operator waits for, or what was rejected.
 pub const UP_TO_DATE: &str = "UpToDate";
+/// The pod has the newest image that `spec.updates` follows. Absent without that field.
+pub const IMAGE_CURRENT: &str = "ImageCurrent";
 /// The endpoint answers without a long wait for its rate limit. If this stays false, the fleet needs its own node.
 pub const ENDPOINT_SUFFICIENT: &str = "EndpointSufficient";
 /// The nodes use the endpoints of the Network's spec. A new endpoint must answer first.
@@ -159,6 +161,23 @@ pub mod reason {
     pub const HOTKEY_SHARED: &str = "HotkeyShared";
     /// The resource is being deleted.
     pub const DELETING: &str = "Deleting";
+
+    /// A new image waits for its delay, its window, or the next weights.
+    pub const UPDATE_PENDING: &str = "UpdatePending";
+    /// A new image waits for `updates.approvedDigest`.
+    pub const AWAITING_APPROVAL: &str = "AwaitingApproval";
+    /// A new image is on trial.
+    pub const UPDATING: &str = "Updating";
+    /// The newest image was rolled back.
+    pub const UPDATE_FAILED: &str = "UpdateFailed";
+    /// The registry lacks the repository, the tag, or a version in the range.
+    pub const IMAGE_NOT_FOUND: &str = "ImageNotFound";
+    /// The registry does not answer.
+    pub const REGISTRY_UNREACHABLE: &str = "RegistryUnreachable";
+    /// The registry has reported its rate limit.
+    pub const REGISTRY_RATE_LIMITED: &str = "RegistryRateLimited";
+    /// The registry refuses the pod's pull secrets.
+    pub const REGISTRY_DENIED: &str = "RegistryDenied";
 
     /// The validator is a learner of the Raft group.
     pub const LEARNER: &str = "Learner";

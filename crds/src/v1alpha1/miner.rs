@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AxonExposure, AxonSpec, FailoverSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides,
-    SignerSpec, StateSpec, StorageSpec, WalletSpec, WatchdogSpec,
+    SignerSpec, StateSpec, StorageSpec, UpdatesSpec, WalletSpec, WatchdogSpec,
 };
 
 /// Desired state of the Miner.
@@ -99,6 +99,11 @@ pub struct MinerSpec {
     /// When a changed pod whose axon does not answer is rolled back. Default: after 75 blocks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogSpec>,
+    /// Update the image of a container from its registry, and go back if the new one does not work. Default: no updates.
+    ///
+    /// Example: `{}`
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub updates: Option<UpdatesSpec>,
     /// Accept a `template` with privileged containers, capabilities such as `SYS_ADMIN`, host paths such as the Docker socket,
     /// `hostPID` or `shareProcessNamespace`. Such a container can read the hotkeys of all pods on its Kubernetes node: use
     /// `signer.remote`, or a Kubernetes node for this pod alone. Default: false.

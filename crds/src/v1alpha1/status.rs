@@ -5,7 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{CheckpointStatus, ReplicaStatus, WalletStatus, WatchdogStatus};
+use super::{CheckpointStatus, ReplicaStatus, UpdatesStatus, WalletStatus, WatchdogStatus};
 
 /// Observed state of the Validator or Miner. The chain's values are updated even while the pod is stopped.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
@@ -33,6 +33,9 @@ pub struct NodeStatus {
     /// Whether the pod works, and when the operator gives it up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogStatus>,
+    /// Images that `spec.updates` has found. Absent without that field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub updates: Option<UpdatesStatus>,
     /// State of the sidecar. Absent while the sidecar does not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar: Option<SidecarStatus>,

@@ -53,7 +53,13 @@ pub struct WatchdogStatus {
     /// Block at which the pod was ready for the first time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_block: Option<u64>,
-    /// Block since which the pod has had no hindrance.
+    /// Block at which the hindrance began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hindered_since_block: Option<u64>,
+    /// Whether a hindrance has started the count again since the last weights.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recounted: bool,
+    /// Block from which the deadline is counted, unless there are newer weights.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub counting_since_block: Option<u64>,
     /// Block of the validator's newest weights or commit, in any mechanism.

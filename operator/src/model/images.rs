@@ -37,6 +37,11 @@ pub(crate) fn of(pod: &Pod) -> Images {
         .collect()
 }
 
+/// The digest that a container runs. A machine that has an image from several repositories reports any of them.
+pub(crate) fn running_digest<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+    digest(&containers(pod).find(|(container, _)| container.name == name)?.1.image_id)
+}
+
 pub(crate) fn digest(image: &str) -> Option<&str> {
     Some(image.split_once('@')?.1)
 }

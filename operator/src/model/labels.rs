@@ -51,6 +51,8 @@ pub(crate) const SIDECAR_IMAGE: &str = "mycelium.network/sidecar-image";
 pub(crate) const SIDECAR_CHANGED: &str = "mycelium.network/sidecar-changed";
 /// Annotation of a pod that was made from the last working one, because the spec is invalid or a shared change is not proven.
 pub(crate) const RESTORED: &str = "mycelium.network/restored";
+/// Annotation of a pod: the image that `spec.updates` has put in place of the template's, as JSON.
+pub(crate) const UPDATE: &str = "mycelium.network/update";
 /// Annotation of a pod: the port at which it receives the requests of peers.
 pub(crate) const AXON_PORT: &str = "mycelium.network/axon-port";
 /// Annotation: name of the signing Lease that the pod may hold.

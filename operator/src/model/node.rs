@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crds::v1alpha1::{
     AxonSpec, CheckpointSpec, FailoverSpec, KeyRef, Miner, Network, NodeStatus, PodTemplate, ReservationHolder,
-    SecretKeyRef, SidecarOverrides, SignerSpec, StateSpec, StorageSpec, Validator, WalletMode, WalletSpec,
+    SecretKeyRef, SidecarOverrides, SignerSpec, StateSpec, StorageSpec, UpdatesSpec, Validator, WalletMode, WalletSpec,
     WatchdogSpec,
 };
 use k8s_openapi::NamespaceResourceScope;
@@ -98,6 +98,7 @@ pub(crate) struct NodeSpec {
     pub(crate) wallet: Option<WalletSpec>,
     pub(crate) state: Option<StateSpec>,
     pub(crate) watchdog: WatchdogSpec,
+    pub(crate) updates: Option<UpdatesSpec>,
     pub(crate) allow_host_access: bool,
     pub(crate) axon: AxonSpec,
     pub(crate) storage: StorageSpec,
@@ -280,6 +281,7 @@ impl Node for Validator {
             wallet: spec.wallet.clone(),
             state: spec.state.clone(),
             watchdog: spec.watchdog.clone().unwrap_or_default(),
+            updates: spec.updates.clone(),
             allow_host_access: spec.allow_host_access,
             axon: spec.axon.clone(),
             storage: spec.storage.clone(),
@@ -316,6 +318,7 @@ impl Node for Miner {
             wallet: spec.wallet.clone(),
             state: spec.state.clone(),
             watchdog: spec.watchdog.clone().unwrap_or_default(),
+            updates: spec.updates.clone(),
             allow_host_access: spec.allow_host_access,
             axon: spec.axon.clone(),
             storage: spec.storage.clone(),

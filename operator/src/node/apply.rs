@@ -25,7 +25,7 @@ use crate::model::node::NodeObject;
 use crate::model::replicas::Placement;
 use crate::model::{labels, machine};
 use crate::node::observe::Observed;
-use crate::node::plan::{ApplyPhase, Disruption, DisruptionMethod, Plan, Step};
+use crate::node::plan::{ApplyPhase, Disruption, DisruptionMethod, Plan, Step, UpdatesReport};
 use crate::probes::sidecars::PollResult;
 use crate::rollout::decide::{Decision, DisruptionReason};
 
@@ -44,6 +44,7 @@ pub(crate) struct Outcome {
     pub(crate) requeue_now: bool,
     /// Requeue delay for a step that has to wait.
     pub(crate) requeue_after: Option<Duration>,
+    pub(crate) updates: Option<UpdatesReport>,
     /// Events to publish.
     pub(crate) messages: Vec<EventMessage>,
 }
@@ -52,8 +53,8 @@ pub(crate) struct Outcome {
 pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed, plan: Plan) -> Result<Outcome, Error> {
     let behind = plan.rolled_back.map(|message| (reason::ROLLED_BACK, message));
     let rejected = observed.config_problem.clone();
-    let mut outcome = Outcome { behind, rejected, requeue_after: plan.requeue_after, ..Outcome::default() };
-    outcome.waits_for_machine = plan.waits_for_machine;
+    let Plan { requeue_after, updates, waits_for_machine, .. } = plan;
+    let mut outcome = Outcome { rejected, behind, waits_for_machine, requeue_after, updates, ..Outcome::default() };
     if let Some((claim, hotkey)) = &plan.label_claim {
         let patch = json!({ "metadata": { "labels": { labels::HOTKEY: hotkey.to_string() } } });
         ctx.writer().patch_claim(&node.key.namespace, claim, &patch).await?;
@@ -98,6 +99,7 @@ async fn apply_object(ctx: &Context, node: &NodeObject, observed: &Observed, ste
         Step::Service(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::Claim(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::Settings(desired) | Step::Variables(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::Updates(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::RoleBinding(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         // Sidecars write into their Leases all the time, so Leases are not watched. One that is missing stops its sidecar.
         Step::Lease(desired) if observed.pod.is_none() || misses_lease(&observed.sidecar) => {
@@ -183,6 +185,7 @@ async fn apply_step(
         | Step::Service(_)
         | Step::Claim(_)
         | Step::Settings(_)
+        | Step::Updates(_)
         | Step::Variables(_)
         | Step::Lease(_) => {}
     }
@@ -276,6 +279,7 @@ async fn disrupt(
         DisruptionReason::Hotkey => "the node gets another hotkey",
         DisruptionReason::Rollback => "it does not work, and the last working pod returns",
         DisruptionReason::Stalled => "it has set no weights for the epochs of watchdog.restartAfterEpochs",
+        DisruptionReason::Edit if node.spec.updates.is_some() => "the spec has changed, or its image is updated",
         DisruptionReason::Edit => "the spec has changed",
         DisruptionReason::Upgrade => "the Network's settings have changed",
     };

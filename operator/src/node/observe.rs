@@ -12,22 +12,25 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, ListParams};
 use sidecar_util::{Hotkey, NetUid};
 
-use crate::cluster::caches::Reserved;
+use crate::cluster::caches::{Record, Reserved};
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
 use crate::model::node::{Kind, NodeObject};
 use crate::model::replicas::{Placement, base_name};
 use crate::node::axon_address;
 use crate::probes::chains::ChainState;
+use crate::probes::registries::Checked;
 use crate::probes::sidecars::PollResult;
 use crate::resources::last_good::{self, LastGood};
 use crate::resources::ports::SidecarPorts;
+use crate::resources::update_record::UpdateRecord;
 use crate::resources::{claim, service, settings};
 
 mod key_files;
 mod placement;
 mod reservations;
 mod trial;
+mod updates;
 mod volumes;
 
 #[cfg(test)]
@@ -78,6 +81,9 @@ pub(crate) struct Observed {
     pub(crate) axon_answers: bool,
     /// The shared changes that the next pod may have. Only known while there is no pod.
     pub(crate) cleared_changes: Option<BTreeSet<String>>,
+    pub(crate) update_record: Option<UpdateRecord>,
+    /// The newest image that `spec.updates` follows.
+    pub(crate) registry: Checked,
     pub(crate) sidecar: PollResult,
     /// Hash of the Network's file as it stands in the node's namespace; `None` while it is not known to stand there.
     pub(crate) config_version: Option<String>,
@@ -162,7 +168,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         network,
         ..Observed::default()
     };
-    Ok(trial::complete(ctx, node, observed))
+    Ok(trial::complete(ctx, node, updates::complete(ctx, node, observed)))
 }
 
 /// Address of a pod's sidecar while the pod is there to stay.
@@ -182,7 +188,9 @@ pub(crate) fn sidecar_address(pod: &Pod) -> Option<SocketAddr> {
 async fn last_good(ctx: &Context, node: &NodeObject, pod: Option<&Pod>) -> Result<Option<LastGood>, Error> {
     let name = last_good::name(&node.key);
     let Some(proven) = ctx.caches.config_maps.get(&node.key.namespace, &name) else { return Ok(None) };
-    if let Some(record) = proven.zip(pod).and_then(|(proven, pod)| proven.with(pod)) {
+    if let (Some(Record::Proven(proven)), Some(pod)) = (proven, pod)
+        && let Some(record) = proven.with(pod)
+    {
         return Ok(Some(record));
     }
     let record = get::<ConfigMap>(ctx, &node.key.namespace, &name).await?;

@@ -39,6 +39,9 @@ mod failover;
 mod owners;
 mod standbys;
 mod trial;
+mod updates;
+
+pub(crate) use updates::UpdatesReport;
 
 /// One change in the cluster.
 #[derive(Debug, Clone, PartialEq)]
@@ -62,6 +65,8 @@ pub(crate) enum Step {
     Settings(Box<ConfigMap>),
     /// Environment variables of the program.
     Variables(Box<ConfigMap>),
+    /// What `spec.updates` has decided.
+    Updates(Box<ConfigMap>),
     /// Make the pod; there is none.
     CreatePod(Box<Pod>),
     /// Change what may be changed in a running pod.
@@ -115,6 +120,7 @@ impl Step {
             | Self::Service(_)
             | Self::Claim(_)
             | Self::Settings(_)
+            | Self::Updates(_)
             | Self::Variables(_) => ApplyPhase::Objects,
             Self::RoleBinding(_) => ApplyPhase::RoleBinding,
             _ => ApplyPhase::Pod,
@@ -205,6 +211,7 @@ pub(crate) struct Plan {
     pub(crate) rolled_back: Option<String>,
     /// Why the pod has not left a machine that is not available.
     pub(crate) waits_for_machine: Option<String>,
+    pub(crate) updates: Option<UpdatesReport>,
     /// Requeue delay, for decisions that depend on time.
     pub(crate) requeue_after: Option<Duration>,
 }
@@ -283,7 +290,7 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
         axon,
         restart: observed.restart,
     };
-    let asked_for = pod(node, context);
+    let asked_for = updates::follow(&mut plan, node, observed, pod(node, context), now);
     if observed.pod.as_ref().is_some_and(|live| is_asked_in_earlier_form(live, node, context)) {
         let annotations = json!({ labels::ASKED: Revision::of(&asked_for).asked });
         plan.steps.push(Step::PatchPod(json!({ "metadata": { "annotations": annotations } })));
@@ -346,7 +353,7 @@ fn plan_pod(
         wanted = record.pod_again(asked_for, leases.next());
         plan.rolled_back = Some(trial::rolled_back(node, record, failure));
         // The failure can be taken off the record, and that is not watched.
-        plan.requeue_after = Some(trial::PROVEN_AFTER);
+        plan.requeue_within(trial::PROVEN_AFTER);
     }
     if !failover::plan(plan, node, observed, now) {
         plan_active(plan, node, observed, leases, (asked_for, &wanted), now);

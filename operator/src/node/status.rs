@@ -29,6 +29,7 @@ use crate::probes::sidecars::PollResult;
 mod ready;
 mod replicas;
 mod unregistered;
+mod updates;
 pub(crate) mod wallet;
 mod weights;
 
@@ -49,6 +50,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             None => node.status.neuron.clone(),
         },
         lost_commits: weights::lost_commits(node, observed, neuron),
+        updates: updates::status(node, outcome),
         watchdog: super::watchdog::status(node, observed, now),
         sidecar: match &observed.sidecar {
             PollResult::NotPolled => node.status.sidecar.clone(),
@@ -145,6 +147,7 @@ fn verdicts(
     verdicts.extend(wallet::verdicts(node, observed, wallet, now));
     keep_what_is_not_known_yet(&mut verdicts, node, observed);
     verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, blocked.as_ref())));
+    verdicts.extend(updates::verdict(node, outcome));
     let waiting = outcome.waits_for_machine.clone().map(|message| Verdict::no(reason::WAITING_FOR_MACHINE, message));
     let ready = waiting.unwrap_or_else(|| ready::ready(&verdicts, node, observed, now));
     verdicts.insert(0, (c::READY, ready));

@@ -1,6 +1,6 @@
 //! Counts the blocks in which a pod could have worked, and computes its deadline. Pure.
 //!
-//! The count is in the status, so it survives a restart of the operator. It starts again after each hindrance, because a program
+//! The count is in the status, so it survives a restart of the operator. It starts again after a hindrance, because a program
 //! that failed to set weights during an outage may try again only in the next epoch. `plan/trial.rs` acts on the result.
 
 use std::time::Duration;
@@ -43,13 +43,12 @@ pub(crate) fn status(node: &NodeObject, observed: &Observed, now: Timestamp) -> 
         let has_started = observed.chain.problem.is_none() && pod.is_some_and(|pod| has_started(pod, now));
         status.run = run.filter(|_| has_started);
         status.started_block = has_started.then_some(metagraph.block);
-        status.counting_since_block = None;
+        (status.counting_since_block, status.recounted) = (None, false);
     }
 
     if !matches!(observed.sidecar, PollResult::NotPolled) {
         status.hindrance = hindrance(node, observed).map(str::to_owned);
-        let counts = status.run.is_some() && status.hindrance.is_none();
-        status.counting_since_block = counts.then(|| status.counting_since_block.unwrap_or(metagraph.block));
+        count(&mut status, metagraph);
     }
     if node.key.kind == Kind::Validator {
         note_weights(&mut status, neuron(node, observed).and_then(|neuron| newest_weights(metagraph, neuron)));
@@ -78,20 +77,38 @@ fn has_started(pod: &Pod, now: Timestamp) -> bool {
     pod_health::is_ready(pod) && sidecar_changed(pod).is_none_or(has_restarted)
 }
 
+/// A busy endpoint can fail for moments in each epoch. So of the short hindrances, only the first one starts the count again.
+fn count(status: &mut WatchdogStatus, metagraph: &Metagraph) {
+    if status.hindrance.is_some() {
+        status.hindered_since_block.get_or_insert(metagraph.block);
+        return;
+    }
+    let lasted = status.hindered_since_block.take().map(|since| metagraph.block.saturating_sub(since));
+    if status.counting_since_block.is_none() {
+        status.counting_since_block = status.run.as_ref().map(|_| metagraph.block);
+    } else if lasted.is_some_and(|blocks| blocks > period(metagraph) / 8 || !status.recounted) {
+        (status.counting_since_block, status.recounted) = (Some(metagraph.block), true);
+    }
+}
+
 fn newest_weights(metagraph: &Metagraph, neuron: &Neuron) -> Option<u64> {
     metagraph.mechanisms_of(neuron).filter(|values| values.has_set_weights).map(|values| values.last_update).max()
 }
 
 fn note_weights(status: &mut WatchdogStatus, newest: Option<u64>) {
-    if let (Some(before), Some(newest), Some(since)) =
-        (status.newest_weights_block, newest, status.counting_since_block)
-        && (since..newest).contains(&before)
-    {
+    let before = std::mem::replace(&mut status.newest_weights_block, newest);
+    let Some(newest) = newest.filter(|newest| Some(*newest) > before) else { return };
+    let was_hindered = std::mem::take(&mut status.recounted) || status.hindrance.is_some();
+    let Some(before) = before.filter(|before| status.started_block.is_some_and(|started| started <= *before)) else {
+        return;
+    };
+    let gap = newest - before;
+    status.interval_blocks = Some(match status.interval_blocks {
+        None => gap,
+        Some(usual) if was_hindered && gap > usual => usual,
         // One short gap, such as between two mechanisms, must not hide the long ones.
-        let faded = status.interval_blocks.map_or(0, |interval| interval - interval / 4);
-        status.interval_blocks = Some(faded.max(newest - before));
-    }
-    status.newest_weights_block = newest;
+        Some(usual) => gap.max(usual - usual / 4),
+    });
 }
 
 /// What keeps the node from working, unless its pod is to blame.
@@ -215,7 +232,10 @@ pub(crate) fn standing(node: &NodeObject, observed: &Observed, now: Timestamp) -
 }
 
 fn deadline(node: &NodeObject, observed: &Observed, metagraph: &Metagraph, status: &WatchdogStatus) -> Option<u64> {
-    let since = status.counting_since_block?.max(status.newest_weights_block.unwrap_or(0));
+    let since = status
+        .counting_since_block
+        .filter(|_| status.hindrance.is_none())?
+        .max(status.newest_weights_block.unwrap_or(0));
     let epochs = |epochs: u32| u64::from(epochs) * period(metagraph) + period(metagraph) / 2;
     let spec = &node.spec.watchdog;
     let blocks = match node.key.kind {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crds::v1alpha1::Network;
 use kube::ResourceExt as _;
 use parking_lot::Mutex;
-use sidecar_metagraph::{ChainConfig, ChainProblem, ChainView, Connect, Querier};
+use sidecar_metagraph::{At, ChainConfig, ChainProblem, ChainView, Connect, Querier};
 use sidecar_util::{BlockHash, Endpoint, Metagraph, NetUid};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -167,6 +167,15 @@ impl Chains {
     pub(crate) fn state(&self, network: &Network) -> ChainState {
         let chains = self.by_network.lock();
         chains.get(&network.name_any()).map(|chain| ChainState::from(&**chain.view.borrow())).unwrap_or_default()
+    }
+
+    /// The lowest version key with which the Network's subnet accepts weights; `None` if it cannot be read now.
+    pub(crate) async fn version_key(&self, network: &str) -> Option<u64> {
+        let (handle, netuid) =
+            self.by_network.lock().get(network).map(|chain| (chain.querier.handle(), chain.source.netuid))?;
+        handle.view().is_synced().then_some(())?;
+        let read = handle.reads().hyperparameters(netuid, At::Head).await.ok()?;
+        read.value?.values.get("weights_version")?.integer()
     }
 
     /// Closes every connection.

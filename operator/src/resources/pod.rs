@@ -294,7 +294,7 @@ fn add_pull_secrets(names: &[String], spec: &mut PodSpec) {
 }
 
 /// The containers and init containers with these names.
-pub(super) fn named<'a>(spec: &'a mut PodSpec, names: &'a [String]) -> impl Iterator<Item = &'a mut Container> {
+pub(crate) fn named<'a>(spec: &'a mut PodSpec, names: &'a [String]) -> impl Iterator<Item = &'a mut Container> {
     let all = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
     all.filter(|container| names.contains(&container.name))
 }

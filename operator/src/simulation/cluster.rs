@@ -23,7 +23,7 @@ use crate::fixtures::{GENESIS, status_body};
 use crate::resources::lease;
 
 const NAMESPACE: &str = "/api/v1/namespaces/default";
-/// Pods that run this image never become ready.
+/// Pods whose image has `broken` in its name never become ready.
 pub(super) const BROKEN: &str = "example/broken";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -189,9 +189,7 @@ impl Cluster {
         if !object["metadata"]["deletionTimestamp"].is_null() && pod.stage != Stage::Ending {
             (pod.stage, pod.due) = (Stage::Ending, wait(1..8));
         }
-        let works = |object: &Value| {
-            !stalled && !images(object).iter().any(|image| image.as_str().unwrap().starts_with(BROKEN))
-        };
+        let works = |object: &Value| !stalled && !images(object).iter().any(is_broken);
         if pod.stage == Stage::Running
             && (pod.images != images(object) || pod.ready != works(object))
             && pod.due.is_none()
@@ -446,6 +444,10 @@ pub(super) fn change(server: &ApiServer, path: &str, change: impl FnOnce(&mut Va
     }
 }
 
+fn is_broken(image: &Value) -> bool {
+    image.as_str().unwrap().contains("broken")
+}
+
 fn images(pod: &Value) -> Vec<Value> {
     let containers = [&pod["spec"]["initContainers"], &pod["spec"]["containers"]];
     containers.into_iter().flat_map(|all| all.as_array().unwrap()).map(|container| container["image"].clone()).collect()
@@ -485,7 +487,7 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
 fn set_status(server: &ApiServer, path: &str, pod: &Pod) {
     let ready = if pod.ready { "True" } else { "False" };
     let condition = |type_: &str, status: &str| json!({ "type": type_, "status": status, "lastTransitionTime": now() });
-    let broken = pod.images.iter().any(|image| image.as_str().unwrap().starts_with(BROKEN));
+    let broken = pod.images.iter().any(is_broken);
     let state = if broken { json!({ "waiting": { "reason": "CrashLoopBackOff" } }) } else { json!({ "running": {} }) };
     change(server, path, |object| {
         let container = json!({

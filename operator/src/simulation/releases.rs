@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::model::feed::{FeedProblem, Release};
 
 /// A program that sets weights. All others set none.
 const WORKING: &str = "example/weights";
@@ -49,7 +50,7 @@ impl Fleet {
             let block = self.block.fetch_add(1, Ordering::Relaxed) + 1;
             for (index, chain) in [&self.world.chain, &self.world.second_chain].into_iter().enumerate() {
                 let program = self.world.cluster.lock().program(&format!("validator-{}", VALIDATORS[index].0));
-                let works = program.is_some_and(|image| image.starts_with(WORKING) && !image.contains("idle"));
+                let works = program.is_some_and(|image| image.contains(WORKING) && !image.contains("idle"));
                 if works && block % TEMPO >= TEMPO / 2 && self.epochs.lock()[index].insert(block / TEMPO) {
                     last_updates[index] = block;
                 }
@@ -134,6 +135,37 @@ fn an_edit_without_weights_is_rolled_back_although_the_operator_restarts() {
         fleet.until(2, "the rollback", || reason_of(&fleet.status("v1"), "UpToDate") == "RolledBack").await;
         fleet.pass(2).await;
         assert_eq!(fleet.missed(), [1, 0]);
+    });
+}
+
+#[test]
+fn each_bad_release_costs_at_most_one_epoch_and_the_spec_stays() {
+    play(async |world| {
+        let release = |tag: &str, digit: &str| {
+            let digest = format!("sha256:{}", digit.repeat(64));
+            world.registry.lock().0 = Some(Ok(Release { tag: tag.into(), digest }));
+        };
+        world.registry.lock().0 = Some(Err(FeedProblem { reason: "RegistryUnreachable", message: "down".into() }));
+        let fleet = Fleet::start(Arc::clone(&world), |spec| spec["updates"] = json!({ "intervalSeconds": 60 })).await;
+        let all_have =
+            |reason: &str| VALIDATORS.iter().all(|(name, _)| reason_of(&fleet.status(name), "ImageCurrent") == reason);
+        assert!(all_have("RegistryUnreachable") && world.registry.lock().1 <= 5, "the checks are shared, and back off");
+        let spec = || world.server.get(&path_of("v1", "Validator")).unwrap()["spec"].take();
+        let before = spec();
+
+        release("good", "1");
+        fleet.until(6, "the good release", || all_have("AsExpected")).await;
+        assert_eq!(fleet.missed(), [0, 0]);
+        *world.faults.lock() = Faults { refused: 0.02, lost: 0.02, killed: 0.02 };
+        for (tag, digit, missed) in [("broken", "2", 0), ("idle", "3", 1)] {
+            release(tag, digit);
+            let has_failed = |name: &str| fleet.status(name)["updates"]["failed"].to_string().contains(tag);
+            fleet.until(4, "the rollback", || has_failed("v1") && has_failed("w1")).await;
+            fleet.pass(2).await;
+            assert!(all_have("UpdateFailed") && fleet.pod("v1").to_string().contains("weights:good@"));
+            assert!(fleet.missed().iter().all(|found| *found <= missed), "{tag}: {:?}", fleet.missed());
+        }
+        assert_eq!(spec(), before);
     });
 }
 

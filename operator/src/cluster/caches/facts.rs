@@ -19,6 +19,7 @@ use crate::model::labels;
 use crate::model::machine::Machine;
 use crate::resources::mounts::DATA_VOLUME;
 use crate::resources::sidecar::{SETTINGS_VOLUME, STATE_VOLUME};
+use crate::resources::update_record::UpdateRecord;
 use crate::resources::wallet::{HOOK_VOLUME, WALLET_VOLUME};
 use crate::resources::{last_good, service};
 
@@ -91,12 +92,20 @@ impl Cached for Node {
     }
 }
 
+/// The ConfigMaps whose content a reconcile reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Record {
+    /// The last working pod, if no later one has failed.
+    Proven(Box<last_good::Proven>),
+    Updates(Box<UpdateRecord>),
+}
+
 impl Cached for ConfigMap {
-    /// Of the record of a working pod: which pod that is, if no later one has failed.
-    type Facts = Option<last_good::Proven>;
+    type Facts = Option<Record>;
 
     fn facts(&self) -> Self::Facts {
-        last_good::Proven::of(self)
+        let proven = last_good::Proven::of(self).map(|proven| Record::Proven(Box::new(proven)));
+        proven.or_else(|| Some(Record::Updates(Box::new(UpdateRecord::read(self)?))))
     }
 
     fn cache(caches: &Caches) -> &Cache<Self> {

@@ -16,6 +16,7 @@ use crate::resources::pod::DefaultImage;
 
 mod programs;
 mod trial;
+mod updates;
 mod upgrade;
 
 const IMAGE: &str = "example/sidecar:1";
@@ -41,6 +42,7 @@ fn kinds(steps: &[Step]) -> Vec<&'static str> {
         Step::PatchNamedPod(..) => "patch named pod",
         Step::PullImages(..) => "pull images",
         Step::PatchClaim(..) => "patch claim",
+        Step::Updates(_) => "updates",
         Step::CreatePod(_) => "create pod",
         Step::PatchPod(_) => "patch pod",
         Step::DeletePod(_) => "delete pod",

@@ -83,7 +83,7 @@ pub(super) fn try_out(
             Kind::Miner => "its axon has not answered in time",
         };
         let is_idle = is_late && awaits_work && !observed.axon_answers;
-        if let Some(why) = fault(plan, node, live, now).or_else(|| is_idle.then(|| idle.to_owned())) {
+        if let Some(why) = fault(plan, node, live, now).or_else(|| is_idle.then(|| with_restarts(idle, live))) {
             let failure = Some(Failure { revision: revision.to_string(), why });
             plan.steps.push(Step::Remember(Box::new(LastGood { failure, ..record.clone() })));
             return true;
@@ -95,6 +95,15 @@ pub(super) fn try_out(
     let is_stalled = is_late && !awaits_work;
     plan.steps.extend(is_stalled.then(|| stop(DisruptionReason::Stalled)));
     is_stalled
+}
+
+/// A program that crashes can miss its deadline before the kubelet reports a failure.
+fn with_restarts(why: &str, live: &Pod) -> String {
+    let mut containers = live.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+    match containers.find(|container| container.restart_count > 0) {
+        Some(container) => format!("{why}, and container `{}` has restarted", container.name),
+        None => why.to_owned(),
+    }
 }
 
 /// The best that the pod has shown.

@@ -23,6 +23,7 @@ use crate::fixtures::{GENESIS, hotkey, key, network, validator, watched};
 use crate::model::labels;
 use crate::model::node::NodeKey;
 use crate::probes::chains::Chains;
+use crate::probes::registries::Registries;
 use crate::probes::sidecars::{Sidecars, poll};
 use crate::resources::pod::DefaultImage;
 use crate::rollout::disruptions::Disruptions;
@@ -52,6 +53,11 @@ impl World {
             chains: Arc::new(Chains::new(Arc::new(SubxtConnect), Arc::new(|_, _| {}))),
             sidecars: Arc::new(Sidecars::new(Arc::new(poll), Arc::new(|_| {}))),
             ports: crate::probes::ports::Ports::new(Arc::new(|_| Box::pin(async { false }))),
+            registries: Registries::new(
+                client.clone(),
+                Arc::new(|_, _| unreachable!("no node has updates")),
+                Arc::default(),
+            ),
             endpoints: <_>::default(),
             recorder: Recorder::new(client.clone(), reporter),
             client,

@@ -162,7 +162,8 @@ const OF_NODES: [NodeGauge; 21] = [
     ),
     ("axon_gate", "1 if the miner has an axon gate. Absent otherwise", |node| node.has_gate.then_some(1.0)),
     ("rolled_back", "1 if the last working pod runs because a change has failed, otherwise 0", |node| {
-        Some(flag(node.status.conditions.iter().any(|condition| condition.reason == c::reason::ROLLED_BACK)))
+        let reasons = [c::reason::ROLLED_BACK, c::reason::UPDATE_FAILED];
+        Some(flag(node.status.conditions.iter().any(|condition| reasons.contains(&&*condition.reason))))
     }),
     (
         "reveal_overdue",

@@ -11,13 +11,13 @@ use crate::fixtures::{condition, metagraph};
 use crate::node::watchdog;
 use crate::probes::chains::Problem;
 
-const DIGEST: &str = "sha256:1111111111111111111111111111111111111111111111111111111111111111";
-const OTHER_DIGEST: &str = "sha256:2222222222222222222222222222222222222222222222222222222222222222";
+pub(super) const DIGEST: &str = "sha256:1111111111111111111111111111111111111111111111111111111111111111";
+pub(super) const OTHER_DIGEST: &str = "sha256:2222222222222222222222222222222222222222222222222222222222222222";
 
 /// A node with a ready pod, on a subnet with a tempo of 40. It starts at block 100, and the last weights are of block 90.
-struct Run {
-    node: NodeObject,
-    observed: Observed,
+pub(super) struct Run {
+    pub(super) node: NodeObject,
+    pub(super) observed: Observed,
 }
 
 fn with_image(image: &str, watchdog: &Value) -> NodeObject {
@@ -27,12 +27,12 @@ fn with_image(image: &str, watchdog: &Value) -> NodeObject {
     })
 }
 
-fn pulled(mut pod: Pod, id: &str) -> Pod {
+pub(super) fn pulled(mut pod: Pod, id: &str) -> Pod {
     pod.status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0].image_id = id.into();
     pod
 }
 
-fn ready_pod(node: &NodeObject) -> Pod {
+pub(super) fn ready_pod(node: &NodeObject) -> Pod {
     let mut pod = aged(running(node, &observed()), 600, true, None);
     pod.metadata.creation_timestamp = serde_json::from_value(json!(now() - Duration::from_mins(10))).unwrap();
     pod
@@ -45,7 +45,7 @@ fn sidecar(state: SignerState) -> StatusBody {
 
 impl Run {
     /// The pod on record has the image `example/validator:1`, and has shown `proof`.
-    fn new(image: &str, proof: Proof, watchdog: &Value) -> Self {
+    pub(super) fn new(image: &str, proof: Proof, watchdog: &Value) -> Self {
         let mut node = with_image(image, watchdog);
         let record = LastGood { pod: running(&validator(|_| {}), &observed()), proof, ..LastGood::default() };
         let sidecar = PollResult::Status(Arc::new(sidecar(SignerState::Held)));
@@ -58,12 +58,12 @@ impl Run {
         Self::new("example/validator:2", Proof::Weights, &json!({}))
     }
 
-    fn chain(&mut self) -> &mut Metagraph {
+    pub(super) fn chain(&mut self) -> &mut Metagraph {
         Arc::make_mut(self.observed.chain.metagraph.as_mut().unwrap())
     }
 
     /// Reconciles at a block, and returns what happens to the pod.
-    fn at(&mut self, block: u64) -> String {
+    pub(super) fn at(&mut self, block: u64) -> String {
         self.chain().block = block;
         let last = steps(&self.node, &self.observed).pop();
         self.node.status.watchdog = watchdog::status(&self.node, &self.observed, now());
@@ -79,23 +79,23 @@ impl Run {
         }
     }
 
-    fn weights_at(&mut self, block: u64) -> String {
+    pub(super) fn weights_at(&mut self, block: u64) -> String {
         self.chain().neurons[0].last_update = block;
         self.at(block)
     }
 
     /// The pod that is created after this one is gone.
-    fn next_pod(&self) -> Option<Pod> {
+    pub(super) fn next_pod(&self) -> Option<Pod> {
         let all = steps(&self.node, &Observed { pod: None, ..self.observed.clone() });
         all.into_iter().find_map(|step| if let Step::CreatePod(pod) = step { Some(*pod) } else { None })
     }
 
-    fn next_image(&self) -> Option<String> {
+    pub(super) fn next_image(&self) -> Option<String> {
         self.next_pod()?.spec?.containers.remove(0).image
     }
 }
 
-const IDLE: &str = "it has set no weights in time";
+pub(super) const IDLE: &str = "it has set no weights in time";
 
 #[test]
 fn a_pod_that_runs_without_weights_is_rolled_back_and_never_recorded() {
@@ -196,6 +196,17 @@ fn a_cause_outside_the_pod_starts_the_count_again() {
             assert_eq!([501, 560, 561].map(|block| run.at(block)), ["", "", end]);
         }
     }
+}
+
+#[test]
+fn an_endpoint_that_fails_for_moments_delays_a_rollback_only_once() {
+    let mut run = Run::changed();
+    let mut results = (100..=200).map(|block| {
+        let problem = Problem { reason: "RateLimited", message: String::new() };
+        run.observed.chain.problem = (block % 20 == 19).then_some(problem);
+        (block, run.at(block))
+    });
+    assert_eq!(results.find(|(_, result)| !result.is_empty()), Some((180, IDLE.into())));
 }
 
 #[test]

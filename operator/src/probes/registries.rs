@@ -1,0 +1,242 @@
+//! The newest image of each feed that a node follows.
+//!
+//! Registries limit their rate. So nodes with the same feed and the same pull secrets share one check, each failure doubles the time
+//! until the next one, and a registry that reports its limit gets no check of any feed for a while.
+
+mod credentials;
+pub(crate) mod oci;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crds::v1alpha1::conditions::reason;
+use futures::future::BoxFuture;
+use kube::Client;
+use oci_client::secrets::RegistryAuth;
+use parking_lot::Mutex;
+use tokio::time::{Instant, interval, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+pub(crate) use self::credentials::PullSecrets;
+use crate::cluster::triggers::Triggers;
+use crate::model::feed::{Feed, FeedProblem, Release};
+use crate::model::node::NodeKey;
+use crate::probes::chains::Chains;
+
+/// Time limit of a check, with all pages of tags.
+const CHECK_MAX: Duration = Duration::from_mins(1);
+/// Longest time between two checks after failures, unless the interval is longer.
+const BACKOFF_MAX: Duration = Duration::from_hours(1);
+/// A node that has not asked for this long has stopped following the feed. Each node is reconciled every ten minutes.
+const FOLLOWER_TTL: Duration = Duration::from_mins(15);
+/// Time between two reads of a subnet's version key. Each costs a call of the endpoint.
+const VERSION_KEY_INTERVAL: Duration = Duration::from_mins(1);
+
+pub(crate) type Answer = Result<Release, FeedProblem>;
+
+/// Asks a registry for the newest image.
+pub(crate) type CheckFn = Arc<dyn Fn(Feed, RegistryAuth) -> BoxFuture<'static, Answer> + Send + Sync>;
+
+/// The last answer, and the time until the node should ask again.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Checked {
+    pub(crate) answer: Option<Answer>,
+    pub(crate) next_in: Option<Duration>,
+}
+
+/// A node that follows a feed.
+pub(crate) struct Follower<'a> {
+    pub(crate) key: &'a NodeKey,
+    pub(crate) network: &'a str,
+    pub(crate) interval: Duration,
+}
+
+type Key = (Feed, Option<PullSecrets>);
+
+#[derive(Default)]
+struct Entry {
+    answer: Option<Answer>,
+    /// End of the last check. `None` if the next one is due at once.
+    checked_at: Option<Instant>,
+    failures: u32,
+    running: Option<AbortOnDropHandle<()>>,
+    /// The Network of each node, and when it asked last.
+    followers: HashMap<NodeKey, (String, Instant)>,
+}
+
+#[derive(Default)]
+struct State {
+    feeds: HashMap<Key, Entry>,
+    /// By registry: the end of the pause after it has reported its rate limit.
+    limited: HashMap<String, (Instant, FeedProblem)>,
+}
+
+pub(crate) struct Registries {
+    state: Arc<Mutex<State>>,
+    client: Client,
+    check: CheckFn,
+    triggers: Arc<Triggers>,
+}
+
+impl Registries {
+    pub(crate) fn new(client: Client, check: CheckFn, triggers: Arc<Triggers>) -> Self {
+        Self { state: Arc::default(), client, check, triggers }
+    }
+
+    /// The last answer for a feed. Starts a check if one is due, which triggers all followers when it ends.
+    pub(crate) fn newest(&self, feed: &Feed, secrets: Option<PullSecrets>, follower: &Follower<'_>) -> Checked {
+        let (key, now) = ((feed.clone(), secrets), Instant::now());
+        let mut state = self.state.lock();
+        let limited = state.limited.get(&feed.registry).filter(|(until, _)| *until > now).cloned();
+        let entry = state.feeds.entry(key.clone()).or_default();
+        entry.followers.insert(follower.key.clone(), (follower.network.to_owned(), now));
+
+        let mut due = entry.checked_at.map_or(now, |at| at + backoff(follower.interval, entry.failures));
+        if let Some((until, problem)) = limited.filter(|_| due <= now && entry.running.is_none()) {
+            (due, entry.answer) = (until, Some(Err(problem)));
+        }
+        if due <= now && entry.running.is_none() {
+            entry.running = Some(self.start(key, follower.interval));
+        }
+        Checked { answer: entry.answer.clone(), next_in: (due > now).then(|| due - now) }
+    }
+
+    fn start(&self, key: Key, interval: Duration) -> AbortOnDropHandle<()> {
+        let (state, triggers) = (Arc::downgrade(&self.state), Arc::clone(&self.triggers));
+        let (client, check) = (self.client.clone(), Arc::clone(&self.check));
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            let (feed, secrets) = &key;
+            let checked = async {
+                check(feed.clone(), credentials::find(&client, secrets.as_ref(), &feed.registry).await?).await
+            };
+            let answer = timeout(CHECK_MAX, checked)
+                .await
+                .unwrap_or_else(|_| Err(oci::unreachable(feed, "no answer in a minute")));
+
+            let Some(state) = state.upgrade() else { return };
+            let State { feeds, limited } = &mut *state.lock();
+            let Some(entry) = feeds.get_mut(&key) else { return };
+            entry.failures = if answer.is_ok() { 0 } else { entry.failures.saturating_add(1) };
+            if let Some(problem) =
+                answer.as_ref().err().filter(|problem| problem.reason == reason::REGISTRY_RATE_LIMITED)
+            {
+                let until = Instant::now() + backoff(interval, entry.failures).min(BACKOFF_MAX);
+                limited.insert(feed.registry.clone(), (until, problem.clone()));
+            }
+            (entry.answer, entry.checked_at, entry.running) = (Some(answer), Some(Instant::now()), None);
+            entry.followers.keys().for_each(|follower| triggers.node(follower));
+        }))
+    }
+
+    /// Makes the checks of a Network's nodes due, unless they fail.
+    fn check_now(&self, network: &str) {
+        for entry in self.state.lock().feeds.values_mut().filter(|entry| entry.failures == 0) {
+            for (follower, _) in entry.followers.iter().filter(|(_, (of, _))| of == network) {
+                entry.checked_at = None;
+                self.triggers.node(follower);
+            }
+        }
+    }
+
+    /// Drops the feeds that nobody follows, and returns the Networks of the other followers.
+    fn followed_networks(&self) -> Vec<String> {
+        let mut state = self.state.lock();
+        state.limited.retain(|_, (until, _)| *until > Instant::now());
+        state.feeds.retain(|_, entry| {
+            entry.followers.retain(|_, (_, asked)| asked.elapsed() < FOLLOWER_TTL);
+            !entry.followers.is_empty()
+        });
+        let mut networks: Vec<_> = state
+            .feeds
+            .values()
+            .flat_map(|entry| entry.followers.values())
+            .map(|(network, _)| network.clone())
+            .collect();
+        networks.sort();
+        networks.dedup();
+        networks
+    }
+
+    /// Starts a check when a subnet raises its version key: from then on, the chain refuses the weights of older code.
+    pub(crate) async fn follow_version_keys(&self, chains: &Chains) {
+        let (mut known, mut rounds) = (HashMap::new(), interval(VERSION_KEY_INTERVAL));
+        rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            rounds.tick().await;
+            let networks = self.followed_networks();
+            known.retain(|network, _| networks.contains(network));
+            for network in networks {
+                let Some(key) = chains.version_key(&network).await else { continue };
+                // The key may have risen between the first check and its first read.
+                if known.insert(network.clone(), key).unwrap_or(0) < key {
+                    tracing::info!(network, key, "version key of the subnet is new, checking the registries");
+                    self.check_now(&network);
+                }
+            }
+        }
+    }
+}
+
+fn backoff(interval: Duration, failures: u32) -> Duration {
+    interval.saturating_mul(2_u32.saturating_pow(failures)).min(BACKOFF_MAX.max(interval))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::fixtures::api_server::ApiServer;
+    use crate::fixtures::key;
+    use crate::model::feed::Selector;
+
+    /// The seconds at which repositories are checked, while two nodes ask for each of them once a second.
+    async fn checks(repositories: &[&str], problem: Option<&'static str>, version_key_at: u64) -> Vec<u64> {
+        let (times, start) = (Arc::new(Mutex::new(Vec::new())), Instant::now());
+        let record = Arc::clone(&times);
+        let check: CheckFn = Arc::new(move |_, _| {
+            record.lock().push(start.elapsed().as_secs());
+            let release = Release { tag: String::new(), digest: String::new() };
+            let answer = problem.map_or(Ok(release), |reason| Err(FeedProblem { reason, message: String::new() }));
+            Box::pin(async { answer })
+        });
+        let registries = Registries::new(ApiServer::start().1, check, Arc::default());
+        for second in 0..100 {
+            if second == version_key_at {
+                registries.check_now("default");
+            }
+            for (repository, name) in repositories.iter().flat_map(|repository| [(repository, "a"), (repository, "b")])
+            {
+                let selector = Selector::Tag("latest".into());
+                let feed = Feed {
+                    registry: "registry.example".into(),
+                    repository: (*repository).into(),
+                    selector,
+                    plain_http: false,
+                };
+                let key = NodeKey { name: name.into(), ..key() };
+                registries.newest(
+                    &feed,
+                    None,
+                    &Follower { key: &key, network: "default", interval: Duration::from_secs(20) },
+                );
+                tokio::task::yield_now().await;
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        times.lock().clone()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nodes_share_a_check_and_a_version_key_starts_one() {
+        assert_eq!(checks(&["x"], None, 45).await, [0, 20, 40, 45, 65, 85]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failures_back_off_and_a_rate_limit_stops_all_feeds_of_the_registry() {
+        assert_eq!(checks(&["x", "y"], Some(reason::REGISTRY_UNREACHABLE), 10).await, [0, 0, 40, 40]);
+        assert_eq!(checks(&["x", "y"], Some(reason::REGISTRY_RATE_LIMITED), 10).await, [0, 40]);
+        assert_eq!(backoff(Duration::from_mins(5), u32::MAX), BACKOFF_MAX);
+    }
+}

@@ -1,0 +1,189 @@
+//! One check of a registry. It reads tags and digests only, with requests that Docker Hub does not count as pulls.
+//!
+//! No message repeats the body of a response: the user of a namespace chooses the address, and the operator may reach servers that
+//! this user may not.
+
+use std::collections::BTreeSet;
+
+use crds::v1alpha1::conditions::reason;
+use futures::future::BoxFuture;
+use oci_client::client::{ClientConfig, ClientProtocol};
+use oci_client::errors::{OciDistributionError as OciError, OciErrorCode};
+use oci_client::secrets::RegistryAuth;
+use oci_client::{Client, Reference};
+
+use super::Answer;
+use crate::model::feed::{Feed, FeedProblem, Release, Selector};
+
+/// Tags per request. A registry can send fewer.
+const PAGE: usize = 1000;
+/// Requests for the tags of one repository.
+const PAGES_MAX: usize = 100;
+
+pub(crate) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer> {
+    Box::pin(async move {
+        // A client keeps the first login for a registry, so checks cannot share one.
+        let protocol = if feed.plain_http { ClientProtocol::Http } else { ClientProtocol::Https };
+        let client = Client::try_from(ClientConfig { protocol, ..ClientConfig::default() });
+        let client = client.map_err(|error| problem(&feed, None, &error))?;
+        let tag = match &feed.selector {
+            Selector::Tag(tag) => tag.clone(),
+            Selector::Versions(range) => feed.highest(range, &tags(&client, &feed, &auth).await?)?,
+        };
+        let digest = client.fetch_manifest_digest(&reference(&feed, &tag), &auth).await;
+        let release = Release { digest: digest.map_err(|error| problem(&feed, Some(&tag), &error))?, tag };
+        match feed.image(&release).parse::<Reference>() {
+            Ok(_) => Ok(release),
+            Err(_) => Err(unreachable(&feed, "it has sent an invalid tag or digest")),
+        }
+    })
+}
+
+fn reference(feed: &Feed, tag: &str) -> Reference {
+    Reference::with_tag(feed.registry.clone(), feed.repository.clone(), tag.to_owned())
+}
+
+/// The library does not show the header that links to the next page. So this asks until a page has no new tag, which also works with
+/// registries that send smaller pages than they are asked for, or all tags each time.
+async fn tags(client: &Client, feed: &Feed, auth: &RegistryAuth) -> Result<Vec<String>, FeedProblem> {
+    let (repository, mut tags, mut last) = (reference(feed, "latest"), BTreeSet::new(), None);
+    for _ in 0..PAGES_MAX {
+        let page = match client.list_tags(&repository, auth, Some(PAGE), last.as_deref()).await {
+            // Some registries send `null` for a page without tags.
+            Err(OciError::JsonError(error)) if error.to_string().starts_with("invalid type: null") => Vec::new(),
+            page => page.map_err(|error| problem(feed, None, &error))?.tags,
+        };
+        let known = tags.len();
+        last = page.last().cloned();
+        tags.extend(page);
+        if tags.len() == known {
+            return Ok(tags.into_iter().collect());
+        }
+    }
+    let message = format!("`{}` has more than {PAGES_MAX} pages of tags: follow a tag with updates.tag", feed.name());
+    Err(FeedProblem { reason: reason::IMAGE_NOT_FOUND, message })
+}
+
+pub(super) fn unreachable(feed: &Feed, cause: &str) -> FeedProblem {
+    let message = format!(
+        "cannot read the registry `{}`: {cause}: check its address, and that the operator may connect to it. \
+         A registry without TLS needs updates.plainHttp",
+        feed.registry
+    );
+    FeedProblem { reason: reason::REGISTRY_UNREACHABLE, message }
+}
+
+fn problem(feed: &Feed, tag: Option<&str>, error: &OciError) -> FeedProblem {
+    let status = match error {
+        OciError::ServerError { code, .. } => *code,
+        OciError::UnauthorizedError { .. } | OciError::AuthenticationFailure(_) => 401,
+        OciError::RegistryError { envelope, .. } => match envelope.errors.first().map(|error| &error.code) {
+            Some(OciErrorCode::Toomanyrequests) => 429,
+            Some(OciErrorCode::Unauthorized | OciErrorCode::Denied) => 401,
+            Some(OciErrorCode::ManifestUnknown | OciErrorCode::NameUnknown | OciErrorCode::NotFound) => 404,
+            _ => 400,
+        },
+        OciError::RequestError(error) => {
+            let cause = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()).last();
+            return unreachable(feed, &cause.map(ToString::to_string).unwrap_or_default());
+        }
+        _ => return unreachable(feed, "its response is not that of a registry"),
+    };
+    let (registry, name) = (&feed.registry, feed.name());
+    let (reason, message) = match (status, tag) {
+        (429, _) => (
+            reason::REGISTRY_RATE_LIMITED,
+            format!(
+                "the registry `{registry}` limits the rate of checks: raise updates.intervalSeconds, or add a pull secret"
+            ),
+        ),
+        (401 | 403, _) => (
+            reason::REGISTRY_DENIED,
+            format!(
+                "the registry refuses access to `{name}`: correct the image, or name a Secret with a login for `{registry}` in template.spec.imagePullSecrets"
+            ),
+        ),
+        (404, Some(tag)) => {
+            (reason::IMAGE_NOT_FOUND, format!("`{name}` has no tag `{tag}`: follow another one with updates.tag"))
+        }
+        (404, None) => (reason::IMAGE_NOT_FOUND, format!("the registry has no repository `{name}`: correct the image")),
+        _ => return unreachable(feed, &format!("HTTP status {status}")),
+    };
+    FeedProblem { reason, message }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use serde_json::json;
+    use tokio::net::TcpListener;
+    use tokio_util::task::AbortOnDropHandle;
+    use warp::Filter as _;
+    use warp::http::Response;
+
+    use super::*;
+
+    const TAGS: [&str; 7] = ["1.10.0", "1.11.0-rc.1", "1.9.0", "2.0.0", "latest", "main", "v1.10.1"];
+
+    /// A registry that misbehaves as the name of the repository says. Debian's registry neither pages nor limits its rate.
+    fn respond(path: &str, last: Option<&String>) -> Response<String> {
+        let with = |status: u16, body: String| Response::builder().status(status).body(body).unwrap();
+        let list =
+            |tags: Vec<&str>| with(200, json!({ "name": "x", "tags": (!tags.is_empty()).then_some(tags) }).to_string());
+        match path.split('/').skip(2).collect::<Vec<_>>()[..] {
+            ["limited", ..] => with(429, json!({ "errors": [{ "code": "TOOMANYREQUESTS" }] }).to_string()),
+            ["proxied", ..] => with(429, "slow down".into()),
+            ["private", ..] => with(401, String::new()),
+            ["broken", ..] => with(503, "a secret of another server".into()),
+            ["paged", "tags", _] => {
+                list(TAGS.into_iter().filter(|tag| Some(*tag) > last.map(String::as_str)).take(2).collect())
+            }
+            ["unpaged", "tags", _] => list(TAGS.into()),
+            ["names", "tags", _] => list(vec!["latest", "1.2"]),
+            ["endless", "tags", _] => list(vec![&format!("{}x", last.map_or("", String::as_str))]),
+            [_, "manifests", tag] if TAGS.contains(&tag) => {
+                let digest = format!("sha256:{}", "1".repeat(64));
+                Response::builder().header("docker-content-digest", digest).body(String::new()).unwrap()
+            }
+            _ => with(404, String::new()),
+        }
+    }
+
+    #[tokio::test]
+    async fn each_answer_of_a_registry_gives_a_release_or_a_cause() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let registry = listener.local_addr().unwrap().to_string();
+        let routes =
+            warp::path::full().and(warp::query()).map(|path: warp::path::FullPath, query: HashMap<String, String>| {
+                respond(path.as_str(), query.get("last"))
+            });
+        let server = AbortOnDropHandle::new(tokio::spawn(warp::serve(routes).incoming(listener).run()));
+        let answer = async |repository: &str, follows: &str| {
+            let selector = follows.parse().map_or_else(|_| Selector::Tag(follows.into()), Selector::Versions);
+            let feed = Feed { registry: registry.clone(), repository: repository.into(), selector, plain_http: true };
+            let answer = check(feed, RegistryAuth::Anonymous).await;
+            answer.map_or_else(|problem| format!("{}: {}", problem.reason, problem.message), |release| release.tag)
+        };
+        for (repository, follows, start, words) in [
+            ("paged", "^1", "v1.10.1", ""),
+            ("unpaged", "*", "2.0.0", ""),
+            ("paged", "latest", "latest", ""),
+            ("paged", "gone", "ImageNotFound", "has no tag `gone`"),
+            ("paged", "^3", "ImageNotFound", "the highest is `2.0.0`"),
+            ("names", "^1", "ImageNotFound", "is a version such as"),
+            ("endless", "^1", "ImageNotFound", "100 pages"),
+            ("missing", "^1", "ImageNotFound", "no repository"),
+            ("limited", "latest", "RegistryRateLimited", "updates.intervalSeconds"),
+            ("proxied", "^1", "RegistryRateLimited", ""),
+            ("private", "latest", "RegistryDenied", "imagePullSecrets"),
+            ("broken", "latest", "RegistryUnreachable", "HTTP status 503: check"),
+        ] {
+            let answer = answer(repository, follows).await;
+            assert!(answer.starts_with(start) && answer.contains(words), "{repository} {follows}: {answer}");
+        }
+        server.abort();
+        server.await.unwrap_err();
+        assert!(answer("paged", "latest").await.starts_with("RegistryUnreachable"));
+    }
+}
