@@ -17,5 +17,6 @@ mod schedules;
 mod signing;
 mod store;
 mod tour;
+mod updates;
 mod wallet;
 mod world;

@@ -3,4 +3,4 @@
 mod git;
 mod pods;
 mod programs;
-mod subnet;
+pub(crate) mod subnet;

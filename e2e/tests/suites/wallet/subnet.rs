@@ -13,7 +13,7 @@ use sidecar_metagraph::keys::HotkeyPair;
 use crate::world::{SYSTEM, World, condition_of};
 
 /// Time for a step. A new sidecar waits half a minute before its first extrinsic, and an SDK starts slowly on a busy machine.
-pub(super) const PATIENCE: Duration = Duration::from_mins(4);
+pub(crate) const PATIENCE: Duration = Duration::from_mins(4);
 
 /// The nodes that the chain has registered, in the order of their UIDs, with their stakes.
 const NEURONS: [(&str, &str); 3] = [("validator", "5000"), ("miner", "0"), ("second", "2000")];
@@ -26,7 +26,7 @@ pub(super) fn image(name: &str) -> Result<String> {
 }
 
 /// Changes a pod spec so that it meets the restricted pod security standard, with a user that the image does not have.
-pub(super) fn restrict(pod: &mut Value) {
+pub(crate) fn restrict(pod: &mut Value) {
     pod["securityContext"] =
         json!({ "runAsNonRoot": true, "runAsUser": 1000, "seccompProfile": { "type": "RuntimeDefault" } });
     pod["containers"][0]["securityContext"] = json!({
@@ -35,7 +35,7 @@ pub(super) fn restrict(pod: &mut Value) {
 }
 
 /// A subnet that is removed at the end of the test.
-pub(super) struct Subnet {
+pub(crate) struct Subnet {
     pub(super) world: World,
     namespace: TestNamespace,
 }
@@ -43,6 +43,10 @@ pub(super) struct Subnet {
 impl Subnet {
     /// Starts the chain, and creates the Network and a Secret for each name in [`NEURONS`].
     pub(super) fn start(test: &str) -> Result<Self> {
+        Self::start_with(test, &json!({}))
+    }
+
+    pub(crate) fn start_with(test: &str, hyperparameters: &Value) -> Result<Self> {
         let world = World { kubectl: Kubectl::of_running_cluster()? };
         let subnet = Self { namespace: world.kubectl.namespace(test)?, world };
         let (mut neurons, mut accounts) = (Vec::new(), Vec::new());
@@ -55,7 +59,7 @@ impl Subnet {
             subnet.apply("v1", "Secret", name, json!({ "stringData": { "hotkey": file.to_string() } }))?;
         }
         accounts.push(json!({ "account": "//Alice", "balance": "1000" }));
-        let genesis = json!({ "accounts": accounts, "subnets": [{ "netuid": 7, "neurons": neurons }] });
+        let genesis = json!({ "accounts": accounts, "subnets": [{ "netuid": 7, "hyperparameters": hyperparameters, "neurons": neurons }] });
         subnet.apply("v1", "ConfigMap", "genesis", json!({ "data": { "genesis.json": genesis.to_string() } }))?;
 
         let path = "--output=jsonpath={.spec.template.spec.containers[0].image}";
@@ -76,7 +80,7 @@ impl Subnet {
     }
 
     /// Name of the namespace and of the Network.
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.namespace.name()
     }
 
@@ -112,7 +116,7 @@ impl Subnet {
     }
 
     /// Creates or changes the Validator or Miner with the hotkey of this name. It gets the Network of the test.
-    pub(super) fn deploy(&self, name: &str, mut spec: Value) -> Result<()> {
+    pub(crate) fn deploy(&self, name: &str, mut spec: Value) -> Result<()> {
         spec["networkRef"] = json!({ "name": self.name() });
         spec["hotkeySecretRef"] = json!({ "name": name });
         spec["template"]["spec"]["terminationGracePeriodSeconds"] = json!(1);
@@ -121,21 +125,21 @@ impl Subnet {
     }
 
     /// Runs `kubectl` in the namespace.
-    pub(super) fn run(&self, args: &[&str]) -> Result<String> {
+    pub(crate) fn run(&self, args: &[&str]) -> Result<String> {
         self.world.run(&[&["--namespace", self.name()], args].concat())
     }
 
-    pub(super) fn get(&self, object: &str) -> Result<Value> {
+    pub(crate) fn get(&self, object: &str) -> Result<Value> {
         self.world.kubectl.json(&["--namespace", self.name(), "get", object])
     }
 
     /// Runs a command in a container.
-    pub(super) fn exec(&self, pod: &str, container: &str, command: &[&str]) -> Result<String> {
+    pub(crate) fn exec(&self, pod: &str, container: &str, command: &[&str]) -> Result<String> {
         self.run(&[&["exec", pod, "--container", container, "--"], command].concat())
     }
 
     /// Response of a port of a pod, fetched through the API server.
-    pub(super) fn fetch(&self, pod: &str, port: u16, path: &str) -> Result<String> {
+    pub(crate) fn fetch(&self, pod: &str, port: u16, path: &str) -> Result<String> {
         self.run(&["get", "--raw", &format!("/api/v1/namespaces/{}/pods/{pod}:{port}/proxy{path}", self.name())])
     }
 
