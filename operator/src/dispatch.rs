@@ -125,7 +125,7 @@ impl Dispatcher {
         self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<Machine>| {
             ctx.caches.machines.handle(&event, |change| match change {
                 CacheEvent::Changed(machine) | CacheEvent::Deleted(machine) => {
-                    trigger_nodes_on(ctx, &machine.name_any())
+                    trigger_nodes_on(ctx, &machine.name_any());
                 }
                 CacheEvent::DeletedUnknown => trigger_all(ctx),
             });

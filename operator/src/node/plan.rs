@@ -264,7 +264,7 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
     match service::axon_service(node, observed.pod.as_ref()) {
         Some(axon) => steps.push(Step::Service(Box::new(axon))),
         None if observed.axon_service.is_some() => {
-            steps.push(Step::DeleteService(service::axon_service_name(&node.key)))
+            steps.push(Step::DeleteService(service::axon_service_name(&node.key)));
         }
         None => {}
     }

@@ -42,7 +42,7 @@ impl Leases {
         let age = spec.renew_time.and_then(|time| Duration::try_from(now.duration_since(time.0)).ok());
         let age = age.unwrap_or_default().max(unchanged_for);
         LeaseState {
-            object: lease.map(|lease| lease.name_any()).zip(version),
+            object: lease.map(Lease::name_any).zip(version),
             has_holder: spec.holder_identity.is_some_and(|holder| !holder.is_empty()),
             is_expired: unchanged_for >= RENEWED_WITHIN && age.as_secs() >= duration.unwrap_or_default(),
         }
