@@ -98,8 +98,9 @@ async fn apply_object(ctx: &Context, node: &NodeObject, observed: &Observed, ste
         Step::Role(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::Service(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::Claim(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
-        Step::Settings(desired) | Step::Variables(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
-        Step::Updates(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::Settings(desired) | Step::Variables(desired) | Step::Updates(desired) => {
+            ctx.writer().apply_if_needed(namespace, *desired).await
+        }
         Step::RoleBinding(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         // Sidecars write into their Leases all the time, so Leases are not watched. One that is missing stops its sidecar.
         Step::Lease(desired) if observed.pod.is_none() || misses_lease(&observed.sidecar) => {

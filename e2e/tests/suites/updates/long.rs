@@ -11,7 +11,6 @@ const TEMPO: u64 = 150;
 
 #[test]
 #[ignore = "needs a cluster"]
-#[expect(clippy::print_stdout, reason = "the figure is a row of the benchmarks")]
 fn bad_release_costs_at_most_one_epoch() -> Result<()> {
     let registry = Registry::start()?;
     let missed = |name: &str, program: &str, cause: &str| {

@@ -92,7 +92,7 @@ impl Cached for Node {
     }
 }
 
-/// The ConfigMaps whose content a reconcile reads.
+/// The content of a ConfigMap, if a reconcile reads it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Record {
     /// The last working pod, if no later one has failed.

@@ -30,6 +30,8 @@ pub(super) const PROVEN_AFTER: Duration = Duration::from_mins(1);
 const FAILING_MAX: Duration = Duration::from_mins(1);
 const UNSCHEDULABLE_MAX: Duration = Duration::from_mins(5);
 const STARTING_MAX: Duration = Duration::from_mins(15);
+/// The same for a sidecar that does not start with its new image, which is small.
+const SIDECAR_MAX: Duration = Duration::from_mins(2);
 /// The kubelet's longest backoff. A program that has crashed without the chain gets its next start this late.
 const BACKOFF_MAX: Duration = Duration::from_mins(5);
 /// Time between two connections to the axon of a miner on trial.
@@ -126,10 +128,14 @@ fn proof(
 
 /// Why the pod is not ready, if that has lasted too long.
 fn fault(plan: &mut Plan, node: &NodeObject, live: &Pod, now: Timestamp) -> Option<String> {
-    let (cause, why) = pod_health::fault(live)?;
+    let (cause, mut why) = pod_health::fault(live)?;
     let wait = match cause {
         reason::POD_FAILING => FAILING_MAX,
         reason::POD_UNSCHEDULABLE => UNSCHEDULABLE_MAX,
+        _ if has_stopped_sidecar(live) => {
+            why = format!("container `sidecar` does not start with the image {}", Revision::of(live).image);
+            SIDECAR_MAX
+        }
         _ => STARTING_MAX,
     };
     let synced = node.status.conditions.iter().find(|condition| condition.type_ == c::CHAIN_SYNCED);
@@ -138,6 +144,14 @@ fn fault(plan: &mut Plan, node: &NodeObject, live: &Pod, now: Timestamp) -> Opti
     let excused_until =
         chain_returned.filter(|returned| Some(*returned) > started).map(|returned| returned + BACKOFF_MAX);
     has_passed(plan, since(live).max(excused_until), wait, now).then_some(why)
+}
+
+/// If the kubelet cannot pull the new image of a sidecar, it reports only that the old container has ended.
+fn has_stopped_sidecar(live: &Pod) -> bool {
+    let mut containers = live.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
+    let state =
+        containers.find(|container| container.name == labels::SIDECAR).and_then(|sidecar| sidecar.state.as_ref());
+    watchdog::sidecar_changed(live).is_some() && state.is_some_and(|state| state.terminated.is_some())
 }
 
 /// Time since which the pod has been ready, or not. Until the kubelet has stopped an old sidecar, the pod is as ready as before.

@@ -63,9 +63,9 @@ fn ready_gives_the_first_problem_to_fix() {
 fn a_spec_that_cannot_be_applied_leaves_the_running_validator_ready() {
     let running = || Observed { pod: Some(ready_pod()), ..observed() };
     for (observed, reason) in [
-        (Observed { hotkey: Some(Err(bad_hotkey_file(FileCause::Missing))), ..running() }, "SecretNotFound"),
+        (Box::new(Observed { hotkey: Some(Err(bad_hotkey_file(FileCause::Missing))), ..running() }), "SecretNotFound"),
         (
-            Observed { network: None, chain: crate::probes::chains::ChainState::default(), ..running() },
+            Box::new(Observed { network: None, chain: crate::probes::chains::ChainState::default(), ..running() }),
             "NetworkNotFound",
         ),
     ] {

@@ -129,7 +129,7 @@ mod tests {
     /// A registry that misbehaves as the name of the repository says. Debian's registry neither pages nor limits its rate.
     fn respond(path: &str, last: Option<&String>) -> Response<String> {
         let with = |status: u16, body: String| Response::builder().status(status).body(body).unwrap();
-        let list =
+        let page =
             |tags: Vec<&str>| with(200, json!({ "name": "x", "tags": (!tags.is_empty()).then_some(tags) }).to_string());
         match path.split('/').skip(2).collect::<Vec<_>>()[..] {
             ["limited", ..] => with(429, json!({ "errors": [{ "code": "TOOMANYREQUESTS" }] }).to_string()),
@@ -137,11 +137,11 @@ mod tests {
             ["private", ..] => with(401, String::new()),
             ["broken", ..] => with(503, "a secret of another server".into()),
             ["paged", "tags", _] => {
-                list(TAGS.into_iter().filter(|tag| Some(*tag) > last.map(String::as_str)).take(2).collect())
+                page(TAGS.into_iter().filter(|tag| Some(*tag) > last.map(String::as_str)).take(2).collect())
             }
-            ["unpaged", "tags", _] => list(TAGS.into()),
-            ["names", "tags", _] => list(vec!["latest", "1.2"]),
-            ["endless", "tags", _] => list(vec![&format!("{}x", last.map_or("", String::as_str))]),
+            ["unpaged", "tags", _] => page(TAGS.into()),
+            ["names", "tags", _] => page(vec!["latest", "1.2"]),
+            ["endless", "tags", _] => page(vec![&format!("{}x", last.map_or("", String::as_str))]),
             [_, "manifests", tag] if TAGS.contains(&tag) => {
                 let digest = format!("sha256:{}", "1".repeat(64));
                 Response::builder().header("docker-content-digest", digest).body(String::new()).unwrap()

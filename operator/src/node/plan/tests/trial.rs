@@ -186,7 +186,7 @@ fn a_cause_outside_the_pod_starts_the_count_again() {
     ];
     for cause in causes {
         let stalled = Run::new("example/validator:1", Proof::Weights, &json!({ "restartAfterEpochs": 1 }));
-        for (mut run, end) in [(Run::changed(), IDLE), (stalled, "Stalled")] {
+        for (mut run, end) in [(Box::new(Run::changed()), IDLE), (Box::new(stalled), "Stalled")] {
             run.at(100);
             let well = run.observed.clone();
             cause(&mut run.observed);
@@ -220,6 +220,22 @@ fn a_program_that_crashed_without_the_chain_gets_another_start() {
         run.at(100).contains("CrashLoopBackOff")
     };
     assert_eq!([1, 359, 360, 601].map(result), [false, false, true, true]);
+}
+
+#[test]
+fn a_sidecar_that_does_not_start_with_its_new_image_is_given_up_early() {
+    let result = |seconds: i64| {
+        let mut run = Run::changed();
+        let mut pod = aged(ready_pod(&run.node), seconds, false, None);
+        pod.annotations_mut().insert(labels::SIDECAR_CHANGED.into(), (now() - Duration::from_mins(5)).to_string());
+        let stopped = json!([{
+            "name": "sidecar", "ready": false, "restartCount": 0, "image": "", "imageID": "", "state": { "terminated": { "exitCode": 0 } },
+        }]);
+        pod.status.as_mut().unwrap().init_container_statuses = serde_json::from_value(stopped).unwrap();
+        run.observed.pod = Some(pod);
+        run.at(100).contains(IMAGE)
+    };
+    assert_eq!([119, 120].map(result), [false, true]);
 }
 
 #[test]
