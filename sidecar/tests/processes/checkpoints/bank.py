@@ -1,9 +1,11 @@
-"""A busy SQLite writer, and the check of its database: `bank.py write FILE JOURNAL_MODE SYNCHRONOUS`, `bank.py check FILE`.
+"""A busy SQLite writer, and the check of its database.
+
+Usage: `bank.py write FILE JOURNAL_MODE SYNCHRONOUS`, `bank.py check FILE`.
 
 Each transaction moves money between accounts on distant pages, so a torn copy has a wrong sum.
 """
 
-import random
+import secrets
 import sqlite3
 import sys
 
@@ -22,7 +24,7 @@ def write(path: str, journal_mode: str, synchronous: str) -> None:
     while True:
         for amount in (5, -3, -2, 7, -7):
             move = "UPDATE accounts SET money = money + ?, moves = moves + 1 WHERE id = ?"
-            database.execute(move, (amount, random.randrange(ACCOUNTS)))
+            database.execute(move, (amount, secrets.randbelow(ACCOUNTS)))
         database.commit()
 
 
