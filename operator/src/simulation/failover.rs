@@ -30,7 +30,7 @@ impl Setup {
         match self {
             Self::Plain => {}
             Self::State => {
-                (spec["state"], spec["failover"]) = (json!({}), json!({ "emptyStateAfterSeconds": EMPTY_STATE_AFTER }))
+                (spec["state"], spec["failover"]) = (json!({}), json!({ "emptyStateAfterSeconds": EMPTY_STATE_AFTER }));
             }
             Self::Standbys => (spec["state"], spec["replicas"]) = (json!({}), json!(3)),
             Self::NoFailover => spec["failover"] = json!({ "enabled": false }),
@@ -92,7 +92,7 @@ impl World {
             return self.cluster.lock().machines.fail(machine, failure);
         }
         change(&self.server, &format!("{}{machine}", machines::NODES), |node| {
-            node["spec"]["unschedulable"] = json!(true)
+            node["spec"]["unschedulable"] = json!(true);
         });
         let pods = self.server.all_with_paths("/pods/");
         pods.iter()
@@ -218,7 +218,9 @@ fn pods_stay_if_all_machines_fail() {
     play(0, async |world| {
         world.start_fleet([Setup::Plain, Setup::Standbys]).await;
         let pod = world.pod("v1")["metadata"]["uid"].clone();
-        MACHINES.iter().for_each(|machine| world.strike(machine, Some(Failure::CutOff)));
+        for machine in MACHINES {
+            world.strike(machine, Some(Failure::CutOff));
+        }
         sleep(Duration::from_mins(30)).await;
         assert_eq!(world.pod("v1")["metadata"]["uid"], pod);
         assert!(world.condition("v1", "Ready")["message"].as_str().unwrap().contains("no other Kubernetes node"));

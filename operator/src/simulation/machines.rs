@@ -73,7 +73,7 @@ impl Machines {
 
     /// Chooses the machine with the fewest pods among those that can run this one, and creates its volumes there.
     pub(super) fn schedule(&self, server: &ApiServer, pod: &Value) -> Option<String> {
-        let volumes = pod["spec"]["volumes"].as_array().unwrap().iter();
+        let volumes = pod["spec"]["volumes"].as_array()?.iter();
         let claims: Vec<&str> =
             volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str()).collect();
         let owner = &pod["metadata"]["labels"][labels::REPLICA_OF];
@@ -99,7 +99,7 @@ impl Machines {
             });
             server.put(&format!("{VOLUMES}{claim}"), volume);
             change(server, &format!("{CORE}/persistentvolumeclaims/{claim}"), |live| {
-                live["spec"]["volumeName"] = json!(claim)
+                live["spec"]["volumeName"] = json!(claim);
             });
         }
         Some(name.to_owned())

@@ -95,7 +95,7 @@ def _find_home() -> None:
 
 
 def _stop_on_sigterm() -> None:
-    """Let SIGTERM end process 1 like any other. The kernel ignores it there, so each move of a pod would wait 30 seconds."""
+    """Let SIGTERM end process 1 like any other. The kernel ignores it there, so a pod would need 30 seconds to stop."""
     if os.getpid() != 1:
         return
     import signal
