@@ -1,5 +1,5 @@
 //! Random events on a real cluster: operators end, the API server stops, and users edit and delete things. In the end, everything
-//! is as before, and only the nodes that somebody changed have new pods.
+//! is as before, weights continue on both subnets, and only the nodes that somebody changed have new pods.
 //!
 //! `make seeds SEEDS=n` plays n schedules from `TEST_SEED` on, and `SEED=n` repeats one. `make simulate` plays many more on an API server in memory.
 
@@ -162,6 +162,16 @@ fn play(world: &World, seed: u64) -> Result<()> {
         Ok(())
     })?;
     println!("  {:5.1} s  everything is as before", started.elapsed().as_secs_f32());
+    let weights = |name: &str| {
+        Ok::<_, anyhow::Error>(world.get("validator", name)?["status"]["neuron"]["lastWeightsBlock"].as_u64())
+    };
+    let validators = quickstart().into_iter().filter(|(kind, _)| *kind == "validator");
+    for (name, before) in validators.map(|(_, name)| Ok((name, weights(name)?))).collect::<Result<Vec<_>>>()? {
+        wait_until(PATIENCE, &format!("new weights of {name}"), || {
+            ensure!(weights(name)? > before, "the last ones are from block {before:?}");
+            Ok(())
+        })?;
+    }
     for (node, pod) in schedule.pods()? {
         let same = pods.get(&node) == Some(&pod);
         ensure!(same || schedule.touched.contains(&node), "nobody has changed {node}, and its pod was replaced");
