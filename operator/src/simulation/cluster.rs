@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use sidecar_metagraph::keys::public_hotkey;
 use sidecar_util::config::{GroupConfig, NetworkConfig};
 use sidecar_util::group::{DiskPlan, disk_plan};
-use sidecar_util::http::{GroupRole, GroupStatus, NodeKind, SignerState, SignerStatus, StatusBody};
+use sidecar_util::http::{CheckpointStatus, GroupRole, GroupStatus, NodeKind, SignerState, SignerStatus, StatusBody};
 use sidecar_util::{Hotkey, NetUid};
 use tokio::time::Instant;
 
@@ -64,6 +64,7 @@ struct Sidecar {
     signs: bool,
     has_lease: bool,
     is_standby: bool,
+    has_checkpoint: bool,
     holder: Holder,
 }
 
@@ -347,6 +348,9 @@ impl Cluster {
             hotkey: sidecar.hotkey,
             signer: Some(signer),
             group: self.group_status(sidecar),
+            checkpoint: sidecar
+                .has_checkpoint
+                .then(|| CheckpointStatus { time_ms: Some(1), ..CheckpointStatus::default() }),
             ..status_body()
         })
     }
@@ -480,6 +484,10 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
             && [Some(netuid), None].into_iter().any(|netuid| lease == lease::name(GENESIS, netuid, &hotkey)),
         has_lease: true,
         is_standby,
+        // The state of each program has 2 MiB.
+        has_checkpoint: pod["spec"]["initContainers"][2]["args"][3]
+            .as_str()
+            .is_some_and(|limit| limit != "--max-mib=1"),
         holder: Holder::default(),
     })
 }

@@ -16,6 +16,8 @@ enum Setup {
     Plain,
     State,
     Standbys,
+    /// Standbys, and a state that is too large for checkpoints.
+    Uncopied,
     NoFailover,
     Mounted,
 }
@@ -33,6 +35,10 @@ impl Setup {
                 (spec["state"], spec["failover"]) = (json!({}), json!({ "emptyStateAfterSeconds": EMPTY_STATE_AFTER }));
             }
             Self::Standbys => (spec["state"], spec["replicas"]) = (json!({}), json!(3)),
+            Self::Uncopied => {
+                spec = Self::State.spec(name, network);
+                (spec["state"], spec["replicas"]) = (json!({ "checkpoint": { "maxMiB": 1 } }), json!(3));
+            }
             Self::NoFailover => spec["failover"] = json!({ "enabled": false }),
             Self::Mounted => spec["wallet"] = json!({ "mode": "Mounted" }),
         }
@@ -46,7 +52,7 @@ impl Setup {
             (Self::Plain | Self::Standbys | Self::Mounted, None) => Some(0..45),
             (Self::Standbys, Some(_)) => Some(20..65),
             (Self::Plain, Some(_)) => Some(50..100),
-            (Self::State, _) => Some(EMPTY_STATE_AFTER..EMPTY_STATE_AFTER + 120),
+            (Self::State | Self::Uncopied, _) => Some(EMPTY_STATE_AFTER..EMPTY_STATE_AFTER + 120),
         }
     }
 }
@@ -59,7 +65,6 @@ impl World {
         for (name, _, kind) in FLEET {
             self.server.remove(&path_of(name, kind));
         }
-        self.edit(SECOND_NETWORK, |spec| spec["chain"]["endpoints"] = json!([SECOND_CHAIN]));
         for ((name, network), setup) in VALIDATORS.into_iter().zip(setups) {
             self.set_secret(name, 1);
             self.apply(&path_of(name, "Validator"), "Validator", &setup.spec(name, network));
@@ -134,7 +139,7 @@ impl World {
         self.repair(machine).await;
         for ((name, _), setup) in VALIDATORS.into_iter().zip(setups) {
             let has_standbys = self.condition(name, "StandbysReady")["status"] == "True";
-            if self.works_on(name).is_none() || has_standbys != (setup == Setup::Standbys) {
+            if self.works_on(name).is_none() || has_standbys != matches!(setup, Setup::Standbys | Setup::Uncopied) {
                 return Err(format!("{name} has not recovered"));
             }
         }
@@ -236,22 +241,30 @@ fn pods_stay_if_all_machines_fail() {
 }
 
 #[test]
-fn invalid_spec_does_not_stop_a_failover() {
+fn standby_without_a_checkpoint_waits_like_an_empty_volume() {
     play(0, async |world| {
-        let setups = [Setup::Plain, Setup::Standbys];
+        let setups = [Setup::Uncopied, Setup::Plain];
         world.start_fleet(setups).await;
-        for (name, _) in VALIDATORS {
-            world.edit(&path_of(name, "Validator"), |spec| spec["coldkey"] = json!("mistyped"));
+        for event in [Some(Failure::Frozen), None] {
+            world.round(setups, &world.works_on("v1").unwrap(), event).await?;
         }
-        for (name, _) in VALIDATORS {
-            let home = world.works_on(name).unwrap();
+        Ok(())
+    });
+}
+
+#[test]
+fn invalid_spec_does_not_stop_a_failover() {
+    for setup in [Setup::Plain, Setup::Standbys] {
+        play(0, async |world| {
+            world.start_fleet([setup, Setup::Plain]).await;
+            world.edit(&path_of("v1", "Validator"), |spec| spec["coldkey"] = json!("mistyped"));
+            let home = world.works_on("v1").unwrap();
             world.strike(&home, Some(Failure::Frozen));
             sleep(Duration::from_mins(2)).await;
-            assert!(world.works_on(name).is_some_and(|machine| machine != home), "{name}");
-            world.repair(&home).await;
-        }
-        world.check()
-    });
+            assert!(world.works_on("v1").is_some_and(|machine| machine != home), "{setup:?}");
+            world.check()
+        });
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! A pod is *lost* if nobody renews its signing Lease and its machine is silent. The lost pod is removed without its kubelet, which
 //! ends its token. Then the first of these applies:
 //!
-//! 1. A standby becomes the active replica.
+//! 1. A standby becomes the active replica, unless the state has never had a checkpoint.
 //! 2. The volumes can move, and the scheduler finds a machine.
 //! 3. Only the sidecar's volume cannot move, and is left behind at once.
 //! 4. The program's volume cannot move. The pod waits, because old weights are better than weights from empty scores, and later
@@ -112,13 +112,14 @@ fn plan_lost(plan: &mut Plan, node: &NodeObject, observed: &Observed, pod: &Pod,
 
     // The operator may have stopped after it had chosen the successor.
     let has_successor = replicas::of_pod(pod) != placement.active.number;
-    let successor = successor(placement).filter(|_| !has_successor);
+    let since = lost_since(machine, Some(pod), now);
+    let successor = successor(node, observed, since, now).filter(|_| !has_successor);
     if !has_successor && successor.is_none() {
         plan.requeue_within(RECHECK);
         if !machine.is_down() {
             return false;
         }
-        if let Some(obstacle) = obstacle(node, observed, lost_since(machine, Some(pod), now), now) {
+        if let Some(obstacle) = obstacle(node, observed, since, now) {
             plan.wait_for(machine, &obstacle);
             return true;
         }
@@ -142,11 +143,11 @@ fn plan_stranded(plan: &mut Plan, node: &NodeObject, observed: &Observed, now: T
         plan.wait_for(home, &needs_taint(home));
         return pod.is_none();
     }
-    if let Some(successor) = successor(placement) {
+    let since = lost_since(home, pod, now);
+    if let Some(successor) = successor(node, observed, since, now) {
         plan.steps.push(Step::Activate(successor));
         return true;
     }
-    let since = lost_since(home, pod, now);
     if let Some(obstacle) = obstacle(node, observed, since, now) {
         plan.wait_for(home, &obstacle);
         return false;
@@ -171,7 +172,11 @@ fn plan_stranded(plan: &mut Plan, node: &NodeObject, observed: &Observed, now: T
 }
 
 /// The standby that can run the program. Without a majority of the group none is ready, and signing does not wait for that.
-fn successor(placement: &Placement) -> Option<u8> {
+fn successor(node: &NodeObject, observed: &Observed, since: Timestamp, now: Timestamp) -> Option<u8> {
+    if lacks_checkpoint(node) && !has_waited(node, observed, since, now) {
+        return None;
+    }
+    let placement = &observed.placement;
     let candidates = placement.standbys.iter().filter_map(|replica| {
         let pod = replica.standby.as_ref().filter(|pod| pod.metadata.deletion_timestamp.is_none())?;
         let can_run = pod_health::sidecar_runs(pod) && placement.machine_of(pod)?.is_available();
@@ -183,10 +188,13 @@ fn successor(placement: &Placement) -> Option<u8> {
 /// Why the active replica cannot start on another machine yet.
 fn obstacle(node: &NodeObject, observed: &Observed, since: Timestamp, now: Timestamp) -> Option<String> {
     let placement = &observed.placement;
-    if !placement.has_spare_machine {
-        return Some("no other Kubernetes node is available: add one".into());
-    }
-    placement.active.program.as_ref().filter(|volume| volume.reach == Reach::Pinned)?;
+    let is_pinned = placement.active.program.as_ref().is_some_and(|volume| volume.reach == Reach::Pinned);
+    let cause = match placement.has_spare_machine {
+        true if !is_pinned => return None,
+        _ if lacks_checkpoint(node) && !has_waited(node, observed, since, now) => "spec.state has no checkpoint",
+        true => "the volume of spec.state cannot move",
+        false => return Some("no other Kubernetes node is available: add one".into()),
+    };
     let when = match node.spec.failover.empty_state_after_seconds {
         Some(seconds) => format!("after {seconds} seconds"),
         None if sets_weights(node) => "when its weights have reached half of the activity cutoff".into(),
@@ -194,10 +202,15 @@ fn obstacle(node: &NodeObject, observed: &Observed, since: Timestamp, now: Times
     };
     (!has_waited(node, observed, since, now)).then(|| {
         format!(
-            "the volume of spec.state cannot move, so the program starts elsewhere with an empty state {when}: \
+            "{cause}, so the program starts elsewhere with an empty state {when}: \
              set spec.failover.emptyStateAfterSeconds to change that"
         )
     })
+}
+
+/// Whether a standby would start the program with an empty state.
+fn lacks_checkpoint(node: &NodeObject) -> bool {
+    node.spec.checkpoint().is_some() && node.status.checkpoint.is_none()
 }
 
 fn sets_weights(node: &NodeObject) -> bool {
