@@ -102,6 +102,8 @@ def test_client_covers_the_whole_api() -> None:
     hook = (Path(__file__).parents[2] / "sidecar/hook/src/mycelium_hook").glob("*.py")
     code = inspect.getsource(mycelium.sidecar) + "".join(file.read_text() for file in hook)
     paths = {path for path in description["paths"] if path.split("{")[0] not in code}
+    # `mycelium-sidecar state` is the client of the routes for checkpoints.
+    paths = {path for path in paths if not path.startswith("/v1/checkpoint")}
     # `watch` is in the native module. The others are for Kubernetes, Prometheus and the generators of other clients.
     assert paths == {"/v1/watch", "/healthz", "/readyz", "/metrics", "/v1/openapi.json"}
 

@@ -38,6 +38,8 @@ DEADLINE_S = 600
 SOCKET = "sidecar.sock"
 # The response of this path never ends. Other tests cover it.
 ENDLESS = ["/v1/watch"]
+# These paths need a group, and this sidecar is a miner. The tests of checkpoints cover them.
+OF_GROUP = ["/v1/checkpoint", "/v1/checkpoint/parts", "/v1/checkpoint/parts/{id}"]
 # Operations with these tags need a signature over TCP, so the tests send them to the socket.
 OWNER_ONLY = ["chain", "pod"]
 # The public development key //Alice. Its neuron has stake and therefore a permit, so the chain accepts its extrinsics.
@@ -183,7 +185,7 @@ def run(url: str, choice: str, report: Path) -> int:
     command += ["--report", "junit", "--report-junit-path", str(report)]
     for tag in OWNER_ONLY:
         command += [choice, tag]
-    for path in ENDLESS:
+    for path in ENDLESS + OF_GROUP:
         command += ["--exclude-path", path]
     try:
         # The order of sets influences the generated requests.

@@ -170,13 +170,17 @@ pub(crate) async fn add_part(call: Call) -> Outcome<StoredPartBody> {
     request_body = CheckpointStatus,
     responses(
         (status = 200, description = "Status of the checkpoints", body = CheckpointStatus),
-        (status = 400, description = "`urn:mycelium:invalid-body`: invalid JSON body\n\n`urn:mycelium:invalid-parameter`: invalid `last`"),
+        (status = 400, description = "`urn:mycelium:invalid-body`: invalid JSON body\n\n`urn:mycelium:invalid-parameter`: invalid `last`, or a number that is too large"),
     )
 )]
 pub(crate) fn report(call: Call, mut query: Query) -> Outcome<CheckpointStatus> {
     let is_last = query.one("last", |text| text.parse().map_err(|_| "is neither true nor false".to_owned()));
     query.finish()?;
     let CheckpointStatus { time_ms, bytes, reason, problem } = call.json()?;
+    for (field, number) in [("time_ms", time_ms.unwrap_or_default()), ("bytes", bytes)] {
+        // Kubernetes would refuse the whole status of the Validator.
+        i64::try_from(number).map_err(|_| ValueError::new(field, number, "is too large: enter less than 2^63"))?;
+    }
     let app = &call.app;
     let reported = || app.node.borrow().checkpoint.as_ref().and_then(|last| Some((last.time_ms?, last.bytes)));
     let stored = || store(app).ok()?.published(0).ok()?.map(|checkpoint| (checkpoint.time_ms, checkpoint.bytes));
