@@ -104,7 +104,8 @@ fn delete(world: &World, names: &[&str], cascade: &str) -> Result<Vec<Value>> {
         manifests.push(json!({ "apiVersion": version, "kind": kind, "metadata": metadata, "spec": live["spec"] }));
     }
     world.run(
-        &[&["--namespace", NAMESPACE, "delete", "validator", "--wait=false", "--cascade", cascade], names].concat(),
+        &[&["--namespace", NAMESPACE, "delete", "validator", "--wait=false", &format!("--cascade={cascade}")], names]
+            .concat(),
     )?;
     Ok(manifests)
 }
