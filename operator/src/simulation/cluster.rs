@@ -64,7 +64,7 @@ struct Sidecar {
     signs: bool,
     has_lease: bool,
     is_standby: bool,
-    has_checkpoint: bool,
+    checkpoint: Option<CheckpointStatus>,
     holder: Holder,
 }
 
@@ -348,9 +348,7 @@ impl Cluster {
             hotkey: sidecar.hotkey,
             signer: Some(signer),
             group: self.group_status(sidecar),
-            checkpoint: sidecar
-                .has_checkpoint
-                .then(|| CheckpointStatus { time_ms: Some(1), ..CheckpointStatus::default() }),
+            checkpoint: sidecar.checkpoint.clone(),
             ..status_body()
         })
     }
@@ -485,9 +483,10 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
         has_lease: true,
         is_standby,
         // The state of each program has 2 MiB.
-        has_checkpoint: pod["spec"]["initContainers"][2]["args"][3]
+        checkpoint: pod["spec"]["initContainers"][2]["args"][3]
             .as_str()
-            .is_some_and(|limit| limit != "--max-mib=1"),
+            .is_some_and(|limit| limit != "--max-mib=1")
+            .then(|| CheckpointStatus { time_ms: Some(1), ..CheckpointStatus::default() }),
         holder: Holder::default(),
     })
 }
