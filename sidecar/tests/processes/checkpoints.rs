@@ -185,7 +185,11 @@ fn database_of_a_busy_writer_is_consistent() {
         python
     };
     let chain = Devchain::start(&STAKES);
-    let replicas = Replicas::start(&chain, 1);
+    let mut replicas = Replicas::start(&chain, 1);
+    // A hotkey without replicas has only 4 MiB, and the write-ahead log grows while a slow reader has its lock.
+    replicas.network.store =
+        serde_json::from_value(json!({"limits": [{"to": "validator", "kibibytes": 30_000}]})).unwrap();
+    replicas.configure();
     let pod = &replicas.pods[0];
     for settings in [["delete", "full"], ["delete", "off"], ["persist", "off"], ["wal", "full"], ["wal", "off"]] {
         fs::remove_dir_all(directory(pod)).unwrap();

@@ -15,6 +15,7 @@ ACCOUNTS = 2000
 def write(path: str, journal_mode: str, synchronous: str) -> None:
     database = sqlite3.connect(path, timeout=60)
     database.executescript(f"PRAGMA journal_mode = {journal_mode}; PRAGMA synchronous = {synchronous};")
+    database.execute("PRAGMA journal_size_limit = 4000000")
     database.execute("CREATE TABLE accounts (id INTEGER PRIMARY KEY, money INTEGER, moves INTEGER, padding BLOB)")
     database.execute("CREATE INDEX by_money ON accounts (money)")
     database.executemany("INSERT INTO accounts VALUES (?, 0, 0, zeroblob(2000))", [(i,) for i in range(ACCOUNTS)])
