@@ -9,12 +9,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::BodyExt as _;
+use bytes::{Buf as _, Bytes, BytesMut};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 use tonic::body::Body;
 
 /// Size of all messages together, in bytes. 256 miners can send or receive an answer of 64 KiB at the same time.
@@ -27,6 +29,12 @@ const OPEN_BYTES_MAX: usize = 40 * 1024 * 1024;
 const CONNECTION_BYTES: usize = 48 * 1024;
 const CALL_BYTES: usize = 16 * 1024;
 const WATCH_BYTES: usize = 512;
+
+/// Estimated memory of a queued request without its content.
+const QUEUED_BYTES: usize = 256;
+
+/// A gRPC message begins with a flag and its length.
+const PREFIX_BYTES: usize = 5;
 
 /// The memory of all connections.
 #[derive(Debug)]
@@ -117,6 +125,46 @@ impl ConnectionMemory {
         (Body::new(body), part)
     }
 
+    /// Reads a stream of requests ahead of its service, and counts each one until the service takes it. Otherwise they would wait in the
+    /// HTTP/2 window, which is not counted.
+    pub(crate) fn stream(&self, body: Body) -> Body {
+        let (queue, mut requests) = mpsc::unbounded_channel();
+        let buffers = Arc::new(Part::new(&self.memory.open, &self.owner, 0));
+        tokio::spawn(self.clone().read_ahead(body, queue, buffers.clone()));
+        Body::new(StreamBody::new(futures::stream::poll_fn(move |context| {
+            let _ = &buffers;
+            requests.poll_recv(context).map_ok(|(message, _counted)| Frame::data(message))
+        })))
+    }
+
+    async fn read_ahead(self, mut body: Body, queue: mpsc::UnboundedSender<Queued>, buffers: Arc<Part>) {
+        let counted = |message: BytesMut| {
+            let part = Part::new(&self.memory.messages, &self.owner, QUEUED_BYTES + message.len());
+            Ok((message.freeze(), part))
+        };
+        let (mut buffer, mut largest) = (BytesMut::new(), 0);
+        let last = loop {
+            let frame = tokio::select! {
+                frame = body.frame() => frame,
+                () = queue.closed() => return,
+            };
+            match frame {
+                Some(Ok(frame)) => buffer.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data)),
+                Some(Err(error)) => break Err(error),
+                None if buffer.is_empty() => return,
+                // The decoder reports the incomplete message.
+                None => break counted(buffer),
+            }
+            // This buffer and that of the decoder never shrink.
+            buffers.grow(2 * buffer.len().saturating_sub(largest));
+            largest = largest.max(buffer.len());
+            while let Some(bytes) = first_message_bytes(&buffer) {
+                let _ = queue.send(counted(buffer.split_to(bytes)));
+            }
+        };
+        let _ = queue.send(last);
+    }
+
     /// Counts each frame of a response until the connection has sent it, and the call until it has sent all of them.
     pub(crate) fn response(self, body: Body, call: Part) -> Body {
         let call = Arc::new(call);
@@ -127,6 +175,14 @@ impl ConnectionMemory {
             })
         }))
     }
+}
+
+type Queued = Result<(Bytes, Part), Status>;
+
+/// Size of the first message in a buffer, if it is complete.
+fn first_message_bytes(buffer: &[u8]) -> Option<usize> {
+    let bytes = PREFIX_BYTES + buffer.get(1..PREFIX_BYTES)?.get_u32() as usize;
+    (bytes <= buffer.len()).then_some(bytes)
 }
 
 struct CountedFrame {
@@ -216,7 +272,7 @@ impl Part {
         part
     }
 
-    fn grow(&self, bytes: usize) {
+    pub(crate) fn grow(&self, bytes: usize) {
         let pool = &mut *self.pool.lock();
         let Some(used) = pool.parts.get_mut(&self.id) else { return };
         used.bytes += bytes;
@@ -269,6 +325,23 @@ mod tests {
         assert_eq!(all.each_ref().map(is_closed), [false, true, false]);
         drop((waiting, old, new));
         assert_eq!(all[0].memory.messages.lock().bytes, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_of_a_stream_count_until_they_are_taken() {
+        let [connection] = connections(["pod"]);
+        let message = [&[0, 0, 0, 1, 0], &[7; 256][..]].concat();
+        let sent = |count| {
+            let frames: Vec<_> = message.repeat(count).chunks(1000).map(Bytes::copy_from_slice).collect();
+            let frames = frames.into_iter().map(|data| Ok::<_, Status>(Frame::data(data)));
+            connection.stream(Body::new(StreamBody::new(futures::stream::iter(frames))))
+        };
+        assert_eq!(sent(100).collect().await.unwrap().to_bytes(), message.repeat(100));
+        assert_eq!((connection.memory.messages.lock().bytes, is_closed(&connection)), (0, false));
+
+        let _unread = sent(MESSAGE_BYTES_MAX / 512);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(is_closed(&connection));
     }
 
     #[test]

@@ -36,6 +36,9 @@ const REQUEST_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// [`Memory`] closes no connection yet.
 const OPEN_BYTES_MAX: usize = 36 * 1024 * 1024;
 
+/// Memory of a restore: one message of the backup, and the block that it belongs to.
+const RESTORE_BYTES: usize = 3 * 1024 * 1024;
+
 /// Size of the unsent responses above which the next ones wait.
 const UNSENT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
@@ -125,12 +128,20 @@ where
         let (memory, call) = (self.memory.clone(), self.memory.call());
         request.extensions_mut().insert(memory.clone());
 
-        // Only one message of a stream is in memory at a time.
-        let mut request_memory = None;
-        if ![WATCH, KEEP_ALIVE, RESTORE].contains(&request.uri().path()) {
-            let (body, used) = self.pod.request(std::mem::take(request.body_mut()));
-            (*request.body_mut(), request_memory) = (body, Some(used));
-        }
+        let body = std::mem::take(request.body_mut());
+        let (body, request_memory) = match request.uri().path() {
+            WATCH | KEEP_ALIVE => (memory.stream(body), None),
+            // A backup needs backpressure, so it is not read ahead.
+            RESTORE => {
+                call.grow(RESTORE_BYTES);
+                (body, None)
+            }
+            _ => {
+                let (body, used) = self.pod.request(body);
+                (body, Some(used))
+            }
+        };
+        *request.body_mut() = body;
 
         let response = self.service.call(request);
         Box::pin(async move {

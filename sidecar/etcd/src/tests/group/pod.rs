@@ -1,8 +1,14 @@
 //! The memory that the clients in a pod can use.
 
+use bytes::Bytes;
 use futures::future::join_all;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use tonic::body::Body;
+use tower::ServiceExt as _;
 
 use super::*;
+use crate::protocol::calls::KEEP_ALIVE;
 
 /// Another connection to the store of a client.
 fn another(client: &Client) -> Client {
@@ -142,4 +148,28 @@ async fn client_with_too_many_watches_loses_its_connection() {
     }
     assert!((300..500).contains(&created), "{created} watches");
     modest.put("a", "").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn incomplete_requests_in_streams_count_until_their_client_leaves() {
+    let modest = Client::new(settings());
+    for path in [WATCH, KEEP_ALIVE] {
+        let (greedy, mut open) = (another(&modest), Vec::new());
+        let ended = CancellationToken::new();
+        let end = ended.clone().drop_guard();
+        let half = Bytes::from([&[0], &1_400_000_u32.to_be_bytes()[..], &vec![0; 700_000]].concat());
+        for _ in 0..100 {
+            let frames = futures::stream::iter([Ok::<_, Status>(Frame::data(half.clone()))]);
+            let frames = frames.chain(futures::stream::pending()).take_until(ended.clone().cancelled_owned());
+            let body = Body::new(StreamBody::new(frames));
+            let request = http::Request::post(path).header("content-type", "application/grpc").body(body).unwrap();
+            let response = greedy.channel.clone().oneshot(request).await.unwrap();
+            open.extend(Status::from_header_map(response.headers()).is_none().then_some(response));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        assert!((20..30).contains(&open.len()), "{} streams of {path}", open.len());
+        drop((open, end));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        modest.put("a", "").await.unwrap();
+    }
 }
