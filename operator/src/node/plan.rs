@@ -8,11 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crds::v1alpha1::conditions::reason;
-use crds::v1alpha1::{HotkeyReservation, Network, ReservationHolder};
+use crds::v1alpha1::{Network, ReservationHolder};
 use jiff::Timestamp;
-use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
-use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use sidecar_util::{Hotkey, NetUid};
@@ -25,7 +23,6 @@ use crate::model::{labels, pod_health};
 use crate::node::observe::{Observed, Reservation, pod_ip};
 use crate::node::signing_lease::SigningLeases;
 use crate::node::spec_check::spec_problem;
-use crate::resources::last_good::LastGood;
 use crate::resources::pod::{DefaultImage, PodContext, Revision, config_version_of, is_asked_in_earlier_form, pod};
 use crate::resources::ports::SidecarPorts;
 use crate::resources::settings::ObservedSettings;
@@ -38,120 +35,12 @@ use crate::rollout::decide::DisruptionReason;
 mod failover;
 mod owners;
 mod standbys;
+mod step;
 mod trial;
 mod updates;
 
+pub(crate) use step::{ApplyPhase, Disruption, DisruptionMethod, Step};
 pub(crate) use updates::UpdatesReport;
-
-/// One change in the cluster.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Step {
-    /// Remove a reservation: of a node that is gone, or of a hotkey that this node does not need any more.
-    Release {
-        name: String,
-        uid: Option<String>,
-    },
-    /// Take the hotkey for this node.
-    Reserve(Box<HotkeyReservation>),
-    /// Bring an object to its desired state.
-    ServiceAccount(Box<ServiceAccount>),
-    Role(Box<Role>),
-    RoleBinding(Box<RoleBinding>),
-    /// The signing Lease. What a sidecar wrote into it stays.
-    Lease(Box<Lease>),
-    Service(Box<Service>),
-    Claim(Box<PersistentVolumeClaim>),
-    /// Settings that the sidecar applies while it runs.
-    Settings(Box<ConfigMap>),
-    /// Environment variables of the program.
-    Variables(Box<ConfigMap>),
-    /// What `spec.updates` has decided.
-    Updates(Box<ConfigMap>),
-    /// Make the pod; there is none.
-    CreatePod(Box<Pod>),
-    /// Change what may be changed in a running pod.
-    PatchPod(Value),
-    /// Remove the pod; the reason goes into the event.
-    DeletePod(&'static str),
-    /// Remove the pod although its machine does not answer, so that another machine can run the next one.
-    FailOver {
-        /// Name and version of the expired Lease. The pod stays if the Lease has changed since.
-        lease: Option<(String, String)>,
-        /// The standby that becomes the active replica.
-        successor: Option<u8>,
-    },
-    /// Record which replica runs the program.
-    Activate(u8),
-    /// Remove a standby pod, or a pod that has not started. `force` does not wait for its kubelet.
-    RemovePod {
-        pod: Box<Pod>,
-        force: bool,
-        why: &'static str,
-    },
-    /// Patches for the object with the name.
-    PatchNamedPod(String, Value),
-    PullImages(String, Value),
-    PatchClaim(String, Value),
-    /// Disrupt the pod as soon as the Network's other nodes allow it.
-    Disrupt(Box<Disruption>),
-    /// Record which pod works.
-    Remember(Box<LastGood>),
-    /// Remove a Service that the spec no longer asks for.
-    DeleteService(String),
-}
-
-/// When a step is applied. A phase begins after the previous one has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ApplyPhase {
-    /// The objects that the pod needs and that do not depend on each other. They are written concurrently.
-    Objects,
-    /// The API server refuses a `RoleBinding` before its Role exists.
-    RoleBinding,
-    /// Reservations and the pod, in the order of the plan.
-    Pod,
-}
-
-impl Step {
-    pub(crate) fn phase(&self) -> ApplyPhase {
-        match self {
-            Self::ServiceAccount(_)
-            | Self::Role(_)
-            | Self::Lease(_)
-            | Self::Service(_)
-            | Self::Claim(_)
-            | Self::Settings(_)
-            | Self::Updates(_)
-            | Self::Variables(_) => ApplyPhase::Objects,
-            Self::RoleBinding(_) => ApplyPhase::RoleBinding,
-            _ => ApplyPhase::Pod,
-        }
-    }
-}
-
-/// A planned disruption of a pod.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Disruption {
-    pub(crate) reason: DisruptionReason,
-    /// What the pod will have in common with pods of other nodes.
-    pub(crate) revision: String,
-    pub(crate) method: DisruptionMethod,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) enum DisruptionMethod {
-    /// Remove the pod to make room for `pod`, if the API server accepts `pod`.
-    ReplacePod {
-        pod: Box<Pod>,
-        /// Steps that reserve the hotkey of `pod`. If there are any, the old pod stays until the next reconcile.
-        reserve: Vec<Step>,
-    },
-    /// Change the sidecar's image in the running pod. The user's containers are not restarted.
-    RestartSidecar(Value),
-    /// Remove the pod.
-    StopPod,
-    /// Remove a standby pod, to make room for the next one.
-    StopStandby(Box<Pod>),
-}
 
 /// Why a node gets no pod, or keeps the one it has as it is.
 #[derive(Debug, Clone, PartialEq, Eq)]

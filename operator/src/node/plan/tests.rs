@@ -12,6 +12,7 @@ use crate::model::node::Node as _;
 use crate::node::observe::FileCause;
 use crate::probes::sidecars::PollResult;
 use crate::resources::last_good::Failure;
+use crate::resources::last_good::LastGood;
 use crate::resources::pod::DefaultImage;
 
 mod programs;
