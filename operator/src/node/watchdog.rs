@@ -157,13 +157,25 @@ pub(crate) fn required_proof(node: &NodeObject, observed: &Observed) -> Proof {
     if is_possible && node.spec.watchdog.trial_epochs != Some(0) { proof } else { Proof::Ready }
 }
 
-/// Whether the running pod has set weights. Committed ones count when the chain has applied them.
+/// Whether weights or a commit in this block are those of the running pod.
+fn is_own(status: &WatchdogStatus, block: Option<u64>) -> bool {
+    status.started_block.is_some_and(|started| block > Some(started + IN_FLIGHT_BLOCKS))
+}
+
+/// Whether the chain has applied weights of the running pod. The metagraph does not tell them from a commit, so the sidecar must
+/// confirm them. One of an earlier release reports no mechanisms.
 pub(crate) fn has_set_weights(observed: &Observed, status: &WatchdogStatus) -> bool {
-    let Some(started) = status.started_block else { return false };
-    let mechanisms = || observed.sidecar.body().into_iter().flat_map(|sidecar| &sidecar.mechanisms);
-    let commits = mechanisms().any(|one| one.last_commit.as_ref().is_some_and(|commit| commit.block > started));
-    let is_own = |block: Option<u64>| block > Some(started + IN_FLIGHT_BLOCKS);
-    is_own(status.newest_weights_block) && (!commits || mechanisms().any(|one| is_own(one.applied_block)))
+    let are_applied = observed.sidecar.body().is_some_and(|sidecar| {
+        sidecar.mechanisms.is_empty() || sidecar.mechanisms.iter().any(|one| is_own(status, one.applied_block))
+    });
+    are_applied && is_own(status, status.newest_weights_block)
+}
+
+/// Why the chain has rejected a commit of the running pod. An earlier outage is no excuse, because it does not change a commit.
+pub(crate) fn rejected_commit<'a>(observed: &'a Observed, status: &WatchdogStatus) -> Option<&'a str> {
+    let sidecar = observed.sidecar.body().filter(|_| status.hindrance.is_none())?;
+    let mut lost = sidecar.mechanisms.iter().filter_map(|one| one.lost_commit.as_ref());
+    lost.find(|commit| commit.rejected && is_own(status, Some(commit.block)))?.problem.as_deref()
 }
 
 /// Blocks in which a validator can set weights once: an epoch, unless the rate limit is longer.
@@ -173,14 +185,14 @@ pub(crate) fn period(metagraph: &Metagraph) -> u64 {
 
 /// Blocks after which weights are overdue. Half an interval is left for inclusion and finality. Then a validator that sets
 /// weights in each epoch is back before it misses a second one.
-pub(crate) fn patience(metagraph: &Metagraph, status: &WatchdogStatus) -> u64 {
+pub(crate) fn overdue_after(metagraph: &Metagraph, status: &WatchdogStatus) -> u64 {
     let usual = status.interval_blocks.map_or(metagraph.limits.activity_cutoff / 2, |interval| interval * 3 / 2);
     usual.max(period(metagraph) * 3 / 2)
 }
 
 /// Whether the last weights are older than the validator's habit explains.
 pub(crate) fn is_overdue(metagraph: &Metagraph, status: &WatchdogStatus) -> bool {
-    status.newest_weights_block.is_none_or(|newest| metagraph.block > newest + patience(metagraph, status))
+    status.newest_weights_block.is_none_or(|newest| metagraph.block > newest + overdue_after(metagraph, status))
 }
 
 /// Whether the pod must still do more than be ready, and the last working pod returns otherwise.
@@ -241,7 +253,7 @@ fn deadline(node: &NodeObject, observed: &Observed, metagraph: &Metagraph, statu
     let blocks = match node.key.kind {
         // A restart would start the trial again.
         Kind::Validator if awaits_work(node, observed) => {
-            spec.trial_epochs.map_or_else(|| patience(metagraph, status), epochs)
+            spec.trial_epochs.map_or_else(|| overdue_after(metagraph, status), epochs)
         }
         Kind::Miner if awaits_work(node, observed) => spec.trial_epochs.map_or(AXON_BLOCKS, epochs),
         Kind::Validator => epochs(spec.restart_after_epochs?),

@@ -256,6 +256,8 @@ class CommitStatus(_Response):
     state: str
     # Why the commit is lost, and the fix.
     problem: str | None
+    # Whether it is lost for its content, and not because its round was late.
+    rejected: bool = False
 
 
 class MechanismStatus(_Response):

@@ -85,7 +85,10 @@ pub(super) fn try_out(
             Kind::Miner => "its axon has not answered in time",
         };
         let is_idle = is_late && awaits_work && !observed.axon_answers;
-        if let Some(why) = fault(plan, node, live, now).or_else(|| is_idle.then(|| with_restarts(idle, live))) {
+        // Each commit moves the deadline, also one that never becomes weights.
+        let rejected = watchdog::rejected_commit(observed, &status).filter(|_| awaits_work);
+        let no_work = rejected.map(str::to_owned).or_else(|| is_idle.then(|| with_restarts(idle, live)));
+        if let Some(why) = fault(plan, node, live, now).or(no_work) {
             let failure = Some(Failure { revision: revision.to_string(), why });
             plan.steps.push(Step::Remember(Box::new(LastGood { failure, ..record.clone() })));
             return true;

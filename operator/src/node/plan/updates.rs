@@ -225,10 +225,10 @@ impl Round<'_> {
         };
         let status = watchdog::status(node, observed, self.now).unwrap_or_default();
         let is_settled = match &observed.last_good {
-            // A pod whose commits are all lost is neither proven nor rolled back. The next release may be the cure.
+            // A pod whose commits all expire is neither proven nor rolled back. The next release may be the cure.
             Some(good) => {
                 let overtime =
-                    status.counting_since_block.map(|since| since + 2 * watchdog::patience(metagraph, &status));
+                    status.counting_since_block.map(|since| since + 2 * watchdog::overdue_after(metagraph, &status));
                 good.is_of(live) || overtime.is_some_and(|block| metagraph.block > block)
             }
             None => pod_health::fault(live).is_some_and(|(cause, _)| cause == reason::POD_FAILING),

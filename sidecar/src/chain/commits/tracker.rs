@@ -95,7 +95,14 @@ impl Tracker {
         for queued in &queue.commits {
             if let Err(place) = self.commits.binary_search_by_key(&queued.block, |commit| commit.status.block) {
                 let (state, reveal_round) = (RevealState::Committed, queued.round);
-                let status = CommitStatus { block: queued.block, reveal_block: 0, reveal_round, state, problem: None };
+                let status = CommitStatus {
+                    block: queued.block,
+                    reveal_block: 0,
+                    reveal_round,
+                    state,
+                    problem: None,
+                    rejected: false,
+                };
                 let commit = Commit { status, epoch: queued.epoch, present_at: 0, tempo: 0, absent_at: None };
                 self.commits.insert(place, commit);
             }
@@ -145,7 +152,10 @@ impl Tracker {
         self.applied = self.applied.max(applied.map(|place| due[place].status.block));
         for commit in due {
             match reveals {
-                Some(0) => commit.lose(dropped(&commit.status, block)),
+                Some(0) => {
+                    commit.lose(dropped(&commit.status, block));
+                    commit.status.rejected = true;
+                }
                 Some(reveals) if reveals >= count => commit.status.state = RevealState::Revealed,
                 _ => commit.status.state = RevealState::Unknown,
             }

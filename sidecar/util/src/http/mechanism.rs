@@ -38,6 +38,9 @@ pub struct CommitStatus {
     pub state: RevealState,
     /// Why the commit is lost, and the fix; null in other states.
     pub problem: Option<String>,
+    /// Whether the commit is lost for its content: the chain had the round, and could not decrypt or apply the weights.
+    #[serde(default)]
+    pub rejected: bool,
 }
 
 /// Result of a timelocked commit of weights.

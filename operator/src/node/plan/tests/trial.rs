@@ -1,8 +1,8 @@
 //! A pod is judged by its work, and not for causes outside of it.
 
 use crds::v1alpha1::{Proof, WatchdogStatus};
+use sidecar_util::Metagraph;
 use sidecar_util::http::{CommitStatus, MechanismStatus, RevealState, SignerStatus};
-use sidecar_util::{Metagraph, Score};
 
 use sidecar_util::http::SignerState;
 
@@ -84,6 +84,13 @@ impl Run {
         self.at(block)
     }
 
+    /// Lets the sidecar report the results of commits.
+    fn report(&mut self, applied: u64, lost_commit: Option<CommitStatus>) {
+        let mechanism = MechanismStatus { applied_block: Some(applied), lost_commit, ..MechanismStatus::default() };
+        let body = StatusBody { mechanisms: vec![mechanism], ..sidecar(SignerState::Held) };
+        self.observed.sidecar = PollResult::Status(Arc::new(body));
+    }
+
     /// The pod that is created after this one is gone.
     pub(super) fn next_pod(&self) -> Option<Pod> {
         let all = steps(&self.node, &Observed { pod: None, ..self.observed.clone() });
@@ -117,24 +124,41 @@ fn weights_of_the_pod_itself_prove_it() {
 fn committed_weights_delay_the_deadline_and_prove_the_pod_when_they_are_applied() {
     let mut run = Run::changed();
     run.at(100);
-    let commit =
-        CommitStatus { block: 140, reveal_block: 200, reveal_round: 1, state: RevealState::Committed, problem: None };
-    let mut applied = |block: u64, at: u64| {
-        let mechanism = MechanismStatus {
-            mechanism: 0,
-            weights_age_blocks: None,
-            next_weights_block: 0,
-            incentive: Score::default(),
-            applied_block: Some(block),
-            last_commit: Some(commit.clone()),
-            lost_commit: None,
-        };
-        let body = StatusBody { mechanisms: vec![mechanism], ..sidecar(SignerState::Held) };
-        run.observed.sidecar = PollResult::Status(Arc::new(body));
-        run.chain().neurons[0].last_update = 140;
-        run.at(at)
+    run.report(90, None);
+    assert_eq!([run.weights_at(140), run.at(199)], ["", ""], "the sidecar has not found the commit yet");
+    run.observed.sidecar = PollResult::Unreachable;
+    assert_eq!(run.at(199), "");
+    run.report(140, None);
+    assert_eq!(run.at(199), "Weights");
+}
+
+#[test]
+fn a_pod_whose_commit_the_chain_rejects_is_rolled_back() {
+    let result = |mut run: Run, block: u64, rejected: bool| {
+        run.at(100);
+        // The endpoint fails for a moment between commit and reveal.
+        run.observed.chain.problem = Some(Problem { reason: "RateLimited", message: String::new() });
+        run.at(150);
+        run.observed.chain.problem = None;
+        run.at(151);
+        let problem = Some("dropped".into());
+        let lost =
+            CommitStatus { block, reveal_block: 160, reveal_round: 1, state: RevealState::Lost, problem, rejected };
+        run.report(90, Some(lost));
+        run.weights_at(166)
     };
-    assert_eq!([applied(90, 199), applied(140, 199)], ["", "Weights"]);
+    assert_eq!(result(Run::changed(), 140, true), "dropped");
+    assert_eq!(result(Run::changed(), 140, false), "", "the beacon was late");
+    assert_eq!(result(Run::changed(), 102, true), "", "the previous pod may have sent it");
+    assert_eq!(
+        result(Run::new("example/validator:1", Proof::Weights, &json!({})), 140, true),
+        "",
+        "it is not on trial"
+    );
+    let mut hindered = Run::changed();
+    let status = Arc::make_mut(hindered.observed.network.as_mut().unwrap()).status.get_or_insert_default();
+    status.conditions.push(condition("EndpointSufficient", "False", "BudgetShort"));
+    assert_eq!(result(hindered, 140, true), "");
 }
 
 #[test]

@@ -90,6 +90,7 @@ fn commit_stays_lost_until_newer_weights_are_applied() {
     let mut chain = Chain::new(&[(100, 365, false), (500, 725, true)]);
     assert_eq!((chain.follow(0..720), chain.lost()), (vec![Lost, Committed], Some(100)));
     assert_eq!((chain.follow(720..730), chain.lost()), (vec![Lost, Revealed], None));
+    assert_eq!(chain.tracker.commits().map(|commit| commit.rejected).collect::<Vec<_>>(), [true, false]);
 
     // Weights without a commit are in no queue.
     let mut chain = Chain::new(&[(100, 365, false), (500, 500, false)]);
@@ -103,6 +104,7 @@ fn expired_commit_does_not_get_the_event_of_the_next_one() {
     assert_eq!(chain.tracker.overdue().map(|commit| commit.reveal_block), Some(360));
     assert_eq!((chain.follow(400..800), chain.lost()), (vec![Lost, Revealed], None));
     assert!(chain.tracker.commits[0].status.problem.as_ref().unwrap().contains("drand round 7"));
+    assert!(!chain.tracker.commits[0].status.rejected);
 }
 
 #[test]
