@@ -4832,6 +4832,13 @@ spec:
                     format: uint64
                     minimum: 0.0
                     type: integer
+                  lastWeightsTime:
+                    description: >-
+                      Time of `lastWeightsBlock`. If the operator has seen that block late, this
+                      assumes 12 seconds for each block since.
+                    format: date-time
+                    nullable: true
+                    type: string
                   mechanisms:
                     description: Values in each mechanism. Absent if the subnet has only one.
                     items:

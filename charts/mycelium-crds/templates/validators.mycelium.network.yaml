@@ -33,9 +33,9 @@ spec:
     - jsonPath: .status.neuron.vtrust
       name: VTrust
       type: string
-    - jsonPath: .status.neuron.weightsAgeBlocks
+    - jsonPath: .status.neuron.lastWeightsTime
       name: Weights-Age
-      type: integer
+      type: date
     - jsonPath: .status.group.role
       name: Role
       type: string
@@ -4856,6 +4856,13 @@ spec:
                     format: uint64
                     minimum: 0.0
                     type: integer
+                  lastWeightsTime:
+                    description: >-
+                      Time of `lastWeightsBlock`. If the operator has seen that block late, this
+                      assumes 12 seconds for each block since.
+                    format: date-time
+                    nullable: true
+                    type: string
                   mechanisms:
                     description: Values in each mechanism. Absent if the subnet has only one.
                     items:

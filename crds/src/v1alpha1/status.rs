@@ -1,6 +1,6 @@
 //! The status of Validator and Miner.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -88,6 +88,9 @@ pub struct NeuronStatus {
     pub emission: String,
     /// Block at which the hotkey last set weights, 0 for never. With several mechanisms, the one with the oldest weights counts.
     pub last_weights_block: u64,
+    /// Time of `lastWeightsBlock`. If the operator has seen that block late, this assumes 12 seconds for each block since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_weights_time: Option<Time>,
     /// Number of blocks from `lastWeightsBlock` to `block`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_age_blocks: Option<u64>,

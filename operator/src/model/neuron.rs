@@ -32,6 +32,7 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
         dividends: share(neuron.dividends),
         emission: neuron.emission.to_string(),
         last_weights_block: oldest.map_or(0, |oldest| oldest.last_update),
+        last_weights_time: None,
         weights_age_blocks: oldest.map(age),
         mechanisms: metagraph
             .mechanisms_of(neuron)

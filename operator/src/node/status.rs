@@ -46,7 +46,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
         netuid: observed.network.as_ref().map(|network| network.spec.netuid),
         // What the chain said last stays while the chain cannot be read.
         neuron: match &observed.chain.metagraph {
-            Some(metagraph) => neuron.map(|neuron| neuron_status(neuron, metagraph)),
+            Some(metagraph) => neuron.map(|neuron| weights::with_time(node, neuron_status(neuron, metagraph), now)),
             None => node.status.neuron.clone(),
         },
         lost_commits: weights::lost_commits(node, observed, neuron),

@@ -180,7 +180,7 @@ impl Subnet {
             let (header, row) = table.split_once('\n').context("the table has no row")?;
             let cell = |column: &str| row.get(header.find(column)?..)?.split(' ').next();
             ensure!(cell("READY") == Some("True"), "{table}");
-            ensure!(cell("WEIGHTS-AGE").is_some_and(|age| age.parse::<u64>().is_ok()), "{table}");
+            ensure!(cell("WEIGHTS-AGE").is_some_and(|age| age.ends_with(['s', 'm'])), "{table}");
             Ok(())
         })
     }

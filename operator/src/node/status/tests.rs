@@ -40,6 +40,18 @@ fn a_running_registered_staked_validator_is_ready() {
 }
 
 #[test]
+fn the_time_of_the_last_weights_changes_only_with_new_weights() {
+    let (mut node, mut observed) = (validator(|_| {}), observed());
+    let mut time_at = |second: i64, block: u64, weights: u64| {
+        let metagraph = Arc::make_mut(observed.chain.metagraph.as_mut().unwrap());
+        (metagraph.block, metagraph.neurons[0].last_update) = (block, weights);
+        node.status = node_status(&node, &observed, &Outcome::default(), Timestamp::from_second(second).unwrap());
+        node.status.neuron.clone().unwrap().last_weights_time.unwrap().0.as_second()
+    };
+    assert_eq!([time_at(1000, 100, 90), time_at(1050, 200, 90), time_at(1060, 201, 201)], [880, 880, 1060]);
+}
+
+#[test]
 fn ready_gives_the_first_problem_to_fix() {
     let first = |observed: Observed, reason: &str| {
         check(&status_of(&validator(|_| {}), &observed), c::READY, ("False", reason));

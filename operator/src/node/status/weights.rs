@@ -1,13 +1,29 @@
-//! The condition `WeightsCurrent`, and the lost commits that it reports. Pure.
+//! The time of the last weights, the condition `WeightsCurrent`, and the lost commits that it reports. Pure.
 
-use crds::v1alpha1::LostCommitStatus;
 use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::{LostCommitStatus, NeuronStatus};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use sidecar_util::http::MechanismStatus;
 use sidecar_util::{Metagraph, Neuron};
 
 use super::{Verdict, hotkey, stands_by};
 use crate::model::node::NodeObject;
 use crate::node::observe::Observed;
+
+/// Block time of the public chain.
+const BLOCK_SECONDS: i64 = 12;
+
+/// Adds the time of the last weights. From a time, `kubectl` shows an age that is current although the status is written rarely.
+pub(super) fn with_time(node: &NodeObject, neuron: NeuronStatus, now: Timestamp) -> NeuronStatus {
+    let before = node.status.neuron.as_ref().filter(|before| before.last_weights_block == neuron.last_weights_block);
+    let estimate = || {
+        let seconds = i64::try_from(neuron.weights_age_blocks?).ok()?.checked_mul(BLOCK_SECONDS)?;
+        Timestamp::from_second(now.as_second().checked_sub(seconds)?).ok().map(Time)
+    };
+    let last_weights_time = before.and_then(|before| before.last_weights_time.clone()).or_else(estimate);
+    NeuronStatus { last_weights_time, ..neuron }
+}
 
 /// The newest lost commit of each mechanism in which the chain has applied no newer weights.
 ///
