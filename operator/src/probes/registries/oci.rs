@@ -121,6 +121,7 @@ mod tests {
     use tokio_util::task::AbortOnDropHandle;
     use warp::Filter as _;
     use warp::http::Response;
+    use warp::path::FullPath;
 
     use super::*;
 
@@ -154,10 +155,9 @@ mod tests {
     async fn each_answer_of_a_registry_gives_a_release_or_a_cause() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let registry = listener.local_addr().unwrap().to_string();
-        let routes =
-            warp::path::full().and(warp::query()).map(|path: warp::path::FullPath, query: HashMap<String, String>| {
-                respond(path.as_str(), query.get("last"))
-            });
+        let routes = warp::path::full()
+            .and(warp::query())
+            .map(|path: FullPath, query: HashMap<String, String>| respond(path.as_str(), query.get("last")));
         let server = AbortOnDropHandle::new(tokio::spawn(warp::serve(routes).incoming(listener).run()));
         let answer = async |repository: &str, follows: &str| {
             let selector = follows.parse().map_or_else(|_| Selector::Tag(follows.into()), Selector::Versions);
@@ -185,5 +185,41 @@ mod tests {
         server.abort();
         server.await.unwrap_err();
         assert!(answer("paged", "latest").await.starts_with("RegistryUnreachable"));
+    }
+
+    /// Docker Hub and GitHub want a token also for public images. Debian's registry has no server that issues tokens.
+    #[tokio::test]
+    async fn registry_with_tokens_gets_the_login_of_the_pull_secret() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let registry = listener.local_addr().unwrap().to_string();
+        let challenge = format!(r#"Bearer realm="http://{registry}/token",service="registry""#);
+        let request = warp::path::full().and(warp::query()).and(warp::header::optional("authorization"));
+        let routes = request.map(move |path: FullPath, query: HashMap<String, String>, login: Option<String>| {
+            let scope = query.get("scope").map(String::as_str);
+            match (path.as_str(), scope, login.as_deref()) {
+                // The second one is `user:password`.
+                ("/token", Some("repository:unpaged:pull"), None)
+                | ("/token", Some("repository:paged:pull"), Some("Basic dXNlcjpwYXNzd29yZA==")) => {
+                    Response::new(json!({ "token": "opaque" }).to_string())
+                }
+                (path, _, Some("Bearer opaque")) => respond(path, query.get("last")),
+                _ => {
+                    Response::builder().status(401).header("www-authenticate", &challenge).body(String::new()).unwrap()
+                }
+            }
+        });
+        let _server = AbortOnDropHandle::new(tokio::spawn(warp::serve(routes).incoming(listener).run()));
+        let login = |password: &str| RegistryAuth::Basic("user".into(), password.into());
+        for (repository, auth, expected) in [
+            ("unpaged", RegistryAuth::Anonymous, Ok("2.0.0")),
+            ("paged", login("password"), Ok("2.0.0")),
+            ("paged", login("wrong"), Err(reason::REGISTRY_DENIED)),
+            ("paged", RegistryAuth::Anonymous, Err(reason::REGISTRY_DENIED)),
+        ] {
+            let selector = Selector::Versions("*".parse().unwrap());
+            let feed = Feed { registry: registry.clone(), repository: repository.into(), selector, plain_http: true };
+            let answer = check(feed, auth).await;
+            assert_eq!(answer.as_ref().map(|release| &*release.tag).map_err(|problem| problem.reason), expected);
+        }
     }
 }
