@@ -142,8 +142,8 @@ simulate: ## Simulate one hotkey on several subnets, the whole operator, and gro
 	@SEEDS=$(or $(SEEDS),100) cargo test --quiet --profile $(PROFILE) --workspace --test cluster -- --nocapture schedules::
 
 .PHONY: seeds
-seeds: ## Let random events happen on the running local cluster, and check that everything is as before (SEEDS=20, SEED=n repeats one)
-	@SEEDS=$(or $(SEEDS),20) cargo test --quiet --profile $(PROFILE) --workspace --test suites -- --ignored --nocapture schedules
+seeds: ## Let random events happen on the running local cluster, and check that weights continue with one signer (SEEDS=20, SEED=n repeats one)
+	@SEEDS=$(or $(SEEDS),20) cargo test --quiet --profile $(PROFILE) --workspace --test suites -- --ignored --nocapture --test-threads=1 schedules
 
 .PHONY: conformance
 conformance: build ## Run unmodified clients against the development chain (ONLY=part of a name, GATEWAY=1)

@@ -3,6 +3,7 @@
 mod fleet;
 mod machines;
 mod observer;
+mod schedules;
 mod single;
 mod standbys;
 mod system;
@@ -14,6 +15,13 @@ use e2e::cluster::machine::Failure;
 #[ignore = "needs a cluster with three nodes"]
 fn frozen_machine_loses_its_validators_until_the_user_moves_them_back() -> Result<()> {
     println!("failover_default_s {:.1}", single::leave_and_return(Failure::Freeze)?);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn commits_continue_behind_a_rate_limit_after_a_freeze() -> Result<()> {
+    println!("failover on the public chain's rules: {:.1} s", single::freeze_on_public_chain()?);
     Ok(())
 }
 

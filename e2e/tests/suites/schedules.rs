@@ -179,16 +179,21 @@ fn play(world: &World, seed: u64) -> Result<()> {
     Ok(())
 }
 
-#[test]
-#[ignore = "needs a cluster"]
-fn fleet_is_as_before_whatever_has_happened() -> Result<()> {
-    let world = World::at_rest()?;
+/// The seeds that the environment asks for.
+pub(crate) fn seeds() -> impl Iterator<Item = u64> {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let (first, count) = match number("SEED") {
         Some(seed) => (seed, 1),
         None => (number("TEST_SEED").unwrap_or(0), number("SEEDS").unwrap_or(1)),
     };
-    for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
+    (0..count).map(move |offset| first.wrapping_add(offset))
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn fleet_is_as_before_whatever_has_happened() -> Result<()> {
+    let world = World::at_rest()?;
+    for seed in seeds() {
         play(&world, seed).with_context(|| format!("SEED={seed}"))?;
     }
     wait_until(PATIENCE, "the quickstart to be ready", || {

@@ -16,7 +16,7 @@ use e2e::{command, sha256_hex};
 use serde_json::{Value, json};
 use sidecar_metagraph::keys::HotkeyPair;
 
-use super::machines::{Machines, PATIENCE, condition, items};
+use super::machines::{Machines, TIMEOUT, condition, items};
 use super::observer::{Observer, PROGRAM, Pod};
 
 pub(crate) const CLUSTER: &str = env!("CARGO_BIN_EXE_mycelium-cluster");
@@ -25,6 +25,8 @@ pub(crate) const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Names of the validators, each with the netuid of its own subnet.
 const SUBNETS: [(&str, u16); 3] = [("a", 7), ("b", 8), ("c", 9)];
 const CHAIN_PORT: u16 = 9944;
+/// Port of the chain if a gateway has [`CHAIN_PORT`].
+const LIMITED_PORT: u16 = 9945;
 const MINER_PORT: u16 = 8091;
 
 /// Solves the task of `e2e/subnet/v11`. One process stands for the miners of all subnets, which belong to other people.
@@ -40,6 +42,15 @@ class Miner(BaseHTTPRequestHandler):
 ThreadingHTTPServer((sys.argv[1], int(sys.argv[2])), Miner).serve_forever()
 ";
 
+/// The chain of a scenario.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Chain {
+    /// One block a second, without limits.
+    Fast,
+    /// Block time, commit-reveal and rate limit of the public chain, behind a gateway. Only the epochs are shorter.
+    Public,
+}
+
 pub(super) struct Fleet {
     pub(super) machines: Machines,
     namespace: TestNamespace,
@@ -49,9 +60,13 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// Runs a scenario on a new chain. An error contains the state of the cluster. `MYCELIUM_KEEP` keeps the resources.
+    /// Runs a scenario on three machines and a fast chain.
     pub(super) fn run<T>(scenario: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
-        let machines = Machines::open()?;
+        Self::run_on(Machines::three()?, Chain::Fast, scenario)
+    }
+
+    /// Runs a scenario on a new chain. An error contains the state of the cluster. `MYCELIUM_KEEP` keeps the resources.
+    pub(super) fn run_on<T>(machines: Machines, chain: Chain, scenario: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
         let image = command::run(Command::new(CLUSTER).args(["subnet-image", "bittensor-11"]).current_dir(CHECKOUT))?;
         let fleet = Self {
             namespace: machines.kubectl.namespace("failover")?,
@@ -60,7 +75,7 @@ impl Fleet {
             observer: RefCell::default(),
             begun: Instant::now(),
         };
-        fleet.start_chain()?;
+        fleet.start_chain(chain)?;
         scenario(&fleet).map_err(|error| fleet.machines.explain(fleet.namespace(), &error))
     }
 
@@ -68,38 +83,55 @@ impl Fleet {
         self.namespace.name()
     }
 
-    fn start_chain(&self) -> Result<()> {
+    fn start_chain(&self, kind: Chain) -> Result<()> {
         let address = self.machines.cluster.addresses().link_inside();
         let hotkey = create_hotkey(&self.machines, self.namespace())?;
         let neurons = json!([
             { "hotkey": hotkey, "coldkey": "//Alice", "stake": "5000" },
             { "hotkey": "//Miner", "coldkey": "//Bob", "axon": { "ip": address, "port": MINER_PORT } },
         ]);
-        let subnets = SUBNETS.map(|(_, netuid)| json!({ "netuid": netuid, "neurons": neurons }));
+        let (block_time, port, rules) = match kind {
+            Chain::Fast => ("1s", CHAIN_PORT, json!({})),
+            Chain::Public => {
+                ("12s", LIMITED_PORT, json!({ "tempo": 10, "commit_reveal": true, "weights_rate_limit": 2 }))
+            }
+        };
+        let subnets =
+            SUBNETS.map(|(_, netuid)| json!({ "netuid": netuid, "hyperparameters": rules, "neurons": neurons }));
         let genesis = self.machines.layout.config().join("failover-genesis.json");
         let accounts = json!([{ "account": hotkey, "balance": "10" }]);
         std::fs::write(&genesis, json!({ "accounts": accounts, "subnets": subnets }).to_string())?;
 
         let network = network_namespace(&self.machines.layout);
         let chain = Daemon::new("failover-chain", devchain(), &network)
-            .flag("listen", format!("{address}:{CHAIN_PORT}"))
-            .flag("block-time", "1s")
+            .flag("listen", format!("{address}:{port}"))
+            .flag("block-time", block_time)
             .flag("netuid-type", "newtype")
             .flag("genesis", genesis);
         let miner = Daemon::new("failover-miner", "/usr/bin/python3".into(), &network).arg("-c").arg(MINER);
         let miner = miner.arg(address.to_string()).arg(MINER_PORT.to_string());
+        let mut daemons = vec![(miner, MINER_PORT)];
+        if kind == Chain::Public {
+            let gateway = Daemon::new("failover-gateway", devchain().with_file_name("mycelium-sidecar"), &network)
+                .arg("gateway")
+                .flag("listen", format!("{address}:{CHAIN_PORT}"))
+                .flag("endpoint", format!("ws://{address}:{port}"));
+            daemons.extend([(chain.flag("fault", "rate_limit:per_second=1,burst=20"), port), (gateway, CHAIN_PORT)]);
+        } else {
+            daemons.push((chain, port));
+        }
         self.stop_chain();
         let registry = Registry::new(&self.machines.layout);
-        for (daemon, port) in [(chain, CHAIN_PORT), (miner, MINER_PORT)] {
+        for (daemon, port) in daemons {
             registry.start(&daemon)?;
             let connect = || std::net::TcpStream::connect((address, port)).map(drop).map_err(|error| error.to_string());
-            registry.wait_healthy(&daemon.name, PATIENCE, connect)?;
+            registry.wait_healthy(&daemon.name, TIMEOUT, connect)?;
         }
         Ok(())
     }
 
     fn stop_chain(&self) {
-        for name in ["failover-chain", "failover-miner"] {
+        for name in ["failover-gateway", "failover-chain", "failover-miner"] {
             Registry::new(&self.machines.layout).stop(name, Duration::from_secs(2));
         }
     }
@@ -161,7 +193,7 @@ impl Fleet {
     /// Waits until `check` succeeds. Fails at once if the observer finds a broken rule.
     pub(super) fn until<T>(&self, what: &str, mut check: impl FnMut() -> Result<T>) -> Result<T> {
         self.say(&format!("waiting for {what}"));
-        wait_until(PATIENCE, what, || match self.look() {
+        wait_until(TIMEOUT, what, || match self.look() {
             Ok(()) => check().map(Ok),
             Err(broken) => Ok(Err(broken)),
         })?
@@ -180,7 +212,7 @@ impl Fleet {
     }
 
     #[expect(clippy::print_stderr, reason = "the steps of a long scenario show where it fails")]
-    fn say(&self, step: &str) {
+    pub(super) fn say(&self, step: &str) {
         eprintln!("[{:>3} s] {step}", self.begun.elapsed().as_secs());
     }
 

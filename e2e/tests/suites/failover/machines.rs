@@ -17,7 +17,7 @@ use e2e::wait::wait_until;
 use serde_json::Value;
 
 /// Time for a step. The slowest failover takes two minutes, and an SDK starts slowly on a busy machine.
-pub(super) const PATIENCE: Duration = Duration::from_mins(4);
+pub(super) const TIMEOUT: Duration = Duration::from_mins(4);
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// A drain leaves the quickstart alone, whose budget could block it.
@@ -33,13 +33,19 @@ pub(super) struct Machines {
 }
 
 impl Machines {
+    /// Like [`Self::open`], for scenarios in which a machine fails.
+    pub(super) fn three() -> Result<Self> {
+        let machines = Self::open()?;
+        ensure!(machines.cluster.nodes().len() == 3, "this needs three nodes: run `make up CLUSTER=local NODES=3`");
+        Ok(machines)
+    }
+
     /// Opens the running cluster, and ends the failures of an interrupted run.
     pub(super) fn open() -> Result<Self> {
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
         let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?;
         let cluster = Cluster::open(&layout, Programs::chosen(&layout)?, &Wanted::default())?;
-        ensure!(cluster.nodes().len() == 3, "this needs three nodes: run `make up CLUSTER=local NODES=3`");
         let machines = Self { kubectl: cluster.kubectl(), layout, cluster, failed: RefCell::default(), _turn: turn };
         machines.restore()?;
         Ok(machines)
@@ -73,7 +79,7 @@ impl Machines {
             let _ = self.kubectl.run(&["taint", "node", name, &format!("{OUT_OF_SERVICE}-")]);
             self.kubectl.run(&["uncordon", name])?;
         }
-        wait_until(PATIENCE, "all machines to return", || {
+        wait_until(TIMEOUT, "all machines to return", || {
             for node in items(&self.kubectl.json(&["get", "nodes"])?["items"]) {
                 let (name, taints) = (&node["metadata"]["name"], &node["spec"]["taints"]);
                 ensure!(condition(node, "Ready")["status"] == "True" && taints.is_null(), "{name}: {taints}");

@@ -6,8 +6,8 @@ use anyhow::{Context as _, Result, ensure};
 use e2e::cluster::machine::Failure;
 use serde_json::{Value, json};
 
-use super::fleet::Fleet;
-use super::machines::{condition, text};
+use super::fleet::{Chain, Fleet};
+use super::machines::{Machines, condition, text};
 use super::observer::Pod;
 
 const LEFT_BEHIND: &str = "mycelium.network/left-behind";
@@ -71,6 +71,26 @@ pub(crate) fn leave_and_return(failure: Failure) -> Result<f64> {
         ensure!((&back.machine, &back.claims) == (&a.machine, &a.claims), "{} {:?}", back.machine, back.claims);
         fleet.until_weights("a")?;
         ensure!(fleet.until_weights("b")?.uid == new_b.uid, "b has moved, although nobody asked for it");
+        Ok(seconds)
+    })
+}
+
+/// A machine freezes while the chain has the rules of the public one. Returns the seconds until both validators had moved.
+pub(crate) fn freeze_on_public_chain() -> Result<f64> {
+    Fleet::run_on(Machines::three()?, Chain::Public, |fleet| {
+        let [a, b] = start(fleet, &[("a", json!({})), ("b", json!({}))])?;
+        let failed = fleet.machines.fail(&a.machine, Failure::Freeze)?;
+        fleet.until_moved("a", &a)?;
+        fleet.until_moved("b", &b)?;
+        let seconds = failed.elapsed().as_secs_f64();
+        for (name, old) in [("a", &a), ("b", &b)] {
+            left_behind(fleet, name, old)?;
+            fleet.until("the sidecar to report the commit", || {
+                let mechanism = fleet.active(name)?.status()?["mechanisms"][0].take();
+                ensure!(mechanism["last_commit"].is_object(), "{mechanism}");
+                Ok(())
+            })?;
+        }
         Ok(seconds)
     })
 }

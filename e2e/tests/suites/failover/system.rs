@@ -6,20 +6,20 @@ use e2e::wait::wait_until;
 use serde_json::{Value, json};
 
 use super::fleet::create_hotkey;
-use super::machines::{Machines, PATIENCE, condition, text};
+use super::machines::{Machines, TIMEOUT, condition, text};
 use crate::world::{SYSTEM, World};
 
 #[test]
 #[ignore = "needs a cluster with three nodes"]
 fn operator_and_gateway_continue_on_another_machine() -> Result<()> {
-    let machines = Machines::open()?;
+    let machines = Machines::three()?;
     let namespace = machines.kubectl.namespace("system")?;
     freeze(&machines, namespace.name()).map_err(|error| machines.explain(namespace.name(), &error))
 }
 
 /// Waits until both pods of a component are ready on different machines.
 fn until_spread(machines: &Machines, component: &str) -> Result<Vec<Value>> {
-    let pods = wait_until(PATIENCE, &format!("two pods of the {component}"), || {
+    let pods = wait_until(TIMEOUT, &format!("two pods of the {component}"), || {
         let pods = machines.system_pods(component)?;
         ensure!(pods.iter().filter(|pod| condition(pod, "Ready")["status"] == "True").count() == 2, "not ready");
         Ok(pods)
@@ -71,12 +71,12 @@ fn freeze(machines: &Machines, namespace: &str) -> Result<()> {
         ensure!(chain["synced"] == true && chain["endpoint"] == format!("ws://{service}.{SYSTEM}.svc:9944"), "{chain}");
         Ok(())
     };
-    wait_until(PATIENCE, "the sidecar to read the first gateway", || reads("mycelium-gateway"))?;
+    wait_until(TIMEOUT, "the sidecar to read the first gateway", || reads("mycelium-gateway"))?;
 
     let failed = machines.fail(&machine, Failure::Freeze)?;
     run(&["delete", "service", "axon-miner-reader"])?;
     let (mut operator, mut gateway) = (None, None);
-    wait_until(PATIENCE, "an operator that restores the Service, and a sidecar that reads the standby", || {
+    wait_until(TIMEOUT, "an operator that restores the Service, and a sidecar that reads the standby", || {
         let now = || failed.elapsed().as_secs_f64();
         operator = operator.or_else(|| run(&["get", "service", "axon-miner-reader"]).ok().map(|_| now()));
         gateway = gateway.or_else(|| reads("mycelium-gateway-standby").ok().map(|()| now()));
@@ -86,7 +86,7 @@ fn freeze(machines: &Machines, namespace: &str) -> Result<()> {
     })?;
 
     // The deadline is shorter than the default toleration of Kubernetes.
-    wait_until(PATIENCE, "new pods in place of the frozen ones", || {
+    wait_until(TIMEOUT, "new pods in place of the frozen ones", || {
         for pod in [machines.system_pods("operator")?, machines.system_pods("gateway")?].concat() {
             let works = pod["spec"]["nodeName"] != machine && condition(&pod, "Ready")["status"] == "True";
             ensure!(works, "{} does not work", pod["metadata"]["name"]);
