@@ -1,4 +1,4 @@
-//! Times of a failover on a local cluster with three nodes. The scenarios are those of the test suite, with all their checks.
+//! The cost of a failover and of a bad release, on a local cluster with three nodes. The scenarios are those of the test suite, with all their checks.
 
 use std::process::{Command, ExitCode};
 
@@ -8,18 +8,30 @@ use e2e::cluster::machine::Failure;
 use e2e::command;
 use e2e::kubectl::Kubectl;
 
-#[path = "../tests/suites/failover"]
+#[path = "../tests/suites"]
 #[expect(dead_code, reason = "only some scenarios are measured")]
-mod scenarios {
-    pub(crate) mod fleet;
-    mod machines;
-    mod observer;
-    pub(crate) mod single;
-    pub(crate) mod standbys;
+mod suites {
+    pub(crate) mod failover {
+        pub(crate) mod fleet;
+        mod machines;
+        mod observer;
+        pub(crate) mod single;
+        pub(crate) mod standbys;
+    }
+    pub(crate) mod updates {
+        mod follower;
+        pub(crate) mod long;
+        mod registry;
+    }
+    pub(crate) mod wallet {
+        pub(crate) mod subnet;
+    }
+    pub(crate) mod world;
 }
 
-use scenarios::fleet::{CHECKOUT, CLUSTER};
-use scenarios::{single, standbys};
+use suites::failover::fleet::{CHECKOUT, CLUSTER};
+use suites::failover::{single, standbys};
+use suites::{updates, wallet, world};
 
 fn cluster(words: &[&str]) -> Result<()> {
     command::run(Command::new(CLUSTER).args(words).current_dir(CHECKOUT)).map(drop)
@@ -51,6 +63,10 @@ fn main() -> ExitCode {
         }),
         Bench::new(&["switchover_s"], || {
             Ok(vec![row("switchover_s", "s", on_new_cluster(|| standbys::drain(false))?, 10.0)])
+        }),
+        Bench::new(&["bad_release_epochs_missed"], || {
+            let worst = on_new_cluster(updates::long::epochs_missed)?.into_iter().max().unwrap_or(u32::MAX);
+            Ok(vec![row("bad_release_epochs_missed", "", worst.into(), 1.0)])
         }),
     ])
 }

@@ -1,35 +1,64 @@
-//! The cost of a bad release, on a chain whose epochs are longer than the start of a pod.
+//! The cost of a bad release, on a chain with commit-reveal whose epochs are longer than the start of a pod.
+//!
+//! The chain has no rate limit. After a refusal, a sidecar paces its calls in seconds, and an extrinsic of this chain lives for only a few.
 
-use anyhow::{Context as _, Result, ensure};
-use e2e::bench::{Good, Measured};
+use anyhow::{Context as _, Result, bail};
+use e2e::wait::wait_until;
 use serde_json::{Value, json};
 
-use super::{CRASHES, Follower, IDLES, Registry, together};
+use super::follower::{CRASHES, Follower, IDLES, VALIDATOR, WORKS, together};
+use super::registry::{Registry, release};
+use crate::wallet::subnet::{PATIENCE, Subnet};
 
 /// A minute and a quarter. The operator gives each pod at least a minute.
 const TEMPO: u64 = 150;
 
-#[test]
-#[ignore = "needs a cluster"]
-fn bad_release_costs_at_most_one_epoch() -> Result<()> {
+/// Epochs without weights after a release that crashes, one that sets no weights, and one whose commit the chain rejects.
+pub(crate) fn epochs_missed() -> Result<Vec<u32>> {
     let registry = Registry::start()?;
-    let missed = |name: &str, program: &str, cause: &str| {
-        let follower = Follower::start(&registry, name, TEMPO, json!({ "intervalSeconds": 10 }))?;
-        let (before, after) = follower.survive("1.0.0", program, cause)?;
-        let metagraph: Value =
-            serde_json::from_str(&follower.subnet.fetch("validator-validator", 9100, "/v1/metagraph")?)?;
-        let step = metagraph["last_step"].as_u64().context("the metagraph has no last_step")?;
-        // Weights count in the first epoch after their block.
-        let epoch = |block: u64| (block + TEMPO - step % TEMPO) / TEMPO;
-        println!("{name}: weights in the blocks {before} and {after}, an epoch in block {step}");
-        Ok(u32::try_from((epoch(after) - epoch(before)).saturating_sub(1))?)
+    let start = |name: &str| {
+        let rules = json!({ "tempo": TEMPO, "weights_rate_limit": 1, "commit_reveal": true });
+        let subnet = Subnet::start_with(name, &rules)?;
+        Follower::on(subnet, &registry, json!({ "intervalSeconds": 10 }))
     };
-    let worst =
-        together([&|| missed("crash", CRASHES, "`main`"), &|| missed("idle", IDLES, "no weights")])?.into_iter().max();
-    let ours = worst.context("nothing was measured")?.into();
-    let row =
-        Measured { name: "bad_release_epochs_missed", unit: "", ours, baseline: None, bar: Some((Good::Below, 1.0)) };
-    println!("{row}");
-    ensure!(row.passes(), "{row}");
-    Ok(())
+    let missed = |name: &str, program: &str, cause: &str| {
+        let follower = start(name)?;
+        epochs_between(&follower, follower.survive("1.0.0", program, cause)?)
+    };
+    let rejected = || {
+        let follower = start("rejected")?;
+        let digest = release(&follower.repository, "1.0.0", &WORKS.replace("version_key=9", "version_key=5"))?;
+        let before = until_first_commit(&follower)?;
+        // The sidecar would not commit weights that the subnet refuses already.
+        follower.raise_version_key()?;
+        let (_, after) = follower.until_rolled_back(&digest, "the chain dropped the commit")?;
+        epochs_between(&follower, (before, after))
+    };
+    together([&|| missed("crash", CRASHES, "`main`"), &|| missed("idle", IDLES, "no weights"), &rejected])
+}
+
+/// Waits until a pod on trial has made a commit, and returns the block of the commit before it.
+fn until_first_commit(follower: &Follower) -> Result<u64> {
+    let mut before = 0;
+    wait_until(PATIENCE, "a commit of the new pod", || {
+        let watchdog = follower.subnet.get(VALIDATOR)?["status"]["watchdog"].take();
+        let newest = watchdog["newestWeightsBlock"].as_u64().context("no weights")?;
+        let started = watchdog["startedBlock"].as_u64().filter(|_| watchdog["proof"].is_null());
+        if started.is_some_and(|started| newest > started) {
+            return Ok(before);
+        }
+        before = newest;
+        bail!("{watchdog}")
+    })
+}
+
+/// Epochs without a commit between those of two blocks.
+#[expect(clippy::print_stdout, reason = "the blocks explain the result")]
+fn epochs_between(follower: &Follower, (before, after): (u64, u64)) -> Result<u32> {
+    let metagraph: Value =
+        serde_json::from_str(&follower.subnet.fetch("validator-validator", 9100, "/v1/metagraph")?)?;
+    let step = metagraph["last_step"].as_u64().context("the metagraph has no last_step")?;
+    let epoch = |block: u64| (block + TEMPO - step % TEMPO) / TEMPO;
+    println!("{}: weights in the blocks {before} and {after}, an epoch in block {step}", follower.subnet.name());
+    Ok(u32::try_from((epoch(after) - epoch(before)).saturating_sub(1))?)
 }
