@@ -83,17 +83,16 @@ spec:
               - key: {{ $gateway.endpointsSecret.key | default "endpoints" | quote }}
                 path: endpoints
       {{- end }}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {{- include "mycelium.gateway.selector" $ | nindent 20 }}
-                  # A gateway that also avoided its own old pod could join the other gateway during an upgrade.
-                  matchExpressions:
-                    - { key: mycelium.network/gateway, operator: NotIn, values: [{{ $name }}] }
+      # Anti-affinity would also count pods that are terminating.
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "mycelium.gateway.selector" $ | nindent 14 }}
+            # A gateway that also avoided its own old pod could join the other gateway during an upgrade.
+            matchExpressions:
+              - { key: mycelium.network/gateway, operator: NotIn, values: [{{ $name }}] }
       {{- with $gateway.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
