@@ -55,7 +55,7 @@ def block(value: SupportsIndex | str | None) -> int | None:
 def seconds(name: str, value: float) -> float:
     """Check a time limit."""
     # NaN is not greater than 0.
-    if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 < value < 1e9:
+    if isinstance(value, bool) or not isinstance(value, Real) or not 0 < float(value) < 1e9:
         raise ArgumentError(f"{name}: `{value}` is invalid: use a number of seconds greater than 0")
     return float(value)
 

@@ -3,6 +3,7 @@
 import json
 import os
 from datetime import datetime, timezone
+from numbers import Real
 from pathlib import Path
 from typing import Any
 
@@ -199,9 +200,10 @@ def move_stake(  # noqa: PLR0913
 
 def _rao(argument: str, amount: float) -> int:
     # NaN is not greater than 0.
-    if isinstance(amount, bool) or not isinstance(amount, (int, float)) or not 0 < amount < 21e6:
+    if isinstance(amount, bool) or not isinstance(amount, Real) or not 0 < float(amount) < 21e6:
         raise ArgumentError(f"{argument}: `{amount}` is not an amount greater than 0")
-    return round(amount / _TAO_PER_RAO)
+    # Small types of numpy cannot hold the amount in rao.
+    return round(float(amount) / _TAO_PER_RAO)
 
 
 def query_substrate(  # noqa: PLR0913, PLR0917
