@@ -1,5 +1,6 @@
 //! Client for one chain. Arguments and results of calls by name are JSON strings.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,9 +16,13 @@ use sidecar_util::{AccountId, BlockHash, Endpoint, Hotkey, NetUid};
 
 use crate::connection::{Connection, ConnectionFailure};
 use crate::convert::{self, NodeFields};
-use crate::errors::{OutcomeUnknownError, of_call};
-use crate::extrinsic::{ExecutedFields, UnsignedExtrinsic};
+use crate::errors::{OutcomeUnknownError, of_call, of_wait};
+use crate::extrinsic::{ExecutedFields, UnsignedExtrinsic, Watch, block_time};
 use crate::runtime::{runtime, wait};
+use crate::submission::{self, Turn, wait_for_empty_pool};
+
+/// Blocks for which a call waits for its turn by default: the lifetime of an extrinsic.
+const TURN_BLOCKS: u32 = 64;
 
 /// A failed call to the chain.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +49,7 @@ impl From<ChainError> for CallFailure {
 #[pyclass(frozen, module = "mycelium._native")]
 pub(crate) struct ChainClient {
     pub(crate) connection: Arc<Connection>,
+    timeout: Duration,
 }
 
 #[pymethods]
@@ -56,7 +62,7 @@ impl ChainClient {
         for endpoint in &endpoints {
             endpoint.check().map_err(|error| of_call(py, ChainError::Endpoint(error).into(), &endpoints))?;
         }
-        Ok(Self { connection: Arc::new(Connection::new(endpoints, timeout)) })
+        Ok(Self { connection: Arc::new(Connection::new(endpoints, timeout)), timeout })
     }
 
     /// Connects if no connection is open. Calls a function of Python in the meantime.
@@ -246,7 +252,29 @@ impl ChainClient {
         Ok(UnsignedExtrinsic { account: Hotkey(account), unsigned: unsigned? })
     }
 
-    /// Sends a signed extrinsic. The result is `None` if no block is awaited.
+    /// Waits until no other thread or process has the file `lock`. The result is `None` after `timeout` seconds.
+    #[pyo3(signature = (lock, timeout=None))]
+    fn turn(&self, py: Python<'_>, lock: PathBuf, timeout: Option<f64>) -> PyResult<Option<Turn>> {
+        let connection = self.run(py, (), |reads, ()| reads.connection().boxed())?;
+        let limit = timeout.and_then(|timeout| Duration::try_from_secs_f64(timeout).ok());
+        let limit = limit.unwrap_or_else(|| self.timeout + block_time(&connection) * TURN_BLOCKS);
+        Ok(wait(py, Turn::take(lock, limit))??)
+    }
+
+    /// Waits a few blocks, and at most `timeout` seconds, until the node's pool has no extrinsic of an account.
+    fn wait_for_empty_pool(&self, py: Python<'_>, account: String, timeout: f64) -> PyResult<()> {
+        let connection = self.run(py, (), |reads, ()| reads.connection().boxed())?;
+        let limit = Duration::try_from_secs_f64(timeout).unwrap_or_default();
+        wait(py, async move { wait_for_empty_pool(connection, &account, limit).await })
+    }
+
+    /// Makes the checks of `submit_weights` for a hotkey, and signs nothing. The result has the same form.
+    fn check_weights(&self, py: Python<'_>, request: &str, hotkey: &str) -> PyResult<String> {
+        submission::check_weights(py, self, request, hotkey)
+    }
+
+    /// Sends a signed extrinsic. The result is `None` if no block is awaited. The wait ends if the extrinsic is dead, or
+    /// if the chain stops.
     fn submit(
         &self,
         py: Python<'_>,
@@ -261,15 +289,24 @@ impl ChainClient {
         };
         // A call that reconnects if the connection is lost. The submission is not repeated, because the node may have
         // accepted it.
-        let connection = self.run(py, (), |reads, ()| {
+        let (connection, best, finalized) = self.run(py, (), |reads, ()| {
             async {
                 let connection = reads.connection().await?;
-                connection.head().await.map(|_| connection)
+                let (best, finalized) = futures::try_join!(connection.head(), connection.finalized_head())?;
+                Ok((connection, best, finalized))
             }
             .boxed()
-        });
-        let client = ExtrinsicClient::over(connection?);
-        let executed = wait(py, async move { client.submit(&extrinsic, until).await })?;
+        })?;
+        let client = ExtrinsicClient::over(connection.clone());
+        let (watch, timeout) = (Watch { connection, best, finalized, extrinsic }, self.timeout);
+        let executed = wait(py, async move {
+            tokio::select! {
+                biased;
+                executed = client.submit(&watch.extrinsic, until) => Ok(executed),
+                end = watch.end(until, timeout) => Err(end),
+            }
+        })?;
+        let executed = executed.map_err(|end| of_wait(py, &end))?;
         let executed = executed.map_err(|error| {
             if error.is_connection_lost() {
                 let text = format!(

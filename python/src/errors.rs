@@ -11,6 +11,7 @@ use sidecar_util::http::{ProblemBody, ProblemClass};
 
 use crate::chain::CallFailure;
 use crate::connection::ConnectionFailure;
+use crate::extrinsic::WaitEnd;
 use crate::store::StoreFailure;
 
 import_exception!(mycelium.errors, ArgumentError);
@@ -81,6 +82,18 @@ pub(crate) fn of_call(py: Python<'_>, failure: CallFailure, endpoints: &[Endpoin
         None | Some(ChainFailure::Timeout { .. }) => error::<ChainTimeoutError>(py, text, data),
         _ => error::<ChainConnectionError>(py, text, data),
     }
+}
+
+pub(crate) fn of_wait(py: Python<'_>, end: &WaitEnd) -> PyErr {
+    let name = match end {
+        WaitEnd::Stalled { .. } => return OutcomeUnknownError::new_err(end.to_string()),
+        WaitEnd::Replaced => "Stale",
+        WaitEnd::Expired => "AncientBirthBlock",
+    };
+    error::<ExtrinsicError>(py, end.to_string(), |data| {
+        data.set_item("name", name)?;
+        data.set_item("retry_after_blocks", 0)
+    })
 }
 
 pub(crate) fn of_sidecar(py: Python<'_>, failure: &ClientError) -> PyErr {

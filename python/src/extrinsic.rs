@@ -1,11 +1,25 @@
 //! Extrinsics that a keypair of Python signs.
 
+mod watch;
+
+use std::time::Duration;
+
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use sidecar_metagraph::extrinsics::{Executed, Unsigned};
+use sidecar_metagraph::{ChainConnection, ChainSource as _};
 use sidecar_util::{CryptoType, Hotkey};
 
 use crate::errors::{ArgumentError, of_call};
+pub(crate) use watch::{WaitEnd, Watch};
+
+/// Shortest block time for pauses and time limits. Development chains declare milliseconds.
+const BLOCK_TIME_MIN: Duration = Duration::from_millis(250);
+
+/// Time after which the chain usually has a new block.
+pub(crate) fn block_time(connection: &ChainConnection) -> Duration {
+    connection.block_time().unwrap_or_default().max(BLOCK_TIME_MIN)
+}
 
 /// An extrinsic without its signature.
 #[pyclass(frozen, module = "mycelium._native")]

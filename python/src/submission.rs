@@ -1,5 +1,7 @@
 //! Submissions with a journal on disk, signed by a keypair of Python.
 
+mod turn;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -11,18 +13,19 @@ use pyo3::prelude::*;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sidecar_metagraph::extrinsics::{
-    Authority, Beacon, Connector, FailureClass, Intent, JournalError, OpenGate, Probe, Request, Signatory, Step,
-    Submission, SubmitConfig, SubmitError, Submitter, Wait, Weights,
+    AttemptRecord, Authority, Beacon, Connector, FailureClass, Gate, GateError, Intent, JournalError, OpenGate, Probe,
+    Request, Signatory, Step, Submission, SubmitConfig, SubmitError, Submitter, Wait, Weights,
 };
 use sidecar_metagraph::{ChainSource as _, Reads};
-use sidecar_util::{CryptoType, Hotkey, NetUid, Sign, SignError, ValueError};
+use sidecar_util::{AbsentKey, CryptoType, Hotkey, NetUid, Sign, SignError, ValueError};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::chain::ChainClient;
 use crate::errors::ArgumentError;
 use crate::runtime::wait;
+pub(crate) use turn::{Turn, wait_for_empty_pool};
 
-/// Pause between attempts to lock a journal that another process uses.
+/// Pause between attempts to lock a file that another caller has.
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Time that the submitter needs to report a timeout itself.
@@ -31,6 +34,9 @@ const REPORT_TIME: Duration = Duration::from_secs(2);
 /// Variable with which the user declares the chain local, so that weights are encrypted for the chain's own beacon.
 const LOCAL_CHAIN_VARIABLE: &str = "MYCELIUM_LOCAL_CHAIN";
 
+/// Response of the gate that ends a check, when the weights have passed all rules.
+const CHECK_PASSED: &str = "only a check was requested";
+
 /// Weights with everything that decides how they are submitted.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -38,6 +44,8 @@ struct WeightsRequest {
     netuid: u16,
     mechanism: Option<u8>,
     uids: Vec<u16>,
+    /// Hotkeys of the same neurons, or none. Their uids are read again for each signature.
+    hotkeys: Vec<Hotkey>,
     /// Numbers on any scale.
     scores: Vec<f64>,
     version_key: u64,
@@ -49,8 +57,8 @@ struct WeightsRequest {
     /// `none`, `inclusion` or `finalization`.
     wait: String,
     timeout: f64,
-    /// Folder with one journal for each chain and account.
-    journals: PathBuf,
+    /// Folder of the journal.
+    journal: PathBuf,
 }
 
 /// A keypair of Python.
@@ -103,9 +111,20 @@ impl Probe for Progress {
     }
 }
 
+/// Denies every signature. The submitter queries it after its own checks.
+struct ClosedGate;
+
+#[async_trait]
+impl Gate for ClosedGate {
+    async fn permit(&self, _call: &str, _netuid: NetUid, _attempt: Option<&AttemptRecord>) -> Result<(), GateError> {
+        Err(GateError { reason: CHECK_PASSED.to_owned(), class: FailureClass::Stop })
+    }
+}
+
 /// Sets weights and returns the result, as a JSON object with `submission` or `failure`. `sign` is a function that signs
-/// bytes for `account`. `progress` is called with the name of each step.
+/// bytes for `account`. `progress` is called with the name of each step. `turn` ends with the submission.
 #[pyfunction]
+#[expect(clippy::too_many_arguments, reason = "one of them is the interpreter's token")]
 pub(crate) fn submit_weights(
     py: Python<'_>,
     client: &ChainClient,
@@ -114,16 +133,11 @@ pub(crate) fn submit_weights(
     crypto_type: u8,
     sign: Py<PyAny>,
     progress: Py<PyAny>,
+    turn: &Turn,
 ) -> PyResult<String> {
-    let request: WeightsRequest = serde_json::from_str(request)
-        .map_err(|error| ArgumentError::new_err(format!("weights: the request is invalid ({error})")))?;
-    let wrong = |error: ValueError| ArgumentError::new_err(error.to_string());
-    let account: Hotkey = account.parse().map_err(wrong)?;
+    let (request, account, mut config) = prepare(py, client, request, account)?;
     let crypto = CryptoType::parse(&crypto_type.to_string()).unwrap_or_default();
     let key = Arc::new(Keypair { account, crypto, sign: Arc::new(sign) });
-    let connection = client.run(py, (), |reads: &Reads, ()| reads.connection().boxed())?;
-    let endpoints = client.connection.endpoints().to_vec();
-    let beacon = Beacon::of_chain(std::env::var_os(LOCAL_CHAIN_VARIABLE).is_some_and(|value| value == "1"));
     let (sender, steps) = channel();
     // A thread of its own, so that a slow function neither delays the submission nor changes the order.
     let reporter = std::thread::spawn(move || {
@@ -136,32 +150,53 @@ pub(crate) fn submit_weights(
             Python::try_attach(report);
         }
     });
-    let answer = wait(py, async move {
-        let genesis_hash = connection.genesis_hash();
-        let journal = request.journals.join(genesis_hash.to_string()).join(account.to_string());
-        let patience = Duration::try_from_secs_f64(request.timeout).unwrap_or(Duration::MAX);
-        let config = SubmitConfig {
-            genesis_hash: Some(genesis_hash),
-            beacon,
-            patience,
-            connector: Some(Connector::starting_with(connection)),
-            probe: Some(Arc::new(Progress(sender))),
-            ..SubmitConfig::new(endpoints, journal)
-        };
-        submit(request, key, config).await
-    })?;
+    config.probe = Some(Arc::new(Progress(sender)));
+    let answer = wait(py, submit(request, key, config, Arc::new(OpenGate)))?;
+    // `progress` may make another call with the same key.
+    turn.release();
     // The steps end with the submission. A panic of the thread has been printed.
     let _ = py.detach(|| reporter.join());
     Ok(answer.to_string())
 }
 
-async fn submit(request: WeightsRequest, key: Arc<Keypair>, config: SubmitConfig) -> Value {
-    let WeightsRequest { netuid, mechanism, uids, scores, version_key, .. } = request;
-    let weights = match Weights::from_scores(NetUid(netuid), mechanism, &uids, &scores, version_key) {
+/// Makes the checks of [`submit_weights`]. The result has neither `submission` nor `failure` if the weights pass them.
+pub(crate) fn check_weights(py: Python<'_>, client: &ChainClient, request: &str, hotkey: &str) -> PyResult<String> {
+    let (request, hotkey, config) = prepare(py, client, request, hotkey)?;
+    let answer = wait(py, submit(request, Arc::new(AbsentKey(hotkey)), config, Arc::new(ClosedGate)))?;
+    Ok(answer.to_string())
+}
+
+fn prepare(
+    py: Python<'_>,
+    client: &ChainClient,
+    request: &str,
+    account: &str,
+) -> PyResult<(WeightsRequest, Hotkey, SubmitConfig)> {
+    let request: WeightsRequest = serde_json::from_str(request)
+        .map_err(|error| ArgumentError::new_err(format!("weights: the request is invalid ({error})")))?;
+    let account = account.parse().map_err(|error: ValueError| ArgumentError::new_err(error.to_string()))?;
+    let connection = client.run(py, (), |reads: &Reads, ()| reads.connection().boxed())?;
+    let config = SubmitConfig {
+        genesis_hash: Some(connection.genesis_hash()),
+        beacon: Beacon::of_chain(std::env::var_os(LOCAL_CHAIN_VARIABLE).is_some_and(|value| value == "1")),
+        patience: Duration::try_from_secs_f64(request.timeout).unwrap_or_default(),
+        connector: Some(Connector::starting_with(connection)),
+        ..SubmitConfig::new(client.connection.endpoints().to_vec(), request.journal.clone())
+    };
+    Ok((request, account, config))
+}
+
+async fn submit(request: WeightsRequest, key: Arc<dyn Sign>, config: SubmitConfig, gate: Arc<dyn Gate>) -> Value {
+    let WeightsRequest { netuid, mechanism, uids, hotkeys, scores, version_key, .. } = request;
+    let weights = if hotkeys.is_empty() {
+        Weights::from_scores(NetUid(netuid), mechanism, &uids, &scores, version_key)
+    } else {
+        Weights::from_hotkey_scores(NetUid(netuid), mechanism, &hotkeys, &scores, version_key)
+    };
+    let weights = match weights {
         Ok(weights) => weights,
         Err(source) => return failure(&SubmitError::Argument { call: "set_weights", source }),
     };
-    let values: Vec<(u16, u16)> = weights.uids.iter().copied().zip(weights.values.iter().copied()).collect();
     let signatory = match request.on_behalf_of {
         None => Signatory::own(key),
         Some(hotkey) => {
@@ -171,9 +206,9 @@ async fn submit(request: WeightsRequest, key: Arc<Keypair>, config: SubmitConfig
     };
     let deadline = Instant::now() + config.patience;
     let submitter = loop {
-        match Submitter::spawn(config.clone(), signatory.clone(), Arc::new(OpenGate)) {
+        match Submitter::spawn(config.clone(), signatory.clone(), gate.clone()) {
             Ok(submitter) => break submitter,
-            // Another process submits for this account. Its lock ends with the process.
+            // The submitter of a cancelled call completes its last write.
             Err(JournalError::InUse { .. }) if Instant::now() < deadline => sleep(LOCK_PAUSE).await,
             Err(error) => {
                 let is_in_use = matches!(error, JournalError::InUse { .. });
@@ -191,13 +226,14 @@ async fn submit(request: WeightsRequest, key: Arc<Keypair>, config: SubmitConfig
     let answer = timeout(config.patience.saturating_add(REPORT_TIME), submitter.handle().submit(intent.clone())).await;
     submitter.shutdown().await;
     match answer {
-        Ok(Ok(submission)) => success(&submission, &values),
+        Ok(Ok(submission)) => success(&submission),
+        Ok(Err(SubmitError::Gate { source, .. })) if source.reason == CHECK_PASSED => json!({}),
         Ok(Err(error)) => failure(&error),
         Err(_) => failure(&SubmitError::Pending { call: "set_weights", after: config.patience, trouble: None }),
     }
 }
 
-fn success(submission: &Submission, values: &[(u16, u16)]) -> Value {
+fn success(submission: &Submission) -> Value {
     json!({"submission": {
         "idempotency_key": submission.key,
         "state": submission.state,
@@ -208,7 +244,6 @@ fn success(submission: &Submission, values: &[(u16, u16)]) -> Value {
         "extrinsic": submission.extrinsic_hash,
         "reveal_block": submission.reveal.map(|reveal| reveal.block),
         "reveal_round": submission.reveal.map(|reveal| reveal.round),
-        "values": values,
     }})
 }
 

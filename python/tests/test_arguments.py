@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
+import numpy as np
 import pytest
 
 import mycelium
@@ -41,6 +42,11 @@ CASES: dict[str, Callable[[Any], object]] = {
     "on_behalf_of: `x` has the wrong length": lambda chain: _set_weights(chain, on_behalf_of="x"),
     "version_key: `-1` is not an integer": lambda chain: _set_weights(chain, version_key=-1),
     "weights: `list` is not a dict": lambda chain: _set_weights(chain, weights=[1.0]),
+    "weights: `ndarray` has 2 dimensions": lambda chain: _set_weights(chain, weights=np.ones((2, 2))),
+    "weights: `2.5` is not an integer": lambda chain: _set_weights(chain, weights={2.5: 1}),
+    "validator: `x` has the wrong length": lambda chain: weights.validate_weights(
+        "x", netuid=1, weights={2: 1}, url=chain
+    ),
     "weights: `70000` is not an integer": lambda chain: _set_weights(chain, weights={70_000: 1}),
     "module: `NoneType` is not a text": lambda chain: chain.query(None, "Number"),
     "block_hash: `int` is not a text": lambda chain: chain.query("System", "Number", None, 5),

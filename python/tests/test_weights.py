@@ -6,10 +6,13 @@ import os
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any
 
+import numpy as np
+import pandas as pd
 import pytest
 
 import mycelium
@@ -18,7 +21,7 @@ from mycelium.chain import chain_utils
 from mycelium.chain import weights as weights_module
 from mycelium.chain.chain_utils import load_hotkey_keypair
 from mycelium.chain.interface import SubstrateInterface, get_substrate
-from mycelium.chain.weights import get_bonds, get_weights, normalize, set_node_weights, to_u16
+from mycelium.chain.weights import get_bonds, get_weights, normalize, set_node_weights, to_u16, validate_weights
 from mycelium.errors import (
     ChainConnectionError,
     ExtrinsicError,
@@ -170,6 +173,69 @@ def test_hotkeys_that_have_left_get_no_weight(chain: Devchain, validator: Valida
         mycelium.set_weights(keypair, netuid=OPEN, weights={CHARLIE: 1.0, "2": 1.0}, url=chain.url)
 
 
+# Each of them gives the neurons 2 and 3 the shares 3 to 1.
+FORMS: dict[str, Any] = {
+    "long array": np.array([0, 0, 3, 1, *[0] * 252], dtype=np.float32),
+    "series by uid": pd.Series([1, 3], index=[3.0, 2.0]),
+    "series by hotkey": pd.Series({DAVE: 1, CHARLIE: 3}),
+    "mapping with a stranger far ahead": MappingProxyType({FERDIE: 1e9, CHARLIE: 3, DAVE: np.float32(1)}),
+    "uid and hotkey": {np.int64(2): 3, DAVE: 1},
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_scores_have_many_forms(form: str, substrate: SubstrateInterface, pods: Callable[[int], Path]) -> None:
+    scores, wallet, values = FORMS[form], Keypair.create_from_uri("//Alice"), {2: 65535, 3: 21845}
+    assert validate_weights(ALICE, netuid=OPEN, weights=scores, url=substrate) == values
+    receipt = mycelium.set_weights(wallet, netuid=OPEN, weights=scores, url=substrate, wait="inclusion")
+    assert receipt.weights == values
+    done = Sidecar(pods(OPEN)).set_weights(scores, idempotency_key=form.replace(" ", "-"), wait="inclusion")
+    for uid, block in enumerate((receipt.block_hash, done.block_hash)):
+        assert dict(substrate.query("SubtensorModule", "Weights", [OPEN, uid], block).value) == values
+
+
+def test_sidecar_client_checks_the_scores(pods: Callable[[int], Path]) -> None:
+    cases: list[tuple[Any, str]] = [
+        ({2: float("nan")}, r"weights\[2\]: `nan` is not a valid weight"),
+        (pd.Series([1, 1], index=[2, 2]), "`2` occurs twice"),
+        ({FERDIE: 1}, "no hotkey with a weight above 0 is registered"),
+    ]
+    for scores, text in cases:
+        with pytest.raises(InvalidWeightsError, match=text):
+            Sidecar(pods(OPEN)).set_weights(scores)
+
+
+def test_validation_applies_the_rules_and_submits_nothing(substrate: SubstrateInterface, validator: Validator) -> None:
+    keypair, enough = validator(STRICT), {2: 1, 3: 1, 4: 1}
+    before = substrate.get_account_next_index(keypair.ss58_address)
+    validate = partial(validate_weights, netuid=STRICT, url=substrate, version_key=7)
+    assert validate(keypair, weights=enough) == dict.fromkeys(enough, 65535)
+    with pytest.raises(InvalidWeightsError, match="the minimum is 3"):
+        validate(keypair, weights={2: 1})
+    with pytest.raises(WeightsVersionError):
+        validate(keypair, weights=enough, version_key=6)
+    for hotkey, error in ((EVE, NoValidatorPermitError), (DAVE, InsufficientStakeError), (FERDIE, NotRegisteredError)):
+        with pytest.raises(error):
+            validate(hotkey, weights=enough)
+    assert substrate.get_account_next_index(keypair.ss58_address) == before
+
+
+def test_fibers_helpers_return_success_and_a_message(substrate: SubstrateInterface) -> None:
+    keypair = Keypair.create_from_uri("//Alice")
+    send, commit = weights_module._send_weights_to_chain, weights_module._send_commit_reveal_weights_to_chain
+    assert send(substrate, keypair, [4], [65535], OPEN, wait_for_inclusion=True) == (True, "Successfully set weights.")
+    assert get_weights(substrate, OPEN)[0] == {4: 1.0}
+    assert commit(substrate, keypair, b"sealed", 10**9, COMMITTED, wait_for_inclusion=True) == (True, None)
+    for (is_set, message), name in (
+        (send(substrate, keypair, [4], [65535], STRICT), "IncorrectWeightVersionKey"),
+        (commit(substrate, keypair, b"sealed", 10**9, OPEN, wait_for_inclusion=True), "CommitRevealDisabled"),
+    ):
+        assert not is_set
+        assert name in str(message)
+    assert set_node_weights(substrate, keypair, range(256), [0, 0, 1.0] + [0] * 253, OPEN, 0, wait_for_inclusion=True)
+    assert get_weights(substrate, OPEN)[0] == {2: 1.0}
+
+
 def test_weights_are_committed_if_the_subnet_requires_it(
     substrate: SubstrateInterface, chain: Devchain, validator: Validator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -215,7 +281,7 @@ def test_crash_does_not_lead_to_a_second_extrinsic(substrate: SubstrateInterface
     child = context.Process(target=submit_in_child, args=(keypair, chain.url, "crash"))
     child.start()
     # The record is on disk before the extrinsic leaves the process.
-    record = until("a record", lambda: next(iter(state.glob("*/*/*.json")), None))
+    record = until("a record", lambda: next(iter(state.glob("*/*/*/*.json")), None))
     assert child.pid is not None
     os.kill(child.pid, signal.SIGKILL)
     child.join()
@@ -342,7 +408,8 @@ def test_values_are_converted_as_in_fiber() -> None:
         with pytest.raises(ValueError, match="node_weights"):
             quantize([1, 2], scores)
     assert to_u16({1: 1, 2: 2, 3: 4}) == {1: 16384, 2: 32768, 3: 65535}
-    assert normalize({1: 1, 2: 3}) == {1: 0.25, 2: 0.75}
+    assert to_u16(np.array([0, 1, 2])) == {1: 32768, 2: 65535}
+    assert normalize(pd.Series({1: 1, 2: 3})) == normalize({1: 1, 2: 3}) == {1: 0.25, 2: 0.75}
 
 
 def test_key_of_an_early_receipt_returns_the_final_one(chain: Devchain, validator: Validator) -> None:
@@ -357,7 +424,7 @@ def test_key_of_an_early_receipt_returns_the_final_one(chain: Devchain, validato
 def test_stake_is_added_moved_and_removed(substrate: SubstrateInterface) -> None:
     coldkey, address = PAYER, PAYER.ss58_address
     before = chain_utils.get_stake(substrate, CHARLIE, address, OPEN)
-    chain_utils.add_stake(substrate, coldkey, CHARLIE, OPEN, 2.0)
+    chain_utils.add_stake(substrate, coldkey, CHARLIE, OPEN, np.float16(2))  # type: ignore[arg-type]
     added = chain_utils.get_stake(substrate, CHARLIE, address, OPEN)
     assert added > before
     half = added / 2

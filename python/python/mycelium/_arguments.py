@@ -9,6 +9,7 @@ from numbers import Real
 from types import FunctionType, NoneType, UnionType
 from typing import ParamSpec, SupportsIndex, TypeVar, get_args, get_origin
 
+from mycelium import _native, constants
 from mycelium.errors import ArgumentError
 
 _Class = TypeVar("_Class")
@@ -65,6 +66,12 @@ def text(name: str, value: str) -> str:
     if not isinstance(value, str) or not value:
         raise ArgumentError(f"{name}: `{value!r}` is not a text: use a string with one character or more")
     return value
+
+
+def address(name: str, value: str) -> str:
+    """Check the address of an account, and return it in the form that a metagraph has."""
+    public_key, _ = _native.decode_address(name, value)
+    return _native.encode_address(public_key, constants.SS58_FORMAT)
 
 
 def checks_types(kind: type[_Class]) -> type[_Class]:

@@ -109,7 +109,8 @@ class InvalidWeightsError(WeightsError, ArgumentError):
 class OutcomeUnknownError(ChainError, TimeoutError):
     """The deadline has passed, and a block may still include the extrinsic.
 
-    A repeated call with the same `idempotency_key` returns the result and never submits twice.
+    A repeated call with the same `idempotency_key` returns the result and never submits twice. After a call without
+    such a key, read the state of the chain before you repeat it.
     """
 
     idempotency_key: str | None = None

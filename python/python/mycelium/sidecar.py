@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, PlainSerializer, ValidationError
 
-from mycelium import _arguments, _native, _pod
+from mycelium import _arguments, _native, _pod, _scores
 from mycelium._conversions import MatrixConversions, NeuronTable
 from mycelium._native import SidecarClient
 from mycelium.errors import ArgumentError, SidecarError, SidecarUnavailableError
@@ -35,6 +35,10 @@ _RESTART_TIMEOUT = 60.0
 _RESTART_PAUSE = 0.2
 
 _UNAVAILABLE = 503
+
+# The sidecar rounds scores to 16 bits before it leaves out unregistered hotkeys. One whose score is more than this
+# multiple of all registered ones would cost them more than 4 bits.
+_OUTLIER = 16
 
 
 class _Response(BaseModel):
@@ -277,6 +281,13 @@ class MechanismStatus(_Response):
     lost_commit: CommitStatus | None
 
 
+class WalletStatus(_Response):
+    """The wallet that the pod has with `spec.wallet`."""
+
+    # `sidecar` if the sidecar signs for the wallet, or `mounted` if the wallet contains the hotkey.
+    mode: str
+
+
 class Status(_Response):
     """Status of the sidecar, its node, the chain and the group."""
 
@@ -298,6 +309,8 @@ class Status(_Response):
     group: GroupStatus | None
     # `None` while the sidecar starts.
     signer: SignerStatus | None = None
+    # `None` without `spec.wallet`.
+    wallet: WalletStatus | None = None
 
 
 class Validator(_Response):
@@ -820,7 +833,7 @@ class Sidecar:
 
     def set_weights(  # noqa: PLR0913
         self,
-        weights: Mapping[int, float],
+        weights: _scores.Scores,
         *,
         mechanism: int | None = None,
         version_key: int | None = None,
@@ -828,16 +841,42 @@ class Sidecar:
         wait: Wait = "finalization",
         timeout: float = _SUBMISSION_TIMEOUT,
     ) -> Submission:
-        """Set weights, by UID and on any scale. The sidecar uses commit-reveal if the subnet requires it.
+        """Set weights. The sidecar uses commit-reveal if the subnet requires it.
+
+        `weights` has the forms of `mycelium.set_weights`: scores on any scale by UID or by hotkey, an array, a tensor
+        or a series. Invalid scores raise `InvalidWeightsError`. Hotkeys that are not registered get no weight.
 
         Requests with the same `idempotency_key` are executed once. The exception of a failed request has the key, so
         that `submission(error.idempotency_key)` returns the result later. If the sidecar restarts, the call continues.
         `timeout` is in seconds.
         """
-        # Numbers of numpy are not JSON numbers.
-        uids, values = [int(uid) for uid in weights], [float(weight) for weight in weights.values()]
-        request = {"uids": uids, "weights": values} | _given(mechanism=mechanism, version_key=version_key)
-        return self._submit("/v1/weights", request, idempotency_key, wait, timeout)
+        scores = _scores.checked(weights)
+        options = _given(
+            mechanism=None if mechanism is None else _arguments.integer("mechanism", mechanism, 15),
+            version_key=None if version_key is None else _arguments.integer("version_key", version_key, 2**64 - 1),
+        )
+
+        def submit(field: str, targets: Iterable[int | str], values: Iterable[float]) -> Submission:
+            request = {field: list(targets), "weights": list(values)} | options
+            return self._submit("/v1/weights", request, idempotency_key, wait, timeout)
+
+        if not any(isinstance(target, str) for target in scores):
+            # A score of 0 needs no neuron.
+            by_uid = {uid: score for uid, score in scores.items() if score > 0}
+            return submit("uids", by_uid, by_uid.values())
+        resolved = _scores.resolve(scores, self.metagraph().neurons)
+        if not resolved.hotkeys:
+            return submit("uids", resolved.uids, resolved.scores)
+        if idempotency_key is not None and resolved.missing:
+            # With all hotkeys, a repeated request is the same one, whoever has registered or left in the meantime.
+            kept = {hotkey: score for hotkey, score in scores.items() if score <= _OUTLIER * max(resolved.scores)}
+            try:
+                return submit("hotkeys", kept, kept.values())
+            except SidecarError as error:
+                # The first call may have had no key of the caller, and so only the registered hotkeys.
+                if error.kind != "urn:mycelium:idempotency-key-reused":
+                    raise
+        return submit("hotkeys", resolved.hotkeys, resolved.scores)
 
     def publish_axon(  # noqa: PLR0913
         self,

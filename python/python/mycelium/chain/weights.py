@@ -1,29 +1,33 @@
 """Sets the weights of a validator and reads those of all validators.
 
-`set_weights` checks the subnet's rules before it signs, and returns a receipt or raises an error. `set_node_weights`
-and the other functions with `node_ids` have the interface of Fiber.
+`set_weights` checks the subnet's rules before it signs, and returns a receipt or raises an error. `validate_weights`
+only checks them. `set_node_weights` and the other functions with `node_ids` have the interface of Fiber.
 """
 
 import json
 import logging
-import os
+import time
 import uuid
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, NoReturn, SupportsFloat
+from tempfile import TemporaryDirectory
+from typing import Any, Literal, NoReturn, SupportsFloat, cast
 
-from mycelium import _arguments, _native, constants
+from mycelium import _arguments, _native, _scores, _turns, constants
 from mycelium._conversions import MatrixConversions
 from mycelium._pod_keypair import PodKeypair, public_error
+from mycelium._weights_record import WeightsRecord
 from mycelium.chain.chain_utils import query_substrate
 from mycelium.chain.fetch_nodes import HasUrl, own_connection, read_metagraph
 from mycelium.chain.interface import StorageKey, SubstrateInterface
 from mycelium.errors import (
     ArgumentError,
     ChainConnectionError,
+    ChainError,
+    ChainTimeoutError,
     ExtrinsicError,
     InsufficientStakeError,
     InvalidWeightsError,
@@ -49,14 +53,14 @@ Wait = Literal["none", "inclusion", "finalization"]
 # Seconds. An extrinsic can be included in the next 64 blocks, which take 13 minutes on the public chain.
 _TIMEOUT = 900.0
 
+# Seconds that a call gets after its turn has come, so that a late turn is not reported as a fault of the chain.
+_SUBMIT_TIME_MIN = 2.0
+
 # Block time of the public chain in seconds, for the time in errors.
 _BLOCK_TIME = 12.0
 
 # Number of subnets before the next mechanism in the chain's maps.
 _MECHANISM_STRIDE = 4096
-
-# Folder with the records of submissions.
-_STATE_VARIABLE = "MYCELIUM_STATE_DIR"
 
 # The chain's errors for weights, with the type that this package raises.
 _TYPES: dict[str, type[ExtrinsicError]] = {
@@ -104,22 +108,21 @@ class _Submission:
     """Weights with everything that decides how they are submitted."""
 
     netuid: int
-    scores: dict[int, float]
+    scores: dict[int | str, float]
     mechanism: int | None
     version_key: int
-    on_behalf_of: str | None
-    idempotency_key: str
-    wait: Wait
-    timeout: float
-    missing_hotkeys: tuple[str, ...]
-    progress: Callable[[str], object] | None
+    on_behalf_of: str | None = None
+    idempotency_key: str = "check"
+    wait: Wait = "finalization"
+    timeout: float = _TIMEOUT
+    progress: Callable[[str], object] | None = None
 
 
 def set_weights(  # noqa: PLR0913
     keypair: KeypairLike | Wallet,
     *,
     netuid: int | str,
-    weights: Mapping[int, SupportsFloat] | Mapping[str, SupportsFloat],
+    weights: _scores.Scores,
     url: str | HasUrl = constants.FINNEY_SUBTENSOR_ADDRESS,
     mechanism: int | None = None,
     version_key: int = 0,
@@ -132,7 +135,8 @@ def set_weights(  # noqa: PLR0913
     """Set the weights of a validator and return a receipt.
 
     `weights` maps UIDs or hotkeys to scores on any scale. Hotkeys are the better choice for scores of a longer time,
-    because a UID can change hands. `url` is the address of the chain, or an open connection. The subnet decides whether
+    because a UID can change hands. An array or a tensor has the score of each UID at its position, and a series has
+    UIDs or hotkeys as its index. `url` is the address of the chain, or an open connection. The subnet decides whether
     the weights are set directly or committed, in both cases with one call.
 
     `on_behalf_of` is the hotkey of another validator, which has made this keypair its weight delegate or proxy. Calls
@@ -145,84 +149,80 @@ def set_weights(  # noqa: PLR0913
     `WeightsVersionError` and `InvalidWeightsError` before anything is signed. After that, it raises `ExtrinsicError`,
     `OutcomeUnknownError` or `SignerError`.
     """
-    scores = _scores(weights)
+    scores = _scores.checked(weights)
     if wait not in ("none", "inclusion", "finalization"):
         raise ArgumentError(f"wait: `{wait}` is not `none`, `inclusion` or `finalization`")
     if idempotency_key is not None:
         _arguments.text("idempotency_key", idempotency_key)
+    if on_behalf_of is not None:
+        _native.decode_address("on_behalf_of", on_behalf_of)
     hotkey = hotkey_of(keypair)
-    subnet = _arguments.netuid(netuid)
-    substrate = SubstrateInterface(url, connect=False) if isinstance(url, str) else own_connection(url)
-    if isinstance(hotkey, PodKeypair):
-        # The sidecar checks the rules of the subnet, and needs no access of this process to the chain.
-        neurons = hotkey.neurons(subnet, substrate)
-    else:
-        neurons = read_metagraph(substrate, subnet).neurons
-        _check_stake(substrate, subnet, neurons, on_behalf_of or hotkey.ss58_address)
-    by_uid, missing = _resolve(scores, neurons)
-    submission = _Submission(
-        subnet,
-        by_uid,
-        None if mechanism is None else _arguments.integer("mechanism", mechanism, 15),
-        _arguments.integer("version_key", version_key, 2**64 - 1),
-        on_behalf_of,
-        idempotency_key or str(uuid.uuid4()),
-        wait,
-        _arguments.seconds("timeout", timeout),
-        missing,
-        progress,
+    submission = replace(
+        _submission(netuid, scores, mechanism, version_key),
+        on_behalf_of=on_behalf_of,
+        idempotency_key=idempotency_key or str(uuid.uuid4()),
+        wait=wait,
+        timeout=_arguments.seconds("timeout", timeout),
+        progress=progress,
     )
     if isinstance(hotkey, PodKeypair):
-        return _submit_in_pod(hotkey, submission)
-    return _submit(substrate, hotkey, submission)
+        return _submit_in_pod(_connection(url), hotkey, submission, idempotency_key)
+    return _submit(_connection(url), hotkey, submission)
 
 
-def _scores(weights: Mapping[int, SupportsFloat] | Mapping[str, SupportsFloat]) -> dict[int | str, float]:
-    """Check the scores without the chain."""
-    scores: dict[int | str, float] = {}
-    for key, value in weights.items():
-        target = key if isinstance(key, str) and not key.isdecimal() else _arguments.integer("weights", key, 0xFFFF)
-        try:
-            score = float(value)
-        except (TypeError, ValueError):
-            raise InvalidWeightsError(f"weights[{key}]: `{value!r}` is not a number") from None
-        if not 0 <= score < float("inf"):
-            raise InvalidWeightsError(f"weights[{key}]: `{score}` is not a valid weight: use a number from 0 up")
-        if target in scores:
-            raise InvalidWeightsError(f"weights: `{key}` occurs twice: set one weight for each neuron")
-        scores[target] = score
-    if not any(scores.values()):
-        kind = "all weights are 0" if scores else "there are no weights"
-        raise InvalidWeightsError(f"weights: {kind}: set at least one weight above 0")
-    return scores
+def validate_weights(  # noqa: PLR0913
+    validator: str | KeypairLike | Wallet,
+    *,
+    netuid: int | str,
+    weights: _scores.Scores,
+    url: str | HasUrl = constants.FINNEY_SUBTENSOR_ADDRESS,
+    mechanism: int | None = None,
+    version_key: int = 0,
+) -> dict[int, int]:
+    """Check whether a validator could set these weights now, and return the values by UID. Nothing is signed.
+
+    `validator` is the address of a hotkey, a keypair or a wallet. The other arguments are those of `set_weights`. This
+    function raises the errors that `set_weights` raises before it signs. It reads the chain at `url`, also in a pod.
+    """
+    submission = _submission(netuid, _scores.checked(weights), mechanism, version_key)
+    address = validator if isinstance(validator, str) else hotkey_of(validator).ss58_address
+    hotkey = _arguments.address("validator", address)
+    substrate = _connection(url)
+    resolved = _resolve(substrate, submission, hotkey)
+    with TemporaryDirectory(dir=_turns.state_folder()) as journal:
+        request = _request(submission, resolved, Path(journal), substrate._timeout)
+        answer = json.loads(substrate._client.check_weights(json.dumps(request), hotkey))
+    if "failure" in answer:
+        if answer["failure"]["reason"] == "Pending":
+            raise ChainTimeoutError(f"the checks have no result after {substrate._timeout:g} s: check the endpoint")
+        _raise(answer["failure"], substrate, submission)
+    return _values(resolved)
 
 
-def _resolve(scores: Mapping[int | str, float], neurons: Sequence[Neuron]) -> tuple[dict[int, float], tuple[str, ...]]:
-    """Find the UIDs of the hotkeys. Returns the scores by UID, and the hotkeys that are not registered."""
-    uids = {neuron.hotkey: neuron.uid for neuron in neurons}
-    by_uid: dict[int, float] = {}
-    missing = []
-    for key, score in scores.items():
-        if isinstance(key, str) and key not in uids:
-            _native.decode_address("weights", key)
-            missing.append(key)
-            continue
-        uid = uids[key] if isinstance(key, str) else key
-        if uid >= len(neurons) > 0:
-            raise InvalidWeightsError(
-                f"weights: there is no uid {uid}, but the subnet has {len(neurons)} neurons: read the metagraph",
-                rule="UidVecContainInvalidOne",
-                required=len(neurons) - 1,
-                actual=uid,
-            )
-        if uid in by_uid:
-            raise InvalidWeightsError(f"weights: neuron {uid} occurs twice, as UID and as hotkey: use one of them")
-        by_uid[uid] = score
-    if not any(by_uid.values()):
-        raise InvalidWeightsError(
-            "weights: no hotkey with a weight above 0 is registered in the subnet: read the metagraph again"
-        )
-    return by_uid, tuple(missing)
+def _submission(
+    netuid: int | str, scores: dict[int | str, float], mechanism: int | None, version_key: int
+) -> _Submission:
+    return _Submission(
+        _arguments.netuid(netuid),
+        scores,
+        None if mechanism is None else _arguments.integer("mechanism", mechanism, 15),
+        _arguments.integer("version_key", version_key, 2**64 - 1),
+    )
+
+
+def _connection(url: str | HasUrl) -> SubstrateInterface:
+    return SubstrateInterface(url, connect=False) if isinstance(url, str) else own_connection(url)
+
+
+def _resolve(substrate: SubstrateInterface, submission: _Submission, validator: str) -> _scores.Resolved:
+    """Find the neurons of the scores, and make the checks that the native submitter lacks."""
+    neurons = read_metagraph(substrate, submission.netuid).neurons
+    _check_stake(substrate, submission.netuid, neurons, validator)
+    return _scores.resolve(submission.scores, neurons)
+
+
+def _values(resolved: _scores.Resolved) -> dict[int, int]:
+    return to_u16(dict(zip(resolved.uids, resolved.scores, strict=True)))
 
 
 def _check_stake(substrate: SubstrateInterface, netuid: int, neurons: Sequence[Neuron], validator: str) -> None:
@@ -244,27 +244,34 @@ def _check_stake(substrate: SubstrateInterface, netuid: int, neurons: Sequence[N
 
 
 def _submit(substrate: SubstrateInterface, hotkey: KeypairLike, submission: _Submission) -> WeightsReceipt:
+    account = hotkey.ss58_address
     # The signature shows the algorithm, and that the keypair has its private key.
     _, crypto_type = sign(hotkey, b"mycelium")
-    request = {
-        "netuid": submission.netuid,
-        "mechanism": submission.mechanism,
-        "uids": list(submission.scores),
-        "scores": list(submission.scores.values()),
-        "version_key": submission.version_key,
-        "on_behalf_of": submission.on_behalf_of,
-        "is_delegate": _is_delegate(substrate, hotkey.ss58_address, submission),
-        "idempotency_key": submission.idempotency_key,
-        "wait": submission.wait,
-        "timeout": submission.timeout,
-        "journals": os.fspath(_state_folder()),
-    }
     signing: Callable[[bytes], bytes] = lambda message: bytes(sign(hotkey, message)[0])  # noqa: E731
-    answer = json.loads(
-        _native.submit_weights(
-            substrate._client, json.dumps(request), hotkey.ss58_address, crypto_type, signing, _reporter(submission)
+    # After a lost connection, this call finds the genesis hash of the present chain.
+    substrate.get_block_number()
+    is_delegate = _is_delegate(substrate, account, submission)
+    deadline = time.monotonic() + submission.timeout
+    with _turns.turn(substrate, account, submission.timeout) as (folder, turn):
+        if turn is None:
+            raise SignerError(
+                f"another process submits with this keypair, and did not end within {submission.timeout:g} s: try "
+                "again, or use a longer `timeout`",
+                holder="another process",
+            )
+        with _turns.using(folder):
+            record = WeightsRecord(folder, submission.idempotency_key)
+            resolved = _prepare(substrate, account, submission, record, deadline)
+        request = _request(submission, resolved, record.folder, max(deadline - time.monotonic(), _SUBMIT_TIME_MIN))
+        request["is_delegate"] = is_delegate
+        if record.has_lost_block:
+            # For an earlier stage, the submitter would return the old block without a search.
+            request["wait"] = "finalization"
+        answer = json.loads(
+            _native.submit_weights(
+                substrate._client, json.dumps(request), account, crypto_type, signing, _reporter(submission), turn
+            )
         )
-    )
     if "failure" in answer:
         _raise(answer["failure"], substrate, submission)
     done = answer["submission"]
@@ -274,11 +281,45 @@ def _submit(substrate: SubstrateInterface, hotkey: KeypairLike, submission: _Sub
         done["block_hash"],
         done["extrinsic"],
         done["finalized"],
-        dict(done["values"]),
+        _values(resolved),
         done["idempotency_key"],
         _reveal_block(substrate, submission.netuid, done["reveal_block"], done["block"]),
-        submission.missing_hotkeys,
+        tuple(resolved.missing),
     )
+
+
+def _prepare(
+    substrate: SubstrateInterface, account: str, submission: _Submission, record: WeightsRecord, deadline: float
+) -> _scores.Resolved:
+    """Return the neurons that the key's first call has found, or find and record them."""
+    validator = submission.on_behalf_of or account
+    record.compare_with(substrate)
+    if record.is_used:
+        resolved = record.resolved(submission.scores, validator) or _resolve(substrate, submission, validator)
+        return replace(resolved, hotkeys=[]) if record.has_uids else resolved
+    # The checks must see the weights of a call that did not wait. Half of the time is left for the submission.
+    substrate._client.wait_for_empty_pool(account, (deadline - time.monotonic()) / 2)
+    resolved = _resolve(substrate, submission, validator)
+    record.begin(substrate, submission.scores, validator, resolved)
+    return resolved
+
+
+def _request(submission: _Submission, resolved: _scores.Resolved, journal: Path, timeout: float) -> dict[str, Any]:
+    """Return the request for the native submitter."""
+    return {
+        "netuid": submission.netuid,
+        "mechanism": submission.mechanism,
+        "uids": resolved.uids,
+        "hotkeys": resolved.hotkeys,
+        "scores": resolved.scores,
+        "version_key": submission.version_key,
+        "on_behalf_of": submission.on_behalf_of,
+        "is_delegate": False,
+        "idempotency_key": submission.idempotency_key,
+        "wait": submission.wait,
+        "timeout": timeout,
+        "journal": str(journal),
+    }
 
 
 def _reveal_block(substrate: SubstrateInterface, netuid: int, expected: int | None, block: int | None) -> int | None:
@@ -298,7 +339,12 @@ def _reporter(submission: _Submission) -> Callable[[str], None]:
     return report
 
 
-def _submit_in_pod(hotkey: PodKeypair, submission: _Submission) -> WeightsReceipt:
+def _submit_in_pod(
+    substrate: SubstrateInterface, hotkey: PodKeypair, submission: _Submission, key: str | None
+) -> WeightsReceipt:
+    # The sidecar checks the rules of the subnet, and needs no access of this process to the chain.
+    neurons = hotkey.neurons(submission.netuid, substrate)
+    resolved = _scores.resolve(submission.scores, neurons)
     if submission.on_behalf_of not in (None, hotkey.ss58_address):
         raise SignerError(
             "the sidecar sets only the weights of its own hotkey: leave out `on_behalf_of`", rule="hotkey"
@@ -307,10 +353,10 @@ def _submit_in_pod(hotkey: PodKeypair, submission: _Submission) -> WeightsReceip
     report("checking")
     try:
         done = hotkey.sidecar.set_weights(
-            submission.scores,
+            cast("_scores.Scores", submission.scores),
             mechanism=submission.mechanism,
             version_key=submission.version_key or None,
-            idempotency_key=submission.idempotency_key,
+            idempotency_key=key,
             wait=submission.wait,
             timeout=submission.timeout,
         )
@@ -320,18 +366,19 @@ def _submit_in_pod(hotkey: PodKeypair, submission: _Submission) -> WeightsReceip
             error = _refusal(str(error), vars(error), failed.required, failed.actual)
         raise error from failed
     report(done.state)
-    highest = max(submission.scores.values())
-    values = {uid: round(score / highest * constants.U16_MAX) for uid, score in submission.scores.items() if score > 0}
+    if resolved.hotkeys and done.block is not None:
+        # A repeated call returns the weights of an earlier block.
+        resolved = _scores.resolve(submission.scores, [one for one in neurons if one.registered_at <= done.block])
     return WeightsReceipt(
         done.call,
         done.block,
         done.block_hash,
         done.extrinsic,
         done.state == "finalized",
-        values,
+        _values(resolved),
         done.idempotency_key,
         done.reveal_block,
-        submission.missing_hotkeys,
+        tuple(resolved.missing),
     )
 
 
@@ -339,7 +386,6 @@ def _is_delegate(substrate: SubstrateInterface, account: str, submission: _Submi
     """Whether the account is a weight delegate of the validator. If not, it must be a proxy."""
     if submission.on_behalf_of is None:
         return False
-    _native.decode_address("on_behalf_of", submission.on_behalf_of)
     arguments = [submission.netuid, submission.mechanism or 0, submission.on_behalf_of]
     try:
         delegate = substrate.runtime_call("SubnetRegistrationRuntimeApi", "get_mech_weight_delegate", arguments)
@@ -349,15 +395,6 @@ def _is_delegate(substrate: SubstrateInterface, account: str, submission: _Submi
         # Older runtimes have no weight delegates.
         return False
     return bool(delegate.value == account)
-
-
-def _state_folder() -> Path:
-    """Folder of the records that make a submission unique. It must survive a restart of the program."""
-    folder = os.environ.get(_STATE_VARIABLE)
-    if folder:
-        return Path(folder)
-    base = os.environ.get("XDG_STATE_HOME")
-    return (Path(base) if base else Path.home() / ".local" / "state") / "mycelium"
 
 
 def _raise(failure: dict[str, Any], substrate: SubstrateInterface, submission: _Submission) -> NoReturn:
@@ -371,15 +408,12 @@ def _raise(failure: dict[str, Any], substrate: SubstrateInterface, submission: _
         raise ChainConnectionError(message, endpoints=(str(substrate),))
     if reason == "NotPermitted":
         raise SignerError(message, rule="permission")
-    if reason == "InUse":
-        raise SignerError(
-            f"another process submits with this keypair, and did not end within {submission.timeout:g} s: {message}",
-            holder="another process",
-        )
+    if reason in ("InUse", "JournalUnusable"):
+        raise MyceliumError(f"{message} ({_turns.STATE_VARIABLE} selects the directory)")
     if reason in ("InvalidArgument", "KeyReused"):
         raise (InvalidWeightsError if reason == "InvalidArgument" else ArgumentError)(message)
     if name is None:
-        raise MyceliumError(message)
+        raise ChainError(message)
     data = {key: failure[key] for key in ("pallet", "name", "docs", "retry_after_blocks")}
     raise _refusal(message, data, failure["required"], failure["actual"])
 
@@ -403,18 +437,20 @@ def _duration(seconds: float) -> str:
     return f"{seconds:.0f} seconds" if seconds < 60 else f"{seconds / 60:.0f} minutes"
 
 
-def to_u16(weights: Mapping[int, SupportsFloat]) -> dict[int, int]:
+def to_u16(weights: Mapping[int, SupportsFloat] | _scores.Vector) -> dict[int, int]:
     """Convert scores to the values that the chain stores. The highest becomes 65535, and zeros are left out."""
-    node_ids, values = _normalize_and_quantize_weights(list(weights), [float(score) for score in weights.values()])
+    scores = dict(_scores.pairs(weights))
+    node_ids, values = _normalize_and_quantize_weights(scores, scores.values())
     return dict(zip(node_ids, values, strict=True))
 
 
-def normalize(weights: Mapping[int, SupportsFloat]) -> dict[int, float]:
+def normalize(weights: Mapping[int, SupportsFloat] | _scores.Vector) -> dict[int, float]:
     """Convert scores, or values of the chain, to shares that add up to 1."""
-    total = sum(float(score) for score in weights.values())
+    scores = {uid: float(score) for uid, score in _scores.pairs(weights)}
+    total = sum(scores.values())
     if not 0 < total < float("inf"):
         raise InvalidWeightsError(f"weights: the sum `{total}` is not a number above 0")
-    return {uid: float(score) / total for uid, score in weights.items()}
+    return {uid: score / total for uid, score in scores.items()}
 
 
 class Matrix(dict[int, dict[int, float]], MatrixConversions):
@@ -481,14 +517,7 @@ def set_node_weights(  # noqa: PLR0913, PLR0917
     """
     if max_attempts is not None:
         warnings.warn("max_attempts has no effect since Fiber 2.2.0: leave it out", DeprecationWarning, stacklevel=2)
-    if not (hasattr(node_ids, "__len__") and hasattr(node_weights, "__len__")):
-        raise ArgumentError("node_ids, node_weights: one of them is not a list")
-    if len(node_ids) != len(node_weights):
-        raise ArgumentError(f"node_weights: {len(node_weights)} weights do not match {len(node_ids)} node_ids")
-    weights = dict(zip(node_ids, node_weights, strict=True))
-    if len(weights) != len(node_ids):
-        raise ArgumentError("node_ids: a node occurs twice: use one weight for each node")
-    wait: Wait = "finalization" if wait_for_finalization else "inclusion" if wait_for_inclusion else "none"
+    weights, wait = _by_uid(node_ids, node_weights), _wait(wait_for_inclusion, wait_for_finalization)
     try:
         receipt = set_weights(
             keypair, netuid=netuid, weights=weights, url=substrate, version_key=version_key, wait=wait
@@ -498,6 +527,21 @@ def set_node_weights(  # noqa: PLR0913, PLR0917
         return False
     logger.info("weights of subnet %s were set by %s in block %s", netuid, receipt.method, receipt.block)
     return True
+
+
+def _by_uid(node_ids: Sequence[int], node_weights: Sequence[float]) -> dict[int, float]:
+    if not (hasattr(node_ids, "__len__") and hasattr(node_weights, "__len__")):
+        raise ArgumentError("node_ids, node_weights: one of them is not a list")
+    if len(node_ids) != len(node_weights):
+        raise ArgumentError(f"node_weights: {len(node_weights)} weights do not match {len(node_ids)} node_ids")
+    weights = dict(zip(node_ids, node_weights, strict=True))
+    if len(weights) != len(node_ids):
+        raise ArgumentError("node_ids: a node occurs twice: use one weight for each node")
+    return weights
+
+
+def _wait(for_inclusion: bool, for_finalization: bool) -> Wait:
+    return "finalization" if for_finalization else "inclusion" if for_inclusion else "none"
 
 
 def blocks_since_last_update(substrate: HasUrl, netuid: int | str, node_id: int) -> int:
@@ -559,6 +603,54 @@ def _set_weights(  # noqa: PLR0913, PLR0917
 
 _set_weights_without_commit_reveal = _set_weights
 _set_weights_with_commit_reveal = _set_weights
+
+# Fiber's text for a call that does not wait.
+_NOT_WAITING = "Not waiting for finalization or inclusion."
+
+
+def _send_weights_to_chain(  # noqa: PLR0913, PLR0917
+    substrate: HasUrl,
+    keypair: KeypairLike | Wallet,
+    node_ids: Sequence[int],
+    node_weights: Sequence[float],
+    netuid: int | str,
+    version_key: int = 0,
+    wait_for_inclusion: bool = False,
+    wait_for_finalization: bool = False,
+) -> tuple[bool, str | None]:
+    """Set weights. Returns whether the chain accepts them, and a message."""
+    weights, wait = _by_uid(node_ids, node_weights), _wait(wait_for_inclusion, wait_for_finalization)
+    try:
+        set_weights(keypair, netuid=netuid, weights=weights, url=substrate, version_key=version_key, wait=wait)
+    except ExtrinsicError as error:
+        return False, str(error)
+    return True, _NOT_WAITING if wait == "none" else "Successfully set weights."
+
+
+def _send_commit_reveal_weights_to_chain(  # noqa: PLR0913, PLR0917
+    substrate: HasUrl,
+    keypair: KeypairLike | Wallet,
+    commit: bytes,
+    reveal_round: int,
+    netuid: int | str,
+    wait_for_inclusion: bool = False,
+    wait_for_finalization: bool = False,
+) -> tuple[bool, str | None]:
+    """Commit weights that the caller has encrypted. Returns whether the chain accepts them, and a message."""
+    own = own_connection(substrate)
+    arguments = {
+        "netuid": _arguments.netuid(netuid),
+        "commit": commit,
+        "reveal_round": reveal_round,
+        "commit_reveal_version": int(own.query("SubtensorModule", "CommitRevealWeightsVersion")),
+    }
+    waits = {"wait_for_inclusion": wait_for_inclusion, "wait_for_finalization": wait_for_finalization}
+    try:
+        # The chain no longer has Fiber's call, `commit_crv3_weights`.
+        own.submit_call(keypair, "SubtensorModule", "commit_timelocked_weights", arguments, **waits)
+    except ExtrinsicError as error:
+        return False, str(error)
+    return True, None if any(waits.values()) else _NOT_WAITING
 
 
 _arguments.check_functions(__name__)
