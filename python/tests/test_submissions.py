@@ -222,3 +222,29 @@ def test_expired_extrinsic_ends_its_call(running: Devchain) -> None:
         until("the end of the call", lambda: (running.make_blocks() and expired.done()) or None)
         with pytest.raises(ExtrinsicError, match="the extrinsic has expired"):
             expired.result()
+
+
+def test_pod_with_a_wallet_makes_all_calls_of_the_hotkey(
+    running: Devchain, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    monkeypatch.setenv("MYCELIUM_WALLET_MODE", "sidecar")
+    start_pod(request, tmp_path, running, monkeypatch)
+    keypair, substrate = load_hotkey_keypair("default", "default"), SubstrateInterface(running.url)
+    for _ in range(2):
+        ValidatorClient(keypair, 1, substrate).publish_prometheus("203.0.113.1", 9090)
+    assert substrate.query("SubtensorModule", "Prometheus", [1, ALICE])["port"] == 9090
+    assert substrate.get_account_nonce(ALICE) == 1
+    info = {"fields": [{"Sha256": bytes(32)}]}
+    assert substrate.submit_call(keypair, "Commitments", "set_commitment", {"netuid": 1, "info": info}).finalized
+    commit = {"netuid": 1, "commit": b"x", "reveal_round": 10**9, "commit_reveal_version": 4}
+    with pytest.raises(ExtrinsicError) as raised:
+        substrate.submit_call(keypair, "SubtensorModule", "commit_timelocked_weights", commit)
+    assert (raised.value.pallet, raised.value.name) == ("SubtensorModule", "CommitRevealDisabled")
+    with pytest.raises(SignerError, match="cannot be signed by a sidecar"):
+        substrate.submit_call(keypair, "Balances", "transfer_keep_alive", {"dest": FERDIE, "value": 1})
+
+
+@pytest.mark.usefixtures("in_pod")
+def test_pod_without_a_wallet_names_the_setting(chain: Devchain) -> None:
+    with pytest.raises(SignerError, match=r"With `spec\.wallet`"):
+        ValidatorClient(load_hotkey_keypair("default", "default"), 1, chain.url).publish_prometheus("203.0.113.1", 9090)

@@ -1,11 +1,15 @@
 """The hotkey of a pod, for which the sidecar signs."""
 
+import re
+from base64 import b64encode
 from collections.abc import Callable, Mapping
 from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 from typing import Any, NoReturn
 
+from mycelium import _arguments
 from mycelium._pod import follows_chain_of, shared_client
+from mycelium._turns import published_in
 from mycelium.chain.interface import ExtrinsicReceipt, SubstrateInterface
 from mycelium.errors import (
     ArgumentError,
@@ -17,7 +21,7 @@ from mycelium.errors import (
     SignerError,
 )
 from mycelium.keypair import Keypair, KeypairType
-from mycelium.sidecar import Neuron, Sidecar, Submission, Wait
+from mycelium.sidecar import _SUBMISSION_TIMEOUT, Neuron, Sidecar, Submission, Wait
 
 # The sidecar puts messages of this domain into `<Bytes>` and `</Bytes>`, which `Keypair.verify` and Fiber accept.
 _MESSAGES = "bytes"
@@ -65,34 +69,56 @@ class PodKeypair(Keypair):
     def sign_extrinsic(self, _payload: bytes) -> NoReturn:
         """Raise an error with the alternatives."""
         raise SignerError(
-            "the sidecar signs weights, axons and commitments of up to 128 bytes only: make other calls, such as those "
-            "for stake and registration, outside the cluster",
+            "the sidecar signs weights, axons and commitments of bytes. With `spec.wallet`, `submit_call` can also "
+            "publish a Prometheus endpoint and any commitment: make other calls, such as those for stake and "
+            "registration, outside the cluster",
             rule="extrinsic",
         )
 
     def submit_call(
         self, substrate: SubstrateInterface, name: str, arguments: Mapping[str, Any], wait: Wait
     ) -> ExtrinsicReceipt:
-        """Let the sidecar submit a call, if it is one for an axon or for a commitment of bytes."""
+        """Let the sidecar submit a call. Apart from axons and commitments of bytes, this needs `spec.wallet`."""
         submit = self._publisher(name, arguments)
-        self.neurons(arguments["netuid"], substrate)
+        if submit is not None:
+            self.neurons(_arguments.netuid(arguments["netuid"]), substrate)
+        else:
+            status = self.sidecar.status()
+            if status.wallet is None or status.wallet.mode != "sidecar":
+                self.sign_extrinsic(b"")
+            self.neurons(_arguments.netuid(arguments.get("netuid", status.netuid)), substrate)
+            module, function = name.split(".", 1)
+            call = substrate.compose_call(module, function, arguments)
+            if (block := published_in(substrate, self.ss58_address, call)) is not None:
+                return ExtrinsicReceipt("", block_number=block, is_success=True)
+            request = {"call": b64encode(call.data).decode(), "name": name}
+            submit = partial(self.sidecar._submit, "/v1/wallet/calls", request, None, timeout=_SUBMISSION_TIMEOUT)
         try:
             done = submit(wait=wait)
         except SidecarError as error:
             raise public_error(error) from error
+        if done.state == "failed":
+            # Only the text has the pallet of an error in a block.
+            text = done.detail or f"{name} failed in block {done.block}"
+            pallet = re.search(rf"(\w+)\.{done.reason}", text)
+            raise ExtrinsicError(text, pallet=pallet and pallet[1], name=done.reason)
         is_final = done.state == "finalized"
         return ExtrinsicReceipt(done.extrinsic or "", done.block_hash, done.block, is_final, is_success=True)
 
-    def _publisher(self, name: str, arguments: Mapping[str, Any]) -> Callable[..., Submission]:
+    def _publisher(self, name: str, arguments: Mapping[str, Any]) -> Callable[..., Submission] | None:
+        """Return the method for a call that every sidecar can make."""
         if name == "SubtensorModule.serve_axon":
             address = (IPv4Address if arguments["ip_type"] == 4 else IPv6Address)(arguments["ip"])
             options = {key: arguments[key] for key in ("protocol", "version")}
             return partial(self.sidecar.publish_axon, str(address), arguments["port"], **options)
         if name == "Commitments.set_commitment":
             fields = arguments["info"]["fields"]
-            if len(fields) == 1 and next(iter(fields[0])).startswith("Raw"):
-                return partial(self.sidecar.publish_commitment, *fields[0].values())
-        return self.sign_extrinsic(b"")
+            if len(fields) == 1 and isinstance(fields[0], Mapping) and len(fields[0]) == 1:
+                ((kind, data),) = fields[0].items()
+                if kind.startswith("Raw") or kind == "BigRaw":
+                    is_hex = isinstance(data, str) and data.startswith("0x")
+                    return partial(self.sidecar.publish_commitment, bytes.fromhex(data[2:]) if is_hex else data)
+        return None
 
     def neurons(self, netuid: int, substrate: SubstrateInterface) -> list[Neuron]:
         """Return the neurons of the sidecar's subnet. Raises `SignerError` if the sidecar follows another one."""
