@@ -14,8 +14,22 @@ from weakref import WeakValueDictionary
 from mycelium import _arguments, constants
 from mycelium._native import ChainClient, ChainHeads
 from mycelium._pod import in_pod, shown_address
+from mycelium.chain.receipts import ExtrinsicReceipt
+from mycelium.chain.results import ChainValue, StorageKey
 from mycelium.errors import ArgumentError, ChainConnectionError, ChainError, ExtrinsicError
 from mycelium.keypair import KeypairLike, Wallet, hotkey_of, sign
+
+__all__ = [
+    "TIMEOUT",
+    "Block",
+    "Call",
+    "ChainValue",
+    "ExtrinsicReceipt",
+    "SignedExtrinsic",
+    "StorageKey",
+    "SubstrateInterface",
+    "get_substrate",
+]
 
 # Default lifetime of an extrinsic: 13 minutes on the public chain.
 _ERA_BLOCKS = 64
@@ -30,67 +44,6 @@ _OPTIONS_WITHOUT_EFFECT = {
     *["ss58_format", "type_registry", "type_registry_preset", "use_remote_preset", "cache_region", "runtime_config"],
     *["ws_options", "auto_discover", "auto_reconnect", "config", "chain_name", "max_retries", "retry_timeout", "_mock"],
 }
-
-
-class ChainValue:
-    """A value of the chain. `value` contains the Python value.
-
-    Accounts are SS58 addresses, bytes are hex with `0x`, and numbers are `int`. The object can be used like its value:
-    in conditions, with `int`, `len` and `==`, in loops, and with an index. The value of a missing entry is `None`.
-    """
-
-    __slots__ = ("value",)
-
-    def __init__(self, value: object) -> None:
-        self.value: Any = value
-
-    def __bool__(self) -> bool:
-        return bool(self.value)
-
-    def __int__(self) -> int:
-        return int(self.value)
-
-    def __index__(self) -> int:
-        return int(self.value)
-
-    def __float__(self) -> float:
-        return float(self.value)
-
-    def __len__(self) -> int:
-        return len(self.value)
-
-    def __iter__(self) -> Iterator[Any]:
-        return iter(self.value)
-
-    def __getitem__(self, key: int | str | slice) -> Any:  # noqa: ANN401
-        return self.value[key]
-
-    def __contains__(self, item: object) -> bool:
-        return item in self.value
-
-    def __eq__(self, other: object) -> bool:
-        return bool(self.value == (other.value if isinstance(other, ChainValue) else other))
-
-    __hash__ = None  # type: ignore[assignment]
-
-    def __str__(self) -> str:
-        return str(self.value)
-
-    def __repr__(self) -> str:
-        return f"ChainValue({self.value!r})"
-
-    def serialize(self) -> Any:  # noqa: ANN401
-        """Return the Python value, as in `substrateinterface`."""
-        return self.value
-
-
-@dataclass(frozen=True)
-class StorageKey:
-    """Name and keys of a storage value."""
-
-    pallet: str
-    storage_function: str
-    params: tuple[Any, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -112,21 +65,6 @@ class SignedExtrinsic:
     data: bytes = field(repr=False)
     """The extrinsic in the format of the chain."""
     extrinsic_hash: str
-
-
-@dataclass(frozen=True)
-class ExtrinsicReceipt:
-    """Result of an extrinsic. Without a block, only the hash of the extrinsic is known."""
-
-    extrinsic_hash: str
-    block_hash: str | None = None
-    block_number: int | None = None
-    finalized: bool = False
-    is_success: bool | None = None
-    error_message: dict[str, Any] | None = None
-    """`type`, `name` and `docs` of the chain's error, if the call failed."""
-    triggered_events: list[tuple[str, str, str]] = field(default_factory=list)
-    """Module, name and fields of each event."""
 
 
 @dataclass(frozen=True)
