@@ -5,7 +5,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from mycelium import _arguments, _pod
-from mycelium._native import encode_address
+from mycelium._native import decode_address, encode_address
 from mycelium.chain import interface
 from mycelium.chain.interface import SubstrateInterface, get_substrate
 from mycelium.errors import ArgumentError, SubnetNotFoundError
@@ -154,8 +154,11 @@ def read_metagraph(substrate: SubstrateInterface, netuid: int, block_hash: str |
     return Metagraph.model_validate_json(text)
 
 
-def _ss58_encode(address: Sequence[int] | Sequence[Sequence[int]], ss58_format: int = 42) -> str:
+def _ss58_encode(address: Sequence[int] | Sequence[Sequence[int]] | str, ss58_format: int = 42) -> str:
     """Return the address of an account, whose 32 bytes can be in a tuple with one element."""
+    if isinstance(address, str):
+        # Fiber's queries return the bytes of an account, and those of this package return its address.
+        return encode_address(decode_address("address", address)[0], ss58_format)
     numbers = address[0] if len(address) == 1 else address
     return encode_address(bytes(cast("Sequence[int]", numbers)), ss58_format)
 

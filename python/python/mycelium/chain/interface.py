@@ -1,5 +1,7 @@
 """Connections to a chain."""
 
+import hashlib
+import inspect
 import itertools
 import json
 import re
@@ -14,8 +16,9 @@ from weakref import WeakValueDictionary
 from mycelium import _arguments, constants
 from mycelium._native import ChainClient, ChainHeads
 from mycelium._pod import in_pod, shown_address
+from mycelium.chain import _nested_json
 from mycelium.chain.receipts import ExtrinsicReceipt
-from mycelium.chain.results import ChainValue, StorageKey
+from mycelium.chain.results import ChainValue, QueryMapResult, StorageKey, as_builtin, storage_value
 from mycelium.errors import ArgumentError, ChainConnectionError, ChainError, ExtrinsicError
 from mycelium.keypair import KeypairLike, Wallet, hotkey_of, sign
 
@@ -25,6 +28,7 @@ __all__ = [
     "Call",
     "ChainValue",
     "ExtrinsicReceipt",
+    "QueryMapResult",
     "SignedExtrinsic",
     "StorageKey",
     "SubstrateInterface",
@@ -170,25 +174,62 @@ class SubstrateInterface:
         """Hash of the last final block."""
         return self._client.head(finalized=True)[1]
 
-    def get_block(self, block_hash: str | None = None, block_number: int | None = None) -> dict[str, Any]:
-        """Return header and extrinsics of a block, or of the best block.
+    def get_block_header(
+        self,
+        block_hash: str | None = None,
+        block_number: int | None = None,
+        ignore_decoding_errors: bool = False,  # noqa: ARG002
+        *,
+        finalized_only: bool = False,
+    ) -> dict[str, Any]:
+        """Return `{"header": ...}` of a block, or of the best block, or of the last final one."""
+        if finalized_only and (block_hash or block_number is not None):
+            raise ArgumentError("finalized_only: `True` selects the last final block: leave out its hash and number")
+        if not block_hash:
+            block_hash = self.get_chain_finalised_head() if finalized_only else self.get_block_hash(block_number)
+        header = self._of_block("chain_getHeader", block_hash)
+        return {"header": header | {"number": int(header["number"], 16), "hash": block_hash}}
+
+    def _of_block(self, method: str, block_hash: str) -> Any:  # noqa: ANN401
+        found = self.rpc_request(method, [block_hash])["result"]
+        if found is None:
+            raise ChainError(f"the chain has no block {block_hash}: check the hash")
+        return found
+
+    def get_parent_block_hash(self, block_hash: str) -> str:
+        """Hash of the block before this one. For block 0, this is its own hash."""
+        header = self.get_block_header(block_hash)["header"]
+        return str(header["parentHash"]) if header["number"] else block_hash
+
+    def get_block_runtime_info(self, block_hash: str) -> dict[str, Any]:
+        """Return the version of a block's runtime, with `specName` and `specVersion`."""
+        return dict(self._of_block("state_getRuntimeVersion", block_hash))
+
+    def get_block(
+        self,
+        block_hash: str | None = None,
+        block_number: int | None = None,
+        ignore_decoding_errors: bool = False,  # noqa: ARG002
+        *,
+        finalized_only: bool = False,
+    ) -> dict[str, Any]:
+        """Return header and extrinsics of a block, or of the best block, or of the last final one.
 
         Extrinsics in a format that this version does not know are left out.
         """
-        block_hash = block_hash or self.get_block_hash(block_number)
-        header = self.rpc_request("chain_getHeader", [block_hash])["result"]
-        if header is None:
-            raise ChainError(f"the chain has no block {block_hash}: check the hash")
-        header |= {"number": int(header["number"], 16), "hash": block_hash}
-        return {"header": header, "extrinsics": self.get_extrinsics(block_hash)}
+        block = self.get_block_header(block_hash, block_number, finalized_only=finalized_only)
+        return block | {"extrinsics": self.get_extrinsics(block["header"]["hash"])}
 
-    def get_extrinsics(self, block_hash: str | None = None) -> list[ChainValue]:
-        """Return the extrinsics of a block, with the sender and the call."""
+    def get_extrinsics(self, block_hash: str | None = None, block_number: int | None = None) -> list[ChainValue]:
+        """Return the extrinsics of a block, with the hash, the sender and the call."""
+        block_hash = block_hash or self.get_block_hash(block_number)
         extrinsics = _from_json(self._client.block(block_hash))["value"]
+        hashes = self._extrinsic_hashes(block_hash)
         return [
-            ChainValue(
+            as_builtin(
                 {
                     "extrinsic_idx": extrinsic["index"],
+                    "extrinsic_hash": hashes[extrinsic["index"]],
                     "address": extrinsic["signer"],
                     "call": {
                         "call_module": extrinsic["pallet"],
@@ -200,20 +241,30 @@ class SubstrateInterface:
             for extrinsic in extrinsics
         ]
 
+    def _extrinsic_hashes(self, block_hash: str) -> list[str]:
+        encoded = self._of_block("chain_getBlock", block_hash)["block"]["extrinsics"]
+        return ["0x" + hashlib.blake2b(bytes.fromhex(data[2:]), digest_size=32).hexdigest() for data in encoded]
+
     def get_events(self, block_hash: str | None = None) -> list[ChainValue]:
         """Return the events of a block. `extrinsic_idx` is the extrinsic that caused the event, if there is one."""
+        block_hash = block_hash or self.get_chain_head()
+        events = _from_json(self._client.events(block_hash))
+        # Only the stored records have phase and topics.
+        records = self.query("System", "Events", None, block_hash)
         return [
-            ChainValue(
+            as_builtin(
                 {
+                    "phase": record["phase"] if event["extrinsic"] is None else "ApplyExtrinsic",
                     "event_index": event["index"],
                     "extrinsic_idx": event["extrinsic"],
                     "module_id": event["pallet"],
                     "event_id": event["name"],
                     "attributes": event["fields"],
                     "event": {"module_id": event["pallet"], "event_id": event["name"], "attributes": event["fields"]},
+                    "topics": record["topics"],
                 }
             )
-            for event in _from_json(self._client.events(block_hash))
+            for event, record in zip(events, records, strict=True)
         ]
 
     def follow_blocks(self, finalized: bool = True) -> Iterator[Block]:
@@ -258,21 +309,39 @@ class SubstrateInterface:
                 last = value
                 yield block.number, value
 
-    def subscribe_block_headers(
-        self, subscription_handler: Callable[[Any, int, str], Any], finalized_only: bool = False
-    ) -> Any:  # noqa: ANN401
-        """Call `handler(header, update_nr, subscription_id)` for each block until it returns a value."""
+    def subscribe_block_headers(self, subscription_handler: Callable[..., Any], finalized_only: bool = False) -> Any:  # noqa: ANN401
+        """Call `handler(header)` or `handler(header, update_nr, subscription_id)` for each block.
+
+        The first value that the handler returns ends the subscription, and is the result.
+        """
+        try:
+            inspect.signature(subscription_handler).bind(None, 0, "")
+            takes_three = True
+        except (TypeError, ValueError):
+            takes_three = False
         for number, block in enumerate(self.follow_blocks(finalized_only)):
-            header = {"header": {"number": block.number, "hash": block.hash}}
-            if (result := subscription_handler(header, number, "")) is not None:
+            header = self.get_block_header(block.hash)
+            result = subscription_handler(header, number, "") if takes_three else subscription_handler(header)
+            if result is not None:
                 return result
         return None
 
     def query(
         self, module: str, storage_function: str, params: Sequence[Any] | None = None, block_hash: str | None = None
     ) -> ChainValue:
-        """Read a storage value at a block, or at the best block. `params` are its keys."""
-        return self._values([(module, storage_function, params or ())], block_hash)[0]
+        """Read a storage value at a block, or at the best block. `params` are its keys.
+
+        The result is never `None`: the `value` of a missing entry is.
+        """
+        return storage_value(self._values([(module, storage_function, params or ())], block_hash)[0])
+
+    def query_multiple(
+        self, params: Sequence[Any], storage_function: str, module: str, block_hash: str | None = None
+    ) -> dict[Any, ChainValue]:
+        """Read the values of a map with one key, for each of the keys in `params`, with one request."""
+        keys = list(params)
+        values = self._values([(module, storage_function, [key]) for key in keys], block_hash)
+        return dict(zip(keys, map(as_builtin, values), strict=True))
 
     def create_storage_key(
         self,
@@ -290,31 +359,30 @@ class SubstrateInterface:
         """Read many storage values of one block with one request."""
         keys = list(storage_keys)
         values = self._values([(key.pallet, key.storage_function, key.params) for key in keys], block_hash)
-        return list(zip(keys, values, strict=True))
+        return list(zip(keys, map(as_builtin, values), strict=True))
 
-    def _values(self, entries: list[tuple[str, str, Sequence[Any]]], block_hash: str | None) -> list[ChainValue]:
+    def _values(self, entries: list[tuple[str, str, Sequence[Any]]], block_hash: str | None) -> list[Any]:
         text = _to_json([(pallet, entry, list(keys)) for pallet, entry, keys in entries], "params")
-        return [ChainValue(value) for value in _from_json(self._client.storage(text, block_hash))]
+        return list(_from_json(self._client.storage(text, block_hash)))
 
-    def query_map(
+    def query_map(  # noqa: PLR0913, PLR0917
         self,
         module: str,
         storage_function: str,
         params: Sequence[Any] | None = None,
         block_hash: str | None = None,
         max_results: int | None = None,
+        start_key: str | None = None,
         **_paging: Any,  # noqa: ANN401
-    ) -> list[tuple[ChainValue, ChainValue]]:
+    ) -> QueryMapResult:
         """Read keys and values of a map. With `params`, only the entries with these first keys are read.
 
-        The keys in the result do not repeat `params`. If there is one other key, it is not in a list. Options of
-        `substrateinterface` for pages have no effect.
+        The keys in the result do not repeat `params`. Several other keys are a tuple. `start_key` is the `last_key` of
+        an earlier result. Other options for pages have no effect.
         """
-        first = list(params or ())
-        text = self._client.storage_entries(module, storage_function, _to_json(first, "params"), block_hash)
-        rest = [(keys[len(first) :], value) for keys, value in _from_json(text)]
-        entries = [(ChainValue(keys[0] if len(keys) == 1 else keys), ChainValue(value)) for keys, value in rest]
-        return entries[:max_results]
+        query = StorageKey(module, storage_function, tuple(params or ()))
+        text = self._client.storage_entries(module, storage_function, _to_json(query.params, "params"), block_hash)
+        return QueryMapResult(_from_json(text), query, block_hash, max_results, start_key)
 
     def runtime_call(
         self,
@@ -393,9 +461,10 @@ class SubstrateInterface:
             raise ArgumentError(f"extrinsic: `{kind}` is not signed: use the result of `create_signed_extrinsic`")
         done = self._client.submit(extrinsic.data, bool(wait_for_inclusion), bool(wait_for_finalization))
         if done is None:
-            return ExtrinsicReceipt(extrinsic.extrinsic_hash)
+            return ExtrinsicReceipt(extrinsic.extrinsic_hash)._on(self)
         error = done["error"]
-        message = {"type": error[0], "name": error[1], "docs": [error[2]]} if error else None
+        kind = "System" if error and error[0] == "System" else "Module"
+        message = {"type": kind, "name": error[1], "docs": [error[2]]} if error else None
         return ExtrinsicReceipt(
             extrinsic.extrinsic_hash,
             done["block_hash"],
@@ -404,7 +473,8 @@ class SubstrateInterface:
             error is None,
             message,
             done["events"],
-        )
+            error[0] if error else None,
+        )._on(self)
 
     def submit_call(  # noqa: PLR0913
         self,
@@ -423,12 +493,12 @@ class SubstrateInterface:
         submit_in_pod = getattr(hotkey_of(keypair), "submit_call", None)
         if submit_in_pod is not None:
             wait = "finalization" if wait_for_finalization else "inclusion" if wait_for_inclusion else "none"
-            return submit_in_pod(self, f"{call_module}.{call_function}", call_params or {}, wait)  # type: ignore[no-any-return]
+            return submit_in_pod(self, f"{call_module}.{call_function}", call_params or {}, wait)._on(self)  # type: ignore[no-any-return]
         call = self.compose_call(call_module, call_function, call_params)
         extrinsic = self.create_signed_extrinsic(call, keypair)
         receipt = self.submit_extrinsic(extrinsic, wait_for_inclusion, wait_for_finalization)
         if receipt.error_message is not None:
-            pallet, name, (docs,) = receipt.error_message.values()
+            pallet, name, (docs,) = receipt.error_pallet, receipt.error_message["name"], receipt.error_message["docs"]
             text = f"{call_module}.{call_function} failed in block {receipt.block_number}: {pallet}.{name} ({docs})"
             raise ExtrinsicError(text, pallet=pallet, name=name, docs=docs)
         return receipt
@@ -466,14 +536,21 @@ def _reopen(kind: type[SubstrateInterface], urls: tuple[str, ...], timeout: floa
 
 def _from_json(text: str) -> Any:  # noqa: ANN401
     """Decode a value of the chain. JSON text has quotes around numbers above 2^64."""
-    return json.loads(_LARGE_NUMBER.sub(r"\1", text))
+    return _nested_json.loads(_LARGE_NUMBER.sub(r"\1", text))
 
 
 def _to_json(value: object, argument: str) -> str:
     try:
-        return json.dumps(value, default=_to_argument, allow_nan=False)
+        text = json.dumps(value, default=_to_argument, allow_nan=False)
     except (TypeError, ValueError) as error:
         raise ArgumentError(f"{argument}: {error}: use numbers, text, bytes, lists or dicts") from None
+    # Without quotes, a number above 2^64 would be read as a float.
+    return json.dumps(json.loads(text, parse_int=_quote_if_large))
+
+
+def _quote_if_large(digits: str) -> int | str:
+    number = int(digits)
+    return number if -(2**63) <= number < 2**64 else digits
 
 
 def _to_argument(value: object) -> object:
