@@ -141,8 +141,8 @@ def test_commitments_are_published_and_read(substrate: SubstrateInterface) -> No
     assert found is not None
     assert found.data == b"model-1"
     assert found.block > 0
-    with pytest.raises(ValueError, match="129 bytes are too long"):
-        commitments.publish_raw_commitment(substrate, bob, NETUID, bytes(129))
+    with pytest.raises(ValueError, match="513 bytes are too long"):
+        commitments.publish_raw_commitment(substrate, bob, NETUID, bytes(513))
     # Other libraries return numbers in tuples.
     raw = models.CommitmentDataFieldType.RAW
     assert commitments._deserialize_commitment_field({"Raw3": ((1, 2, 3),)}) == (raw, b"\x01\x02\x03")
