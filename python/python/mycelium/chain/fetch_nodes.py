@@ -73,7 +73,7 @@ def get_neurons(  # noqa: PLR0913
     netuid: int | str,
     *,
     block: int | None = None,
-    active: bool | None = True,
+    active: bool | None = None,
     validator_permit: bool | None = None,
     has_axon: bool | None = None,
     has_prometheus: bool | None = None,
@@ -90,8 +90,8 @@ def get_neurons(  # noqa: PLR0913
 ) -> "list[Neuron]":
     """Return the neurons of a subnet that pass all filters, sorted by UID.
 
-    `None` turns a filter off. By default, the result contains only neurons that have set weights recently enough for
-    them to count; use `active=None` for all neurons, such as miners. Stakes and emissions are in alpha, and scores are
+    No filter is on by default. `active=True` selects neurons that have set weights recently enough for them to count,
+    or that are new. So it hides the miners of an old subnet. Stakes and emissions are in alpha, and scores are
     from 0 to 1. `min_version` is the version that a neuron has published with its axon. `where` is a function for
     everything else. `sort_by` is the name of a field of `Neuron`; the highest value is first.
     """

@@ -15,9 +15,10 @@ from pydantic import BaseModel
 from mycelium import _arguments, constants, sidecar
 from mycelium._conversions import NeuronTable
 from mycelium.chain.fetch_nodes import HasUrl, get_nodes_for_netuid, own_connection, read_metagraph
+from mycelium.chain.interface import SubstrateInterface
 from mycelium.chain.models import Node
 from mycelium.chain.weights import get_weights
-from mycelium.errors import ArgumentError, MyceliumError
+from mycelium.errors import ArgumentError, ChainError, MyceliumError, SubnetNotFoundError
 
 __all__ = [
     "Metagraph",
@@ -57,16 +58,19 @@ class Statistics:
 
 @dataclass(frozen=True)
 class Performance:
-    """Scores of a neuron, and their change since the previous epoch. Scores are from 0 to 1."""
+    """Scores of a neuron, and their change since the previous epoch. Scores are from 0 to 1.
+
+    The changes are `None` if the node has pruned the block before the epoch.
+    """
 
     uid: int
     hotkey: str
     incentive: float
     dividends: float
     emission: float
-    incentive_change: float
-    dividends_change: float
-    emission_change: float
+    incentive_change: float | None
+    dividends_change: float | None
+    emission_change: float | None
 
 
 def get_metagraphs(
@@ -85,10 +89,24 @@ def get_metagraph(substrate: HasUrl, netuid: int | str, block: int | None = None
 
 
 def follow_metagraph(substrate: HasUrl, netuid: int | str) -> Iterator[sidecar.Metagraph]:
-    """Iterate over the metagraphs of a subnet, one for each final block."""
+    """Iterate over the metagraphs of a subnet, one for each final block.
+
+    If the loop is so slow that the node prunes blocks before they are read, these blocks are left out.
+    """
     own, number = own_connection(substrate), _arguments.netuid(netuid)
     for block in own.follow_blocks():
-        yield read_metagraph(own, number, block.hash)
+        if (metagraph := _unless_pruned(own, number, block.hash)) is not None:
+            yield metagraph
+
+
+def _unless_pruned(substrate: SubstrateInterface, netuid: int, block_hash: str) -> sidecar.Metagraph | None:
+    try:
+        return read_metagraph(substrate, netuid, block_hash)
+    except ChainError as error:
+        # This failure has no class of its own.
+        if "no longer has the state" not in str(error):
+            raise
+        return None
 
 
 def validators(metagraph: sidecar.Metagraph) -> list[sidecar.Neuron]:
@@ -112,13 +130,21 @@ def statistics(metagraph: sidecar.Metagraph) -> Statistics:
 def get_performance(substrate: HasUrl, netuid: int | str) -> list[Performance]:
     """Compare the scores of the last epoch with those of the previous one, for each neuron.
 
-    The values before an epoch are those of a neuron with the same hotkey. They are 0 for a new neuron.
+    The values before an epoch are those of a neuron with the same hotkey. They are 0 for a new neuron. Most nodes keep
+    only the last 256 blocks, so late in a longer epoch the changes are `None`, unless the node is an archive.
     """
-    now = get_metagraph(substrate, netuid)
-    earlier = get_metagraph(substrate, netuid, max(now.last_step - 1, 0))
-    before = {neuron.hotkey: neuron for neuron in earlier.neurons}
+    own = own_connection(substrate)
+    now = get_metagraph(own, netuid)
+    try:
+        earlier = _unless_pruned(own, now.netuid, own.get_block_hash(max(now.last_step - 1, 0)))
+        before = None if earlier is None else {neuron.hotkey: neuron for neuron in earlier.neurons}
+    except SubnetNotFoundError:
+        # The subnet is new, and so are its neurons.
+        before = {}
 
-    def change(neuron: sidecar.Neuron, field: str) -> float:
+    def change(neuron: sidecar.Neuron, field: str) -> float | None:
+        if before is None:
+            return None
         old = before.get(neuron.hotkey)
         return float(getattr(neuron, field) - (getattr(old, field) if old else 0.0))
 
@@ -163,7 +189,7 @@ class Metagraph(NeuronTable):
         if not path.exists():
             return
         try:
-            self.nodes = {hotkey: Node(**node) for hotkey, node in json.loads(path.read_text()).items()}
+            self.nodes = {hotkey: Node(**node) for hotkey, node in json.loads(path.read_bytes()).items()}
         except (OSError, ValueError, TypeError, AttributeError) as error:
             logger.error("cannot read the nodes in %s, so they are read from the chain: %s", path, error)
 
