@@ -227,6 +227,8 @@ def test_errors_of_wallets_name_the_file_and_the_fix(wallets: Path) -> None:
     with pytest.raises(ValueError, match=r"hotkey_name: `\.\./\.\./bob` is not a file name"):
         load_hotkey_keypair("alice", "../../bob")
     assert load_coldkeypub_keypair("alice").ss58_address == ALICE
+    chain_utils.get_coldkeypub_file_path("alice").write_text(json.dumps({"ss58Address": ALICE}), encoding="utf-8-sig")
+    assert load_coldkeypub_keypair("alice").ss58_address == ALICE
 
 
 def test_wallets_are_in_the_home_folder(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -251,3 +253,50 @@ def test_messages_are_signed_with_keypairs_of_any_library() -> None:
     assert not signatures.verify_signature(None, signature, ALICE)
     assert signatures.sign_message(wallet, None) is None
     assert signatures.get_hash(b"") == "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
+
+
+@pytest.mark.parametrize("crypto_type", [0, 1, 2])
+@pytest.mark.parametrize("secret", ["", " ", "\n", "\ufeff", "/", "//", "///", "///password"])
+def test_empty_secret_gives_no_key(secret: str, crypto_type: int) -> None:
+    with pytest.raises(ArgumentError, match="suri: the text has neither a phrase nor a path"):
+        Keypair.create_from_uri(secret, crypto_type=crypto_type)
+    for create in (Keypair.create_from_mnemonic, Keypair.create_from_seed, Keypair.create_from_private_key):
+        with pytest.raises(ArgumentError):
+            create(secret, crypto_type=crypto_type)
+
+
+def test_byte_order_mark_is_skipped() -> None:
+    mark, keypair = "\ufeff", Keypair.create_from_mnemonic(PHRASE)
+    assert keypair.private_key is not None
+    assert Keypair.validate_mnemonic(mark + PHRASE)
+    for create in (Keypair.create_from_mnemonic, Keypair.create_from_uri):
+        for crypto_type in (0, 1, 2):
+            assert create(mark + PHRASE, crypto_type=crypto_type) == create(PHRASE, crypto_type=crypto_type)
+    assert Keypair.create_from_private_key(mark + keypair.private_key.hex()) == keypair
+    for alice in (Keypair.create_from_uri(mark + "//Alice"), Keypair.create_from_seed(mark + ALICE_SEED)):
+        assert alice == Keypair(mark + ALICE)
+
+
+def test_uri_can_have_a_phrase_from_a_file() -> None:
+    assert Keypair.create_from_uri(PHRASE + "\r\n") == Keypair.create_from_uri(PHRASE)
+    assert Keypair.create_from_uri(PHRASE + "\n//1") == Keypair.create_from_uri(PHRASE + "//1")
+    with pytest.raises(ArgumentError):
+        Keypair.create_from_uri("\n//1")
+
+
+def test_public_key_can_be_the_address() -> None:
+    alice = Keypair.create_from_uri("//Alice")
+    public = Keypair("0x" + alice.public_key.hex())
+    assert public.ss58_address == ALICE
+    assert public.verify("text", alice.sign("text"))
+    assert Keypair(ss58_address="", public_key=alice.public_key, private_key="") == alice
+    with pytest.raises(ArgumentError, match="ss58_address: the value has 2 bytes, expected 32"):
+        Keypair("0xabcd")
+
+
+def test_message_with_0x_is_signed_as_its_bytes() -> None:
+    alice = Keypair.create_from_uri("//Alice")
+    assert signatures.verify_signature("0xabcd", "0x" + alice.sign(b"\xab\xcd").hex(), ALICE)
+    assert not signatures.verify_signature("0xabcd", "0x" + alice.sign(b"0xabcd").hex(), ALICE)
+    for message, signed in (("0xabcd", b"\xab\xcd"), ("0x is no hex", b"0x is no hex")):
+        assert alice.verify(signed, signatures.sign_message(alice, message) or "")

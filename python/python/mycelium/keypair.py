@@ -11,6 +11,9 @@ __all__ = ["ColdWallet", "Keypair", "KeypairLike", "KeypairType", "Wallet", "col
 
 _SEED_BYTES = 32
 
+# Some editors begin a file with it, and `read_text` keeps it.
+_BYTE_ORDER_MARK = "\ufeff"
+
 
 class KeypairType:
     """Numbers of the signature algorithms in wallet files."""
@@ -90,15 +93,20 @@ class Keypair(metaclass=_AcceptsForeign):
         seed_hex: bytes | str | None = None,
         crypto_type: int = KeypairType.SR25519,
     ) -> None:
-        """Create a keypair from an address, a public key, or a private key. Bytes can be hex digits."""
+        """Create a keypair from an address, a public key, or a private key.
+
+        Bytes can be hex digits, and the address can be a public key with `0x`. An empty value counts as missing.
+        """
+        ss58_address, public_key, private_key = (_unless_empty(key) for key in (ss58_address, public_key, private_key))
         crypto_type = _crypto_type(crypto_type)
         size = _PUBLIC_KEY_BYTES[crypto_type]
         public = None if public_key is None else _key_bytes("public_key", public_key, size)
         if ss58_address is not None:
-            if crypto_type == KeypairType.ECDSA:
+            ss58_address = _arguments.text("ss58_address", ss58_address).removeprefix(_BYTE_ORDER_MARK)
+            if crypto_type == KeypairType.ECDSA or ss58_address.startswith("0x"):
                 decoded, prefix = _key_bytes("ss58_address", ss58_address, size), ss58_format
             else:
-                decoded, prefix = _native.decode_address("ss58_address", _arguments.text("ss58_address", ss58_address))
+                decoded, prefix = _native.decode_address("ss58_address", ss58_address)
             if ss58_format not in (None, prefix):
                 raise ArgumentError(f"ss58_address: `{ss58_address}` has format {prefix}, not {ss58_format}")
             if public not in (None, decoded):
@@ -152,7 +160,7 @@ class Keypair(metaclass=_AcceptsForeign):
         """Whether a phrase is valid."""
         _check_language(language_code)
         try:
-            _native.phrase_seed(mnemonic)
+            _native.phrase_seed(mnemonic.removeprefix(_BYTE_ORDER_MARK))
         except ArgumentError:
             return False
         return True
@@ -167,7 +175,10 @@ class Keypair(metaclass=_AcceptsForeign):
     ) -> "Keypair":
         """Create a keypair from a phrase."""
         _check_language(language_code)
+        mnemonic = mnemonic.removeprefix(_BYTE_ORDER_MARK)
         if crypto_type == KeypairType.ECDSA:
+            # As a URI, a text without a phrase would select the development keys.
+            _native.phrase_seed(mnemonic.partition("/")[0])
             keypair = cls._of(_native.SecretKey.from_uri(crypto_type, mnemonic), ss58_format)
         else:
             keypair = cls.create_from_seed(_native.phrase_seed(mnemonic), ss58_format, crypto_type)
@@ -197,6 +208,14 @@ class Keypair(metaclass=_AcceptsForeign):
         The path of an ECDSA key is one such as `PHRASE/m/44'/60'/0'/0/0`.
         """
         _check_language(language_code)
+        phrase, slash, path = suri.removeprefix(_BYTE_ORDER_MARK).partition("/")
+        # White space in a path selects another key. A phrase of only white space must not become the development one.
+        suri = (" ".join(phrase.split()) or phrase) + slash + path
+        if not suri.partition("///")[0].replace("/", "").strip():
+            raise ArgumentError(
+                "suri: the text has neither a phrase nor a path: check the variable or file that it comes from, or use "
+                "`//Alice` for a development key"
+            )
         keypair = cls._of(_native.SecretKey.from_uri(_crypto_type(crypto_type), suri), ss58_format)
         keypair.derive_path = suri[suri.index("/") :] if "/" in suri else None
         return keypair
@@ -313,6 +332,10 @@ def _crypto_type(number: int) -> int:
     return int(number)
 
 
+def _unless_empty(key: Any) -> Any:  # noqa: ANN401
+    return None if isinstance(key, (str, bytes)) and not key else key
+
+
 def _check_language(code: str) -> None:
     if code != "en":
         raise ArgumentError(f"language_code: `{code}` is not supported: use English words (`en`)")
@@ -321,7 +344,9 @@ def _check_language(code: str) -> None:
 def _bytes(name: str, value: bytes | str) -> bytes:
     """Convert hex digits. The error does not contain the value, which may be secret."""
     try:
-        return bytes.fromhex(value.removeprefix("0x")) if isinstance(value, str) else bytes(memoryview(value))
+        if isinstance(value, str):
+            return bytes.fromhex(value.removeprefix(_BYTE_ORDER_MARK).removeprefix("0x"))
+        return bytes(memoryview(value))
     except (TypeError, ValueError):
         raise ArgumentError(f"{name}: the value is not valid: use bytes, or hex digits with 0x") from None
 

@@ -75,7 +75,7 @@ def load_coldkeypub_keypair(wallet_name: str) -> Keypair:
         if neuron is not None:
             return Keypair(ss58_address=neuron.coldkey)
     try:
-        return Keypair(ss58_address=json.loads(path.read_text())["ss58Address"])
+        return Keypair(ss58_address=json.loads(path.read_bytes())["ss58Address"])
     except (OSError, ValueError, KeyError, TypeError) as error:
         cause = f"the file has no {error}" if isinstance(error, KeyError) else error
         raise WalletError(

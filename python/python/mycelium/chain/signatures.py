@@ -1,5 +1,6 @@
 """Signatures of messages, and hashes of request bodies."""
 
+import contextlib
 import hashlib
 
 from mycelium import _arguments
@@ -8,12 +9,12 @@ from mycelium.keypair import Keypair, KeypairLike, RequestText, Wallet, hotkey_o
 
 
 def sign_message(keypair: KeypairLike | Wallet, message: str | None) -> str | None:
-    """Sign a text. Returns the signature as hex digits with `0x`, or `None` without a message."""
+    """Sign a text, or the bytes of hex digits with `0x`. Returns such hex digits, or `None` without a message."""
     if message is None:
         return None
     hotkey = hotkey_of(keypair)
     sign = getattr(hotkey, "sign_request", hotkey.sign) if isinstance(message, RequestText) else hotkey.sign
-    return "0x" + bytes(sign(message.encode())).hex()
+    return "0x" + bytes(sign(_message_bytes(message))).hex()
 
 
 def get_hash(body: bytes) -> str:
@@ -26,9 +27,16 @@ def verify_signature(message: str | None, signature: str, signer_ss58_address: s
     if message is None:
         return False
     try:
-        return Keypair(ss58_address=signer_ss58_address).verify(message.encode(), signature)
+        return Keypair(ss58_address=signer_ss58_address).verify(_message_bytes(message), signature)
     except ArgumentError:
         return False
+
+
+def _message_bytes(message: str) -> bytes:
+    if message.startswith("0x"):
+        with contextlib.suppress(ValueError):
+            return bytes.fromhex(message[2:])
+    return message.encode()
 
 
 _arguments.check_functions(__name__)
