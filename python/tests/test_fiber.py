@@ -4,9 +4,11 @@ import importlib
 import inspect
 import json
 import logging
+import socket
 import threading
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
@@ -14,8 +16,10 @@ from mycelium import Keypair
 from mycelium.chain import chain_utils, commitments, metagraph, models, post_ip_to_chain
 from mycelium.chain.interface import SubstrateInterface, get_substrate
 from mycelium.chain.metagraph import Metagraph
+from mycelium.errors import ExtrinsicError
 from mycelium.logging_utils import get_logger
 from mycelium.scripts import post_ip_to_chain as command
+from mycelium.validator.client import ValidatorClient
 from processes import ALICE, BOB, CHARLIE, DAVE, FERDIE, NETUID, Devchain, until
 
 pytestmark = pytest.mark.usefixtures("both")
@@ -114,6 +118,9 @@ def test_metagraph_keeps_nodes_by_hotkey(
     graph.shutdown()
     offline = Metagraph(substrate=None, netuid=NETUID)
     assert (offline.is_in_sync, offline.nodes[BOB]) == (True, graph.nodes[BOB])
+    saved = tmp_path / "nodes.json"
+    saved.write_text(saved.read_text(), encoding="utf-8-sig")
+    assert Metagraph(substrate=None, netuid=NETUID).nodes == graph.nodes
     with pytest.raises(ValueError, match="no connection"):
         offline.sync_nodes()
 
@@ -177,8 +184,43 @@ def test_command_publishes_the_address_of_a_miner(
         command.main()
 
 
+def test_host_name_is_published_as_its_first_ipv4_address(
+    substrate: SubstrateInterface, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    addresses = [(socket.AF_INET6, "2001:db8::1"), (socket.AF_INET, "203.0.113.9"), (socket.AF_INET, "203.0.113.1")]
+    found = [(family, socket.SOCK_STREAM, 0, "", (address, 0)) for family, address in addresses]
+    ferdie = Keypair.create_from_uri("//Ferdie")
+    with monkeypatch.context() as patch:
+        patch.setattr(socket, "getaddrinfo", lambda host, *_, **__: {"miner.example": found}[host])
+        assert post_ip_to_chain.post_node_ip_to_chain(substrate, ferdie, 2, "miner.example", 8091, FERDIE)
+    assert substrate.query("SubtensorModule", "Axons", [2, FERDIE])["ip"] == post_ip_to_chain.ip_to_int("203.0.113.9")
+
+
+def test_ipv6_address_is_published(substrate: SubstrateInterface) -> None:
+    ferdie = Keypair.create_from_uri("//Ferdie")
+    assert post_ip_to_chain.post_node_ip_to_chain(substrate, ferdie, 2, "2001:db8::7", 8091, FERDIE)
+    assert substrate.query("SubtensorModule", "Axons", [2, FERDIE])["ip"] == 0x20010DB8 << 96 | 7
+
+
+def test_address_that_fails_in_its_block_returns_false(
+    substrate: SubstrateInterface, caplog: pytest.LogCaptureFixture
+) -> None:
+    ferdie = Keypair.create_from_uri("//Ferdie")
+    with pytest.raises(ExtrinsicError):
+        post_ip_to_chain.post_node_ip_to_chain(substrate, ferdie, NETUID, "10.1.2.3", 8091, FERDIE)
+    # The development chain checks every rule for axons before a block includes the call.
+    failure = ExtrinsicError("too early", pallet="SubtensorModule")
+    with mock.patch.object(SubstrateInterface, "submit_call", side_effect=failure):
+        assert not post_ip_to_chain.post_node_ip_to_chain(substrate, ferdie, 2, "10.1.2.3", 8091, FERDIE)
+        with pytest.raises(ExtrinsicError, match="too early"):
+            ValidatorClient(ferdie, 2, substrate).publish_axon("10.1.2.3", 8091)
+    assert "too early" in caplog.text
+
+
 def test_addresses_are_converted() -> None:
     assert post_ip_to_chain.resolve_hostname_to_ip("203.0.113.7") == "203.0.113.7"
+    with pytest.raises(ValueError, match=r"hostname: `a\.\.b` has no address"):
+        post_ip_to_chain.resolve_hostname_to_ip("a..b")
     assert post_ip_to_chain.resolve_hostname_to_ip("localhost") in ("127.0.0.1", "::1")
     assert (post_ip_to_chain.ip_to_int("1.2.3.4"), post_ip_to_chain.ip_version("::1")) == (16909060, 6)
     with pytest.raises(ValueError, match="ip: `host` is not an IP address"):

@@ -1,12 +1,18 @@
 """Publishes the address of a miner on the chain."""
 
+import contextlib
 import ipaddress
+import logging
 import socket
+from functools import partial
 
 from mycelium import _arguments
+from mycelium.chain._outcome import succeeds
 from mycelium.chain.fetch_nodes import HasUrl, own_connection
 from mycelium.errors import ArgumentError
 from mycelium.keypair import KeypairLike, Wallet
+
+logger = logging.getLogger("mycelium.axon")
 
 # The chain's number for TCP in Fiber's axons.
 _PROTOCOL = 4
@@ -14,17 +20,16 @@ _PROTOCOL = 4
 
 def resolve_hostname_to_ip(hostname: str) -> str:
     """Return the IP address of a host. An IP address is returned as it is."""
-    try:
-        return str(ipaddress.ip_address(hostname))
-    except ValueError:
-        pass
-    # IPv4 first, because it is what most peers can reach.
+    with contextlib.suppress(ValueError):
+        ipaddress.ip_address(hostname)
+        return hostname
     try:
         found = socket.getaddrinfo(_arguments.text("hostname", hostname), None, type=socket.SOCK_STREAM)
-    except OSError as error:
-        raise ArgumentError(f"hostname: `{hostname}` has no address ({error.strerror}): check the name") from error
-    addresses = sorted({(family, str(address[0])) for family, _, _, _, address in found})
-    return addresses[0][1]
+    except (OSError, UnicodeError) as error:
+        raise ArgumentError(f"hostname: `{hostname}` has no address ({error}): check the name") from error
+    # The resolver's first IPv4 address, because it is what most peers can reach.
+    _, _, _, _, address = min(found, key=lambda entry: entry[0] != socket.AF_INET)
+    return str(address[0])
 
 
 def ip_to_int(str_val: str) -> int:
@@ -56,28 +61,31 @@ def post_node_ip_to_chain(  # noqa: PLR0913, PLR0917
 ) -> bool:
     """Publish the address that validators connect to. The hotkey must be registered in the subnet.
 
-    The chain does not accept loopback addresses. Fiber uses `0.0.0.1` on a development chain instead. Raises
-    `ExtrinsicError` if the chain rejects the address.
+    `external_ip` can be a host name. The chain does not accept loopback addresses. Fiber uses `0.0.0.1` on a
+    development chain instead. Returns `False` and logs the reason if the call has failed in its block. Raises
+    `ExtrinsicError` if the node rejects it.
     """
+    waits = {"wait_for_inclusion": wait_for_inclusion, "wait_for_finalization": wait_for_finalization}
+    submit = partial(_publish_axon, substrate, keypair, netuid, external_ip, external_port, **waits)
+    return succeeds(submit, logger, "address")
+
+
+def _publish_axon(
+    substrate: HasUrl, keypair: KeypairLike | Wallet, netuid: int | str, host: str, port: int, **wait: bool
+) -> None:
+    """Publish an address, and raise an error for every failure."""
+    ip = resolve_hostname_to_ip(host)
     axon = {
         "netuid": _arguments.netuid(netuid),
         "version": 1,
-        "ip": ip_to_int(external_ip),
-        "port": _arguments.integer("external_port", external_port, 65535, 1),
-        "ip_type": ip_version(external_ip),
+        "ip": ip_to_int(ip),
+        "port": _arguments.integer("external_port", port, 65535, 1),
+        "ip_type": ip_version(ip),
         "protocol": _PROTOCOL,
         "placeholder1": 0,
         "placeholder2": 0,
     }
-    own_connection(substrate).submit_call(
-        keypair,
-        "SubtensorModule",
-        "serve_axon",
-        axon,
-        wait_for_inclusion=wait_for_inclusion,
-        wait_for_finalization=wait_for_finalization,
-    )
-    return True
+    own_connection(substrate).submit_call(keypair, "SubtensorModule", "serve_axon", axon, **wait)
 
 
 _arguments.check_functions(__name__)

@@ -29,7 +29,7 @@ def main() -> None:
     try:
         address = resolve_hostname_to_ip(arguments.external_ip)
         with get_substrate(arguments.network, arguments.address) as substrate:
-            post_node_ip_to_chain(
+            published = post_node_ip_to_chain(
                 substrate,
                 load_hotkey_keypair(arguments.wallet, arguments.hotkey),
                 arguments.netuid,
@@ -39,6 +39,8 @@ def main() -> None:
             )
     except (MyceliumError, OSError) as error:
         sys.exit(f"mycelium-post-ip: {error}")
+    if not published:
+        sys.exit("mycelium-post-ip: the call has failed in its block, for the reason above")
     print(f"published {address}:{arguments.external_port} in subnet {arguments.netuid}")
 
 

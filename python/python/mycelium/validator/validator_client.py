@@ -10,7 +10,7 @@ from mycelium.chain import chain_utils, weights
 from mycelium.chain.fetch_nodes import HasUrl, own_connection
 from mycelium.chain.interface import SubstrateInterface
 from mycelium.chain.metagraph import get_metagraph
-from mycelium.chain.post_ip_to_chain import ip_to_int, ip_version, post_node_ip_to_chain
+from mycelium.chain.post_ip_to_chain import _publish_axon, ip_to_int, ip_version
 from mycelium.errors import ArgumentError, MyceliumError, NotRegisteredError
 from mycelium.keypair import ColdWallet, KeypairLike, Wallet, coldkey_of, hotkey_of
 from mycelium.sidecar import Metagraph, Neuron
@@ -82,7 +82,7 @@ class ValidatorClient:
 
     def publish_axon(self, ip: str, port: int) -> None:
         """Publish the address at which the validator accepts requests."""
-        post_node_ip_to_chain(self.substrate, self._keypair, self.netuid, ip, port, self.hotkey)
+        _publish_axon(self.substrate, self._keypair, self.netuid, ip, port)
 
     def publish_prometheus(self, ip: str, port: int) -> None:
         """Publish the address at which the validator serves metrics."""
