@@ -3,6 +3,9 @@
 import asyncio
 import base64
 import json
+import os
+import subprocess
+import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager
@@ -39,7 +42,8 @@ from mycelium.miner.middleware import configure_extra_logging_middleware
 from mycelium.miner.security.nonce_management import NonceManager
 from mycelium.miner.server import factory_app
 from mycelium.validator import client as plain_client
-from peers import MINER, VALIDATOR, client, node
+from peers import MINER, MINERS_SEED, VALIDATOR, client, node
+from processes import write_hotkey
 
 VECTORS = json.loads((Path(__file__).parents[2] / "sidecar/peer/tests/vectors/fiber.json").read_text())
 JSON = [("Content-Type", "application/json")]
@@ -172,6 +176,30 @@ def test_symmetric_keys_survive_a_restart(keys: EncryptionKeysHandler) -> None:
     assert futils.fernet_to_symmetric_key(info.fernet) == key
     wrong = EncryptionKeysHandler(NonceManager(), Fernet.generate_key().decode(), hotkey="default")
     assert wrong.symmetric_keys_fernets == {}
+
+
+def test_key_in_use_outlives_other_handshakes(keys: EncryptionKeysHandler) -> None:
+    fernet = new_fernet(Fernet.generate_key())
+    for uuid in ("idle", "used"):
+        keys.add_symmetric_key(uuid, "5F", fernet)
+    for number in range(1000):
+        keys.add_symmetric_key(str(number), "5F", fernet)
+        if number % 100 == 99:
+            assert keys.get_symmetric_key("5F", "used") is not None
+    assert keys.get_symmetric_key("5F", "idle") is None
+    assert len(keys.symmetric_keys_fernets["5F"]) == 256
+
+
+def test_settings_are_read_from_the_file_env(tmp_path: Path) -> None:
+    write_hotkey(tmp_path / "wallets/default/hotkeys/default", MINERS_SEED)
+    settings = "NETUID=7\r\nREFRESH_NODES=false\r\nMIN_STAKE_THRESHOLD=2_000\r\nWALLET_NAME=other\r\n"
+    (tmp_path / ".env").write_text(settings, encoding="utf-8-sig")
+    (tmp_path / "miner.py").write_text(
+        "from mycelium.miner.core.configuration import factory_config\n"
+        "print(factory_config().metagraph.netuid, factory_config().min_stake_threshold)"
+    )
+    variables = os.environ | {"WALLET_NAME": "default"}
+    assert subprocess.check_output([sys.executable, "miner.py"], cwd=tmp_path, env=variables) == b"7 2000\n"
 
 
 def at_the_time_of_the_vectors() -> AbstractContextManager[object]:

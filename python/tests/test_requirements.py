@@ -1,13 +1,19 @@
 """Dependencies of the package."""
 
+import json
 import re
 import shutil
 import subprocess
 import sys
-from importlib.metadata import requires
+from importlib.metadata import requires, version
 from pathlib import Path
 
+from cryptography.fernet import Fernet
+from packaging.requirements import Requirement
+
 import mycelium
+from mycelium.errors import ArgumentError
+from mycelium.utils import fernet_to_symmetric_key
 
 
 def test_package_requires_no_other_chain_library() -> None:
@@ -20,6 +26,20 @@ def test_package_requires_no_other_chain_library() -> None:
     assert not {name for name in names if "websocket" in name}
     required = {re.split(r"[^\w.-]", line)[0].lower() for line in lines if "extra ==" not in line}
     assert required == {"pydantic"}, "discuss a new dependency before you add it"
+
+
+def test_extra_full_installs_what_fibers_functions_need() -> None:
+    (line,) = re.findall("^full = (.*)", (Path(__file__).parents[1] / "pyproject.toml").read_text(), re.MULTILINE)
+    versions = {requirement.name: requirement.specifier for requirement in map(Requirement, json.loads(line))}
+    # These are the pins of Fiber 2.5.
+    pins = {"cryptography": "43.0.3", "fastapi": "0.112.0", "httpx": "0.27.2", "python-dotenv": "1.0.1"}
+    assert all(pin in versions[name] for name, pin in (pins | {"uvicorn": "0.30.5"}).items())
+    key = Fernet.generate_key().decode()
+    try:
+        is_readable = fernet_to_symmetric_key(Fernet(key)) == key
+    except ArgumentError:
+        is_readable = False
+    assert (version("cryptography") in versions["cryptography"]) == is_readable
 
 
 def test_another_package_with_this_name_is_reported(tmp_path: Path) -> None:

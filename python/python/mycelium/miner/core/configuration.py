@@ -16,9 +16,11 @@ from mycelium.keypair import Keypair
 from mycelium.miner.core.models.config import Config
 from mycelium.miner.security.nonce_management import NonceManager
 
-# Fiber reads the file `.env` too, and needs this library for it.
+# The extra `full` installs this library.
 with contextlib.suppress(ModuleNotFoundError):
-    importlib.import_module("dotenv").load_dotenv()
+    _dotenv = importlib.import_module("dotenv")
+    # Fiber searches only the directories above its own, which include the project if its environment is inside it.
+    _dotenv.load_dotenv(_dotenv.find_dotenv() or _dotenv.find_dotenv(usecwd=True), encoding="utf-8-sig")
 
 T = TypeVar("T", bound=BaseModel)
 
@@ -31,7 +33,7 @@ def factory_config() -> Config:
 
     `NETUID` is required. `WALLET_NAME`, `HOTKEY_NAME`, `SUBTENSOR_NETWORK`, `SUBTENSOR_ADDRESS`, `LOAD_OLD_NODES`,
     `MIN_STAKE_THRESHOLD` and `REFRESH_NODES` are optional. With `REFRESH_NODES=false`, the miner uses only the nodes in
-    the file `nodes.json`.
+    the file `nodes.json`. Variables that are not set come from the file `.env`.
     """
     metagraph, keypair, min_stake_threshold = read_environment()
     return Config(
@@ -49,8 +51,10 @@ def read_environment() -> tuple[Metagraph, Keypair, int]:
     if netuid is None:
         raise ArgumentError("NETUID: the variable is not set: set the number of the subnet")
     threshold = os.getenv("MIN_STAKE_THRESHOLD", "1000")
-    if not threshold.isdecimal():
-        raise ArgumentError(f"MIN_STAKE_THRESHOLD: `{threshold}` is not a whole number")
+    try:
+        min_stake = int(threshold)
+    except ValueError:
+        raise ArgumentError(f"MIN_STAKE_THRESHOLD: `{threshold}` is not a whole number") from None
     substrate = None
     if os.getenv("REFRESH_NODES", "true").lower() == "true":
         substrate = interface.get_substrate(
@@ -59,4 +63,4 @@ def read_environment() -> tuple[Metagraph, Keypair, int]:
     load_old_nodes = os.getenv("LOAD_OLD_NODES", "true").lower() not in _OFF
     metagraph = Metagraph(substrate=substrate, netuid=netuid, load_old_nodes=load_old_nodes)
     keypair = chain_utils.load_hotkey_keypair(os.getenv("WALLET_NAME", "default"), os.getenv("HOTKEY_NAME", "default"))
-    return metagraph, keypair, int(threshold)
+    return metagraph, keypair, min_stake

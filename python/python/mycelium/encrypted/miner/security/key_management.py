@@ -21,8 +21,8 @@ logger = get_logger(__name__)
 
 # Seconds between two removals of expired keys and nonces.
 _CLEANUP_S = 65
-# Each process of a validator needs one.
-_KEYS_PER_HOTKEY = 16
+# Each process of a validator needs one, and many validators exchange a new one for each round of requests.
+_KEYS_PER_HOTKEY = 256
 
 
 class EncryptionKeysHandler:
@@ -54,7 +54,7 @@ class EncryptionKeysHandler:
         )
 
     def add_symmetric_key(self, uuid: str, hotkey_ss58_address: str, fernet: Fernet) -> None:
-        """Store a key of a validator. A validator has at most 16 keys, and a new one replaces the oldest."""
+        """Store a key of a validator. With 256 keys of that validator, it replaces the least recently used one."""
         with self._lock:
             keys = self.symmetric_keys_fernets.setdefault(hotkey_ss58_address, {})
             keys.pop(uuid, None)
@@ -64,8 +64,14 @@ class EncryptionKeysHandler:
 
     def get_symmetric_key(self, hotkey_ss58_address: str, uuid: str) -> SymmetricKeyInfo | None:
         """Return a key of a validator, unless it has expired."""
-        info = self.symmetric_keys_fernets.get(hotkey_ss58_address, {}).get(uuid)
-        return None if info is None or info.is_expired() else info
+        with self._lock:
+            keys = self.symmetric_keys_fernets.get(hotkey_ss58_address, {})
+            info = keys.get(uuid)
+            if info is None or info.is_expired():
+                return None
+            # The keys are in the order of their last use.
+            keys[uuid] = keys.pop(uuid)
+            return info
 
     def save_symmetric_keys(self) -> None:
         """Write the symmetric keys to an encrypted file in the working directory."""
