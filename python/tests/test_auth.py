@@ -111,7 +111,6 @@ def test_receiver_gets_sender_and_body(app: FastAPI, scheme: Signer, name: str, 
             response = await http.post("/echo?a=%20b&c=%C3%A9", json={"hi": "Grüße"}, auth=signed)
             assert response.status_code == 200, response.text
             answer = response.json()
-            answer["body"].pop("nonce", None)
             expected = {"sender": VALIDATOR.ss58_address, "scheme": name, "stake": 5000.0, "body": {"hi": "Grüße"}}
             assert answer == expected
         response = await http.get("/echo", auth=signed)
@@ -348,11 +347,11 @@ def test_examples_of_the_documentation(
     monkeypatch.setenv("BT_WALLET_PATH", str(tmp_path))
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     port = free_port()
-    receive, *send = (
+    receive, models, *send = (
         block.replace("ws://127.0.0.1:9944", chain.url).replace("8091", str(port)) for block in blocks(REQUESTS)
     )
     miner: dict[str, Any] = {}
-    exec(receive, miner)  # noqa: S102
+    exec(receive + models, miner)  # noqa: S102
     server = uvicorn.Server(uvicorn.Config(miner["app"], port=port, log_level="error"))
     thread = threading.Thread(target=server.run)
     thread.start()
@@ -363,4 +362,4 @@ def test_examples_of_the_documentation(
         server.should_exit = True
         thread.join()
         miner["metagraph"].shutdown()
-    assert capsys.readouterr().out.count("'answer': 'why'") == 3
+    assert capsys.readouterr().out.count("'answer': 'why'") == 4

@@ -1,6 +1,5 @@
 """Signatures for httpx. Every object works with blocking and with async clients."""
 
-import json
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator
 from dataclasses import dataclass
@@ -9,8 +8,8 @@ from typing import Any
 import httpx
 
 from mycelium import _native
-from mycelium.auth import sealed
-from mycelium.constants import EXCHANGE_SYMMETRIC_KEY_ENDPOINT, PUBLIC_ENCRYPTION_KEY_ENDPOINT
+from mycelium.auth import _envelope, sealed
+from mycelium.constants import EXCHANGE_SYMMETRIC_KEY_ENDPOINT, NONCE, PUBLIC_ENCRYPTION_KEY_ENDPOINT
 from mycelium.errors import ArgumentError, AuthError
 from mycelium.keypair import KeypairLike, Wallet, hotkey_of
 
@@ -18,6 +17,12 @@ __all__ = ["Btauth", "EncryptedFiber", "Fiber"]
 
 # Statuses with which receivers refuse an expired or unknown symmetric key. Fiber returns 400.
 _KEY_REFUSED = (400, 401)
+
+# Texts of the refusals after a receiver's restart. The route has not run, so the request can be repeated.
+_RESTART_TEXTS = (b"No symmetric key found", b"that nonce is not valid")
+
+# Headers that describe the body of one request.
+_BODY_HEADERS = ("content-", "transfer-encoding")
 
 
 class _Signed(httpx.Auth):
@@ -84,9 +89,20 @@ class _OpenedStream(httpx.SyncByteStream, httpx.AsyncByteStream):
 
 def open_response(response: httpx.Response, key: sealed.Key, nonce: str) -> bool:
     """Decrypt the body of a response while it is read. Returns `False` if the body is not encrypted."""
+    opener = sealed.Opener(key, sealed.label(nonce, response.status_code))
+    if sealed.EMPTY_HEADER in response.headers and sealed.cannot_have_body(
+        response.request.method, response.status_code
+    ):
+        token = response.headers[sealed.EMPTY_HEADER].encode()
+        return not any(sealed.open_sync(iter([token, b"\n"]), opener))
     if sealed.HEADER not in response.headers:
         return False
-    response.stream = _OpenedStream(response.stream, sealed.Opener(key, nonce))
+    if hasattr(response, "_content"):
+        # An event hook has read the body. httpx has no public way to replace it.
+        response._content = b"".join(sealed.open_sync(iter([response.content]), opener))
+        vars(response).pop("_text", None)
+    else:
+        response.stream = _OpenedStream(response.stream, opener)
     return True
 
 
@@ -126,7 +142,7 @@ class EncryptedFiber(_Signed):
         request = next(flow)
         while True:
             response = yield request
-            if _is_exchange(request):
+            if _is_exchange(request) or _may_be_refusal(response):
                 response.read()
             try:
                 request = flow.send(response)
@@ -140,7 +156,7 @@ class EncryptedFiber(_Signed):
         request = next(flow)
         while True:
             response = yield request
-            if _is_exchange(request):
+            if _is_exchange(request) or _may_be_refusal(response):
                 await response.aread()
             try:
                 request = flow.send(response)
@@ -153,26 +169,36 @@ class EncryptedFiber(_Signed):
         with self._lock:
             known = self._sessions.get(origin)
         session = known or (yield from self._exchange(request))
-        nonce = sealed.new_nonce()
-        response = yield self._encrypt(request, session, nonce)
-        if known and response.status_code in _KEY_REFUSED and sealed.HEADER not in response.headers:
+        encrypted = self._encrypt(request, session)
+        response = yield encrypted
+        if known and _needs_new_key(response):
             session = yield from self._exchange(request)
-            nonce = sealed.new_nonce()
-            response = yield self._encrypt(request, session, nonce)
-        if not open_response(response, session.key, nonce) and self._min_version > 1 and response.is_success:
+            encrypted = self._encrypt(request, session)
+            response = yield encrypted
+        if _may_be_refusal(response) or _envelope.LOST_KEY_HEADER in response.headers:
+            # The route may have run, so only the next request gets a new key.
+            with self._lock:
+                self._sessions.pop(origin, None)
+        is_sealed = open_response(response, session.key, encrypted.headers[NONCE])
+        if not is_sealed and self._min_version > 1 and response.is_success:
             raise _refused(response, "response", "the response is not encrypted")
 
     def _exchange(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, _Session]:
         timeout = {"timeout": request.extensions.get("timeout", {})}
         origin = request.url.copy_with(raw_path=b"/")
-        response = yield httpx.Request("GET", origin.join(PUBLIC_ENCRYPTION_KEY_ENDPOINT), extensions=timeout)
+        # The receiver's middleware may require the client's headers, such as an API key.
+        headers = httpx.Headers(
+            [pair for pair in request.headers.raw if not pair[0].decode("latin-1").lower().startswith(_BODY_HEADERS)]
+        )
+        url = origin.join(PUBLIC_ENCRYPTION_KEY_ENDPOINT)
+        response = yield httpx.Request("GET", url, headers=headers, extensions=timeout)
         _check(response, "request for the public key")
         key, uuid, body = _native.offer_key(response.content, self._receiver)
         # `offer_key` has verified the signature.
         version = 2 if response.json().get("signature") else 1
         if version < self._min_version:
             raise _refused(response, "version", "the receiver speaks version 1 of the protocol, without a proof")
-        headers = {"Content-Type": "application/json"} | self._headers(uuid, _native.new_nonce())
+        headers.update({"Content-Type": "application/json"} | self._headers(uuid, _native.new_nonce()))
         url = origin.join(EXCHANGE_SYMMETRIC_KEY_ENDPOINT)
         response = yield httpx.Request("POST", url, headers=headers, content=body, extensions=timeout)
         _check(response, "exchange of a symmetric key")
@@ -181,16 +207,21 @@ class EncryptedFiber(_Signed):
             self._sessions[str(origin)] = session
         return session
 
-    def _encrypt(self, request: httpx.Request, session: _Session, nonce: str) -> httpx.Request:
+    def _encrypt(self, request: httpx.Request, session: _Session) -> httpx.Request:
         headers = httpx.Headers(request.headers)
-        content = None
+        nonce = _native.new_nonce()
+        token = b""
+        headers.pop("Transfer-Encoding", None)
         if request.content:
-            content = session.key.encrypt(with_nonce(request.content))
+            token = session.key.encrypt(_envelope.add_field(request.content, nonce))
             headers.pop("Content-Length", None)
+            if "Content-Type" in headers:
+                headers[_envelope.TYPE_HEADER] = headers["Content-Type"]
             headers["Content-Type"] = "application/octet-stream"
-        headers.update(self._headers(session.uuid, nonce))
+        content_type = _envelope.content_type(headers.raw)
+        headers.update(self._headers(session.uuid, _envelope.bind(nonce, token, content_type)))
         return httpx.Request(
-            request.method, request.url, headers=headers, content=content, extensions=dict(request.extensions)
+            request.method, request.url, headers=headers, content=token, extensions=dict(request.extensions)
         )
 
     def _headers(self, uuid: str, nonce: str) -> dict[str, str]:
@@ -201,13 +232,20 @@ def _is_exchange(request: httpx.Request) -> bool:
     return request.url.path in (f"/{PUBLIC_ENCRYPTION_KEY_ENDPOINT}", f"/{EXCHANGE_SYMMETRIC_KEY_ENDPOINT}")
 
 
+def _may_be_refusal(response: httpx.Response) -> bool:
+    return response.status_code in _KEY_REFUSED and sealed.HEADER not in response.headers
+
+
+def _needs_new_key(response: httpx.Response) -> bool:
+    """Whether the receiver has refused a request because it has restarted."""
+    if _envelope.LOST_KEY_HEADER in response.headers:
+        return response.is_client_error
+    return _may_be_refusal(response) and any(text in response.content for text in _RESTART_TEXTS)
+
+
 def with_nonce(body: bytes) -> bytes:
     """Add a nonce to a JSON object, as Fiber does. A recorded body can then not be sent again."""
-    try:
-        content = json.loads(body)
-    except ValueError:
-        return body
-    return json.dumps(content | {"nonce": _native.new_nonce()}).encode() if isinstance(content, dict) else body
+    return _envelope.add_field(body, _native.new_nonce())
 
 
 def _check(response: httpx.Response, task: str) -> None:

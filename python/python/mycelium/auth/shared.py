@@ -49,6 +49,12 @@ class SharedState:
             stored = database.execute("insert or ignore into nonces values (?, ?, ?)", [sender, nonce, now + valid_for])
             return stored.rowcount == 1
 
+    def forget(self, sender: str, nonce: str) -> bool:
+        """Remove a nonce. Returns `False` if it is not stored."""
+        with self._lock:
+            removed = self._open().execute("delete from nonces where sender = ? and nonce = ?", [sender, nonce])
+            return removed.rowcount == 1
+
     def key(self, sender: str, uuid: str) -> str | None:
         """Return a symmetric key that a process has accepted."""
         query = "select key from keys where sender = ? and uuid = ? and expires > ?"

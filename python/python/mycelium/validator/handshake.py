@@ -1,10 +1,10 @@
 """Encrypted connections to miners. The functions of Fiber 1 are here too."""
 
-from collections.abc import Mapping
-from typing import Any, Protocol
+from typing import Any
 
 import httpx
 
+from mycelium.auth._stake import HasNeurons, HasNodes, stakes
 from mycelium.auth.client import EncryptedFiber
 from mycelium.encrypted.validator.handshake import (
     get_public_encryption_key,
@@ -15,6 +15,7 @@ from mycelium.errors import InsufficientStakeError, NotRegisteredError
 from mycelium.keypair import KeypairLike, Wallet
 
 __all__ = [
+    "HasNodes",
     "connect",
     "connect_async",
     "get_public_encryption_key",
@@ -23,26 +24,12 @@ __all__ = [
 ]
 
 
-class _Node(Protocol):
-    @property
-    def stake(self) -> float: ...
-
-
-class HasNodes(Protocol):
-    """An object with the registered nodes by hotkey, such as `mycelium.chain.metagraph.Metagraph`."""
-
-    @property
-    def nodes(self) -> Mapping[str, _Node]:
-        """Registered nodes by hotkey."""
-        ...
-
-
 def connect(  # noqa: PLR0913
     keypair: KeypairLike | Wallet,
     server_address: str,
     receiver: str,
     *,
-    metagraph: HasNodes | None = None,
+    metagraph: HasNodes | HasNeurons | None = None,
     min_stake: float = 0.0,
     min_version: int = 2,
     **options: Any,  # noqa: ANN401
@@ -63,7 +50,7 @@ def connect_async(  # noqa: PLR0913
     server_address: str,
     receiver: str,
     *,
-    metagraph: HasNodes | None = None,
+    metagraph: HasNodes | HasNeurons | None = None,
     min_stake: float = 0.0,
     min_version: int = 2,
     **options: Any,  # noqa: ANN401
@@ -74,16 +61,20 @@ def connect_async(  # noqa: PLR0913
 
 
 def _checked(
-    keypair: KeypairLike | Wallet, receiver: str, metagraph: HasNodes | None, min_stake: float, min_version: int
+    keypair: KeypairLike | Wallet,
+    receiver: str,
+    metagraph: HasNodes | HasNeurons | None,
+    min_stake: float,
+    min_version: int,
 ) -> EncryptedFiber:
     if metagraph is not None:
-        node = metagraph.nodes.get(receiver)
-        if node is None:
+        stake = stakes(metagraph)(receiver)
+        if stake is None:
             raise NotRegisteredError(f"receiver: hotkey {receiver} is not registered: read the current metagraph")
-        if node.stake < min_stake:
+        if stake < min_stake:
             raise InsufficientStakeError(
-                f"receiver: hotkey {receiver} has a stake of {node.stake}, and the minimum is {min_stake}",
+                f"receiver: hotkey {receiver} has a stake of {stake}, and the minimum is {min_stake}",
                 required=min_stake,
-                actual=node.stake,
+                actual=stake,
             )
     return EncryptedFiber(keypair, receiver, min_version)

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 
 from fastapi import FastAPI
 
-from mycelium.auth.sealed import SealResponses
+from mycelium.auth.sealed import SealResponses, add_outermost
 from mycelium.encrypted.miner.core import configuration
 from mycelium.encrypted.miner.endpoints.handshake import factory_router as handshake_factory_router
 from mycelium.miner.server import synchronised
@@ -23,5 +23,5 @@ def factory_app(debug: bool = False) -> FastAPI:
 
     app = FastAPI(lifespan=lifespan, debug=debug)
     app.include_router(handshake_factory_router())
-    app.add_middleware(SealResponses)
+    add_outermost(app, SealResponses)
     return app
