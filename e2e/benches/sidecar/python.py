@@ -79,6 +79,31 @@ assert after[1:] == before[1:], f"{before[1:]} descriptors and threads became {a
 assert get_metagraph(substrate, 1).block >= end > start, "the results are old"
 print(json.dumps([after[0] - before[0]]), flush=True)
 """
+# The middleware encrypts a response, and the client's reader gets it in the pieces that httpx reads from a socket.
+SEALED = """
+import asyncio, base64, json, os, statistics, time
+from mycelium import _native
+from mycelium.auth import sealed
+key, nonce = _native.SymmetricKey(base64.b64encode(os.urandom(32)).decode()), sealed.new_nonce()
+def pieces(body):
+    parts = []
+    async def app(scope, receive, send):
+        sealed.allow(scope, key, nonce)
+        await send({"type": "http.response.start", "status": 200, "headers": []})
+        await send({"type": "http.response.body", "body": body})
+    async def collect(message):
+        parts.append(message.get("body", b""))
+    asyncio.run(sealed.SealResponses(app)({"type": "http", "method": "GET", "headers": []}, None, collect))
+    wire = b"".join(parts)
+    return [wire[start : start + 65536] for start in range(0, len(wire), 65536)]
+responses = [(size, pieces(os.urandom(size)), []) for size in (20_000_000, 2_000_000)]
+for _ in range(rounds):
+    for size, wire, times in responses:
+        started = time.process_time()
+        assert sum(map(len, sealed.open_sync(iter(wire), sealed.Opener(key, nonce)))) == size
+        times.append((time.process_time() - started) * 1e3)
+print(json.dumps([statistics.median(times) for _, _, times in responses]), flush=True)
+"""
 
 # Name, number of neurons, environment and code of the other library, code of Mycelium.
 RATIOS = {
@@ -119,6 +144,11 @@ def growth(package: Path) -> list[float]:
         return run(OWN_ENVIRONMENT, NODES + GROWTH, package, url=chain.url, neurons=256, calls=1000)[1]
 
 
+def sealed(package: Path) -> list[float]:
+    """Median CPU times to read an encrypted response of 20 MB, and one of 2 MB."""
+    return run(OWN_ENVIRONMENT, SEALED, package, rounds=ROUNDS)[1]
+
+
 def ratio(name: str, package: Path) -> list[float]:
     """Median times of Mycelium and of the other library. They alternate, because a machine can become slower."""
     neurons, environment, other, own = RATIOS[name]
@@ -144,7 +174,8 @@ def main() -> None:
         sys.exit(f"no wheel in `{target}/release/wheels`: run `make bench`")
     with tempfile.TemporaryDirectory() as folder:
         zipfile.ZipFile(wheels[-1]).extractall(folder)
-        print(json.dumps(growth(Path(folder)) if name == "py_leak_1000_calls_mb" else ratio(name, Path(folder))))
+        measure = {"py_leak_1000_calls_mb": growth, "py_sealed_10x_ratio": sealed}.get(name)
+        print(json.dumps(measure(Path(folder)) if measure else ratio(name, Path(folder))))
 
 
 if __name__ == "__main__":

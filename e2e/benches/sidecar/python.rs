@@ -29,6 +29,17 @@ pub(crate) fn growth(names: &'static [&'static str; 1], bar: f64) -> Bench<'stat
     })
 }
 
+/// Time to read an encrypted response of 20 MB, and one of 2 MB.
+pub(crate) fn sealed() -> Bench<'static> {
+    const NAME: &str = "py_sealed_10x_ratio";
+    Bench::new(&[NAME], || {
+        let results = run("python.py", NAME)?;
+        ensure!(results.len() == 2, "python.py {NAME}: expected 2 results, got {results:?}");
+        let baseline = Some(Baseline { name: "a response of 2 MB", value: results[1] });
+        Ok(vec![Measured { name: NAME, unit: "ms", ours: results[0], baseline, bar: Some((Good::Below, 12.0)) }])
+    })
+}
+
 /// Time of 256 signatures through the sidecar, and with a local key.
 pub(crate) fn hook_signatures() -> Bench<'static> {
     const NAME: &str = "hook_sign_256_ratio";
