@@ -35,6 +35,7 @@ README = (ROOT / "README.md").read_text()
 OUTSIDE, INSIDE = (ROOT / "python/README.md").read_text().split("\n## In the pod of a Validator or Miner\n")
 START = (DOCS / "python.md").read_text()
 REQUESTS = (DOCS / "requests.md").read_text()
+SCORES = (DOCS / "python-scores.md").read_text()
 STORE = section("store.md", "From Python")
 # A validator publishes a job, a miner answers, and the validator scores.
 PUBLISH, ANSWER, SCORE = blocks(section("store.md", "From job to score"))
@@ -44,7 +45,8 @@ DEVCHAIN = (ROOT / "e2e/devchain/README.md").read_text()
 def main() -> None:
     """Write a module for each page."""
     pages = {"readme": README, "outside": OUTSIDE, "inside": INSIDE, "start": START, "requests": REQUESTS}
-    code = {name: blocks(text) for name, text in (pages | {"store": STORE, "devchain": DEVCHAIN}).items()}
+    pages |= {"scores": SCORES, "store": STORE, "devchain": DEVCHAIN}
+    code = {name: blocks(text) for name, text in pages.items()}
     code |= {"store_validator": [PUBLISH, SCORE], "store_miner": [ANSWER]}
     # The SDK is not installed where the types are checked.
     code["devchain"] = [block for block in code["devchain"] if "bittensor" not in block]

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from mycelium import chain as chain
     from mycelium import encrypted as encrypted
     from mycelium import errors as errors
+    from mycelium import scores as scores
     from mycelium import sidecar as sidecar
     from mycelium import store as store
     from mycelium.chain.interface import SubstrateInterface

@@ -159,6 +159,13 @@ class StoreTimeoutError(StoreConnectionError, TimeoutError):
     """The store did not respond in time. A change may still take effect."""
 
 
+class ScoresError(MyceliumError):
+    """A score table cannot be read or saved. What was saved before stays as it is."""
+
+    reason: str | None = None
+    """`damaged`, `newer_version`, or `io` for an error of the file system."""
+
+
 class SidecarError(MyceliumError):
     """The sidecar returned an error. The attributes are those of the sidecar's problem details."""
 
