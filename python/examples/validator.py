@@ -13,6 +13,7 @@ from protocol import PATH, Numbers, exit_on_public_chain, exit_on_sigterm
 from pydantic import BaseModel, Field, ValidationError
 
 from mycelium.errors import MyceliumError, StoreError
+from mycelium.scores import ScoreTable, proportional
 from mycelium.sidecar import Metagraph, Neuron, Sidecar
 from mycelium.store import Store
 
@@ -23,6 +24,8 @@ WEIGHTS_BLOCKS = int(os.environ.get("WEIGHTS_BLOCKS", "100"))
 SHARED_BLOCKS = 200
 # Share of the last round in a score, so that one lost request does not remove a miner from the weights.
 SMOOTHING = 0.3
+# File in which the scores survive a restart. Without it, they start again with the first round.
+SCORES_FILE = os.environ.get("SCORES_FILE") or None
 RESPONSE_BYTES_MAX = 65536
 
 sidecar = Sidecar()
@@ -53,16 +56,15 @@ def examine(miner: Neuron) -> float:
     return sum(answer == number**2 for number, answer in zip(numbers, answers, strict=False)) / len(numbers)
 
 
-def score(metagraph: Metagraph, before: Report) -> Report:
+def score(metagraph: Metagraph, table: ScoreTable) -> Report:
     """Examine all neurons that have an axon, and return their moving averages."""
     miners = [neuron for neuron in metagraph.neurons if neuron.axon]
     with ThreadPoolExecutor(max_workers=16) as pool:
         results = list(pool.map(examine, miners))
-    scores = {}
-    for miner, result in zip(miners, results, strict=True):
-        average = before.scores.get(miner.hotkey, result)
-        scores[miner.hotkey] = average + SMOOTHING * (result - average)
-    return Report(block=metagraph.block, scores=scores)
+    hotkeys = [miner.hotkey for miner in miners]
+    table.retain(hotkeys)
+    table.update(dict(zip(hotkeys, results, strict=True)))
+    return Report(block=metagraph.block, scores={hotkey: table[hotkey] for hotkey in hotkeys})
 
 
 def share(hotkey: str, own: Report) -> list[Report]:
@@ -97,7 +99,7 @@ def set_weights(metagraph: Metagraph, reports: list[Report]) -> int | None:
     if not any(weights.values()):
         print("no weights: no miner has answered")
         return None
-    submission = sidecar.set_weights(weights, wait="inclusion", timeout=30)
+    submission = sidecar.set_weights(proportional(weights), wait="inclusion", timeout=30)
     print(f"block {submission.block}: weights {weights} from the scores of {len(reports)} validators")
     return submission.block
 
@@ -105,7 +107,7 @@ def set_weights(metagraph: Metagraph, reports: list[Report]) -> int | None:
 def main() -> None:
     """Run until SIGTERM. The loop continues while the sidecar, the store or the chain is down."""
     exit_on_sigterm()
-    report = Report(block=0, scores={})
+    table = ScoreTable(SCORES_FILE, smoothing=SMOOTHING)
     weights_block = None
     while True:
         try:
@@ -117,12 +119,14 @@ def main() -> None:
                 print(f"no scores, the hotkey {status.hotkey} is not registered")
             else:
                 metagraph = sidecar.metagraph()
-                report = score(metagraph, report)
+                report = score(metagraph, table)
                 print(f"block {report.block}: scores {by_uid(metagraph, [report])}")
                 reports = share(status.hotkey, report)
                 # The metagraph shows new weights only after their block is final.
                 if metagraph.block - max(status.neuron.last_update, weights_block or 0) >= WEIGHTS_BLOCKS:
                     weights_block = set_weights(metagraph, reports)
+                if SCORES_FILE:
+                    table.save()
         except MyceliumError as error:
             print(f"round failed: {error}")
         time.sleep(INTERVAL_S)

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from mycelium.scores import ScoreTable
 from mycelium.sidecar import Sidecar
 from mycelium.store import Store
 from processes import (
@@ -151,6 +152,16 @@ def test_validator_continues_after_outages(subnet: Subnet) -> None:
         validator.wait_for(lambda line: line.startswith("no scores, the chain is not synced: EndpointDown"))
         subnet.chain.start()
         validator.wait_for(has_set_weights)
+
+
+def test_validator_continues_with_its_saved_scores(subnet: Subnet, tmp_path: Path) -> None:
+    path = tmp_path / "scores.json"
+    table = ScoreTable(path)
+    table.update({CHARLIE: 0, EVE: 1})
+    table.save()
+    with running("validator.py", subnet.validator.socket, SCORES_FILE=str(path), **FAST) as validator:
+        validator.wait_for(lambda line: "scores {1: 0.3, " in line)
+        until("saved scores without Eve", lambda: set(ScoreTable(path)) == {CHARLIE, DAVE} or None)
 
 
 def test_validator_without_a_store_sets_its_own_scores(subnet: Subnet, tmp_path: Path) -> None:
