@@ -16,6 +16,7 @@ from weakref import WeakValueDictionary
 from mycelium import _arguments, constants
 from mycelium._native import ChainClient, ChainHeads
 from mycelium._pod import in_pod, shown_address
+from mycelium._turns import turn_of_call
 from mycelium.chain import _nested_json
 from mycelium.chain.receipts import ExtrinsicReceipt
 from mycelium.chain.results import ChainValue, QueryMapResult, StorageKey, as_builtin, storage_value
@@ -488,15 +489,19 @@ class SubstrateInterface:
     ) -> ExtrinsicReceipt:
         """Prepare, sign and send a call. Raises `ExtrinsicError` if the node or the chain rejects it.
 
-        In a pod without a key, the sidecar publishes axons and commitments. Other calls raise `SignerError`.
+        The calls of one key take turns. An axon or Prometheus endpoint that the chain already has is not submitted. In
+        a pod without a key, the sidecar submits the calls that it allows. Other calls raise `SignerError`.
         """
         submit_in_pod = getattr(hotkey_of(keypair), "submit_call", None)
         if submit_in_pod is not None:
             wait = "finalization" if wait_for_finalization else "inclusion" if wait_for_inclusion else "none"
             return submit_in_pod(self, f"{call_module}.{call_function}", call_params or {}, wait)._on(self)  # type: ignore[no-any-return]
         call = self.compose_call(call_module, call_function, call_params)
-        extrinsic = self.create_signed_extrinsic(call, keypair)
-        receipt = self.submit_extrinsic(extrinsic, wait_for_inclusion, wait_for_finalization)
+        with turn_of_call(self, hotkey_of(keypair).ss58_address, call) as published_in:
+            if published_in is not None:
+                return ExtrinsicReceipt("", block_number=published_in, is_success=True)._on(self)
+            extrinsic = self.create_signed_extrinsic(call, keypair)
+            receipt = self.submit_extrinsic(extrinsic, wait_for_inclusion, wait_for_finalization)
         if receipt.error_message is not None:
             pallet, name, (docs,) = receipt.error_pallet, receipt.error_message["name"], receipt.error_message["docs"]
             text = f"{call_module}.{call_function} failed in block {receipt.block_number}: {pallet}.{name} ({docs})"

@@ -74,6 +74,11 @@ class ExtrinsicReceipt:
     @cached_property
     def extrinsic_idx(self) -> int:
         """Position of the extrinsic in its block."""
+        if not self.extrinsic_hash and self.block_number is not None:
+            raise ChainError(
+                f"nothing was submitted, because the chain has had this address since block {self.block_number}: check "
+                "`extrinsic_hash` before you read details"
+            )
         if self.block_hash is None:
             raise ChainError(f"the block of extrinsic {self.extrinsic_hash} is unknown: pass `wait_for_inclusion=True`")
         hashes = self.substrate._extrinsic_hashes(self.block_hash)
