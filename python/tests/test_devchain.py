@@ -1,6 +1,7 @@
 """The package `mycelium-devchain` and its fixture for pytest."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -106,6 +107,21 @@ def test_error_contains_the_output_of_the_chain() -> None:
         Devchain(genesis={"subnet": []})
     with pytest.raises(ValueError, match="neurons: `2501`"):
         Devchain(neurons=2501)
+
+
+def test_genesis_file_can_have_a_byte_order_mark(tmp_path: Path) -> None:
+    path = tmp_path / "genesis.json"
+    path.write_text('{"subnets": [{"netuid": 7}]}', encoding="utf-8-sig")
+    with Devchain(genesis=path) as chain:
+        assert chain.running
+
+
+@pytest.mark.parametrize("mistake", ['"subnet": []', '"subnets": [,]'])
+def test_error_names_the_genesis_file_and_its_line(tmp_path: Path, mistake: str) -> None:
+    path = tmp_path / "genesis.json"
+    path.write_text(f"{{\n\n{mistake}\n}}", encoding="utf-8-sig")
+    with pytest.raises(DevchainError, match=rf"`{re.escape(str(path))}`.*\s+line 3, subnet"):
+        Devchain(genesis=path)
 
 
 @pytest.mark.wheel

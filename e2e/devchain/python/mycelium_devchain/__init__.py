@@ -1,5 +1,6 @@
 """A Bittensor chain for tests, as a process of its own. `plugin` has the fixture for pytest."""
 
+import codecs
 import contextlib
 import http.client
 import json
@@ -108,9 +109,13 @@ class Devchain:
     ) -> None:
         if genesis is None:
             genesis = _genesis(neurons, hyperparameters or {})
-        elif not isinstance(genesis, Mapping):
-            genesis = json.loads(Path(genesis).read_text())
-        self._genesis = json.dumps(genesis).encode()
+        if isinstance(genesis, Mapping):
+            self._genesis_name = "genesis"
+            self._genesis = json.dumps(genesis).encode()
+        else:
+            self._genesis_name = os.fspath(genesis)
+            # The chain gets the text as it is, so that its errors have the lines of the file.
+            self._genesis = Path(genesis).read_bytes().removeprefix(codecs.BOM_UTF8)
         self._program = _find_program(program)
         self._arguments = ["--block-time", block_time, *arguments]
         if state_dir is not None:
@@ -166,18 +171,19 @@ class Devchain:
                 pass_fds=[genesis.fileno()],
             )
             _RUNNING.add(self)
-            self._wait_for_start()
+            self._wait_for_start(path)
         if not self._first:
             self._first = self.snapshot()
 
-    def _wait_for_start(self) -> None:
+    def _wait_for_start(self, genesis_path: str) -> None:
         deadline = time.monotonic() + self._timeout
         # The line with the genesis hash follows those with the addresses.
         while "\ngenesis hash" not in (log := self.log) or not log.endswith("\n"):
             if not self.running or time.monotonic() > deadline:
                 reason = "the program ended" if not self.running else f"no answer within {self._timeout} s"
                 self.stop()
-                raise DevchainError(f"the chain did not start: {reason}: {log.strip() or 'no output'}")
+                output = log.strip().replace(f"`{genesis_path}`", f"`{self._genesis_name}`")
+                raise DevchainError(f"the chain did not start: {reason}: {output or 'no output'}")
             time.sleep(0.002)
         values = dict(line.split(maxsplit=1) for line in log.splitlines() if line.startswith(("endpoint", "admin")))
         self._listen = values["endpoint"].split()[0].removeprefix("ws://")
