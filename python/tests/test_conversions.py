@@ -100,7 +100,9 @@ def test_blocking_calls_work_in_a_running_event_loop(chain: Devchain) -> None:
         """Run as the cells of a notebook do."""
         nodes = get_nodes_for_netuid(get_substrate(subtensor_address=chain.url), NETUID)
         async with aio.connect(chain.url) as connection:
-            assert await connection.nodes(NETUID) == nodes
+            later = await connection.nodes(NETUID)
+        # An epoch between the reads changes the stakes.
+        assert [node.hotkey for node in later] == [node.hotkey for node in nodes]
         return len(nodes)
 
     assert asyncio.run(cell()) == 5
