@@ -4,17 +4,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sidecar_metagraph::extrinsics::{ExtrinsicClient, Wait};
-use sidecar_metagraph::{At, ChainError, ChainSource as _, Heads, Reads};
+use sidecar_metagraph::{At, ChainError, ChainSource as _, Head, Reads};
 use sidecar_util::{AccountId, BlockHash, Endpoint, Hotkey, NetUid};
+use tokio::sync::mpsc;
 
-use crate::connection::{Connection, ConnectionFailure};
+use crate::connection::{Connection, ConnectionFailure, follow};
 use crate::convert::{self, NodeFields};
 use crate::errors::{OutcomeUnknownError, of_call, of_wait};
 use crate::extrinsic::{ExecutedFields, UnsignedExtrinsic, Watch, block_time};
@@ -84,33 +85,22 @@ impl ChainClient {
 
     /// Number and hash of the best block, or of the last final block.
     fn head(&self, py: Python<'_>, finalized: bool) -> PyResult<(u64, String)> {
-        let head = self.run(py, finalized, |reads, finalized| {
-            async {
-                let connection = reads.connection().await?;
-                if *finalized { connection.finalized_head().await } else { connection.head().await }
-            }
-            .boxed()
-        });
-        head.map(|head| (head.number, head.hash.to_string()))
+        let connection = self.connection.clone();
+        let head = wait(py, async move { connection.head(finalized).await })?;
+        head.map(|head| (head.number, head.hash.to_string())).map_err(|failure| self.error(py, failure))
     }
 
     /// Follows the best blocks, or the final ones.
-    fn heads(&self, py: Python<'_>, finalized: bool) -> PyResult<ChainHeads> {
-        let heads = self.run(py, finalized, |reads, finalized| {
-            async {
-                let connection = reads.connection().await?;
-                if *finalized { connection.finalized_heads().await } else { connection.heads().await }
-            }
-            .boxed()
-        });
-        let endpoints = self.connection.endpoints().to_vec();
-        Ok(ChainHeads { heads: Arc::new(tokio::sync::Mutex::new(heads?)), endpoints })
+    fn heads(&self, finalized: bool) -> PyResult<ChainHeads> {
+        let (sender, receiver) = mpsc::channel(1);
+        runtime()?.spawn(follow(self.connection.clone(), finalized, sender));
+        Ok(ChainHeads(Arc::new(tokio::sync::Mutex::new(receiver))))
     }
 
     fn block_hash(&self, py: Python<'_>, block: u64) -> PyResult<String> {
-        let hash =
-            self.run(py, block, |reads, block| async { reads.connection().await?.block_hash(*block).await }.boxed());
-        hash.map(|hash| hash.to_string())
+        let connection = self.connection.clone();
+        let hash = wait(py, async move { connection.block_hash(block).await })?;
+        hash.map(|hash| hash.to_string()).map_err(|failure| self.error(py, failure))
     }
 
     fn block_number(&self, py: Python<'_>, block_hash: &str) -> PyResult<u64> {
@@ -380,24 +370,21 @@ impl ChainClient {
     }
 }
 
-/// Iterator over the numbers and hashes of new blocks.
+/// Numbers and hashes of new blocks.
 #[pyclass(frozen, module = "mycelium._native")]
-pub(crate) struct ChainHeads {
-    heads: Arc<tokio::sync::Mutex<Heads>>,
-    endpoints: Vec<Endpoint>,
-}
+pub(crate) struct ChainHeads(Arc<tokio::sync::Mutex<mpsc::Receiver<Head>>>);
 
 #[pymethods]
 impl ChainHeads {
-    fn __iter__(heads: Py<Self>) -> Py<Self> {
-        heads
-    }
-
-    fn __next__(&self, py: Python<'_>) -> PyResult<Option<(u64, String)>> {
-        let heads = self.heads.clone();
-        let next = wait(py, async move { heads.lock().await.next().await })?;
-        let next =
-            next.transpose().map_err(|error| of_call(py, ConnectionFailure::Lost(error).into(), &self.endpoints))?;
+    /// Waits for the next block. The result is `None` after `timeout` seconds without one.
+    #[pyo3(signature = (timeout=None))]
+    fn next(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Option<(u64, String)>> {
+        let heads = self.0.clone();
+        let timeout = timeout.map_or(Ok(Duration::MAX), crate::sidecar::duration)?;
+        let next = wait(py, async move {
+            let next = async { heads.lock().await.recv().await.expect("the follower runs until its receiver is gone") };
+            tokio::time::timeout(timeout, next).await.ok()
+        })?;
         Ok(next.map(|head| (head.number, head.hash.to_string())))
     }
 }

@@ -1,24 +1,31 @@
 //! One open connection to a chain, over the first of several endpoints that works.
+//!
+//! `follower` follows new blocks, and `stall` finds an endpoint that has none.
+
+mod follower;
+mod stall;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sidecar_metagraph::{
-    ChainConnection, ChainError, ChainSource as _, Connect as _, Reads, RequestLimiters, SubxtConnect,
+    ChainConnection, ChainError, ChainSource as _, Connect as _, Head, Reads, RequestLimiters, SubxtConnect,
 };
 use sidecar_util::{BlockHash, Endpoint};
 use tokio::sync::Mutex as AsyncMutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+pub(crate) use self::follower::follow;
+use self::stall::Candidate;
 use crate::runtime::log_warning;
 
-/// Number of times that each endpoint is tried for one call.
-const ROUNDS: usize = 5;
-
-/// Pause after the first round. Each further pause is twice as long.
+/// Pause after the first round over all endpoints. Each further pause is twice as long, up to the maximum.
 const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Why a call has no result.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +33,7 @@ pub(crate) enum ConnectionFailure {
     /// The node has answered with an error.
     #[error("{}", .0.chain())]
     Answer(ChainError),
-    /// No endpoint works. This is the error of the last one.
+    /// No endpoint works. This is the last error.
     #[error("{}", .0.chain())]
     Lost(ChainError),
     #[error("no response within {} s: check the endpoint, or use a longer `timeout`", .0.as_secs_f64())]
@@ -44,6 +51,23 @@ struct Held {
     /// Number of the endpoint in use, or of the next one to try.
     endpoint: usize,
     genesis_hash: Option<BlockHash>,
+    /// Start of the last check for a stall of this connection.
+    checked: Option<Instant>,
+    /// The final block at that check.
+    finalized: Option<Head>,
+}
+
+impl Held {
+    fn uses(&self, reads: &Arc<Reads>) -> bool {
+        self.reads.as_ref().is_some_and(|open| Arc::ptr_eq(open, reads))
+    }
+
+    fn insert(&mut self, connection: ChainConnection) -> Arc<Reads> {
+        self.genesis_hash = Some(connection.genesis_hash());
+        self.checked = None;
+        self.finalized = None;
+        self.reads.insert(Arc::new(Reads::over(connection))).clone()
+    }
 }
 
 /// Keeps one connection open for all threads, and reconnects after a loss.
@@ -85,31 +109,74 @@ impl Connection {
     }
 
     /// Runs `call` on the open connection, or on a new one. After a lost connection or a rejection by a rate limit, this
-    /// tries again, with the next endpoint if the present one is unusable.
+    /// tries again until the timeout, with the next endpoint if the present one is unusable.
     pub(crate) async fn call<A: Sync, T>(
         &self,
         arguments: &A,
         call: impl for<'a> Fn(&'a Reads, &'a A) -> BoxFuture<'a, Result<T, ChainError>>,
     ) -> Result<T, ConnectionFailure> {
+        self.call_with_reads(arguments, call).await.map(|(answer, _)| answer)
+    }
+
+    /// Like [`Self::call`], and also returns the connection that has answered.
+    async fn call_with_reads<A: Sync, T>(
+        &self,
+        arguments: &A,
+        call: impl for<'a> Fn(&'a Reads, &'a A) -> BoxFuture<'a, Result<T, ChainError>>,
+    ) -> Result<(T, Arc<Reads>), ConnectionFailure> {
         let mut attempts = Attempts::new(self);
         loop {
             let mut used = None;
-            let answer = timeout(attempts.time_limit(), async {
-                let reads = used.insert(self.open().await?).clone();
-                call(&reads, arguments).await.map_err(ConnectionFailure::Answer)
+            let time_limit = attempts.time_limit();
+            let answer = timeout(time_limit, async {
+                let started = Instant::now();
+                let mut reads = used.insert(self.open().await?).clone();
+                if let Some(check) = self.start_stall_check(&reads).await {
+                    // A slow check continues in the background, and helps later calls.
+                    let _ = timeout_at(started + time_limit / 2, check).await;
+                    reads = used.insert(self.open().await?).clone();
+                }
+                let answer = call(&reads, arguments).await.map_err(ConnectionFailure::Answer)?;
+                Ok((answer, reads))
             });
             let error = match answer.await {
                 Ok(Err(ConnectionFailure::Answer(error))) if is_temporary(&error) => Some(error),
                 Ok(answer) => return answer,
                 Err(_) => None,
             };
-            // The only endpoint is used again, and the limiter delays the next request.
-            let stays = self.endpoints.len() == 1 && error.as_ref().is_some_and(ChainError::is_rate_limited);
-            if let Some(reads) = used.filter(|_| !stays) {
-                self.forget(&reads, matches!(error, Some(ChainError::Disconnected { .. }))).await;
+            if let Some(reads) = used.filter(|_| !self.waits_for_limiter(error.as_ref())) {
+                // Healthy endpoints close connections too, but not twice during one call.
+                let keep_endpoint = attempts.failed == 0 && matches!(error, Some(ChainError::Disconnected { .. }));
+                // Another call holds the lock while it connects.
+                let _ = timeout_at(attempts.deadline, self.forget(&reads, keep_endpoint)).await;
             }
             attempts.wait(error).await?;
         }
+    }
+
+    /// Whether an attempt has failed because of the rate limit of the only endpoint. A new connection would only cost
+    /// more requests. `None` is an attempt that took too long.
+    fn waits_for_limiter(&self, error: Option<&ChainError>) -> bool {
+        let [endpoint] = &self.endpoints[..] else { return false };
+        let is_limited = || self.limiters.of(endpoint.clone()).limited_until().is_some();
+        error.map_or_else(is_limited, ChainError::is_rate_limited)
+    }
+
+    /// The best block, or the last final block.
+    pub(crate) async fn head(&self, finalized: bool) -> Result<Head, ConnectionFailure> {
+        let head = self.call(&finalized, |reads, finalized| {
+            async {
+                let connection = reads.connection().await?;
+                if *finalized { connection.finalized_head().await } else { connection.head().await }
+            }
+            .boxed()
+        });
+        head.await
+    }
+
+    /// Hash of the block with this number on the best chain.
+    pub(crate) async fn block_hash(&self, block: u64) -> Result<BlockHash, ConnectionFailure> {
+        self.call(&block, |reads, block| async { reads.connection().await?.block_hash(*block).await }.boxed()).await
     }
 
     /// Hash of block 0. This needs no metadata, so it is faster than a whole connection.
@@ -162,19 +229,64 @@ impl Connection {
             return Err(ConnectionFailure::OtherChain(endpoint.clone()));
         }
         held.endpoint -= 1;
-        held.genesis_hash = Some(genesis_hash);
-        Ok(held.reads.insert(Arc::new(Reads::over(connection))).clone())
+        Ok(held.insert(connection))
+    }
+
+    /// Starts a check for a stall, if there are other endpoints and the last check is a few blocks old. Only calls start
+    /// checks, so an idle connection sends no requests.
+    async fn start_stall_check(&self, reads: &Arc<Reads>) -> Option<JoinHandle<()>> {
+        let count = self.endpoints.len();
+        if count == 1 {
+            return None;
+        }
+        let interval = stall::stall_time(&reads.connection().await.ok()?).unwrap_or(self.timeout);
+        let shared = self.held();
+        let mut held = shared.lock().await;
+        if !held.uses(reads) || held.checked.is_some_and(|checked| checked.elapsed() < interval) {
+            return None;
+        }
+        held.checked = Some(Instant::now());
+
+        let others = self.endpoints.iter().enumerate().filter(|(number, _)| *number != held.endpoint % count);
+        let others = others.map(|(number, endpoint)| (number, endpoint.clone(), self.limiters.of(endpoint.clone())));
+        let check = timeout(self.timeout, leave_if_stalled(shared.clone(), reads.clone(), others.collect()));
+        // Calls find and report a connection that fails.
+        Some(tokio::spawn(check.map(drop)))
     }
 
     /// Removes a connection that no longer works, unless another thread has replaced it.
     async fn forget(&self, reads: &Arc<Reads>, keep_endpoint: bool) {
         let held = self.held();
         let mut held = held.lock().await;
-        if held.reads.as_ref().is_some_and(|open| Arc::ptr_eq(open, reads)) {
+        if held.uses(reads) {
             held.reads = None;
             held.endpoint += usize::from(!keep_endpoint);
         }
     }
+}
+
+/// Replaces a connection that has no new final blocks, if another endpoint has them.
+async fn leave_if_stalled(
+    held: Arc<AsyncMutex<Held>>,
+    reads: Arc<Reads>,
+    candidates: Vec<Candidate>,
+) -> Result<(), ChainError> {
+    let current = reads.connection().await?;
+    let last = current.finalized_head().await?;
+    let previous = held.lock().await.finalized.replace(last);
+    if previous != Some(last) && !stall::is_old(&reads, last).await? {
+        return Ok(());
+    }
+    let Some((number, other)) = stall::replacement(&current, candidates).await else { return Ok(()) };
+
+    let mut held = held.lock().await;
+    if held.uses(&reads) {
+        let (old, new) = (current.endpoint(), other.endpoint());
+        log_warning(format!("`{old}` has no final block after {}, so `{new}` replaces it", last.number));
+        held.endpoint = number;
+        held.insert(other);
+    }
+    Ok(())
 }
 
 /// Whether another attempt can succeed.
@@ -187,12 +299,16 @@ struct Attempts<'a> {
     connection: &'a Connection,
     deadline: Instant,
     failed: usize,
+    /// Number of endpoints in a row that will refuse all requests until the deadline.
+    refusals: usize,
     pause: Duration,
+    last_error: Option<ChainError>,
 }
 
 impl<'a> Attempts<'a> {
     fn new(connection: &'a Connection) -> Self {
-        Self { connection, deadline: Instant::now() + connection.timeout, failed: 0, pause: PAUSE }
+        let deadline = Instant::now() + connection.timeout;
+        Self { connection, deadline, failed: 0, refusals: 0, pause: PAUSE, last_error: None }
     }
 
     fn left(&self) -> Duration {
@@ -211,21 +327,28 @@ impl<'a> Attempts<'a> {
     /// The failure of the call, if there is no further attempt.
     async fn wait(&mut self, error: Option<ChainError>) -> Result<(), ConnectionFailure> {
         let count = self.connection.endpoints.len();
+        let is_refusal = match &error {
+            Some(ChainError::AccessDenied { .. }) => true,
+            Some(ChainError::RateLimited { retry_after: Some(pause), .. }) => *pause > self.left(),
+            _ => false,
+        };
         self.failed += 1;
-        let pause = if self.failed.is_multiple_of(count) { self.pause } else { Duration::ZERO };
-        let ended = self.failed >= ROUNDS * count || pause >= self.left();
-        match error {
-            Some(error) if ended => Err(ConnectionFailure::Lost(error)),
-            None if ended => Err(ConnectionFailure::Timeout(self.connection.timeout)),
-            error => {
-                let reason = error.map_or_else(|| "no response in time".to_owned(), |error| error.chain());
-                log_warning(format!("a call to the chain is repeated: {reason}"));
-                if !pause.is_zero() {
-                    self.pause *= 2;
-                    sleep(pause).await;
-                }
-                Ok(())
-            }
+        self.refusals = if is_refusal { self.refusals + 1 } else { 0 };
+        let reason = error.as_ref().map_or_else(|| "no response in time".to_owned(), ChainError::chain);
+        // The deadline interrupts the last attempt, so an earlier error says more.
+        self.last_error = error.or(self.last_error.take());
+
+        if self.refusals == count || self.left() <= PAUSE {
+            let no_response = ConnectionFailure::Timeout(self.connection.timeout);
+            return Err(self.last_error.take().map_or(no_response, ConnectionFailure::Lost));
         }
+        if self.failed <= count {
+            log_warning(format!("a call to the chain is repeated: {reason}"));
+        }
+        if self.failed.is_multiple_of(count) {
+            sleep(self.pause.min(self.left() / 2)).await;
+            self.pause = PAUSE_MAX.min(self.pause * 2);
+        }
+        Ok(())
     }
 }

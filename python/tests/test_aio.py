@@ -3,6 +3,8 @@
 import asyncio
 import multiprocessing
 import socket
+import threading
+from pathlib import Path
 
 import pytest
 
@@ -31,6 +33,23 @@ def test_calls_run_at_the_same_time(chain: Devchain) -> None:
 
     asyncio.run(read())
     assert aio.open_calls() == 0
+
+
+def test_iterators_wait_for_the_chain_in_threads_of_their_own(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async def follow(own: Devchain) -> None:
+        substrate = aio.connect(own.url, timeout=2)
+        # More iterators than there are threads for calls.
+        blocks = [asyncio.ensure_future(anext(substrate.follow_blocks())) for _ in range(aio._THREADS + 1)]
+        await aio.call(until, "a failed call", lambda: "cannot read new blocks" in caplog.text or None)
+        for block in blocks[1:]:
+            block.cancel()
+        await aio.call(own.start)
+        assert (await blocks[0]).number >= 0
+
+    with Devchain(tmp_path) as own:
+        own.stop()
+        asyncio.run(asyncio.wait_for(follow(own), DEADLINE_S))
+    until("the end of the threads", lambda: all("iterator" not in each.name for each in threading.enumerate()) or None)
 
 
 def _count_nodes(url: str) -> int:

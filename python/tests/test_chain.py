@@ -219,7 +219,7 @@ def test_client_reconnects_after_a_restart_of_the_chain(tmp_path: Path) -> None:
         hashes = [substrate.get_block_hash(0)]
         own.stop()
         with pytest.raises(ChainConnectionError, match=own.url):
-            get_nodes_for_netuid(substrate, 2)
+            get_nodes_for_netuid(SubstrateInterface(own.url, connect=False, timeout=0.5), 2)
         own.start()
         assert len(get_nodes_for_netuid(substrate, 2)) == 1
         own.stop()
@@ -270,7 +270,7 @@ def test_error_names_an_unreachable_endpoint(scheme: str) -> None:
     url = f"{scheme}://127.0.0.1:{free_port()}"
     with pytest.raises(ChainConnectionError, match=url) as raised:
         # In a pod, the first call connects.
-        get_substrate(subtensor_address=url).get_block_number()
+        get_substrate(subtensor_address=url, timeout=0.5).get_block_number()
     assert isinstance(raised.value, MyceliumError)
     assert type(raised.value).__module__ == "mycelium.errors"
 

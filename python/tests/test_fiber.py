@@ -129,7 +129,7 @@ def test_metagraph_continues_after_a_failed_synchronisation(
     substrate: SubstrateInterface, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(metagraph, "_RETRY_INTERVAL", 0.05)
-    graph = Metagraph(SimpleNamespace(url="ws://127.0.0.1:1"), NETUID, load_old_nodes=False)
+    graph = Metagraph(SubstrateInterface("ws://127.0.0.1:1", connect=False, timeout=0.5), NETUID, load_old_nodes=False)
     thread = threading.Thread(target=graph.periodically_sync_nodes)
     thread.start()
     until("a failed attempt", lambda: "cannot read the nodes" in caplog.text or None)

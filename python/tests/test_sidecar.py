@@ -174,7 +174,7 @@ def test_another_chain_is_read_directly_in_a_pod(tmp_path: Path) -> None:
 @pytest.mark.usefixtures("in_pod")
 def test_other_subnets_are_read_from_the_chain_in_a_pod(chain: Devchain) -> None:
     assert get_nodes_for_netuid(get_substrate(subtensor_address=chain.url), 2)[0].hotkey == FERDIE
-    nowhere = get_substrate(subtensor_address=f"ws://127.0.0.1:{free_port()}")
+    nowhere = get_substrate(subtensor_address=f"ws://127.0.0.1:{free_port()}", timeout=0.5)
     with pytest.raises(ChainConnectionError):
         get_nodes_for_netuid(nowhere, 2)
 

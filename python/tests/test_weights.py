@@ -323,7 +323,8 @@ def test_broken_rules_are_found_before_anything_is_signed(
     refused(InvalidWeightsError, "MechanismDoesNotExist", mechanism=3)
     wallet = Keypair.create_from_uri("//Alice")
     refused(SubnetNotFoundError, "no subnet 77", netuid=77, keypair=wallet)
-    refused(ChainConnectionError, "could not connect", url=f"ws://127.0.0.1:{free_port()}", keypair=wallet)
+    nowhere = SubstrateInterface(f"ws://127.0.0.1:{free_port()}", connect=False, timeout=2)
+    refused(ChainConnectionError, "could not connect", url=nowhere, keypair=wallet)
     for weights, text in (
         ({}, "there are no weights"),
         ({2: 0.0}, "all weights are 0"),

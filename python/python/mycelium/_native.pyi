@@ -101,8 +101,7 @@ class ChainClient:
 
 @final
 class ChainHeads:
-    def __iter__(self) -> ChainHeads: ...
-    def __next__(self) -> tuple[int, str]: ...
+    def next(self, timeout: float | None = None) -> tuple[int, str] | None: ...
 
 @final
 class SecretKey:

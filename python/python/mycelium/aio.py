@@ -9,12 +9,13 @@ import asyncio
 import os
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 from typing import Any, Literal, ParamSpec, SupportsIndex, TypeVar
 
 from mycelium import store
 from mycelium._native import CancelToken
+from mycelium._threads import DaemonPool
 from mycelium.chain import fetch_nodes, interface, weights
 from mycelium.chain.interface import Block, ChainValue, SubstrateInterface
 from mycelium.chain.models import Node
@@ -28,14 +29,14 @@ _Result = TypeVar("_Result")
 # Calls wait for the network most of the time, so many of them can run at once.
 _THREADS = 64
 
-_executor: ThreadPoolExecutor
+_executor: DaemonPool
 _count_lock = threading.Lock()
 _open_calls = 0
 
 
 def _start() -> None:
     global _executor, _open_calls  # noqa: PLW0603
-    _executor = ThreadPoolExecutor(_THREADS, thread_name_prefix="mycelium-aio")
+    _executor = DaemonPool(_THREADS, "mycelium-aio")
     _open_calls = 0
 
 
@@ -62,7 +63,7 @@ async def call(
     return await _run(_executor, partial(function, *args, **kwargs))
 
 
-async def _run(executor: ThreadPoolExecutor, function: Callable[[], _Result]) -> _Result:
+async def _run(executor: DaemonPool, function: Callable[[], _Result]) -> _Result:
     token = CancelToken()
 
     def run() -> _Result:
@@ -85,6 +86,11 @@ async def _run(executor: ThreadPoolExecutor, function: Callable[[], _Result]) ->
         raise
 
 
+def _own_thread() -> "closing[DaemonPool]":
+    """Return a thread for an iterator. It can wait forever, so it does not use the threads of the other calls."""
+    return closing(DaemonPool(1, "mycelium-aio-iterator"))
+
+
 class Substrate:
     """A connection whose methods are coroutines. It connects on first use.
 
@@ -101,9 +107,12 @@ class Substrate:
     async def _call(
         self, function: Callable[_Parameters, _Result], /, *args: _Parameters.args, **kwargs: _Parameters.kwargs
     ) -> _Result:
+        return await self._run(_executor, partial(function, *args, **kwargs))
+
+    async def _run(self, executor: DaemonPool, function: Callable[[], _Result]) -> _Result:
         self.open_calls += 1
         try:
-            return await call(function, *args, **kwargs)
+            return await _run(executor, function)
         finally:
             self.open_calls -= 1
 
@@ -121,10 +130,11 @@ class Substrate:
         return await self._call(partial(weights.set_weights, keypair, url=self.blocking, **arguments))
 
     async def follow_blocks(self, finalized: bool = True) -> AsyncIterator[Block]:
-        """Iterate over new blocks."""
+        """Iterate over new blocks. The iterator outlives outages, as `SubstrateInterface.follow_blocks` does."""
         blocks = self.blocking.follow_blocks(finalized)
-        while (block := await self._call(next, blocks, None)) is not None:
-            yield block
+        with _own_thread() as thread:
+            while True:
+                yield await self._run(thread, partial(next, blocks))
 
     async def query(
         self, module: str, storage_function: str, params: Sequence[Any] | None = None, block_hash: str | None = None
@@ -261,13 +271,9 @@ class Store:
     ) -> AsyncIterator[store.Event]:
         """Iterate over changes. Without `after`, the first one is the next change after the start of the iteration."""
         events = await call(self.blocking.watch, key, prefix=prefix, after=after)
-        # A watch can wait forever, so it does not use the threads of the other calls.
-        executor = ThreadPoolExecutor(1, thread_name_prefix="mycelium-aio-watch")
-        try:
+        with _own_thread() as thread:
             while True:
-                yield await _run(executor, partial(next, events))
-        finally:
-            executor.shutdown(wait=False)
+                yield await _run(thread, partial(next, events))
 
     async def can_i(
         self,

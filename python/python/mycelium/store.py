@@ -261,7 +261,8 @@ class Store:
         """Iterate over the changes of a key, or of all keys that start with `prefix`, as they happen.
 
         The iterator returns every change after this call once, also after a lost connection. With `after`, it starts
-        with the first change after this revision. It raises a `StoreError` if the store no longer has the next change.
+        with the first change after this revision, and also waits for a store that is down at the start. It raises a
+        `StoreError` if the store no longer has the next change.
         """
         start, end = _range(key, prefix)
         revision = None if after is None else _arguments.integer("after", after, _NUMBER_MAX - 1)

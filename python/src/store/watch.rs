@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use tonic::{Status, Streaming};
 
 use super::connection::{Connection, PAUSE, StoreFailure, is_lost};
+use crate::runtime::log_warning;
 
 /// Key, value and revision of a change. A deleted key has no value.
 pub(super) type EventFields = (Vec<u8>, Option<Vec<u8>>, i64);
@@ -43,7 +44,12 @@ impl Watch {
         let next_revision = after.map_or(0, |revision| revision + 1);
         let (cluster_id, responses, events) = (None, None, VecDeque::new());
         let mut watch = Self { connection, key, range_end, next_revision, cluster_id, responses, events };
-        watch.connect().await?;
+        match watch.connect().await {
+            Ok(()) => {}
+            // Without a revision, a later connection could miss changes.
+            Err(failure) if after.is_none() || matches!(failure, StoreFailure::Refused { .. }) => return Err(failure),
+            Err(failure) => log_warning(format!("a watch waits for its store: {failure}")),
+        }
         Ok(watch)
     }
 

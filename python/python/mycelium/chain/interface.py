@@ -14,13 +14,14 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from mycelium import _arguments, constants
-from mycelium._native import ChainClient, ChainHeads
+from mycelium._native import ChainClient
 from mycelium._pod import in_pod, shown_address
 from mycelium._turns import turn_of_call
 from mycelium.chain import _nested_json
+from mycelium.chain._following import read_each
 from mycelium.chain.receipts import ExtrinsicReceipt
 from mycelium.chain.results import ChainValue, QueryMapResult, StorageKey, as_builtin, storage_value
-from mycelium.errors import ArgumentError, ChainConnectionError, ChainError, ExtrinsicError
+from mycelium.errors import ArgumentError, ChainError, ExtrinsicError
 from mycelium.keypair import KeypairLike, Wallet, hotkey_of, sign
 
 __all__ = [
@@ -113,9 +114,9 @@ class SubstrateInterface:
     ) -> None:
         """Connect to `url`, which starts with `ws://` or `wss://`. With `connect=False`, the first call connects.
 
-        `timeout` is the time limit of a call in seconds. It covers all attempts and all endpoints. If an endpoint fails
-        or limits the rate, the next one of `fallback_urls` is used. Options of `substrateinterface` are accepted and
-        have no effect.
+        `timeout` is the time limit of a call in seconds. A call tries again until then. If an endpoint fails, limits
+        the rate or has no new blocks, the next one of `fallback_urls` is used. Options of `substrateinterface` are
+        accepted and have no effect.
 
         Raises `ArgumentError` for an invalid address and `ChainConnectionError` if no endpoint works.
         """
@@ -271,41 +272,24 @@ class SubstrateInterface:
     def follow_blocks(self, finalized: bool = True) -> Iterator[Block]:
         """Iterate over new blocks. The first one is the current block.
 
-        Final blocks come without gaps and in order, also after a lost connection. With `finalized=False`, the iterator
-        returns each new best block, and a reorganisation can replace blocks that it has returned.
+        The iterator outlives outages, also at its start: it logs a warning and tries again. Final blocks come without
+        gaps and in order. With `finalized=False`, the iterator returns each new best block, and a reorganisation can
+        replace blocks that it has returned.
         """
-        last: Block | None = None
-        heads: ChainHeads | None = None
-        while True:
-            try:
-                heads = heads or self._client.heads(finalized)
-                head = next(heads, None)
-            except ChainConnectionError:
-                if heads is None:
-                    raise
-                # The next attempt reconnects, or fails.
-                heads = None
-                continue
-            if head is None:
-                heads = None
-                continue
-            block = Block(*head)
-            if finalized and last is not None:
-                for number in range(last.number + 1, block.number):
-                    yield Block(number, self.get_block_hash(number))
-                if block.number <= last.number:
-                    continue
-            if block != last:
-                last = block
-                yield block
+        for head in iter(self._client.heads(bool(finalized)).next, None):
+            yield Block(*head)
 
     def follow_value(
         self, module: str, storage_function: str, params: Sequence[Any] | None = None
     ) -> Iterator[tuple[int, ChainValue]]:
-        """Iterate over block number and value: the value now, and after each change in a final block."""
+        """Iterate over block number and value: the value now, and after each change in a final block.
+
+        The iterator outlives outages as `follow_blocks` does. It skips blocks whose state the node has discarded.
+        """
         last: ChainValue | None = None
-        for block in self.follow_blocks():
-            value = self.query(module, storage_function, params, block.hash)
+        for block, value in read_each(
+            self.follow_blocks(), lambda at: self.query(module, storage_function, params, at)
+        ):
             if last is None or value.value != last.value:
                 last = value
                 yield block.number, value
@@ -320,8 +304,7 @@ class SubstrateInterface:
             takes_three = True
         except (TypeError, ValueError):
             takes_three = False
-        for number, block in enumerate(self.follow_blocks(finalized_only)):
-            header = self.get_block_header(block.hash)
+        for number, (_, header) in enumerate(read_each(self.follow_blocks(finalized_only), self.get_block_header)):
             result = subscription_handler(header, number, "") if takes_three else subscription_handler(header)
             if result is not None:
                 return result

@@ -8,12 +8,14 @@ import logging
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from pydantic import BaseModel
 
 from mycelium import _arguments, constants, sidecar
 from mycelium._conversions import NeuronTable
+from mycelium.chain._following import PRUNED, read_each
 from mycelium.chain.fetch_nodes import HasUrl, get_nodes_for_netuid, own_connection, read_metagraph
 from mycelium.chain.interface import SubstrateInterface
 from mycelium.chain.models import Node
@@ -91,20 +93,19 @@ def get_metagraph(substrate: HasUrl, netuid: int | str, block: int | None = None
 def follow_metagraph(substrate: HasUrl, netuid: int | str) -> Iterator[sidecar.Metagraph]:
     """Iterate over the metagraphs of a subnet, one for each final block.
 
-    If the loop is so slow that the node prunes blocks before they are read, these blocks are left out.
+    The iterator outlives outages. If the loop is so slow that the node prunes blocks before they are read, these blocks
+    are left out.
     """
     own, number = own_connection(substrate), _arguments.netuid(netuid)
-    for block in own.follow_blocks():
-        if (metagraph := _unless_pruned(own, number, block.hash)) is not None:
-            yield metagraph
+    for _, metagraph in read_each(own.follow_blocks(), partial(read_metagraph, own, number)):
+        yield metagraph
 
 
 def _unless_pruned(substrate: SubstrateInterface, netuid: int, block_hash: str) -> sidecar.Metagraph | None:
     try:
         return read_metagraph(substrate, netuid, block_hash)
     except ChainError as error:
-        # This failure has no class of its own.
-        if "no longer has the state" not in str(error):
+        if not str(error).startswith(PRUNED):
             raise
         return None
 

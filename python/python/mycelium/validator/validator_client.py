@@ -2,26 +2,40 @@
 
 import logging
 import threading
-from collections.abc import Callable, Mapping
-from typing import Any, SupportsFloat
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
 
-from mycelium import _arguments, constants
+from mycelium import _arguments, _scores, constants
 from mycelium.chain import chain_utils, weights
 from mycelium.chain.fetch_nodes import HasUrl, own_connection
-from mycelium.chain.interface import SubstrateInterface
+from mycelium.chain.interface import StorageKey, SubstrateInterface
 from mycelium.chain.metagraph import get_metagraph
 from mycelium.chain.post_ip_to_chain import _publish_axon, ip_to_int, ip_version
-from mycelium.errors import ArgumentError, MyceliumError, NotRegisteredError
+from mycelium.errors import ArgumentError, ChainConnectionError, MyceliumError, NotRegisteredError
 from mycelium.keypair import ColdWallet, KeypairLike, Wallet, coldkey_of, hotkey_of
 from mycelium.sidecar import Metagraph, Neuron
 
 logger = logging.getLogger("mycelium.validator")
 
-Scores = Mapping[int, SupportsFloat] | Mapping[str, SupportsFloat]
-"""Scores by UID or by hotkey."""
+Scores = _scores.Scores
+"""Scores by UID or by hotkey, or an array, a tensor or a series."""
 
 # Blocks until the next attempt after an error.
 _RETRY_BLOCKS = 5
+
+# Seconds between checks of `stop` while no block arrives, and between attempts during an outage.
+_TICK = 1.0
+
+
+@dataclass
+class _Epoch:
+    """Progress of `run` in one epoch."""
+
+    start: int | None = None
+    """First block of the last epoch for which the strategy has returned."""
+    scores: Scores | None = None
+    """Its result."""
 
 
 class ValidatorClient:
@@ -56,13 +70,13 @@ class ValidatorClient:
 
     def verify_registration(self) -> Neuron:
         """Return the neuron of the hotkey. Raises `NotRegisteredError` if there is none."""
-        return self._own(self.metagraph())
+        return self._neuron(self.metagraph(), self.hotkey)
 
-    def _own(self, metagraph: Metagraph) -> Neuron:
-        neuron = metagraph.by_hotkey(self.hotkey)
+    def _neuron(self, metagraph: Metagraph, hotkey: str) -> Neuron:
+        neuron = metagraph.by_hotkey(hotkey)
         if neuron is None:
             raise NotRegisteredError(
-                f"hotkey {self.hotkey} is not registered in subnet {self.netuid}: register it with the coldkey"
+                f"hotkey {hotkey} is not registered in subnet {self.netuid}: register it with the coldkey"
             )
         return neuron
 
@@ -114,31 +128,79 @@ class ValidatorClient:
             )
         return coldkey_of(self._coldkey)
 
-    def run(self, strategy: Callable[[Metagraph], Scores | None], stop: threading.Event | None = None) -> None:
-        """Set weights whenever they are due: once per epoch, and not before the rate limit of the subnet allows it.
+    def run(
+        self,
+        strategy: Callable[[Metagraph], Scores | None],
+        stop: threading.Event | None = None,
+        *,
+        version_key: int = 0,
+        mechanism: int | None = None,
+        on_behalf_of: str | None = None,
+    ) -> None:
+        """Set weights once in each epoch, as soon as the rate limit of the subnet allows it.
 
-        `strategy` gets the metagraph and returns scores, or `None` to skip this epoch. Errors of the chain are logged,
-        and a later block brings the next attempt. The method returns at the first block after `stop` was set.
+        `strategy` gets the metagraph and returns scores, or `None` to skip this epoch. Scores and options are
+        those of `mycelium.set_weights`. Errors of this package are logged, and the next attempt in the epoch uses the
+        same scores. So the method outlives outages, also at its start. Other errors of `strategy` end it.
+
+        After `stop` was set, the method returns within a second, or after the call that is in progress.
         """
-        next_attempt = 0
-        for block in self.substrate.follow_blocks():
-            if stop is not None and stop.is_set():
-                return
-            if block.number < next_attempt:
+        if not callable(strategy):
+            raise ArgumentError(f"strategy: `{strategy!r}` is not a function: pass one that takes the metagraph")
+        if stop is not None and not hasattr(stop, "is_set"):
+            raise ArgumentError(f"stop: `{stop!r}` is not an event: use `threading.Event()`")
+        if on_behalf_of is not None:
+            on_behalf_of = _arguments.address("on_behalf_of", _arguments.text("on_behalf_of", on_behalf_of))
+        options = {
+            "version_key": _arguments.integer("version_key", version_key, 2**64 - 1),
+            "mechanism": None if mechanism is None else _arguments.integer("mechanism", mechanism, 15),
+            "on_behalf_of": on_behalf_of,
+        }
+
+        # The chain accepts weights also while its finality stalls.
+        heads = self.substrate._client.heads(finalized=False)
+        epoch = _Epoch()
+        block: int | None = None
+        # Blocks with nothing to do. A development chain can return to a block before them.
+        idle = range(0)
+        while stop is None or not stop.is_set():
+            if (head := heads.next(_TICK)) is not None:
+                block = head[0]
+            if block is None or block in idle or (stop is not None and stop.is_set()):
                 continue
             try:
-                metagraph = self.metagraph()
-                interval = max(metagraph.tempo, weights.min_interval_to_set_weights(self.substrate, self.netuid))
-                due = self._own(metagraph).last_update + interval
-                # The iterator can be behind the chain, but the metagraph is current.
-                if metagraph.block < due:
-                    next_attempt = due
-                    continue
-                scores = strategy(metagraph)
-                next_attempt = metagraph.block + interval
-                if scores is not None:
-                    receipt = self.set_weights(scores)
-                    logger.info("set the weights of subnet %s in block %s", self.netuid, receipt.block)
+                idle = range(block, self._set_due_weights(strategy, epoch, options))
             except MyceliumError as error:
-                next_attempt = block.number + _RETRY_BLOCKS
+                idle = range(0) if isinstance(error, ChainConnectionError) else range(block, block + _RETRY_BLOCKS)
                 logger.error("cannot set the weights of subnet %s: %s", self.netuid, error)
+
+    def _set_due_weights(
+        self, strategy: Callable[[Metagraph], Scores | None], epoch: _Epoch, options: dict[str, Any]
+    ) -> int:
+        """Set the weights if they are due, and return the block of the next check."""
+        metagraph = self.metagraph()
+        uid = self._neuron(metagraph, options["on_behalf_of"] or self.hotkey).uid
+        index = self.netuid + weights._MECHANISM_STRIDE * (options["mechanism"] or 0)
+        keys = [
+            StorageKey("SubtensorModule", "LastUpdate", (index,)),
+            StorageKey("SubtensorModule", "WeightsSetRateLimit", (self.netuid,)),
+        ]
+        (_, updates), (_, rate_limit) = self.substrate.query_multi(keys, metagraph.block_hash)
+        last_update = updates.value[uid] if uid < len(updates.value or ()) else 0
+
+        # This is the block of the last epoch. If the subnet runs no epochs, it still advances with each tempo.
+        start = metagraph.block - (metagraph.block - metagraph.last_step) % (metagraph.tempo + 1)
+        next_epoch = max(start + metagraph.tempo, metagraph.block + 1)
+        # Block 0 stands for never.
+        if last_update >= max(start, 1):
+            return next_epoch
+        if last_update and metagraph.block < last_update + int(rate_limit):
+            return int(last_update + int(rate_limit))
+
+        if epoch.start != start:
+            epoch.scores = strategy(metagraph)
+            epoch.start = start
+        if epoch.scores is not None:
+            receipt = self.set_weights(epoch.scores, **options)
+            logger.info("set the weights of subnet %s in block %s", self.netuid, receipt.block)
+        return next_epoch

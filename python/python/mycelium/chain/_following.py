@@ -1,0 +1,43 @@
+"""Reads for iterators that follow the chain."""
+
+import logging
+import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import TYPE_CHECKING, TypeVar
+
+from mycelium.errors import ChainConnectionError, ChainError
+
+if TYPE_CHECKING:
+    from mycelium.chain.interface import Block
+
+logger = logging.getLogger("mycelium")
+
+_Value = TypeVar("_Value")
+
+# Seconds between attempts. A call fails at once if all endpoints refuse it.
+_PAUSE = 2.0
+
+# Start of the error for a block whose state the node has discarded. This failure has no class of its own.
+PRUNED = "the node no longer has the state"
+
+# Errors about one block. A fallback may not have it yet.
+_MISSING_BLOCK = (PRUNED, "the chain has no block")
+
+
+def read_each(blocks: "Iterable[Block]", read: Callable[[str], _Value]) -> "Iterator[tuple[Block, _Value]]":
+    """Call `read` with the hash of each block. Wait during an outage, and skip blocks that the node does not have."""
+    for block in blocks:
+        while True:
+            try:
+                value = read(block.hash)
+            except ChainConnectionError as error:
+                logger.warning("cannot read block %s, and will try again: %s", block.number, error)
+                time.sleep(_PAUSE)
+                continue
+            except ChainError as error:
+                if not str(error).startswith(_MISSING_BLOCK):
+                    raise
+                logger.warning("block %s is skipped: %s", block.number, error)
+            else:
+                yield block, value
+            break
