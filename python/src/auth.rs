@@ -22,6 +22,7 @@ use sidecar_peer::handshake::{CryptoType, Header, Request, Scheme, Sign, SignErr
 use sidecar_util::{Hotkey, Tao, ValueError};
 
 use crate::errors::ArgumentError;
+use crate::exit;
 use crate::runtime::wait;
 
 import_exception!(mycelium.errors, AuthError);
@@ -40,7 +41,7 @@ struct PythonKey {
 
 impl PythonKey {
     fn new(keypair: &Bound<'_, PyAny>, address: &str) -> PyResult<Self> {
-        let crypto = match keypair.getattr_opt("crypto_type")? {
+        let crypto = match exit::call_python(keypair.py(), || keypair.getattr_opt("crypto_type"))? {
             Some(number) => CryptoType::parse(&number.str()?.to_string_lossy()),
             None => Some(CryptoType::Sr25519),
         };
@@ -63,9 +64,11 @@ impl PythonKey {
     fn sign_now(&self, message: &[u8]) -> PyResult<[u8; 64]> {
         Python::attach(|py| {
             let keypair = self.keypair.bind(py);
-            // The keypair of a pod distinguishes requests from other messages.
-            let method = if keypair.hasattr("sign_request")? { "sign_request" } else { "sign" };
-            let signature = keypair.call_method1(method, (PyBytes::new(py, message),))?;
+            let signature = exit::call_python(py, || {
+                // The keypair of a pod distinguishes requests from other messages.
+                let method = if keypair.hasattr("sign_request")? { "sign_request" } else { "sign" };
+                keypair.call_method1(method, (PyBytes::new(py, message),))
+            })?;
             let bytes: Vec<u8> = signature.extract()?;
             let length = bytes.len();
             bytes.try_into().map_err(|_| {
@@ -106,7 +109,7 @@ fn invalid(error: ValueError) -> PyErr {
 
 /// The error for a refused request, with the response that the protocol requires.
 fn refused(py: Python<'_>, scheme: Scheme, refusal: &Refusal) -> PyErr {
-    let error = AuthError::new_err(refusal.to_string());
+    let error = exit::exception(py, || AuthError::new_err(refusal.to_string()));
     let value = error.value(py);
     let response = (PyBytes::new(py, &refusal.body(scheme)), refusal.retry_after_s());
     value
@@ -376,7 +379,7 @@ impl RequestReceiver {
 /// Creates an RSA key in PKCS#8 PEM format. This takes up to one second.
 #[pyfunction]
 pub(crate) fn new_private_key(py: Python<'_>) -> PyResult<String> {
-    let created = py.detach(|| KeyExchange::generate(&mut ThreadRng::default())?.to_pkcs8_pem());
+    let created = exit::detach(py, || KeyExchange::generate(&mut ThreadRng::default())?.to_pkcs8_pem());
     let pem = created.map_err(|error| ArgumentError::new_err(format!("cannot create an RSA key: {error}")))?;
     Ok(pem.to_string())
 }

@@ -1,6 +1,5 @@
 //! Client for one chain. Arguments and results of calls by name are JSON strings.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use tokio::sync::mpsc;
 use crate::connection::{Connection, ConnectionFailure, follow};
 use crate::convert::{self, NodeFields};
 use crate::errors::{OutcomeUnknownError, of_call, of_wait};
+use crate::exit;
 use crate::extrinsic::{ExecutedFields, UnsignedExtrinsic, Watch, block_time};
 use crate::runtime::{runtime, wait};
 use crate::submission::{self, Turn, wait_for_empty_pool};
@@ -71,7 +71,7 @@ impl ChainClient {
         let connection = self.connection.clone();
         let opening =
             runtime()?.spawn(async move { connection.call(&(), |_, ()| futures::future::ok(()).boxed()).await });
-        meanwhile.call0()?;
+        exit::call_python(py, || meanwhile.call0())?;
         let opened = wait(py, async move { opening.await.expect("nothing cancels this task") })?;
         opened.map_err(|failure| self.error(py, failure))
     }
@@ -115,7 +115,7 @@ impl ChainClient {
         let (netuid, at) = (NetUid(netuid), block.map_or(At::Best, At::Block));
         let metagraph = self.run(py, (netuid, at), |reads, (netuid, at)| reads.metagraph(*netuid, *at).boxed())?;
         let endpoint = self.connection.endpoints()[0].clone();
-        let missing = || of_call(py, CallFailure::NoSubnet { endpoint, netuid }, self.connection.endpoints());
+        let missing = || self.error(py, CallFailure::NoSubnet { endpoint, netuid });
         metagraph.as_ref().map(convert::nodes).ok_or_else(missing)
     }
 
@@ -230,8 +230,8 @@ impl ChainClient {
         era_blocks: u64,
         nonce: Option<u64>,
     ) -> PyResult<UnsignedExtrinsic> {
-        let account = AccountId::parse("keypair", account)
-            .map_err(|error| of_call(py, ChainError::Argument(error).into(), self.connection.endpoints()))?;
+        let account =
+            AccountId::parse("keypair", account).map_err(|error| self.error(py, ChainError::Argument(error)))?;
         let unsigned = self.run(py, (call, Hotkey(account)), move |reads, (call, account)| {
             async move {
                 let client = ExtrinsicClient::over(reads.connection().await?);
@@ -243,12 +243,13 @@ impl ChainClient {
     }
 
     /// Waits until no other thread or process has the file `lock`. The result is `None` after `timeout` seconds.
+    /// The path is a string, because the conversion of a `Path` runs Python code, which is not safe during the exit.
     #[pyo3(signature = (lock, timeout=None))]
-    fn turn(&self, py: Python<'_>, lock: PathBuf, timeout: Option<f64>) -> PyResult<Option<Turn>> {
+    fn turn(&self, py: Python<'_>, lock: String, timeout: Option<f64>) -> PyResult<Option<Turn>> {
         let connection = self.run(py, (), |reads, ()| reads.connection().boxed())?;
         let limit = timeout.and_then(|timeout| Duration::try_from_secs_f64(timeout).ok());
         let limit = limit.unwrap_or_else(|| self.timeout + block_time(&connection) * TURN_BLOCKS);
-        Ok(wait(py, Turn::take(lock, limit))??)
+        Ok(wait(py, Turn::take(lock.into(), limit))??)
     }
 
     /// Waits a few blocks, and at most `timeout` seconds, until the node's pool has no extrinsic of an account.
@@ -296,7 +297,7 @@ impl ChainClient {
                 end = watch.end(until, timeout) => Err(end),
             }
         })?;
-        let executed = executed.map_err(|end| of_wait(py, &end))?;
+        let executed = executed.map_err(|end| exit::exception(py, || of_wait(py, &end)))?;
         let executed = executed.map_err(|error| {
             if error.is_connection_lost() {
                 let text = format!(
@@ -304,7 +305,7 @@ impl ChainClient {
                      again, which the chain includes only once",
                     error.chain()
                 );
-                return OutcomeUnknownError::new_err(text);
+                return exit::exception(py, || OutcomeUnknownError::new_err(text));
             }
             self.error(py, ConnectionFailure::Answer(error))
         });
@@ -325,14 +326,14 @@ impl ChainClient {
             Ok(result) => Ok(result.to_string()),
             Err(ConnectionFailure::Answer(ChainError::Rpc { source, .. })) => {
                 let (endpoint, message) = (self.connection.endpoints()[0].clone(), source.to_string());
-                Err(of_call(py, CallFailure::Refused { endpoint, method, message }, self.connection.endpoints()))
+                Err(self.error(py, CallFailure::Refused { endpoint, method, message }))
             }
             Err(error) => Err(self.error(py, error)),
         }
     }
 
     fn close(&self, py: Python<'_>) {
-        py.detach(|| self.connection.close());
+        exit::detach(py, || self.connection.close());
     }
 }
 
@@ -352,17 +353,16 @@ impl ChainClient {
         answer.map_err(|failure| self.error(py, failure))
     }
 
-    fn error(&self, py: Python<'_>, failure: ConnectionFailure) -> PyErr {
-        of_call(py, failure.into(), self.connection.endpoints())
+    fn error(&self, py: Python<'_>, failure: impl Into<CallFailure>) -> PyErr {
+        exit::exception(py, || of_call(py, failure.into(), self.connection.endpoints()))
     }
 
     fn parse<T: DeserializeOwned>(&self, py: Python<'_>, field: &'static str, json: &str) -> PyResult<T> {
-        serde_json::from_str(json)
-            .map_err(|error| of_call(py, CallFailure::Parameters(field, error), self.connection.endpoints()))
+        serde_json::from_str(json).map_err(|error| self.error(py, CallFailure::Parameters(field, error)))
     }
 
     fn parse_hash(&self, py: Python<'_>, text: &str) -> PyResult<BlockHash> {
-        text.parse().map_err(|_| of_call(py, CallFailure::BlockHash(text.to_owned()), self.connection.endpoints()))
+        text.parse().map_err(|_| self.error(py, CallFailure::BlockHash(text.to_owned())))
     }
 
     fn parse_at(&self, py: Python<'_>, block_hash: Option<&str>) -> PyResult<At> {

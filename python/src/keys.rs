@@ -9,6 +9,7 @@ use sidecar_metagraph::keys::{self, HotkeyPair, KeyError, Password};
 use sidecar_util::{AccountId, CryptoType, Hotkey, ValueError};
 
 use crate::errors::{ArgumentError, WalletError, error};
+use crate::exit;
 
 /// Number of ECDSA in `substrateinterface`. Wallet files contain no such keys.
 const ECDSA: u8 = 2;
@@ -68,7 +69,7 @@ impl SecretKey {
     #[expect(clippy::needless_pass_by_value, reason = "Python's paths are converted to owned ones")]
     fn from_file(py: Python<'_>, path: PathBuf, password: Option<String>) -> PyResult<Self> {
         let shown = path.display().to_string();
-        let pair = py.detach(|| {
+        let pair = exit::detach(py, || {
             let variable = Password::variable_of(&path);
             let password = match (password, std::env::var(&variable)) {
                 (Some(password), _) => Some(Password::new(password)),
@@ -89,7 +90,7 @@ impl SecretKey {
                 }
                 failure => failure.to_string(),
             };
-            error::<WalletError>(py, text, |data| data.set_item("path", shown))
+            exit::exception(py, || error::<WalletError>(py, text, |data| data.set_item("path", shown)))
         })
     }
 

@@ -5,13 +5,14 @@
 //! that it keeps open. `extrinsic` has extrinsics that a keypair of Python signs, and `submission` submits weights with a
 //! journal. `keys` has keys with their secrets. `sidecar` sends requests to the sidecar of the pod, and `store` to the store.
 //! `convert` converts neurons to Python values. `errors` creates exceptions. `runtime` runs futures while other Python
-//! threads continue.
+//! threads continue, and `exit` lets the process end while they wait.
 
 mod auth;
 mod chain;
 mod connection;
 mod convert;
 mod errors;
+mod exit;
 mod extrinsic;
 mod keys;
 mod runtime;
@@ -46,6 +47,7 @@ mod _native {
 
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        crate::exit::register(module.py())?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }

@@ -12,11 +12,16 @@ use pyo3::prelude::*;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::AbortHandle;
 
+use crate::exit;
+
 /// Interval between checks for Ctrl-C.
 const SIGNAL_CHECK: Duration = Duration::from_millis(100);
 
 /// Number of threads. One keeps the connections alive while the other decodes a large response.
 const THREADS: usize = 2;
+
+/// Time after which an idle thread for log messages and signatures ends. These are rare, and a new thread is cheap.
+const IDLE_THREAD_TIME: Duration = Duration::from_secs(1);
 
 /// Process id and runtime. A forked child has no copies of the parent's threads, so it creates its own runtime. It
 /// leaks the parent's runtime, because joining missing threads would never return.
@@ -28,8 +33,12 @@ pub(crate) fn runtime() -> PyResult<&'static Runtime> {
     match *slot {
         Some((owner, runtime)) if owner == process => Ok(runtime),
         _ => {
-            let runtime =
-                Builder::new_multi_thread().worker_threads(THREADS).thread_name("mycelium").enable_all().build()?;
+            let runtime = Builder::new_multi_thread()
+                .worker_threads(THREADS)
+                .thread_keep_alive(IDLE_THREAD_TIME)
+                .thread_name("mycelium")
+                .enable_all()
+                .build()?;
             let runtime = &*Box::leak(Box::new(runtime));
             *slot = Some((process, runtime));
             Ok(runtime)
@@ -94,8 +103,7 @@ impl Drop for Cancel {
 /// Writes a message to Python's logger `mycelium`, without waiting for the interpreter.
 pub(crate) fn log_warning(message: String) {
     tokio::task::spawn_blocking(move || {
-        // The interpreter may be shutting down.
-        Python::try_attach(|py| -> PyResult<()> {
+        exit::attach(|py| -> PyResult<()> {
             let logger = py.import("logging")?.call_method1("getLogger", ("mycelium",))?;
             logger.call_method1("warning", ("%s", message)).map(drop)
         })
@@ -110,40 +118,34 @@ pub(crate) fn log_warning(message: String) {
 /// # Errors
 /// The exception of a signal handler, such as `KeyboardInterrupt`. The work is then cancelled.
 pub(crate) fn wait<T: Send + 'static>(py: Python<'_>, work: impl Future<Output = T> + Send + 'static) -> PyResult<T> {
-    py.detach(|| {
-        let (sender, receiver) = sync_channel(1);
-        let task = runtime()?.spawn(async move {
-            // The receiver is gone if the call was cancelled.
-            let _ = sender.send(work.await);
-        });
-        let _cancel = Cancel(task.abort_handle());
-        let cancellation = CANCELLATION.with_borrow(Clone::clone);
-        if let Some(cancellation) = &cancellation {
-            let mut cancellation = cancellation.lock();
-            cancellation.task = Some(task.abort_handle());
-            if cancellation.is_cancelled {
-                task.abort();
-            }
+    let (sender, mut receiver) = sync_channel(1);
+    let task = runtime()?.spawn(async move {
+        // The receiver is gone if the call was cancelled.
+        let _ = sender.send(work.await);
+    });
+    let _cancel = Cancel(task.abort_handle());
+    let cancellation = CANCELLATION.with_borrow(Clone::clone);
+    if let Some(cancellation) = &cancellation {
+        let mut cancellation = cancellation.lock();
+        cancellation.task = Some(task.abort_handle());
+        if cancellation.is_cancelled {
+            task.abort();
         }
-        loop {
-            match receiver.recv_timeout(SIGNAL_CHECK) {
-                Ok(done) => return Ok(done),
-                Err(RecvTimeoutError::Disconnected)
-                    if cancellation.as_ref().is_some_and(|state| state.lock().is_cancelled) =>
-                {
-                    return Err(PyRuntimeError::new_err("the call was cancelled"));
-                }
-                Err(RecvTimeoutError::Disconnected) => {
-                    return Err(PyRuntimeError::new_err("internal error: a task has panicked, see its message above"));
-                }
-                Err(RecvTimeoutError::Timeout) => {
-                    #[expect(
-                        clippy::redundant_closure_for_method_calls,
-                        reason = "the bare method fixes the lifetime"
-                    )]
-                    Python::attach(|py| py.check_signals())?;
-                }
+    }
+    loop {
+        // Only an exclusive reference to a receiver is `Send`.
+        let receiver = &mut receiver;
+        match exit::detach(py, move || receiver.recv_timeout(SIGNAL_CHECK)) {
+            Ok(done) => return Ok(done),
+            Err(RecvTimeoutError::Disconnected)
+                if cancellation.as_ref().is_some_and(|state| state.lock().is_cancelled) =>
+            {
+                return Err(PyRuntimeError::new_err("the call was cancelled"));
             }
+            Err(RecvTimeoutError::Disconnected) => {
+                return Err(PyRuntimeError::new_err("internal error: a task has panicked, see its message above"));
+            }
+            Err(RecvTimeoutError::Timeout) => exit::call_python(py, || py.check_signals())?,
         }
-    })
+    }
 }

@@ -12,6 +12,7 @@ use sidecar_util::{Metagraph, NetUid};
 
 use crate::convert::{self, NodeFields};
 use crate::errors::{ArgumentError, of_sidecar};
+use crate::exit;
 use crate::runtime::wait;
 
 /// Converted of the last metagraph. They are converted again only if the metagraph has changed.
@@ -54,28 +55,28 @@ impl SidecarClient {
             let query: Vec<(&str, &str)> = query.iter().map(|(name, value)| (&**name, &**value)).collect();
             inner.client.get(&path, &query).await
         })?;
-        Ok(PyBytes::new(py, &body.map_err(|failure| of_sidecar(py, &failure))?.bytes))
+        Ok(PyBytes::new(py, &body.map_err(|failure| failed(py, &failure))?.bytes))
     }
 
     /// Sends a `POST` request with a JSON text and returns the JSON text of the response. `timeout` is in seconds.
     fn post<'py>(&self, py: Python<'py>, path: String, body: String, timeout: f64) -> PyResult<Bound<'py, PyBytes>> {
         let (inner, timeout) = (self.inner.clone(), duration(timeout)?);
         let answer = wait(py, async move { inner.client.post(&path, body, Some(timeout)).await })?;
-        Ok(PyBytes::new(py, &answer.map_err(|failure| of_sidecar(py, &failure))?))
+        Ok(PyBytes::new(py, &answer.map_err(|failure| failed(py, &failure))?))
     }
 
     /// Opens the stream of events that follow the event `after`, or of all events.
     fn watch(&self, py: Python<'_>, after: Option<u64>) -> PyResult<SidecarEvents> {
         let inner = self.inner.clone();
         let events = wait(py, async move { inner.client.watch(after).await })?;
-        let events = events.map_err(|failure| of_sidecar(py, &failure))?;
+        let events = events.map_err(|failure| failed(py, &failure))?;
         Ok(SidecarEvents(Arc::new(tokio::sync::Mutex::new(events))))
     }
 
     /// All neurons of the subnet, or `None` if the sidecar follows another subnet.
     fn nodes(&self, py: Python<'_>, netuid: u16) -> PyResult<Option<Vec<NodeFields>>> {
         let inner = self.inner.clone();
-        let nodes = wait(py, async move { inner.read_nodes().await })?.map_err(|failure| of_sidecar(py, &failure))?;
+        let nodes = wait(py, async move { inner.read_nodes().await })?.map_err(|failure| failed(py, &failure))?;
         Ok((nodes.netuid == NetUid(netuid)).then(|| nodes.nodes.clone()))
     }
 }
@@ -107,8 +108,12 @@ impl SidecarEvents {
     fn __next__(&self, py: Python<'_>) -> PyResult<Option<(String, String)>> {
         let events = self.0.clone();
         let next = wait(py, async move { events.lock().await.next().await })?;
-        Ok(next.map_err(|failure| of_sidecar(py, &failure))?.map(|Event { name, data }| (name, data)))
+        Ok(next.map_err(|failure| failed(py, &failure))?.map(|Event { name, data }| (name, data)))
     }
+}
+
+fn failed(py: Python<'_>, failure: &ClientError) -> PyErr {
+    exit::exception(py, || of_sidecar(py, failure))
 }
 
 pub(crate) fn duration(timeout: f64) -> PyResult<Duration> {

@@ -29,6 +29,7 @@ pub(crate) use self::connection::StoreFailure;
 use self::connection::{Connection, innermost};
 use self::watch::{EventFields, Watch};
 use crate::errors::{ArgumentError, of_store};
+use crate::exit;
 use crate::runtime::{log_warning, runtime, wait};
 use crate::sidecar::duration;
 
@@ -117,7 +118,7 @@ impl StoreClient {
             });
             sent.await
         };
-        let response = wait(py, sent)?.map_err(|failure| of_store(py, failure))?.into_inner();
+        let response = wait(py, sent)?.map_err(|failure| failed(py, failure))?.into_inner();
         let revision = response.header.map_or(0, |header| header.revision);
         Ok((response.succeeded, revision, response.responses.into_iter().map(result).collect()))
     }
@@ -126,7 +127,7 @@ impl StoreClient {
     fn grant_lease(&self, py: Python<'_>, ttl: i64) -> PyResult<StoreLease> {
         let connection = self.0.clone();
         let granted = wait(py, async move { Lease::grant(connection, ttl).await })?;
-        let lease = Arc::new(granted.map_err(|failure| of_store(py, failure))?);
+        let lease = Arc::new(granted.map_err(|failure| failed(py, failure))?);
         Ok(StoreLease { lease, renewals: Mutex::default() })
     }
 
@@ -134,7 +135,7 @@ impl StoreClient {
     fn watch(&self, py: Python<'_>, key: Vec<u8>, end: Vec<u8>, after: Option<i64>) -> PyResult<StoreWatch> {
         let connection = self.0.clone();
         let watch = wait(py, async move { Watch::open(connection, key, end, after).await })?;
-        Ok(StoreWatch(Arc::new(tokio::sync::Mutex::new(watch.map_err(|failure| of_store(py, failure))?))))
+        Ok(StoreWatch(Arc::new(tokio::sync::Mutex::new(watch.map_err(|failure| failed(py, failure))?))))
     }
 }
 
@@ -150,7 +151,7 @@ impl StoreWatch {
 
     fn __next__(&self, py: Python<'_>) -> PyResult<EventFields> {
         let watch = self.0.clone();
-        wait(py, async move { watch.lock().await.next().await })?.map_err(|failure| of_store(py, failure))
+        wait(py, async move { watch.lock().await.next().await })?.map_err(|failure| failed(py, failure))
     }
 }
 
@@ -176,14 +177,14 @@ impl StoreLease {
 
     fn renew(&self, py: Python<'_>) -> PyResult<()> {
         let lease = self.lease.clone();
-        wait(py, async move { lease.renew().await })?.map_err(|failure| of_store(py, failure))
+        wait(py, async move { lease.renew().await })?.map_err(|failure| failed(py, failure))
     }
 
     /// Ends the lease, and its renewals.
     fn revoke(&self, py: Python<'_>) -> PyResult<()> {
         self.stop();
         let lease = self.lease.clone();
-        wait(py, async move { lease.revoke().await })?.map_err(|failure| of_store(py, failure))
+        wait(py, async move { lease.revoke().await })?.map_err(|failure| failed(py, failure))
     }
 
     /// Renews the lease until `revoke`, or until this object disappears.
@@ -264,6 +265,10 @@ impl Lease {
             }
         }
     }
+}
+
+fn failed(py: Python<'_>, failure: StoreFailure) -> PyErr {
+    exit::exception(py, || of_store(py, failure))
 }
 
 fn seconds(ttl: i64) -> Duration {

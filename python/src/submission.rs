@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::chain::ChainClient;
 use crate::errors::ArgumentError;
+use crate::exit;
 use crate::runtime::wait;
 pub(crate) use turn::{Turn, wait_for_empty_pool};
 
@@ -83,12 +84,13 @@ impl Sign for Keypair {
         let failed = |cause: String| SignError::Keypair { cause };
         // A keypair of the user may wait for a device or for another process.
         let signed = tokio::task::spawn_blocking(move || {
-            Python::attach(|py| {
+            exit::attach(|py| {
                 let signature = sign.call1(py, (&*message,)).map_err(|error| error.to_string())?;
                 signature.extract::<[u8; 64]>(py).map_err(|_| "the signature does not have 64 bytes".to_owned())
             })
         });
-        signed.await.map_err(|_| failed("the call was cancelled".to_owned()))?.map_err(failed)
+        let signed = signed.await.ok().flatten();
+        signed.ok_or_else(|| failed("the call was cancelled".to_owned()))?.map_err(failed)
     }
 }
 
@@ -147,7 +149,7 @@ pub(crate) fn submit_weights(
                     error.write_unraisable(py, None);
                 }
             };
-            Python::try_attach(report);
+            exit::attach(report);
         }
     });
     config.probe = Some(Arc::new(Progress(sender)));
@@ -155,7 +157,7 @@ pub(crate) fn submit_weights(
     // `progress` may make another call with the same key.
     turn.release();
     // The steps end with the submission. A panic of the thread has been printed.
-    let _ = py.detach(|| reporter.join());
+    let _ = exit::detach(py, || reporter.join());
     Ok(answer.to_string())
 }
 

@@ -86,7 +86,7 @@ def turn(
     folder = state_folder() / substrate.genesis_hash / account
     with using(folder):
         folder.mkdir(parents=True, exist_ok=True)
-        held = substrate._client.turn(folder / "lock", timeout)
+        held = substrate._client.turn(os.fspath(folder / "lock"), timeout)
     try:
         yield folder, held
     finally:
