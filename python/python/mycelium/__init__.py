@@ -1,6 +1,8 @@
 """Python package for validators and miners of Bittensor subnets. Submodules load on first use."""
 
+import sys
 from importlib import import_module
+from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from mycelium._native import __version__
@@ -28,20 +30,36 @@ _MODULES = {
     "set_weights": "mycelium.chain.weights",
 }
 
+
+class _Package(ModuleType):
+    """A package that loads its modules on first use. Its subpackages do the same."""
+
+    def __getattr__(self, name: str) -> ModuleType:
+        if name.isidentifier() and not name.startswith("_"):
+            try:
+                return import_module(f"{self.__name__}.{name}")
+            except ModuleNotFoundError as error:
+                if error.name != f"{self.__name__}.{name}":
+                    raise
+        raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
+
+    def __setattr__(self, name: str, value: object) -> None:
+        # Each import of a subpackage ends with this assignment.
+        if type(value) is ModuleType and vars(value).get("__package__") == f"{self.__name__}.{name}":
+            value.__class__ = _Package
+        super().__setattr__(name, value)
+
+
+sys.modules[__name__].__class__ = _Package
+
 # With this function, type checkers would accept misspelt names.
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> Any:  # noqa: ANN401
-        if name in _MODULES:
-            value = globals()[name] = getattr(import_module(_MODULES[name]), name)
-            return value
-        if not name.startswith("_"):
-            try:
-                return import_module(f"{__name__}.{name}")
-            except ModuleNotFoundError as error:
-                if error.name != f"{__name__}.{name}":
-                    raise
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        if name not in _MODULES:
+            raise AttributeError(name)
+        value = globals()[name] = getattr(import_module(_MODULES[name]), name)
+        return value
 
 
 def __dir__() -> list[str]:
