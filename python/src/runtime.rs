@@ -20,6 +20,10 @@ const SIGNAL_CHECK: Duration = Duration::from_millis(100);
 /// Number of threads. One keeps the connections alive while the other decodes a large response.
 const THREADS: usize = 2;
 
+/// Stack size of the threads. Everyone can put 256 nested calls into a block, and their decoding is recursive. The default
+/// of 2 MiB is too small for that. Only the used part takes memory.
+const STACK_BYTES: usize = 16 << 20;
+
 /// Time after which an idle thread for log messages and signatures ends. These are rare, and a new thread is cheap.
 const IDLE_THREAD_TIME: Duration = Duration::from_secs(1);
 
@@ -35,6 +39,7 @@ pub(crate) fn runtime() -> PyResult<&'static Runtime> {
         _ => {
             let runtime = Builder::new_multi_thread()
                 .worker_threads(THREADS)
+                .thread_stack_size(STACK_BYTES)
                 .thread_keep_alive(IDLE_THREAD_TIME)
                 .thread_name("mycelium")
                 .enable_all()

@@ -221,3 +221,14 @@ def test_error_of_a_module_has_the_type_module(substrate: SubstrateInterface) ->
     with pytest.raises(ExtrinsicError) as raised:
         substrate.submit_call(SIGNER, "Proxy", "remove_proxy", arguments)
     assert raised.value.pallet == receipt.error_pallet == "Proxy"
+
+
+def test_block_with_deeply_nested_calls_is_read(substrate: SubstrateInterface) -> None:
+    inner = substrate.compose_call("System", "remark", {"remark": b"x"})
+    outer = substrate.compose_call("Utility", "batch", {"calls": [inner]})
+    # The chain accepts 256 levels.
+    data = outer.data.removesuffix(inner.data) * 250 + inner.data
+    extrinsic = substrate.create_signed_extrinsic(dataclasses.replace(outer, data=data), SIGNER)
+    receipt = substrate.submit_extrinsic(extrinsic, wait_for_inclusion=True)
+    last = substrate.get_block(receipt.block_hash)["extrinsics"][-1]
+    assert (last["extrinsic_hash"], last["call"]["call_function"]) == (extrinsic.extrinsic_hash, "batch")
