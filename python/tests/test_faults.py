@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -14,6 +15,7 @@ import mycelium
 import mycelium_devchain
 from mycelium import Keypair
 from mycelium._threads import DaemonPool
+from mycelium.chain import interface
 from mycelium.chain.chain_utils import load_hotkey_keypair
 from mycelium.chain.fetch_nodes import get_nodes_for_netuid
 from mycelium.chain.interface import SubstrateInterface
@@ -26,6 +28,7 @@ from mycelium.errors import (
     StoreConnectionError,
     WeightsTooSoonError,
 )
+from mycelium.miner.core.configuration import factory_config
 from mycelium.store import Store
 from processes import DEADLINE_S, GENESIS, NETUID, Devchain, SidecarProcess, network_config, until
 from stores import store_in_memory
@@ -195,6 +198,19 @@ def test_stalled_endpoint_stays_if_no_other_is_ahead(tmp_path: Path, caplog: pyt
         until("an old block", lambda: foreign.block > 70 or None)
         assert substrate.get_block_number() == 6
         assert "replaces it" not in caplog.text
+
+
+@pytest.mark.usefixtures("environment")
+def test_miner_starts_during_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    with mycelium_devchain.Devchain() as chain:
+        chain.stop()
+        for name, value in {"REFRESH_NODES": "true", "SUBTENSOR_ADDRESS": chain.url, "NETUID": "1"}.items():
+            monkeypatch.setenv(name, value)
+        monkeypatch.setattr(interface, "get_substrate", partial(interface.get_substrate, timeout=0.2))
+        metagraph = factory_config().metagraph
+        chain.start()
+        metagraph.sync_nodes()
+        assert len(metagraph.nodes) == 5
 
 
 def test_watch_after_a_revision_waits_for_its_store(tmp_path: Path) -> None:

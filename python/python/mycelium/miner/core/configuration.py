@@ -2,6 +2,7 @@
 
 import contextlib
 import importlib
+import logging
 import os
 from functools import lru_cache
 from typing import TypeVar
@@ -11,7 +12,7 @@ from pydantic import BaseModel
 
 from mycelium.chain import chain_utils, interface
 from mycelium.chain.metagraph import Metagraph
-from mycelium.errors import ArgumentError
+from mycelium.errors import ArgumentError, ChainConnectionError
 from mycelium.keypair import Keypair
 from mycelium.miner.core.models.config import Config
 from mycelium.miner.security.nonce_management import NonceManager
@@ -21,6 +22,8 @@ with contextlib.suppress(ModuleNotFoundError):
     _dotenv = importlib.import_module("dotenv")
     # Fiber searches only the directories above its own, which include the project if its environment is inside it.
     _dotenv.load_dotenv(_dotenv.find_dotenv() or _dotenv.find_dotenv(usecwd=True), encoding="utf-8-sig")
+
+logger = logging.getLogger("mycelium.miner")
 
 T = TypeVar("T", bound=BaseModel)
 
@@ -55,12 +58,17 @@ def read_environment() -> tuple[Metagraph, Keypair, int]:
         min_stake = int(threshold)
     except ValueError:
         raise ArgumentError(f"MIN_STAKE_THRESHOLD: `{threshold}` is not a whole number") from None
-    substrate = None
-    if os.getenv("REFRESH_NODES", "true").lower() == "true":
-        substrate = interface.get_substrate(
-            subtensor_network=os.getenv("SUBTENSOR_NETWORK"), subtensor_address=os.getenv("SUBTENSOR_ADDRESS")
-        )
+    substrate = _connect() if os.getenv("REFRESH_NODES", "true").lower() == "true" else None
     load_old_nodes = os.getenv("LOAD_OLD_NODES", "true").lower() not in _OFF
     metagraph = Metagraph(substrate=substrate, netuid=netuid, load_old_nodes=load_old_nodes)
     keypair = chain_utils.load_hotkey_keypair(os.getenv("WALLET_NAME", "default"), os.getenv("HOTKEY_NAME", "default"))
     return metagraph, keypair, min_stake
+
+
+def _connect() -> interface.SubstrateInterface:
+    network, address = os.getenv("SUBTENSOR_NETWORK"), os.getenv("SUBTENSOR_ADDRESS")
+    try:
+        return interface.get_substrate(subtensor_network=network, subtensor_address=address)
+    except ChainConnectionError as error:
+        logger.error("the miner starts without the chain, and will try again: %s", error)
+        return interface.SubstrateInterface(interface._get_chain_endpoint(network, address), connect=False)
