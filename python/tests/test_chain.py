@@ -315,3 +315,9 @@ def test_error_names_the_fix_for_a_block_without_state() -> None:
         chain.make_blocks(100)
         with pytest.raises(ChainError, match="connect to an archive node, or read a newer block"):
             get_nodes_for_netuid(get_substrate(None, chain.url), 1, block=3)
+
+
+def test_names_and_addresses_are_accepted_for_each_other(chain: Devchain) -> None:
+    for text in (chain.url, f" {chain.url}\n"):
+        assert get_substrate(text).genesis_hash == get_substrate(None, text).genesis_hash == chain.genesis_hash
+    assert SubstrateInterface(" local ", connect=False).url == "ws://127.0.0.1:9944"

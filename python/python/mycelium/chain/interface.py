@@ -112,7 +112,9 @@ class SubstrateInterface:
         fallback_urls: Iterable[str] = (),
         **options: Any,  # noqa: ANN401
     ) -> None:
-        """Connect to `url`, which starts with `ws://` or `wss://`. With `connect=False`, the first call connects.
+        """Connect to `url`: an address with `ws://` or `wss://`, or the name `finney`, `test` or `local`.
+
+        With `connect=False`, the first call connects.
 
         `timeout` is the time limit of a call in seconds. A call tries again until then. If an endpoint fails, limits
         the rate or has no new blocks, the next one of `fallback_urls` is used. Options of `substrateinterface` are
@@ -125,7 +127,7 @@ class SubstrateInterface:
             raise ArgumentError(f"{min(unknown)}: SubstrateInterface has no such option")
         if isinstance(fallback_urls, str) or not isinstance(fallback_urls, Iterable):
             raise ArgumentError(f"fallback_urls: `{fallback_urls}` is not a list: use a list of addresses")
-        self._urls = tuple(_arguments.text("url", address) for address in (url, *fallback_urls))
+        self._urls = tuple(_endpoint(_arguments.text("url", address)) for address in (url, *fallback_urls))
         self._timeout = _arguments.seconds("timeout", timeout)
         self._shared: _SharedClient | None = self._share()
         self._request_ids = itertools.count(1)
@@ -572,13 +574,19 @@ def get_substrate(
     return SubstrateInterface(endpoint, connect=not in_pod(), timeout=timeout, fallback_urls=fallback_addresses)
 
 
+def _endpoint(text: str) -> str:
+    """Return the address for a network name, and any other text without the white space around it."""
+    text = text.strip()
+    return constants.SUBTENSOR_NETWORK_TO_SUBTENSOR_ADDRESS.get(text, text)
+
+
 def _get_chain_endpoint(subtensor_network: str | None, subtensor_address: str | None) -> str:
     if subtensor_network is None and subtensor_address is None:
         raise ArgumentError("subtensor_network and subtensor_address cannot both be None")
     if subtensor_address is not None:
         return subtensor_address
-    endpoint = constants.SUBTENSOR_NETWORK_TO_SUBTENSOR_ADDRESS.get(subtensor_network or "")
-    if endpoint is None:
+    endpoint = _endpoint(str(subtensor_network))
+    if "://" not in endpoint:
         known = ", ".join(constants.SUBTENSOR_NETWORK_TO_SUBTENSOR_ADDRESS)
         raise ArgumentError(f"Unrecognized chain network: {subtensor_network}: use {known}, or an address")
     return endpoint
