@@ -301,8 +301,16 @@ impl Cluster {
                 }
                 DaemonState::Stopped => {}
             }
+            let socket = node::device_socket_created();
             self.registry.start(&member.daemon)?;
             started.push(name.as_str());
+            // Each kubelet replaces the same socket, and exits if another one does so at the same moment.
+            if name.starts_with("kubelet-") {
+                self.registry.wait_healthy(name, START_DEADLINE, || match node::device_socket_created() {
+                    Some(created) if Some(created) != socket => Ok(()),
+                    _ => Err(format!("it has not created {}", node::DEVICE_SOCKET)),
+                })?;
+            }
         }
         for member in members.iter().filter(|member| started.contains(&member.daemon.name.as_str())) {
             step.say(format!("waiting for {}", member.daemon.name));

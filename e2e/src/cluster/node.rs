@@ -17,6 +17,8 @@ use crate::{
 
 const KUBELET_PORT: u16 = 10250;
 const KUBELET_HEALTH_PORT: u16 = 10248;
+/// kubelet has no setting for this path.
+pub(super) const DEVICE_SOCKET: &str = "/var/lib/kubelet/device-plugins/kubelet.sock";
 
 /// Mount point of the cgroup hierarchies.
 pub(super) const CGROUP_MOUNT: &str = "/sys/fs/cgroup";
@@ -97,6 +99,11 @@ pub(super) fn kubelet(site: &Site, pki: &Pki, node: &str, number: u8) -> Result<
         .flag("cert-dir", folder.join("certificates"));
     daemon.inputs.extend([pair.certificate, pair.key, authority.certificate()]);
     Ok(Member { daemon, health: Health::Http(format!("{address}:{KUBELET_HEALTH_PORT}"), "/healthz") })
+}
+
+/// When a kubelet has last created [`DEVICE_SOCKET`].
+pub(super) fn device_socket_created() -> Option<std::time::SystemTime> {
+    std::fs::metadata(DEVICE_SOCKET).and_then(|socket| socket.modified()).ok()
 }
 
 /// Creates the cgroup of a node in every hierarchy. kubelet needs the cgroup but does not create it.

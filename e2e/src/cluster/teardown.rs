@@ -100,7 +100,7 @@ pub(super) fn shared_places(layout: &Layout) {
         }
     }
     // A kubelet of another cluster may still use these two files. It needs them only for device plugins.
-    let _ = fs::remove_file("/var/lib/kubelet/device-plugins/kubelet.sock");
+    let _ = fs::remove_file(super::node::DEVICE_SOCKET);
     let _ = fs::remove_file("/var/lib/kubelet/device-plugins/DEPRECATION");
     // Innermost first. A directory that another program uses is not empty and stays.
     for folder in [
