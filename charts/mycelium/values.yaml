@@ -31,6 +31,12 @@ sidecar:
 # namespace with validators or miners.
 imagePullSecrets: []
 
+# ConfigMap in the namespace of the release, with your own certificate authorities as PEM. The operator and the gateway trust
+# them next to the public ones, for chain endpoints and for the registries of `spec.updates`.
+caBundle:
+  name: ""
+  key: ca.crt
+
 # The gateway, through which all Networks without endpoints of their own share the endpoints of one chain. It runs if it has an
 # endpoint, or if `devchain.enabled` is true. docs/gateway.md describes it.
 gateway:

@@ -123,3 +123,22 @@ imagePullSecrets:
   {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* The lists `env`, `mounts` and `volumes` that make a container trust `caBundle`. They are empty without it. */}}
+{{- define "mycelium.authorities" -}}
+{{- $bundle := .Values.caBundle | default dict }}
+{{- if $bundle.name }}
+env:
+  - { name: SSL_CERT_FILE, value: /etc/mycelium-authorities/ca.crt }
+  - { name: SSL_CERT_DIR, value: /etc/ssl/certs }
+mounts:
+  - { name: authorities, mountPath: /etc/mycelium-authorities, readOnly: true }
+volumes:
+  - name: authorities
+    configMap:
+      name: {{ $bundle.name | quote }}
+      items: [{ key: {{ $bundle.key | default "ca.crt" | quote }}, path: ca.crt }]
+{{- else }}
+{ env: [], mounts: [], volumes: [] }
+{{- end }}
+{{- end }}

@@ -1,6 +1,7 @@
 {{- $gateway := .Values.gateway | default dict }}
 {{- $endpoints := include "mycelium.gateway.endpoints" . }}
 {{- $secret := dig "endpointsSecret" "name" "" $gateway }}
+{{- $authorities := include "mycelium.authorities" . | fromYaml }}
 {{- range $name := include "mycelium.gateway.names" . | fromJsonArray }}
 apiVersion: apps/v1
 kind: Deployment
@@ -54,7 +55,7 @@ spec:
             {{- with $gateway.rate }}
             - --rate={{ . }}
             {{- end }}
-          {{- with $gateway.env }}
+          {{- with concat $authorities.env ($gateway.env | default list) }}
           env: {{- toYaml . | nindent 12 }}
           {{- end }}
           ports:
@@ -70,18 +71,28 @@ spec:
             timeoutSeconds: 5
           resources: {{- toYaml ($gateway.resources | default dict) | nindent 12 }}
           securityContext: {{- include "mycelium.securityContext" $ | nindent 12 }}
-      {{- if $secret }}
+      {{- if or $secret $authorities.volumes }}
           volumeMounts:
+            {{- with $authorities.mounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+            {{- if $secret }}
             - name: endpoints
               mountPath: /etc/mycelium-gateway
               readOnly: true
+            {{- end }}
       volumes:
+        {{- with $authorities.volumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if $secret }}
         - name: endpoints
           secret:
             secretName: {{ $secret | quote }}
             items:
               - key: {{ $gateway.endpointsSecret.key | default "endpoints" | quote }}
                 path: endpoints
+        {{- end }}
       {{- end }}
       # Anti-affinity would also count pods that are terminating.
       topologySpreadConstraints:

@@ -1,3 +1,4 @@
+{{- $authorities := include "mycelium.authorities" . | fromYaml -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -55,6 +56,9 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: POD_NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            {{- with $authorities.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - name: http
               containerPort: 8080
@@ -67,6 +71,10 @@ spec:
             periodSeconds: 2
           resources: {{- toYaml .Values.operator.resources | nindent 12 }}
           securityContext: {{- include "mycelium.securityContext" . | nindent 12 }}
+      {{- if $authorities.volumes }}
+          volumeMounts: {{- toYaml $authorities.mounts | nindent 12 }}
+      volumes: {{- toYaml $authorities.volumes | nindent 8 }}
+      {{- end }}
       {{- with .Values.operator.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}

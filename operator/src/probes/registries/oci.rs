@@ -67,7 +67,7 @@ async fn tags(client: &Client, feed: &Feed, auth: &RegistryAuth) -> Result<Vec<S
 pub(super) fn unreachable(feed: &Feed, cause: &str) -> FeedProblem {
     let message = format!(
         "cannot read the registry `{}`: {cause}: check its address, and that the operator may connect to it. \
-         A registry without TLS needs updates.plainHttp",
+         A registry without TLS needs updates.plainHttp, and one with your own certificate authority needs caBundle of the chart",
         feed.registry
     );
     FeedProblem { reason: reason::REGISTRY_UNREACHABLE, message }
