@@ -62,7 +62,8 @@ impl Args {
 }
 
 fn endpoint(url: &str) -> Result<String, ValueError> {
-    Endpoint::from(url).check().map(|()| url.to_owned())
+    let endpoint = Endpoint::from(url);
+    endpoint.check().map(|()| endpoint.url().to_owned())
 }
 
 /// Log format.

@@ -59,8 +59,8 @@ pub struct RunArgs {
     /// JSON file that describes the Network. The sidecar applies changes of this file while it runs
     #[arg(long, env = "MYCELIUM_CONFIG", default_value = DEFAULTS.config)]
     pub config: PathBuf,
-    /// Chain endpoint, instead of --config. Can be repeated. The sidecar then joins no group, and listens on a free port of
-    /// 127.0.0.1 by default
+    /// Chain endpoint or the name finney, test or local, instead of --config. Can be repeated. The sidecar then joins no group,
+    /// and listens on a free port of 127.0.0.1 by default
     #[arg(
         long = "endpoint",
         env = "MYCELIUM_ENDPOINTS",

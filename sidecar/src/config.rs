@@ -274,7 +274,7 @@ pub(crate) fn parse_settings(path: &Path, read: std::io::Result<Vec<u8>>) -> any
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(NodeSettings::default()),
         read => read
             .map_err(anyhow::Error::from)
-            .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
+            .and_then(|bytes| Ok(serde_json::from_slice(sidecar_util::without_bom(&bytes))?))
             .with_context(|| format!("--settings: `{}` cannot be used", path.display())),
     }
 }

@@ -41,7 +41,7 @@ pub enum Command {
         #[arg(long, global = true, env = "DEVCHAIN_FROM", default_value = "//Alice", hide_env_values = true)]
         from: String,
         /// WebSocket endpoint of the chain.
-        #[arg(long, global = true, env = "DEVCHAIN_URL", default_value = "ws://127.0.0.1:9944")]
+        #[arg(long, global = true, env = "DEVCHAIN_URL", default_value = "ws://127.0.0.1:9944", value_parser = endpoint)]
         url: String,
     },
     /// Read from the chain and print a table.
@@ -53,7 +53,7 @@ pub enum Command {
         #[arg(long, global = true)]
         json: bool,
         /// WebSocket endpoint of the chain.
-        #[arg(long, global = true, env = "DEVCHAIN_URL", default_value = "ws://127.0.0.1:9944")]
+        #[arg(long, global = true, env = "DEVCHAIN_URL", default_value = "ws://127.0.0.1:9944", value_parser = endpoint)]
         url: String,
     },
 }
@@ -187,6 +187,11 @@ fn parse_loopback(text: &str) -> Result<SocketAddr, String> {
         Err("anyone who can connect controls the chain, so only loopback is allowed: use 127.0.0.1:PORT or [::1]:PORT"
             .into())
     }
+}
+
+fn endpoint(text: &str) -> Result<String, sidecar_util::ValueError> {
+    let endpoint = sidecar_util::Endpoint::from(text);
+    endpoint.check().map(|()| endpoint.url().to_owned())
 }
 
 #[cfg(test)]

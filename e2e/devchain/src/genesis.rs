@@ -307,6 +307,7 @@ impl Genesis {
     }
 
     fn parse(path: &Path, text: &str) -> Result<Self, GenesisError> {
+        let text = text.trim_start_matches('\u{feff}');
         let invalid = |problems| GenesisError::Content { path: path.to_owned(), problems };
         let mut source = Source::read(text, &rules::GENESIS);
         check_consistency(&mut source);
@@ -686,6 +687,15 @@ mod tests {
             Err(GenesisError::Content { problems, .. }) => problems.iter().map(ToString::to_string).collect(),
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn byte_order_mark_is_skipped() {
+        let problems = problems("\u{feff}{\r\n\"sudoer\": true}");
+        assert!(
+            problems.len() == 1 && problems[0].contains("line 2") && problems[0].contains("sudoer"),
+            "{problems:?}"
+        );
     }
 
     #[test]

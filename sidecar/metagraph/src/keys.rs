@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use ed25519_dalek::{SigningKey, VerifyingKey};
 use schnorrkel::{ExpansionMode, Keypair, MiniSecretKey, SecretKey};
 use serde::Deserialize;
-use sidecar_util::{CryptoType, Hotkey, Sign, SignError, ValueError};
+use sidecar_util::{CryptoType, Hotkey, Sign, SignError, ValueError, without_bom};
 use subxt_signer::bip39::Mnemonic;
 use subxt_signer::sr25519::{self, PublicKey, Signature};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
@@ -77,7 +77,10 @@ pub enum KeyError {
          without a password (`btcli wallet regen-hotkey --no-use-password`) and let the Secret protect it"
     )]
     Encrypted,
-    #[error("wrong password: use the one that the hotkey was created with")]
+    #[error(
+        "wrong password: use the one that the hotkey was created with. In a password file, spaces and empty lines \
+         count as part of the password"
+    )]
     WrongPassword,
     /// The file starts like an encrypted file, but has another format.
     #[error("{problem}: copy the file from the wallet again")]
@@ -316,7 +319,7 @@ fn parse(bytes: &[u8]) -> Result<(Hotkey, Option<HotkeyPair>), KeyError> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(KeyError::TooLarge);
     }
-    let bytes = bytes.trim_ascii();
+    let bytes = without_bom(bytes).trim_ascii();
     if bytes.is_empty() {
         return Err(KeyError::Empty);
     }

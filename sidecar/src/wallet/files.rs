@@ -77,7 +77,7 @@ pub(crate) fn write_hotkey(
     secret: Option<&[u8]>,
 ) -> anyhow::Result<()> {
     let public = key_file(hotkey.0, crypto, None);
-    let (content, mode) = match secret.map(|secret| (secret, bare_seed(secret))) {
+    let (content, mode) = match secret.map(sidecar_util::without_bom).map(|secret| (secret, bare_seed(secret))) {
         None => (public.clone(), PUBLIC_MODE),
         Some((_, Some(seed))) => (key_file(hotkey.0, crypto, Some(seed)), SECRET_MODE),
         Some((secret, None)) => (secret.to_vec(), SECRET_MODE),

@@ -46,6 +46,21 @@ fn sidecar_waits_for_the_chain_and_serves_tcp_and_the_socket() {
 }
 
 #[test]
+fn files_can_start_with_a_byte_order_mark() {
+    let chain = Devchain::start(&[(1, 5000)]);
+    let mut pod = Pod::new("miner", 1);
+    pod.configure(&network(&chain));
+    let (policy, settings) = (pod.path("policy.json"), pod.path("settings.json"));
+    for file in [pod.path("hotkey"), pod.path("network.json"), policy.clone(), settings.clone()] {
+        let content = std::fs::read_to_string(&file).unwrap_or_else(|_| "{}".into());
+        std::fs::write(file, format!("\u{feff}{content}\r\n\r\n")).unwrap();
+    }
+    pod.run_with(&[&format!("--signer-policy={}", policy.display()), &format!("--settings={}", settings.display())]);
+    until("ready", || pod.get("/readyz").filter(|answer| answer.status == 200));
+    assert_eq!(pod.status().unwrap().neuron.unwrap().hotkey, pod.hotkey);
+}
+
+#[test]
 fn wrong_network_file_keeps_the_sidecar_unready_until_it_is_corrected() {
     let chain = Devchain::start(&[(1, 5000)]);
     let mut pod = start(&chain, |network| network.genesis_hash = Some(BlockHash([1; 32])));

@@ -9,12 +9,19 @@ use crate::ValueError;
 /// Minimum length of a word that [`Endpoint::redact`] hides. API keys are longer, and words such as `v2` are harmless.
 const SECRET_LENGTH_MIN: usize = 8;
 
-/// Address of a chain endpoint, such as `wss://host/v2/KEY`.
+/// The names of networks that Bittensor's tools accept in place of an address.
+const NETWORKS: [(&str, &str); 3] = [
+    ("finney", "wss://entrypoint-finney.opentensor.ai:443"),
+    ("test", "wss://test.finney.opentensor.ai:443/"),
+    ("local", "ws://127.0.0.1:9944"),
+];
+
+/// Address of a chain endpoint, such as `wss://host/v2/KEY`. It can be made from the name of a network, and spaces around it are ignored.
 ///
 /// Providers put API keys into the path, the query or the user name. `Display`, `Debug` and `Serialize` show only
 /// scheme, host and port, so that no log, status or error contains a key. [`Self::url`] returns the whole address.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
-#[serde(transparent)]
+#[serde(from = "String")]
 pub struct Endpoint(String);
 
 impl Endpoint {
@@ -34,7 +41,7 @@ impl Endpoint {
                 wrong("has no host: use the form ws://host:9944")
             }
             ("ws" | "wss", _) => Ok(()),
-            _ => wrong("is not a WebSocket URL such as ws://host:9944"),
+            _ => wrong("is not a WebSocket URL such as ws://host:9944, or one of the names finney, test and local"),
         }
     }
 
@@ -61,7 +68,7 @@ impl Endpoint {
 
 impl From<String> for Endpoint {
     fn from(url: String) -> Self {
-        Self(url)
+        Self::from(url.as_str())
     }
 }
 
@@ -73,7 +80,9 @@ impl From<&Self> for Endpoint {
 
 impl From<&str> for Endpoint {
     fn from(url: &str) -> Self {
-        Self(url.to_owned())
+        let url = url.trim();
+        let network = NETWORKS.iter().find(|(name, _)| *name == url);
+        Self(network.map_or(url, |(_, address)| address).to_owned())
     }
 }
 
@@ -118,6 +127,13 @@ mod tests {
             assert!(!format!("{:?}", endpoint.check()).contains("marker"));
             assert!(!endpoint.redact(&format!("404 {url}: unknown key marker-key")).contains("marker"));
         }
+    }
+
+    #[test]
+    fn names_of_networks_and_spaces_are_accepted() {
+        assert_eq!(Endpoint::from(" finney\n").url(), "wss://entrypoint-finney.opentensor.ai:443");
+        assert_eq!(Endpoint::from(" ws://host/local ").url(), "ws://host/local");
+        assert_eq!(serde_json::from_str::<Endpoint>("\"local\"").unwrap().url(), "ws://127.0.0.1:9944");
     }
 
     #[test]

@@ -8,6 +8,11 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+/// The content of a file that a person has saved, without the byte order mark that some editors add.
+pub fn without_bom(content: &[u8]) -> &[u8] {
+    content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content)
+}
+
 /// A newer release wrote this file. The reader must leave it untouched.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(

@@ -30,7 +30,7 @@ pub use amount::{Alpha, RAO_PER_TAO, Tao};
 pub use axon::{Axon, AxonProtocol, check_port, check_public_ip, ip_from_chain, ip_to_chain};
 pub use endpoint::Endpoint;
 pub use error::ValueError;
-pub use files::{NewerVersion, check_version, rename_durably, write_durably};
+pub use files::{NewerVersion, check_version, rename_durably, without_bom, write_durably};
 pub use ids::{BlockHash, NetUid, Uid};
 pub use mechanism::{MechanismColumns, NeuronMechanism};
 pub use member::MemberId;

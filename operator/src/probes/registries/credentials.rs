@@ -46,7 +46,8 @@ pub(super) async fn find(
 }
 
 fn login(secret: &Secret, registry: &str) -> Option<RegistryAuth> {
-    let file = |key: &str| serde_json::from_slice::<Value>(&secret.data.as_ref()?.get(key)?.0).ok();
+    let file =
+        |key: &str| serde_json::from_slice::<Value>(sidecar_util::without_bom(&secret.data.as_ref()?.get(key)?.0)).ok();
     let logins =
         file(".dockerconfigjson").and_then(|file| file.get("auths").cloned()).or_else(|| file(".dockercfg"))?;
     let (_, login) = logins.as_object()?.iter().find(|(address, _)| is_of(address, registry))?;

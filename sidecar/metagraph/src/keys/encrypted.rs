@@ -22,6 +22,7 @@ use fernet::Fernet;
 use hmac::{Hmac, Mac};
 use pbkdf2::pbkdf2_hmac;
 use sha2::Sha256;
+use sidecar_util::without_bom;
 use zeroize::Zeroizing;
 
 use super::{ANSIBLE, FILE_BYTES_MAX, HotkeyPair, KeyError, NACL, is_encrypted, parse_hotkey};
@@ -69,7 +70,7 @@ impl Password {
         Self(Zeroizing::new(password.as_ref().to_vec()))
     }
 
-    /// Reads a password from a file, without one line break at the end.
+    /// Reads a password from a file, without a byte order mark and without one line break at the end.
     ///
     /// # Errors
     /// The file cannot be read, is empty or is too large.
@@ -80,14 +81,15 @@ impl Password {
             std::fs::File::open(path)?.take(PASSWORD_BYTES_MAX + 1).read_to_end(&mut bytes)?;
             Ok(bytes)
         };
-        let mut bytes = read().map_err(|source| KeyError::PasswordFile { path: path.to_owned(), source })?;
+        let content = read().map_err(|source| KeyError::PasswordFile { path: path.to_owned(), source })?;
+        let mut bytes = Zeroizing::new(without_bom(&content).to_vec());
         if bytes.last() == Some(&b'\n') {
             bytes.pop();
             if bytes.last() == Some(&b'\r') {
                 bytes.pop();
             }
         }
-        if bytes.is_empty() || bytes.len() as u64 > PASSWORD_BYTES_MAX {
+        if bytes.is_empty() || content.len() as u64 > PASSWORD_BYTES_MAX {
             return Err(KeyError::PasswordContent { path: path.to_owned() });
         }
         Ok(Self(bytes))
@@ -130,9 +132,9 @@ pub fn read_hotkey(path: &Path) -> Result<HotkeyPair, KeyError> {
 pub fn read_hotkey_with(path: &Path, password: Option<&Password>) -> Result<HotkeyPair, KeyError> {
     let bytes = read(path).map_err(|source| KeyError::Read { path: path.to_owned(), source })?;
     let opened = match password {
-        Some(password) if is_encrypted(bytes.trim_ascii()) && bytes.len() as u64 <= FILE_BYTES_MAX => {
+        Some(password) if is_encrypted(without_bom(&bytes).trim_ascii()) && bytes.len() as u64 <= FILE_BYTES_MAX => {
             // The end is not trimmed, because an encrypted key may end in any byte.
-            decrypt(bytes.trim_ascii_start(), password)
+            decrypt(without_bom(&bytes).trim_ascii_start(), password)
         }
         _ => Ok(bytes),
     };
@@ -306,6 +308,8 @@ mod tests {
             std::fs::write(&path, content).unwrap();
             assert_eq!(Password::from_file(&path).unwrap().0.as_slice(), expected.as_bytes());
         }
+        std::fs::write(&path, "\u{feff}secret\r\n").unwrap();
+        assert_eq!(Password::from_file(&path).unwrap().0.as_slice(), b"secret");
         std::fs::write(&path, "\n").unwrap();
         assert!(Password::from_file(&path).unwrap_err().to_string().contains("empty"));
         let error = Password::from_file(&directory.path().join("none")).unwrap_err().to_string();
