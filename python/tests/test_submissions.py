@@ -3,6 +3,7 @@
 import json
 import os
 import tempfile
+from base64 import b64encode
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -21,6 +22,7 @@ from mycelium.errors import (
     ExtrinsicError,
     MyceliumError,
     OutcomeUnknownError,
+    SidecarError,
     SignerError,
     WeightsTooSoonError,
 )
@@ -246,5 +248,26 @@ def test_pod_with_a_wallet_makes_all_calls_of_the_hotkey(
 
 @pytest.mark.usefixtures("in_pod")
 def test_pod_without_a_wallet_names_the_setting(chain: Devchain) -> None:
+    keypair = load_hotkey_keypair("default", "default")
     with pytest.raises(SignerError, match=r"With `spec\.wallet`"):
-        ValidatorClient(load_hotkey_keypair("default", "default"), 1, chain.url).publish_prometheus("203.0.113.1", 9090)
+        SubstrateInterface(chain.url).submit_call(keypair, "System", "remark", {"remark": b"x"})
+
+
+def test_pod_without_a_wallet_publishes_prometheus_and_any_commitment(
+    running: Devchain, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    start_pod(request, tmp_path, running, monkeypatch)
+    keypair, substrate = load_hotkey_keypair("default", "default"), SubstrateInterface(running.url)
+    ValidatorClient(keypair, 1, substrate).publish_prometheus("203.0.113.1", 9090)
+    assert substrate.query("SubtensorModule", "Prometheus", [1, ALICE])["port"] == 9090
+    # Fiber puts the fields into a second list.
+    info = {"fields": [[{"Sha256": bytes(32)}]]}
+    assert substrate.submit_call(keypair, "Commitments", "set_commitment", {"netuid": 1, "info": info}).finalized
+
+    # The name does not let another call pass.
+    call = substrate.compose_call(
+        "SubtensorModule", "set_weights", {"netuid": 1, "dests": [2], "weights": [1], "version_key": 0}
+    )
+    body = {"call": b64encode(call.data).decode(), "name": "SubtensorModule.serve_prometheus"}
+    with pytest.raises(SidecarError, match="is encoded as SubtensorModule.set_weights"):
+        Sidecar()._submit("/v1/wallet/calls", body, None, "finalization", 60)

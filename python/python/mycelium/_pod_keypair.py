@@ -29,6 +29,9 @@ _MESSAGES = "bytes"
 # The sidecar signs the texts of HTTP requests as they are.
 _REQUESTS = "http/request"
 
+# Calls that a sidecar without a wallet accepts in encoded form.
+_WITHOUT_WALLET = {"SubtensorModule.serve_prometheus", "Commitments.set_commitment"}
+
 # Errors of the sidecar's signer.
 _OF_SIGNER = {"policy-denied", "rate-limited", "foreign-signer", "signer-unavailable"}
 
@@ -69,8 +72,8 @@ class PodKeypair(Keypair):
     def sign_extrinsic(self, _payload: bytes) -> NoReturn:
         """Raise an error with the alternatives."""
         raise SignerError(
-            "the sidecar signs weights, axons and commitments of bytes. With `spec.wallet`, `submit_call` can also "
-            "publish a Prometheus endpoint and any commitment: make other calls, such as those for stake and "
+            "the sidecar signs weights, axons, Prometheus endpoints and commitments. With `spec.wallet`, `submit_call` "
+            "can make all calls that the signer policy allows: make other calls, such as those for stake and "
             "registration, outside the cluster",
             rule="extrinsic",
         )
@@ -78,13 +81,13 @@ class PodKeypair(Keypair):
     def submit_call(
         self, substrate: SubstrateInterface, name: str, arguments: Mapping[str, Any], wait: Wait
     ) -> ExtrinsicReceipt:
-        """Let the sidecar submit a call. Apart from axons and commitments of bytes, this needs `spec.wallet`."""
+        """Let the sidecar submit a call. Apart from addresses and commitments, this needs `spec.wallet`."""
         submit = self._publisher(name, arguments)
         if submit is not None:
             self.neurons(_arguments.netuid(arguments["netuid"]), substrate)
         else:
             status = self.sidecar.status()
-            if status.wallet is None or status.wallet.mode != "sidecar":
+            if not (status.wallet.mode == "sidecar" if status.wallet else name in _WITHOUT_WALLET):
                 self.sign_extrinsic(b"")
             self.neurons(_arguments.netuid(arguments.get("netuid", status.netuid)), substrate)
             module, function = name.split(".", 1)

@@ -192,7 +192,15 @@ pub(crate) fn composite_to_value(
             let item = |(field, item): (&Field<PortableForm>, &Json)| to_value(item, field.ty.id, types, of_field);
             Ok(Composite::unnamed(fields.iter().zip(items).map(item).collect::<Result<Vec<_>, _>>()?))
         }
-        (None, _) if fields.len() == 1 => Ok(Composite::unnamed([to_value(json, fields[0].ty.id, types, of_field)?])),
+        (None, _) if fields.len() == 1 => {
+            let content = |json| to_value(json, fields[0].ty.id, types, of_field);
+            // Python's libraries write the field of a wrapper, such as `BoundedVec`, as a list with one item.
+            let value = content(json).or_else(|error| match json.as_array().map(Vec::as_slice) {
+                Some([only]) => content(only).map_err(|_| error),
+                _ => Err(error),
+            });
+            Ok(Composite::unnamed([value?]))
+        }
         _ => Err(wrong(format!("does not match the {} fields of the runtime's type", fields.len()))),
     }
 }

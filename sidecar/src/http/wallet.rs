@@ -21,6 +21,8 @@ use crate::app::App;
 use crate::signer::{Refusal, innermost};
 use crate::wallet::{Refused, Wallet};
 
+const WITHOUT_WALLET: [&str; 2] = ["SubtensorModule.serve_prometheus", "Commitments.set_commitment"];
+
 /// Sign a message for a program with a wallet
 ///
 /// The sidecar signs every message that cannot be an extrinsic or a statement of Mycelium. This needs `--wallet-mode sidecar`.
@@ -58,7 +60,8 @@ pub(crate) async fn sign(call: Call) -> Outcome<WalletSignBody> {
 /// Submit an encoded call for a program with a wallet
 ///
 /// The sidecar decodes the call, and submits it if the signer policy allows it. If the sidecar cannot sign yet, the request waits
-/// for up to 10 minutes. A call that fails in its block has the state `failed`. This needs `--wallet-mode sidecar`.
+/// for up to 10 minutes. A call that fails in its block has the state `failed`. Apart from `serve_prometheus` and `set_commitment`,
+/// calls need `--wallet-mode sidecar`.
 #[utoipa::path(
     post,
     path = "/v1/wallet/calls",
@@ -76,16 +79,22 @@ pub(crate) async fn submit(call: Call) -> Outcome<SubmissionBody> {
     let wait = wait_of(request.wait.as_deref())?;
     let key = key_or_new(&call.headers, request.idempotency_key)?;
     let bytes = bytes_of("call", Some(&request.call), None)?;
-    let (wallet, signer, caller) = (hooked(&call.app)?, held(&call.app)?, call.principal.caller());
+    // A program without a wallet can make the calls that have no route of their own, or only a limited one.
+    let needs_wallet = !request.name.as_deref().is_some_and(|name| WITHOUT_WALLET.contains(&name));
+    let wallet = if needs_wallet || call.app.wallet.get().is_some() { Some(hooked(&call.app)?) } else { None };
+    let (signer, caller) = (held(&call.app)?, call.principal.caller());
 
     let submitted = async {
         let decoded = signer.decode_for_wallet(caller, &bytes, request.name.as_deref()).await?;
-        if wallet.takes_axon(&decoded).map_err(Refusal::Policy)? {
+        if wallet.map_or(Ok(false), |wallet| wallet.takes_axon(&decoded)).map_err(Refusal::Policy)? {
             return Ok(unchanged(&key, &decoded));
         }
         signer.submit_for_wallet(caller, &key, &decoded, wait).await.map(|one| body_of(&call, one))
     };
-    let submitted = submitted.await.inspect_err(|refusal| record(wallet, Refused::Extrinsic, refusal));
+    let submitted = submitted.await;
+    if let (Some(wallet), Err(refusal)) = (wallet, &submitted) {
+        record(wallet, Refused::Extrinsic, refusal);
+    }
     submitted.map_err(|refusal| SignerProblem::Refused { refusal, key: Some(key) }.into())
 }
 
