@@ -11,23 +11,42 @@ if TYPE_CHECKING:
     from mycelium import aio as aio
     from mycelium import auth as auth
     from mycelium import chain as chain
+    from mycelium import commitments as commitments
+    from mycelium import connection as connection
     from mycelium import encrypted as encrypted
     from mycelium import errors as errors
+    from mycelium import metagraph as metagraph
+    from mycelium import models as models
     from mycelium import scores as scores
     from mycelium import sidecar as sidecar
+    from mycelium import stake as stake
     from mycelium import store as store
-    from mycelium.chain.interface import SubstrateInterface
-    from mycelium.chain.weights import set_weights
+    from mycelium import subnets as subnets
+    from mycelium import wallet as wallet
+    from mycelium import weights as weights
+    from mycelium.connection import SubstrateInterface
     from mycelium.keypair import Keypair
+    from mycelium.validator.validator_client import ValidatorClient
+    from mycelium.weights import set_weights
 
-__all__ = ["Keypair", "SubstrateInterface", "__author__", "__version__", "chain", "encrypted", "set_weights"]
+__all__ = [
+    "Keypair",
+    "SubstrateInterface",
+    "ValidatorClient",
+    "__author__",
+    "__version__",
+    "chain",
+    "encrypted",
+    "set_weights",
+]
 
 __author__ = "The Mycelium authors"
 
 _MODULES = {
     "Keypair": "mycelium.keypair",
-    "SubstrateInterface": "mycelium.chain.interface",
-    "set_weights": "mycelium.chain.weights",
+    "SubstrateInterface": "mycelium.connection",
+    "ValidatorClient": "mycelium.validator.validator_client",
+    "set_weights": "mycelium.weights",
 }
 
 

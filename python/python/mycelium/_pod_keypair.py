@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 from mycelium import _arguments
 from mycelium._pod import follows_chain_of, shared_client
 from mycelium._turns import published_in
-from mycelium.chain.interface import ExtrinsicReceipt, SubstrateInterface
+from mycelium.connection import ExtrinsicReceipt, SubstrateInterface
 from mycelium.errors import (
     ArgumentError,
     ChainConnectionError,

@@ -9,7 +9,7 @@ from mycelium import _arguments
 from mycelium.errors import ArgumentError, InvalidWeightsError
 
 if TYPE_CHECKING:
-    from mycelium.sidecar import Neuron
+    from mycelium.models import Neuron
 
 
 class Vector(Protocol):

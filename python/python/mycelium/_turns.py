@@ -14,7 +14,7 @@ from mycelium.errors import ArgumentError, MyceliumError
 
 if TYPE_CHECKING:
     from mycelium._native import _Turn
-    from mycelium.chain.interface import Call, SubstrateInterface
+    from mycelium.connection import Call, SubstrateInterface
 
 logger = logging.getLogger("mycelium")
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from mycelium._scores import Resolved
-from mycelium.chain.interface import SubstrateInterface
+from mycelium.connection import SubstrateInterface
 from mycelium.errors import ArgumentError, ChainConnectionError, MyceliumError
 
 _VERSION = 1

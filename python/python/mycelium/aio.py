@@ -13,15 +13,15 @@ from contextlib import closing
 from functools import partial
 from typing import Any, Literal, ParamSpec, SupportsIndex, TypeVar
 
-from mycelium import store
+from mycelium import connection, store, weights
 from mycelium._native import CancelToken
 from mycelium._threads import DaemonPool
-from mycelium.chain import fetch_nodes, interface, weights
-from mycelium.chain.interface import Block, ChainValue, SubstrateInterface
+from mycelium.chain import fetch_nodes
 from mycelium.chain.models import Node
-from mycelium.chain.weights import WeightsReceipt
+from mycelium.connection import Block, ChainValue, SubstrateInterface
 from mycelium.keypair import KeypairLike, Wallet
-from mycelium.sidecar import Access, Author
+from mycelium.models import Access, Author
+from mycelium.weights import WeightsReceipt
 
 _Parameters = ParamSpec("_Parameters")
 _Result = TypeVar("_Result")
@@ -177,7 +177,7 @@ class Substrate:
         await self.close()
 
 
-def connect(url: str, *, timeout: float = interface.TIMEOUT, **options: Any) -> Substrate:  # noqa: ANN401
+def connect(url: str, *, timeout: float = connection.TIMEOUT, **options: Any) -> Substrate:  # noqa: ANN401
     """Return a connection, which connects on first use. The options are those of `SubstrateInterface`."""
     return Substrate(url, timeout=timeout, **options)
 

@@ -12,7 +12,7 @@ from typing import SupportsFloat, TypeVar
 
 from mycelium import _arguments, _score_storage
 from mycelium.errors import ArgumentError
-from mycelium.sidecar import Metagraph
+from mycelium.models import Metagraph
 from mycelium.store import Store
 
 __all__ = ["ScoreTable", "proportional", "share_for_uid", "softmax", "top_k"]

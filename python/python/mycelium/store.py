@@ -13,7 +13,8 @@ from typing import Any, Literal, NamedTuple, SupportsIndex
 from mycelium import _arguments, _pod
 from mycelium._native import StoreClient, StoreLease
 from mycelium.errors import ArgumentError, StoreConnectionError, StoreError
-from mycelium.sidecar import Access, Author, Sidecar
+from mycelium.models import Access, Author
+from mycelium.sidecar import Sidecar
 
 # Seconds. The election of a new leader takes a few seconds, and requests wait for it.
 _TIMEOUT = 10.0

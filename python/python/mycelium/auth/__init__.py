@@ -18,11 +18,22 @@ from mycelium.errors import ArgumentError, AuthError, MissingExtraError
 from mycelium.keypair import hotkey_of
 
 if TYPE_CHECKING:
+    from mycelium.auth._connect import connect, connect_async
     from mycelium.auth.client import Btauth, EncryptedFiber, Fiber
     from mycelium.auth.server import VerifiedRequest, Verifier
     from mycelium.keypair import KeypairLike, Wallet
 
-__all__ = ["AuthError", "Btauth", "EncryptedFiber", "Fiber", "VerifiedRequest", "Verifier", "sign"]
+__all__ = [
+    "AuthError",
+    "Btauth",
+    "EncryptedFiber",
+    "Fiber",
+    "VerifiedRequest",
+    "Verifier",
+    "connect",
+    "connect_async",
+    "sign",
+]
 
 # FastAPI and httpx are optional, and take longer to import than the rest of the package.
 _MODULES = {
@@ -31,6 +42,8 @@ _MODULES = {
     "Fiber": "mycelium.auth.client",
     "VerifiedRequest": "mycelium.auth.server",
     "Verifier": "mycelium.auth.server",
+    "connect": "mycelium.auth._connect",
+    "connect_async": "mycelium.auth._connect",
 }
 
 

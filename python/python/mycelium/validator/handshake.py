@@ -1,9 +1,7 @@
-"""Encrypted connections to miners. The functions of Fiber 1 are here too."""
+"""The functions of Fiber 1 for the exchange of keys, and `connect` of `mycelium.auth`."""
 
-from typing import Any
-
-import httpx
-
+# ruff: noqa: F401
+from mycelium.auth._connect import connect, connect_async
 from mycelium.auth._stake import HasNeurons, HasNodes, stakes
 from mycelium.auth.client import EncryptedFiber
 from mycelium.encrypted.validator.handshake import (
@@ -22,59 +20,3 @@ __all__ = [
     "perform_handshake",
     "send_symmetric_key_to_server",
 ]
-
-
-def connect(  # noqa: PLR0913
-    keypair: KeypairLike | Wallet,
-    server_address: str,
-    receiver: str,
-    *,
-    metagraph: HasNodes | HasNeurons | None = None,
-    min_stake: float = 0.0,
-    min_version: int = 2,
-    **options: Any,  # noqa: ANN401
-) -> httpx.Client:
-    """Return a client whose requests to one miner are signed and encrypted.
-
-    Both sides prove their hotkeys when the first request is sent. The miner checks the registration and stake of
-    `keypair`. With a `metagraph`, this function checks those of `receiver`. In version 2 of the protocol, the responses
-    are encrypted too. Miners that run Fiber speak version 1: `min_version=1` accepts them, without a proof.
-    `options` are those of `httpx.Client`.
-    """
-    auth = _checked(keypair, receiver, metagraph, min_stake, min_version)
-    return httpx.Client(base_url=server_address, auth=auth, **options)
-
-
-def connect_async(  # noqa: PLR0913
-    keypair: KeypairLike | Wallet,
-    server_address: str,
-    receiver: str,
-    *,
-    metagraph: HasNodes | HasNeurons | None = None,
-    min_stake: float = 0.0,
-    min_version: int = 2,
-    **options: Any,  # noqa: ANN401
-) -> httpx.AsyncClient:
-    """Return an asynchronous client. The arguments are those of `connect`."""
-    auth = _checked(keypair, receiver, metagraph, min_stake, min_version)
-    return httpx.AsyncClient(base_url=server_address, auth=auth, **options)
-
-
-def _checked(
-    keypair: KeypairLike | Wallet,
-    receiver: str,
-    metagraph: HasNodes | HasNeurons | None,
-    min_stake: float,
-    min_version: int,
-) -> EncryptedFiber:
-    if metagraph is not None:
-        stake = stakes(metagraph)(receiver)
-        if stake is None:
-            raise NotRegisteredError(f"receiver: hotkey {receiver} is not registered: read the current metagraph")
-        if stake < min_stake:
-            raise InsufficientStakeError(
-                f"receiver: hotkey {receiver} has a stake of {stake}, and the minimum is {min_stake}",
-                required=min_stake,
-                actual=stake,
-            )
-    return EncryptedFiber(keypair, receiver, min_version)

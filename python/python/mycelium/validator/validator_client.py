@@ -1,4 +1,4 @@
-"""Everything that a validator does on the chain. Users import the class from `mycelium.validator.client`."""
+"""Everything that a validator does on the chain. Users import the class from `mycelium`."""
 
 import logging
 import threading
@@ -6,15 +6,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from mycelium import _arguments, _scores, constants
-from mycelium.chain import chain_utils, weights
-from mycelium.chain.fetch_nodes import HasUrl, own_connection
-from mycelium.chain.interface import StorageKey, SubstrateInterface
-from mycelium.chain.metagraph import get_metagraph
-from mycelium.chain.post_ip_to_chain import _publish_axon, ip_to_int, ip_version
+from mycelium import _arguments, _scores, constants, stake, weights
+from mycelium._axon import _publish_axon, ip_to_int, ip_version
+from mycelium.connection import HasUrl, StorageKey, SubstrateInterface, own_connection
 from mycelium.errors import ArgumentError, ChainConnectionError, MyceliumError, NotRegisteredError
 from mycelium.keypair import ColdWallet, KeypairLike, Wallet, coldkey_of, hotkey_of
-from mycelium.sidecar import Metagraph, Neuron
+from mycelium.metagraph import get_metagraph
+from mycelium.models import Metagraph, Neuron
 
 logger = logging.getLogger("mycelium.validator")
 
@@ -115,11 +113,11 @@ class ValidatorClient:
 
     def add_stake(self, tao: float) -> None:
         """Buy alpha for TAO of the coldkey, and stake it on the hotkey."""
-        chain_utils.add_stake(self.substrate, self._required_coldkey("stake"), self.hotkey, self.netuid, tao)
+        stake.add_stake(self.substrate, self._required_coldkey("stake"), self.hotkey, self.netuid, tao)
 
     def remove_stake(self, alpha: float) -> None:
         """Remove alpha of the coldkey from the hotkey, and sell it for TAO."""
-        chain_utils.remove_stake(self.substrate, self._required_coldkey("stake"), self.hotkey, self.netuid, alpha)
+        stake.remove_stake(self.substrate, self._required_coldkey("stake"), self.hotkey, self.netuid, alpha)
 
     def _required_coldkey(self, task: str) -> KeypairLike:
         if self._coldkey is None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, TypeVar
 from mycelium.errors import ChainConnectionError, ChainError
 
 if TYPE_CHECKING:
-    from mycelium.chain.interface import Block
+    from mycelium.connection import Block
 
 logger = logging.getLogger("mycelium")
 

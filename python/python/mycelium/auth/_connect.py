@@ -1,0 +1,66 @@
+"""Encrypted connections to miners."""
+
+from typing import Any
+
+import httpx
+
+from mycelium.auth._stake import HasNeurons, HasNodes, stakes
+from mycelium.auth.client import EncryptedFiber
+from mycelium.errors import InsufficientStakeError, NotRegisteredError
+from mycelium.keypair import KeypairLike, Wallet
+
+
+def connect(  # noqa: PLR0913
+    keypair: KeypairLike | Wallet,
+    server_address: str,
+    receiver: str,
+    *,
+    metagraph: HasNodes | HasNeurons | None = None,
+    min_stake: float = 0.0,
+    min_version: int = 2,
+    **options: Any,  # noqa: ANN401
+) -> httpx.Client:
+    """Return a client whose requests to one miner are signed and encrypted.
+
+    Both sides prove their hotkeys when the first request is sent. The miner checks the registration and stake of
+    `keypair`. With a `metagraph`, this function checks those of `receiver`. In version 2 of the protocol, the responses
+    are encrypted too. Miners that run Fiber speak version 1: `min_version=1` accepts them, without a proof.
+    `options` are those of `httpx.Client`.
+    """
+    auth = _checked(keypair, receiver, metagraph, min_stake, min_version)
+    return httpx.Client(base_url=server_address, auth=auth, **options)
+
+
+def connect_async(  # noqa: PLR0913
+    keypair: KeypairLike | Wallet,
+    server_address: str,
+    receiver: str,
+    *,
+    metagraph: HasNodes | HasNeurons | None = None,
+    min_stake: float = 0.0,
+    min_version: int = 2,
+    **options: Any,  # noqa: ANN401
+) -> httpx.AsyncClient:
+    """Return an asynchronous client. The arguments are those of `connect`."""
+    auth = _checked(keypair, receiver, metagraph, min_stake, min_version)
+    return httpx.AsyncClient(base_url=server_address, auth=auth, **options)
+
+
+def _checked(
+    keypair: KeypairLike | Wallet,
+    receiver: str,
+    metagraph: HasNodes | HasNeurons | None,
+    min_stake: float,
+    min_version: int,
+) -> EncryptedFiber:
+    if metagraph is not None:
+        stake = stakes(metagraph)(receiver)
+        if stake is None:
+            raise NotRegisteredError(f"receiver: hotkey {receiver} is not registered: read the current metagraph")
+        if stake < min_stake:
+            raise InsufficientStakeError(
+                f"receiver: hotkey {receiver} has a stake of {stake}, and the minimum is {min_stake}",
+                required=min_stake,
+                actual=stake,
+            )
+    return EncryptedFiber(keypair, receiver, min_version)
