@@ -12,7 +12,7 @@ import mycelium
 def test_deep_modules_load_on_first_use(first: str) -> None:
     program = f"""
 import sys, {first}
-assert "mycelium.chain.weights" not in sys.modules
+assert not {{"mycelium.weights", "mycelium.chain.weights", "pydantic"}} & sys.modules.keys()
 assert mycelium.chain.weights.set_weights is mycelium.set_weights
 assert mycelium.encrypted.miner.core.miner_constants.__name__ == "mycelium.encrypted.miner.core.miner_constants"
 assert mycelium.auth.shared.__name__ == "mycelium.auth.shared"

@@ -9,6 +9,8 @@ from mycelium.connection import HasUrl, own_connection
 from mycelium.errors import ArgumentError
 from mycelium.keypair import KeypairLike, Wallet
 
+__all__ = ["ip_to_int", "ip_version", "resolve_hostname_to_ip"]
+
 # The chain's number for TCP in Fiber's axons.
 _PROTOCOL = 4
 

@@ -13,14 +13,14 @@ from contextlib import closing
 from functools import partial
 from typing import Any, Literal, ParamSpec, SupportsIndex, TypeVar
 
-from mycelium import connection, store, weights
+from mycelium import connection, metagraph, store, weights
 from mycelium._native import CancelToken
 from mycelium._threads import DaemonPool
 from mycelium.chain import fetch_nodes
 from mycelium.chain.models import Node
 from mycelium.connection import Block, ChainValue, SubstrateInterface
 from mycelium.keypair import KeypairLike, Wallet
-from mycelium.models import Access, Author
+from mycelium.models import Access, Author, Metagraph
 from mycelium.weights import WeightsReceipt
 
 _Parameters = ParamSpec("_Parameters")
@@ -121,8 +121,12 @@ class Substrate:
         """Address of the first endpoint."""
         return self.blocking.url
 
+    async def metagraph(self, netuid: int | str, block: int | None = None) -> Metagraph:
+        """Read all neurons of a subnet, as `get_metagraph`."""
+        return await self._call(metagraph.get_metagraph, self.blocking, netuid, block)
+
     async def nodes(self, netuid: int | str, block: int | None = None) -> list[Node]:
-        """Return all nodes of a subnet, as `get_nodes_for_netuid`."""
+        """Return all nodes of a subnet, as Fiber's `get_nodes_for_netuid`."""
         return await self._call(fetch_nodes.get_nodes_for_netuid, self.blocking, netuid, block)
 
     async def set_weights(self, keypair: KeypairLike | Wallet, **arguments: Any) -> WeightsReceipt:  # noqa: ANN401

@@ -16,6 +16,17 @@ from mycelium.connection import ChainValue, HasUrl, own_connection
 from mycelium.errors import ArgumentError
 from mycelium.keypair import KeypairLike, Wallet
 
+__all__ = [
+    "CommitmentDataField",
+    "CommitmentDataFieldType",
+    "CommitmentQuery",
+    "RawCommitmentQuery",
+    "get_raw_commitment",
+    "publish_raw_commitment",
+    "query_commitment",
+    "set_commitment",
+]
+
 logger = logging.getLogger("mycelium.commitments")
 
 # The chain's limits.

@@ -1,5 +1,7 @@
 """Subnets: all neurons at one block, statistics, and changes since the last epoch."""
 
+import logging
+import threading
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -7,10 +9,11 @@ from functools import partial
 from mycelium import _arguments
 from mycelium.connection import HasUrl, SubstrateInterface, own_connection
 from mycelium.connection._following import PRUNED, read_each
-from mycelium.errors import ArgumentError, ChainError, SubnetNotFoundError
+from mycelium.errors import ArgumentError, ChainError, MyceliumError, SubnetNotFoundError
 from mycelium.models import Metagraph, Neuron
 
 __all__ = [
+    "LiveMetagraph",
     "Metagraph",
     "Neuron",
     "Performance",
@@ -23,6 +26,11 @@ __all__ = [
     "statistics",
     "validators",
 ]
+
+logger = logging.getLogger("mycelium.metagraph")
+
+# Seconds until the next attempt after a failed read: about one block of the public chain.
+_RETRY_INTERVAL = 15.0
 
 
 @dataclass(frozen=True)
@@ -78,6 +86,41 @@ def follow_metagraph(substrate: HasUrl, netuid: int | str) -> Iterator[Metagraph
     own, number = own_connection(substrate), _arguments.netuid(netuid)
     for _, metagraph in read_each(own.follow_blocks(), partial(read_metagraph, own, number)):
         yield metagraph
+
+
+class LiveMetagraph:
+    """Keeps the metagraph of a subnet current in a background thread, for servers that check their callers.
+
+    The constructor reads it once, and raises the errors of `get_metagraph`. Later failures are logged, and the last
+    metagraph stays. A forked process has no copy of the thread, so create the object in each worker.
+    """
+
+    def __init__(self, substrate: HasUrl, netuid: int | str, *, interval: float = 60.0) -> None:
+        """`interval` is the time between two reads in seconds."""
+        self._interval = _arguments.seconds("interval", interval)
+        self._substrate = own_connection(substrate)
+        self._closed = threading.Event()
+        self.current: Metagraph = get_metagraph(self._substrate, netuid)
+        """The last metagraph that was read."""
+        threading.Thread(target=self._refresh, name="mycelium-metagraph", daemon=True).start()
+
+    def by_hotkey(self, hotkey: str) -> Neuron | None:
+        """Find the neuron with this hotkey in the current metagraph."""
+        return self.current.by_hotkey(hotkey)
+
+    def close(self) -> None:
+        """End the thread after the read that is in progress."""
+        self._closed.set()
+
+    def _refresh(self) -> None:
+        netuid, wait = self.current.netuid, self._interval
+        while not self._closed.wait(wait):
+            try:
+                self.current = get_metagraph(self._substrate, netuid)
+                wait = self._interval
+            except MyceliumError as error:  # noqa: PERF203
+                logger.error("cannot read the metagraph of subnet %s, the old one stays: %s", netuid, error)
+                wait = min(self._interval, _RETRY_INTERVAL)
 
 
 def _unless_pruned(substrate: SubstrateInterface, netuid: int, block_hash: str) -> Metagraph | None:

@@ -15,6 +15,51 @@ from mycelium import _native
 from mycelium._conversions import MatrixConversions, NeuronTable
 from mycelium.keypair import KeypairType
 
+__all__ = [
+    "Access",
+    "Author",
+    "Axon",
+    "Balance",
+    "ChainStatus",
+    "CommitStatus",
+    "Commitment",
+    "CommitmentField",
+    "Commitments",
+    "Consensus",
+    "Election",
+    "ElectionWeight",
+    "Event",
+    "GroupStatus",
+    "Hyperparameters",
+    "Identities",
+    "MatrixRow",
+    "MatrixValue",
+    "MechanismStatus",
+    "Metagraph",
+    "Neuron",
+    "NewBlock",
+    "RankedMember",
+    "RawMatrix",
+    "RegisteredNode",
+    "RegistryChange",
+    "RegistryEntry",
+    "RegistrySnapshot",
+    "RegistryStatus",
+    "RevealedCommitment",
+    "RevealedCommitments",
+    "SenderVerification",
+    "Signature",
+    "Signer",
+    "SignerStatus",
+    "Status",
+    "StoreLimits",
+    "Submission",
+    "Validator",
+    "ValueProof",
+    "Verification",
+    "WalletStatus",
+]
+
 
 class _Response(BaseModel):
     model_config = ConfigDict(frozen=True)
@@ -500,8 +545,8 @@ class MatrixRow(_Response):
         return {value.uid: value.value / total for value in self.values if total}
 
 
-class Matrix(MatrixConversions, _Response):
-    """Weights or bonds of a subnet at one block."""
+class RawMatrix(MatrixConversions, _Response):
+    """Weights or bonds of a subnet at one block, with the values that the chain stores."""
 
     netuid: int
     mechanism: int

@@ -3,20 +3,23 @@
 The results are the classes of `mycelium.models`.
 """
 
+# ruff: noqa: F401
 import json
 import os
 import time
 import uuid
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Literal, TypeVar
+from typing import TYPE_CHECKING, Literal, TypeVar
 from urllib.parse import quote
 
 from pydantic import Field, ValidationError
 
 from mycelium import _arguments, _pod, _scores
+from mycelium._conversions import MatrixConversions, NeuronTable
 from mycelium._native import SidecarClient
 from mycelium.errors import ArgumentError, SidecarError, SidecarUnavailableError
+from mycelium.keypair import KeypairType
 from mycelium.models import *  # noqa: F403  # Programs import the models from here too.
 from mycelium.models import (
     Access,
@@ -27,9 +30,9 @@ from mycelium.models import (
     Event,
     Hyperparameters,
     Identities,
-    Matrix,
     Metagraph,
     NewBlock,
+    RawMatrix,
     RegisteredNode,
     RegistryChange,
     RegistrySnapshot,
@@ -44,6 +47,12 @@ from mycelium.models import (
     Verification,
     _Response,
 )
+
+# Programs and pickles use this name. Type checkers need the assignment, and griffe needs the import.
+if TYPE_CHECKING:
+    Matrix = RawMatrix
+else:
+    from mycelium.models import RawMatrix as Matrix
 
 _Body = TypeVar("_Body", bound="_Response")
 
@@ -158,13 +167,13 @@ class Sidecar:
             if name in _EVENTS:
                 yield _read(_EVENTS[name], data)
 
-    def weights(self, mechanism: int = 0, uid: int | None = None, block: int | None = None) -> Matrix:
+    def weights(self, mechanism: int = 0, uid: int | None = None, block: int | None = None) -> RawMatrix:
         """Read the weights that validators have set, or those of one `uid`, now or at a `block`."""
-        return self._get(Matrix, "/v1/weights", mechanism=mechanism, uid=uid, block=block)
+        return self._get(RawMatrix, "/v1/weights", mechanism=mechanism, uid=uid, block=block)
 
-    def bonds(self, mechanism: int = 0, uid: int | None = None, block: int | None = None) -> Matrix:
+    def bonds(self, mechanism: int = 0, uid: int | None = None, block: int | None = None) -> RawMatrix:
         """Read the bonds between validators and miners, or those of one `uid`, now or at a `block`."""
-        return self._get(Matrix, "/v1/bonds", mechanism=mechanism, uid=uid, block=block)
+        return self._get(RawMatrix, "/v1/bonds", mechanism=mechanism, uid=uid, block=block)
 
     def hyperparameters(self, block: int | None = None) -> Hyperparameters:
         """Read the hyperparameters of the subnet, now or at a `block`."""

@@ -42,6 +42,18 @@ from mycelium.keypair import KeypairLike, Wallet, hotkey_of, sign
 from mycelium.metagraph import read_metagraph
 from mycelium.models import Neuron
 
+__all__ = [
+    "Matrix",
+    "Wait",
+    "WeightsReceipt",
+    "get_bonds",
+    "get_weights",
+    "normalize",
+    "set_weights",
+    "to_u16",
+    "validate_weights",
+]
+
 logger = logging.getLogger("mycelium.weights")
 
 # Event after which a call returns: a node accepted the extrinsic, a block contains it, or a final block does.

@@ -1,4 +1,4 @@
-"""Finds the stake of a hotkey in both classes with the name `Metagraph`."""
+"""Finds the stake of a hotkey in a metagraph of this package or of Fiber."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
@@ -17,7 +17,7 @@ class _Neuron(Protocol):
 
 
 class HasNodes(Protocol):
-    """An object with the registered nodes by hotkey, such as `mycelium.chain.metagraph.Metagraph`."""
+    """An object with the registered nodes by hotkey, such as Fiber's `Metagraph`."""
 
     @property
     def nodes(self) -> Mapping[str, _Node]:
@@ -26,7 +26,7 @@ class HasNodes(Protocol):
 
 
 class HasNeurons(Protocol):
-    """The neurons of one block, such as the result of `get_metagraph`."""
+    """The neurons of a subnet, such as a `LiveMetagraph` or the result of `get_metagraph`."""
 
     def by_hotkey(self, hotkey: str, /) -> _Neuron | None:
         """Find the neuron with this hotkey."""
@@ -41,6 +41,6 @@ def stakes(metagraph: HasNodes | HasNeurons) -> Callable[[str], float | None]:
     if hasattr(given, "by_hotkey"):
         return lambda hotkey: None if (neuron := given.by_hotkey(hotkey)) is None else neuron.total_stake
     raise ArgumentError(
-        f"metagraph: `{type(metagraph).__name__}` is not a metagraph: use `mycelium.chain.metagraph.Metagraph`, or the "
+        f"metagraph: `{type(metagraph).__name__}` is not a metagraph: use `mycelium.metagraph.LiveMetagraph`, or the "
         "result of `get_metagraph`"
     )

@@ -75,8 +75,8 @@ class Verifier:
 
     Args:
         keypair: Keypair of the own hotkey, or a wallet.
-        metagraph: `mycelium.chain.metagraph.Metagraph`, or another object whose attribute `nodes` contains the
-            registered nodes by hotkey. The result of `get_metagraph` works too, but it stays at its block.
+        metagraph: `mycelium.metagraph.LiveMetagraph`, or an object whose attribute `nodes` contains the registered
+            nodes by hotkey, as in Fiber. The result of `get_metagraph` works too, but it stays at its block.
         min_stake: Minimum stake weight of a sender, in alpha.
         max_age: Maximum age of a `btauth/1` request in seconds.
         accept_unbound: Whether to accept `btauth/1` requests that name no receiver.

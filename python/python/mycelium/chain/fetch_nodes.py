@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from mycelium.chain.models import Node
     from mycelium.metagraph import get_neurons, read_metagraph
 
-__all__ = ["get_neurons", "get_nodes_for_netuid", "get_substrate"]
+__all__ = ["HasUrl", "get_neurons", "get_nodes_for_netuid", "get_substrate"]
 
 # Models take time to load, and most programs read nodes only.
 _MODULES = {

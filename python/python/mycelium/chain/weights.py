@@ -1,14 +1,37 @@
 """Fiber's functions for weights. The other names are those of `mycelium.weights`."""
 
+# ruff: noqa: F401
 import warnings
 from collections.abc import Sequence
-from functools import partial
 
-from mycelium import _arguments
+from mycelium import _arguments, constants
+from mycelium._conversions import MatrixConversions
+from mycelium._pod_keypair import PodKeypair, public_error
+from mycelium._weights_record import WeightsRecord
 from mycelium.chain.chain_utils import query_substrate
-from mycelium.connection import HasUrl, own_connection
-from mycelium.errors import ArgumentError, ExtrinsicError, MyceliumError
-from mycelium.keypair import KeypairLike, Wallet
+from mycelium.connection import HasUrl, StorageKey, SubstrateInterface, own_connection
+from mycelium.errors import (
+    ArgumentError,
+    ChainConnectionError,
+    ChainError,
+    ChainTimeoutError,
+    ExtrinsicError,
+    InsufficientStakeError,
+    InvalidWeightsError,
+    MyceliumError,
+    NotRegisteredError,
+    NoValidatorPermitError,
+    OutcomeUnknownError,
+    SidecarError,
+    SignerError,
+    SubnetNotFoundError,
+    WeightsError,
+    WeightsTooSoonError,
+    WeightsVersionError,
+)
+from mycelium.keypair import KeypairLike, Wallet, hotkey_of, sign
+from mycelium.metagraph import read_metagraph
+from mycelium.models import Neuron
 from mycelium.weights import *  # noqa: F403
 from mycelium.weights import Wait, _no_subnet, logger, set_weights
 from mycelium.weights import _normalize_and_quantize_weights as _normalize_and_quantize_weights  # noqa: PLC0414
@@ -32,16 +55,8 @@ def set_node_weights(  # noqa: PLR0913, PLR0917
     """
     if max_attempts is not None:
         warnings.warn("max_attempts has no effect since Fiber 2.2.0: leave it out", DeprecationWarning, stacklevel=2)
-    weights, wait = _by_uid(node_ids, node_weights), _wait(wait_for_inclusion, wait_for_finalization)
-    try:
-        receipt = set_weights(
-            keypair, netuid=netuid, weights=weights, url=substrate, version_key=version_key, wait=wait
-        )
-    except MyceliumError as error:
-        logger.error("weights of subnet %s were not set: %s", netuid, error)
-        return False
-    logger.info("weights of subnet %s were set by %s in block %s", netuid, receipt.method, receipt.block)
-    return True
+    waits = (wait_for_inclusion, wait_for_finalization)
+    return _set_weights(substrate, keypair, node_ids, node_weights, netuid, version_key, *waits)
 
 
 def _by_uid(node_ids: Sequence[int], node_weights: Sequence[float]) -> dict[int, float]:
@@ -97,10 +112,19 @@ def _set_weights(  # noqa: PLR0913, PLR0917
     wait_for_inclusion: bool = False,
     wait_for_finalization: bool = False,
 ) -> bool:
-    """Set weights, directly or with commit-reveal, as the subnet requires."""
-    waits = {"wait_for_inclusion": wait_for_inclusion, "wait_for_finalization": wait_for_finalization}
-    send = partial(set_node_weights, substrate, keypair, node_ids, node_weights, netuid, 0, version_key)
-    return send(**waits)
+    """Call `_send_weights_to_chain`, and log the reason of a failure."""
+    # As in Fiber, lists that do not match raise an error.
+    _by_uid(node_ids, node_weights)
+    waits = (wait_for_inclusion, wait_for_finalization)
+    try:
+        is_set, message = _send_weights_to_chain(
+            substrate, keypair, node_ids, node_weights, netuid, version_key, *waits
+        )
+    except MyceliumError as error:
+        is_set, message = False, str(error)
+    if not is_set:
+        logger.error("weights of subnet %s were not set: %s", netuid, message)
+    return is_set
 
 
 _set_weights_without_commit_reveal = _set_weights
@@ -124,9 +148,12 @@ def _send_weights_to_chain(  # noqa: PLR0913, PLR0917
     """Set weights. Returns whether the chain accepts them, and a message."""
     weights, wait = _by_uid(node_ids, node_weights), _wait(wait_for_inclusion, wait_for_finalization)
     try:
-        set_weights(keypair, netuid=netuid, weights=weights, url=substrate, version_key=version_key, wait=wait)
+        receipt = set_weights(
+            keypair, netuid=netuid, weights=weights, url=substrate, version_key=version_key, wait=wait
+        )
     except ExtrinsicError as error:
         return False, str(error)
+    logger.info("weights of subnet %s were set by %s in block %s", netuid, receipt.method, receipt.block)
     return True, _NOT_WAITING if wait == "none" else "Successfully set weights."
 
 

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any
 from mycelium.connection.results import ChainValue
 from mycelium.errors import ChainError
 
+__all__ = ["ExtrinsicReceipt"]
+
 if TYPE_CHECKING:
     from mycelium.connection import SubstrateInterface
 

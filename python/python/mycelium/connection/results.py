@@ -14,6 +14,8 @@ from typing import Any, cast
 
 from mycelium.errors import ArgumentError
 
+__all__ = ["ChainValue", "QueryMapResult", "StorageKey", "as_builtin", "storage_value"]
+
 
 def _unwrap(value: object) -> Any:  # noqa: ANN401
     return value.value if isinstance(value, ChainValue) else value
