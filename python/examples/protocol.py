@@ -5,7 +5,7 @@ import sys
 
 from pydantic import BaseModel
 
-from mycelium.sidecar import Status
+from mycelium.models import Status
 
 PATH = "/squares"
 

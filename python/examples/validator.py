@@ -13,8 +13,9 @@ from protocol import PATH, Numbers, exit_on_public_chain, exit_on_sigterm
 from pydantic import BaseModel, Field, ValidationError
 
 from mycelium.errors import MyceliumError, StoreError
+from mycelium.metagraph import Metagraph, Neuron
 from mycelium.scores import ScoreTable, proportional
-from mycelium.sidecar import Metagraph, Neuron, Sidecar
+from mycelium.sidecar import Sidecar
 from mycelium.store import Store
 
 INTERVAL_S = float(os.environ.get("INTERVAL_S", "12"))

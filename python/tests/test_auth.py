@@ -361,5 +361,5 @@ def test_examples_of_the_documentation(
     finally:
         server.should_exit = True
         thread.join()
-        miner["metagraph"].shutdown()
+        miner["metagraph"].close()
     assert capsys.readouterr().out.count("'answer': 'why'") == 4
