@@ -269,5 +269,5 @@ def test_pod_without_a_wallet_publishes_prometheus_and_any_commitment(
         "SubtensorModule", "set_weights", {"netuid": 1, "dests": [2], "weights": [1], "version_key": 0}
     )
     body = {"call": b64encode(call.data).decode(), "name": "SubtensorModule.serve_prometheus"}
-    with pytest.raises(SidecarError, match="is encoded as SubtensorModule.set_weights"):
+    with pytest.raises(SidecarError, match=r"is encoded as SubtensorModule\.set_weights"):
         Sidecar()._submit("/v1/wallet/calls", body, None, "finalization", 60)

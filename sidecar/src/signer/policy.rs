@@ -135,7 +135,7 @@ impl CallKind {
         match name {
             "set_weights" | "set_mechanism_weights" => Some(Self::SetWeights),
             "commit_timelocked_weights" | "commit_timelocked_mechanism_weights" => Some(Self::CommitWeights),
-            "serve_axon" => Some(Self::ServeAxon),
+            "serve_axon" | "serve_prometheus" => Some(Self::ServeAxon),
             "set_commitment" => Some(Self::SetCommitment),
             _ => None,
         }
