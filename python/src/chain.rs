@@ -388,3 +388,9 @@ impl ChainHeads {
         Ok(next.map(|head| (head.number, head.hash.to_string())))
     }
 }
+
+/// The address for the name of a network, and any other text without the white space around it.
+#[pyfunction]
+pub(crate) fn endpoint_url(text: &str) -> String {
+    Endpoint::from(text).url().to_owned()
+}

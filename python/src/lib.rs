@@ -31,7 +31,7 @@ mod _native {
         offer_key, plain_headers,
     };
     #[pymodule_export]
-    use crate::chain::{ChainClient, ChainHeads};
+    use crate::chain::{ChainClient, ChainHeads, endpoint_url};
     #[pymodule_export]
     use crate::extrinsic::UnsignedExtrinsic;
     #[pymodule_export]

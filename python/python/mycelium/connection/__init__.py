@@ -16,7 +16,7 @@ from typing import Any, Protocol
 from weakref import WeakValueDictionary
 
 from mycelium import _arguments, constants
-from mycelium._native import ChainClient
+from mycelium._native import ChainClient, endpoint_url
 from mycelium._pod import in_pod, shown_address
 from mycelium._turns import turn_of_call
 from mycelium.connection import _nested_json
@@ -140,7 +140,7 @@ class SubstrateInterface:
             raise ArgumentError(f"{min(unknown)}: SubstrateInterface has no such option")
         if isinstance(fallback_urls, str) or not isinstance(fallback_urls, Iterable):
             raise ArgumentError(f"fallback_urls: `{fallback_urls}` is not a list: use a list of addresses")
-        self._urls = tuple(_endpoint(_arguments.text("url", address)) for address in (url, *fallback_urls))
+        self._urls = tuple(endpoint_url(_arguments.text("url", address)) for address in (url, *fallback_urls))
         self._timeout = _arguments.seconds("timeout", timeout)
         self._shared: _SharedClient | None = self._share()
         self._request_ids = itertools.count(1)
@@ -587,18 +587,12 @@ def get_substrate(
     return SubstrateInterface(endpoint, connect=not in_pod(), timeout=timeout, fallback_urls=fallback_addresses)
 
 
-def _endpoint(text: str) -> str:
-    """Return the address for a network name, and any other text without the white space around it."""
-    text = text.strip()
-    return constants.SUBTENSOR_NETWORK_TO_SUBTENSOR_ADDRESS.get(text, text)
-
-
 def _get_chain_endpoint(subtensor_network: str | None, subtensor_address: str | None) -> str:
     if subtensor_network is None and subtensor_address is None:
         raise ArgumentError("subtensor_network and subtensor_address cannot both be None")
     if subtensor_address is not None:
         return subtensor_address
-    endpoint = _endpoint(str(subtensor_network))
+    endpoint = endpoint_url(str(subtensor_network))
     if "://" not in endpoint:
         known = ", ".join(constants.SUBTENSOR_NETWORK_TO_SUBTENSOR_ADDRESS)
         raise ArgumentError(f"Unrecognized chain network: {subtensor_network}: use {known}, or an address")
