@@ -1,12 +1,13 @@
 """A metagraph that stays current."""
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from mycelium.connection import get_substrate
+from mycelium.connection import SubstrateInterface, get_substrate
 from mycelium.errors import ArgumentError, SubnetNotFoundError
 from mycelium.metagraph import LiveMetagraph, Metagraph
 from processes import ALICE, NETUID, Devchain, until
@@ -29,6 +30,17 @@ def test_metagraph_stays_current_and_outlives_an_outage(tmp_path: Path, caplog: 
             chain.start()
             until("a read after the outage", lambda: live.current is not last or None)
         until("the end of the thread", lambda: not thread.is_alive() or None)
+
+
+def test_start_waits_for_the_end_of_an_outage(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with Devchain(tmp_path) as chain, ThreadPoolExecutor(1) as pool:
+        chain.stop()
+        substrate = SubstrateInterface(chain.url, connect=False, timeout=1)
+        starting = pool.submit(LiveMetagraph, substrate, NETUID, interval=0.1)
+        until("a failed read", lambda: "cannot read the metagraph" in caplog.text or starting.done() or None)
+        chain.start()
+        with closing(starting.result()) as live:
+            assert live.by_hotkey(ALICE) is not None
 
 
 def test_wrong_arguments_raise_at_the_start(chain: Devchain) -> None:

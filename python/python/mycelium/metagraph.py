@@ -2,6 +2,7 @@
 
 import logging
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -9,7 +10,7 @@ from functools import partial
 from mycelium import _arguments
 from mycelium.connection import HasUrl, SubstrateInterface, own_connection
 from mycelium.connection._following import PRUNED, read_each
-from mycelium.errors import ArgumentError, ChainError, MyceliumError, SubnetNotFoundError
+from mycelium.errors import ArgumentError, ChainConnectionError, ChainError, MyceliumError, SubnetNotFoundError
 from mycelium.models import Metagraph, Neuron
 
 __all__ = [
@@ -91,8 +92,9 @@ def follow_metagraph(substrate: HasUrl, netuid: int | str) -> Iterator[Metagraph
 class LiveMetagraph:
     """Keeps the metagraph of a subnet current in a background thread, for servers that check their callers.
 
-    The constructor reads it once, and raises the errors of `get_metagraph`. Later failures are logged, and the last
-    metagraph stays. A forked process has no copy of the thread, so create the object in each worker.
+    The constructor waits until the chain can be reached, and raises the other errors of `get_metagraph`. Later failures
+    are logged, and the last metagraph stays. A forked process has no copy of the thread, so create the object in each
+    worker.
     """
 
     def __init__(self, substrate: HasUrl, netuid: int | str, *, interval: float = 60.0) -> None:
@@ -100,7 +102,7 @@ class LiveMetagraph:
         self._interval = _arguments.seconds("interval", interval)
         self._substrate = own_connection(substrate)
         self._closed = threading.Event()
-        self.current: Metagraph = get_metagraph(self._substrate, netuid)
+        self.current: Metagraph = self._first(netuid)
         """The last metagraph that was read."""
         threading.Thread(target=self._refresh, name="mycelium-metagraph", daemon=True).start()
 
@@ -111,6 +113,14 @@ class LiveMetagraph:
     def close(self) -> None:
         """End the thread after the read that is in progress."""
         self._closed.set()
+
+    def _first(self, netuid: int | str) -> Metagraph:
+        while True:
+            try:
+                return get_metagraph(self._substrate, netuid)
+            except ChainConnectionError as error:  # noqa: PERF203
+                logger.error("cannot read the metagraph of subnet %s, and will try again: %s", netuid, error)
+                time.sleep(min(self._interval, _RETRY_INTERVAL))
 
     def _refresh(self) -> None:
         netuid, wait = self.current.netuid, self._interval
