@@ -4,7 +4,7 @@
 
 mod follower;
 mod long;
-mod registry;
+pub(crate) mod registry;
 
 use std::thread;
 
@@ -12,19 +12,19 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use self::follower::{CRASHES, Follower, IDLES, POD, WORKS, together};
-use self::registry::{Registry, release};
+use self::registry::Registry;
 
 #[test]
 #[ignore = "needs a cluster"]
 fn good_release_stays_and_bad_ones_are_rolled_back() -> Result<()> {
     const TEMPO: u64 = 16;
-    let registry = Registry::start()?;
+    let registry = Registry::start(false)?;
     let good = || {
         // Only the version key can start a check in time.
         let follower = Follower::start(&registry, "good", TEMPO, json!({ "versions": "^1", "intervalSeconds": 3600 }))?;
         follower.until_reason("AsExpected")?;
-        release(&follower.repository, "2.0.0", CRASHES)?;
-        let digest = release(&follower.repository, "v1.1.0", &format!("{WORKS}# 1.1"))?;
+        follower.repository.release("2.0.0", CRASHES)?;
+        let digest = follower.repository.release("v1.1.0", &format!("{WORKS}# 1.1"))?;
         follower.raise_version_key()?;
         follower.until_weights_of(&digest)?;
         follower.until_reason("AsExpected")?;

@@ -28,6 +28,8 @@ const CHAIN_PORT: u16 = 9944;
 /// Port of the chain if a gateway has [`CHAIN_PORT`].
 const LIMITED_PORT: u16 = 9945;
 const MINER_PORT: u16 = 8091;
+/// Blocks in an epoch of [`Chain::Public`].
+pub(super) const PUBLIC_TEMPO: u64 = 10;
 
 /// Solves the task of `e2e/subnet/v11`. One process stands for the miners of all subnets, which belong to other people.
 const MINER: &str = "
@@ -93,7 +95,7 @@ impl Fleet {
         let (block_time, port, rules) = match kind {
             Chain::Fast => ("1s", CHAIN_PORT, json!({})),
             Chain::Public => {
-                ("12s", LIMITED_PORT, json!({ "tempo": 10, "commit_reveal": true, "weights_rate_limit": 2 }))
+                ("12s", LIMITED_PORT, json!({ "tempo": PUBLIC_TEMPO, "commit_reveal": true, "weights_rate_limit": 2 }))
             }
         };
         let subnets =
@@ -136,7 +138,7 @@ impl Fleet {
         }
     }
 
-    fn endpoint(&self) -> String {
+    pub(super) fn endpoint(&self) -> String {
         format!("ws://{}:{CHAIN_PORT}", self.machines.cluster.addresses().link_inside())
     }
 
@@ -191,9 +193,14 @@ impl Fleet {
     }
 
     /// Waits until `check` succeeds. Fails at once if the observer finds a broken rule.
-    pub(super) fn until<T>(&self, what: &str, mut check: impl FnMut() -> Result<T>) -> Result<T> {
+    pub(super) fn until<T>(&self, what: &str, check: impl FnMut() -> Result<T>) -> Result<T> {
+        self.within(TIMEOUT, what, check)
+    }
+
+    /// Like [`Self::until`], for a step that takes several epochs.
+    pub(super) fn within<T>(&self, time: Duration, what: &str, mut check: impl FnMut() -> Result<T>) -> Result<T> {
         self.say(&format!("waiting for {what}"));
-        wait_until(TIMEOUT, what, || match self.look() {
+        wait_until(time, what, || match self.look() {
             Ok(()) => check().map(Ok),
             Err(broken) => Ok(Err(broken)),
         })?

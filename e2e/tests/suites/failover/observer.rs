@@ -52,7 +52,12 @@ impl Pod {
 
     /// The status of the sidecar.
     pub(super) fn status(&self) -> Result<Value> {
-        let url = format!("http://{}:{HTTP_PORT}/v1/status", self.address);
+        self.get("/v1/status")
+    }
+
+    /// A response of the sidecar.
+    pub(super) fn get(&self, path: &str) -> Result<Value> {
+        let url = format!("http://{}:{HTTP_PORT}{path}", self.address);
         let status = command::run(Command::new("curl").args(["--silent", "--noproxy", "*", "--max-time", "1", &url]))?;
         Ok(serde_json::from_str(&status)?)
     }

@@ -3,10 +3,11 @@
 use std::thread;
 
 use anyhow::{Context as _, Result, ensure};
+use e2e::image::EXAMPLE;
 use e2e::wait::wait_until;
 use serde_json::{Value, json};
 
-use super::registry::{PASSWORD, Registry, USER, release};
+use super::registry::{Registry, Repository};
 use crate::wallet::subnet::{PATIENCE, Subnet};
 use crate::world::condition_of;
 
@@ -34,7 +35,7 @@ pub(super) const IDLES: &str = "import signal; signal.pause()";
 /// A validator that runs version 1.0.0 of its repository, and has set weights twice.
 pub(super) struct Follower {
     pub(super) subnet: Subnet,
-    pub(super) repository: String,
+    pub(super) repository: Repository,
     pub(super) digest: String,
     spec: Value,
 }
@@ -46,13 +47,11 @@ impl Follower {
     }
 
     pub(super) fn on(subnet: Subnet, registry: &Registry, mut updates: Value) -> Result<Self> {
-        let repository = registry.repository(subnet.name())?;
-        let digest = release(&repository, "1.0.0", WORKS)?;
-        let login = [("server", &*registry.address), ("username", USER), ("password", PASSWORD)];
-        let [server, user, password] = login.map(|(flag, value)| format!("--docker-{flag}={value}"));
-        subnet.run(&["create", "secret", "docker-registry", "login", &server, &user, &password])?;
+        let repository = registry.repository(subnet.name(), &format!("{}:{}", EXAMPLE.0, EXAMPLE.1))?;
+        let digest = repository.release("1.0.0", WORKS)?;
+        registry.create_login(&subnet.world.kubectl, subnet.name())?;
         updates["plainHttp"] = json!(true);
-        let container = json!({ "name": "main", "image": format!("{repository}:1.0.0") });
+        let container = json!({ "name": "main", "image": format!("{}:1.0.0", repository.name) });
         let mut pod = json!({ "containers": [container], "imagePullSecrets": [{ "name": "login" }] });
         crate::wallet::subnet::restrict(&mut pod);
         let signer = json!({ "policy": { "rates": { "weights": { "burst": 4, "everySeconds": 2 } } } });
@@ -97,7 +96,7 @@ impl Follower {
 
     /// Publishes a release that fails for `cause`. Returns the blocks of the last weights before it, and of the first ones after it.
     pub(super) fn survive(&self, tag: &str, program: &str, cause: &str) -> Result<(u64, u64)> {
-        let digest = release(&self.repository, tag, program)?;
+        let digest = self.repository.release(tag, program)?;
         self.until_rolled_back(&digest, cause)
     }
 

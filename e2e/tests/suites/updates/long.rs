@@ -1,13 +1,14 @@
 //! The cost of a bad release, on a chain with commit-reveal whose epochs are longer than the start of a pod.
 //!
 //! The chain has no rate limit. After a refusal, a sidecar paces its calls in seconds, and an extrinsic of this chain lives for only a few.
+//! `failover::releases` has the limit and the block time of the public chain.
 
 use anyhow::{Context as _, Result, bail};
 use e2e::wait::wait_until;
 use serde_json::{Value, json};
 
 use super::follower::{CRASHES, Follower, IDLES, VALIDATOR, WORKS, together};
-use super::registry::{Registry, release};
+use super::registry::Registry;
 use crate::wallet::subnet::{PATIENCE, Subnet};
 
 /// A minute and a quarter. The operator gives each pod at least a minute.
@@ -15,7 +16,7 @@ const TEMPO: u64 = 150;
 
 /// Epochs without weights after a release that crashes, one that sets no weights, and one whose commit the chain rejects.
 pub(crate) fn epochs_missed() -> Result<Vec<u32>> {
-    let registry = Registry::start()?;
+    let registry = Registry::start(false)?;
     let start = |name: &str| {
         let rules = json!({ "tempo": TEMPO, "weights_rate_limit": 1, "commit_reveal": true });
         let subnet = Subnet::start_with(name, &rules)?;
@@ -27,7 +28,7 @@ pub(crate) fn epochs_missed() -> Result<Vec<u32>> {
     };
     let rejected = || {
         let follower = start("rejected")?;
-        let digest = release(&follower.repository, "1.0.0", &WORKS.replace("version_key=9", "version_key=5"))?;
+        let digest = follower.repository.release("1.0.0", &WORKS.replace("version_key=9", "version_key=5"))?;
         let before = until_first_commit(&follower)?;
         // The sidecar would not commit weights that the subnet refuses already.
         follower.raise_version_key()?;

@@ -1,4 +1,4 @@
-//! Debian's registry, with a login, in the network of the local cluster.
+//! Debian's registry, with a login and optionally with TLS, in the network of the local cluster.
 
 use std::fs;
 use std::net::TcpStream;
@@ -9,57 +9,74 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use e2e::cluster::State;
 use e2e::cluster::daemon::{self, Daemon};
+use e2e::kubectl::Kubectl;
 use e2e::layout::Layout;
-use e2e::{command, image, packages, sha256_hex};
-use oci_client::client::{ClientConfig, ClientProtocol};
+use e2e::{command, packages, sha256_hex};
+use oci_client::client::{Certificate, CertificateEncoding, ClientConfig, ClientProtocol};
 use oci_client::manifest::{OCI_IMAGE_MEDIA_TYPE, OciManifest};
 use oci_client::secrets::RegistryAuth;
 use oci_client::{Client, Reference, RegistryOperation};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde_json::{Value, json};
 
 use crate::world::PATIENCE;
 
 const NAME: &str = "updates-registry";
 const PORT: u16 = 5000;
-pub(super) const USER: &str = "USER";
-pub(super) const PASSWORD: &str = "PASSWORD";
+const USER: &str = "USER";
+const PASSWORD: &str = "PASSWORD";
 /// The two as docker-registry stores them.
 const LOGIN: &str = "USER:$2a$05$QdNJJipZ5Dmu1n0L2RQAYuKoyKQoSSWSzxOvFFZ5AI9aBiQifeFNe\n";
 
 /// Stops at the end of the test.
-pub(super) struct Registry {
+pub(crate) struct Registry {
     layout: Layout,
     node: String,
     pub(super) address: String,
+    /// PEM file of the authority that has signed its certificate. `None` without TLS.
+    pub(crate) authority: Option<PathBuf>,
+}
+
+/// A repository whose tag `base` is the image from which releases are made.
+pub(crate) struct Repository {
+    pub(crate) name: String,
+    authority: Option<PathBuf>,
 }
 
 impl Registry {
-    pub(super) fn start() -> Result<Self> {
+    pub(crate) fn start(tls: bool) -> Result<Self> {
         let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?;
         let state = State::load(&layout)?.context("this test needs the local cluster: run `make up CLUSTER=local`")?;
-        let address = format!("{}:{PORT}", state.addresses()?.gateway());
-        let settings = layout.registries().join(&address);
-        fs::create_dir_all(&settings)?;
-        fs::write(
-            settings.join("hosts.toml"),
-            format!("server = \"http://{address}\"\n[host.\"http://{address}\"]\n"),
-        )?;
-
+        let host = state.addresses()?.gateway();
+        let address = format!("{host}:{PORT}");
         let folder = layout.cluster().join(NAME);
         fs::create_dir_all(&folder)?;
         fs::write(folder.join("htpasswd"), LOGIN)?;
-        let config = json!({
+        let mut config = json!({
             "version": 0.1,
             "storage": { "filesystem": { "rootdirectory": folder.join("storage") } },
             "http": { "addr": address },
             "auth": { "htpasswd": { "realm": "registry", "path": folder.join("htpasswd") } },
         });
+
+        let authority = tls.then(|| folder.join("ca.crt"));
+        let url = format!("{}://{address}", if tls { "https" } else { "http" });
+        let mut hosts = format!("server = \"{url}\"\n[host.\"{url}\"]\n");
+        if let Some(authority) = &authority {
+            let files = [authority.clone(), folder.join("tls.crt"), folder.join("tls.key")];
+            files.iter().zip(certify(&host.to_string())?).try_for_each(|(file, pem)| fs::write(file, pem))?;
+            config["http"]["tls"] = json!({ "certificate": files[1], "key": files[2] });
+            hosts = format!("{hosts}ca = \"{}\"\n", authority.display());
+        }
+        let settings = layout.registries().join(&address);
+        fs::create_dir_all(&settings)?;
+        fs::write(settings.join("hosts.toml"), hosts)?;
         fs::write(folder.join("config.json"), config.to_string())?;
         let program = packages::unpacked("docker-registry", "docker-registry")?;
         let server =
             Daemon::new(NAME, program, &layout.cluster().join("network")).arg("serve").arg(folder.join("config.json"));
         let node = state.node_names().into_iter().next().context("the cluster has no node")?;
-        let registry = Self { layout, node, address };
+        let registry = Self { layout, node, address, authority };
         registry.stop();
         let daemons = daemon::Registry::new(&registry.layout);
         daemons.start(&server)?;
@@ -73,14 +90,25 @@ impl Registry {
         daemon::Registry::new(&self.layout).stop(NAME, Duration::from_secs(5));
     }
 
-    /// Creates a repository whose tag `base` is the example image, and returns its name.
-    pub(super) fn repository(&self, name: &str) -> Result<String> {
-        let (repository, (example, tag)) = (format!("{}/{name}", self.address), image::EXAMPLE);
+    /// Creates the pull secret `login`.
+    pub(crate) fn create_login(&self, kubectl: &Kubectl, namespace: &str) -> Result<()> {
+        let login = [("server", &*self.address), ("username", USER), ("password", PASSWORD)];
+        let [server, user, password] = login.map(|(flag, value)| format!("--docker-{flag}={value}"));
+        let create = ["--namespace", namespace, "create", "secret", "docker-registry", "login"];
+        kubectl.run(&[&create[..], &[&server, &user, &password]].concat()).map(drop)
+    }
+
+    /// Creates a repository from an image that the cluster has.
+    pub(crate) fn repository(&self, name: &str, image: &str) -> Result<Repository> {
+        let name = format!("{}/{name}", self.address);
         let mut ctr = Command::new("ctr");
         ctr.arg("--address").arg(self.layout.containerd_socket(&self.node));
-        ctr.args(["--namespace=k8s.io", "images", "push", "--plain-http", &format!("--user={USER}:{PASSWORD}")]);
-        command::run(ctr.args([format!("{repository}:base"), format!("docker.io/{example}:{tag}")]))?;
-        Ok(repository)
+        ctr.args(["--namespace=k8s.io", "images", "push", &format!("--user={USER}:{PASSWORD}")]);
+        ctr.arg(
+            self.authority.as_ref().map_or("--plain-http".into(), |file| format!("--tlscacert={}", file.display())),
+        );
+        command::run(ctr.args([format!("{name}:base"), format!("docker.io/{image}")]))?;
+        Ok(Repository { name, authority: self.authority.clone() })
     }
 }
 
@@ -90,26 +118,45 @@ impl Drop for Registry {
     }
 }
 
-/// Publishes an image that runs a Python program, and returns its digest.
-pub(super) fn release(repository: &str, tag: &str, program: &str) -> Result<String> {
-    let client = Client::try_from(ClientConfig { protocol: ClientProtocol::Http, ..ClientConfig::default() })?;
-    let auth = RegistryAuth::Basic(USER.into(), PASSWORD.into());
-    let (base, release): (Reference, Reference) =
-        (format!("{repository}:base").parse()?, format!("{repository}:{tag}").parse()?);
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let (mut manifest, _, config) = client.pull_manifest_and_config(&base, &auth).await?;
-        let mut config: Value = serde_json::from_str(&config)?;
-        config["config"]["Cmd"] = json!(["-c", program]);
-        // The kubelet reports an image that several repositories have under any of their names.
-        config["config"]["Labels"] = json!({ "repository": repository });
-        let config = config.to_string();
-        (manifest.config.digest, manifest.config.size) =
-            (format!("sha256:{}", sha256_hex(&config)), config.len().try_into()?);
-        client.auth(&release, &auth, RegistryOperation::Push).await?;
-        client.push_blob(&release, config.as_bytes(), &manifest.config.digest).await?;
-        let manifest = serde_json::to_vec(&OciManifest::Image(manifest))?;
-        let digest = format!("sha256:{}", sha256_hex(&manifest));
-        client.push_manifest_raw(&release, manifest, OCI_IMAGE_MEDIA_TYPE.parse()?).await?;
-        Ok(digest)
-    })
+/// A new authority, its certificate for `host`, and the key of that certificate, as PEM.
+fn certify(host: &str) -> Result<[String; 3]> {
+    let mut authority = CertificateParams::default();
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    authority.distinguished_name.push(DnType::CommonName, NAME);
+    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+    let key = KeyPair::generate()?;
+    let certificate = CertificateParams::new([host.to_owned()])?.signed_by(&key, &authority)?;
+    Ok([authority.pem(), certificate.pem(), key.serialize_pem()])
+}
+
+impl Repository {
+    /// Publishes an image that runs a Python program, and returns its digest.
+    pub(crate) fn release(&self, tag: &str, program: &str) -> Result<String> {
+        let mut config = ClientConfig { protocol: ClientProtocol::Http, ..ClientConfig::default() };
+        if let Some(authority) = &self.authority {
+            let authority = Certificate { encoding: CertificateEncoding::Pem, data: fs::read(authority)? };
+            config = ClientConfig { extra_root_certificates: vec![authority], ..ClientConfig::default() };
+        }
+        let client = Client::try_from(config)?;
+        let auth = RegistryAuth::Basic(USER.into(), PASSWORD.into());
+        let base: Reference = format!("{}:base", self.name).parse()?;
+        let release: Reference = format!("{}:{tag}", self.name).parse()?;
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let (mut manifest, _, config) = client.pull_manifest_and_config(&base, &auth).await?;
+            let mut config: Value = serde_json::from_str(&config)?;
+            config["config"]["Entrypoint"] = json!(["python3"]);
+            config["config"]["Cmd"] = json!(["-c", program]);
+            // The kubelet reports an image that several repositories have under any of their names.
+            config["config"]["Labels"] = json!({ "repository": self.name });
+            let config = config.to_string();
+            (manifest.config.digest, manifest.config.size) =
+                (format!("sha256:{}", sha256_hex(&config)), config.len().try_into()?);
+            client.auth(&release, &auth, RegistryOperation::Push).await?;
+            client.push_blob(&release, config.as_bytes(), &manifest.config.digest).await?;
+            let manifest = serde_json::to_vec(&OciManifest::Image(manifest))?;
+            let digest = format!("sha256:{}", sha256_hex(&manifest));
+            client.push_manifest_raw(&release, manifest, OCI_IMAGE_MEDIA_TYPE.parse()?).await?;
+            Ok(digest)
+        })
+    }
 }

@@ -36,7 +36,7 @@ pub(crate) fn restrict(pod: &mut Value) {
 
 /// A subnet that is removed at the end of the test.
 pub(crate) struct Subnet {
-    pub(super) world: World,
+    pub(crate) world: World,
     namespace: TestNamespace,
 }
 
