@@ -184,7 +184,7 @@ bench: ## Measure speed, memory and sizes (ONLY=prefix|store, RSS_MINUTES=60, KI
 	@$(MAKE) --no-print-directory measure PROFILE=release
 
 .PHONY: measure
-measure: build package
+measure: build package $(VENV)/.test
 	@# The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
 	@# The failover is measured on the cluster of the tests, next to that of `make up`.
 	@MYCELIUM_CLUSTER_NAME=mycelium-test MYCELIUM_NETWORK=$(or $(TEST_NETWORK),10.46.0.0/15) \

@@ -26,6 +26,8 @@ from processes import free_port, until
 
 ALICE, CHARLIE, FERDIE = map(Keypair.create_from_uri, ("//Alice", "//Charlie", "//Ferdie"))
 TEMPO = 30
+# Storage key of `SubtensorModule.LastUpdate` of subnet 1.
+LAST_UPDATE = "0x658faa385070e074c85bf6b568cf0555696e262a16e52255a69d8acd793541460100"
 
 # Each fault has one tempo, in turn.
 FAULTS: list[tuple[str, dict[str, Any]]] = [
@@ -40,6 +42,7 @@ FAULTS: list[tuple[str, dict[str, Any]]] = [
     ("finality_stall", {}),
     ("stall", {}),
     ("half_open", {"times": 2}),
+    ("late_beacon", {}),
 ]
 # A client that has met a limit stays slow for two minutes. So limits are rare, and only long runs have them.
 LIMITS: list[tuple[str, dict[str, Any]]] = [("rate_limit", {"times": 2}), ("storage_limit", {"times": 2})]
@@ -50,8 +53,9 @@ BLOCKS = int(os.environ.get("TEST_SOAK_BLOCKS", TEMPO * len(FAULTS)))
 class Subnet:
     """A chain with a full subnet, so that each registration removes a neuron."""
 
-    def __init__(self, chain: Devchain) -> None:
+    def __init__(self, chain: Devchain, *, commit_reveal: bool) -> None:
         self.chain = chain
+        self.commit_reveal = commit_reveal
 
     def make_blocks(self, count: int) -> None:
         """Make blocks without a request that a fault could break."""
@@ -90,13 +94,25 @@ class Subnet:
         yield
         self.chain.clear_faults()
 
+    def has_weights(self, epoch: int) -> bool:
+        """Whether the chain has the weights of the epoch, or their commit. Earlier commits must have been revealed."""
+        weights = self.read(self.chain.weights).get(0)
+        if not self.commit_reveal:
+            return bool(weights == {1: epoch, 2: 65535, 3: epoch})
+        # A registration removes the weight of its UID.
+        assert epoch < 3 or epoch - 2 <= max(weights.get(1, 0), weights.get(3, 0)) < epoch, (
+            f"{weights} in epoch {epoch}"
+        )
+        updates = bytes.fromhex(self.read(lambda: self.chain.rpc("state_getStorage", LAST_UPDATE))[2:])
+        # The list starts with its length, in one byte.
+        return int.from_bytes(updates[1:9], "little") // TEMPO == epoch
+
     def wait_for_weights(self, epoch: int) -> None:
         """Make a block for each extrinsic, and otherwise ever more slowly, until the weights of the epoch are set."""
-        expected = {1: epoch, 2: 65535, 3: epoch}
         for step in itertools.count():
             block = self.read(lambda: self.chain.block)
             assert block // TEMPO == epoch, f"epoch {epoch} has ended without weights"
-            if self.read(self.chain.weights).get(0) == expected:
+            if self.has_weights(epoch):
                 return
             deadline = time.monotonic() + min(0.2 * 1.5**step, 10)
             while time.monotonic() < deadline and not self.read(lambda: self.chain.rpc("author_pendingExtrinsics")):
@@ -131,7 +147,9 @@ def memory_mb() -> float:
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1e6
 
 
-def test_weights_arrive_in_each_tempo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("commit_reveal", [False, True], ids=["plain", "commit-reveal"])
+def test_weights_arrive_in_each_tempo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, commit_reveal: bool) -> None:
+    monkeypatch.setenv("MYCELIUM_LOCAL_CHAIN", "1")
     monkeypatch.setenv("MYCELIUM_STATE_DIR", str(tmp_path / "records"))
     monkeypatch.setattr(metagraph, "_INTERVAL", 2.0)
     monkeypatch.setattr(metagraph, "_RETRY_INTERVAL", 2.0)
@@ -139,13 +157,14 @@ def test_weights_arrive_in_each_tempo(tmp_path: Path, monkeypatch: pytest.Monkey
         chain = Devchain(
             neurons=4,
             # If all neurons are immune, a registration replaces the one with the lowest emission.
-            hyperparameters={"tempo": TEMPO, "max_uids": 4, "immunity_period": 65535, "weights_version": 5},
+            hyperparameters={"tempo": TEMPO, "max_uids": 4, "immunity_period": 65535, "weights_version": 5}
+            | {"commit_reveal": commit_reveal},
             block_time="12s",
             listen=f"127.0.0.1:{free_port()}",
             state_dir=tmp_path / "chain",
             arguments=["--spec", "461"],
         )
-        subnet = Subnet(stack.enter_context(chain))
+        subnet = Subnet(stack.enter_context(chain), commit_reveal=commit_reveal)
         nodes = metagraph.Metagraph(SubstrateInterface(chain.url, timeout=30), 1, load_old_nodes=False)
         nodes.sync_nodes()
         stack.enter_context(synchronised(nodes))
@@ -179,7 +198,9 @@ def test_weights_arrive_in_each_tempo(tmp_path: Path, monkeypatch: pytest.Monkey
         time.sleep(2)
         (threads, descriptors), memory = resources(), memory_mb()
 
-        faults = itertools.cycle(FAULTS * 10 + LIMITS)
+        # The development chain allows 40 upgrades.
+        frequent = [fault for fault in FAULTS if fault[0] != "upgrade"]
+        faults = itertools.cycle((FAULTS + frequent) * 5 + LIMITS)
         for epoch in range(2, 2 + BLOCKS // TEMPO):
             run_epoch(epoch, *next(faults))
 

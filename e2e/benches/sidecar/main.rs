@@ -38,6 +38,7 @@ fn main() -> ExitCode {
         python::ratio(&["py_get_nodes_256_ratio"], "the libraries of Fiber 2.5", 200.0),
         python::ratio(&["py_metagraph_2500_ratio"], "bittensor 11.3.0", 1.5),
         python::growth(&["py_leak_1000_calls_mb"], 5.0),
+        python::growth(&["py_soak_growth_mb"], 10.0),
         python::sealed(),
         python::hook_signatures(),
         python::hook_start(),

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import statistics
 import subprocess
 import sys
@@ -144,6 +145,18 @@ def growth(package: Path) -> list[float]:
         return run(OWN_ENVIRONMENT, NODES + GROWTH, package, url=chain.url, neurons=256, calls=1000)[1]
 
 
+def soak(package: Path) -> list[float]:
+    """Growth of the resident memory in MB in the long soak test, which also counts threads and descriptors."""
+    home = Path(os.environ["MYCELIUM_HOME"])
+    command = [str(home / "venv/bin/python"), "-m", "pytest", "-q", "-s", "tests/test_soak.py", "-k", "reveal"]
+    environ = os.environ | {"PYTHONPATH": f"{package}:{sys.path[0]}", "TEST_SOAK_BLOCKS": "20000"}
+    done = subprocess.run(command, cwd=ROOT / "python", env=environ, capture_output=True, text=True, check=False)  # noqa: S603
+    found = re.search(r"memory growth: (\S+) MB", done.stdout)
+    if done.returncode != 0 or found is None:
+        sys.exit(done.stdout + done.stderr)
+    return [float(found[1])]
+
+
 def sealed(package: Path) -> list[float]:
     """Median CPU times to read an encrypted response of 20 MB, and one of 2 MB."""
     return run(OWN_ENVIRONMENT, SEALED, package, rounds=ROUNDS)[1]
@@ -174,7 +187,7 @@ def main() -> None:
         sys.exit(f"no wheel in `{target}/release/wheels`: run `make bench`")
     with tempfile.TemporaryDirectory() as folder:
         zipfile.ZipFile(wheels[-1]).extractall(folder)
-        measure = {"py_leak_1000_calls_mb": growth, "py_sealed_10x_ratio": sealed}.get(name)
+        measure = {"py_leak_1000_calls_mb": growth, "py_soak_growth_mb": soak, "py_sealed_10x_ratio": sealed}.get(name)
         print(json.dumps(measure(Path(folder)) if measure else ratio(name, Path(folder))))
 
 
