@@ -22,6 +22,7 @@ __all__ = [
     "decode_address",
     "encode_address",
     "encrypted_headers",
+    "endpoint_url",
     "ethereum_address",
     "new_nonce",
     "new_phrase",
