@@ -21,6 +21,9 @@ spec:
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
+    - jsonPath: .status.netuid
+      name: Netuid
+      type: integer
     - jsonPath: .status.neuron.uid
       name: UID
       type: integer
@@ -4804,6 +4807,12 @@ spec:
                   active:
                     description: Whether the last weights are recent enough to have an effect.
                     type: boolean
+                  activityCutoffBlocks:
+                    description: Age of the weights in blocks at which the chain starts to ignore them.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   alphaStake:
                     description: Alpha staked on this subnet.
                     type: string
@@ -5014,6 +5023,9 @@ spec:
                 description: State of the sidecar. Absent while the sidecar does not respond.
                 nullable: true
                 properties:
+                  feeUnpaid:
+                    description: Whether the last submission failed because the account cannot pay the fee.
+                    type: boolean
                   registrySize:
                     description: Number of validators and miners in the sidecar's registry.
                     format: uint32

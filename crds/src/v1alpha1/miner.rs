@@ -23,6 +23,7 @@ use super::{
     validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name contains a dot: use letters, digits and dashes"),
     validation = Rule::new("size(self.metadata.name) <= 47").message("metadata.name is too long: use at most 47 characters"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
+    printcolumn(name = "Netuid", type_ = "integer", json_path = ".status.netuid"),
     printcolumn(name = "UID", type_ = "integer", json_path = ".status.neuron.uid"),
     printcolumn(name = "Stake", type_ = "string", json_path = ".status.neuron.stake"),
     printcolumn(name = "Incentive", type_ = "string", json_path = ".status.neuron.incentive"),

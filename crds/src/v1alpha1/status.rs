@@ -94,6 +94,9 @@ pub struct NeuronStatus {
     /// Number of blocks from `lastWeightsBlock` to `block`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_age_blocks: Option<u64>,
+    /// Age of the weights in blocks at which the chain starts to ignore them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub activity_cutoff_blocks: Option<u64>,
     /// Values in each mechanism. Absent if the subnet has only one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mechanisms: Vec<NeuronMechanismStatus>,
@@ -157,6 +160,9 @@ pub struct SidecarStatus {
     pub synced: bool,
     /// Number of validators and miners in the sidecar's registry.
     pub registry_size: u32,
+    /// Whether the last submission failed because the account cannot pay the fee.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fee_unpaid: bool,
 }
 
 /// State of a validator in the Raft group.

@@ -34,6 +34,7 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
         last_weights_block: oldest.map_or(0, |oldest| oldest.last_update),
         last_weights_time: None,
         weights_age_blocks: oldest.map(age),
+        activity_cutoff_blocks: Some(metagraph.limits.activity_cutoff),
         mechanisms: metagraph
             .mechanisms_of(neuron)
             .filter(|_| metagraph.mechanism_count() > 1)

@@ -88,6 +88,7 @@ fn sidecar_status(sidecar: &StatusBody) -> SidecarStatus {
         version: sidecar.version.clone(),
         synced: sidecar.chain.synced,
         registry_size: u32::try_from(sidecar.registry.total).unwrap_or(u32::MAX),
+        fee_unpaid: sidecar.submissions.as_ref().is_some_and(|submissions| submissions.fee_unpaid),
     }
 }
 
@@ -496,6 +497,7 @@ fn without_chain_drift(status: &NodeStatus) -> NodeStatus {
             validator_permit: neuron.validator_permit,
             active: neuron.active,
             last_weights_block: neuron.last_weights_block,
+            activity_cutoff_blocks: neuron.activity_cutoff_blocks,
             mechanisms: std::mem::take(&mut neuron.mechanisms),
             axon: neuron.axon.take(),
             ..NeuronStatus::default()
