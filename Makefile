@@ -65,7 +65,7 @@ PORTABLE := --release --out $(CARGO_TARGET_DIR)/wheels $(if $(filter Linux,$(she
 
 .PHONY: build
 build: ## Build the programs
-	@$(BUILD) --bin mycelium-cluster --bin mycelium-devchain --bin mycelium-operator --bin mycelium-sidecar
+	@$(BUILD) --bin kubectl-mycelium --bin mycelium-cluster --bin mycelium-devchain --bin mycelium-operator --bin mycelium-sidecar
 
 .PHONY: package
 package: $(VENV)/.build ## Build the Python package for this machine

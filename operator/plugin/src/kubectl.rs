@@ -1,0 +1,84 @@
+//! Access to the cluster, through the user's own kubectl.
+//!
+//! A client library would know only some of kubectl's logins, proxies and flags, and the commands need `kubectl exec` anyway.
+
+use std::env;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, ensure};
+use serde::de::DeserializeOwned;
+
+/// The flags that select cluster, user and namespace. They are passed on to kubectl.
+#[derive(Debug, Clone, Default, clap::Args)]
+#[command(next_help_heading = "Options of kubectl")]
+pub(crate) struct Kubectl {
+    /// Namespace of the validators and miners. Default: that of the context.
+    #[arg(short, long, global = true)]
+    pub(crate) namespace: Option<String>,
+    /// Context of the kubeconfig.
+    #[arg(long, global = true)]
+    context: Option<String>,
+    /// Path of the kubeconfig.
+    #[arg(long, global = true, value_name = "FILE")]
+    kubeconfig: Option<String>,
+    /// User to impersonate.
+    #[arg(long = "as", global = true, value_name = "USER")]
+    impersonate: Option<String>,
+    /// Time after which a request fails, such as `5s`. 0 waits for ever.
+    #[arg(long, global = true, value_name = "DURATION")]
+    request_timeout: Option<String>,
+}
+
+impl Kubectl {
+    /// The same cluster and user with another namespace.
+    pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
+        Self { namespace: Some(namespace.into()), ..self.clone() }
+    }
+
+    /// The user's flags, for kubectl and for commands that we suggest.
+    pub(crate) fn flags(&self) -> Vec<String> {
+        let flags = [
+            ("kubeconfig", &self.kubeconfig),
+            ("context", &self.context),
+            ("as", &self.impersonate),
+            ("request-timeout", &self.request_timeout),
+            ("namespace", &self.namespace),
+        ];
+        flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?))).collect()
+    }
+
+    /// A command line of kubectl, for callers that stream its input or output.
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(env::var_os("KUBECTL_PATH").unwrap_or_else(|| "kubectl".into()));
+        command.args(self.flags()).args(args);
+        command
+    }
+
+    /// Runs kubectl and returns its output. A failure has kubectl's message.
+    pub(crate) fn run(&self, args: &[&str]) -> Result<String> {
+        // A login plugin of the kubeconfig may ask for a password.
+        let output = self.command(args).stdin(Stdio::inherit()).output();
+        let output = output.context("cannot run kubectl: install it, and add its directory to PATH")?;
+        let message = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{}", message.trim().trim_start_matches("error: "));
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Runs `kubectl get`, and parses the result. A list takes one request, whatever its length.
+    pub(crate) fn get<T: DeserializeOwned>(&self, args: &[&str]) -> Result<T> {
+        let text = self.run(&[&["get", "--output=json", "--chunk-size=0"], args].concat())?;
+        serde_json::from_str(&text)
+            .with_context(|| format!("cannot read the output of `kubectl get {}`", args.join(" ")))
+    }
+
+    /// Runs a command of `mycelium-sidecar` in a pod.
+    pub(crate) fn sidecar(&self, pod: &str, args: &[&str]) -> Result<String> {
+        self.run(&[&["exec", pod, "--container=sidecar", "--", "mycelium-sidecar"], args].concat())
+    }
+}
+
+/// The answer of `kubectl get` without a name.
+#[derive(serde::Deserialize)]
+pub(crate) struct List<T> {
+    pub(crate) items: Vec<T>,
+}

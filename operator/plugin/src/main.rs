@@ -1,0 +1,52 @@
+//! `kubectl mycelium`: imports, inspects and repairs validators and miners.
+
+mod kubectl;
+mod node;
+mod output;
+mod status;
+mod summary;
+
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::{Parser, Subcommand};
+
+use crate::kubectl::Kubectl;
+
+/// Import, inspect and repair the validators and miners of Mycelium.
+#[derive(Parser)]
+#[command(bin_name = "kubectl mycelium", version)]
+struct Args {
+    #[command(flatten)]
+    kubectl: Kubectl,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Status(status::Args),
+}
+
+fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
+    match command {
+        Command::Status(args) => status::run(&kubectl, &args),
+    }
+}
+
+fn main() -> ExitCode {
+    let args = Args::try_parse().unwrap_or_else(|error| {
+        // As in kubectl, wrong usage has the exit code 1.
+        error.print().ok();
+        std::process::exit(error.use_stderr().into())
+    });
+    run(args).unwrap_or_else(|error| {
+        // A reader such as `head` has seen enough.
+        if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
+            return ExitCode::SUCCESS;
+        }
+        writeln!(io::stderr(), "error: {}", output::lines(&format!("{error:#}"))).ok();
+        ExitCode::FAILURE
+    })
+}

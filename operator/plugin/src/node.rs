@@ -1,0 +1,89 @@
+//! Validators and Miners, as the commands read them.
+
+use anyhow::{Result, anyhow, bail};
+use crds::v1alpha1::{GROUP, NodeStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::kubectl::{Kubectl, List};
+
+/// A Validator or a Miner.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Node {
+    /// `Validator` or `Miner`.
+    pub(crate) kind: String,
+    pub(crate) metadata: ObjectMeta,
+    /// Untyped, so that the plugin also reads the specs of a newer release.
+    #[serde(default)]
+    pub(crate) spec: Value,
+    #[serde(default)]
+    pub(crate) status: NodeStatus,
+}
+
+impl Node {
+    /// The nodes of the namespace, or of all namespaces. This takes two requests.
+    pub(crate) fn list(kubectl: &Kubectl, all_namespaces: bool) -> Result<Vec<Self>> {
+        Self::select(kubectl, &format!("--all-namespaces={all_namespaces}"))
+    }
+
+    /// The node that the user has named: `NAME`, `validator/NAME` or `miner/NAME`.
+    pub(crate) fn find(kubectl: &Kubectl, text: &str) -> Result<Self> {
+        let (kind, name) = match text.split_once('/') {
+            None => (None, text),
+            Some(("validator" | "validators" | "val" | "validator.mycelium.network", name)) => {
+                (Some("Validator"), name)
+            }
+            Some(("miner" | "miners" | "miner.mycelium.network", name)) => (Some("Miner"), name),
+            Some((kind, _)) => {
+                bail!("`{kind}` in `{text}` is not a kind of node: use NAME, validator/NAME or miner/NAME")
+            }
+        };
+        let mut nodes = Self::list(kubectl, false)?;
+        nodes.retain(|node| node.name() == name && kind.is_none_or(|kind| kind == node.kind));
+        if nodes.len() > 1 {
+            bail!("a Validator and a Miner have the name `{name}`: use validator/{name} or miner/{name}");
+        }
+        nodes.pop().ok_or_else(|| {
+            anyhow!("`{text}` is not in this namespace: `kubectl mycelium status -A` lists all nodes, and -n selects a namespace")
+        })
+    }
+
+    fn select(kubectl: &Kubectl, filter: &str) -> Result<Vec<Self>> {
+        match kubectl.get::<List<Self>>(&[&format!("validators.{GROUP},miners.{GROUP}"), filter]) {
+            Ok(list) => Ok(list.items),
+            Err(error) if error.to_string().contains("doesn't have a resource type") => {
+                bail!(
+                    "Mycelium is not installed in this cluster: install its charts, or select another cluster with --context"
+                )
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.metadata.name.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        self.metadata.namespace.as_deref().unwrap_or_default()
+    }
+
+    /// `validator/NAME` or `miner/NAME`, which both kubectl and the plugin accept.
+    pub(crate) fn reference(&self) -> String {
+        format!("{}/{}", self.kind.to_lowercase(), self.name())
+    }
+
+    pub(crate) fn is_validator(&self) -> bool {
+        self.kind == "Validator"
+    }
+
+    /// Name of the pod that runs the program.
+    pub(crate) fn pod(&self) -> Option<&str> {
+        self.status.pod.as_ref().map(|pod| pod.name.as_str())
+    }
+
+    pub(crate) fn condition(&self, type_: &str) -> Option<&Condition> {
+        self.status.conditions.iter().find(|condition| condition.type_ == type_)
+    }
+}

@@ -1,0 +1,83 @@
+//! What the commands print. Text from the chain, from logs and from resources passes through [`line`] or [`lines`], so that
+//! it cannot control the terminal.
+
+use std::env;
+use std::io::{self, IsTerminal as _, Write as _};
+
+use anyhow::Result;
+use serde::Serialize;
+
+/// A format for programs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Format {
+    Json,
+    Yaml,
+}
+
+impl Format {
+    pub(crate) fn print(self, value: &impl Serialize) -> Result<()> {
+        let text = match self {
+            Self::Json => serde_json::to_string_pretty(value)? + "\n",
+            Self::Yaml => serde_saphyr::to_string(value)?,
+        };
+        // Both formats escape line breaks and ESC, but not all other characters that a terminal obeys. These occur only in strings.
+        let escape = |c: char| if c != '\n' && is_unsafe(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() };
+        print(&text.chars().map(escape).collect::<String>())
+    }
+}
+
+/// Control characters, and those that change the direction of text.
+fn is_unsafe(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Foreign text for one line, with visible escapes in place of control characters.
+pub(crate) fn line(text: &str) -> String {
+    text.chars().map(|c| if is_unsafe(c) { c.escape_default().to_string() } else { c.into() }).collect()
+}
+
+/// Foreign text that keeps its line breaks.
+pub(crate) fn lines(text: &str) -> String {
+    text.lines().map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// Writes a result to standard output.
+pub(crate) fn print(text: &str) -> Result<()> {
+    Ok(io::stdout().write_all(text.as_bytes())?)
+}
+
+/// Writes a warning or progress to standard error.
+pub(crate) fn note(text: &str) {
+    writeln!(io::stderr(), "{}", lines(text)).ok();
+}
+
+/// Colours text for a terminal, unless `NO_COLOR` is set. `code` is that of ANSI, such as 31 for red.
+pub(crate) fn paint(text: &str, code: u8) -> String {
+    let is_off = env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
+        || env::var_os("TERM").is_some_and(|term| term == "dumb")
+        || !io::stdout().is_terminal();
+    if is_off { text.into() } else { format!("\x1b[{code}m{text}\x1b[0m") }
+}
+
+/// The lines of a table in the style of kubectl. The first row is the header.
+pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
+    let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| line(cell)).collect()).collect();
+    let width = |column: usize| rows.iter().filter_map(|row| Some(row.get(column)?.chars().count())).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..rows.first().map_or(0, Vec::len)).map(width).collect();
+    let pad = |row: &Vec<String>| {
+        let cells: Vec<_> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        cells.join("   ").trim_end().to_owned()
+    };
+    rows.iter().map(pad).collect()
+}
+
+/// A duration with the precision of kubectl's ages, such as `45s`, `12m` or `3h20m`.
+pub(crate) fn duration(seconds: u64) -> String {
+    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);
+    match seconds {
+        0..120 => format!("{seconds}s"),
+        120..10_800 => format!("{minutes}m"),
+        10_800..172_800 => format!("{hours}h{}m", minutes % 60),
+        _ => format!("{days}d{}h", hours % 24),
+    }
+}
