@@ -11,6 +11,7 @@ mod group;
 mod install;
 mod isolated;
 mod monitoring;
+mod plugin;
 mod python;
 mod repair;
 mod schedules;

@@ -2,5 +2,5 @@
 
 mod git;
 mod pods;
-mod programs;
+pub(crate) mod programs;
 pub(crate) mod subnet;

@@ -27,7 +27,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         Some(format) => format.print(&rows)?,
         None if rows.is_empty() && args.all_namespaces => output::note("No validators or miners found."),
         None if rows.is_empty() => {
-            output::note("No validators or miners found in this namespace. -A shows all namespaces.")
+            output::note("No validators or miners found in this namespace. -A shows all namespaces.");
         }
         None => output::print(&table(&rows, args.all_namespaces))?,
     }

@@ -13,7 +13,7 @@ const VALIDATOR: &str = "validator/validator";
 const HTTP_PORT: u16 = 28471;
 
 /// The spec of a node that runs a program of the image with `wallet: {}`.
-pub(super) fn program(image: &str, name: &str) -> Value {
+pub(crate) fn program(image: &str, name: &str) -> Value {
     let mut args = vec!["python3".to_owned(), format!("{name}.py")];
     args.extend((name == "validator").then(|| "--interval=3".to_owned()));
     json!({ "wallet": {}, "template": { "spec": { "containers": [{ "name": name, "image": image, "args": args }] } } })

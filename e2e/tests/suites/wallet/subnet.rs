@@ -19,7 +19,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_mins(4);
 const NEURONS: [(&str, &str); 3] = [("validator", "5000"), ("miner", "0"), ("second", "2000")];
 
 /// Creates an image with the template subnet, imports it into the cluster, and returns its name.
-pub(super) fn image(name: &str) -> Result<String> {
+pub(crate) fn image(name: &str) -> Result<String> {
     let mut cluster = Command::new(env!("CARGO_BIN_EXE_mycelium-cluster"));
     cluster.args(["subnet-image", name]).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
     Ok(command::run(&mut cluster)?.trim().to_owned())
@@ -42,7 +42,7 @@ pub(crate) struct Subnet {
 
 impl Subnet {
     /// Starts the chain, and creates the Network and a Secret for each name in [`NEURONS`].
-    pub(super) fn start(test: &str) -> Result<Self> {
+    pub(crate) fn start(test: &str) -> Result<Self> {
         Self::start_with(test, &json!({}))
     }
 
@@ -85,13 +85,13 @@ impl Subnet {
     }
 
     /// Secret of a hotkey. It has no pattern that memory could contain by chance.
-    pub(super) fn seed(&self, name: &str) -> Result<[u8; 32]> {
+    pub(crate) fn seed(&self, name: &str) -> Result<[u8; 32]> {
         let mut seed = [0; 32];
         hex::decode_to_slice(sha256_hex(format!("{} {name}", self.name())), &mut seed)?;
         Ok(seed)
     }
 
-    pub(super) fn hotkey(&self, name: &str) -> Result<String> {
+    pub(crate) fn hotkey(&self, name: &str) -> Result<String> {
         Ok(HotkeyPair::from_seed(&self.seed(name)?)?.hotkey().to_string())
     }
 
@@ -103,7 +103,7 @@ impl Subnet {
     }
 
     /// Starts a pod, waits until it listens on `port`, and returns its address with the port.
-    pub(super) fn serve(&self, name: &str, mut pod: Value, port: u16) -> Result<String> {
+    pub(crate) fn serve(&self, name: &str, mut pod: Value, port: u16) -> Result<String> {
         restrict(&mut pod);
         pod["terminationGracePeriodSeconds"] = json!(1);
         pod["containers"][0]["readinessProbe"] = json!({ "tcpSocket": { "port": port }, "periodSeconds": 1 });
@@ -144,7 +144,7 @@ impl Subnet {
     }
 
     /// Waits until a condition has this status, and returns its reason and message.
-    pub(super) fn until_condition(&self, object: &str, type_: &str, status: &str) -> Result<(String, String)> {
+    pub(crate) fn until_condition(&self, object: &str, type_: &str, status: &str) -> Result<(String, String)> {
         wait_until(PATIENCE, &format!("{type_} of {object} to be {status}"), || {
             let (found, reason, message) = condition_of(&self.get(object)?, type_)?;
             ensure!(found == status, "{found} ({reason}: {message})");
@@ -153,7 +153,7 @@ impl Subnet {
     }
 
     /// Waits until the program of a pod has printed a line of JSON with these fields, and returns the line.
-    pub(super) fn until_logged(&self, pod: &str, fields: &Value) -> Result<Value> {
+    pub(crate) fn until_logged(&self, pod: &str, fields: &Value) -> Result<Value> {
         let fields = fields.as_object().context("the fields are no object")?;
         wait_until(PATIENCE, &format!("{pod} to print {fields:?}"), || {
             let log = self.run(&["logs", pod])?;
@@ -164,7 +164,7 @@ impl Subnet {
     }
 
     /// Waits until the validator has a correct answer of the miner, and the chain and kubectl have its weights.
-    pub(super) fn until_weights(&self) -> Result<()> {
+    pub(crate) fn until_weights(&self) -> Result<()> {
         self.until_logged("miner-miner", &json!({ "event": "commitment", "success": true }))?;
         let query = json!({ "event": "queried", "miner": self.hotkey("miner")?, "correct": true });
         self.until_logged("validator-validator", &query)?;
