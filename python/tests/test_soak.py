@@ -163,6 +163,8 @@ def test_weights_arrive_in_each_tempo(tmp_path: Path, monkeypatch: pytest.Monkey
             listen=f"127.0.0.1:{free_port()}",
             state_dir=tmp_path / "chain",
             arguments=["--spec", "461"],
+            # A restart reads all stored blocks, so it takes longer and longer.
+            timeout=600,
         )
         subnet = Subnet(stack.enter_context(chain), commit_reveal=commit_reveal)
         nodes = metagraph.Metagraph(SubstrateInterface(chain.url, timeout=30), 1, load_old_nodes=False)
