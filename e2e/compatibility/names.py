@@ -5,6 +5,7 @@ source tree. With the path of another tree as its argument, the script adds that
 """
 
 import functools
+import itertools
 import json
 import os
 import re
@@ -31,33 +32,48 @@ HOOK = "sidecar/hook/src"
 
 VARIABLE = "[A-Z][A-Z0-9_]{2,}"
 
+Json = dict[str, Any]
 
-def fields(schema: object, document: dict[str, Any], path: str = "", parents: tuple[str, ...] = ()) -> Iterator[str]:
-    """Yields the path of each field of a JSON schema, and `path=value` for each value of an enum.
+
+def schemas(
+    schema: object, document: Json, path: str = "", parents: tuple[str, ...] = ()
+) -> Iterator[tuple[str, Json]]:
+    """Yields a JSON schema and all schemas in it, each with the path of the field that it describes.
 
     Names of schemas are not public, so references into `document` are followed.
     """
     if not isinstance(schema, dict):
         return
+    yield path, schema
     if (reference := schema.get("$ref")) and reference not in parents:
         target = document
         for part in reference.split("/")[1:]:
             target = target[part]
-        yield from fields(target, document, path, (*parents, reference))
-    yield from (f"{path}={value}" for value in schema.get("enum", []) if value not in (None, ""))
+        yield from schemas(target, document, path, (*parents, reference))
     for name, field in schema.get("properties", {}).items():
-        yield f"{path}.{name}"
-        yield from fields(field, document, f"{path}.{name}", parents)
-    yield from fields(schema.get("items"), document, f"{path}[]", parents)
-    yield from fields(schema.get("additionalProperties"), document, f"{path}.*", parents)
+        yield from schemas(field, document, f"{path}.{name}", parents)
+    yield from schemas(schema.get("items"), document, f"{path}[]", parents)
+    yield from schemas(schema.get("additionalProperties"), document, f"{path}.*", parents)
     for variant in (*schema.get("oneOf", []), *schema.get("anyOf", []), *schema.get("allOf", [])):
-        yield from fields(variant, document, path, parents)
+        yield from schemas(variant, document, path, parents)
+
+
+def fields(schema: object, document: Json, path: str = "") -> Iterator[str]:
+    """Yields the path of each field of a JSON schema, and `path=value` for each value of an enum."""
+    for parent, part in schemas(schema, document, path):
+        yield from (f"{parent}={value}" for value in part.get("enum", []) if value not in (None, ""))
+        yield from (f"{parent}.{name}" for name in part.get("properties", {}))
+
+
+def definitions(root: Path) -> Iterator[Json]:
+    """Yields the spec of each CustomResourceDefinition."""
+    for file in (root / "charts/mycelium-crds/templates").glob("*.yaml"):
+        yield yaml.load(file.read_text(), yaml.CSafeLoader)["spec"]
 
 
 def resources(root: Path) -> Iterator[str]:
     """Yields the names and fields of the custom resources."""
-    for file in (root / "charts/mycelium-crds/templates").glob("*.yaml"):
-        spec = yaml.load(file.read_text(), yaml.CSafeLoader)["spec"]
+    for spec in definitions(root):
         names = spec["names"]
         for version in spec["versions"]:
             kind = f"resource {version['name']} {names['kind']}"
@@ -104,6 +120,12 @@ def rust_source(directory: Path) -> str:
         file for file in directory.rglob("*.rs") if "tests" not in file.relative_to(directory).with_suffix("").parts
     ]
     return "\n".join(file.read_text().partition("#[cfg(test)]\nmod tests {")[0] for file in files)
+
+
+def comment_above(lines: list[str], index: int) -> str:
+    """Returns the text of the `#` comment that ends right above a line."""
+    comment = itertools.takewhile(lambda line: line.lstrip().startswith("#"), reversed(lines[:index]))
+    return " ".join(line.strip(" #") for line in reversed(list(comment)))
 
 
 def variables(root: Path) -> Iterator[str]:
@@ -170,8 +192,8 @@ def python(root: Path, *, with_imports: bool = False) -> Iterator[str]:
 
 
 def output(*words: str) -> str:
-    """Returns all that a program prints."""
-    done = subprocess.run(words, capture_output=True, text=True, check=False, timeout=60)
+    """Returns all that a program prints. It gets no variables, because `--help` shows their values."""
+    done = subprocess.run(words, env={}, capture_output=True, text=True, check=False, timeout=60)
     return done.stdout + done.stderr
 
 
@@ -186,6 +208,12 @@ def hidden_flags(source: str) -> set[str]:
     return {f"--{flag}" for flag in found}
 
 
+def subcommands(text: str) -> list[str]:
+    """Returns the subcommands in a help text."""
+    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    return re.findall(r"^  (?!help\b)([\w-]+)", listed, re.MULTILINE)
+
+
 def command(program: str, path: str, words: tuple[str, ...], hidden: set[str]) -> Iterator[str]:
     """Yields a command with its flags and subcommands."""
     name = " ".join(("command", program, *words))
@@ -197,8 +225,7 @@ def command(program: str, path: str, words: tuple[str, ...], hidden: set[str]) -
         # With `--help`, the command does not run.
         if f"unexpected argument '{flag}'" not in output(path, *words, flag, "--help"):
             yield f"{name} {flag}"
-    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
-    for subcommand in re.findall(r"^  (?!help\b)([\w-]+)", listed, re.MULTILINE):
+    for subcommand in subcommands(text):
         yield from command(program, path, (*words, subcommand), hidden)
 
 
