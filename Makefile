@@ -103,12 +103,13 @@ release: ## Publish images and charts to an OCI registry (REGISTRY=registry.exam
 	@$(CARGO_TARGET_DIR)/release/mycelium-cluster release --registry '$(REGISTRY)' --tag '$(TAG)'
 
 .PHONY: generate
-generate: build $(VENV)/.test ## Generate the CRDs, the description of the sidecar's API and the list of public names from the code
+generate: build $(VENV)/.test ## Generate the CRDs, the description of the sidecar's API, the list of public names and docs/reference from the code
 	@$(BUILD) --bin crdgen
 	@$(BIN)/mycelium-sidecar openapi >sidecar/openapi.json.new
 	@mv sidecar/openapi.json.new sidecar/openapi.json
 	@$(BIN)/crdgen charts/mycelium-crds/templates
 	@$(VENV)/bin/python e2e/compatibility/names.py
+	@$(VENV)/bin/python e2e/compatibility/reference.py
 
 .PHONY: generate-etcd
 generate-etcd: ## Generate the messages of etcd's API from sidecar/etcd/api/proto
@@ -231,8 +232,8 @@ check-macos: $(VENV)/.build ## Check that the Python package, the development ch
 	  cargo check --target aarch64-apple-darwin -p python -p e2e-devchain -p sidecar
 
 .PHONY: docs
-docs: $(MDBOOK) $(VENV)/.test ## Build the documentation: docs/ into target/book, and that of the code; broken links are errors
-	@PATH=$(VENV)/bin:$$PATH $(MDBOOK) build --dest-dir $(CURDIR)/target/book docs
+docs: $(MDBOOK) ## Build the documentation: docs/ into target/book, and that of the code; broken links are errors
+	@$(MDBOOK) build --dest-dir $(CURDIR)/target/book docs
 	@# A link to a private item is not broken, because private items are documented too.
 	@RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" cargo doc --release --keep-going --workspace --no-deps --document-private-items
 

@@ -70,7 +70,9 @@ def users(repositories: int, *names: str) -> Callable[[_Test], _Test]:
 
 
 def test_table_in_the_documentation_is_current() -> None:
-    lines = ["| name in `fiber` | repositories | calls that work |", "|---|---|---|"]
+    lines = ["# Tested names of Fiber", "", "The tests call each name [as public subnets do](from-fiber.md)."]
+    lines += ["The number counts the repositories that use the first name of its row.", ""]
+    lines += ["| name in `fiber` | repositories | calls that work |", "|---|---|---|"]
     lines += [f"| {names} | {count} | {calls} |" for count, names, calls in sorted(_rows, key=lambda row: -row[0])]
     table = "\n".join(lines) + "\n"
     if os.environ.get("UPDATE_GOLDEN"):

@@ -73,9 +73,7 @@ def test_pickle_with_an_old_path_loads(old: str, value: object) -> None:
 def test_guides_and_examples_use_no_path_of_fiber() -> None:
     pages = [ROOT / "README.md", ROOT / "python/README.md", *(ROOT / "python/examples").glob("*.py")]
     pages += [page for page in DOCS.glob("*.md") if page.name not in ("from-fiber.md", "fiber-table.md")]
-    # The reference ends with Fiber's modules.
-    texts = {page: page.read_text().partition("\n## Fiber's interface\n")[0] for page in pages}
-    assert {page: found for page, text in texts.items() if (found := FIBER_PATH.findall(text))} == {}
+    assert {page: found for page in pages if (found := FIBER_PATH.findall(page.read_text()))} == {}
 
 
 def loaded_by(modules: str) -> list[str]:
