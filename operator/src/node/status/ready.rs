@@ -47,7 +47,9 @@ pub(super) fn ready(
     }
     let needed = NEEDED.iter().filter_map(|type_| by_type.get(type_));
     if let Some(missing) = needed.into_iter().find(|verdict| !verdict.holds() && !is_tolerated(verdict)) {
-        return copy(missing);
+        // Old weights are only the result of a pod that cannot run.
+        let is_cause = [reason::POD_FAILING, reason::POD_UNSCHEDULABLE].contains(&&*pod.reason);
+        return if is_cause && missing.reason == reason::WEIGHTS_STALE { pod } else { copy(missing) };
     }
     if let Some(replacing) = by_type.get(c::UP_TO_DATE).filter(|verdict| verdict.reason == reason::REPLACING) {
         return copy(replacing);

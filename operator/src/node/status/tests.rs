@@ -290,6 +290,19 @@ fn a_failing_container_is_named_with_its_last_words() {
 }
 
 #[test]
+fn a_failing_container_comes_before_its_old_weights() {
+    let mut stale = metagraph(&[(1, 1000)]);
+    (stale.limits.activity_cutoff, stale.neurons[0].last_update, stale.neurons[0].active) = (10, 1, false);
+    let mut observed = observed();
+    observed.chain.metagraph = Some(Arc::new(stale));
+    check(&status_of(&validator(|_| {}), &observed), c::READY, ("False", "WeightsStale"));
+
+    let state = json!({ "waiting": { "reason": "ImagePullBackOff" } });
+    observed.pod = Some(pod(json!({ "containerStatuses": [{ "name": "main", "state": state }] })));
+    check(&status_of(&validator(|_| {}), &observed), c::READY, ("False", "PodFailing"));
+}
+
+#[test]
 fn a_validator_without_a_pod_reports_what_the_api_server_rejected() {
     let outcome =
         Outcome { rejected: Some("apply Pod: spec.containers[0].image: Required value".into()), ..Outcome::default() };
