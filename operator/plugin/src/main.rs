@@ -1,16 +1,19 @@
 //! `kubectl mycelium`: imports, inspects and repairs validators and miners.
 
+mod complete;
 mod kubectl;
 mod node;
 mod output;
+mod problems;
 mod status;
 mod summary;
+mod why;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::kubectl::Kubectl;
 
@@ -27,21 +30,30 @@ struct Args {
 #[derive(Subcommand)]
 enum Command {
     Status(status::Args),
+    Why(why::Args),
 }
 
 fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
     match command {
         Command::Status(args) => status::run(&kubectl, &args),
+        Command::Why(args) => why::run(&kubectl, &args),
     }
 }
 
-fn main() -> ExitCode {
-    let args = Args::try_parse().unwrap_or_else(|error| {
+fn parse() -> Args {
+    Args::try_parse().unwrap_or_else(|error| {
         // As in kubectl, wrong usage has the exit code 1.
         error.print().ok();
         std::process::exit(error.use_stderr().into())
-    });
-    run(args).unwrap_or_else(|error| {
+    })
+}
+
+fn main() -> ExitCode {
+    let result = match complete::requested() {
+        Some(words) => complete::run(Args::command(), &words),
+        None => run(parse()),
+    };
+    result.unwrap_or_else(|error| {
         // A reader such as `head` has seen enough.
         if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
             return ExitCode::SUCCESS;

@@ -24,7 +24,14 @@ pub(crate) struct Node {
 impl Node {
     /// The nodes of the namespace, or of all namespaces. This takes two requests.
     pub(crate) fn list(kubectl: &Kubectl, all_namespaces: bool) -> Result<Vec<Self>> {
-        Self::select(kubectl, &format!("--all-namespaces={all_namespaces}"))
+        let filter = format!("--all-namespaces={all_namespaces}");
+        match kubectl.get::<List<Self>>(&[&format!("validators.{GROUP},miners.{GROUP}"), &filter]) {
+            Ok(list) => Ok(list.items),
+            Err(error) if error.to_string().contains("doesn't have a resource type") => bail!(
+                "Mycelium is not installed in this cluster: install its charts, or select another cluster with --context"
+            ),
+            Err(error) => Err(error),
+        }
     }
 
     /// The node that the user has named: `NAME`, `validator/NAME` or `miner/NAME`.
@@ -47,18 +54,6 @@ impl Node {
         nodes.pop().ok_or_else(|| {
             anyhow!("`{text}` is not in this namespace: `kubectl mycelium status -A` lists all nodes, and -n selects a namespace")
         })
-    }
-
-    fn select(kubectl: &Kubectl, filter: &str) -> Result<Vec<Self>> {
-        match kubectl.get::<List<Self>>(&[&format!("validators.{GROUP},miners.{GROUP}"), filter]) {
-            Ok(list) => Ok(list.items),
-            Err(error) if error.to_string().contains("doesn't have a resource type") => {
-                bail!(
-                    "Mycelium is not installed in this cluster: install its charts, or select another cluster with --context"
-                )
-            }
-            Err(error) => Err(error),
-        }
     }
 
     pub(crate) fn name(&self) -> &str {

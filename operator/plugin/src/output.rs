@@ -16,13 +16,20 @@ pub(crate) enum Format {
 
 impl Format {
     pub(crate) fn print(self, value: &impl Serialize) -> Result<()> {
-        let text = match self {
-            Self::Json => serde_json::to_string_pretty(value)? + "\n",
-            Self::Yaml => serde_saphyr::to_string(value)?,
-        };
-        // Both formats escape line breaks and ESC, but not all other characters that a terminal obeys. These occur only in strings.
-        let escape = |c: char| if c != '\n' && is_unsafe(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() };
-        print(&text.chars().map(escape).collect::<String>())
+        print(&self.text(value)?)
+    }
+
+    fn text(self, value: &impl Serialize) -> Result<String> {
+        let is_raw = |c: char| c != '\n' && is_unsafe(c);
+        if self == Self::Yaml {
+            let yaml = serde_saphyr::to_string(value)?;
+            // Otherwise JSON follows, which is YAML too, and has all text in the quotes in which escapes work.
+            if !yaml.contains(is_raw) {
+                return Ok(yaml);
+            }
+        }
+        let escape = |c: char| if is_raw(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() };
+        Ok(serde_json::to_string_pretty(value)?.chars().chain(['\n']).map(escape).collect())
     }
 }
 
@@ -79,5 +86,28 @@ pub(crate) fn duration(seconds: u64) -> String {
         120..10_800 => format!("{minutes}m"),
         10_800..172_800 => format!("{hours}h{}m", minutes % 60),
         _ => format!("{days}d{}h", hours % 24),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn foreign_text_cannot_control_the_terminal_or_add_a_row() {
+        let rows = [vec!["NAME".into(), "TEXT".into()], vec!["ä".into(), "\x1b[2J\u{9b}a\r\nb\u{202e}".into()]];
+        assert_eq!(table(&rows), ["NAME   TEXT", r"ä      \u{1b}[2J\u{9b}a\r\nb\u{202e}"]);
+    }
+
+    #[test]
+    fn formats_escape_the_same_characters_and_keep_the_value() -> Result<()> {
+        for text in ["a\x1b\u{9b}\n\u{202e}", "plain \u{202e} text", "two\nlines \u{2066}\n", "it's: \u{200f}"] {
+            let value = serde_json::json!({ "text": text });
+            let (json, yaml) = (Format::Json.text(&value)?, Format::Yaml.text(&value)?);
+            assert!(!format!("{json}{yaml}").contains(|c| c != '\n' && is_unsafe(c)), "{json}{yaml}");
+            assert_eq!(serde_json::from_str::<serde_json::Value>(&json)?, value);
+            assert_eq!(serde_saphyr::from_str::<serde_json::Value>(&yaml)?, value);
+        }
+        Ok(())
     }
 }

@@ -8,10 +8,12 @@ use jiff::Timestamp;
 use crate::kubectl::Kubectl;
 use crate::node::Node;
 use crate::output::{self, Format};
-use crate::summary::{Health, Summary};
+use crate::problems::Health;
+use crate::summary::Summary;
 
 /// Show all validators and miners in one table, the worst first.
 #[derive(clap::Args)]
+#[command(after_help = "Examples:\n  kubectl mycelium status -A\n  kubectl mycelium status -o json")]
 pub(crate) struct Args {
     /// Show the nodes of all namespaces.
     #[arg(short = 'A', long)]

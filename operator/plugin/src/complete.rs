@@ -1,0 +1,101 @@
+//! Completions. kubectl asks the program `kubectl_complete-mycelium`, a link to this one, so its own setup for each shell is enough.
+
+use std::env;
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::{Arg, Command, FromArgMatches as _};
+
+use crate::kubectl::Kubectl;
+use crate::node::Node;
+use crate::output;
+
+/// The words after `kubectl mycelium`, if kubectl asks for completions. The last one is the word that the user types.
+pub(crate) fn requested() -> Option<Vec<String>> {
+    let mut words = env::args_os().map(|word| word.to_string_lossy().into_owned());
+    (Path::new(&words.next()?).file_name()? == "kubectl_complete-mycelium").then(|| words.collect())
+}
+
+pub(crate) fn run(mut root: Command, words: &[String]) -> Result<ExitCode> {
+    root.build();
+    let (typed, before) = words.split_last().map_or(("", words), |(typed, before)| (typed, before));
+    // kubectl removes `--flag=` from the word only for its own commands.
+    let (before, typed) = match typed.split_once('=').filter(|_| typed.starts_with("--")) {
+        Some((flag, value)) => ([before, &[flag.to_owned()]].concat(), value),
+        None => (before.to_vec(), typed),
+    };
+    let Some(candidates) = candidates(&root, &before, typed) else {
+        // The shell completes file names.
+        return output::print(":0\n").map(|()| ExitCode::SUCCESS);
+    };
+    for candidate in candidates.iter().filter(|candidate| candidate.starts_with(typed)) {
+        output::print(&format!("{candidate}\n"))?;
+    }
+    output::print(":4\n").map(|()| ExitCode::SUCCESS)
+}
+
+fn candidates(root: &Command, before: &[String], typed: &str) -> Option<Vec<String>> {
+    let mut command = root;
+    let mut awaited: Option<&Arg> = None;
+    let mut positionals = 0;
+    for word in before {
+        if awaited.take().is_some() {
+            continue;
+        }
+        if word.starts_with('-') {
+            let is_named = |arg: &&Arg| {
+                arg.get_long().is_some_and(|long| *word == format!("--{long}"))
+                    || arg.get_short().is_some_and(|short| *word == format!("-{short}"))
+            };
+            awaited = command
+                .get_arguments()
+                .find(is_named)
+                .filter(|arg| arg.get_action().takes_values() && !arg.is_require_equals_set());
+        } else if let Some(subcommand) = command.find_subcommand(word) {
+            command = subcommand;
+        } else {
+            positionals += 1;
+        }
+    }
+    let described = |name: String, help: Option<String>| {
+        format!("{name}\t{}", help.unwrap_or_default().split(". ").next().unwrap_or_default())
+    };
+    if awaited.is_none() && typed.starts_with('-') {
+        let flag =
+            |arg: &Arg| Some(described(format!("--{}", arg.get_long()?), arg.get_help().map(ToString::to_string)));
+        return Some(command.get_arguments().filter_map(flag).collect());
+    }
+    if awaited.is_none() && command.has_subcommands() {
+        let name = |one: &Command| described(one.get_name().into(), one.get_about().map(ToString::to_string));
+        return Some(command.get_subcommands().map(name).collect());
+    }
+    let Some(arg) = awaited.or_else(|| command.get_positionals().nth(positionals)) else { return Some(Vec::new()) };
+    values(arg, &kubectl_of(root, &before[..before.len() - usize::from(awaited.is_some())]))
+}
+
+/// The cluster and namespace that the words so far select.
+fn kubectl_of(root: &Command, words: &[String]) -> Kubectl {
+    let words = ["kubectl-mycelium"].into_iter().chain(words.iter().map(String::as_str));
+    let optional = |command: Command| command.mut_args(|arg| arg.required(false));
+    let matches = root.clone().subcommand_required(false).mut_subcommands(optional).try_get_matches_from(words);
+    matches.and_then(|matches| Kubectl::from_arg_matches(&matches)).unwrap_or_default()
+}
+
+/// `None` stands for file names. A cluster that does not answer gives no values.
+fn values(arg: &Arg, kubectl: &Kubectl) -> Option<Vec<String>> {
+    let words = |args: &[&str]| kubectl.run(args).unwrap_or_default().split_whitespace().map(output::line).collect();
+    let fixed: Vec<String> = arg.get_possible_values().iter().map(|value| value.get_name().into()).collect();
+    let is_node = arg.is_positional() && arg.get_value_names().into_iter().flatten().any(|name| name == "NAME");
+    Some(match arg.get_id().as_str() {
+        _ if !fixed.is_empty() => fixed,
+        _ if is_node => {
+            let nodes = Node::list(kubectl, false).unwrap_or_default();
+            let is_shared = |node: &Node| nodes.iter().filter(|other| other.name() == node.name()).count() > 1;
+            nodes.iter().map(|node| if is_shared(node) { node.reference() } else { node.name().into() }).collect()
+        }
+        "namespace" => words(&["get", "namespaces", "--output=jsonpath={.items[*].metadata.name}"]),
+        "context" => words(&["config", "get-contexts", "--output=name"]),
+        _ => return None,
+    })
+}

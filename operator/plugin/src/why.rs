@@ -1,0 +1,138 @@
+//! `why`: the first reason why a node earns nothing, its evidence, and the command that fixes it.
+
+mod evidence;
+mod fix;
+
+use std::fmt::Write as _;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use jiff::Timestamp;
+use serde::Serialize;
+use sidecar_util::http::SubmissionBody;
+
+use self::evidence::Evidence;
+use crate::kubectl::Kubectl;
+use crate::node::Node;
+use crate::output::{self, Format};
+use crate::problems::{self, Health, Problem};
+use crate::summary::Summary;
+
+/// Number of submissions in the answer.
+const SUBMISSIONS: usize = 5;
+
+/// Explain why a node earns nothing, and print the command that fixes it. The exit code is 2 if the node is failing.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:\n  kubectl mycelium why my-validator\n  kubectl mycelium why miner/my-miner -o json")]
+pub(crate) struct Args {
+    /// NAME, validator/NAME or miner/NAME.
+    name: String,
+    /// Format for programs.
+    #[arg(short, long)]
+    output: Option<Format>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Answer {
+    #[serde(flatten)]
+    summary: Summary,
+    /// Command that fixes the first problem, or shows more about it.
+    fix: Option<String>,
+    other_problems: Vec<Problem>,
+    /// The last ones, oldest first.
+    submissions: Vec<SubmissionBody>,
+    /// End of the program's log, if the cause is in the program.
+    log: Vec<String>,
+    /// What could not be read, and why.
+    missing: Vec<String>,
+}
+
+pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
+    let node = Node::find(kubectl, &args.name)?;
+    let kubectl = kubectl.in_namespace(node.namespace());
+    let mut evidence = Evidence::collect(&kubectl, &node);
+    let now = Timestamp::now();
+    let mut problems = evidence.explain(&node, problems::of(&node, now), now);
+    let health = problems::health(&problems);
+    let problem = (!problems.is_empty()).then(|| problems.remove(0));
+    let answer = Answer {
+        fix: problem.as_ref().map(|problem| fix::command(&kubectl, &node, &evidence, problem)),
+        log: problem.as_ref().map(|problem| evidence.log(&kubectl, &node, problem, now)).unwrap_or_default(),
+        summary: Summary { health, problem, ..Summary::of(&node, now) },
+        other_problems: problems,
+        submissions: evidence.submissions.split_off(evidence.submissions.len().saturating_sub(SUBMISSIONS)),
+        missing: evidence.missing,
+    };
+    match args.output {
+        Some(format) => format.print(&answer)?,
+        None => output::print(&text(&node, &answer, now)?)?,
+    }
+    Ok(ExitCode::from(if health == Health::Failing { 2 } else { 0 }))
+}
+
+fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
+    let sentence = output::line(&format!("{} {}", node.reference(), verdict(node, &answer.summary)));
+    let colour = match answer.summary.health {
+        Health::Failing => 31,
+        Health::Warning | Health::Suspended => 33,
+        Health::Ok => 32,
+    };
+    let newest_error =
+        answer.submissions.iter().rev().find_map(|one| one.detail.clone().or(one.reveal_problem.clone()));
+    let others = answer.other_problems.iter().map(|problem| format!("{}: {}", problem.reason, problem.message));
+    let sections = [
+        ("Run", answer.fix.iter().cloned().collect()),
+        ("Last submissions", submissions(&answer.submissions, now)),
+        ("Last error of the chain", newest_error.into_iter().collect()),
+        ("End of the log", answer.log.clone()),
+        ("Other problems", others.collect()),
+        ("Not available", answer.missing.clone()),
+    ];
+    let mut text = output::paint(&sentence, colour) + "\n";
+    for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
+        writeln!(text, "\n{title}:")?;
+        for line in lines {
+            writeln!(text, "  {}", output::line(line))?;
+        }
+    }
+    Ok(text)
+}
+
+fn verdict(node: &Node, summary: &Summary) -> String {
+    let Some(Problem { reason, message, .. }) = &summary.problem else {
+        return match (summary.weights_age_seconds, &summary.vtrust, &node.status.neuron) {
+            (Some(age), Some(vtrust), _) => {
+                format!("works: it set weights {} ago, and its vtrust is {vtrust}", output::duration(age))
+            }
+            (_, _, Some(neuron)) => format!("works: it earned {} alpha in the last epoch", neuron.emission),
+            _ => "works".into(),
+        };
+    };
+    let state = match summary.health {
+        Health::Failing => "is failing",
+        Health::Suspended => "is stopped",
+        Health::Warning | Health::Ok => "needs attention",
+    };
+    format!("{state} ({reason}): {message}")
+}
+
+fn submissions(submissions: &[SubmissionBody], now: Timestamp) -> Vec<String> {
+    if submissions.is_empty() {
+        return Vec::new();
+    }
+    let row = |one: &SubmissionBody| {
+        let age = one.requested_at.parse::<Timestamp>().ok().map(|time| now.duration_since(time).as_secs().max(0));
+        [
+            age.map(|age| output::duration(age.unsigned_abs())),
+            Some(one.call.clone()),
+            Some(format!("{:?}", one.state).to_lowercase()),
+            one.block.map(|block| block.to_string()),
+            one.reveal_state.map(|state| format!("{state:?}").to_lowercase()),
+            one.reason.clone(),
+        ]
+        .map(|cell| cell.unwrap_or_else(|| "-".into()))
+    };
+    let header = ["AGE", "CALL", "STATE", "BLOCK", "REVEAL", "ERROR"].map(String::from);
+    output::table(&std::iter::once(header).chain(submissions.iter().map(row)).map(Vec::from).collect::<Vec<_>>())
+}

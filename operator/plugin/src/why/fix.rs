@@ -1,0 +1,114 @@
+//! The command that fixes a problem. If no command can, the one that shows most about it.
+
+use std::borrow::Cow;
+
+use crds::v1alpha1::GROUP;
+use crds::v1alpha1::conditions::{self as c, reason};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::evidence::{Evidence, STATUS_OUTDATED};
+use crate::kubectl::Kubectl;
+use crate::node::Node;
+use crate::problems::{self, Problem};
+
+/// A line for a shell. Words in capitals are for the user to fill in.
+pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, problem: &Problem) -> String {
+    let flags = kubectl.flags();
+    let with_flags =
+        |words: &[&str]| shell(["kubectl"].iter().chain(words).copied().chain(flags.iter().map(String::as_str)));
+    let name = node.reference();
+    let netuid = node.status.netuid.map_or_else(|| "NETUID".into(), |netuid| netuid.to_string());
+    let has = |type_: &str, reason: &str| node.condition(type_).is_some_and(|condition| condition.reason == reason);
+    let log = |pod: &str| {
+        with_flags(&evidence.log_args(pod, Timestamp::now()).iter().map(String::as_str).collect::<Vec<_>>())
+    };
+
+    match (problem.reason.as_str(), node.pod()) {
+        (reason::NOT_REGISTERED, _) => {
+            format!("btcli subnet register --netuid {netuid} --wallet-name WALLET --hotkey HOTKEY")
+        }
+        (
+            reason::BELOW_MINIMUM_STAKE
+            | reason::NO_VALIDATOR_PERMIT
+            | "NotEnoughStakeToSetWeights"
+            | "NeuronNoValidatorPermit",
+            _,
+        ) => {
+            let hotkey = node.status.hotkey.as_deref().unwrap_or("HOTKEY");
+            shell(["btcli", "stake", "add", "--netuid", &netuid, "--wallet-name", "WALLET", "--hotkey", hotkey])
+        }
+        (problems::FEE_UNPAID, _) => {
+            format!("btcli wallet transfer --wallet-name WALLET --dest {}", evidence.payer().unwrap_or("ACCOUNT"))
+        }
+        ("ForeignSigner", _) => with_flags(&["mycelium", "acknowledge", &name]),
+        (reason::SUSPENDED, _) => {
+            with_flags(&["patch", &name, "--type=merge", "--patch", r#"{"spec":{"suspend":false}}"#])
+        }
+        // A new release is the usual cure for both.
+        (reason::AWAITING_APPROVAL | "IncorrectWeightVersionKey" | reason::COMMIT_LOST, _)
+            if has(c::IMAGE_CURRENT, reason::AWAITING_APPROVAL) =>
+        {
+            with_flags(&["mycelium", "approve", &name])
+        }
+        (reason::ROLLED_BACK | reason::UPDATE_FAILED, _) => with_flags(&["mycelium", "retry", &name]),
+        (reason::COMMIT_LOST, _) => with_flags(&["mycelium", "restart", &name]),
+        (
+            "IncorrectWeightVersionKey"
+            | reason::HOOK_NOT_LOADED
+            | reason::INVALID_FIELD
+            | reason::COLDKEY_MISMATCH
+            | reason::HOTKEY_SWAPPED
+            | reason::HOTKEY_IN_USE
+            | reason::SIGNATURE_REFUSED
+            | reason::NETWORK_NOT_FOUND,
+            _,
+        ) => with_flags(&["edit", &name]),
+        (problems::NO_STATUS | STATUS_OUTDATED, _) => {
+            with_flags(&["get", "pods", "--all-namespaces", "--selector=app.kubernetes.io/component=operator"])
+        }
+        (cause, _) if has(c::CHAIN_SYNCED, cause) => {
+            let network = node.spec["networkRef"]["name"].as_str().unwrap_or("default");
+            other_endpoint(kubectl, network)
+                .unwrap_or_else(|| with_flags(&["edit", &format!("network.{GROUP}"), network]))
+        }
+        (reason::POD_UNSCHEDULABLE | reason::POD_STARTING | reason::WAITING_FOR_MACHINE, Some(pod)) => {
+            with_flags(&["describe", "pod", pod])
+        }
+        (problems::SIDECAR_NOT_SYNCED, Some(pod)) => with_flags(&["logs", pod, "--container=sidecar"]),
+        (reason::POD_FAILING | reason::AXON_NOT_PUBLISHED | problems::NO_INCENTIVE, Some(pod)) => log(pod),
+        (_, Some(pod)) if problem.is_symptom() => log(pod),
+        _ => with_flags(&["describe", &name]),
+    }
+}
+
+/// The upgrade of the chart that sets other endpoints, unless they are a field of the user's own Network.
+fn other_endpoint(kubectl: &Kubectl, network: &str) -> Option<String> {
+    let get = |name: &str| kubectl.get::<Value>(&[&format!("networks.{GROUP}/{name}")]).ok();
+    let network = get(network)?;
+    let has_own = network["spec"]["chain"]["endpoints"].as_array().is_some_and(|endpoints| !endpoints.is_empty());
+    let of_chart = if has_own { network } else { get("default").unwrap_or_default() };
+    let annotation = |name: &str| of_chart["metadata"]["annotations"][format!("meta.helm.sh/release-{name}")].as_str();
+    let release = annotation("name").or((!has_own).then_some("mycelium"))?;
+    let namespace = annotation("namespace").unwrap_or("mycelium-system");
+    let value = format!("{}.endpoints={{wss://ENDPOINT}}", if has_own { "network" } else { "gateway" });
+    let cluster: Vec<String> = kubectl
+        .flags()
+        .iter()
+        .filter_map(|flag| match flag.split_once('=')? {
+            ("--context", context) => Some(format!("--kube-context={context}")),
+            ("--kubeconfig", _) => Some(flag.clone()),
+            _ => None,
+        })
+        .collect();
+    let words = ["helm", "upgrade", release, "CHART", "--namespace", namespace, "--reuse-values", "--set", &value];
+    Some(shell(words.into_iter().chain(cluster.iter().map(String::as_str))))
+}
+
+/// Quotes the words that need it. `shlex` alone would also quote each `--flag=value`.
+fn shell<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
+    let is_plain = |word: &str| word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./=:@".contains(c));
+    let quote =
+        |word: &'a str| if is_plain(word) { Cow::from(word) } else { shlex::try_quote(word).unwrap_or_default() };
+    words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
+}
