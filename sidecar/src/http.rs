@@ -23,6 +23,7 @@ mod cursor;
 mod nodes;
 mod openapi;
 mod parameters;
+mod own_api;
 mod principal;
 mod read;
 mod recent;

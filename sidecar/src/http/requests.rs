@@ -14,9 +14,10 @@ use sidecar_util::{CryptoType, Hotkey, Uid, ValueError};
 use utoipa::ToSchema;
 
 use super::reject::SignerProblem;
-use super::{Call, Problem};
+use super::{Call, Problem, own_api};
 use crate::app::App;
 use crate::axon::requests::{FORMER_SCHEME, Requests, Senders, read_claim};
+use crate::signer::Refusal;
 
 /// Longest target of a request.
 const TARGET_BYTES_MAX: usize = 8 * 1024;
@@ -208,6 +209,9 @@ pub(crate) async fn sign(call: Call) -> Result<SignedHttpHeaders, Problem> {
         input.receiver_hotkey.parse().map_err(|error: ValueError| Problem::from(error.of_field("receiver_hotkey")))?;
     let target = target(input.target, input.path, input.query)?;
     check_line(&input.method, &target)?;
+    if scheme == Scheme::Btauth && receiver == app.subnet.hotkey {
+        own_api::check_request("target", &input.method, &target).map_err(Refusal::Policy)?;
+    }
     let (hash, _) = hash(input.body.as_ref(), input.body_sha256.as_ref())?;
     let uuid = input.symmetric_key_uuid.as_deref().unwrap_or_default();
     let plain = uuid.len() <= 128 && uuid.bytes().all(|byte| byte.is_ascii_graphic());

@@ -12,9 +12,9 @@ use sidecar_util::http::{AcknowledgeRequest, SignBody, SignRequest, SignerBody, 
 use utoipa::IntoParams;
 
 use super::reject::SignerProblem;
-use super::{Call, Problem};
+use super::{Call, Problem, own_api};
 use crate::app::App;
-use crate::signer::Signer;
+use crate::signer::{Refusal, Signer};
 
 /// Longest idempotency key: a UUID is 36 characters.
 const KEY_BYTES_MAX: usize = 128;
@@ -79,6 +79,8 @@ pub(crate) async fn sign(call: Call) -> Outcome<SignBody> {
     let request: SignRequest = call.json()?;
     let message = bytes_of("message", request.message.as_deref(), request.text)?;
     let made = held(&call.app)?.sign_message(call.principal.caller(), &request.domain, &message).await?;
+    // A domain can add a prefix, so only the signed bytes show what the signature proves.
+    own_api::check_message(&made.bytes, &made.hotkey).map_err(Refusal::Policy)?;
     Ok(SignBody {
         signature: format!("0x{}", hex::encode(made.signature)),
         hotkey: made.hotkey,

@@ -4,21 +4,18 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use sidecar_metagraph::extrinsics::{DecodedCall, SubmitError};
-use sidecar_peer::handshake::btauth;
+use sidecar_util::ValueError;
 use sidecar_util::http::{SubmissionBody, SubmissionState};
 use sidecar_util::wallet::{
     WalletCallRequest, WalletMode, WalletReportRequest, WalletSignBody, WalletSignRequest, WalletStatus,
 };
-use sidecar_util::{Hotkey, ValueError};
 
-use super::principal::Role;
 use super::reject::SignerProblem;
-use super::routes::ROUTER;
 use super::sign::{KeyHeader, Outcome, bytes_of, held};
 use super::submissions::{SubmissionResponses, body_of, key_or_new, method_of, wait_of};
-use super::{Call, Problem};
+use super::{Call, Problem, own_api};
 use crate::app::App;
-use crate::signer::{Refusal, innermost};
+use crate::signer::Refusal;
 use crate::wallet::{Refused, Wallet};
 
 const WITHOUT_WALLET: [&str; 2] = ["SubtensorModule.serve_prometheus", "Commitments.set_commitment"];
@@ -49,7 +46,7 @@ pub(crate) async fn sign(call: Call) -> Outcome<WalletSignBody> {
     let message = bytes_of("message", Some(&request.message), None)?;
     drop(request);
 
-    let signed = match no_own_request(&message, &call.app.subnet.hotkey) {
+    let signed = match own_api::check_message(&message, &call.app.subnet.hotkey) {
         Ok(()) => held(&call.app)?.sign_for_wallet(call.principal.caller(), message).await,
         Err(error) => Err(Refusal::Policy(error)),
     };
@@ -152,25 +149,6 @@ pub(super) fn record_unread(app: &App, path: &str, problem: &Problem) {
         _ => return,
     };
     wallet.refuse(Refused::Message, reason, detail);
-}
-
-/// Refuses the text of a request that would prove the hotkey to the API of a sidecar, such as the one of another subnet.
-fn no_own_request(message: &[u8], own: &Hotkey) -> Result<(), ValueError> {
-    let text = innermost(message);
-    if !text.starts_with(btauth::PROTOCOL.as_bytes()) {
-        return Ok(());
-    }
-    let text = String::from_utf8_lossy(text);
-    let lines: Vec<&str> = text.splitn(9, '\n').collect();
-    let [_, _, method, target, _, _, _, receiver] = lines[..] else { return Ok(()) };
-    let path = target.split('?').next().unwrap_or_default();
-    match ROUTER.routes.iter().find(|route| route.serves(method, path)) {
-        Some(route) if route.role == Role::Owner && (receiver == "-" || receiver.parse() == Ok(*own)) => {
-            let expected = "is a request to the API of a sidecar: send it to the unix socket, or name another receiver";
-            Err(ValueError::new("message", route.path, expected))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// The response to a call that needs no extrinsic of the program.

@@ -118,6 +118,25 @@ fn bursts_of_a_busy_validator_are_not_refused() {
 }
 
 #[test]
+fn no_route_signs_a_request_to_the_sidecar_of_another_subnet() {
+    let chain = Devchain::start(&[(1, 5000)]);
+    let pod = start(&chain, &["--wallet-mode=sidecar"]);
+    for (target, status) in [("/v1/chat", 200), ("/v1/weights", 403), ("/v1/weights/?a", 403)] {
+        let request = json!({"scheme": "btauth/1", "method": "POST", "target": target, "receiver_hotkey": pod.hotkey});
+        let nonce = sidecar_peer::handshake::UnixTime::now().nanos();
+        let text = format!("btauth/1\nsr25519\nPOST\n{target}\n{}\n{nonce}\n{1}\n{1}", "0".repeat(64), pod.hotkey);
+        let answers = [
+            sign(&pod, text.as_bytes()),
+            pod.post("/v1/requests/sign", &[], &request).unwrap(),
+            pod.post("/v1/sign", &[], &json!({"domain": "http/request", "text": text})).unwrap(),
+        ];
+        for answer in answers {
+            assert_eq!(answer.status, status, "{target}: {}", answer.body);
+        }
+    }
+}
+
+#[test]
 fn each_refusal_reaches_the_status_and_the_metrics() {
     let chain = Devchain::start(&[(1, 5000)]);
     let mut pod = start(&chain, &["--wallet-mode=sidecar"]);

@@ -1,0 +1,36 @@
+//! Keeps a program from proving its hotkey to the API of a sidecar. The sidecars of the hotkey's other subnets would obey it.
+
+use sidecar_peer::handshake::btauth;
+use sidecar_util::{Hotkey, ValueError};
+
+use super::principal::Role;
+use super::routes::ROUTER;
+use crate::signer::innermost;
+
+/// Refuses a message that is the text of such a request.
+pub(super) fn check_message(message: &[u8], own: &Hotkey) -> Result<(), ValueError> {
+    let text = innermost(message);
+    if !text.starts_with(btauth::PROTOCOL.as_bytes()) {
+        return Ok(());
+    }
+    let text = String::from_utf8_lossy(text);
+    match text.splitn(9, '\n').collect::<Vec<_>>()[..] {
+        [_, _, method, target, _, _, _, receiver] if receiver == "-" || receiver.parse() == Ok(*own) => {
+            check_request("message", method, target)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a request to the own hotkey, if its route is one that only the owner may use.
+pub(super) fn check_request(field: &str, method: &str, target: &str) -> Result<(), ValueError> {
+    // The server also accepts a slash at the end.
+    let path = target.split('?').next().unwrap_or_default().trim_end_matches('/');
+    match ROUTER.routes.iter().find(|route| route.serves(method, path)) {
+        Some(route) if route.role == Role::Owner => {
+            let expected = "is a request to the API of a sidecar: send it to the unix socket, or name another receiver";
+            Err(ValueError::new(field, route.path, expected))
+        }
+        _ => Ok(()),
+    }
+}
