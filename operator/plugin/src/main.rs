@@ -1,6 +1,7 @@
 //! `kubectl mycelium`: imports, inspects and repairs validators and miners.
 
 mod complete;
+mod dashboard;
 mod kubectl;
 mod node;
 mod output;
@@ -31,12 +32,14 @@ struct Args {
 enum Command {
     Status(status::Args),
     Why(why::Args),
+    Dashboard(dashboard::Args),
 }
 
 fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
     match command {
         Command::Status(args) => status::run(&kubectl, &args),
         Command::Why(args) => why::run(&kubectl, &args),
+        Command::Dashboard(args) => dashboard::run(&kubectl, &args),
     }
 }
 

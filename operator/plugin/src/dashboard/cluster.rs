@@ -1,0 +1,168 @@
+//! Reads what the page shows. Only the node that is open costs more than the list of nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use jiff::Timestamp;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+
+use super::cache::{Cache, Reading};
+use super::plot::{Matrix, Neurons, Plot};
+use crate::kubectl::{Kubectl, List};
+use crate::node::Node;
+use crate::summary::Summary;
+
+/// Less than the five seconds between two requests of a page, so that each of them gets a new list.
+const LIST_INTERVAL: Duration = Duration::from_secs(4);
+/// About one block. These reads do not reach the chain.
+const DETAIL_INTERVAL: Duration = Duration::from_secs(12);
+/// Weights come from the chain endpoint, which has a rate limit. The consensus changes once in an epoch.
+const PLOT_INTERVAL: Duration = Duration::from_mins(1);
+
+pub(super) struct Cluster {
+    kubectl: Kubectl,
+    all_namespaces: bool,
+    context: String,
+    /// Absent with all namespaces.
+    namespace: Option<String>,
+    nodes: Arc<Cache<Arc<Vec<Node>>>>,
+    /// By the uid of the resource.
+    details: Mutex<BTreeMap<Option<String>, Details>>,
+}
+
+/// The parts of a node's page. Each of them can fail alone.
+#[derive(Clone)]
+struct Details {
+    events: Arc<Cache<Vec<Value>>>,
+    submissions: Arc<Cache<Value>>,
+    group: Arc<Cache<Value>>,
+    plots: Arc<Cache<Vec<Plot>>>,
+}
+
+impl Cluster {
+    pub(super) fn new(kubectl: Kubectl, all_namespaces: bool) -> Self {
+        // These names are only labels, and a pod has no kubeconfig.
+        let path = "--output=jsonpath={.current-context}{'\\n'}{.contexts[0].context.namespace}";
+        let names = kubectl.run(&["config", "view", "--minify", path]).unwrap_or_default();
+        let mut names = names.lines().map(String::from);
+        let context = names.next().unwrap_or_default();
+        let namespace = kubectl.namespace.clone().or(names.next()).unwrap_or_else(|| "default".into());
+        Self {
+            kubectl,
+            all_namespaces,
+            context,
+            namespace: (!all_namespaces).then_some(namespace),
+            nodes: Cache::new(LIST_INTERVAL),
+            details: Mutex::default(),
+        }
+    }
+
+    /// All nodes, and the details of the one that is `open`: `NAMESPACE/KIND/NAME`.
+    pub(super) async fn view(&self, open: Option<&str>) -> Value {
+        let (kubectl, all_namespaces) = (self.kubectl.clone(), self.all_namespaces);
+        let list = self.nodes.get(move || Node::list(&kubectl, all_namespaces).map(Arc::new)).await;
+        let nodes = list.data.as_deref().map_or(&[][..], Vec::as_slice);
+        self.details.lock().await.retain(|uid, _| nodes.iter().any(|node| node.metadata.uid == *uid));
+
+        // The text of the request only selects a node. It never becomes an argument of kubectl.
+        let node = match nodes.iter().find(|node| open == Some(&path(node))) {
+            Some(node) => self.node(node, nodes).await,
+            None => Value::Null,
+        };
+        let now = Timestamp::now();
+        json!({
+            "now": now,
+            "context": self.context,
+            "namespace": self.namespace,
+            "fleet": list.map(|nodes| Summary::of_all(nodes, now)),
+            "node": node,
+        })
+    }
+
+    async fn node(&self, node: &Node, nodes: &[Node]) -> Value {
+        let new = || Details {
+            events: Cache::new(DETAIL_INTERVAL),
+            submissions: Cache::new(DETAIL_INTERVAL),
+            group: Cache::new(DETAIL_INTERVAL),
+            plots: Cache::new(PLOT_INTERVAL),
+        };
+        let details = self.details.lock().await.entry(node.metadata.uid.clone()).or_insert_with(new).clone();
+        let source = Arc::new(Source { kubectl: self.kubectl.in_namespace(node.namespace()), node: node.clone() });
+        let is_validator = node.is_validator();
+        let (events, submissions, group, plots) = tokio::join!(
+            source.read(true, &details.events, Source::events),
+            source.read(true, &details.submissions, |source| source.sidecar(&["submissions"])),
+            source.read(is_validator, &details.group, |source| source.sidecar(&["consensus"])),
+            source.read(is_validator, &details.plots, Source::plots),
+        );
+
+        // One hotkey runs on many subnets, so it names a validator only within a Network.
+        let is_peer = |other: &&Node| other.is_validator() && other.spec["networkRef"] == node.spec["networkRef"];
+        let peers = nodes.iter().filter(is_peer).filter_map(|peer| Some((peer.status.hotkey.as_ref()?, path(peer))));
+        let why = [vec!["why".into(), node.reference()], source.kubectl.flags()].concat();
+        let why = shlex::try_join(why.iter().map(String::as_str)).unwrap_or_default();
+        // The spec stays here: its variables can hold secrets.
+        json!({
+            "status": node.status,
+            "why": format!("kubectl mycelium {why}"),
+            "peers": peers.collect::<BTreeMap<_, _>>(),
+            "events": events,
+            "submissions": submissions,
+            "group": group,
+            "plots": plots,
+        })
+    }
+}
+
+fn path(node: &Node) -> String {
+    format!("{}/{}", node.namespace(), node.reference())
+}
+
+/// The blocking reads for one node.
+struct Source {
+    kubectl: Kubectl,
+    node: Node,
+}
+
+impl Source {
+    async fn read<T: Clone + Send + Sync + 'static>(
+        self: &Arc<Self>,
+        applies: bool,
+        cache: &Arc<Cache<T>>,
+        read: fn(&Self) -> Result<T>,
+    ) -> Option<Reading<T>> {
+        let source = Arc::clone(self);
+        if applies { Some(cache.get(move || read(&source)).await) } else { None }
+    }
+
+    fn events(&self) -> Result<Vec<Value>> {
+        let uid = self.node.metadata.uid.as_deref().unwrap_or_default();
+        let selector = format!("--field-selector=involvedObject.uid={uid}");
+        Ok(self.kubectl.get::<List<Value>>(&["events", &selector])?.items)
+    }
+
+    fn sidecar<T: DeserializeOwned>(&self, args: &[&str]) -> Result<T> {
+        let pod = self.node.pod().context("the node has no pod, and only its sidecar has this data")?;
+        let text = self.kubectl.sidecar(pod, &[args, &["--output=json"]].concat())?;
+        serde_json::from_str(&text)
+            .with_context(|| format!("cannot read the output of `mycelium-sidecar {}`", args.join(" ")))
+    }
+
+    fn plots(&self) -> Result<Vec<Plot>> {
+        let neuron = self.node.status.neuron.as_ref().context("the hotkey has no UID on the subnet")?;
+        let neurons: Neurons = self.sidecar(&["nodes"])?;
+        if neuron.mechanisms.is_empty() {
+            let matrix: Matrix = self.sidecar(&["weights", &format!("--uid={}", neuron.uid)])?;
+            return Ok(vec![Plot::with_consensus(neuron.uid, &matrix, &neurons)]);
+        }
+        let plot = |mechanism: u8| {
+            let matrix: Matrix = self.sidecar(&["weights", &format!("--mechanism={mechanism}")])?;
+            Ok(Plot::with_median(neuron.uid, &matrix, &neurons))
+        };
+        neuron.mechanisms.iter().map(|one| plot(one.mechanism)).collect()
+    }
+}

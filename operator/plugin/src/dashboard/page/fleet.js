@@ -1,0 +1,74 @@
+// The table of all nodes, in the order of the server: the worst first.
+
+import { STATES, badge, duration, h, table } from "./dom.js";
+
+export const pathOf = (row) => `${row.namespace}/${row.kind.toLowerCase()}/${row.name}`;
+
+/** The figures of a row, by their headings. */
+export function figures(row) {
+  const cutoff = row.cutoffSeconds < 0 ? "passed" : `in ${duration(row.cutoffSeconds)}`;
+  return {
+    Subnet: row.netuid,
+    Weights: row.weightsAgeSeconds == null ? null : `${duration(row.weightsAgeSeconds)} ago`,
+    Cutoff: row.cutoffSeconds == null ? null : cutoff,
+    Vtrust: row.vtrust,
+    Active: row.machine && (row.activeReplica == null ? row.machine : `${row.activeReplica}@${row.machine}`),
+  };
+}
+
+export function fleetView({ fleet: { data: rows }, namespace }, query) {
+  if (!rows.length) {
+    return h(
+      "div.card.empty",
+      h("h1", { tabindex: -1 }, `No validators or miners in ${namespace ? `the namespace ${namespace}` : "this cluster"}`),
+      namespace && h("p", h("code", "kubectl mycelium dashboard -A"), " shows all namespaces."),
+      h("p", h("code", "kubectl mycelium import FILE"), " turns a Compose or pm2 file into a node."),
+    );
+  }
+  const filter = query.get("filter") ?? "";
+  const health = query.get("health");
+  const shown = rows.filter((row) => (!health || row.health === health) && matches(row, filter));
+  const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
+  const subnets = new Set(rows.map((row) => row.netuid).filter((netuid) => netuid != null)).size;
+
+  const chip = (state) => {
+    const number = rows.filter((row) => !state || row.health === state).length;
+    const href = `#/?${new URLSearchParams({ ...(filter && { filter }), ...(state && { health: state }) })}`;
+    const attributes = { href, "data-key": state, "aria-current": state === health && "true" };
+    return (number > 0 || state === health) && h("a", attributes, state ? badge(state) : "All", h("b", number));
+  };
+  const heads = ["Status", "Name", ...Object.keys(figures(rows[0])), "Problem"];
+  return h(
+    "div.fleet",
+    { "data-key": "fleet" },
+    h("h1", { tabindex: -1 }, count(rows.length, "node"), subnets > 0 && ` on ${count(subnets, "subnet")}`),
+    h(
+      "div.toolbar",
+      h("nav", { "aria-label": "Status" }, [null, ...Object.keys(STATES)].map(chip)),
+      h("input", { id: "filter", type: "search", value: filter, "aria-label": "Filter", placeholder: "Filter by name, subnet or problem" }),
+    ),
+    shown.length
+      ? h("div.card", table(heads, shown.map((row) => line(row, !namespace))))
+      : h("p.card.empty", "No node matches. ", h("a", { href: "#/" }, "Show all nodes")),
+  );
+}
+
+/** All words must match. A number is a netuid, because 1 would otherwise match half of the fleet. */
+function matches(row, filter) {
+  const text = [pathOf(row), row.machine, row.problem?.reason, row.problem?.message].join(" ").toLowerCase();
+  const has = (word) => (/^\d+$/.test(word) ? row.netuid === Number(word) : text.includes(word));
+  return filter.toLowerCase().split(/\s+/).every(has);
+}
+
+function line(row, withNamespace) {
+  const cell = ([label, value]) => (value == null ? h("td.none", "–") : h("td.figure", { "data-label": label }, value));
+  const kind = row.kind.toLowerCase();
+  return h(
+    "tr",
+    { "data-key": pathOf(row) },
+    h("td.status", badge(row.health)),
+    h("td.name", h("a", { href: `#/${pathOf(row)}` }, row.name), " ", h("small", withNamespace ? `${kind} in ${row.namespace}` : kind)),
+    Object.entries(figures(row)).map(cell),
+    row.problem ? h("td.problem", h("strong", row.problem.reason), " ", h("small", row.problem.message)) : h("td.none", "–"),
+  );
+}

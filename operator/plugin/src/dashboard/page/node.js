@@ -1,0 +1,112 @@
+// The page of one validator or miner.
+
+import { badge, duration, h, notice, secondsSince, table } from "./dom.js";
+import { figures, pathOf } from "./fleet.js";
+import { plot } from "./plot.js";
+import { timeline } from "./timeline.js";
+
+/** Padding and border of a card, and the gap between two. */
+const CARD_EDGES = 34;
+const GAP = 16;
+/** With less room, a chart is scaled down. */
+const NARROWEST_CHART = 260;
+/** Width from which the cards are in two columns. */
+const WIDE = 900;
+/** Age of a part at which it says so: twice the longest interval of the server. */
+const OLD_SECONDS = 120;
+
+/** `node` is undefined until its first response arrives. */
+export function nodeView({ fleet, now }, path, node, width) {
+  const back = h("a.back", { href: "#/" }, "← All nodes");
+  const row = fleet.data.find((row) => pathOf(row) === path);
+  if (!row) {
+    const text = "It was deleted, or its namespace is not part of this dashboard.";
+    return h("div", back, h("div.card.empty", h("h1", { tabindex: -1 }, `There is no ${path}`), h("p", text)));
+  }
+  const { hotkey, neuron } = node?.status ?? {};
+  const { Subnet, Active, ...ofValidator } = figures(row);
+  const ofKind = row.kind === "Validator" ? ofValidator : { Incentive: neuron?.incentive };
+  const stake = neuron && `${Number(neuron.stake).toLocaleString("en", { maximumFractionDigits: 0 })} α`;
+  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: stake, Active };
+  return h(
+    "div.node",
+    { "data-key": path },
+    back,
+    h("div.heading", h("h1", { tabindex: -1 }, row.name), badge(row.health)),
+    h("p.muted", `${row.kind} in ${row.namespace}`, hotkey && [", hotkey ", h("code", hotkey)]),
+    row.problem && notice(row.health, h("strong", row.problem.reason), h("p", row.problem.message), node && h("code", node.why)),
+    h("dl.card.facts", Object.entries(facts).map(([name, value]) => h("div", h("dt", name), h("dd", value ?? "–")))),
+    node ? cards(node, now, width) : h("p.empty", "Loading…"),
+  );
+}
+
+function cards(node, now, width) {
+  const isWide = width >= WIDE;
+  const inner = Math.max(NARROWEST_CHART, Math.floor(isWide ? (width - GAP) / 2 : width) - CARD_EDGES);
+  const card = (id, title, ...content) => h("section.card", { id, "data-key": id }, h("h2", title), content);
+  const member = (hotkey) => {
+    const path = node.peers[hotkey];
+    return path ? h("a", { href: `#/${path}` }, path.split("/")[2]) : h("code", { title: hotkey }, `${hotkey.slice(0, 8)}…`);
+  };
+
+  const plots = node.plots?.data?.map((one) => plot(one, inner));
+  const weights = node.plots && card("weights", "Weights and consensus", gap("weights", node.plots, now), plots);
+  const gaps = [gap("submissions", node.submissions, now), gap("Events", node.events, now)];
+  const history = card("timeline", "Timeline", gaps, timeline(node, now, inner, member));
+  const { replicas, updates } = node.status;
+  const others = [
+    node.group && card("group", "Group", group(node, member), gap("members", node.group, now)),
+    replicas?.length > 0 && card("replicas", "Replicas", replicaTable(node.status, now)),
+    updates && card("updates", "Updates", images(updates)),
+    card("conditions", "Conditions", conditions(node.status)),
+  ];
+  if (!isWide) return h("div.column", weights, history, others);
+  return h("div.columns", h("div.column", weights, others), h("div.column", history));
+}
+
+/** Says why a part is missing or old. */
+function gap(name, { data, readAt, error }, now) {
+  if (!data && !error) return h("p.muted", `Loading the ${name}…`);
+  const age = secondsSince(readAt, now);
+  if (!error && age < OLD_SECONDS) return null;
+  const title = data ? `The ${name} are from ${duration(age)} ago.` : `The ${name} cannot be read.`;
+  return notice("warning", h("strong", title), h("p", error ?? "The dashboard waits for newer ones."));
+}
+
+function group({ status, group }, member) {
+  const { role, leader, term } = status.group ?? {};
+  const roles = { leader: "leader", follower: "voter", learner: "learner (no vote)", none: "not a member" };
+  const line = (one) =>
+    h(
+      "tr",
+      { "data-key": `${one.hotkey} ${one.replica}` },
+      h("td", member(one.hotkey)),
+      h("td", one.replica),
+      h("td", { title: one.reason }, roles[one.role] ?? one.role),
+      h("td", one.health),
+    );
+  const leads = leader ? ["Leader: ", member(leader), `, in term ${term}.`] : "The group has no leader.";
+  return [
+    role && h("p.muted", `Own role: ${roles[role] ?? role}. `, leads),
+    group.data && table(["Member", "Replica", "Role", "Health"], group.data.members.map(line)),
+  ];
+}
+
+function replicaTable({ replicas, checkpoint }, now) {
+  const cells = (one) => [one.replica, one.role, one.node ?? "–", one.ready ? "yes" : "no"];
+  return [
+    table(["Replica", "Role", "Machine", "Ready"], replicas.map((one) => h("tr", cells(one).map((text) => h("td", text))))),
+    checkpoint && h("p.note", `The copy of the program's state is ${duration(secondsSince(checkpoint.time, now))} old.`),
+  ];
+}
+
+function images({ image, available, failed = [] }) {
+  const all = [["Current", image ?? "none yet"], ["Available", available], ...failed.map((one) => ["Rolled back", one])];
+  return h("dl", all.map(([name, value]) => value && [h("dt", name), h("dd", h("code", value))]));
+}
+
+function conditions({ conditions = [] }) {
+  if (!conditions.length) return h("p.muted", "The operator has not written a status yet.");
+  const item = (one) => [h("dt", `${one.type}: ${one.status}`), h("dd", one.message)];
+  return h("details", h("summary", `Show all ${conditions.length}`), h("dl", conditions.map(item)));
+}
