@@ -1,7 +1,8 @@
 #!/bin/sh
 # Checks whether this machine meets the requirements of `make up`. Reports all missing requirements at once, each with a fix. Changes nothing.
 #
-# With the argument `tests`, it also requires root and the packages that `make up` installs, because tests install nothing.
+# With the argument `tests`, it also requires root, the packages that `make up` installs and those that only tests use,
+# because tests install nothing.
 #
 # Environment: CLUSTER (local or kind), MYCELIUM_HOME, CARGO_TARGET_DIR.
 set -u
@@ -112,6 +113,15 @@ elif [ "$kind" = local ]; then
   if [ "$(uname -s)" != Linux ]; then
     miss "this system is $(uname -s), and CLUSTER=local needs Linux" 'use a virtual machine with Debian'
   fi
+fi
+
+# ---- programs that only tests start ------------------------------------------------------------------
+if [ "${1:-}" = tests ]; then
+  packages=
+  for package in buildah chromium redis-server; do
+    installed "$package" || packages="$packages $package"
+  done
+  [ -z "$packages" ] || miss "packages for the tests are not installed:$packages" "apt-get install --no-install-recommends$packages"
 fi
 
 # ---- disk and memory ------------------------------------------------------------------------------

@@ -1,5 +1,6 @@
 //! `kubectl mycelium`, started by kubectl as a plugin. The tests change only their own objects, and run at the same time.
 
+mod dashboard;
 mod status;
 mod why;
 

@@ -1,0 +1,66 @@
+//! `kubectl mycelium dashboard` in Chromium. The steps are in `dashboard/browser.py`.
+
+use std::env;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+use e2e::kubectl::Kubectl;
+use e2e::{command, sha256_hex};
+
+use super::mycelium;
+use crate::world::World;
+
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/plugin/dashboard");
+
+/// The Python of an environment in the cache that has Playwright.
+fn python() -> Result<PathBuf> {
+    let home = env::var_os("MYCELIUM_HOME").map(PathBuf::from);
+    let home = home.or_else(|| Some(env::home_dir()?.join(".cache/mycelium"))).context("MYCELIUM_HOME is not set")?;
+    let requirements = Path::new(FILES).join("requirements.txt");
+    let folder = home.join("playwright").join(&sha256_hex(fs::read(&requirements)?)[..12]);
+    fs::create_dir_all(&folder)?;
+    // Tests run at the same time, in different processes.
+    let lock = File::create(folder.join("lock"))?;
+    lock.lock()?;
+    if !folder.join(".made").exists() {
+        command::run(Command::new("python3").args(["-m", "venv"]).arg(&folder))?;
+        command::run(Command::new(folder.join("bin/pip")).args(["install", "--quiet", "-r"]).arg(&requirements))?;
+        File::create(folder.join(".made"))?;
+    }
+    Ok(folder.join("bin/python"))
+}
+
+/// Runs a function of the script with an empty namespace, and with kubectl and the plugin in PATH.
+fn browse(world: &World, scenario: &str) -> Result<()> {
+    let namespace = world.kubectl.namespace("dashboard")?;
+    let mut script = Command::new(python()?);
+    script.arg(Path::new(FILES).join("browser.py")).args([scenario, namespace.name()]);
+    for (name, value) in mycelium(world, namespace.name(), &[])?.get_envs() {
+        let mut value = value.unwrap_or_default().to_owned();
+        if name == "PATH" {
+            value.extend([":".into(), env::var_os("PATH").unwrap_or_default()]);
+        }
+        script.env(name, value);
+    }
+    command::run(&mut script).map(drop)
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn a_validator_shows_its_weights_timeline_and_group() -> Result<()> {
+    browse(&World::at_rest()?, "validator")
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn data_needs_the_token_and_the_rights_of_the_user() -> Result<()> {
+    browse(&World::at_rest()?, "access")
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn a_large_fleet_updates_in_place_and_text_stays_text() -> Result<()> {
+    browse(&World { kubectl: Kubectl::of_running_cluster()? }, "fleet")
+}
