@@ -99,8 +99,8 @@ network:
   tiers: []
   # Number of voters in the group of validators: 3, 5 or 7. The other validators are learners.
   voters: 3
-  # Time after which a silent leader is replaced: Lan (1 second) or Wan (3 seconds, for validators in several regions).
-  # Cannot be changed later.
+  # Time after which a silent leader is replaced: Lan (1 second) or Wan (5 seconds, for validators in several regions).
+  # Can only be changed to Wan.
   timing: Lan
 
 # Metrics, alerts and dashboards. docs/monitoring.md describes them.

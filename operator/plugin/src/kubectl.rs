@@ -60,7 +60,9 @@ impl Kubectl {
         let output = self.command(args).stdin(Stdio::inherit()).output();
         let output = output.context("cannot run kubectl: install it, and add its directory to PATH")?;
         let message = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{}", message.trim().trim_start_matches("error: "));
+        // `kubectl exec` adds this line to the command's own error.
+        let own = message.split("\ncommand terminated with exit code").next().unwrap_or_default();
+        ensure!(output.status.success(), "{}", own.trim().trim_start_matches("error: "));
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
@@ -73,7 +75,8 @@ impl Kubectl {
 
     /// Runs a command of `mycelium-sidecar` in a pod.
     pub(crate) fn sidecar(&self, pod: &str, args: &[&str]) -> Result<String> {
-        self.run(&[&["exec", pod, "--container=sidecar", "--", "mycelium-sidecar"], args].concat())
+        let pod = format!("pod/{pod}");
+        self.run(&[&["exec", &pod, "--container=sidecar", "--", "mycelium-sidecar"], args].concat())
     }
 }
 

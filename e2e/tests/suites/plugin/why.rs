@@ -118,7 +118,7 @@ fn faults_of_neuron_pod_and_chain() -> Result<()> {
     fault(&subnet, "second", "BelowMinimumStake", "btcli stake add --netuid 7")?;
 
     wait_until(PATIENCE, "the exit code", || {
-        let text = fault(&subnet, "miner", "PodFailing", "kubectl logs miner-miner")?;
+        let text = fault(&subnet, "miner", "PodFailing", "kubectl logs pod/miner-miner")?;
         ensure!(text.contains("exit code 3") && text.contains(r"\u{1b}[2Jno GPU found"), "{text}");
         Ok(())
     })?;

@@ -37,7 +37,7 @@ impl Evidence {
 
         let mut evidence = Self::default();
         let Some(pod) = node.pod() else { return evidence };
-        evidence.pod = evidence.keep("pod", kubectl.get(&["pod", pod]));
+        evidence.pod = evidence.keep("pod", kubectl.get(&[&format!("pod/{pod}")]));
         evidence.sidecar = evidence.keep("sidecar", ask(kubectl, pod, "status"));
         if evidence.sidecar.is_some() {
             let list: Option<SubmissionsBody> = evidence.keep("submissions", ask(kubectl, pod, "submissions"));
@@ -126,7 +126,7 @@ impl Evidence {
 
     /// The arguments of kubectl for the log that explains a crash, or else for that of the program.
     pub(super) fn log_args(&self, pod: &str, now: Timestamp) -> Vec<String> {
-        let mut args = vec!["logs".to_owned(), pod.to_owned()];
+        let mut args = vec!["logs".to_owned(), format!("pod/{pod}")];
         if let Some((container, _)) = self.crash(now) {
             args.push(format!("--container={}", container.name));
             let runs = container.state.as_ref().is_some_and(|state| state.running.is_some());
