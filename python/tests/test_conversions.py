@@ -73,13 +73,13 @@ def test_tensors_have_the_values_of_the_arrays(substrate: SubstrateInterface, mo
 
 
 @pytest.mark.parametrize("library", ["numpy", "pandas", "torch"])
-def test_error_names_the_extra_of_a_missing_library(
+def test_error_names_a_missing_library(
     substrate: SubstrateInterface, monkeypatch: pytest.MonkeyPatch, library: str
 ) -> None:
     monkeypatch.setitem(sys.modules, library, None)
     metagraph, matrix = get_metagraph(substrate, NETUID), weights.get_weights(substrate, NETUID)
     for table in (metagraph, matrix):
-        with pytest.raises(MissingExtraError, match=rf"run `pip install 'mycelium-bittensor\[{library}\]'`"):
+        with pytest.raises(MissingExtraError, match=f"run `pip install {library}`"):
             getattr(table, f"to_{library}")()
 
 

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -40,6 +41,13 @@ def test_extra_full_installs_what_fibers_functions_need() -> None:
     except ArgumentError:
         is_readable = False
     assert (version("cryptography") in versions["cryptography"]) == is_readable
+
+
+def test_error_of_a_missing_library_installs_the_extra_full() -> None:
+    (line,) = re.findall("^full = (.*)", (Path(__file__).parents[1] / "pyproject.toml").read_text(), re.MULTILINE)
+    program = "import sys; sys.modules['fastapi'] = None; from mycelium.auth import Verifier"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert f"run `pip install {shlex.join(json.loads(line))}`" in done.stderr
 
 
 def test_another_package_with_this_name_is_reported(tmp_path: Path) -> None:

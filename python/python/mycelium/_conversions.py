@@ -103,7 +103,7 @@ def _library(name: str) -> Any:  # noqa: ANN401
         return import_module(name)
     except ModuleNotFoundError as error:
         raise MissingExtraError(
-            f"`{error.name}` is not installed: run `pip install 'mycelium-bittensor[{name}]'`", name=error.name
+            f"`{error.name}` is not installed: run `pip install {name}`", name=error.name
         ) from error
 
 

@@ -12,7 +12,7 @@ import mycelium
 if not hasattr(mycelium, "_MODULES"):
     raise ImportError(
         "another package with the name `mycelium` has replaced files of `mycelium-bittensor`: run `pip uninstall "
-        "mycelium`, and then `pip install --force-reinstall --no-deps mycelium-bittensor`"
+        "mycelium` and `pip uninstall mycelium-bittensor`, then install Mycelium again from its checkout or wheel"
     )
 
 

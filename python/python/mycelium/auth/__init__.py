@@ -81,6 +81,8 @@ if not TYPE_CHECKING:
         except ModuleNotFoundError as error:
             if (error.name or "").startswith("mycelium"):
                 raise
-            message = f"{__name__}.{name} needs `{error.name}`: run `pip install 'mycelium-bittensor[full]'`"
+            # The libraries of the extra `full`. With the name of this package, pip could fetch a stranger's code.
+            libraries = "'cryptography>=43,<51' 'fastapi>=0.110' 'httpx>=0.27' 'python-dotenv>=1' 'uvicorn>=0.30'"
+            message = f"{__name__}.{name} needs `{error.name}`: run `pip install {libraries}`"
             raise MissingExtraError(message, name=error.name) from error
         return value
