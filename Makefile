@@ -257,3 +257,5 @@ $(PM2): e2e/subnet/tests/pm2/package-lock.json
 
 $(TOOLS)/%: | $(VENV)/.build
 	@$(VENV)/bin/python e2e/conda.py $(TOOLS)/$(word 1,$(subst /, ,$*))/$(word 2,$(subst /, ,$*)) $(word 1,$(subst /, ,$*))=$(word 2,$(subst /, ,$*))
+
+include .ci/publish.mk

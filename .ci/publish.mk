@@ -1,0 +1,86 @@
+# The targets that only the workflows in .github need. docs/release.md describes a release.
+
+ACTIONLINT := $(TOOLS)/actionlint/1.7.12/bin/actionlint
+# conda-forge has crane only for amd64, so that processor publishes first.
+export CRANE := $(TOOLS)/crane/0.21.6/bin/crane
+export DOCKER_REGISTRY := $(MYCELIUM_HOME)/docker-registry/usr/bin/docker-registry
+# The files of a release on GitHub: folders `programs` and `python`.
+export ASSETS := $(CARGO_TARGET_DIR)/assets
+
+check: check-ci
+
+.PHONY: check-ci
+check-ci: $(ACTIONLINT) $(SHELLCHECK) $(VENV)/.test ## Check the workflows with actionlint, and that all versions agree
+	@$(ACTIONLINT) -shellcheck $(SHELLCHECK) -pyflakes=
+	@$(VENV)/bin/mypy --strict .ci/publish
+	@.ci/publish check
+
+# ---- a new machine ---------------------------------------------------------------------------------
+
+# Packages that are there already keep their version. They must not start services.
+APT_INSTALL := apt-get update --quiet && DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install --quiet --yes --no-install-recommends --no-upgrade
+# The versions of Debian 12 are too old.
+RUNNER_TOOLS := $(TOOLS)/go-nocgo/1.26.3/bin/go $(TOOLS)/nodejs/20.20.2/bin/node
+
+.PHONY: runner
+runner: ## Prepare a new machine with rustup for builds: Debian as root, or macOS
+	@[ "$$(uname)" != Linux ] || { $(APT_INSTALL) ca-certificates g++ git python3-dev python3-pip python3-venv; }
+	@# In a container, the checkout belongs to another user.
+	@git rev-parse HEAD >/dev/null 2>&1 || git config --system --add safe.directory '*'
+	@rustup show active-toolchain || rustup toolchain install
+
+.PHONY: test-runner
+test-runner: runner ## Prepare a new Debian machine for checks and tests too, and print the folders that PATH needs
+	@$(APT_INSTALL) buildah catatonit chromium containerd containernetworking-plugins curl iproute2 iptables kmod procps runc
+	@$(MAKE) --no-print-directory $(RUNNER_TOOLS)
+	@printf '%s\n' $(dir $(RUNNER_TOOLS)) | tee -a "$${GITHUB_PATH:-/dev/null}"
+
+# ---- a release on GitHub -------------------------------------------------------------------------------
+
+.PHONY: check-tag
+check-tag: ## Check that Cargo.toml and the charts have the version of a tag (GIT_TAG=v0.1.0)
+	@.ci/publish check
+
+PROGRAMS := operator/plugin sidecar
+
+.PHONY: assets
+assets: program-assets wheel-assets ## Build the programs and wheels of a release for this system, in target/assets
+
+# maturin links a program for old versions of glibc, and checks the result. Its wheel is only the wrapping.
+.PHONY: program-assets
+program-assets: $(VENV)/.build
+	@rm -rf $(CARGO_TARGET_DIR)/programs
+	@for folder in $(PROGRAMS); do \
+	  $(REPRODUCIBLE) $(MATURIN) $$folder/Cargo.toml --locked --bindings bin --strip $(patsubst %/wheels,%/programs,$(PORTABLE)) || exit; \
+	done
+	@.ci/publish pack $(CARGO_TARGET_DIR)/programs/*.whl
+
+.PHONY: wheel-assets
+wheel-assets:
+	@rm -f $(CARGO_TARGET_DIR)/wheels/*.whl
+	@$(MAKE) --no-print-directory wheel free-threaded-wheel
+	@mkdir -p $(ASSETS)/python && cp $(CARGO_TARGET_DIR)/wheels/*.whl $(ASSETS)/python
+
+.PHONY: source-asset
+source-asset: sdist ## Add the source package for Python to target/assets
+	@mkdir -p $(ASSETS)/python && cp $(CARGO_TARGET_DIR)/sdist/*.tar.gz $(ASSETS)/python
+
+.PHONY: publish-images
+publish-images: $(CRANE) $(DOCKER_REGISTRY) ## Publish the images of the first processor, without the charts (GIT_TAG, and REGISTRY or GITHUB_REPOSITORY)
+	@.ci/publish images
+
+.PHONY: publish-charts
+publish-charts: ## Publish the images of the last processor, and then the charts (the same variables)
+	@.ci/publish charts
+
+.PHONY: publish-assets
+publish-assets: ## Create the release on GitHub from target/assets, with checksums (GIT_TAG, needs gh)
+	@.ci/publish assets
+
+.PHONY: test-publish
+test-publish: $(CRANE) $(DOCKER_REGISTRY) $(VENV)/.test
+	@cd .ci/tests && $(VENV)/bin/python -m pytest -q registry.py
+
+$(DOCKER_REGISTRY):
+	@mkdir -p $(MYCELIUM_HOME)/docker-registry
+	@cd $(MYCELIUM_HOME)/docker-registry && apt-get download docker-registry && dpkg-deb --extract docker-registry_*.deb . && rm docker-registry_*.deb
