@@ -31,7 +31,7 @@ runner: ## Prepare a new machine with rustup for builds: Debian as root, or macO
 
 .PHONY: test-runner
 test-runner: runner ## Prepare a new Debian machine for checks and tests too, and print the folders that PATH needs
-	@$(APT_INSTALL) buildah catatonit chromium containerd containernetworking-plugins curl iproute2 iptables kmod procps runc
+	@$(APT_INSTALL) buildah catatonit chromium containerd containernetworking-plugins curl iproute2 iptables kmod procps redis-server runc
 	@$(MAKE) --no-print-directory $(RUNNER_TOOLS)
 	@printf '%s\n' $(dir $(RUNNER_TOOLS)) | tee -a "$${GITHUB_PATH:-/dev/null}"
 
