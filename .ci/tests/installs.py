@@ -56,7 +56,8 @@ def shell(checkout: Path, tmp_path: Path) -> Shell:
     }
 
     def run(command: str, stdin: str = "") -> str:
-        command = command.replace(CHECKOUT, str(checkout)).replace(URL, checkout.as_uri())
+        # Older versions of pip refuse a URL without a host.
+        command = command.replace(CHECKOUT, str(checkout)).replace(URL, f"file://localhost{checkout}")
         words = ["nice", "-n", "15", "bash", "-ec", f"exec 2>&1; {command}"]
         done = subprocess.run(
             words, cwd=tmp_path, env=variables, input=stdin, capture_output=True, text=True, check=False
