@@ -1,48 +1,60 @@
-# syntax=docker/dockerfile:1
-# The images, for people with Docker: `docker build --target operator --tag mycelium/operator:dev .`, and in the same way `sidecar`,
-# `devchain` and `example`. `make release` does not need this file or Docker.
-ARG RUST=1.95.0
-ARG DEBIAN=bookworm
+# The images, for Docker, Podman and buildah: `docker build --target operator --tag localhost/mycelium/operator:dev .`, and in the same
+# way `sidecar`, `devchain` and `example`. `make install` and `make up CLUSTER=kind` use this file. `make release` does not.
+#
+# Both base images must have the same version of Debian.
+ARG RUST_IMAGE=docker.io/library/rust:1.95.0-bookworm
+ARG BASE_IMAGE=docker.io/library/debian:bookworm-slim
 
-FROM rust:${RUST}-${DEBIAN} AS build
-ARG RUST
-# Without this, rustup would download the components that rust-toolchain.toml names for developers.
-ENV RUSTUP_TOOLCHAIN=${RUST}
-RUN apt-get update && apt-get install --yes --no-install-recommends python3-venv && rm -rf /var/lib/apt/lists/*
-WORKDIR /work
-COPY python/requirements-build.txt /tmp/
-RUN python3 -m venv /venv && /venv/bin/pip install --quiet --requirement /tmp/requirements-build.txt
-COPY . .
-# One build for all images, so that the dependencies are compiled once.
-RUN --mount=type=cache,id=mycelium-registry,target=/usr/local/cargo/registry \
-    --mount=type=cache,id=mycelium-target,target=/target,sharing=locked \
-    export CARGO_TARGET_DIR=/target \
-    && cargo build --locked --release --workspace --bins \
-    && /venv/bin/maturin build --locked --release --manifest-path python/Cargo.toml --out /out/wheels \
-    && install -D --target-directory=/out/bin /target/release/mycelium-operator /target/release/mycelium-sidecar /target/release/mycelium-devchain
+# The compiler runs on the processor of the builder, also for another `--platform`. Only the target `example` needs an emulator then.
+FROM --platform=$BUILDPLATFORM ${RUST_IMAGE} AS tools
+ARG TARGETARCH
+COPY e2e/compile.sh /usr/local/bin/compile
+RUN compile prepare
 
-FROM debian:${DEBIAN}-slim AS base
-RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
-RUN useradd --uid 65532 --user-group --create-home mycelium
+FROM tools AS source
+# `dev` optimises less.
+ARG PROFILE=release
+ENV PROFILE=${PROFILE}
+COPY . /checkout
+
+# Each image compiles only its own program. The cache shares the dependencies between them, and with the next build.
+FROM source AS build-operator
+RUN --mount=type=cache,id=mycelium,target=/cache,sharing=locked compile operator
+
+FROM source AS build-sidecar
+RUN --mount=type=cache,id=mycelium,target=/cache,sharing=locked compile sidecar
+
+FROM source AS build-devchain
+RUN --mount=type=cache,id=mycelium,target=/cache,sharing=locked compile devchain
+
+FROM source AS build-wheel
+RUN --mount=type=cache,id=mycelium,target=/cache,sharing=locked compile wheel
+
+# The user and the certificates are copied, because a command would need the processor of the image.
+FROM ${BASE_IMAGE} AS base
+COPY --from=tools /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=tools /etc/passwd /etc/group /etc/
+COPY --from=tools --chown=65532:65532 /home/mycelium /home/mycelium
 USER 65532:65532
 WORKDIR /home/mycelium
 
 FROM base AS operator
-COPY --from=build /out/bin/mycelium-operator /usr/bin/
+COPY --from=build-operator /out/mycelium-operator /usr/bin/
 ENTRYPOINT ["/usr/bin/mycelium-operator"]
 
 FROM base AS sidecar
-COPY --from=build /out/bin/mycelium-sidecar /usr/bin/
+COPY --from=build-sidecar /out/mycelium-sidecar /usr/bin/
 ENTRYPOINT ["/usr/bin/mycelium-sidecar"]
 
 FROM base AS devchain
-COPY --from=build /out/bin/mycelium-devchain /usr/bin/
+COPY --from=build-devchain /out/mycelium-devchain /usr/bin/
 ENTRYPOINT ["/usr/bin/mycelium-devchain"]
 
 FROM base AS example
 USER root
-RUN --mount=type=bind,from=build,source=/out/wheels,target=/wheels \
-    apt-get update && apt-get install --yes --no-install-recommends python3 python3-pip \
+# Older versions of buildah would not notice a changed wheel in a mount.
+COPY --from=build-wheel /out /wheels
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates python3 python3-pip \
     && pip install --break-system-packages --no-cache-dir /wheels/*.whl \
     && ln -s python3 /usr/bin/python \
     && apt-get purge --yes --auto-remove python3-pip && rm -rf /var/lib/apt/lists/*
