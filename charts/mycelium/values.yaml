@@ -1,7 +1,8 @@
 # The operator, which runs the pods of the validators and miners.
 operator:
   image:
-    repository: mycelium/operator
+    # Required, such as `registry.example/me/operator`. `make install` sets it, and a published chart names the image of its release.
+    repository: ""
     # Default: the chart's appVersion.
     tag: ""
     pullPolicy: IfNotPresent
@@ -23,7 +24,8 @@ operator:
 # Default image of the sidecar. A Network, Validator or Miner can use another image.
 sidecar:
   image:
-    repository: mycelium/sidecar
+    # Required, such as `registry.example/me/sidecar`. `make install` sets it, and a published chart names the image of its release.
+    repository: ""
     # Default: the chart's appVersion.
     tag: ""
 
@@ -122,7 +124,8 @@ monitoring:
 devchain:
   enabled: false
   image:
-    repository: mycelium/devchain
+    # Required, such as `registry.example/me/devchain`. `make install` sets it, and a published chart names the image of its release.
+    repository: ""
     # Default: the chart's appVersion.
     tag: ""
     pullPolicy: IfNotPresent

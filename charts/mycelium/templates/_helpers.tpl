@@ -75,9 +75,15 @@ would spend the whole budget of the endpoint. Sidecars cannot fall back on secre
 {{ .Release.Name }}-devchain
 {{- end }}
 
-{{/* Image reference. Argument: (dict "image" IMAGE "root" $). */}}
+{{/* Image reference. Argument: (list "operator" $). There is no default, because somebody else could publish an image under its name. */}}
 {{- define "mycelium.image" -}}
-{{ .image.repository }}:{{ .image.tag | default .root.Chart.AppVersion }}
+{{- $part := first . }}
+{{- $root := last . }}
+{{- $image := (get $root.Values $part).image }}
+{{- if not $image.repository }}
+{{- fail (printf "%s.image.repository is empty: run `make install REGISTRY=registry.example/me`, which builds the images, or set it to your image" $part) }}
+{{- end }}
+{{- $image.repository }}:{{ $image.tag | default $root.Chart.AppVersion }}
 {{- end }}
 
 {{/* Security context of every container in this chart. */}}

@@ -59,7 +59,7 @@ spec:
       securityContext: {{- include "mycelium.podSecurityContext" . | nindent 8 }}
       containers:
         - name: devchain
-          image: {{ include "mycelium.image" (dict "image" .Values.devchain.image "root" $) }}
+          image: {{ include "mycelium.image" (list "devchain" $) }}
           imagePullPolicy: {{ .Values.devchain.image.pullPolicy }}
           # `kubectl describe` and `make up` show the last log lines of a failed container.
           terminationMessagePolicy: FallbackToLogsOnError

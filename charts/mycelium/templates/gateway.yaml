@@ -36,7 +36,7 @@ spec:
       securityContext: {{- include "mycelium.podSecurityContext" $ | nindent 8 }}
       containers:
         - name: gateway
-          image: {{ include "mycelium.image" (dict "image" $.Values.sidecar.image "root" $) }}
+          image: {{ include "mycelium.image" (list "sidecar" $) }}
           # `kubectl describe` and `make up` show the last log lines of a failed container.
           terminationMessagePolicy: FallbackToLogsOnError
           args:

@@ -29,13 +29,13 @@ spec:
       securityContext: {{- include "mycelium.podSecurityContext" . | nindent 8 }}
       containers:
         - name: operator
-          image: {{ include "mycelium.image" (dict "image" .Values.operator.image "root" $) }}
+          image: {{ include "mycelium.image" (list "operator" $) }}
           imagePullPolicy: {{ .Values.operator.image.pullPolicy }}
           # `kubectl describe` and `make up` show the last log lines of a failed container.
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: MYCELIUM_SIDECAR_IMAGE
-              value: {{ include "mycelium.image" (dict "image" .Values.sidecar.image "root" $) }}
+              value: {{ include "mycelium.image" (list "sidecar" $) }}
             {{- with .Values.imagePullSecrets }}
             - name: MYCELIUM_IMAGE_PULL_SECRETS
               value: {{ join "," . | quote }}

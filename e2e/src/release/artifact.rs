@@ -84,9 +84,7 @@ impl Artifact {
             files.add(&path, 0o644, text.clone().into());
             Ok(text)
         };
-        edit("values.yaml", &|text| {
-            text.replace("repository: mycelium/", &format!("repository: {}/", target.registry))
-        })?;
+        edit("values.yaml", &|text| with_repositories(text, &target.registry))?;
         let description = edit("Chart.yaml", &|text| {
             let line = |line: &str| match line.split_once(": ") {
                 Some((field @ ("version" | "appVersion"), _)) => format!("{field}: {}\n", target.tag),
@@ -134,6 +132,18 @@ impl Blob {
     }
 }
 
+/// Fills the empty repositories in the values of a chart, and keeps the comments. An image has the name of its section.
+fn with_repositories(values: &str, registry: &str) -> String {
+    let mut section = "";
+    let line = |line| {
+        if let Some(name) = str::strip_suffix(line, ':').filter(|name| !name.starts_with([' ', '#'])) {
+            section = name;
+        }
+        line.replace(r#"repository: """#, &format!("repository: {registry}/{section}")) + "\n"
+    };
+    values.lines().map(line).collect()
+}
+
 /// Compresses without a time stamp or a file name.
 fn gzip(content: &[u8]) -> Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
@@ -153,8 +163,7 @@ mod tests {
         fs::create_dir(folder.path().join("templates")).unwrap();
         fs::write(folder.path().join("templates/a.yaml"), "kind: A\n").unwrap();
         fs::write(folder.path().join("Chart.yaml"), "name: mycelium\nversion: 0.0.1\nappVersion: 0.0.1\n").unwrap();
-        fs::write(folder.path().join("values.yaml"), "operator:\n  image:\n    repository: mycelium/operator\n")
-            .unwrap();
+        fs::write(folder.path().join("values.yaml"), include_str!("../../../charts/mycelium/values.yaml")).unwrap();
         Artifact::chart(folder.path(), "mycelium", &Target::new(registry, tag).unwrap()).unwrap()
     }
 
@@ -166,7 +175,10 @@ mod tests {
         let mut archive = Vec::new();
         GzDecoder::new(&*chart.blobs[0].content).read_to_end(&mut archive).unwrap();
         let text = String::from_utf8_lossy(&archive);
-        assert!(text.contains("repository: registry.example/team/operator") && text.contains("version: 1.2.3"));
+        assert!(text.contains("version: 1.2.3"));
+        for part in ["operator", "sidecar", "devchain"] {
+            assert!(text.contains(&format!("repository: registry.example/team/{part}\n")), "{part}");
+        }
     }
 
     #[test]
