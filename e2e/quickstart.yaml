@@ -79,7 +79,7 @@ spec:
       terminationGracePeriodSeconds: 5
       containers:
         - name: validator
-          image: mycelium/example:dev
+          image: localhost/mycelium/example:dev
           command: [python3, /opt/mycelium/examples/validator.py]
           resources:
             requests: { cpu: 10m, memory: 32Mi }
@@ -109,7 +109,7 @@ spec:
       terminationGracePeriodSeconds: 5
       containers:
         - name: validator
-          image: mycelium/example:dev
+          image: localhost/mycelium/example:dev
           command: [python3, /opt/mycelium/examples/validator.py]
           resources:
             requests: { cpu: 10m, memory: 32Mi }
@@ -139,7 +139,7 @@ spec:
       terminationGracePeriodSeconds: 5
       containers:
         - name: validator
-          image: mycelium/example:dev
+          image: localhost/mycelium/example:dev
           command: [python3, /opt/mycelium/examples/validator.py]
           resources:
             requests: { cpu: 10m, memory: 32Mi }
@@ -167,7 +167,7 @@ spec:
       terminationGracePeriodSeconds: 5
       containers:
         - name: miner
-          image: mycelium/example:dev
+          image: localhost/mycelium/example:dev
           command: [python3, /opt/mycelium/examples/miner.py]
           resources:
             requests: { cpu: 10m, memory: 32Mi }
@@ -195,7 +195,7 @@ spec:
       terminationGracePeriodSeconds: 5
       containers:
         - name: miner
-          image: mycelium/example:dev
+          image: localhost/mycelium/example:dev
           command: [python3, /opt/mycelium/examples/miner.py]
           # This miner answers half of each request, and earns half as much.
           env: [{ name: EFFORT, value: "0.5" }]
@@ -238,7 +238,7 @@ spec:
       terminationGracePeriodSeconds: 5
       containers:
         - name: validator
-          image: mycelium/example:dev
+          image: localhost/mycelium/example:dev
           command: [python3, /opt/mycelium/examples/validator.py]
           resources:
             requests: { cpu: 10m, memory: 32Mi }
@@ -268,7 +268,7 @@ spec:
       terminationGracePeriodSeconds: 5
       containers:
         - name: miner
-          image: mycelium/example:dev
+          image: localhost/mycelium/example:dev
           command: [python3, /opt/mycelium/examples/miner.py]
           resources:
             requests: { cpu: 10m, memory: 32Mi }

@@ -82,7 +82,7 @@ pub enum Command {
 #[derive(ClapArgs, Debug)]
 pub struct ClusterArgs {
     /// Kind of cluster: `local` runs processes on this machine, `kind` needs Docker. Default: the existing cluster, or
-    /// `kind` if Docker is running.
+    /// `local`.
     #[arg(long, env = "CLUSTER")]
     pub cluster: Option<Kind>,
 

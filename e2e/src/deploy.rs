@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use crate::{
     command,
-    image::EXAMPLE,
+    image::{EXAMPLE, archive::LOCAL_REGISTRY},
     kubectl::Kubectl,
     progress::{Progress, Step},
     wait::wait_until,
@@ -191,7 +191,7 @@ impl Deployment {
     fn quickstart(&self) -> Result<String> {
         let path = self.root.join("e2e/quickstart.yaml");
         let text = fs::read_to_string(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
-        Ok(text.replace(&format!("{}:{}", EXAMPLE.0, EXAMPLE.1), &self.images.example))
+        Ok(text.replace(&format!("{LOCAL_REGISTRY}/{}:{}", EXAMPLE.0, EXAMPLE.1), &self.images.example))
     }
 
     fn wait_for_nodes(&self, step: &Step, manifest: &str) -> Result<()> {
@@ -244,6 +244,10 @@ pub fn how_to_use(kubeconfig: &Path, bin: &Path) -> String {
     format!(
         "Use the cluster:\n  \
          export KUBECONFIG={kubeconfig} PATH={bin}:$PATH\n  \
+         kubectl mycelium status -A                                all subnets in one table, the worst first\n  \
+         kubectl mycelium why -n quickstart val-1                  why a validator or miner earns nothing\n  \
+         kubectl mycelium dashboard                                the fleet in your browser\n  \
+         kubectl mycelium import FILE                              resources from a Compose or pm2 file\n  \
          kubectl get networks                                      the chain, the group and its leader\n  \
          kubectl -n quickstart describe validator val-1            chain data and group role of a validator\n  \
          kubectl -n quickstart logs validator-val-1 -c validator   scores and weights of the example validator\n  \
@@ -412,7 +416,7 @@ mod tests {
             fs::write(folder.join(name), script).unwrap();
             fs::set_permissions(folder.join(name), fs::Permissions::from_mode(0o755)).unwrap();
         }
-        let image = |name: &str| format!("mycelium/{name}:abc");
+        let image = |name: &str| format!("localhost/mycelium/{name}:abc");
         Deployment {
             kubectl: Kubectl::new(folder.join("kubectl"), folder.join("config")),
             helm: folder.join("helm"),

@@ -160,13 +160,13 @@ pub fn prune(sockets: &[PathBuf], wanted: &[Image]) -> Result<usize> {
 
 /// Formats the output of `mycelium-cluster images`.
 pub fn table(images: &[Image]) -> String {
-    let mut text = format!("{:<36} {:>9}  LAYERS\n", "IMAGE", "SIZE");
+    let mut text = format!("{:<42} {:>9}  LAYERS\n", "IMAGE", "SIZE");
     for image in images {
         let layers: Vec<String> =
             image.layers().map(|(digest, size)| format!("{} {}", &digest[..8], megabytes(size))).collect();
-        let _ = writeln!(text, "{:<36} {:>9}  {}", image.reference(), megabytes(image.size()), layers.join(", "));
+        let _ = writeln!(text, "{:<42} {:>9}  {}", image.reference(), megabytes(image.size()), layers.join(", "));
     }
-    let _ = writeln!(text, "{:<36} {:>9}", "total, shared layers counted once", megabytes(expected_bytes(images)));
+    let _ = writeln!(text, "{:<42} {:>9}", "total, shared layers counted once", megabytes(expected_bytes(images)));
     text
 }
 
@@ -366,7 +366,7 @@ mod tests {
     fn image_is_present_if_all_its_names_have_its_digest() {
         let image = tiny("one").with_alias("dev");
         let row = |tag: &str, digest: &str| {
-            format!("docker.io/mycelium/operator:{tag} application/vnd.oci sha256:{digest} 1 B linux/amd64 -\n")
+            format!("localhost/mycelium/operator:{tag} application/vnd.oci sha256:{digest} 1 B linux/amd64 -\n")
         };
         let header = "REF TYPE DIGEST SIZE PLATFORMS LABELS\n";
         let full =

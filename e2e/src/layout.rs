@@ -87,7 +87,7 @@ impl Layout {
         self.home.join("programs")
     }
 
-    /// Links to the current `kubectl` and `helm`.
+    /// Links to the current `kubectl`, `helm` and `kubectl-mycelium`.
     pub fn bin(&self) -> PathBuf {
         self.home.join("bin")
     }

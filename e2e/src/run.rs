@@ -20,6 +20,9 @@ use crate::{
     release::{self, Target},
 };
 
+/// kubectl finds a plugin in PATH by this name.
+const PLUGIN: &str = "kubectl-mycelium";
+
 /// Runs the command of the command line.
 pub fn run(args: Args) -> Result<()> {
     if let Command::Provisioner(args) = args.command {
@@ -239,8 +242,13 @@ impl Session {
     fn tools_for_kind(&self) -> Result<Kubectl> {
         match (packages::find("kubectl"), packages::find("helm")) {
             (Some(kubectl), Some(helm)) => {
-                programs::point(&self.layout.bin().join("kubectl"), &kubectl)?;
-                programs::point(&self.layout.bin().join("helm"), &helm)?;
+                let bin = fs::canonicalize(self.layout.bin()).ok();
+                for (name, found) in [("kubectl", kubectl), ("helm", helm)] {
+                    // With the PATH that `up` prints, the search finds the link of the last run.
+                    if found.parent().and_then(|folder| fs::canonicalize(folder).ok()) != bin {
+                        programs::point(&self.layout.bin().join(name), &found)?;
+                    }
+                }
             }
             _ => drop(self.programs()?),
         }
@@ -283,6 +291,7 @@ impl Session {
     }
 
     fn finish(&self, deployment: &Deployment) -> Result<()> {
+        programs::point(&self.layout.bin().join(PLUGIN), &self.workspace.program(PLUGIN)?)?;
         self.report_changes();
         let table = deployment.table()?;
         let use_it = how_to_use(&deployment.kubeconfig, &self.layout.bin());

@@ -16,11 +16,13 @@ fn cluster(words: &[&str]) -> Result<String> {
 }
 
 /// Imports the images, and returns the flags that select them.
-fn image_tags() -> Result<String> {
+fn image_flags() -> Result<String> {
     let table = cluster(&["images"])?;
-    let images = table.split_whitespace().filter_map(|word| word.strip_prefix("mycelium/")?.split_once(':'));
+    let images = table.split_whitespace().filter_map(|word| word.strip_prefix("localhost/mycelium/")?.split_once(':'));
     let of_chart = images.filter(|(name, _)| ["operator", "sidecar", "devchain"].contains(name));
-    Ok(of_chart.map(|(name, tag)| format!("--set-string={name}.image.tag={tag}")).collect::<Vec<_>>().join(" "))
+    let flag =
+        |(name, tag)| format!("--set-string={name}.image.repository=localhost/mycelium/{name},{name}.image.tag={tag}");
+    Ok(of_chart.map(flag).collect::<Vec<_>>().join(" "))
 }
 
 /// Runs the Helm whose path is in a variable.
@@ -46,7 +48,7 @@ fn install_and_upgrade(first: &str, later: &[&str]) -> Result<()> {
         })
     };
     helm(first, "install crds charts/mycelium-crds --create-namespace --wait")?;
-    let values = format!("{} --set=devchain.enabled=true,networkPolicy.namespaces={{default}}", image_tags()?);
+    let values = format!("{} --set=devchain.enabled=true,networkPolicy.namespaces={{default}}", image_flags()?);
     helm(first, &format!("install tao charts/mycelium --wait {values}"))?;
     until_applied("1000")?;
     let own_finalizers = |finalizers: &[&str]| {

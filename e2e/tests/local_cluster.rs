@@ -27,7 +27,7 @@ fn python_pod(name: &str, program: &str) -> Value {
             },
             "containers": [{
                 "name": "python",
-                "image": "mycelium/example:dev",
+                "image": "localhost/mycelium/example:dev",
                 "command": ["python3", "-c", program],
                 "securityContext": {
                     "allowPrivilegeEscalation": false,

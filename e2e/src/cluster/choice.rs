@@ -49,7 +49,7 @@ pub struct Facts {
     pub docker_answers: bool,
 }
 
-/// Keeps an existing cluster. If there is none, prefers kind when Docker is running, because kind does not need root.
+/// Keeps an existing cluster. A new one is local by default, because only that kind runs in the tests.
 pub fn choose(facts: Facts) -> Result<Kind> {
     let kind = match facts.wanted {
         Some(Kind::Local) if facts.kind_exists => {
@@ -60,7 +60,7 @@ pub fn choose(facts: Facts) -> Result<Kind> {
         }
         Some(kind) => kind,
         None if facts.local_exists => Kind::Local,
-        None if facts.kind_exists || facts.docker_answers => Kind::Kind,
+        None if facts.kind_exists => Kind::Kind,
         None => Kind::Local,
     };
     if kind == Kind::Kind && !facts.docker_answers {
@@ -83,8 +83,10 @@ mod tests {
     }
 
     #[test]
-    fn docker_is_used_if_it_runs_and_no_cluster_exists() {
-        assert_eq!(decide(None, false, false, true).unwrap(), Kind::Kind);
+    fn kind_is_used_only_on_request_or_if_its_cluster_exists() {
+        assert_eq!(decide(Some(Kind::Kind), false, false, true).unwrap(), Kind::Kind);
+        assert_eq!(decide(None, false, true, true).unwrap(), Kind::Kind);
+        assert_eq!(decide(None, false, false, true).unwrap(), Kind::Local);
         assert_eq!(decide(None, false, false, false).unwrap(), Kind::Local);
     }
 

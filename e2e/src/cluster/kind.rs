@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use crate::{
     command,
     deploy::References,
+    image::archive::LOCAL_REGISTRY,
     kubectl::Kubectl,
     layout::{Layout, write_file},
     packages,
@@ -103,10 +104,13 @@ impl KindCluster {
 
 /// Builds an image and derives its tag from its content, so that an unchanged image replaces no pod.
 fn build_image(step: &Step, root: &Path, image: &str) -> Result<String> {
-    let name = format!("mycelium/{image}");
+    let name = format!("{LOCAL_REGISTRY}/mycelium/{image}");
     let latest = format!("{name}:dev");
     let mut build = Command::new("docker");
-    build.current_dir(root).args(["build", "--target", image, "--tag", &latest, "."]);
+    // An attestation would give an unchanged image a new id.
+    build.current_dir(root).args(["build", "--target", image, "--tag", &latest, "--provenance=false"]);
+    let profile = if cfg!(debug_assertions) { "dev" } else { "release" };
+    build.arg(format!("--build-arg=PROFILE={profile}")).arg(".");
     command::stream(&mut build, |line| step.say(format!("{image}: {line}")))?;
     let id = command::run(Command::new("docker").args(["image", "inspect", "--format", "{{.Id}}", &latest]))?;
     let id = id.trim().trim_start_matches("sha256:");
@@ -120,10 +124,12 @@ fn build_image(step: &Step, root: &Path, image: &str) -> Result<String> {
 fn with_nodes(config: &str, nodes: u8) -> Result<String> {
     let part = config.find("\nnodes:\n").context("kind-config.yaml has no `nodes:`")?;
     let present = config[part..].lines().filter(|line| line.trim_start().starts_with("- role:")).count();
+    let image = config[part..].lines().find(|line| line.trim_start().starts_with("image:"));
+    let worker = format!("  - role: worker\n{}\n", image.context("the node in kind-config.yaml has no `image:`")?);
     let mut text = config.trim_end().to_owned();
     text.push('\n');
     for _ in present..usize::from(nodes) {
-        text.push_str("  - role: worker\n");
+        text.push_str(&worker);
     }
     Ok(text)
 }
@@ -139,7 +145,9 @@ mod tests {
         let three = with_nodes(config, 3).unwrap();
         assert_eq!(three.matches("- role: control-plane").count(), 1);
         assert_eq!(three.matches("- role: worker").count(), 2);
-        assert!(three.ends_with("  - role: worker\n  - role: worker\n"));
+        let parsed: serde_json::Value = serde_saphyr::from_str(&three).unwrap();
+        assert!(parsed["nodes"][0]["image"].as_str().unwrap().contains("@sha256:"));
+        assert_eq!(parsed["nodes"][2]["image"], parsed["nodes"][0]["image"]);
     }
 
     #[test]

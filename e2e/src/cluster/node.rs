@@ -268,7 +268,7 @@ mod tests {
             socket: Path::new("/h/sock"),
             cni_config: Path::new("/h/cni"),
             registries: Path::new("/h/registries"),
-            pause_image: "mycelium/pause:1",
+            pause_image: "localhost/mycelium/pause:1",
             snapshotter: "native",
         });
         for line in

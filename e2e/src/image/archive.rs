@@ -16,6 +16,9 @@ pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(crate) const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
+/// Registry in the names of local images. Without one, a node that lacks an image would ask Docker Hub, where anybody can have the name.
+pub(crate) const LOCAL_REGISTRY: &str = "localhost";
+
 /// Command of an image and its environment.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
@@ -80,9 +83,9 @@ impl Image {
         self.digest()[..12].to_owned()
     }
 
-    /// Name and tag, as a pod refers to the image.
+    /// Registry, name and tag, as a pod refers to the image.
     pub fn reference(&self) -> String {
-        format!("{}:{}", self.name, self.tag())
+        format!("{LOCAL_REGISTRY}/{}:{}", self.name, self.tag())
     }
 
     /// SHA-256 of the manifest. Registries and containerd identify the image by this digest.
@@ -93,7 +96,7 @@ impl Image {
     /// All names with registry and tag, as containerd lists them.
     pub fn full_names(&self) -> Vec<String> {
         let tags = std::iter::once(self.tag()).chain(self.aliases.iter().cloned());
-        tags.map(|tag| format!("docker.io/{}:{tag}", self.name)).collect()
+        tags.map(|tag| format!("{LOCAL_REGISTRY}/{}:{tag}", self.name)).collect()
     }
 
     /// Size of all layers in bytes.
@@ -141,7 +144,7 @@ pub fn write(images: &[Image], out: impl Write) -> Result<()> {
         }
         docker.push(json!({
             "Config": format!("blobs/sha256/{config}"),
-            "RepoTags": image.full_names().iter().map(|name| name.trim_start_matches("docker.io/")).collect::<Vec<_>>(),
+            "RepoTags": image.full_names(),
             "Layers": image.layers.iter().map(|layer| format!("blobs/sha256/{}", layer.digest)).collect::<Vec<_>>(),
         }));
     }
@@ -249,7 +252,7 @@ mod tests {
             .iter()
             .map(|entry| entry["annotations"]["io.containerd.image.name"].as_str().unwrap().to_owned())
             .collect();
-        assert_eq!(names, [format!("docker.io/mycelium/a:{}", image.tag()), "docker.io/mycelium/a:dev".to_owned()]);
+        assert_eq!(names, [format!("localhost/mycelium/a:{}", image.tag()), "localhost/mycelium/a:dev".to_owned()]);
         let blob = |digest: &Value| format!("blobs/sha256/{}", digest.as_str().unwrap().trim_start_matches("sha256:"));
         let manifest = parse(&blob(&index["manifests"][0]["digest"]));
         let config = parse(&blob(&manifest["config"]["digest"]));
@@ -260,6 +263,6 @@ mod tests {
             assert_eq!(layer["digest"], *diff);
             assert_eq!(members[&blob(diff)].len() as u64, layer["size"].as_u64().unwrap());
         }
-        assert_eq!(parse("manifest.json")[0]["RepoTags"][1], "mycelium/a:dev");
+        assert_eq!(parse("manifest.json")[0]["RepoTags"][1], "localhost/mycelium/a:dev");
     }
 }
