@@ -30,10 +30,21 @@ export MYCELIUM_SIDECAR := $(BIN)/mycelium-sidecar
 help: ## List all targets
 	@awk 'BEGIN { FS = ":.*## " } /^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-# ---- the cluster -------------------------------------------------------------------------------
+# ---- your cluster ------------------------------------------------------------------------------
+
+# make passes the variables of its command line to the script.
+.PHONY: install
+install: ## Build and push the images, and install or upgrade Mycelium in the current cluster (REGISTRY=registry.example/me, SET=, VALUES=)
+	@charts/install.sh
+
+# ---- the local cluster ---------------------------------------------------------------------------
+
+# kind runs only on request, or if its cluster exists. Docker then compiles the programs of the images, and this machine only the tools.
+KIND_KUBECONFIG := $(MYCELIUM_HOME)/kind.kubeconfig$(addprefix -,$(filter-out mycelium,$(MYCELIUM_CLUSTER_NAME)))
+CHOSEN_CLUSTER := $(or $(CLUSTER),$(if $(wildcard $(KIND_KUBECONFIG)),kind,local))
 
 .PHONY: up
-up: preflight build package ## Start Kubernetes, a chain, the operator, validators and miners (NODES=3, CLUSTER=local|kind, STORE=mycelium)
+up: preflight $(if $(filter kind,$(CHOSEN_CLUSTER)),build-tools,build package) ## Start Kubernetes, a chain, the operator, validators and miners (NODES=3, CLUSTER=local|kind, STORE=mycelium)
 	@$(BIN)/mycelium-cluster up
 
 .PHONY: down
@@ -46,9 +57,10 @@ kubeconfig: ## Print the path of the cluster's kubeconfig
 
 .PHONY: preflight preflight-tests
 preflight:
-	@e2e/preflight.sh
+	@[ "$$(uname -s)" = Linux ] || { echo 'error: `make up` needs Linux: use `make install` with kind, as docs/install.md shows' >&2; exit 1; }
+	@CLUSTER=$(CHOSEN_CLUSTER) e2e/preflight.sh
 preflight-tests:
-	@e2e/preflight.sh tests
+	@CLUSTER=$(or $(CLUSTER),local) e2e/preflight.sh tests
 
 # ---- building ------------------------------------------------------------------------------------
 
@@ -66,6 +78,10 @@ PORTABLE := --release --out $(CARGO_TARGET_DIR)/wheels $(if $(filter Linux,$(she
 .PHONY: build
 build: ## Build the programs
 	@$(BUILD) --bin kubectl-mycelium --bin mycelium-cluster --bin mycelium-devchain --bin mycelium-operator --bin mycelium-sidecar
+
+.PHONY: build-tools
+build-tools:
+	@$(BUILD) --bin kubectl-mycelium --bin mycelium-cluster
 
 .PHONY: package
 package: $(VENV)/.build ## Build the Python package for this machine

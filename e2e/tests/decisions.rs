@@ -1,7 +1,10 @@
-//! Decisions of `make up` on other machines: `preflight.sh` without its requirements, and `mycelium-cluster` with fake
-//! `docker` and `kind` programs in PATH.
+//! Decisions of `make up` and `make install` on other machines: without their requirements, and with fake `docker` and
+//! `kind` programs in PATH.
 
 #![expect(clippy::unwrap_used, reason = "a failed helper fails the test")]
+
+#[path = "decisions/install.rs"]
+mod install;
 
 use std::{
     fs,
@@ -59,12 +62,18 @@ impl Machine {
     fn run(&self, program: &Path, args: &[&str], env: &[(&str, &str)]) -> Output {
         let mut command = Command::new(program);
         command.args(args).env_clear().env("PATH", self.bin()).env("MYCELIUM_HOME", self.home());
+        command.env("CARGO_TARGET_DIR", self.folder.path().join("target"));
         command.envs(env.iter().copied()).current_dir(checkout()).output().unwrap()
     }
 
     fn preflight(&self, env: &[(&str, &str)]) -> (bool, String) {
         let output = self.run(&checkout().join("e2e/preflight.sh"), &[], env);
         (output.status.success(), String::from_utf8(output.stderr).unwrap())
+    }
+
+    fn make(&self, args: &[&str]) -> (bool, String) {
+        let output = self.run(&e2e::packages::find("make").unwrap(), args, &[]);
+        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     }
 
     fn cluster(&self, args: &[&str], env: &[(&str, &str)]) -> (bool, String) {
@@ -81,6 +90,9 @@ fn checkout() -> PathBuf {
 /// A machine with Docker and kind. Its cluster is ready immediately.
 fn docker_machine() -> Machine {
     let machine = Machine::bare();
+    let built = machine.folder.path().join(if cfg!(debug_assertions) { "target/debug" } else { "target/release" });
+    fs::create_dir_all(&built).unwrap();
+    fs::write(built.join("kubectl-mycelium"), "the plugin").unwrap();
     machine.record("docker", "case \"$*\" in *inspect*) echo sha256:0123456789abcdef0123;; esac");
     machine.record("kind", "case \"$*\" in 'get kubeconfig'*) echo '{}';; *kubeconfig=*) for w; do case $w in --kubeconfig=*) echo '{}' >${w#*=};; esac; done;; esac");
     machine.record("helm", "case \"$*\" in 'get manifest'*) exit 1;; esac");
@@ -137,7 +149,7 @@ fn preflight_reports_old_versions_with_the_fix() {
 fn docker_needs_neither_root_nor_go() {
     let machine = docker_machine();
     machine.record("id", "echo 1000");
-    let (_, text) = machine.preflight(&[]);
+    let (_, text) = machine.preflight(&[("CLUSTER", "kind")]);
     assert!(!text.contains("root is required") && !text.contains("Go is not") && !text.contains("Debian"), "{text}");
 }
 
@@ -161,11 +173,13 @@ fn unknown_cluster_is_rejected() {
 }
 
 #[test]
-fn up_creates_a_kind_cluster_if_docker_runs() {
+fn up_creates_a_kind_cluster() {
     let machine = docker_machine();
-    let (ok, text) = machine.cluster(&["up"], &[("NODES", "3")]);
+    let (ok, text) = machine.cluster(&["up"], &[("CLUSTER", "kind"), ("NODES", "3")]);
     assert!(ok, "{text}");
     assert!(text.contains("THE TABLE") && text.contains("KUBECONFIG="), "{text}");
+    assert!(text.contains("kubectl mycelium status"), "{text}");
+    assert_eq!(fs::read_to_string(machine.home().join("bin/kubectl-mycelium")).unwrap(), "the plugin");
     let calls = machine.calls();
     let position = |start: &str| {
         let found = calls.iter().position(|call| call.starts_with(start));
@@ -174,11 +188,11 @@ fn up_creates_a_kind_cluster_if_docker_runs() {
     let order = [
         "docker info",
         "kind create cluster --name mycelium",
-        "docker build --target operator",
+        "docker build --target operator --tag localhost/mycelium/operator:dev --provenance=false",
         "docker build --target sidecar",
         "docker build --target devchain",
         "docker build --target example",
-        "kind load docker-image --name mycelium mycelium/operator:0123456789ab",
+        "kind load docker-image --name mycelium localhost/mycelium/operator:0123456789ab",
         "helm upgrade --install --create-namespace mycelium-crds",
         "helm upgrade --install --create-namespace mycelium ",
         "kubectl apply --server-side",
@@ -193,7 +207,7 @@ fn up_creates_a_kind_cluster_if_docker_runs() {
 #[test]
 fn kind_cluster_is_reused_and_deleted_without_root() {
     let machine = docker_machine();
-    assert!(machine.cluster(&["up"], &[]).0);
+    assert!(machine.cluster(&["up"], &[("CLUSTER", "kind")]).0);
     machine.record("kind", "case \"$*\" in 'get clusters') echo mycelium;; 'get kubeconfig'*) echo '{}';; esac");
     let before = machine.calls().len();
     let (ok, text) = machine.cluster(&["up"], &[]);
@@ -206,4 +220,36 @@ fn kind_cluster_is_reused_and_deleted_without_root() {
     assert!(machine.calls().iter().any(|call| call == "kind delete cluster --name mycelium"));
     let (ok, text) = machine.cluster(&["down"], &[]);
     assert!(ok && text.contains("There was no cluster"), "{text}");
+}
+
+#[test]
+fn up_works_again_with_the_path_that_it_prints() {
+    let machine = docker_machine();
+    assert!(machine.cluster(&["up"], &[("CLUSTER", "kind")]).0);
+    let path = format!("{}:{}", machine.home().join("bin").display(), machine.bin().display());
+    let (ok, text) = machine.cluster(&["up"], &[("PATH", &path)]);
+    assert!(ok, "{text}");
+    assert_eq!(fs::read_link(machine.home().join("bin/helm")).unwrap(), machine.bin().join("helm"));
+}
+
+#[test]
+fn make_up_compiles_only_the_tools_for_kind() {
+    let machine = docker_machine();
+    let compiles_sidecar = |args: &[&str]| {
+        let (ok, text) = machine.make(&[&["--dry-run", "up"], args].concat());
+        assert!(ok && text.contains("--bin kubectl-mycelium"), "{text}");
+        text.contains("--bin mycelium-sidecar")
+    };
+    assert!(compiles_sidecar(&[]), "a running Docker does not choose kind");
+    assert!(!compiles_sidecar(&["CLUSTER=kind"]));
+    assert!(machine.cluster(&["up"], &[("CLUSTER", "kind")]).0);
+    assert!(!compiles_sidecar(&[]), "the cluster exists");
+}
+
+#[test]
+fn make_up_on_a_mac_stops_before_the_build_with_the_fix() {
+    let machine = docker_machine();
+    machine.record("uname", "echo Darwin");
+    let (ok, text) = machine.make(&["up", "CLUSTER=kind"]);
+    assert!(!ok && text.contains("needs Linux") && text.contains("make install"), "{text}");
 }

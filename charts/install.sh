@@ -1,0 +1,177 @@
+#!/usr/bin/env bash
+# `make install`: builds the images with the Dockerfile, pushes them, and installs or upgrades both charts in the current cluster.
+# docs/install.md describes the variables. The script must also run with the bash 3.2 of macOS.
+set -euo pipefail
+root=$(cd "$(dirname "$0")/.." && pwd)
+
+KUBERNETES_MINOR_MIN=33
+# Time for the nodes to pull and start the images.
+TIMEOUT=5m
+
+say() { printf '%s\n' "$*" >&2; }
+fail() { say "error: $*" && exit 1; }
+have() { command -v "$1" >/dev/null; }
+
+check_registry() {
+  local example='such as REGISTRY=registry.example/me'
+  local format='^([A-Za-z0-9-]+(\.[A-Za-z0-9-]+)*)(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$'
+  registry=${REGISTRY:-}
+  registry=${registry%/}
+  [ -n "$registry" ] || fail "REGISTRY is not set: name a registry that you can push to and the cluster can pull from, $example"
+  [[ $registry =~ $format ]] || fail "REGISTRY \`$registry\` must be a host and a lowercase path, without a scheme or a tag, $example"
+  prefix=$registry
+  case ${registry%%/*} in
+    *.* | *:* | localhost) ;;
+    *)
+      [ "$registry" = kind ] || fail "REGISTRY \`$registry\` has no host: add it, $example, or docker.io/USER for Docker Hub"
+      prefix=localhost/mycelium
+      ;;
+  esac
+}
+
+# The command `docker` can be a client without an engine, or another name of Podman.
+docker_works() { docker info >/dev/null 2>&1 && [[ $(docker --version) == Docker* ]]; }
+
+check_tools() {
+  local tool field processor
+  for tool in kubectl helm; do
+    have $tool || fail "$tool is not installed: install it, and add it to PATH"
+  done
+  builder=${BUILDER:-}
+  if [ -z "$builder" ]; then
+    if docker_works; then builder=docker
+    elif have podman; then builder=podman
+    elif have buildah; then builder=buildah
+    else fail 'nothing can build the images: start Docker, or install Podman or buildah'; fi
+  fi
+  case $builder in
+    docker)
+      docker buildx version >/dev/null 2>&1 || fail 'Docker has no buildx: install Docker 23 or newer with its buildx plugin'
+      # An attestation would give an unchanged image a new id.
+      build=(docker buildx build --load --provenance=false)
+      field=.Architecture
+      ;;
+    podman) field=.Host.Arch ;;
+    buildah) field=.host.arch ;;
+    *) fail "BUILDER \`$builder\` is unknown: choose docker, podman or buildah" ;;
+  esac
+  processor=$("$builder" info --format "{{$field}}") || fail "\`$builder info\` failed: start $builder, or choose another BUILDER"
+  # Without BUILDPLATFORM, buildah 1.28 takes the compiler for the cluster's processor. Podman contains buildah.
+  [ "$builder" = docker ] || build=("$builder" build --layers "--build-arg=BUILDPLATFORM=linux/$processor")
+  if [ "$registry" = kind ]; then
+    { have kind && [ "$builder" = docker ]; } || fail 'REGISTRY=kind needs kind and Docker: install them, or name a registry'
+  fi
+}
+
+# The current context can change during the build, so each command names it.
+kube() { kubectl --context "$context" --request-timeout=30s "$@"; }
+
+check_cluster() {
+  local format='"gitVersion": *"v(1\.([0-9]+))' version
+  context=$(kubectl config current-context) || fail 'kubectl has no cluster: choose one with kubectl config use-context, or set KUBECONFIG'
+  [[ $registry != kind || $context == kind-* ]] || fail "REGISTRY=kind needs a cluster of kind, but the context is \`$context\`: name a registry"
+  version=$(kube get --raw /version) || fail "the cluster \`$context\` does not respond: check it with kubectl cluster-info"
+  [[ $version =~ $format ]] || fail "the cluster \`$context\` reports no version of Kubernetes: check it with kubectl version"
+  kubernetes=${BASH_REMATCH[1]}
+  [ "${BASH_REMATCH[2]}" -ge $KUBERNETES_MINOR_MIN ] ||
+    fail "the cluster \`$context\` runs Kubernetes $kubernetes: upgrade it to 1.$KUBERNETES_MINOR_MIN or newer"
+  kube auth can-i --quiet --all-namespaces create customresourcedefinitions ||
+    fail "you cannot create custom resource definitions in \`$context\`: use the credentials of an administrator"
+
+  platform=${PLATFORM:-$(kube get nodes --output='jsonpath={range .items[*]}linux/{.status.nodeInfo.architecture}{"\n"}{end}' | sort -u | xargs)}
+  case $platform in
+    linux/amd64 | linux/arm64) ;;
+    *) fail "cannot build one image for the processors \`$platform\`: set PLATFORM to linux/amd64 or linux/arm64, and run Mycelium on those nodes" ;;
+  esac
+}
+
+# owner OBJECT: name and namespace of the Helm release that has created it, or nothing
+owner() {
+  local annotation='.metadata.annotations.meta\.helm\.sh/release'
+  kube get "$1" --ignore-not-found --output="jsonpath={$annotation-name} {$annotation-namespace}"
+}
+
+# An earlier installation keeps its names. Helm would refuse to take its objects into another release.
+find_releases() {
+  local found
+  found=$(owner clusterrole/mycelium-operator)
+  read -r release namespace <<<"$found"
+  action=${release:+upgrade}
+  # The Network outlives its release.
+  if [ -z "$release" ]; then
+    found=$(owner networks.mycelium.network/default 2>/dev/null || true)
+    read -r release namespace <<<"$found"
+  fi
+  release=${release:-mycelium} namespace=${namespace:-mycelium-system}
+  found=$(owner crd/validators.mycelium.network)
+  read -r crds_release crds_namespace <<<"$found"
+  crds_release=${crds_release:-mycelium-crds} crds_namespace=${crds_namespace:-$namespace}
+}
+
+# chart COMMAND...: runs Helm on the chart `mycelium` with the earlier values, the new ones, and the images.
+# `--reuse-values` would also keep the defaults of the earlier chart, and `helm template` does not have it.
+chart() {
+  local earlier=
+  if [ -n "$action" ]; then
+    earlier=$(helm get values "$release" --kube-context "$context" --namespace "$namespace" --output=yaml) || return
+  fi
+  helm "$@" "$release" "$root/charts/mycelium" --kube-context "$context" --namespace "$namespace" \
+    --values - ${VALUES:+--values "$VALUES"} ${SET:+--set "$SET"} "${images[@]}" <<<"$earlier"
+}
+
+# Renders the chart, which finds wrong values and shows the images that it needs.
+check_values() {
+  local manifest part
+  images=()
+  for part in operator sidecar devchain; do
+    images+=("--set-string=$part.image.repository=$prefix/$part")
+  done
+  manifest=$(chart template --kube-version "$kubernetes.0") ||
+    fail "Helm refuses the values: correct SET or VALUES, such as SET='gateway.endpoints={wss://my-node.example},network.netuid=1'"
+  parts=(operator sidecar)
+  [[ $manifest != *"$prefix/devchain:"* ]] || parts+=(devchain)
+}
+
+# publish PART: the tag comes from the content, so exactly the changed images replace pods, also in a checkout with local changes.
+publish() {
+  local name=$prefix/$1 flags id
+  read -r -a flags <<<"--platform=$platform ${BUILD_FLAGS:-}"
+  say "Building $name"
+  "${build[@]}" "${flags[@]}" --target "$1" --tag "$name:build" --iidfile "$scratch/id" "$root" >&2 ||
+    fail "cannot build $name: see the output above. The cluster was not changed"
+  id=$(sed 's/^sha256://' "$scratch/id" | cut -c1-12)
+  "$builder" tag "$name:build" "$name:$id"
+  if [ "$registry" = kind ]; then
+    kind load docker-image --name "${context#kind-}" "$name:$id" >&2
+  else
+    "$builder" push "$name:$id" >&2 ||
+      fail "cannot push $name:$id: run \`$builder login ${registry%%/*}\` and repeat the command, which keeps the build. The cluster was not changed"
+  fi
+  images+=("--set-string=$1.image.repository=$name,$1.image.tag=$id")
+}
+
+check_registry
+check_tools
+check_cluster
+find_releases
+check_values
+server=$(kube config view --minify --output='jsonpath={.clusters[0].cluster.server}')
+say "Cluster: $context at $server, Kubernetes $kubernetes"
+say "Release: ${action:-install} $release in the namespace $namespace"
+say "Images:  ${parts[*]} for $platform, with $builder, to $registry"
+say 'The first build takes long. The cluster changes only after it.'
+
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+images=()
+for part in "${parts[@]}"; do
+  publish "$part"
+done
+
+upgrade=(upgrade --install --create-namespace --wait --timeout "$TIMEOUT")
+helm "${upgrade[@]}" "$crds_release" "$root/charts/mycelium-crds" --kube-context "$context" --namespace "$crds_namespace" >/dev/null
+say "Waiting up to $TIMEOUT for the pods in $namespace"
+if ! chart "${upgrade[@]}" --description "$(git -C "$root" describe --always --dirty 2>/dev/null || echo checkout)"; then
+  kube get pods --namespace "$namespace" >&2
+  fail "the release $release is not ready. If a gateway runs but is not ready, check gateway.endpoints. If pods cannot pull their image, see docs/install.md"
+fi

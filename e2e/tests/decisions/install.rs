@@ -1,0 +1,151 @@
+//! `make install` with a fake builder and a fake cluster. The real Helm renders the chart. `tests/dockerfile.rs` has no fakes.
+
+use std::fs;
+
+use super::Machine;
+
+const REGISTRY: &str = "REGISTRY=registry.example/me";
+const ENDPOINTS: &str = "SET=gateway.endpoints={ws://a.example,ws://b.example},network.netuid=7";
+
+/// Answers of an empty cluster with two nodes.
+const KUBECTL: &str = r#"
+    'config current-context') echo production;;
+    *'config view'*) echo https://cluster.example;;
+    *'--raw /version') printf '{\n  "gitVersion": "v1.33.2-eks-1"\n}';;
+    *'get nodes'*) printf 'linux/arm64\nlinux/arm64\n';;"#;
+
+const BUILDER: &str = r#"case $1 in --version) echo 'Docker version 28.2.2';; info) echo amd64;; esac
+    while [ $# -gt 0 ]; do [ "$1" != --iidfile ] || printf sha256:0123456789abcdef >"$2"; shift; done"#;
+
+/// A machine without Rust. `answers` are cases that come before those of [`KUBECTL`].
+fn laptop(answers: &str) -> Machine {
+    let machine = Machine::bare();
+    for tool in ["bash", "cut", "mktemp", "rm", "xargs", "echo"] {
+        machine.link(tool);
+    }
+    machine.record("docker", BUILDER);
+    machine.record("kubectl", &format!("case \"$*\" in {answers} {KUBECTL} esac"));
+    let helm = std::env::var("HELM").expect("`make unit` sets HELM");
+    let folder = machine.folder.path().display();
+    machine.record(
+        "helm",
+        &format!(
+            "case $1 in template) exec {helm} \"$@\";; get) cat {folder}/earlier;; esac
+             case \"$*\" in *'--values -'*) cat >{folder}/passed;; esac"
+        ),
+    );
+    machine
+}
+
+fn install(machine: &Machine, variables: &[&str]) -> (bool, String) {
+    machine.make(&[&["install"], variables].concat())
+}
+
+fn calls_with(machine: &Machine, part: &str) -> Vec<String> {
+    machine.calls().into_iter().filter(|call| call.contains(part)).collect()
+}
+
+#[track_caller]
+fn assert_refused(machine: &Machine, variables: &[&str], words: &str) {
+    let (ok, text) = install(machine, variables);
+    assert!(!ok && text.contains(words), "{words} in\n{text}");
+    assert!(calls_with(machine, "--target").is_empty() && calls_with(machine, "helm upgrade").is_empty());
+}
+
+#[test]
+fn images_are_built_for_the_processor_of_the_named_cluster() {
+    let machine = laptop("");
+    let (ok, text) = install(&machine, &[REGISTRY, ENDPOINTS]);
+    assert!(ok && text.contains("Cluster: production at https://cluster.example, Kubernetes 1.33"), "{text}");
+    assert_eq!(calls_with(&machine, "buildx build --load --provenance=false --platform=linux/arm64").len(), 2);
+    let pushed = ["operator", "sidecar"].map(|part| format!("docker push registry.example/me/{part}:0123456789ab"));
+    assert_eq!(calls_with(&machine, " push "), pushed);
+    let upgrades = calls_with(&machine, "helm upgrade");
+    assert!(upgrades.len() == 2 && upgrades.iter().all(|call| call.contains("--kube-context production")));
+    for part in ["{ws://a.example,ws://b.example},network.netuid=7", "sidecar.image.tag=0123456789ab"] {
+        assert!(upgrades[1].contains(part), "{part} in {}", upgrades[1]);
+    }
+}
+
+#[test]
+fn mistakes_are_found_before_the_build() {
+    let usual = [REGISTRY, ENDPOINTS];
+    for (variable, words) in [
+        ("REGISTRY=", "REGISTRY is not set"),
+        ("REGISTRY=https://registry.example/me", "without a scheme"),
+        ("REGISTRY=registry.example/Me", "lowercase"),
+        ("REGISTRY=registry.example/me:1", "or a tag"),
+        ("REGISTRY=me/mycelium", "has no host"),
+        ("REGISTRY=kind", "needs kind"),
+        ("BUILDER=kaniko", "choose docker, podman or buildah"),
+        ("SET=", "gateway.endpoints and network.endpoints are empty"),
+        ("SET=netwrok.netuid=1", "netwrok"),
+        ("VALUES=missing.yaml", "missing.yaml"),
+    ] {
+        assert_refused(&laptop(""), &[REGISTRY, ENDPOINTS, variable], words);
+    }
+    for (answer, words) in [
+        ("*current-context) exit 1;;", "kubectl has no cluster"),
+        ("*/version) exit 1;;", "does not respond"),
+        (r#"*/version) echo '{"gitVersion":"v1.32.9"}';;"#, "runs Kubernetes 1.32"),
+        ("*can-i*) exit 1;;", "administrator"),
+        (r"*'get nodes'*) printf 'linux/arm64\nlinux/amd64\n';;", "set PLATFORM"),
+    ] {
+        assert_refused(&laptop(answer), &usual, words);
+    }
+    for (tool, words) in [("helm", "helm is not installed"), ("docker", "install Podman or buildah")] {
+        let machine = laptop("");
+        fs::remove_file(machine.bin().join(tool)).unwrap();
+        assert_refused(&machine, &usual, words);
+    }
+}
+
+#[test]
+fn podman_builds_if_docker_has_no_engine() {
+    let machine = laptop("");
+    machine.record("docker", "exit 1");
+    machine.record("podman", BUILDER);
+    let (ok, text) = install(&machine, &[REGISTRY, ENDPOINTS]);
+    assert!(ok && calls_with(&machine, "podman push").len() == 2, "{text}");
+    assert_eq!(calls_with(&machine, "--build-arg=BUILDPLATFORM=linux/amd64 --platform=linux/arm64").len(), 2);
+}
+
+#[test]
+fn refused_push_leaves_the_cluster_alone() {
+    let machine = laptop("");
+    machine.record("docker", &format!("[ $1 != push ] || exit 1\n{BUILDER}"));
+    let (ok, text) = install(&machine, &[REGISTRY, ENDPOINTS]);
+    assert!(!ok && text.contains("`docker login registry.example`"), "{text}");
+    assert!(calls_with(&machine, "helm upgrade").is_empty());
+}
+
+#[test]
+fn upgrade_keeps_the_names_and_values_of_the_release() {
+    let machine = laptop("*clusterrole/*) printf 'tao bittensor';; *crd/*) printf 'crds default';;");
+    let earlier = "devchain:\n  enabled: true\n";
+    fs::write(machine.folder.path().join("earlier"), earlier).unwrap();
+    let (ok, text) = install(&machine, &[REGISTRY]);
+    assert!(ok && text.contains("upgrade tao in the namespace bittensor"), "{text}");
+    assert_eq!(fs::read_to_string(machine.folder.path().join("passed")).unwrap(), earlier);
+    let upgrades = calls_with(&machine, "helm upgrade");
+    assert!(upgrades[0].contains(" crds ") && upgrades[0].ends_with("--namespace default"), "{upgrades:?}");
+    assert!(upgrades[1].contains("devchain.image.tag=0123456789ab"), "{upgrades:?}");
+
+    // Values that cannot be read are not replaced by none.
+    let machine = laptop("*clusterrole/*) printf 'tao bittensor';;");
+    machine.record("helm", "[ $1 != get ]");
+    assert_refused(&machine, &[REGISTRY, ENDPOINTS], "error: ");
+}
+
+#[test]
+fn kind_needs_no_registry() {
+    let machine = laptop("*current-context) echo kind-mine;;");
+    machine.record("kind", "");
+    let (ok, text) = install(&machine, &["REGISTRY=kind", "SET=devchain.enabled=true"]);
+    assert!(ok && calls_with(&machine, " push ").is_empty(), "{text}");
+    assert_eq!(calls_with(&machine, "kind load docker-image --name mine localhost/mycelium/").len(), 3);
+
+    let machine = laptop("");
+    machine.record("kind", "");
+    assert_refused(&machine, &["REGISTRY=kind", ENDPOINTS], "the context is `production`");
+}
