@@ -75,6 +75,7 @@ def test_hidden_flag_counts_only_if_the_program_accepts_it() -> None:
 def test_chart_accepts_old_values(values: str, expected: bool) -> None:
     words = [os.environ["HELM"], "template", str(names.ROOT / "charts/mycelium"), "--kube-version=1.37.0"]
     words += ["--show-only=templates/network.yaml", f"--set=network.endpoints={{ws://chain}},{values}"]
+    words += [f"--set={part}.image.repository=localhost/{part}" for part in ("operator", "sidecar")]
     network = yaml.safe_load(subprocess.check_output(words, timeout=DEADLINE_S))
     assert network["spec"]["allowPrivateAddresses"] is expected
 

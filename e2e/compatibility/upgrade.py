@@ -83,11 +83,13 @@ def build_release() -> None:
 
 def install(source: Path, target: Path) -> str:
     """Install or upgrade the charts of a checkout, and return the tag of its sidecar."""
-    tags = dict(re.findall(r"^mycelium/(\w+):(\S+)", cluster("images", "--target-dir", target), re.MULTILINE))
+    tags = dict(re.findall(r"^localhost/mycelium/(\w+):(\S+)", cluster("images", "--target-dir", target), re.MULTILINE))
     helm = ["helm", "upgrade", "--install", "--create-namespace", "--namespace=mycelium-system"]
     cluster(*helm, "mycelium-crds", source / "charts/mycelium-crds")
     until("the CRDs", lambda: cluster("kubectl", "get", "networks,validators") is not None)
-    values = [f"--set-string={part}.image.tag={tags[part]}" for part in ("operator", "sidecar", "devchain")]
+    parts = ("operator", "sidecar", "devchain")
+    values = [f"--set-string={part}.image.tag={tags[part]}" for part in parts]
+    values += [f"--set={part}.image.repository=localhost/mycelium/{part}" for part in parts]
     values += ["--set=devchain.enabled=true", f"--set=network.endpoints={{{ENDPOINT}}}"]
     values += [f"--set-file=devchain.genesis={ROOT}/e2e/quickstart.genesis.json"]
     cluster(*helm, "mycelium", source / "charts/mycelium", *values)
@@ -102,7 +104,11 @@ def apply(kind: str, name: str, spec: dict[str, object]) -> None:
 
 def create(node: str) -> None:
     """Create a Validator whose container does nothing."""
-    container = {"name": "main", "image": "mycelium/example:dev", "args": ["-c", "import time; time.sleep(1e6)"]}
+    container = {
+        "name": "main",
+        "image": "localhost/mycelium/example:dev",
+        "args": ["-c", "import time; time.sleep(1e6)"],
+    }
     template = {"spec": {"containers": [container], "terminationGracePeriodSeconds": 1}}
     references = {"hotkeySecretRef": {"name": "hotkey"}, "networkRef": {"name": NODES[node]}}
     apply("Validator", node, {**references, "storage": {"size": "256Mi"}, "template": template})

@@ -53,13 +53,19 @@ class Cluster:
 
     def install(self, endpoint: str, *values: str) -> None:
         """Installs Mycelium, and creates the validators."""
-        tags = dict(re.findall(r"^mycelium/(\w+):(\S+)", self.run("images"), re.MULTILINE))
+        tags = dict(re.findall(r"^localhost/mycelium/(\w+):(\S+)", self.run("images"), re.MULTILINE))
         helm = ["helm", "upgrade", "--install", "--create-namespace", SYSTEM]
         self.run(*helm, "mycelium-crds", "charts/mycelium-crds")
         self.run("kubectl", "wait", "--for=condition=Established", "crd", "--all")
-        images = [f"--set-string={part}.image.tag={tags[part]}" for part in ("operator", "sidecar", "devchain")]
+        parts = ("operator", "sidecar", "devchain")
+        images = [f"--set-string={part}.image.tag={tags[part]}" for part in parts]
+        images += [f"--set={part}.image.repository=localhost/mycelium/{part}" for part in parts]
         self.run(*helm, self.release, "charts/mycelium", *images, f"--set=network.endpoints={{{endpoint}}}", *values)
-        container = {"name": "main", "image": "mycelium/example:dev", "args": ["-c", "import time; time.sleep(1e6)"]}
+        container = {
+            "name": "main",
+            "image": "localhost/mycelium/example:dev",
+            "args": ["-c", "import time; time.sleep(1e6)"],
+        }
         template = {"spec": {"containers": [container], "terminationGracePeriodSeconds": 1}}
         for number in self.validators:
             self.run("kubectl", "create", "secret", "generic", f"v{number}", f"--from-literal=hotkey={FILES[number]}")

@@ -47,7 +47,8 @@ fn second_installation_is_refused() -> Result<()> {
     let _world = World::at_rest()?;
     let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/mycelium");
     let install = ["helm", "install", "second", chart, "--namespace", "default", "--set", "network.create=false"];
-    let refused = Command::new(env!("CARGO_BIN_EXE_mycelium-cluster")).args(install).output()?;
+    let images = "--set=operator.image.repository=localhost/operator,sidecar.image.repository=localhost/sidecar";
+    let refused = Command::new(env!("CARGO_BIN_EXE_mycelium-cluster")).args(install).arg(images).output()?;
     let error = String::from_utf8_lossy(&refused.stderr);
     ensure!(!refused.status.success() && error.contains("\"mycelium-operator\""), "{error}");
     Ok(())

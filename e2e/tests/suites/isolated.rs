@@ -44,7 +44,7 @@ fn validator(namespace: &str, name: &str) -> Value {
             "template": { "spec": {
                 "terminationGracePeriodSeconds": 1,
                 "containers": [{
-                    "name": "main", "image": "mycelium/example:dev", "imagePullPolicy": "IfNotPresent",
+                    "name": "main", "image": "localhost/mycelium/example:dev", "imagePullPolicy": "IfNotPresent",
                     "command": ["python3", "-c", "import time; time.sleep(1e6)"],
                 }],
             } },

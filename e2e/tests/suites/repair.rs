@@ -60,7 +60,8 @@ fn killed_sidecar_restarts_without_the_user_container() -> Result<()> {
     // The sidecar's image has no shell. A debug container in the sidecar's process namespace therefore sends the
     // signal.
     let kill = ["python3", "-c", "import os, signal; os.kill(1, signal.SIGTERM)"];
-    let mut args = vec!["--namespace", NAMESPACE, "debug", pod, "--target=sidecar", "--image=mycelium/example:dev"];
+    let mut args =
+        vec!["--namespace", NAMESPACE, "debug", pod, "--target=sidecar", "--image=localhost/mycelium/example:dev"];
     args.extend(["--profile=restricted", "--quiet", "--"]);
     args.extend(kill);
     world.run(&args)?;

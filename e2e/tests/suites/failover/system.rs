@@ -57,7 +57,7 @@ fn freeze(machines: &Machines, namespace: &str) -> Result<()> {
     world.chain(&["tx", "register", "--from", "//Alice", "--hotkey", &hotkey, "--netuid", "2"])?;
     let run = |args: &[&str]| world.run(&[&["--namespace", namespace], args].concat());
     let other = machines.cluster.nodes().iter().find(|name| **name != machine);
-    let program = json!({ "name": "main", "image": "mycelium/example:dev", "args": ["-m", "http.server"] });
+    let program = json!({ "name": "main", "image": "localhost/mycelium/example:dev", "args": ["-m", "http.server"] });
     let pod = json!({ "containers": [program], "nodeSelector": { "kubernetes.io/hostname": other }, "terminationGracePeriodSeconds": 1 });
     let spec = json!({ "networkRef": { "name": "subnet-2" }, "hotkeySecretRef": { "name": "hotkey" }, "template": { "spec": pod } });
     let metadata = json!({ "name": "reader", "namespace": namespace });

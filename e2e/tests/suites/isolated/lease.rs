@@ -49,7 +49,7 @@ fn miner(namespace: &str) -> Value {
             "template": { "spec": {
                 "terminationGracePeriodSeconds": 1,
                 "containers": [{
-                    "name": "main", "image": "mycelium/example:dev", "imagePullPolicy": "IfNotPresent",
+                    "name": "main", "image": "localhost/mycelium/example:dev", "imagePullPolicy": "IfNotPresent",
                     "command": ["python3", "-c", format!("{POST_JSON}{SIGN_ALL_THE_TIME}")],
                 }],
             } },

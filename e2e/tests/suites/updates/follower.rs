@@ -47,7 +47,7 @@ impl Follower {
     }
 
     pub(super) fn on(subnet: Subnet, registry: &Registry, mut updates: Value) -> Result<Self> {
-        let repository = registry.repository(subnet.name(), &format!("{}:{}", EXAMPLE.0, EXAMPLE.1))?;
+        let repository = registry.repository(subnet.name(), &format!("localhost/{}:{}", EXAMPLE.0, EXAMPLE.1))?;
         let digest = repository.release("1.0.0", WORKS)?;
         registry.create_login(&subnet.world.kubectl, subnet.name())?;
         updates["plainHttp"] = json!(true);

@@ -107,7 +107,7 @@ impl Registry {
         ctr.arg(
             self.authority.as_ref().map_or("--plain-http".into(), |file| format!("--tlscacert={}", file.display())),
         );
-        command::run(ctr.args([format!("{name}:base"), format!("docker.io/{image}")]))?;
+        command::run(ctr.args([&format!("{name}:base"), image]))?;
         Ok(Repository { name, authority: self.authority.clone() })
     }
 }

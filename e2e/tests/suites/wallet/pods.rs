@@ -10,7 +10,7 @@ use super::subnet::{PATIENCE, Subnet, image};
 /// The spec of a node whose program serves files on a port.
 fn server(port: u16) -> Value {
     let args = ["-m", "http.server", &port.to_string()];
-    json!({ "template": { "spec": { "containers": [{ "name": "main", "image": "mycelium/example:dev", "args": args }] } } })
+    json!({ "template": { "spec": { "containers": [{ "name": "main", "image": "localhost/mycelium/example:dev", "args": args }] } } })
 }
 
 /// Waits until the program and the sidecar of a validator respond on these ports, and returns the sidecar's status.
