@@ -2,6 +2,7 @@
 
 mod complete;
 mod dashboard;
+mod import;
 mod kubectl;
 mod node;
 mod output;
@@ -30,6 +31,7 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Command {
+    Import(Box<import::Args>),
     Status(status::Args),
     Why(why::Args),
     Dashboard(dashboard::Args),
@@ -37,6 +39,7 @@ enum Command {
 
 fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
     match command {
+        Command::Import(args) => import::run(&kubectl, &args),
         Command::Status(args) => status::run(&kubectl, &args),
         Command::Why(args) => why::run(&kubectl, &args),
         Command::Dashboard(args) => dashboard::run(&kubectl, &args),

@@ -1,0 +1,87 @@
+//! Ports and host names of a service.
+
+use std::net::IpAddr;
+
+use anyhow::Result;
+
+use super::Reader;
+use crate::import::service::{Condition, Port};
+use crate::import::tree::Node;
+
+impl Reader<'_, '_> {
+    /// Returns whether the key is one of this module.
+    pub(super) fn network(&mut self, key: &str, node: &Node) -> Result<bool> {
+        match key {
+            "ports" => node.items().iter().try_for_each(|port| self.port(port))?,
+            // All containers of a pod reach each other's ports.
+            "expose" => {}
+            "container_name" | "hostname" => {
+                let name = self.string(node)?;
+                self.service.host_names.push(name);
+            }
+            "networks" => {
+                for (_, network) in self.named(node)? {
+                    self.only(network, key, &["aliases"]);
+                    let aliases = network.get("aliases").map(|aliases| self.strings(aliases)).transpose()?;
+                    self.service.host_names.extend(aliases.unwrap_or_default());
+                }
+            }
+            "links" => {
+                for link in self.strings(node)? {
+                    let (service, alias) = link.split_once(':').unwrap_or((&link, &link));
+                    self.service.extra_hosts.insert(alias.into(), "127.0.0.1".into());
+                    self.service.dependencies.entry(service.into()).or_insert((Condition::Started, node.place.clone()));
+                }
+            }
+            "extra_hosts" => self.extra_hosts(node)?,
+            "network_mode" => {
+                self.service.is_on_host_network = self.string(node)? == "host";
+                self.left_out(
+                    node,
+                    key,
+                    "the containers share the pod's network. `localhost` is the pod, not the machine",
+                );
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn port(&mut self, node: &Node) -> Result<()> {
+        self.only(node, "ports", &["target", "published", "host_ip", "protocol"]);
+        let mut field = |key: &str| node.get(key).map_or(Ok(String::new()), |node| self.string(node));
+        let text = if node.is_map() {
+            format!("{}:{}:{}/{}", field("host_ip")?, field("published")?, field("target")?, field("protocol")?)
+        } else {
+            self.string(node)?
+        };
+        if text.contains('-') {
+            self.left_out(node, "ports", "a pod has no ranges of ports. List the ports that peers need");
+            return Ok(());
+        }
+        let (address, protocol) = text.split_once('/').unwrap_or((&text, ""));
+        let mut parts = address.rsplitn(3, ':');
+        let target = parts.next().and_then(|port| port.parse().ok()).filter(|port| *port > 0);
+        let target = target.ok_or_else(|| node.place.error("the port is invalid: write it like `8091:8091`"))?;
+        let published = parts.next().and_then(|port| port.parse().ok()).filter(|port| *port > 0);
+        let host = parts.next().and_then(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().ok());
+        let published = published.filter(|_| !host.is_some_and(|host| host.is_loopback()));
+        let is_udp = protocol == "udp";
+        self.service.ports.retain(|other| (other.target, other.is_udp) != (target, is_udp));
+        self.service.ports.push(Port { place: node.place.clone(), target, published, is_udp });
+        Ok(())
+    }
+
+    fn extra_hosts(&mut self, node: &Node) -> Result<()> {
+        for (name, entry) in self.named(node)? {
+            let line = if node.is_map() { format!("{name}={}", self.string(entry)?) } else { name };
+            let host = line.split_once(['=', ':']).map(|(name, address)| (name, address.trim_matches(['[', ']'])));
+            if let Some((name, address)) = host.filter(|(_, address)| address.parse::<IpAddr>().is_ok()) {
+                self.service.extra_hosts.insert(name.into(), address.into());
+            } else {
+                self.left_out(entry, "extra_hosts", "a pod has no `host-gateway`. Enter an IP address");
+            }
+        }
+        Ok(())
+    }
+}

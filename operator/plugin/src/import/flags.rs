@@ -1,0 +1,40 @@
+//! Finds the flags in the command of a service, also inside the script of `sh -c`.
+
+use std::ops::Range;
+
+use super::service::Service;
+
+pub(super) struct Flag {
+    /// The name without its first dashes, and with `.` between its words: `--wallet_name` is `wallet.name`.
+    pub(super) name: String,
+    pub(super) value: String,
+    /// Index of the value's word in [`Service::words`], and the value's characters in that word.
+    pub(super) word: usize,
+    pub(super) range: Range<usize>,
+}
+
+pub(super) fn of(service: &Service) -> Vec<Flag> {
+    let mut tokens = Vec::new();
+    for (word, text) in service.words().enumerate() {
+        let mut start = 0;
+        for token in text.0.split(|(c, _)| c.is_whitespace() || "\"'\\;&|".contains(*c)) {
+            let range = start..start + token.len();
+            start = range.end + 1;
+            tokens.extend((!token.is_empty()).then(|| (word, text.slice(range.clone()).reveal(), range)));
+        }
+    }
+    let flag = |(index, (word, token, range)): (usize, &(usize, String, Range<usize>))| {
+        let token = token.strip_prefix("--")?;
+        let (name, word, value, range) = match token.split_once('=') {
+            Some((name, value)) if !value.is_empty() => {
+                (name, *word, value, range.end - value.chars().count()..range.end)
+            }
+            _ => {
+                let (word, value, range) = tokens.get(index + 1).filter(|next| !next.1.starts_with("--"))?;
+                (token.trim_end_matches('='), *word, value.as_str(), range.clone())
+            }
+        };
+        Some(Flag { name: name.replace(['-', '_'], "."), value: value.into(), word, range })
+    };
+    tokens.iter().enumerate().filter_map(flag).collect()
+}

@@ -1,0 +1,201 @@
+//! Reads the apps of pm2. A command line is first turned into the form of an ecosystem file.
+
+mod script;
+
+use std::path::Path;
+
+use anyhow::Result;
+use serde_json::json;
+
+pub(super) use self::script::services as of_script;
+use super::Context;
+use super::service::{self, Service};
+use super::source::Place;
+use super::text::Text;
+use super::tree::{Node, Value};
+use super::variables::{Environment, Variable};
+
+/// What pm2 starts.
+#[derive(Default)]
+struct App {
+    script: Text,
+    interpreter: Option<String>,
+    interpreter_args: Vec<Text>,
+    args: Vec<Text>,
+    directory: Option<(String, Place)>,
+}
+
+/// The apps of an ecosystem file, or `None` for another document.
+pub(super) fn apps(root: &Node) -> Option<&[Node]> {
+    let apps = root.get("apps").unwrap_or(root).items();
+    apps.iter().any(|app| app.get("script").is_some()).then_some(apps)
+}
+
+/// `profiles` selects the sections `env_NAME`.
+pub(super) fn services(root: &Node, profiles: &[String], context: &mut Context) -> Result<Vec<Service>> {
+    if root.get("apps").is_some() {
+        for (key, node) in root.entries()?.iter().filter(|(key, _)| key != "apps") {
+            context.report.left_out(&node.place, key, "import converts only `apps`");
+        }
+    }
+    apps(root).unwrap_or_default().iter().map(|app| of_app(app, profiles, context)).collect()
+}
+
+fn of_app(node: &Node, profiles: &[String], context: &Context) -> Result<Service> {
+    let (mut service, mut app) = (start(&node.place, context)?, App::default());
+    let sections: Vec<_> =
+        ["env".into()].into_iter().chain(profiles.iter().map(|name| format!("env_{name}"))).collect();
+    for (key, node) in node.entries()?.iter().filter(|(key, node)| !node.is_null() && !sections.contains(key)) {
+        let values = match &node.value {
+            Value::Scalar(_) | Value::List(_) => {
+                node.items().iter().filter_map(|item| item.scalar().ok()).map(Text::from).collect()
+            }
+            _ => Vec::new(),
+        };
+        app.set(&mut service, key, values, matches!(node.value, Value::List(_)), &node.place)?;
+    }
+    for section in sections.iter().filter_map(|name| node.get(name)) {
+        for (name, node) in section.entries()?.iter().filter(|(_, node)| !node.is_null()) {
+            service
+                .environment
+                .insert(name.clone(), Variable { text: node.scalar()?.into(), place: node.place.clone() });
+        }
+    }
+    app.finish(service, context)
+}
+
+/// A service with the variables of `.env`, which the program would read from its directory.
+fn start(place: &Place, context: &Context) -> Result<Service> {
+    let environment: &Environment = &context.variables.known;
+    let size = environment.iter().map(|(name, variable)| name.len() + variable.text.0.len()).sum();
+    context.variables.charge(size).map_err(|error| place.error(error))?;
+    Ok(Service { environment: environment.clone(), is_on_host_network: true, ..Service::new("", place) })
+}
+
+impl App {
+    fn set(&mut self, service: &mut Service, key: &str, values: Vec<Text>, is_list: bool, place: &Place) -> Result<()> {
+        let first = values.first().cloned().unwrap_or_default();
+        let words = || if is_list { Ok(values) } else { split(&first, place) };
+        let value = first.reveal();
+        let invalid = |example: &str| place.error(format!("`{key}` is invalid: enter a value such as `{example}`"));
+        match key {
+            "name" => service.name = value,
+            "script" => self.script = first.clone(),
+            "args" => (self.args, service.args_place) = (words()?, place.clone()),
+            "interpreter" | "exec_interpreter" => self.interpreter = Some(value),
+            "interpreter_args" | "node_args" => self.interpreter_args = words()?,
+            "cwd" => self.directory = Some((value, place.clone())),
+            "kill_timeout" => {
+                service.grace_seconds = Some(service::seconds(&format!("{value}ms")).ok_or_else(|| invalid("5000"))?);
+            }
+            "max_memory_restart" => {
+                let limit = service::quantity(service::bytes(&value).ok_or_else(|| invalid("2G"))?);
+                service.container["resources"] =
+                    json!({ "limits": { "memory": limit }, "requests": { "memory": "0" } });
+            }
+            _ if matches!(
+                (key, &*value),
+                ("autorestart", "true") | ("watch", "false") | ("instances", "1") | ("exec_mode", "fork")
+            ) => {}
+            _ => service.report.left_out(place, key, reason(key)),
+        }
+        Ok(())
+    }
+
+    fn finish(mut self, mut service: Service, context: &Context) -> Result<Service> {
+        let place = service.place.clone();
+        if self.script.0.is_empty() {
+            return Err(place.error("the app has no script: add one"));
+        }
+        // pm2 gives a script with spaces to a shell.
+        let mut words = vec![self.script.clone()];
+        let script = self.script.reveal();
+        if script.contains(' ') {
+            self.interpreter = Some("none".into());
+            let needs_shell = script.contains(|c| "$;&|<>*(`".contains(c))
+                || script.split(' ').next().is_some_and(|word| word.contains('='));
+            words = if needs_shell {
+                vec!["bash".into(), "-c".into(), self.script.clone()]
+            } else {
+                split(&self.script, &place)?
+            };
+        }
+        if service.name.is_empty() {
+            let stem = Path::new(&self.script.to_string()).file_stem().map(|stem| stem.to_string_lossy().into_owned());
+            service.name = stem.unwrap_or_default();
+        }
+        let by_extension = match script.rsplit_once('.').map(|(_, extension)| extension) {
+            Some("py") => "python3",
+            Some("sh") => "bash",
+            Some("js" | "cjs" | "mjs") => "node",
+            _ => "none",
+        };
+        let interpreter = self.interpreter.as_deref().unwrap_or(by_extension);
+        if interpreter != "none" {
+            words.splice(0..0, [interpreter.into()].into_iter().chain(self.interpreter_args));
+        }
+        words.extend(self.args);
+        relocate(&mut words, self.directory, &mut service, context);
+        service.entrypoint = words;
+        // As under pm2, Python's output appears at once.
+        service.environment.entry("PYTHONUNBUFFERED".into()).or_insert(Variable { text: "1".into(), place });
+        Ok(service)
+    }
+}
+
+/// Replaces paths of the user's machine by those in the container, or warns about them.
+fn relocate(words: &mut [Text], directory: Option<(String, Place)>, service: &mut Service, context: &Context) {
+    let is_on_machine = |path: &str| ["/home/", "/root/", "/Users/", "~"].iter().any(|home| path.starts_with(home));
+    if let Some(program) = words.first_mut() {
+        let path = program.reveal();
+        if path.rsplit_once('/').is_some_and(|(_, name)| name.starts_with("python")) {
+            service.report.warn(&service.place, "the path of Python is replaced by `python3` of the container");
+            *program = "python3".into();
+        }
+    }
+    if let Some((directory, place)) = directory.filter(|(directory, _)| !matches!(directory.as_str(), "." | "./" | ""))
+    {
+        let prefix = format!("{}/", directory.trim_end_matches('/'));
+        let is_absolute = directory.starts_with(['/', '~']);
+        for word in words.iter_mut().filter(|word| is_absolute && word.reveal().starts_with(&prefix)) {
+            *word = word.slice(prefix.chars().count()..word.0.len());
+        }
+        // A relative directory is one of the repository. An absolute one may exist in the image.
+        if if context.args.git.is_some() { !is_absolute } else { is_absolute && !is_on_machine(&prefix) } {
+            service.container["workingDir"] = json!(directory);
+        } else {
+            service.report.left_out(&place, "cwd", "the program starts in the directory of its image or repository");
+        }
+    }
+    if words.iter().map(Text::reveal).any(|word| is_on_machine(&word) && !word.contains("wallets")) {
+        service
+            .report
+            .warn(&service.place, "the command has a path in a home directory: check that the container has it");
+    }
+}
+
+fn split(text: &Text, place: &Place) -> Result<Vec<Text>> {
+    match text.words(false).map_err(|error| place.error(error))? {
+        (words, false) => Ok(words),
+        (_, true) => Err(place.error("an argument has `;`, `&`, `|`, `<` or `>`: put it in quotes")),
+    }
+}
+
+fn reason(key: &str) -> &'static str {
+    match key {
+        "autorestart"
+        | "no_autorestart"
+        | "min_uptime"
+        | "max_restarts"
+        | "restart_delay"
+        | "exp_backoff_restart_delay" => "Kubernetes always restarts the program, with a growing delay",
+        "watch" | "ignore_watch" | "update_env" => "code and variables change only with a new pod",
+        "instances" | "exec_mode" => "one process uses the hotkey",
+        "cron_restart" | "cron" => "`watchdog.restartAfterEpochs` restarts a validator that sets no weights",
+        _ if key.starts_with("env_") => "to use the section `env_NAME`, pass `--profile NAME`",
+        _ if key.contains("log") || key.ends_with("_file") || matches!(key, "time" | "output" | "error") => {
+            "Kubernetes keeps and rotates the logs"
+        }
+        _ => "import does not convert it",
+    }
+}

@@ -1,0 +1,174 @@
+//! A service of Compose or an app of pm2, in the terms that both share.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use super::source::{Place, Report};
+use super::text::Text;
+use super::variables::Environment;
+
+pub(super) struct Service {
+    pub(super) name: String,
+    pub(super) place: Place,
+    pub(super) image: Option<String>,
+    /// Where the file asks to build the image.
+    pub(super) build: Option<Place>,
+    /// `command` of a container.
+    pub(super) entrypoint: Vec<Text>,
+    pub(super) args: Vec<Text>,
+    pub(super) args_place: Place,
+    pub(super) environment: Environment,
+    pub(super) mounts: Vec<Mount>,
+    pub(super) ports: Vec<Port>,
+    /// All its ports are ports of the machine.
+    pub(super) is_on_host_network: bool,
+    pub(super) dependencies: BTreeMap<String, (Condition, Place)>,
+    pub(super) health: Health,
+    /// Names at which other services reach it.
+    pub(super) host_names: Vec<String>,
+    /// Addresses of other host names.
+    pub(super) extra_hosts: BTreeMap<String, String>,
+    pub(super) profiles: Vec<String>,
+    /// What its label tells Watchtower.
+    pub(super) is_watched: Option<bool>,
+    pub(super) grace_seconds: Option<u32>,
+    /// Fields of its container that need no further conversion.
+    pub(super) container: Value,
+    /// Fields of the pod, such as `hostPID`, that it sets to true.
+    pub(super) host_namespaces: Vec<&'static str>,
+    pub(super) needs_host_access: bool,
+    pub(super) report: Report,
+}
+
+impl Service {
+    pub(super) fn new(name: &str, place: &Place) -> Self {
+        Self {
+            name: name.into(),
+            place: place.clone(),
+            image: None,
+            build: None,
+            entrypoint: Vec::new(),
+            args: Vec::new(),
+            args_place: place.clone(),
+            environment: Environment::new(),
+            mounts: Vec::new(),
+            ports: Vec::new(),
+            is_on_host_network: false,
+            dependencies: BTreeMap::new(),
+            health: Health::default(),
+            host_names: Vec::new(),
+            extra_hosts: BTreeMap::new(),
+            profiles: Vec::new(),
+            is_watched: None,
+            grace_seconds: None,
+            container: json!({}),
+            host_namespaces: Vec::new(),
+            needs_host_access: false,
+            report: Report::default(),
+        }
+    }
+
+    pub(super) fn words(&self) -> impl Iterator<Item = &Text> {
+        self.entrypoint.iter().chain(&self.args)
+    }
+
+    /// Whether the name of the image, without its registry and owner, contains this word.
+    pub(super) fn image_is(&self, word: &str) -> bool {
+        self.image.as_ref().and_then(|image| image.rsplit('/').next()).is_some_and(|name| name.contains(word))
+    }
+
+    /// Whether a setting that gives access to the machine is kept. If not, it gets a warning.
+    pub(super) fn keeps_host_access(&mut self, is_allowed: bool, place: &Place, what: &str) -> bool {
+        self.needs_host_access |= is_allowed;
+        if !is_allowed {
+            let reason =
+                "it gives access to the Kubernetes node, and so to hotkeys. To accept that, pass --allow-host-access";
+            self.report.left_out(place, what, reason);
+        }
+        is_allowed
+    }
+}
+
+pub(super) struct Mount {
+    pub(super) place: Place,
+    pub(super) source: Source,
+    /// An absolute path without repeated and final slashes.
+    pub(super) target: String,
+    pub(super) is_read_only: bool,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Source {
+    /// A named volume. The name of an anonymous one is that of its service with its target.
+    Volume(String),
+    /// A path on the user's machine.
+    Bind(PathBuf),
+    /// A directory in memory, with its size in bytes.
+    Memory(Option<u64>),
+    /// A directory that the containers share, and that ends with the pod.
+    Temporary,
+}
+
+pub(super) struct Port {
+    pub(super) place: Place,
+    pub(super) target: u16,
+    /// The port at which other machines reach it.
+    pub(super) published: Option<u16>,
+    pub(super) is_udp: bool,
+}
+
+/// What a service waits for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    Started,
+    Healthy,
+    Completed,
+}
+
+/// A health check. It has no `test` if there is none.
+#[derive(Default)]
+pub(super) struct Health {
+    pub(super) test: Vec<Text>,
+    pub(super) interval_seconds: Option<u32>,
+    pub(super) timeout_seconds: Option<u32>,
+    pub(super) start_interval_seconds: Option<u32>,
+    pub(super) retries: Option<u32>,
+}
+
+/// Bytes of a size such as `512m` or `1.5GB`. Compose and pm2 both count in powers of 1024.
+pub(super) fn bytes(text: &str) -> Option<u64> {
+    let text = text.to_lowercase();
+    let (number, unit) = number_and_rest(&text)?;
+    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == unit.trim().trim_end_matches(['b', 'i']))?;
+    whole(number * 1024_f64.powi(power.try_into().ok()?))
+}
+
+/// Seconds of a duration such as `1m30s`, rounded up.
+pub(super) fn seconds(mut text: &str) -> Option<u32> {
+    let mut sum = 0.0;
+    while text != "0" && !text.is_empty() {
+        let (number, rest) = number_and_rest(text)?;
+        let units = [("us", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
+        let (unit, factor) = units.into_iter().find(|(unit, _)| rest.starts_with(unit))?;
+        sum += number * factor;
+        text = &rest[unit.len()..];
+    }
+    i32::try_from(whole(sum)?).ok()?.try_into().ok()
+}
+
+fn number_and_rest(text: &str) -> Option<(f64, &str)> {
+    let (number, rest) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    Some((number.parse().ok()?, rest))
+}
+
+fn whole(number: f64) -> Option<u64> {
+    number.ceil().to_string().parse().ok()
+}
+
+/// A quantity of Kubernetes.
+pub(super) fn quantity(bytes: u64) -> String {
+    let unit = [(30, "Gi"), (20, "Mi"), (10, "Ki")].into_iter().find(|(bits, _)| bytes.trailing_zeros() >= *bits);
+    unit.map_or(bytes.to_string(), |(bits, unit)| format!("{}{unit}", bytes >> bits))
+}

@@ -1,0 +1,123 @@
+//! What the flags and variables of a program say about its subnet, wallet and axon.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+
+use super::flags;
+use super::service::{Mount, Service, Source};
+use super::source::Place;
+
+/// The flags and variables under which subnets take one setting, in order of preference.
+pub(super) struct Setting {
+    flags: &'static [&'static str],
+    variables: &'static [&'static str],
+}
+
+pub(super) const NETUID: Setting = Setting {
+    flags: &["netuid"],
+    variables: &["NETUID", "BT_NETUID", "BITTENSOR_NETUID", "SUBNET_NETUID", "SUBNET_UID", "SUBNET_ID"],
+};
+pub(super) const WALLET: Setting = Setting {
+    flags: &["wallet.name", "wallet", "coldkey"],
+    variables: &[
+        "BT_WALLET_NAME",
+        "WALLET_NAME",
+        "BT_WALLET",
+        "BITTENSOR_WALLET_NAME",
+        "BT_WALLET_COLD",
+        "COLDKEY_NAME",
+    ],
+};
+pub(super) const HOTKEY: Setting = Setting {
+    flags: &["wallet.hotkey", "hotkey.name", "hotkey"],
+    variables: &[
+        "BT_WALLET_HOTKEY",
+        "HOTKEY_NAME",
+        "WALLET_HOTKEY",
+        "WALLET_HOTKEY_NAME",
+        "BITTENSOR_WALLET_HOTKEY_NAME",
+        "BT_WALLET_HOT",
+    ],
+};
+pub(super) const WALLET_PATH: Setting = Setting { flags: &["wallet.path"], variables: &["BT_WALLET_PATH"] };
+pub(super) const AXON_PORT: Setting = Setting { flags: &["axon.port"], variables: &["BT_AXON_PORT", "AXON_PORT"] };
+
+impl Setting {
+    pub(super) fn find(&self, service: &Service) -> Option<(String, Place)> {
+        let variable = |name: &str| {
+            let variable = service.environment.get(name).filter(|variable| !variable.text.0.is_empty())?;
+            Some((variable.text.reveal(), variable.place.clone()))
+        };
+        let flags = flags::of(service);
+        let flag = self.flags.iter().find_map(|name| flags.iter().rfind(|flag| flag.name == *name));
+        let flag = flag.and_then(|flag| match flag.value.strip_prefix('$') {
+            // The shell in the container expands it.
+            Some(name) => variable(name.trim_matches(['{', '}']).split(':').next()?),
+            None => Some((flag.value.clone(), service.args_place.clone())),
+        });
+        flag.or_else(|| self.variables.iter().find_map(|name| variable(name)))
+    }
+
+    /// The error does not show the value, which may be a secret.
+    pub(super) fn parse<T>(
+        &self,
+        service: &Service,
+        expected: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Result<Option<T>> {
+        let invalid =
+            |place: &Place| place.error(format!("the value for `--{}` is invalid: enter {expected}", self.flags[0]));
+        self.find(service).map(|(value, place)| parse(&value).ok_or_else(|| invalid(&place))).transpose()
+    }
+
+    /// The name of a wallet or hotkey.
+    pub(super) fn name(&self, service: &Service) -> Result<Option<String>> {
+        // A seed has 64 characters.
+        let is_valid = |name: &&str| {
+            name.len() < 64
+                && !name.starts_with(['.', '-'])
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+        };
+        self.parse(service, "a name of letters, digits, `.`, `_` and `-`", |name| {
+            Some(name).filter(is_valid).map(Into::into)
+        })
+    }
+}
+
+/// A mount of the wallets, or of a part of them.
+pub(super) struct WalletMount {
+    /// Directory of all wallets in the container.
+    pub(super) path: PathBuf,
+    /// The same on the user's machine.
+    pub(super) on_host: Option<PathBuf>,
+    /// The mount's path in that directory: nothing, `WALLET`, or `WALLET/hotkeys/HOTKEY`.
+    pub(super) below: Vec<String>,
+}
+
+impl WalletMount {
+    pub(super) fn of(mount: &Mount, service: &Service) -> Option<Self> {
+        let target = Path::new(&mount.target);
+        let source = if let Source::Bind(source) = &mount.source { Some(source.as_path()) } else { None };
+        let sides = || [Some(target), source].into_iter().flatten();
+        if sides().any(|side| side.ends_with(".bittensor")) {
+            let on_host = source.map(|source| source.join("wallets"));
+            return Some(Self { path: target.join("wallets"), on_host, below: Vec::new() });
+        }
+        let named = WALLET_PATH.find(service).map(|(path, _)| PathBuf::from(path));
+        let is_wallets = |path: &&Path| path.ends_with("wallets") || Some(*path) == named.as_deref();
+        let below = sides().find_map(|side| side.strip_prefix(side.ancestors().find(is_wallets)?).ok())?;
+        let below: Vec<String> = below.iter().map(|part| part.to_string_lossy().into()).collect();
+        let above = |path: &Path| path.ancestors().nth(below.len()).map(PathBuf::from);
+        Some(Self { path: above(target).unwrap_or_default(), on_host: source.and_then(above), below })
+    }
+}
+
+pub(super) fn wallet_mount(service: &Service) -> Option<WalletMount> {
+    service
+        .mounts
+        .iter()
+        .filter_map(|mount| WalletMount::of(mount, service))
+        .rev()
+        .max_by_key(|mount| mount.below.len())
+}

@@ -1,0 +1,108 @@
+//! Reads the input files, and names places in them.
+
+use std::fmt::{self, Display};
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use anyhow::{Context as _, Error, Result, anyhow, ensure};
+
+/// The size limit of a Secret. Real files have a few kilobytes.
+pub(super) const MAX_BYTES: usize = 1 << 20;
+/// Real files have fewer than 10 levels. The limit protects the stack.
+pub(super) const MAX_DEPTH: usize = 32;
+
+/// A line of an input.
+#[derive(Debug, Clone)]
+pub(super) struct Place {
+    pub(super) file: Rc<Path>,
+    pub(super) line: usize,
+}
+
+impl Place {
+    pub(super) fn start(file: impl AsRef<Path>) -> Self {
+        Self { file: file.as_ref().into(), line: 1 }
+    }
+
+    pub(super) fn at_line(&self, line: usize) -> Self {
+        Self { file: self.file.clone(), line }
+    }
+
+    pub(super) fn error(&self, message: impl Display) -> Error {
+        anyhow!("{self}: {message}")
+    }
+
+    pub(super) fn too_deep(&self) -> Error {
+        self.error(format!("more than {MAX_DEPTH} levels are nested: flatten this part"))
+    }
+
+    /// A path that this line names.
+    pub(super) fn resolve(&self, path: &str) -> PathBuf {
+        let directory = self.file.parent().filter(|_| !path.starts_with('~')).unwrap_or(Path::new(""));
+        directory.join(path.strip_prefix("./").unwrap_or(path))
+    }
+}
+
+impl Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.file.display(), self.line)
+    }
+}
+
+/// Warnings, and errors that count only if their service is imported.
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) warnings: Vec<(Place, String)>,
+    pub(super) errors: Vec<Error>,
+}
+
+impl Report {
+    pub(super) fn warn(&mut self, place: &Place, message: impl Display) {
+        self.warnings.push((place.clone(), message.to_string()));
+    }
+
+    pub(super) fn left_out(&mut self, place: &Place, what: &str, reason: &str) {
+        self.warn(place, format!("`{what}` is left out: {reason}"));
+    }
+}
+
+/// The path with the user's home directory in place of `~`.
+pub(super) fn on_disk(path: &Path) -> PathBuf {
+    path.strip_prefix("~").ok().zip(std::env::home_dir()).map_or(path.into(), |(rest, home)| home.join(rest))
+}
+
+/// Reads a text file. A file of a wallet is never opened, also not through a link.
+pub(super) fn read(path: &Path) -> Result<String> {
+    let name = path.display();
+    let real = fs::canonicalize(on_disk(path)).with_context(|| format!("cannot read `{name}`"))?;
+    let is_key = real.parent().is_some_and(|parent| parent.ends_with("hotkeys")) || real.ends_with("coldkey");
+    ensure!(!is_key, "`{name}` is a key of a wallet, which import does not read: name another file");
+    // A pipe or a device might never end.
+    ensure!(real.is_file(), "`{name}` is not a regular file: name a file, or use `-` for standard input");
+    let file = File::open(real).with_context(|| format!("cannot read `{name}`"))?;
+    decode(file).with_context(|| format!("cannot read `{name}`"))
+}
+
+/// Text in UTF-8 or UTF-16, without byte order mark, and with Unix line ends.
+pub(super) fn decode(input: impl Read) -> Result<String> {
+    let mut bytes = Vec::new();
+    input.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() <= MAX_BYTES, "it is larger than 1 MiB: remove what the program does not need");
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        String::from_utf16(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).ok()
+    };
+    let text = match bytes[..] {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        _ => String::from_utf8(bytes).ok(),
+    };
+    let text = text.filter(|text| !text.contains('\0')).context("it is not text: save it as UTF-8")?;
+    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+    ensure!(!(text.trim_start().starts_with('{') && is_key_file(&text)), "it is a key of a wallet: name another file");
+    Ok(text)
+}
+
+pub(super) fn is_key_file(text: &str) -> bool {
+    ["\"secretSeed\"", "\"secretPhrase\""].iter().any(|field| text.contains(field))
+}

@@ -1,0 +1,80 @@
+//! A parsed document with the place of each value.
+
+use anyhow::Result;
+
+use super::source::Place;
+
+/// The place of a value in a mapping is that of its key.
+#[derive(Clone)]
+pub(super) struct Node {
+    pub(super) place: Place,
+    pub(super) value: Value,
+}
+
+#[derive(Clone)]
+pub(super) enum Value {
+    Null,
+    /// A string, `true`, `false`, or a number as it is written.
+    Scalar(String),
+    List(Vec<Node>),
+    Map(Vec<(String, Node)>),
+}
+
+impl Node {
+    pub(super) fn get(&self, key: &str) -> Option<&Self> {
+        let Value::Map(entries) = &self.value else { return None };
+        entries.iter().rfind(|(name, _)| name == key).map(|(_, node)| node)
+    }
+
+    /// About the number of bytes that the value takes in a file.
+    pub(super) fn size(&self) -> usize {
+        1 + match &self.value {
+            Value::Null => 0,
+            Value::Scalar(text) => text.len(),
+            Value::List(items) => items.iter().map(Self::size).sum(),
+            Value::Map(entries) => entries.iter().map(|(key, node)| key.len() + node.size()).sum(),
+        }
+    }
+
+    /// Number of levels below this value.
+    pub(super) fn depth(&self) -> usize {
+        match &self.value {
+            Value::List(items) => items.iter().map(|item| item.depth() + 1).max(),
+            Value::Map(entries) => entries.iter().map(|(_, node)| node.depth() + 1).max(),
+            _ => None,
+        }
+        .unwrap_or(0)
+    }
+
+    pub(super) fn is_null(&self) -> bool {
+        matches!(self.value, Value::Null)
+    }
+
+    pub(super) fn is_map(&self) -> bool {
+        matches!(self.value, Value::Map(_))
+    }
+
+    pub(super) fn scalar(&self) -> Result<&str> {
+        match &self.value {
+            Value::Scalar(text) => Ok(text),
+            _ => Err(self.place.error("a single value is expected here: enter one, in quotes if it contains `: `")),
+        }
+    }
+
+    pub(super) fn entries(&self) -> Result<&[(String, Self)]> {
+        match &self.value {
+            Value::Map(entries) => Ok(entries),
+            Value::Null => Ok(&[]),
+            _ => Err(self.place.error("a mapping is expected here: write `key: value`, and check the indentation")),
+        }
+    }
+
+    /// The items of a list. Another value is a list of one.
+    pub(super) fn items(&self) -> &[Self] {
+        match &self.value {
+            Value::List(items) => items,
+            Value::Null => &[],
+            _ => std::slice::from_ref(self),
+        }
+    }
+}

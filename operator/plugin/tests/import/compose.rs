@@ -1,0 +1,219 @@
+//! Compose files.
+
+use serde_json::json;
+
+use crate::{Project, items};
+
+#[test]
+fn typical_file_needs_no_flag() {
+    let imported = Project::sample("validator").import(&["compose.yaml"]);
+    let kinds: Vec<_> = imported.objects.iter().map(|object| &object["kind"]).collect();
+    assert_eq!(kinds, ["Network", "Secret", "Secret", "PersistentVolumeClaim", "Validator"]);
+    assert_eq!(imported.objects[0]["spec"], json!({ "netuid": 7 }));
+    let spec = imported.spec();
+    assert_eq!(spec["networkRef"]["name"], imported.objects[0]["metadata"]["name"]);
+    assert_eq!(spec["wallet"], json!({ "name": "owner", "hotkey": "hot", "path": "/root/.bittensor/wallets" }));
+    assert_eq!(spec["state"]["path"], "/app/data");
+    assert_eq!(spec["updates"], json!({ "intervalSeconds": 60 }));
+    assert_eq!(
+        imported.command("validator").join(" "),
+        "python neurons/validator.py --netuid 7 --wallet.name owner --wallet.hotkey hot --subtensor.network GATEWAY --api-key=hidden-key"
+    );
+    assert_eq!(imported.variable("validator", "REDIS_URL").unwrap(), "redis://:hidden$(HOME)$$@redis:6379/0");
+    assert_eq!(imported.variable("validator", "SUBTENSOR_ADDRESS").unwrap(), "GATEWAY");
+    assert_eq!(imported.variable("redis", "API_KEY"), None);
+    assert_eq!(
+        imported.pod()["hostAliases"],
+        json!([{ "ip": "127.0.0.1", "hostnames": ["redis", "subnet-validator", "validator"] }])
+    );
+    let command = "kubectl create secret generic hotkey-owner-hot --from-file=hotkey=\"$HOME\"/.bittensor/wallets/owner/hotkeys/hot\n";
+    assert!(
+        imported.notes.ends_with(command) && spec["hotkeySecretRef"]["name"] == "hotkey-owner-hot",
+        "{}",
+        imported.notes
+    );
+}
+
+#[test]
+fn encodings_and_line_ends_change_nothing() {
+    let changes: [fn(String) -> Vec<u8>; 4] = [
+        |text| text.replace('\n', "\r\n").into(),
+        |text| format!("\u{feff}{text}").into(),
+        |text| text.trim_end().into(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    ];
+    for (sample, file) in [
+        ("validator", "compose.yaml"),
+        ("census", "compose.yaml"),
+        ("pm2", "ecosystem.config.js"),
+        ("script", "start.sh"),
+    ] {
+        let expected = Project::sample(sample).import(&[file, "--image=subnet"]);
+        for change in changes {
+            assert_eq!(Project::changed_sample(sample, change).import(&[file, "--image=subnet"]), expected);
+        }
+    }
+}
+
+#[test]
+fn keys_of_the_census_are_converted() {
+    let imported = Project::sample("census").import(&["compose.yaml"]);
+    assert_eq!(imported.names("initContainers"), ["db", "migrate"]);
+    assert_eq!(imported.names("containers"), ["validator", "exporter"]);
+    let (validator, db) = (imported.container("validator"), imported.container("db"));
+    assert_eq!((&db["restartPolicy"], imported.container("migrate").get("restartPolicy")), (&json!("Always"), None));
+    assert_eq!(db["securityContext"], json!({ "runAsUser": 999, "runAsGroup": 999 }));
+    assert_eq!(
+        db["volumeMounts"][0],
+        json!({ "name": "volumes", "mountPath": "/var/lib/postgresql/data", "subPath": "db" })
+    );
+    assert_eq!(validator["resources"]["limits"], json!({ "cpu": "1.5", "memory": "2Gi", "nvidia.com/gpu": "2" }));
+    assert_eq!((&validator["workingDir"], &validator["imagePullPolicy"]), (&json!("/app"), &json!("Always")));
+    assert_eq!(
+        imported.command("validator")[2],
+        "exec python validator.py --netuid $NETUID --subtensor.chain_endpoint \"GATEWAY\" --at $(date)"
+    );
+    assert_eq!(imported.variable("validator", "VERSION").unwrap(), "1.10");
+    assert_eq!(imported.spec()["axon"], json!({ "exposure": "HostPort", "port": 8091 }));
+    assert_eq!(imported.spec()["state"]["path"], "~/.bittensor/miners");
+    assert_eq!(imported.pod()["terminationGracePeriodSeconds"], 120);
+    let hosts = imported.spec()["template"]["metadata"]["annotations"]["etc-hosts"].as_str().unwrap();
+    assert!(hosts.ends_with("127.0.0.1 db exporter migrate subnet_db validator\n192.0.2.7 api.internal\n"), "{hosts}");
+    let targets: Vec<_> = items(&validator["volumeMounts"]).map(|mount| &mount["mountPath"]).collect();
+    assert_eq!(targets, ["/app/config.toml", "/app/logs", "/shared", "/dev/shm", "/tmp", "/etc/hosts"]);
+    assert_eq!(validator["volumeMounts"][2]["subPath"], imported.container("exporter")["volumeMounts"][0]["subPath"]);
+    assert!(imported.notes.contains("--from-file=file=config.toml\n"), "{}", imported.notes);
+}
+
+#[test]
+fn each_key_that_is_left_out_has_a_warning_at_its_line() {
+    let imported = Project::sample("census").import(&["compose.yaml"]);
+    let lines = [
+        (3, "name"),
+        (10, "logging"),
+        (18, "build"),
+        (29, "FROM_SHELL"),
+        (37, "ports"),
+        (42, "volumes"),
+        (44, "volumes"),
+        (55, "labels.org.example.team"),
+        (57, "deploy.replicas"),
+        (63, "cap_add: SYS_PTRACE"),
+        (64, "devices"),
+        (66, "pid"),
+        (67, "ipc"),
+        (68, "privileged"),
+        (69, "extra_hosts"),
+        (72, "ulimits"),
+        (73, "sysctls"),
+        (75, "init"),
+        (80, "restart"),
+        (98, "network_mode"),
+        (100, "depends_on.validator"),
+        (102, "grafana"),
+        (110, "networks.backend.driver"),
+    ];
+    for (line, key) in lines {
+        imported.warns(&format!("compose.yaml:{line}"), &format!("`{key}` is left out: "));
+    }
+    Project::validator("\"new\\e[2Jkey\": 1").compose().warns("compose.yaml:4", "`new\\u{1b}[2Jkey` is left out");
+}
+
+#[test]
+fn no_health_check_ends_a_container() {
+    let imported = Project::sample("census").import(&["compose.yaml"]);
+    assert!(!imported.pod().to_string().contains("livenessProbe"));
+    assert_eq!(imported.container("db")["startupProbe"]["failureThreshold"], i32::MAX);
+    let probe = &imported.container("validator")["readinessProbe"];
+    assert_eq!([&probe["periodSeconds"], &probe["timeoutSeconds"], &probe["failureThreshold"]], [90, 1, 5]);
+    for off in ["{ test: [NONE] }", "{ test: x, disable: true }"] {
+        assert_eq!(
+            Project::validator(&format!("healthcheck: {off}")).compose().container("validator").get("readinessProbe"),
+            None
+        );
+    }
+}
+
+#[test]
+fn host_access_needs_its_flag() {
+    for (flags, is_kept) in [(&["compose.yaml"][..], false), (&["compose.yaml", "--allow-host-access"], true)] {
+        let spec = Project::sample("census").import(flags).spec().to_string();
+        for setting in ["allowHostAccess", "hostPID", "hostIPC", "docker.sock", "SYS_PTRACE", "\"privileged\":true"] {
+            assert_eq!(spec.contains(setting), is_kept, "{setting}");
+        }
+    }
+    let harmless =
+        Project::validator("cap_add: [NET_ADMIN]").import(&["compose.yaml", "--netuid=7", "--allow-host-access"]);
+    assert_eq!(harmless.spec().get("allowHostAccess"), None);
+}
+
+#[test]
+fn role_profile_or_name_chooses_the_program() {
+    let project = Project::sample("miner");
+    project.fails(
+        &["compose.yaml"],
+        "compose.yaml:2",
+        "`validator` (line 2), `miner` (line 7): choose one with --service",
+    );
+    for flag in ["--role=miner", "--service=miner", "--profile=miner", "--env=COMPOSE_PROFILES=miner"] {
+        let imported = project.import(&["compose.yaml", flag, "--namespace=mining"]);
+        assert_eq!(imported.node()["kind"], "Miner");
+        assert_eq!(imported.node()["metadata"], json!({ "name": "sn3-cold-m1", "namespace": "mining" }));
+        assert_eq!(imported.names("containers"), ["miner"]);
+        assert_eq!(imported.spec()["axon"], json!({ "exposure": "HostPort", "port": 8123 }));
+        assert_eq!(imported.variable("miner", "HOME").unwrap(), "/home/app");
+        let command = "kubectl --namespace=mining create secret generic hotkey-cold-m1 --from-file=hotkey=/srv/wallets/cold/hotkeys/m1\n";
+        assert!(imported.notes.ends_with(command), "{}", imported.notes);
+    }
+}
+
+#[test]
+fn wallet_is_found_in_each_form_of_mount() {
+    for (mount, path) in [
+        ("~/.bittensor:/bt", "/bt/wallets"),
+        ("./wallets:/keys:ro", "/keys"),
+        ("keys:/root/.bittensor/wallets/", "/root/.bittensor/wallets"),
+        ("${HOME}/.bittensor/wallets/default:/keys/default", "/keys"),
+    ] {
+        let imported = Project::validator(&format!("volumes: ['{mount}']")).compose();
+        assert_eq!((&imported.spec()["wallet"]["path"], imported.pod().get("volumes")), (&json!(path), None));
+    }
+}
+
+#[test]
+fn existing_network_replaces_the_new_one() {
+    let imported = Project::validator("").import(&["compose.yaml", "--network=default"]);
+    assert_eq!((imported.objects.len(), &imported.spec()["networkRef"]["name"]), (1, &json!("default")));
+}
+
+#[test]
+fn updates_follow_the_scope_of_watchtower() {
+    for (arguments, label, expected) in [
+        ("--cleanup", "x", json!({})),
+        ("-i 5 validator", "x", json!({ "intervalSeconds": 10 })),
+        ("--interval=30 other", "x", json!(null)),
+        ("--label-enable", "x", json!(null)),
+        ("--monitor-only", "x", json!(null)),
+        ("--cleanup", "com.centurylinklabs.watchtower.enable=false", json!(null)),
+    ] {
+        let watchtower = format!("updater: {{ image: containrrr/watchtower, command: {arguments} }}");
+        let file = format!("services:\n  validator: {{ image: subnet, labels: [{label}] }}\n  {watchtower}");
+        assert_eq!(Project::new(&[("compose.yaml", &file)]).compose().spec()["updates"], expected, "{arguments}");
+    }
+}
+
+#[test]
+fn only_our_chain_is_redirected() {
+    for (name, value, expected, warning) in [
+        ("BT_SUBTENSOR_NETWORK", "test", "GATEWAY", "check that this is the test chain too"),
+        ("CHAIN_ENDPOINT", "ws://subtensor:9944", "GATEWAY", "is replaced"),
+        ("RPC", "wss://entrypoint-finney.opentensor.ai:443", "GATEWAY", "is replaced"),
+        ("NETWORK", "finney", "finney", "does not use the gateway"),
+        ("EVM_CHAIN_URL", "wss://evm.example", "wss://evm.example", "stays"),
+        ("SUBTENSOR_ARCHIVE", "wss://old.example", "wss://old.example", "archive node"),
+    ] {
+        let imported = Project::validator(&format!("environment: ['{name}={value}']")).compose();
+        assert_eq!(imported.variable("validator", name).unwrap(), expected);
+        imported.warns("compose.yaml:4", warning);
+    }
+}

@@ -1,0 +1,6 @@
+services:
+  neuron:
+    working_dir: /app
+    environment:
+      - VERSION=0
+      - WALLET_NAME=census
