@@ -161,7 +161,8 @@ fn relocate(words: &mut [Text], directory: Option<(String, Place)>, service: &mu
             *word = word.slice(prefix.chars().count()..word.0.len());
         }
         // A relative directory is one of the repository. An absolute one may exist in the image.
-        if if context.args.git.is_some() { !is_absolute } else { is_absolute && !is_on_machine(&prefix) } {
+        let is_kept = if context.args.git.is_some() { !is_absolute } else { is_absolute && !is_on_machine(&prefix) };
+        if is_kept {
             service.container["workingDir"] = json!(directory);
         } else {
             service.report.left_out(&place, "cwd", "the program starts in the directory of its image or repository");

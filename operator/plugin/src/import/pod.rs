@@ -197,7 +197,7 @@ fn add_hosts<'a>(
     // `hostAliases` refuses names such as `redis_db`, so the containers get a file of their own.
     let mut file = format!("127.0.0.1 localhost {pod}\n::1 localhost\n");
     for (address, names) in hosts {
-        writeln!(file, "{address} {}", Vec::from_iter(names).join(" ")).ok();
+        writeln!(file, "{address} {}", names.into_iter().collect::<Vec<_>>().join(" ")).ok();
     }
     template["metadata"]["annotations"][HOSTS] = json!(file);
     let item = json!({ "path": "hosts", "fieldRef": { "fieldPath": format!("metadata.annotations['{HOSTS}']") } });
