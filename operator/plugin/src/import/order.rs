@@ -27,7 +27,7 @@ pub(super) fn init_containers(services: &mut [Service]) -> Result<Vec<(usize, Co
             match index(name) {
                 None => service.report.left_out(place, &what, "that service is not imported"),
                 Some(other) if with_program.contains(&other) => {
-                    service.report.left_out(place, &what, "both start at the same time")
+                    service.report.left_out(place, &what, "both start at the same time");
                 }
                 Some(other) => awaited[other] = awaited[other].max(Some(*condition)),
             }

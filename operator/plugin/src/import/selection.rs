@@ -172,7 +172,7 @@ fn watchtower(watchtower: &Service, program: &Service) -> Option<Value> {
             "--label-enable" | "-e" => needs_label = value.is_none_or(|value| value == "true"),
             "--monitor-only" | "-m" => only_reports = value.is_none_or(|value| value == "true"),
             "--scope" | "--schedule" | "-s" | "--stop-timeout" | "-t" | "--notification-url" => {
-                drop(value.or_else(|| words.next()))
+                value.or_else(|| words.next());
             }
             _ if !flag.starts_with('-') => containers.push(word),
             _ => {}

@@ -28,7 +28,7 @@ impl Reader<'_, '_> {
             }
             "user" => self.user(node)?,
             "read_only" => {
-                self.service.container["securityContext"]["readOnlyRootFilesystem"] = json!(self.flag(node)?)
+                self.service.container["securityContext"]["readOnlyRootFilesystem"] = json!(self.flag(node)?);
             }
             "privileged" => {
                 let is_kept = self.flag(node)? && self.keeps(node, key);
