@@ -36,6 +36,8 @@ pub enum SubnetImage {
     Bittensor11,
     /// Python with git and venv, like the official image `python`. pip finds bittensor 11 without the internet.
     Python,
+    /// Debian's Redis with a shell, as the database beside a validator.
+    Redis,
 }
 
 impl SubnetImage {
@@ -45,12 +47,16 @@ impl SubnetImage {
             Self::Bittensor10 => "bittensor-10",
             Self::Bittensor11 => "bittensor-11",
             Self::Python => "python",
+            Self::Redis => "redis",
         }
     }
 
-    /// Creates the image. It runs the validator, and runs as root like most images of subnets.
+    /// Creates the image. It runs the validator or Redis, and runs as root like most images of subnets.
     pub fn create(self, step: &Step, layout: &Layout, workspace: &Workspace) -> Result<Image> {
         let (bases, _) = base::ensure(step, layout)?;
+        if self == Self::Redis {
+            return self.redis(step, layout, bases.base);
+        }
         let mut env = vec![path_variable(), ("PYTHONUNBUFFERED".to_owned(), "1".to_owned())];
         // Binary wheels expect the C++ library on the system.
         let mut debian = vec!["libstdc++6"];
@@ -82,6 +88,24 @@ impl SubnetImage {
         };
         let layers = vec![bases.base, bases.python, system, libraries, programs.into_layer()?];
         Ok(Image::new(&format!("mycelium/{}", self.name()), layers, &config)?.with_alias("dev"))
+    }
+
+    fn redis(self, step: &Step, layout: &Layout, base: Layer) -> Result<Image> {
+        // The package `redis-server` adds only a link to this program, and depends on the tools of an init system.
+        let debian = ["coreutils", "dash", "redis-tools"];
+        let system = self.cached(layout, "debian", format!("{} {debian:?}", base.digest), |scratch| {
+            let mut files = base::files_of(step, &debian, scratch)?;
+            files.add_link("/usr/bin/redis-server", "redis-check-rdb");
+            Ok(files)
+        })?;
+        let config = Config {
+            arguments: vec!["redis-server".to_owned()],
+            env: vec![path_variable()],
+            user: "0:0".to_owned(),
+            folder: "/data".to_owned(),
+            ..Config::default()
+        };
+        Ok(Image::new("mycelium/redis", vec![base, system], &config)?.with_alias("dev"))
     }
 
     /// Installs the requirements, or downloads them for a later installation in a pod.

@@ -1,6 +1,7 @@
 //! `kubectl mycelium`, started by kubectl as a plugin. The tests change only their own objects, and run at the same time.
 
 mod dashboard;
+mod import;
 mod status;
 mod why;
 

@@ -1,0 +1,260 @@
+//! `kubectl mycelium import`: the cluster accepts its output, and the imported programs work.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use e2e::command;
+use e2e::wait::wait_until;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::mycelium;
+use crate::wallet::subnet::{PATIENCE, Subnet, image};
+use crate::world::{World, condition_of};
+
+const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../operator/plugin/tests/import/samples");
+const POD: &str = "validator-validator";
+
+const COMPOSE: &str = r#"
+services:
+  validator:
+    image: ${SDK_IMAGE}
+    command: >
+      python3 redis_validator.py --netuid 7 --wallet.name ${WALLET} --wallet.hotkey validator --interval 3
+      --subtensor.network finney --label '$(NETUID) $$$$' --label ${PASSWORD}
+    environment:
+      REDIS_URL: redis://:${PASSWORD}@${REDIS_HOST}:6379
+      LABEL: $(NETUID) $$$$
+    volumes: ["~/.bittensor/wallets:/root/.bittensor/wallets:ro"]
+    depends_on:
+      redis: { condition: service_healthy }
+    stop_grace_period: 5s
+  redis:
+    image: ${REDIS_IMAGE}
+    container_name: subnet_redis
+    # The validator ends if it starts before Redis is ready.
+    command: [sh, -c, 'sleep 10 && exec redis-server --appendonly yes --requirepass "$$0"', "${PASSWORD}"]
+    volumes: ["scores:/data"]
+    healthcheck:
+      test: redis-cli -a '${PASSWORD}' ping | { read answer && [ "$$answer" = PONG ]; }
+volumes:
+  scores:
+"#;
+const PASSWORD: &str = "a$(NETUID)$$b";
+
+/// A user with a home directory, whose wallet `owner` has the hotkeys of a subnet.
+struct User {
+    subnet: Subnet,
+    home: TempDir,
+}
+
+impl User {
+    fn new(subnet: Subnet) -> Result<Self> {
+        let user = Self { subnet, home: tempfile::tempdir()? };
+        for name in ["validator", "miner"] {
+            let seed = format!("0x{}", hex::encode(user.subnet.seed(name)?));
+            let file = json!({ "secretSeed": seed, "ss58Address": user.subnet.hotkey(name)? });
+            user.write(&format!(".bittensor/wallets/owner/hotkeys/{name}"), &file.to_string())?;
+        }
+        Ok(user)
+    }
+
+    fn write(&self, file: &str, text: &str) -> Result<()> {
+        let path = self.home.path().join(file);
+        fs::create_dir_all(path.parent().context("the file has no directory")?)?;
+        Ok(fs::write(path, text)?)
+    }
+
+    fn plugin(&self, args: &[&str]) -> Result<Command> {
+        let mut command = mycelium(&self.subnet.world, self.subnet.name(), &[&["import"], args].concat())?;
+        command.current_dir(self.home.path());
+        Ok(command)
+    }
+
+    /// Imports, runs the commands that the import prints, and applies its output.
+    fn deploy(&self, name: &str, args: &[&str]) -> Result<()> {
+        let mut import = self.plugin(&[args, &["--name", name, "--network", self.subnet.name()]].concat())?;
+        let (status, manifest, notes) = command::finish(&mut import, b"")?;
+        ensure!(status.success(), "{notes}");
+        for line in notes.lines().filter(|line| line.starts_with("  kubectl ")) {
+            let mut shell = Command::new("/bin/sh");
+            shell.envs(import.get_envs().filter_map(|(name, value)| Some((name, value?))));
+            command::run(shell.args(["-c", line]).env("HOME", self.home.path()))?;
+        }
+        self.subnet.world.kubectl.apply(manifest.as_bytes()).map(drop)
+    }
+
+    fn deploy_compose(&self, sdk: &str, redis: &str) -> Result<()> {
+        let variables = format!(
+            "SDK_IMAGE={sdk}\nREDIS_IMAGE={redis}\nREDIS_HOST=subnet_redis\nWALLET=owner\nPASSWORD='{PASSWORD}'\n"
+        );
+        self.write("subnet/.env", &variables)?;
+        self.write("subnet/compose.yaml", COMPOSE)?;
+        self.deploy("validator", &["subnet/compose.yaml"])
+    }
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn compose_validator_with_redis_sets_weights_for_a_pm2_miner() -> Result<()> {
+    let (sdk, redis) = (image("bittensor-10")?, image("redis")?);
+    let user = User::new(Subnet::start("import")?)?;
+    user.deploy_compose(&sdk, &redis)?;
+    let line = "pm2 start miner.py --kill-timeout 1000 -- --wallet.name owner --wallet.hotkey miner --axon.port 18191";
+    user.deploy("miner", &[line, "--image", &sdk])?;
+    let subnet = &user.subnet;
+    subnet.until_weights()?;
+
+    let text = "$(NETUID) $$";
+    subnet.until_logged(POD, &json!({ "event": "labels", "labels": [text, PASSWORD], "variable": text }))?;
+    let containers = subnet.world.containers(subnet.name(), POD)?;
+    ensure!(containers.iter().all(|(_, _, restarts)| *restarts == 0), "{containers:?}");
+    let scores = subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "get", "scores"])?;
+    ensure!(scores.contains(&subnet.hotkey("miner")?), "{scores}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn operator_creates_a_pod_for_each_sample() -> Result<()> {
+    let user = User::new(Subnet::start("import-samples")?)?;
+    let subnet = &user.subnet;
+    let revision = "0".repeat(40);
+    let samples: [&[&str]; 6] = [
+        &["validator/compose.yaml"],
+        &["census/compose.yaml"],
+        &["census/compose.yaml", "--allow-host-access", "--profile=monitoring", "--env=GRAFANA_PASSWORD=x"],
+        &["miner/compose.yaml", "--role=miner"],
+        &["pm2/ecosystem.config.js", "--image=registry.example/subnet", "--service=validator", "--service=updater"],
+        &["script/start.sh", "--git=https://token@git.example/subnet", "--revision", &revision],
+    ];
+    let mut nodes = Vec::new();
+    for (index, args) in samples.into_iter().enumerate() {
+        let name = format!("sample-{index}");
+        let import =
+            |more: &[&str]| command::run(user.plugin(&[args, &["--name", &name], more].concat())?.current_dir(SAMPLES));
+        let mut check = subnet.world.kubectl.command(&["apply", "--dry-run=server", "--filename=-"]);
+        command::run_with_input(&mut check, import(&[])?.as_bytes())?;
+
+        let seed = json!({ "secretSeed": format!("0x{}", hex::encode(subnet.seed(&name)?)), "ss58Address": subnet.hotkey(&name)? });
+        subnet.run(&["create", "secret", "generic", &name, &format!("--from-literal=hotkey={seed}")])?;
+        let mut list: Value =
+            serde_json::from_str(&import(&["--network", subnet.name(), "--hotkey-secret", &name, "-ojson"])?)?;
+        let node = list["items"].as_array_mut().and_then(|items| items.last_mut()).context("there is no node")?;
+        // The pod passes admission, but does not start: its images do not exist.
+        node["spec"]["template"]["spec"]["schedulingGates"] = json!([{ "name": "test" }]);
+        // Otherwise it would be checked for updates in a registry.
+        node["spec"]["updates"].take();
+        let kind = node["kind"].as_str().context("the node has no kind")?.to_lowercase();
+        subnet.world.kubectl.apply(list.to_string().as_bytes())?;
+        nodes.push((kind, name));
+    }
+    for (kind, name) in nodes {
+        wait_until(PATIENCE, &format!("a pod for {name}"), || {
+            let ready = condition_of(&subnet.get(&format!("{kind}/{name}"))?, "Ready")?;
+            subnet.get(&format!("pod/{kind}-{name}")).with_context(|| format!("{ready:?}"))
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn kubectl_reads_each_value_as_it_was_written() -> Result<()> {
+    let values = [
+        "yes",
+        "N",
+        "off",
+        "null",
+        "~",
+        "1_000",
+        "0755",
+        "0x1f",
+        "1e3",
+        "1.10",
+        "22:22",
+        "2026-01-31",
+        ".inf",
+        "<<",
+        "=",
+        "",
+        " a ",
+        "a: b #c",
+        "a:",
+        "---",
+        "a\n\tb\n\n",
+        "\u{202e}\u{85}\u{feff}\u{1b}é😀",
+        "'\"\\",
+    ];
+    let environment: serde_json::Map<_, _> =
+        values.iter().enumerate().map(|(index, value)| (format!("V{index:02}"), json!(value))).collect();
+    let file = json!({ "services": { "validator": { "image": "subnet", "environment": environment } } });
+    let (world, directory) = (World::at_rest()?, tempfile::tempdir()?);
+    let path = directory.path().join("compose.json");
+    fs::write(&path, file.to_string())?;
+    let yaml = command::run(mycelium(&world, "default", &["import", "--network=default"])?.arg(path))?;
+    let mut read = world.kubectl.command(&["create", "--dry-run=client", "--output=json", "--filename=-"]);
+    let node: Value = serde_json::from_str(&command::run_with_input(&mut read, yaml.as_bytes())?)?;
+    for (index, value) in values.into_iter().enumerate() {
+        let variable = &node["spec"]["template"]["spec"]["containers"][0]["env"][index];
+        ensure!(variable["value"] == value, "{value:?} became {variable}");
+    }
+    Ok(())
+}
+
+mod long {
+    use super::*;
+
+    /// Publishes the miner of bittensor 11, which the image `python` can install without the internet.
+    const GIT_SERVER: &str = "
+        git init --quiet /repositories/subnet && cd /repositories/subnet
+        cp -r /opt/subnet/v11 neurons && echo bittensor > requirements.txt && git add .
+        git -c user.name=owner -c user.email=owner@git.example commit --quiet --message=release
+        exec git daemon --export-all --base-path=/repositories";
+
+    #[test]
+    #[ignore = "needs a cluster"]
+    fn second_import_keeps_the_data_of_redis() -> Result<()> {
+        let (sdk, redis) = (image("bittensor-10")?, image("redis")?);
+        let user = User::new(Subnet::start("import-again")?)?;
+        let subnet = &user.subnet;
+        user.deploy_compose(&sdk, &redis)?;
+        subnet.until_logged(POD, &json!({ "event": "started", "scores": {} }))?;
+        subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "set", "mark", "kept"])?;
+
+        // Without the underscore, the pod gets `hostAliases`.
+        subnet.run(&["delete", "secret", "hotkey-owner-validator"])?;
+        user.write(
+            "subnet/compose.yaml",
+            &COMPOSE.replace("subnet_redis", "cache").replace("--interval 3", "--label second"),
+        )?;
+        user.deploy("validator", &["subnet/compose.yaml", "--env=REDIS_HOST=redis"])?;
+        subnet.until_logged(POD, &json!({ "labels": ["second", "$(NETUID) $$", PASSWORD] }))?;
+        subnet.until_logged(POD, &json!({ "event": "started" }))?;
+        let mark = subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "get", "mark"])?;
+        ensure!(mark.trim() == "kept", "{mark}");
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "needs a cluster"]
+    fn pm2_miner_runs_from_a_git_revision() -> Result<()> {
+        let python = image("python")?;
+        let user = User::new(Subnet::start("import-git")?)?;
+        let subnet = &user.subnet;
+        let mount = json!({ "name": "git", "mountPath": "/repositories" });
+        let server =
+            json!({ "name": "git", "image": python, "command": ["sh", "-euc", GIT_SERVER], "volumeMounts": [mount] });
+        let address = subnet.serve(
+            "git",
+            json!({ "containers": [server], "volumes": [{ "name": "git", "emptyDir": {} }] }),
+            9418,
+        )?;
+        let revision = subnet.exec("git", "git", &["git", "-C", "/repositories/subnet", "rev-parse", "HEAD"])?;
+        let line = "pm2 start miner.py --cwd neurons -- --netuid 7 --wallet.name owner --wallet.hotkey miner --axon.port 18192 --axon.external_ip 127.0.0.2";
+        let repository = format!("--git=git://{address}/subnet");
+        user.deploy("miner", &[line, &repository, "--revision", revision.trim(), "--image", &python])?;
+        subnet.until_logged("miner-miner", &json!({ "event": "commitment", "success": true })).map(drop)
+    }
+}
