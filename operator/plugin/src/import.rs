@@ -9,7 +9,6 @@ mod compose;
 mod flags;
 mod git;
 mod javascript;
-mod manifest;
 mod order;
 mod pm2;
 mod pod;
@@ -32,7 +31,6 @@ use std::{env, io};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 
-use self::manifest::Manifest;
 use self::selection::Role;
 use self::service::Service;
 use self::source::{Place, Report};
@@ -146,7 +144,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     for command in &output.commands {
         output::note(&format!("  {}", output::line(command)));
     }
-    args.output.print(&Manifest(&json!({ "apiVersion": "v1", "kind": "List", "items": output.objects })))?;
+    args.output.print(&json!({ "apiVersion": "v1", "kind": "List", "items": output.objects }))?;
     Ok(ExitCode::SUCCESS)
 }
 

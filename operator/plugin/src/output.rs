@@ -1,11 +1,15 @@
 //! What the commands print. Text from the chain, from logs and from resources passes through [`line`] or [`lines`], so that
 //! it cannot control the terminal.
 
+mod manifest;
+
 use std::env;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::Result;
 use serde::Serialize;
+
+use self::manifest::Manifest;
 
 /// A format for programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -20,16 +24,14 @@ impl Format {
     }
 
     fn text(self, value: &impl Serialize) -> Result<String> {
-        let is_raw = |c: char| c != '\n' && is_unsafe(c);
-        if self == Self::Yaml {
-            let yaml = serde_saphyr::to_string(value)?;
-            // Otherwise JSON follows, which is YAML too, and has all text in the quotes in which escapes work.
-            if !yaml.contains(is_raw) {
-                return Ok(yaml);
-            }
-        }
-        let escape = |c: char| if is_raw(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() };
-        Ok(serde_json::to_string_pretty(value)?.chars().chain(['\n']).map(escape).collect())
+        let value = serde_json::to_value(value)?;
+        let text = match self {
+            Self::Json => serde_json::to_string_pretty(&Manifest(&value))? + "\n",
+            Self::Yaml => serde_saphyr::to_string(&Manifest(&value))?,
+        };
+        // Neither format escapes all characters that a terminal obeys. They occur only in double quotes.
+        let escape = |c: char| if c != '\n' && is_unsafe(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() };
+        Ok(text.chars().map(escape).collect())
     }
 }
 
@@ -102,7 +104,7 @@ mod tests {
     #[test]
     fn formats_escape_the_same_characters_and_keep_the_value() -> Result<()> {
         for text in ["a\x1b\u{9b}\n\u{202e}", "plain \u{202e} text", "two\nlines \u{2066}\n", "it's: \u{200f}"] {
-            let value = serde_json::json!({ "text": text });
+            let value = serde_json::json!({ "text": text, "numbers": [7, -1, 0.5] });
             let (json, yaml) = (Format::Json.text(&value)?, Format::Yaml.text(&value)?);
             assert!(!format!("{json}{yaml}").contains(|c| c != '\n' && is_unsafe(c)), "{json}{yaml}");
             assert_eq!(serde_json::from_str::<serde_json::Value>(&json)?, value);

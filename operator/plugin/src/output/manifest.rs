@@ -21,7 +21,10 @@ impl Serialize for Manifest<'_> {
             Value::Array(items) => serializer.collect_seq(items.iter().map(Manifest)),
             Value::String(text) if !is_plain(text) => DoubleQuoted(text).serialize(serializer),
             // With one of its features, `serde_json` gives a number to other formats as a mapping.
-            Value::Number(number) => number.as_i64().serialize(serializer),
+            Value::Number(number) => match number.as_i128() {
+                Some(integer) => serializer.serialize_i128(integer),
+                None => number.as_f64().serialize(serializer),
+            },
             other => other.serialize(serializer),
         }
     }
