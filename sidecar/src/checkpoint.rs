@@ -13,6 +13,7 @@ pub(crate) mod archive;
 pub(crate) mod directory;
 pub(crate) mod scan;
 pub(crate) mod store;
+pub(crate) mod tarball;
 
 mod files;
 mod sqlite;

@@ -104,10 +104,10 @@ pub(crate) enum Command {
     /// The gateway answers what it can from memory, keeps to the rate limit of the endpoint, and sends submissions first. Everybody
     /// who can reach the address may use it.
     Gateway(gateway::GatewayArgs),
-    /// Restore the keys of a store from a snapshot
+    /// Save the keys of a store as a snapshot, or restore them
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Copy the directory of the program to the other replicas, through the store
+    /// Copy the directory of the program to the other replicas through the store, or to an archive
     #[command(subcommand)]
     State(state::StateCommand),
     /// Do nothing until SIGTERM or SIGINT, then exit with code 0. Takes the place of the program in the pod of a standby
@@ -133,7 +133,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Watch(args) => block_on(watch::run(&args))?,
         Command::Store(args) => store::run(&args)?,
         Command::Gateway(args) => gateway::run(&args)?,
-        Command::Snapshot(SnapshotCommand::Restore(args)) => block_on(snapshot::run(&args))?,
+        Command::Snapshot(command) => block_on(snapshot::run(command))?,
         Command::State(command) => block_on(state::run(command))?,
         Command::Idle => block_on(idle::run())?,
         Command::Openapi => client::show(http::description())?,

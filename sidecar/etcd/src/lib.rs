@@ -22,6 +22,7 @@ mod tests;
 
 pub use client::forward::{Remote, forward};
 pub use client::restore::restore;
+pub use client::save::save;
 pub use protocol::raw::RawCodec;
 pub use server::login::Login;
 pub use server::router::{Services, serve};

@@ -28,7 +28,7 @@ const PART_BYTES: [u32; 3] = [16 << 10, 64 << 10, 256 << 10];
 pub(crate) struct Entry {
     /// Relative to the program's directory.
     #[serde(with = "serde_bytes")]
-    path: Vec<u8>,
+    pub(super) path: Vec<u8>,
     pub(super) mode: u32,
     pub(super) uid: u32,
     pub(super) gid: u32,
@@ -122,8 +122,14 @@ pub(crate) fn append_part(bytes: &mut Vec<u8>, id: &str, compressed: &[u8]) -> a
 /// The bytes are no archive, or an entry is outside of the directory.
 pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Vec<Entry>> {
     let entries: Vec<Entry> = postcard::from_bytes(bytes).context("cannot decode the list of files")?;
+    check(&entries)?;
+    Ok(entries)
+}
+
+/// Checks that all entries stay inside the directory, and follow their parent.
+pub(super) fn check(entries: &[Entry]) -> anyhow::Result<()> {
     let (mut directories, mut paths) = (BTreeSet::from([Path::new("")]), BTreeSet::new());
-    for entry in &entries {
+    for entry in entries {
         let path = entry.path();
         let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
         let has_parent = path.parent().is_some_and(|parent| directories.contains(parent));
@@ -135,7 +141,7 @@ pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Vec<Entry>> {
             Content::File(_) => {}
         }
     }
-    Ok(entries)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -92,7 +92,7 @@ impl Directory {
         has_files(&self.root, Path::new("")).unwrap_or(true)
     }
 
-    /// Replaces the content. The program must not run, and the entries must come from [`super::archive::decode`].
+    /// Replaces the content. The program must not run, and the entries must have passed [`super::archive::check`].
     pub(crate) fn replace(&self, entries: &[Entry]) -> io::Result<()> {
         // After a crash, any checkpoint is as good as these files.
         self.set_run(0)?;

@@ -1,4 +1,4 @@
-//! `snapshot restore`: gives a store the keys of a snapshot.
+//! `snapshot`: writes the keys of a store to a snapshot, and gives them back.
 
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,22 @@ use crate::args::DEFAULTS;
 pub(crate) enum SnapshotCommand {
     /// Restore all keys and leases of a snapshot, while the clients of the store keep running
     Restore(RestoreArgs),
+    /// Write a snapshot of all keys and leases to the standard output, as `etcdctl snapshot save` does to a file
+    Save(StoreArgs),
+}
+
+/// The store of both commands.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct StoreArgs {
+    /// Address of the store: a unix socket, or a URL such as `http://127.0.0.1:2379`
+    #[arg(long, env = "MYCELIUM_STORE", default_value = DEFAULTS.store_listen)]
+    endpoint: String,
+}
+
+impl StoreArgs {
+    fn explain(&self, status: &tonic::Status) -> anyhow::Error {
+        anyhow::anyhow!("{}: {}", self.endpoint, status.message())
+    }
 }
 
 /// Arguments of `snapshot restore`.
@@ -21,18 +37,26 @@ pub(crate) enum SnapshotCommand {
 pub(crate) struct RestoreArgs {
     /// Scheduled snapshot, or a file of `etcdctl snapshot save`, or `-` for the standard input
     file: PathBuf,
-    /// Address of the store: a unix socket, or a URL such as `http://127.0.0.1:2379`
-    #[arg(long, env = "MYCELIUM_STORE", default_value = DEFAULTS.store_listen)]
-    endpoint: String,
+    #[command(flatten)]
+    store: StoreArgs,
     /// Replace the keys that the store has. Without this flag, the store must have no keys
     #[arg(long)]
     replace: bool,
 }
 
-pub(super) async fn run(args: &RestoreArgs) -> anyhow::Result<()> {
+pub(super) async fn run(command: SnapshotCommand) -> anyhow::Result<()> {
+    match command {
+        SnapshotCommand::Restore(args) => restore(&args).await,
+        SnapshotCommand::Save(store) => {
+            sidecar_etcd::save(&store.endpoint, std::io::stdout()).await.map_err(|status| store.explain(&status))
+        }
+    }
+}
+
+async fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
     check_file(&args.file)?;
-    let restored = sidecar_etcd::restore(&args.endpoint, args.replace, open(&args.file)?).await;
-    let revision = restored.map_err(|status| anyhow::anyhow!("{}: {}", args.endpoint, status.message()))?;
+    let restored = sidecar_etcd::restore(&args.store.endpoint, args.replace, open(&args.file)?).await;
+    let revision = restored.map_err(|status| args.store.explain(&status))?;
     show(&format!("restored revision {revision}\n"))
 }
 

@@ -2,6 +2,7 @@
 
 mod restore;
 mod save;
+mod transfer;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,9 +24,13 @@ pub(crate) enum StateCommand {
     Restore(StateArgs),
     /// Save a checkpoint whenever the directory has changed, and a last one on SIGTERM. Run this beside the program
     Save(save::SaveArgs),
+    /// Write the files that a checkpoint would have to the standard output, as .tar.gz. The program may run
+    Export(transfer::TransferArgs),
+    /// Replace the content of the directory by a .tar.gz from the standard input. The program must not run
+    Import(transfer::ImportArgs),
 }
 
-/// Flags of both commands.
+/// Flags of `restore` and `save`.
 #[derive(Debug, Args)]
 pub(crate) struct StateArgs {
     /// Directory of the program
@@ -52,5 +57,7 @@ pub(super) async fn run(command: StateCommand) -> anyhow::Result<()> {
     match command {
         StateCommand::Restore(args) => restore::run(&args).await,
         StateCommand::Save(args) => save::run(&args).await,
+        StateCommand::Export(args) => transfer::export(&args),
+        StateCommand::Import(args) => transfer::import(&args),
     }
 }

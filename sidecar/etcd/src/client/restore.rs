@@ -4,11 +4,10 @@ use std::io::Read;
 
 use futures::stream;
 use sidecar_etcd_api::etcdserverpb::SnapshotResponse;
-use sidecar_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::metadata::MetadataValue;
-use tonic::transport::Endpoint;
 use tonic::{Request, Status};
 
+use super::connect;
 use crate::protocol::calls::REPLACE;
 
 /// Size of a message with a part of the snapshot, in bytes.
@@ -19,8 +18,7 @@ const PART_BYTES: u64 = 64 * 1024;
 /// # Errors
 /// No store answers at the address, or it rejects the snapshot.
 pub async fn restore(address: &str, replace: bool, mut snapshot: impl Read + Send + 'static) -> Result<i64, Status> {
-    let failed = |error: tonic::transport::Error| Status::from_error(Box::new(error));
-    let channel = Endpoint::from_shared(address.to_owned()).map_err(failed)?.connect().await.map_err(failed)?;
+    let mut client = connect(address).await?;
     // The process can share the memory of a sidecar, so the file is never in memory as a whole.
     let parts = std::iter::from_fn(move || {
         let mut blob = Vec::new();
@@ -32,6 +30,6 @@ pub async fn restore(address: &str, replace: bool, mut snapshot: impl Read + Sen
     if replace {
         request.metadata_mut().insert(REPLACE, MetadataValue::from_static("true"));
     }
-    let response = MaintenanceClient::new(channel).restore(request).await?;
+    let response = client.restore(request).await?;
     Ok(response.into_inner().header.map_or(0, |header| header.revision))
 }
