@@ -28,6 +28,13 @@ pub(crate) const INSTANCE: &str = "app.kubernetes.io/instance";
 
 /// Annotation of a Validator: the replica that runs the program. Users can change it to move the program.
 pub(crate) const ACTIVE_REPLICA: &str = "mycelium.network/active-replica";
+/// Annotation of a node: the Kubernetes node that the scheduler should prefer for its next pods.
+pub(crate) const PREFERRED_MACHINE: &str = "mycelium.network/preferred-machine";
+/// Annotations of a pod, with which users ask to replace it, and to take back its last change.
+pub(crate) const RESTART: &str = "mycelium.network/restart";
+pub(crate) const UNDO: &str = "mycelium.network/undo";
+/// Annotation of a pod: why the operator has removed [`UNDO`] without a rollback.
+pub(crate) const UNDO_REFUSED: &str = "mycelium.network/undo-refused";
 /// Annotation of a claim: the Kubernetes node that has mounted it last.
 pub(crate) const MACHINE: &str = "mycelium.network/machine";
 /// Annotation of a claim: the time at which its replica got another claim. Users remove it to return to this one.

@@ -201,6 +201,8 @@ pub(crate) struct NodeObject {
     pub(crate) has_finalizer: bool,
     /// See [`labels::ACTIVE_REPLICA`].
     pub(crate) active_replica: Option<u8>,
+    /// See [`labels::PREFERRED_MACHINE`].
+    pub(crate) preferred_machine: Option<String>,
     pub(crate) spec: NodeSpec,
     pub(crate) status: NodeStatus,
     /// For events.
@@ -258,6 +260,7 @@ pub(crate) trait Node:
             generation: self.meta().generation,
             has_finalizer: self.finalizers().iter().any(|finalizer| finalizer == labels::FINALIZER),
             active_replica: self.active_replica(),
+            preferred_machine: self.annotations().get(labels::PREFERRED_MACHINE).cloned(),
             spec: self.node_spec(),
             status: self.node_status().cloned().unwrap_or_default(),
             reference: self.object_ref(&()),

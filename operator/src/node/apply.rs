@@ -98,7 +98,7 @@ async fn apply_object(ctx: &Context, node: &NodeObject, observed: &Observed, ste
         Step::Role(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::Service(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::Claim(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
-        Step::Settings(desired) | Step::Variables(desired) | Step::Updates(desired) => {
+        Step::Settings(desired) | Step::Variables(desired) | Step::Updates(desired) | Step::Previous(desired) => {
             ctx.writer().apply_if_needed(namespace, *desired).await
         }
         Step::RoleBinding(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
@@ -187,6 +187,7 @@ async fn apply_step(
         | Step::Claim(_)
         | Step::Settings(_)
         | Step::Updates(_)
+        | Step::Previous(_)
         | Step::Variables(_)
         | Step::Lease(_) => {}
     }
@@ -282,6 +283,7 @@ async fn disrupt(
         DisruptionReason::Stalled => "it has set no weights for the epochs of watchdog.restartAfterEpochs",
         DisruptionReason::Edit if node.spec.updates.is_some() => "the spec has changed, or its image is updated",
         DisruptionReason::Edit => "the spec has changed",
+        DisruptionReason::Restart => "a user has asked for a restart",
         DisruptionReason::Upgrade => "the Network's settings have changed",
     };
     outcome.messages.push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));

@@ -9,12 +9,14 @@ use crds::v1alpha1::Network;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node as Machine, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
 use sidecar_util::{Hotkey, NetUid};
 
 use crate::cluster::caches::{Record, Reserved};
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
+use crate::model::labels;
 use crate::model::node::{Kind, NodeObject};
 use crate::model::replicas::{Placement, base_name};
 use crate::node::axon_address;
@@ -77,6 +79,8 @@ pub(crate) struct Observed {
     pub(crate) axon: Option<Result<SocketAddr, String>>,
     /// The pod to go back to if this one does not work.
     pub(crate) last_good: Option<LastGood>,
+    /// The working pod before that one. Only read while the user asks to undo a change.
+    pub(crate) previous_good: Option<LastGood>,
     /// Whether the program of a miner accepts connections. Only checked until the pod has proven that.
     pub(crate) axon_answers: bool,
     /// The shared changes that the next pod may have. Only known while there is no pod.
@@ -135,6 +139,8 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         ),
         None => Default::default(),
     };
+    // A working pod of another hotkey must not return: that hotkey may have leaked.
+    let has_same_hotkey = |record: &LastGood| claim::mounted(&record.pod).map(base_name) == Some(claim_name.as_str());
     let observed = Observed {
         unlabelled_claim: volumes::unlabelled_claim(ctx, node, wanted.as_ref()),
         chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
@@ -154,10 +160,8 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
             .then(|| ctx.disruptions.awaits_turn(&node.key)),
         axon_service,
         network_problem: ctx.stores.network_problem(&node.spec.network),
-        // The last working pod of another hotkey must not return: that hotkey may have leaked.
-        last_good: last_good(ctx, node, pod.as_ref())
-            .await?
-            .filter(|record| claim::mounted(&record.pod).map(base_name) == Some(claim_name.as_str())),
+        last_good: last_good(ctx, node, pod.as_ref()).await?.filter(has_same_hotkey),
+        previous_good: previous_good(ctx, node, pod.as_ref()).await?.filter(has_same_hotkey),
         sidecar: ctx.sidecars.last_poll(&node.key),
         config_version: config.as_ref().and_then(|config| config.clone().ok()),
         config_problem: config.and_then(Result::err),
@@ -194,6 +198,14 @@ async fn last_good(ctx: &Context, node: &NodeObject, pod: Option<&Pod>) -> Resul
         return Ok(Some(record));
     }
     let record = get::<ConfigMap>(ctx, &node.key.namespace, &name).await?;
+    Ok(record.and_then(|record| LastGood::read(node, &record)))
+}
+
+async fn previous_good(ctx: &Context, node: &NodeObject, pod: Option<&Pod>) -> Result<Option<LastGood>, Error> {
+    if !pod.is_some_and(|pod| pod.annotations().contains_key(labels::UNDO)) {
+        return Ok(None);
+    }
+    let record = get::<ConfigMap>(ctx, &node.key.namespace, &last_good::previous_name(&node.key)).await?;
     Ok(record.and_then(|record| LastGood::read(node, &record)))
 }
 

@@ -23,7 +23,9 @@ use crate::model::{labels, pod_health};
 use crate::node::observe::{Observed, Reservation, pod_ip};
 use crate::node::signing_lease::SigningLeases;
 use crate::node::spec_check::spec_problem;
-use crate::resources::pod::{DefaultImage, PodContext, Revision, config_version_of, is_asked_in_earlier_form, pod};
+use crate::resources::pod::{
+    DefaultImage, PodContext, Revision, config_version_of, is_asked_in_earlier_form, pod, prefer_machine,
+};
 use crate::resources::ports::SidecarPorts;
 use crate::resources::settings::ObservedSettings;
 use crate::resources::sidecar::{TOKEN_LIFETIME, has_settings};
@@ -37,6 +39,7 @@ mod owners;
 mod standbys;
 mod step;
 mod trial;
+mod undo;
 mod updates;
 
 pub(crate) use step::{ApplyPhase, Disruption, DisruptionMethod, Step};
@@ -268,7 +271,7 @@ fn plan_active(
             let other = observed.last_good.as_ref().filter(|record| Revision::of(&record.pod) != Revision::of(&wanted));
             let other = other.map(|record| standby::assign(record.pod_again(asked_for, leases.next()), node, active));
             plan.fallback = other.map(Box::new);
-            plan.steps.push(Step::CreatePod(Box::new(wanted)));
+            plan.steps.push(Step::CreatePod(Box::new(prefer_machine(wanted, node))));
         }
         return;
     };
@@ -303,10 +306,18 @@ fn plan_active(
     // A pod that waits for its machine has no fault.
     let is_judged = !repair && plan.waits_for_machine.is_none();
     let is_given_up = is_judged && trial::try_out(plan, node, observed, (live, Some(asked_for)), now);
-    if is_given_up || (is == should && !lacks_settings && !repair) {
+    if is_given_up {
         return;
     }
     let edited = (is.asked != should.asked && !is.asked.is_empty()) || lacks_settings;
+    // An edit and a repair replace the pod anyway. A shared change may wait for much longer.
+    if live.annotations().contains_key(labels::RESTART) && !edited && !repair {
+        plan.steps.push(trial::stop(DisruptionReason::Restart));
+        return;
+    }
+    if is == should && !lacks_settings && !repair {
+        return;
+    }
     let own = edited || (!replace && node.spec.sidecar.image.is_some());
     let restart = json!({
         "metadata": { "annotations": { labels::SIDECAR_IMAGE: should.image, labels::SIDECAR_CHANGED: now.to_string() } },

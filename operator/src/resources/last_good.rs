@@ -54,6 +54,11 @@ pub(crate) fn name(key: &NodeKey) -> String {
     format!("{}-last-good", key.object_name())
 }
 
+/// Name of the ConfigMap with the working pod before the last one. Only a request to undo a change reads it.
+pub(crate) fn previous_name(key: &NodeKey) -> String {
+    format!("{}-previous", key.object_name())
+}
+
 /// What the cache keeps of a record without a failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Proven {
@@ -104,6 +109,11 @@ impl LastGood {
             data.insert(WHY.into(), failure.why.clone());
         }
         ConfigMap { metadata: owned_meta(node, name(&node.key)), data: Some(data), ..ConfigMap::default() }
+    }
+
+    pub(crate) fn as_previous(&self, node: &NodeObject) -> ConfigMap {
+        let record = Self { failure: None, ..self.clone() };
+        ConfigMap { metadata: owned_meta(node, previous_name(&node.key)), ..record.config_map(node) }
     }
 
     /// Whether a running pod is the one on record, with the same images.

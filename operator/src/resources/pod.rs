@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 
 use crds::v1alpha1::{AxonExposure, Network};
 use k8s_openapi::api::core::v1::{
-    Container, ContainerPort, EnvVar, LocalObjectReference, Pod, PodAffinityTerm, PodAntiAffinity, PodSpec, Toleration,
-    WeightedPodAffinityTerm,
+    Container, ContainerPort, EnvVar, LocalObjectReference, NodeSelectorRequirement, NodeSelectorTerm, Pod,
+    PodAffinityTerm, PodAntiAffinity, PodSpec, PreferredSchedulingTerm, Toleration, WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::ResourceExt as _;
@@ -281,6 +281,19 @@ fn add_spread(node: &NodeObject, spec: &mut PodSpec) {
         preferred_during_scheduling_ignored_during_execution: Some(terms.into()),
         ..PodAntiAffinity::default()
     });
+}
+
+/// Only a preference, so that it never keeps a pod from a failover. It is no part of the revision.
+pub(crate) fn prefer_machine(mut pod: Pod, node: &NodeObject) -> Pod {
+    if let Some((machine, spec)) = node.preferred_machine.as_ref().zip(pod.spec.as_mut()) {
+        let values = Some(vec![machine.clone()]);
+        let rule = NodeSelectorRequirement { key: "metadata.name".into(), operator: "In".into(), values };
+        let preference = NodeSelectorTerm { match_fields: Some(vec![rule]), match_expressions: None };
+        let affinity = spec.affinity.get_or_insert_default().node_affinity.get_or_insert_default();
+        let terms = affinity.preferred_during_scheduling_ignored_during_execution.get_or_insert_default();
+        terms.push(PreferredSchedulingTerm { weight: 100, preference });
+    }
+    pod
 }
 
 fn add_pull_secrets(names: &[String], spec: &mut PodSpec) {

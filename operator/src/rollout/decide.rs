@@ -74,15 +74,17 @@ pub(crate) enum DisruptionReason {
     Edit,
     /// The program moves to other volumes, or a standby follows a change of the active pod.
     Replica,
+    /// The user has asked for a restart. To skip the wait, the user deletes the pod.
+    Restart,
     /// Settings that the node shares with others have changed, or the operator has another sidecar for it.
     Upgrade,
 }
 
 impl DisruptionReason {
-    /// Whether the other nodes can only delay it for [`Policy::max_delay`]: the user of this very node asked for it, or
+    /// Whether the other nodes can only delay it for [`Policy::max_delay`]: the user has changed this very node, or
     /// the node does not do its job.
     fn has_max_delay(self) -> bool {
-        self != Self::Upgrade
+        !matches!(self, Self::Restart | Self::Upgrade)
     }
 
     /// Whether the node is not meant to come back.
@@ -280,7 +282,7 @@ impl Round<'_> {
 
     /// Each hand-over costs the group a moment, so the leader goes when no other one is left to go.
     fn leader_too_early(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
-        if node.vote != Vote::Leader || request.reason.has_max_delay() {
+        if node.vote != Vote::Leader || request.reason != DisruptionReason::Upgrade {
             return None;
         }
         let goes_first = |other: &&NodeView| {

@@ -33,6 +33,8 @@ pub(crate) enum Step {
     Variables(Box<ConfigMap>),
     /// What `spec.updates` has decided.
     Updates(Box<ConfigMap>),
+    /// The working pod before the one that is about to be recorded.
+    Previous(Box<ConfigMap>),
     /// Make the pod; there is none.
     CreatePod(Box<Pod>),
     /// Change what may be changed in a running pod.
@@ -87,6 +89,7 @@ impl Step {
             | Self::Claim(_)
             | Self::Settings(_)
             | Self::Updates(_)
+            | Self::Previous(_)
             | Self::Variables(_) => ApplyPhase::Objects,
             Self::RoleBinding(_) => ApplyPhase::RoleBinding,
             _ => ApplyPhase::Pod,

@@ -16,6 +16,7 @@ use crate::resources::last_good::LastGood;
 use crate::resources::pod::DefaultImage;
 
 mod programs;
+mod requests;
 mod trial;
 mod updates;
 mod upgrade;
@@ -44,6 +45,7 @@ fn kinds(steps: &[Step]) -> Vec<&'static str> {
         Step::PullImages(..) => "pull images",
         Step::PatchClaim(..) => "patch claim",
         Step::Updates(_) => "updates",
+        Step::Previous(_) => "previous",
         Step::CreatePod(_) => "create pod",
         Step::PatchPod(_) => "patch pod",
         Step::DeletePod(_) => "delete pod",

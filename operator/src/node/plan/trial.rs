@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
-use super::{Disruption, DisruptionMethod, Plan, Step, claims, failover, remove_ended, standbys};
+use super::{Disruption, DisruptionMethod, Plan, Step, claims, failover, remove_ended, standbys, undo};
 use crate::model::node::{Kind, NodeObject};
 use crate::model::{images, labels, pod_health};
 use crate::node::observe::Observed;
@@ -53,6 +53,10 @@ pub(super) fn try_out(
         plan.steps.extend((!is_planned).then(|| stop(DisruptionReason::Rollback)));
         return !is_planned;
     }
+    if live.annotations().contains_key(labels::UNDO) {
+        plan.steps.push(undo::step(plan, observed, live, asked_for));
+        return true;
+    }
     // Sidecars are not ready without the chain, and that is not the pod's fault.
     if observed.chain.problem.is_some() {
         return false;
@@ -69,6 +73,8 @@ pub(super) fn try_out(
         let proof = running.map_or(proof, |record| record.proof.max(proof));
         let images = images::of(live);
         if running.is_none_or(|record| (record.proof, &record.images, &record.failure) != (proof, &images, &None)) {
+            let previous = record.filter(|_| running.is_none());
+            plan.steps.extend(previous.map(|record| Step::Previous(Box::new(record.as_previous(node)))));
             plan.steps.push(Step::Remember(Box::new(LastGood { pod: made.clone(), images, proof, failure: None })));
             return false;
         }
@@ -171,7 +177,7 @@ fn has_passed(plan: &mut Plan, since: Option<Timestamp>, wait: Duration, now: Ti
     left.is_zero()
 }
 
-fn stop(reason: DisruptionReason) -> Step {
+pub(super) fn stop(reason: DisruptionReason) -> Step {
     Step::Disrupt(Box::new(Disruption { reason, revision: String::new(), method: DisruptionMethod::StopPod }))
 }
 
@@ -244,12 +250,12 @@ pub(super) fn rolled_back(node: &NodeObject, record: &LastGood, failure: &Failur
     if record.tag_has_failed() {
         format!(
             "the last working image runs again, because its tag has moved to one that does not work: {why}: \
-             name another image, set spec.updates, or try the tag again with {retry} and delete the pod"
+             name another image, set spec.updates, or try the tag again: run `kubectl mycelium retry`, or run {retry} and delete the pod"
         )
     } else {
         format!(
             "the last working pod runs again, because the new pod does not work: {why}: \
-             correct the spec, or try the same pod again with {retry}"
+             correct the spec, or try the same pod again with `kubectl mycelium retry` or {retry}"
         )
     }
 }

@@ -147,7 +147,7 @@ impl Round<'_> {
         let next =
             retry_at.map_or("wait for the next release".into(), |at| format!("wait for the next try at {at:.0}"));
         let message = format!(
-            "{image} was rolled back: {why}: {next}, or try it now with `kubectl -n {} delete configmap {}`",
+            "{image} was rolled back: {why}: {next}, or try it now with `kubectl mycelium retry` or `kubectl -n {} delete configmap {}`",
             self.node.key.namespace,
             update_record::name(&self.node.key)
         );
@@ -180,7 +180,10 @@ impl Round<'_> {
         self.record.seen.take_if(|(seen, _)| digest(seen) != Some(&release.digest));
         let seen = self.record.seen.get_or_insert_with(|| (image.clone(), self.now)).1;
         if self.spec.require_approval && self.spec.approved_digest.as_ref() != Some(&release.digest) {
-            let message = format!("{image} waits for your approval: set updates.approvedDigest to {}", release.digest);
+            let message = format!(
+                "{image} waits for your approval: run `kubectl mycelium approve`, or set updates.approvedDigest to {}",
+                release.digest
+            );
             return Verdict::no(reason::AWAITING_APPROVAL, message);
         }
         if let Some(wait) = self.time_to_wait(plan, seen).or_else(|| self.pod_to_wait_for().map(Into::into)) {

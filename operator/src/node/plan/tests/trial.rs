@@ -65,7 +65,11 @@ impl Run {
     /// Reconciles at a block, and returns what happens to the pod.
     pub(super) fn at(&mut self, block: u64) -> String {
         self.chain().block = block;
-        let last = steps(&self.node, &self.observed).pop();
+        let mut all = steps(&self.node, &self.observed);
+        let last = all.pop();
+        if let Some(Step::Previous(record)) = all.last() {
+            self.observed.previous_good = LastGood::read(&self.node, record);
+        }
         self.node.status.watchdog = watchdog::status(&self.node, &self.observed, now());
         match last {
             Some(Step::Remember(record)) => {

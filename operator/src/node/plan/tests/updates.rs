@@ -168,3 +168,19 @@ fn bad_settings_and_a_bad_registry_leave_the_pod_alone() {
     run.expect(0, "RegistryUnreachable", "down");
     assert_eq!(kinds(&steps(&run.node, &run.observed)), LASTING);
 }
+
+#[test]
+fn a_proven_update_that_is_undone_is_not_installed_again() {
+    let mut run = following(json!({}), "1.5.0");
+    run.expect(0, "Updating", "");
+    run.start_next_pod();
+    assert_eq!([run.at(102), run.weights_at(140)], ["", "Weights"]);
+    run.request(labels::UNDO);
+    assert!(run.at(141).contains("undo"));
+    run.expect(0, "UpdateFailed", "undo");
+    assert_eq!(run.at(142), "Rollback");
+    assert!(run.next_image().unwrap().ends_with(DIGEST));
+    run.start_next_pod();
+    run.weights_at(180);
+    run.expect(1_000_000, "UpdateFailed", "undo");
+}

@@ -1,0 +1,82 @@
+//! What users ask for with annotations: a restart, an undo, and another machine.
+
+use crds::v1alpha1::Proof;
+
+use super::trial::{Run, ready_pod};
+use super::*;
+
+impl Run {
+    pub(super) fn request(&mut self, annotation: &str) {
+        self.observed.pod.as_mut().unwrap().annotations_mut().insert(annotation.into(), "now".into());
+    }
+
+    fn refusal(&mut self) -> String {
+        self.request(labels::UNDO);
+        let Some(Step::PatchPod(patch)) = steps(&self.node, &self.observed).pop() else { panic!("no refusal") };
+        assert_eq!(patch["metadata"]["annotations"].get(labels::UNDO), Some(&Value::Null));
+        patch["metadata"]["annotations"][labels::UNDO_REFUSED].to_string()
+    }
+}
+
+fn unchanged() -> Run {
+    Run::new("example/validator:1", Proof::Ready, &json!({}))
+}
+
+#[test]
+fn a_restart_goes_before_a_shared_change_and_ends_with_its_pod() {
+    let mut run = unchanged();
+    run.request(labels::RESTART);
+    assert_eq!(run.at(100), "Restart");
+    assert!(!run.next_pod().unwrap().annotations().contains_key(labels::RESTART));
+    let upgrade = plan(&run.node, &run.observed, &image("example/sidecar:2"), now());
+    assert_eq!(kinds(&upgrade.steps).last(), Some(&"stop pod"));
+    run.node.spec.sidecar.log = Some("debug".into());
+    assert_eq!(run.at(101), "Edit");
+}
+
+#[test]
+fn an_edit_is_undone_during_and_after_its_trial() {
+    for is_proven in [false, true] {
+        let mut run = Run::new("example/validator:2", Proof::Weights, &json!({}));
+        run.at(100);
+        if is_proven {
+            assert_eq!(run.weights_at(142), "Weights");
+        }
+        run.request(labels::UNDO);
+        assert!(run.at(143).contains("undo"));
+        assert_eq!(run.at(144), "Rollback");
+        assert_eq!(run.next_image().unwrap(), "example/validator:1");
+        run.observed.pod = Some(aged(run.next_pod().unwrap(), 600, true, None));
+        assert!(run.refusal().contains("rolled back already"));
+    }
+}
+
+#[test]
+fn undo_needs_an_earlier_pod_of_the_node_itself() {
+    let mut run = unchanged();
+    assert!(run.refusal().contains("no earlier pod"));
+    run.observed.previous_good = run.observed.last_good.clone();
+    assert!(run.refusal().contains("no earlier pod"));
+    run.observed
+        .previous_good
+        .as_mut()
+        .unwrap()
+        .pod
+        .annotations_mut()
+        .insert(labels::SIDECAR_IMAGE.into(), "old".into());
+    assert!(run.refusal().contains("new sidecar"));
+    run.node.spec.sidecar.log = Some("debug".into());
+    assert!(run.refusal().contains("has not reached the pod"));
+}
+
+#[test]
+fn a_preferred_machine_replaces_no_pod_and_binds_no_scheduler() {
+    let node = validator(|value| value["metadata"]["annotations"] = json!({ labels::PREFERRED_MACHINE: "m2" }));
+    let (plain, preferring) = (ready_pod(&validator(|_| {})), ready_pod(&node));
+    assert_eq!(Revision::of(&plain), Revision::of(&preferring));
+    let preference = json!({ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": ["m2"] }] });
+    assert_eq!(
+        json!(preferring)["spec"]["affinity"]["nodeAffinity"],
+        json!({ "preferredDuringSchedulingIgnoredDuringExecution": [{ "weight": 100, "preference": preference }] })
+    );
+}
