@@ -3,6 +3,7 @@
 mod fleet;
 mod machines;
 mod observer;
+mod plugin;
 mod releases;
 mod schedules;
 mod single;

@@ -1,5 +1,6 @@
 //! `kubectl mycelium`, started by kubectl as a plugin. The tests change only their own objects, and run at the same time.
 
+pub(crate) mod actions;
 mod dashboard;
 mod import;
 mod status;

@@ -1,5 +1,6 @@
 //! `kubectl mycelium`: imports, inspects and repairs validators and miners.
 
+mod actions;
 mod complete;
 mod dashboard;
 mod import;
@@ -35,6 +36,8 @@ enum Command {
     Status(status::Args),
     Why(why::Args),
     Dashboard(dashboard::Args),
+    #[command(flatten)]
+    Action(actions::Command),
 }
 
 fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
@@ -43,6 +46,7 @@ fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
         Command::Status(args) => status::run(&kubectl, &args),
         Command::Why(args) => why::run(&kubectl, &args),
         Command::Dashboard(args) => dashboard::run(&kubectl, &args),
+        Command::Action(command) => actions::run(&kubectl, &command),
     }
 }
 

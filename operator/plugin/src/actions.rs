@@ -1,0 +1,51 @@
+//! The commands that change a node, or copy its data.
+//!
+//! A request for one pod is an annotation of that pod. So it ends with the pod, and Argo CD and Flux see no drift.
+
+mod acknowledge;
+mod approve;
+mod backup;
+mod local_file;
+mod relocate;
+mod report;
+mod restart;
+mod restore;
+mod retry;
+mod target;
+mod undo;
+mod volume_pod;
+mod wait;
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+
+use crate::kubectl::Kubectl;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    Restart(restart::Args),
+    Move(relocate::Args),
+    Undo(undo::Args),
+    Retry(retry::Args),
+    Approve(approve::Args),
+    Acknowledge(acknowledge::Args),
+    Backup(backup::Args),
+    Restore(restore::Args),
+    Report(report::Args),
+}
+
+pub(crate) fn run(kubectl: &Kubectl, command: &Command) -> Result<ExitCode> {
+    match command {
+        Command::Restart(args) => restart::run(kubectl, args),
+        Command::Move(args) => relocate::run(kubectl, args),
+        Command::Undo(args) => undo::run(kubectl, args),
+        Command::Retry(args) => retry::run(kubectl, args),
+        Command::Approve(args) => approve::run(kubectl, args),
+        Command::Acknowledge(args) => acknowledge::run(kubectl, args),
+        Command::Backup(args) => backup::run(kubectl, args),
+        Command::Restore(args) => restore::run(kubectl, args),
+        Command::Report(args) => report::run(kubectl, args),
+    }?;
+    Ok(ExitCode::SUCCESS)
+}

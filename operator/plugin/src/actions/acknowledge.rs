@@ -1,0 +1,54 @@
+//! `acknowledge`: lets a sidecar sign again after it has found a second signer.
+
+use anyhow::{Context as _, Result, bail};
+use crds::v1alpha1::conditions::SIGNING;
+use sidecar_util::http::{SignerState, SignerStatus};
+
+use super::target::Target;
+use super::wait::{Progress, Wait};
+use crate::kubectl::Kubectl;
+use crate::output;
+
+/// Continue to sign after another process has signed with the hotkey on the same subnet.
+///
+/// Stop the other process first. Its next signature stops the sidecar again.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  kubectl mycelium acknowledge val-1")]
+pub(crate) struct Args {
+    /// NAME, validator/NAME or miner/NAME.
+    name: String,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let target = Target::find(kubectl, &args.name)?;
+    target.pod()?;
+    let before = signer(&target)?;
+    if before.state != SignerState::ForeignSigner {
+        return target.say("has found no second signer, so nothing has changed");
+    }
+    output::note(&format!("acknowledging: {}", before.detail.unwrap_or_default()));
+    target.kubectl.sidecar(&target.object_name(), &["signer", "acknowledge"])?;
+    if !args.wait.is_on {
+        return target.say("acknowledged");
+    }
+    target.until(&args.wait.timeout, |now| {
+        let signer = signer(&now)?;
+        let is_shown = now.node.condition(SIGNING).is_some_and(|signing| signing.status == "True");
+        Ok(match signer.state {
+            SignerState::ForeignSigner => bail!("the other process still signs: {}", signer.detail.unwrap_or_default()),
+            SignerState::Held if is_shown => Progress::Done(()),
+            SignerState::Held => Progress::Pending("the sidecar signs, and the status has yet to show that".into()),
+            _ => Progress::Pending(signer.detail.unwrap_or(signer.reason)),
+        })
+    })?;
+    target.say("signs again")
+}
+
+fn signer(target: &Target) -> Result<SignerStatus> {
+    let status = target.kubectl.sidecar(&target.object_name(), &["status", "--output=json"])?;
+    let mut status: serde_json::Value = serde_json::from_str(&status)?;
+    serde_json::from_value(status["signer"].take()).context("the sidecar is starting: try again in a moment")
+}

@@ -1,0 +1,73 @@
+//! `approve`: lets the image that waits for approval run.
+
+use anyhow::{Context as _, Result, ensure};
+use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
+use serde_json::json;
+
+use super::target::Target;
+use super::wait::{Progress, Wait};
+use crate::kubectl::Kubectl;
+use crate::output;
+
+/// An update waits for the next weights, and an epoch of the public chain has 72 minutes.
+pub(super) const TIMEOUT: &str = "2h";
+
+/// Approve the image that waits because of spec.updates.requireApproval.
+///
+/// This sets spec.updates.approvedDigest. The update then waits for its delay, its window and the next weights.
+#[derive(clap::Args)]
+#[command(mut_arg("timeout", |arg| arg.default_value(TIMEOUT)), after_help = "Examples:
+  kubectl mycelium approve val-1 --dry-run
+  kubectl mycelium approve val-1 --digest sha256:3f1c… --wait=false")]
+pub(crate) struct Args {
+    /// NAME, validator/NAME or miner/NAME.
+    name: String,
+    /// The digest that you have checked. The command fails if another one waits.
+    #[arg(long)]
+    digest: Option<String>,
+    /// Show the image that waits, and approve nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let target = Target::find_managed(kubectl, &args.name)?;
+    let name = target.node.reference();
+    ensure!(
+        target.node.spec["updates"]["requireApproval"] == true,
+        "{name} needs no approval: spec.updates.requireApproval is not set"
+    );
+    let image = target.until(&args.wait.timeout, |now| {
+        let Some(condition) = now.current(IMAGE_CURRENT) else { return Ok(now.explain(IMAGE_CURRENT)) };
+        let image = waiting(&now).with_context(|| format!("no image waits for approval: {}", condition.message))?;
+        Ok(Progress::Done(image.to_owned()))
+    })?;
+    let (_, digest) = image.split_once('@').with_context(|| format!("`{image}` has no digest"))?;
+    if let Some(checked) = &args.digest {
+        ensure!(checked == digest, "--digest: {image} waits, not {checked}: check that image, and name its digest");
+    }
+    if args.dry_run {
+        return target.say(&format!("waits for the approval of {image}"));
+    }
+
+    target.patch_node(&json!({ "spec": { "updates": { "approvedDigest": digest } } }))?;
+    if !args.wait.is_on {
+        return target.say(&format!("may update to {image}"));
+    }
+    output::note(&format!("approved {image}"));
+    target.until_ready(&args.wait.timeout, IMAGE_CURRENT, |now, pod| {
+        let spec = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+        let has_image = spec.filter_map(|container| container.image.as_ref()).any(|image| image.ends_with(digest));
+        let newer = waiting(now).filter(|newer| !has_image && !newer.ends_with(digest));
+        ensure!(newer.is_none(), "a newer image has appeared, and waits for approval: {}", newer.unwrap_or_default());
+        Ok(has_image)
+    })?;
+    target.say(&format!("runs {image}"))
+}
+
+fn waiting(target: &Target) -> Option<&str> {
+    let image = target.node.status.updates.as_ref()?.available.as_deref();
+    image.filter(|_| target.has_reason(IMAGE_CURRENT, reason::AWAITING_APPROVAL))
+}

@@ -1,0 +1,244 @@
+//! Removes secrets from a report, in two passes. Pure.
+//!
+//! The first pass empties the fields in which users put secrets. Nobody can tell a key from other arguments, so it keeps only words
+//! that are known to be harmless. The second pass removes the same secrets, and the paths and logins of all URLs, from every text:
+//! messages and logs quote them.
+
+use std::collections::BTreeSet;
+
+use crds::v1alpha1::GROUP;
+use serde_json::Value;
+use sidecar_util::{Endpoint, Hotkey};
+
+use crate::output;
+
+const HIDDEN: &str = "[hidden]";
+/// Parts of the names of variables and flags whose values are secret, however they look.
+const SECRET_NAMES: [&str; 9] = ["key", "token", "secret", "pass", "pwd", "auth", "credential", "mnemonic", "seed"];
+/// Shorter values occur in texts by chance.
+const NAMED_LENGTH_MIN: usize = 6;
+const RANDOM_LENGTH_MIN: usize = 16;
+/// The operator continues a message with the last line of the container's output.
+const BEFORE_OUTPUT: &str = "`: CrashLoopBackOff: ";
+
+pub(super) fn is_own_container(name: &str) -> bool {
+    ["sidecar", "mycelium-restore", "mycelium-checkpoint"].contains(&name)
+}
+
+pub(super) struct Redactor {
+    secrets: BTreeSet<String>,
+    keeps_program_output: bool,
+}
+
+impl Redactor {
+    pub(super) fn new(keeps_program_output: bool) -> Self {
+        Self { secrets: BTreeSet::new(), keeps_program_output }
+    }
+
+    /// The first pass.
+    pub(super) fn strip(&mut self, value: &mut Value) {
+        let Value::Object(fields) = value else {
+            return value.as_array_mut().into_iter().flatten().for_each(|item| self.strip(item));
+        };
+        fields.remove("managedFields");
+        for (name, field) in fields {
+            match (name.as_str(), field) {
+                ("env" | "httpHeaders", Value::Array(entries)) => {
+                    for entry in entries.iter_mut().filter(|entry| entry["value"].is_string()) {
+                        self.note(
+                            entry["name"].as_str().unwrap_or_default(),
+                            entry["value"].as_str().unwrap_or_default(),
+                        );
+                        entry["value"] = HIDDEN.into();
+                    }
+                }
+                ("command" | "args", Value::Array(arguments)) => self.strip_arguments(arguments),
+                ("annotations" | "volumeAttributes" | "options", Value::Object(entries)) => {
+                    for (_, entry) in entries.iter_mut().filter(|(name, _)| !name.starts_with(&format!("{GROUP}/"))) {
+                        *entry = HIDDEN.into();
+                    }
+                }
+                ("endpoints" | "archiveEndpoints", Value::Array(entries)) if entries.iter().all(Value::is_string) => {
+                    for entry in entries {
+                        let url = entry.as_str().unwrap_or_default();
+                        self.note_url(url);
+                        *entry = Endpoint::from(url).to_string().into();
+                    }
+                }
+                ("path", Value::String(path)) if path.contains('?') => {
+                    self.note_url(&format!("http://pod/{path}"));
+                    *path = HIDDEN.into();
+                }
+                ("terminated", Value::Object(state)) if !self.keeps_program_output => drop(state.remove("message")),
+                (_, field) => self.strip(field),
+            }
+        }
+    }
+
+    /// An argument can be a whole script, so each of its words counts.
+    fn strip_arguments(&mut self, arguments: &mut [Value]) {
+        let mut flag = String::new();
+        for argument in arguments {
+            let mut words = Vec::new();
+            for word in argument.as_str().unwrap_or_default().split_whitespace() {
+                let before = std::mem::take(&mut flag);
+                words.push(match word.split_once('=').filter(|(name, _)| is_name(name)) {
+                    _ if is_secret_name(&before) && !word.starts_with("--") => self.value(&before, word),
+                    Some((name, value)) => format!("{name}={}", self.value(name, value)),
+                    None if is_name(word) && (word.starts_with("--") || (word.starts_with('-') && word.len() == 2)) => {
+                        word.clone_into(&mut flag);
+                        word.into()
+                    }
+                    None => self.value(&before, word),
+                });
+            }
+            words.dedup_by(|a, b| a == HIDDEN && b == HIDDEN);
+            *argument = words.join(" ").into();
+        }
+    }
+
+    /// Small numbers after a long flag, scripts and their interpreters stay.
+    fn value(&mut self, name: &str, value: &str) -> String {
+        self.note(name, value);
+        let is_number = name.starts_with("--") && value.parse::<u16>().is_ok();
+        let is_script = value.rsplit_once('.').is_some_and(|(_, ending)| ["py", "sh"].contains(&ending))
+            && is_name(&value.replace('/', ""));
+        let is_harmless =
+            is_number || is_script || ["python", "python3", "sh", "bash", "true", "false"].contains(&value);
+        if is_harmless && !is_secret_name(name) { value.into() } else { HIDDEN.into() }
+    }
+
+    /// Remembers a value for the second pass, unless it is an ordinary word that the report needs elsewhere.
+    fn note(&mut self, name: &str, value: &str) {
+        let value = value.trim().trim_matches(['"', '\'', ';']);
+        // These flags and variables name a wallet's file, or a path of the sidecar.
+        let is_reference = name.to_lowercase().ends_with("hotkey") || value.starts_with("/var/run/secrets/");
+        if is_secret_name(name) && !is_reference && value.len() >= NAMED_LENGTH_MIN {
+            self.secrets.insert(value.into());
+        }
+        if value.contains("://") {
+            self.note_url(value);
+        } else {
+            let words = value.split(|c: char| !c.is_ascii_alphanumeric());
+            self.secrets.extend(words.filter(|word| looks_random(word)).map(String::from));
+        }
+    }
+
+    fn note_url(&mut self, url: &str) {
+        let words = url.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-' || c == '_'));
+        let endpoint = Endpoint::from(url);
+        let is_key = |word: &&str| endpoint.redact(word) != *word && !word.chars().all(|c| c.is_ascii_lowercase());
+        self.secrets.extend(words.filter(is_key).map(String::from));
+    }
+
+    /// The second pass, for a value that has passed the first one.
+    pub(super) fn json(&self, value: Value) -> Value {
+        match value {
+            Value::String(text) => self.text(&text).into(),
+            Value::Array(items) => items.into_iter().map(|item| self.json(item)).collect(),
+            Value::Object(fields) => fields.into_iter().map(|(name, field)| (name, self.json(field))).collect(),
+            other => other,
+        }
+    }
+
+    /// The second pass, for a line of a log. Mycelium's lines stay JSON.
+    pub(super) fn line(&self, line: &str) -> String {
+        match serde_json::from_str::<Value>(line) {
+            Ok(value) if value.is_object() => self.json(value).to_string(),
+            _ => output::line(&self.text(line)),
+        }
+    }
+
+    fn text(&self, text: &str) -> String {
+        let cut = text
+            .split_once(BEFORE_OUTPUT)
+            .filter(|(start, _)| !self.keeps_program_output && !start.ends_with("`sidecar"));
+        let text = cut.map_or(text.into(), |(start, _)| format!("{start}{BEFORE_OUTPUT}{HIDDEN}"));
+        // In this order, a secret comes before those with which it starts.
+        let text = self.secrets.iter().rev().fold(text, |text, secret| text.replace(secret, HIDDEN));
+        text.split_inclusive(|c: char| c.is_whitespace() || "\"`<>".contains(c)).map(without_url_secrets).collect()
+    }
+}
+
+/// Keeps only scheme, host and port of a URL in a word.
+fn without_url_secrets(word: &str) -> String {
+    let Some((scheme, rest)) = word.split_once("://") else { return word.into() };
+    let url = rest.trim_end_matches(|c: char| c.is_whitespace() || "\"`<>:,.;')".contains(c));
+    // A password can contain a slash.
+    let host = url.rsplit('@').next().unwrap_or_default().split(['/', '?', '#']).next().unwrap_or_default();
+    let is_host = url.split(['/', '?', '#']).next().is_some_and(|start| start.ends_with(host));
+    format!("{scheme}://{}{}", if is_host { host } else { HIDDEN }, &rest[url.len()..])
+}
+
+fn is_name(word: &str) -> bool {
+    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    is_plain && !word.split(['-', '_', '.']).any(looks_random)
+}
+
+fn is_secret_name(name: &str) -> bool {
+    SECRET_NAMES.iter().any(|part| name.to_lowercase().contains(part))
+}
+
+fn looks_random(word: &str) -> bool {
+    word.len() >= RANDOM_LENGTH_MIN && word.contains(|c: char| c.is_ascii_digit()) && word.parse::<Hotkey>().is_err()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn redacted(mut value: Value) -> Value {
+        let mut redactor = Redactor::new(false);
+        redactor.strip(&mut value);
+        redactor.json(value)
+    }
+
+    #[test]
+    fn arguments_keep_only_their_flags_scripts_and_small_numbers() {
+        let script = "TOKEN=abc python3 neurons/validator.py --netuid 7 --api-key 1234 --axon.port=8091 -p 99 -phunter2 'two words'";
+        assert_eq!(
+            redacted(json!({ "args": ["-c", script, "--password", "-x", "c2VjcmV0MTIzNDU2Nzg5MA=="] }))["args"],
+            json!([
+                "-c",
+                "TOKEN=[hidden] python3 neurons/validator.py --netuid 7 --api-key [hidden] --axon.port=8091 -p [hidden]",
+                "--password",
+                "[hidden]",
+                "[hidden]",
+            ])
+        );
+    }
+
+    #[test]
+    fn planted_secrets_are_in_no_field_and_no_message() {
+        let container = json!({
+            "env": [{ "name": "WANDB_API_KEY", "value": "planted-a" }, { "name": "X", "value": "sk-planted0123456789abc" }],
+            "args": ["--token", "planted-b", "--db=postgres://me:planted/c@db/x"],
+            "livenessProbe": { "httpGet": { "path": "/?k=planted-d", "httpHeaders": [{ "name": "A", "value": "planted-e" }] } },
+            "lifecycle": { "preStop": { "exec": { "command": ["curl", "planted-f"] } } },
+        });
+        let found = redacted(json!({
+            "metadata": { "annotations": { "kubectl.kubernetes.io/last-applied-configuration": "planted-g" }, "managedFields": ["planted-h"] },
+            "spec": { "containers": [container], "endpoints": ["wss://u:planted-i@host/v2/planted-j?k=planted-k", "host/planted-l"] },
+            "state": { "terminated": { "message": "planted-m" } },
+            "messages": [
+                "planted-a planted-b sk-planted0123456789abc, 401 for key planted-j",
+                "cannot reach (https://other:8/planted-n), or `redis://:planted/o@db`",
+                "container `main`: CrashLoopBackOff: planted-p",
+            ],
+        }));
+        assert!(!found.to_string().contains("planted"), "{found:#}");
+        assert_eq!(found["spec"]["endpoints"], json!(["wss://host", "host"]));
+        assert_eq!(found["messages"][1], "cannot reach (https://other:8), or `redis://[hidden]`");
+    }
+
+    #[test]
+    fn ordinary_values_stay_in_messages() {
+        let hotkey = "5Frzxz1qmyABhyEUNVTpmBGzd2UvmEPYmojApuLmmWkoNJFZ";
+        let message = format!("validator {hotkey} in default");
+        let env = json!([{ "name": "ROLE", "value": "validator" }, { "name": "OWNER", "value": hotkey }]);
+        let found = redacted(json!({ "env": env, "args": ["--wallet.hotkey", "default"], "message": message }));
+        assert_eq!(found["message"], message);
+    }
+}

@@ -1,0 +1,47 @@
+//! `restart`: a new pod, at a moment that the operator chooses.
+
+use anyhow::Result;
+use crds::v1alpha1::conditions::UP_TO_DATE;
+use jiff::Timestamp;
+use serde_json::json;
+
+use super::target::Target;
+use super::wait::Wait;
+use crate::kubectl::Kubectl;
+
+/// Replace the pod of a validator or miner, as soon as that does no harm.
+///
+/// A validator that has yet to set weights shortly before the end of an epoch restarts after that. The validators of a group restart
+/// one after the other, and the group keeps its quorum.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  kubectl mycelium restart val-1
+  kubectl mycelium restart miner/gpu-3 --now")]
+pub(crate) struct Args {
+    /// NAME, validator/NAME or miner/NAME.
+    name: String,
+    /// Wait neither for weights nor for other nodes.
+    #[arg(long)]
+    now: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let target = Target::find_managed(kubectl, &args.name)?;
+    if args.now {
+        target.pod()?;
+        target.kubectl.run(&["delete", "pod", &target.object_name(), "--wait=false"])?;
+    } else {
+        request(&target)?;
+    }
+    if !args.wait.is_on {
+        return target.say("restart requested");
+    }
+    target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
+    target.say("restarted")
+}
+
+pub(super) fn request(target: &Target) -> Result<()> {
+    target.annotate_pod(&json!({ "mycelium.network/restart": Timestamp::now() }))
+}

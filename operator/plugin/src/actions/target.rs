@@ -1,0 +1,227 @@
+//! The node that a command acts on, with its pod.
+//!
+//! A status can be older than a command's change. So results are read from the pod, and conditions only explain a wait.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::GROUP;
+use crds::v1alpha1::conditions::{INVALID_SPEC, UP_TO_DATE, reason};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use serde_json::{Value, json};
+
+use super::wait::{Progress, Timeout};
+use crate::kubectl::{Kubectl, List};
+use crate::node::Node;
+use crate::output;
+
+/// A program may fail while its chain or its database starts. After this many restarts, the wait for it ends.
+const RESTARTS_MAX: i32 = 3;
+
+#[derive(Clone)]
+pub(super) struct Target {
+    pub(super) kubectl: Kubectl,
+    pub(super) node: Node,
+    pub(super) pod: Option<Pod>,
+}
+
+impl Target {
+    pub(super) fn find(kubectl: &Kubectl, name: &str) -> Result<Self> {
+        let node = Node::find(kubectl, name)?;
+        let found = Self { kubectl: kubectl.in_namespace(node.namespace()), node, pod: None };
+        found.reload()?.with_context(|| format!("`{name}` was deleted"))
+    }
+
+    /// Like [`Self::find`], for commands that need the operator to act.
+    pub(super) fn find_managed(kubectl: &Kubectl, name: &str) -> Result<Self> {
+        let target = Self::find(kubectl, name)?;
+        target.check_managed()?;
+        Ok(target)
+    }
+
+    pub(super) fn check_managed(&self) -> Result<()> {
+        let name = self.node.reference();
+        ensure!(self.node.metadata.deletion_timestamp.is_none(), "{name} is being deleted");
+        ensure!(self.node.spec["paused"] != true, "{name} is paused: set spec.paused to false");
+        ensure!(self.node.spec["suspend"] != true, "{name} is suspended: set spec.suspend to false");
+        match self.current(INVALID_SPEC).filter(|invalid| invalid.status == "True") {
+            Some(invalid) => bail!("the spec of {name} is invalid: {}", invalid.message),
+            None => Ok(()),
+        }
+    }
+
+    /// `None` if the node is gone.
+    fn reload(&self) -> Result<Option<Self>> {
+        let pod = format!("pod/{}", self.object_name());
+        let text = self.kubectl.run(&["get", &self.resource(), &pod, "--ignore-not-found", "--output=json"])?;
+        let items = if text.trim().is_empty() { Vec::new() } else { serde_json::from_str::<List<Value>>(&text)?.items };
+        let of_kind = |kind: &str| items.iter().find(|item| item["kind"] == kind).cloned();
+        let Some(node) = of_kind(&self.node.kind) else { return Ok(None) };
+        let pod = of_kind("Pod").map(serde_json::from_value).transpose()?;
+        Ok(Some(Self { kubectl: self.kubectl.clone(), node: serde_json::from_value(node)?, pod }))
+    }
+
+    fn resource(&self) -> String {
+        format!("{}s.{GROUP}/{}", self.node.kind.to_lowercase(), self.node.name())
+    }
+
+    /// Name of the pod, and the start of the names of the node's ConfigMaps.
+    pub(super) fn object_name(&self) -> String {
+        format!("{}-{}", self.node.kind.to_lowercase(), self.node.name())
+    }
+
+    pub(super) fn pod(&self) -> Result<&Pod> {
+        let name = self.node.reference();
+        self.pod.as_ref().with_context(|| format!("{name} has no pod: `kubectl mycelium why {name}` shows the cause"))
+    }
+
+    /// A condition, unless it describes an earlier spec.
+    pub(super) fn current(&self, type_: &str) -> Option<&Condition> {
+        self.node.condition(type_).filter(|_| self.node.status.observed_generation == self.node.metadata.generation)
+    }
+
+    pub(super) fn has_reason(&self, type_: &str, reason: &str) -> bool {
+        self.current(type_).is_some_and(|condition| condition.reason == reason)
+    }
+
+    pub(super) fn patch(&self, object: &str, patch: &Value) -> Result<()> {
+        // Flux takes back the fields of managers whose name starts with `kubectl`.
+        let args = ["patch", object, "--type=merge", "--field-manager=mycelium-plugin", &format!("--patch={patch}")];
+        self.kubectl.run(&args).map(drop)
+    }
+
+    pub(super) fn patch_node(&self, patch: &Value) -> Result<()> {
+        self.patch(&self.resource(), patch)
+    }
+
+    /// Annotates this pod, and no later one with its name.
+    pub(super) fn annotate_pod(&self, annotations: &Value) -> Result<()> {
+        let metadata = json!({ "uid": self.pod()?.metadata.uid, "annotations": annotations });
+        self.patch(&format!("pod/{}", self.object_name()), &json!({ "metadata": metadata }))
+    }
+
+    pub(super) fn is_other(&self, pod: &Pod) -> bool {
+        self.pod.as_ref().is_none_or(|own| own.metadata.uid != pod.metadata.uid)
+    }
+
+    /// Prints the result of a command.
+    pub(super) fn say(&self, result: &str) -> Result<()> {
+        output::print(&(output::line(&format!("{} {result}", self.node.reference())) + "\n"))
+    }
+
+    /// Waits until `check` accepts the state of the node. An API server that fails for a moment does not end the wait.
+    pub(super) fn until<T>(&self, timeout: &Timeout, mut check: impl FnMut(Self) -> Result<Progress<T>>) -> Result<T> {
+        timeout.until(|| match self.reload() {
+            Ok(now) => check(now.with_context(|| format!("{} was deleted", self.node.reference()))?),
+            Err(error) => Ok(Progress::Pending(format!("{error:#}"))),
+        })
+    }
+
+    /// Waits until a pod that `is_new` accepts is ready. Before that pod exists, `UpToDate` or the condition `cause` explains the wait.
+    pub(super) fn until_ready(
+        &self,
+        timeout: &Timeout,
+        cause: &str,
+        mut is_new: impl FnMut(&Self, &Pod) -> Result<bool>,
+    ) -> Result<Pod> {
+        let (mut was_new, mut was_ready) = (false, false);
+        let ready = self.until(timeout, |now| {
+            now.check_managed()?;
+            let had_been_ready = std::mem::take(&mut was_ready);
+            let pod = match &now.pod {
+                None => return Ok(now.explain(UP_TO_DATE)),
+                Some(pod) if pod.metadata.deletion_timestamp.is_some() => {
+                    return Ok(Progress::Pending("the old pod is terminating".into()));
+                }
+                Some(pod) => pod,
+            };
+            if !is_new(&now, pod)? {
+                ensure!(!was_new, "the new pod did not work, and was rolled back");
+                return Ok(now.explain(cause));
+            }
+            was_new = true;
+            // A program that crashes is ready for a moment after each start.
+            Ok(match fault(pod)? {
+                None if had_been_ready => Progress::Done(pod.clone()),
+                fault => {
+                    was_ready = fault.is_none();
+                    Progress::Pending(fault.unwrap_or_else(|| "the new pod is starting".into()))
+                }
+            })
+        });
+        ready.with_context(|| format!("the request for {} was made, but has not succeeded", self.node.reference()))
+    }
+
+    /// What the operator waits for, by `UpToDate` or else by the condition `cause`.
+    pub(super) fn explain<T>(&self, cause: &str) -> Progress<T> {
+        // These reasons are what the commands answer, so they are from before the request.
+        let answered = [reason::ROLLED_BACK, reason::UPDATE_FAILED, reason::AWAITING_APPROVAL];
+        let mut conditions = [UP_TO_DATE, cause].into_iter().filter_map(|type_| self.current(type_));
+        let found = conditions.find(|found| found.status == "False" && !answered.contains(&found.reason.as_str()));
+        Progress::Pending(found.map_or("the operator has yet to act", |found| &found.message).into())
+    }
+}
+
+/// Why a pod is not ready. A container that keeps crashing is an error.
+pub(super) fn fault(pod: &Pod) -> Result<Option<String>> {
+    let status = pod.status.clone().unwrap_or_default();
+    let condition = |type_: &str| status.conditions.iter().flatten().find(|condition| condition.type_ == type_);
+    if condition("Ready").is_some_and(|ready| ready.status == "True") {
+        return Ok(None);
+    }
+    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    let mut state = condition("PodScheduled").and_then(|scheduled| scheduled.message.clone());
+    for container in [&status.init_container_statuses, &status.container_statuses].into_iter().flatten().flatten() {
+        ensure!(
+            container.ready || container.restart_count < RESTARTS_MAX,
+            "container `{0}` keeps failing: `kubectl logs {name} -c {0} --previous` shows the cause",
+            container.name
+        );
+        let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.message.as_ref());
+        state = state.or(waiting.map(|message| format!("container `{}`: {message}", container.name)));
+    }
+    Ok(state.or_else(|| Some("the new pod is starting".into())))
+}
+
+pub(super) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+    pod.metadata.annotations.as_ref()?.get(name).map(String::as_str)
+}
+
+pub(super) fn machine(pod: &Pod) -> &str {
+    pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
+}
+
+/// What the operator has made a pod from, in the form of its record of a failure.
+pub(super) fn revision(pod: &Pod) -> String {
+    let part = |name: &str| annotation(pod, &format!("{GROUP}/{name}")).unwrap_or_default();
+    ["spec-hash", "settings-hash", "sidecar-image"].map(part).join(" ")
+}
+
+/// Differs between a pod and the one to which it is rolled back. That one has a digest in place of a tag that has moved.
+pub(super) fn fingerprint(pod: &Pod) -> String {
+    format!("{} {}", revision(pod), images(pod))
+}
+
+/// The images of the program's containers.
+pub(super) fn images(pod: &Pod) -> String {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    containers.filter_map(|container| container.image.as_deref()).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_container_that_keeps_failing_ends_the_wait() {
+        let after = |restarts: i32, ready: &str| {
+            let state = json!({ "waiting": { "reason": "CrashLoopBackOff", "message": "back-off" } });
+            let container = json!({ "name": "main", "ready": false, "restartCount": restarts, "state": state });
+            let status =
+                json!({ "conditions": [{ "type": "Ready", "status": ready }], "containerStatuses": [container] });
+            fault(&serde_json::from_value(json!({ "status": status })).unwrap()).map_err(|error| error.to_string())
+        };
+        assert_eq!(after(2, "False"), Ok(Some("container `main`: back-off".into())));
+        assert!(after(3, "False").unwrap_err().contains("-c main --previous"));
+        assert_eq!(after(3, "True"), Ok(None));
+    }
+}

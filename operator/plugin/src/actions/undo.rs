@@ -1,0 +1,47 @@
+//! `undo`: back to the pod before the last change. The operator decides whether there is one.
+
+use anyhow::{Result, bail};
+use crds::v1alpha1::conditions::UP_TO_DATE;
+use jiff::Timestamp;
+use serde_json::json;
+
+use super::target::{Target, annotation, fingerprint, images};
+use super::wait::{Progress, Wait};
+use crate::kubectl::Kubectl;
+
+const UNDO: &str = "mycelium.network/undo";
+const REFUSED: &str = "mycelium.network/undo-refused";
+
+/// Return to the pod that worked before the last edit or image update.
+///
+/// The change then counts as failed, also if it has passed its trial: spec.updates does not install that image again, and an edit
+/// has no effect until the next one. The spec and the files on the volumes stay as they are. `retry` does the opposite.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  kubectl mycelium undo val-1")]
+pub(crate) struct Args {
+    /// NAME, validator/NAME or miner/NAME.
+    name: String,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let target = Target::find_managed(kubectl, &args.name)?;
+    target.annotate_pod(&json!({ UNDO: Timestamp::now(), REFUSED: null }))?;
+    if !args.wait.is_on {
+        return target.say("rollback requested");
+    }
+    target.until(&args.wait.timeout, |now| {
+        let Some(pod) = now.pod.as_ref().filter(|pod| !target.is_other(pod)) else { return Ok(Progress::Done(())) };
+        match annotation(pod, REFUSED) {
+            Some(refusal) => bail!("nothing has changed: {refusal}"),
+            None if pod.metadata.deletion_timestamp.is_some() => Ok(Progress::Done(())),
+            None => Ok(now.explain(UP_TO_DATE)),
+        }
+    })?;
+    // A pod that was evicted before the operator saw the request returns as it was.
+    let before = fingerprint(target.pod()?);
+    let pod = target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| Ok(fingerprint(pod) != before))?;
+    target.say(&format!("rolled back to its last working pod, with {}", images(&pod)))
+}

@@ -1,0 +1,85 @@
+//! The one way in which commands wait for their result.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use jiff::SignedDuration;
+
+use crate::output;
+
+/// Each check starts kubectl, so the pause grows while nothing happens.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+
+/// The result of one check.
+pub(super) enum Progress<T> {
+    Done(T),
+    /// What the command waits for.
+    Pending(String),
+}
+
+/// The flags of a command whose work continues in the cluster.
+#[derive(clap::Args)]
+pub(super) struct Wait {
+    /// Wait for the result. With --wait=false, the command ends after its request.
+    #[arg(long = "wait", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(super) is_on: bool,
+    #[command(flatten)]
+    pub(super) timeout: Timeout,
+}
+
+#[derive(clap::Args)]
+pub(super) struct Timeout {
+    /// Time after which a wait fails, such as `90s` or `1h30m`. 0 waits for ever.
+    #[arg(id = "timeout", long, value_name = "DURATION", default_value = "10m", value_parser = parse)]
+    limit: Duration,
+}
+
+fn parse(text: &str) -> Result<Duration, &'static str> {
+    let parsed = if text == "0" { Some(SignedDuration::ZERO) } else { text.parse().ok() };
+    parsed.and_then(|time| time.try_into().ok()).ok_or("enter a time with its unit, such as 90s, 10m or 1h30m")
+}
+
+impl Timeout {
+    /// Repeats `check` until it is done or fails, and shows each new state.
+    pub(super) fn until<T>(&self, mut check: impl FnMut() -> Result<Progress<T>>) -> Result<T> {
+        let begun = Instant::now();
+        let (mut shown, mut pause) = (String::new(), PAUSE_MIN);
+        loop {
+            let state = match check()? {
+                Progress::Done(result) => return Ok(result),
+                Progress::Pending(state) => state,
+            };
+            let left = if self.limit.is_zero() { Duration::MAX } else { self.limit.saturating_sub(begun.elapsed()) };
+            if left.is_zero() {
+                bail!("no result after {}: {state}", output::duration(self.limit.as_secs()));
+            }
+            if state == shown {
+                pause = PAUSE_MAX.min(pause + pause / 8);
+            } else {
+                output::note(&format!("waiting: {}", output::line(&state)));
+                (shown, pause) = (state, PAUSE_MIN);
+            }
+            std::thread::sleep(pause.min(left));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_have_the_form_of_kubectl() {
+        assert_eq!(["0", "90s", "1h30m"].map(|text| parse(text).unwrap().as_secs()), [0, 90, 5400]);
+        assert!(["", "10", "-5s", "soon"].into_iter().all(|text| parse(text).is_err()));
+    }
+
+    #[test]
+    fn timeout_names_the_last_state() {
+        let timeout = Timeout { limit: Duration::from_millis(1) };
+        let error = timeout.until::<()>(|| Ok(Progress::Pending("the group needs the vote".into()))).unwrap_err();
+        assert!(error.to_string().ends_with("the group needs the vote"));
+    }
+}
