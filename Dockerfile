@@ -2,8 +2,10 @@
 # way `sidecar`, `devchain` and `example`. `make install` and `make up CLUSTER=kind` use this file. `make release` does not.
 #
 # Both base images must have the same version of Debian.
-ARG RUST_IMAGE=docker.io/library/rust:1.95.0-bookworm
-ARG BASE_IMAGE=docker.io/library/debian:bookworm-slim
+ARG RUST=1.95.0
+ARG DEBIAN=bookworm
+ARG RUST_IMAGE=docker.io/library/rust:${RUST}-${DEBIAN}
+ARG BASE_IMAGE=docker.io/library/debian:${DEBIAN}-slim
 
 # The compiler runs on the processor of the builder, also for another `--platform`. Only the target `example` needs an emulator then.
 FROM --platform=$BUILDPLATFORM ${RUST_IMAGE} AS tools

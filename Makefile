@@ -24,6 +24,7 @@ export HELM_4 := $(TOOLS)/kubernetes-helm/4.2.0/bin/helm
 # Programs that tests start.
 export MYCELIUM_DEVCHAIN := $(BIN)/mycelium-devchain
 export MYCELIUM_OPERATOR := $(BIN)/mycelium-operator
+export MYCELIUM_PLUGIN := $(BIN)/kubectl-mycelium
 export MYCELIUM_SIDECAR := $(BIN)/mycelium-sidecar
 
 .PHONY: help
@@ -242,10 +243,10 @@ lint: ## Run clippy; warnings are errors
 ZIG_CC := $(VENV)/bin/maturin zig cc -- -target aarch64-macos
 
 .PHONY: check-macos
-check-macos: $(VENV)/.build ## Check that the Python package, the development chain and the sidecar compile for macOS
+check-macos: $(VENV)/.build ## Check that the Python package, the development chain, the sidecar and the plugin compile for macOS
 	@rustup target add aarch64-apple-darwin
 	@PATH=$(VENV)/bin:$$PATH CC_aarch64_apple_darwin='$(ZIG_CC)' AR_aarch64_apple_darwin='$(VENV)/bin/maturin zig ar --' CRATE_CC_NO_DEFAULTS=1 \
-	  cargo check --target aarch64-apple-darwin -p python -p e2e-devchain -p sidecar
+	  cargo check --target aarch64-apple-darwin -p python -p e2e-devchain -p sidecar -p kubectl-mycelium
 
 .PHONY: docs
 docs: $(MDBOOK) ## Build the documentation: docs/ into target/book, and that of the code; broken links are errors

@@ -29,9 +29,16 @@ runner: ## Prepare a new machine with rustup for builds: Debian as root, or macO
 	@git rev-parse HEAD >/dev/null 2>&1 || git config --system --add safe.directory '*'
 	@rustup show active-toolchain || rustup toolchain install
 
+# Programs that only tests start.
+TEST_PACKAGES := buildah chromium redis-server
+
+.PHONY: test-packages
+test-packages: ## Install the Debian packages that the tests need, as root
+	@for program in $(TEST_PACKAGES); do command -v $$program >/dev/null || { $(APT_INSTALL) $(TEST_PACKAGES); }; done
+
 .PHONY: test-runner
-test-runner: runner ## Prepare a new Debian machine for checks and tests too, and print the folders that PATH needs
-	@$(APT_INSTALL) buildah catatonit chromium containerd containernetworking-plugins curl iproute2 iptables kmod procps redis-server runc
+test-runner: runner test-packages ## Prepare a new Debian machine for checks and tests too, and print the folders that PATH needs
+	@$(APT_INSTALL) catatonit containerd containernetworking-plugins curl iproute2 iptables kmod procps runc
 	@$(MAKE) --no-print-directory $(RUNNER_TOOLS)
 	@printf '%s\n' $(dir $(RUNNER_TOOLS)) | tee -a "$${GITHUB_PATH:-/dev/null}"
 

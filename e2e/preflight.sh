@@ -42,7 +42,7 @@ case $kind in
   local | kind) ;;
   '')
     if [ -e "$home/cluster/state.json" ]; then kind=local
-    elif have docker && docker info >/dev/null 2>&1; then kind=kind
+    elif [ -e "$home/kind.kubeconfig" ]; then kind=kind
     else kind=local; fi
     ;;
   *) miss "invalid value CLUSTER=$kind" 'choose CLUSTER=local (processes on this machine) or CLUSTER=kind (Docker)' ;;
@@ -121,7 +121,7 @@ if [ "${1:-}" = tests ]; then
   for package in buildah chromium redis-server; do
     installed "$package" || packages="$packages $package"
   done
-  [ -z "$packages" ] || miss "packages for the tests are not installed:$packages" "apt-get install --no-install-recommends$packages"
+  [ -z "$packages" ] || miss "packages for the tests are not installed:$packages" 'run make test-packages as root'
 fi
 
 # ---- disk and memory ------------------------------------------------------------------------------

@@ -1,6 +1,6 @@
 """Adds the project's public names to `names.txt`. It never removes a line.
 
-Flags come from the programs in MYCELIUM_SIDECAR, MYCELIUM_OPERATOR and MYCELIUM_DEVCHAIN, and all other names from the
+Flags come from the programs in the variables of `PROGRAMS`, and all other names from the
 source tree. With the path of another tree as its argument, the script adds that tree's names, without flags.
 """
 
@@ -23,6 +23,7 @@ ROOT = Path(__file__).parents[2]
 
 # For each program: the variable that has its path, and its source.
 PROGRAMS = {
+    "kubectl-mycelium": ("MYCELIUM_PLUGIN", "operator/plugin/src"),
     "mycelium-sidecar": ("MYCELIUM_SIDECAR", "sidecar/src"),
     "mycelium-operator": ("MYCELIUM_OPERATOR", "operator/src"),
     "mycelium-devchain": ("MYCELIUM_DEVCHAIN", "e2e/devchain/src"),

@@ -1,12 +1,11 @@
 """Writes the pages in `docs/reference` from the source tree and the help texts of the programs.
 
-The programs are those in MYCELIUM_SIDECAR and MYCELIUM_OPERATOR, and the plugin beside the sidecar or in PATH.
+The programs are those in MYCELIUM_PLUGIN, MYCELIUM_SIDECAR and MYCELIUM_OPERATOR.
 """
 
 import json
 import os
 import re
-import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -159,14 +158,10 @@ def command(program: str, title: str, words: tuple[str, ...] = (), inherited: It
 
 def commands() -> Iterator[str]:
     """Yields the page of the programs."""
-    sidecar = os.environ["MYCELIUM_SIDECAR"]
-    plugin = shutil.which("kubectl-mycelium", path=os.pathsep.join([str(Path(sidecar).parent), os.environ["PATH"]]))
-    if plugin is None:
-        raise FileNotFoundError(f"kubectl-mycelium is neither beside {sidecar} nor in PATH: run `make build`")
     yield "# Commands"
     yield "`--help` prints the same texts. Options that a subcommand shares with its command are listed once."
-    yield from command(plugin, "kubectl mycelium")
-    yield from command(sidecar, "mycelium-sidecar")
+    yield from command(os.environ["MYCELIUM_PLUGIN"], "kubectl mycelium")
+    yield from command(os.environ["MYCELIUM_SIDECAR"], "mycelium-sidecar")
     yield from command(os.environ["MYCELIUM_OPERATOR"], "mycelium-operator")
 
 

@@ -115,7 +115,7 @@ pub struct RunArgs {
     /// TLS key that proves to the remote signer who connects. Create it with `mycelium-sidecar signer identity`
     #[arg(long, env = "MYCELIUM_IDENTITY_FILE")]
     pub identity_file: Option<PathBuf>,
-    /// Key file of an account that submits extrinsics for the hotkey. Each sidecar needs its own account
+    /// Key file of an account that submits extrinsics for the hotkey
     #[arg(long, env = "MYCELIUM_DELEGATE_KEY_FILE", requires = "hotkey")]
     pub delegate_key_file: Option<PathBuf>,
     /// Permission that the hotkey has given to this account with `mycelium-sidecar signer grant`

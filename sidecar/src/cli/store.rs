@@ -29,7 +29,7 @@ pub(crate) struct StoreArgs {
     /// everything
     #[arg(long, env = "MYCELIUM_STORE_ACCESS_FILE")]
     access_file: Option<PathBuf>,
-    /// Size of keys, values and history at which the store refuses new values, in MiB
+    /// Size of keys and values at which the store refuses new values, in MiB
     #[arg(long, env = "MYCELIUM_STORE_QUOTA_MIB", default_value_t = DEFAULTS.store_quota_mib)]
     quota_mib: u64,
     /// Log format

@@ -21,7 +21,7 @@ const IDLES: &str = "import signal; signal.pause()";
 
 /// The spec of a node that only waits, with its state in `/data`.
 pub(crate) fn spec() -> Value {
-    let image = format!("{}:{}", EXAMPLE.0, EXAMPLE.1);
+    let image = format!("localhost/{}:{}", EXAMPLE.0, EXAMPLE.1);
     let container = json!({ "name": "main", "image": image, "command": ["python3", "-c", IDLES] });
     json!({ "state": { "path": "/data" }, "template": { "spec": { "containers": [container] } } })
 }

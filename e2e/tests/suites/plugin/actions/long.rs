@@ -50,7 +50,7 @@ fn edit_is_undone_after_its_trial_and_tried_again() -> Result<()> {
 #[ignore = "needs a cluster"]
 fn update_is_approved_undone_and_tried_again() -> Result<()> {
     let (registry, subnet) = (Registry::start(false)?, Subnet::start("approve")?);
-    let repository = registry.repository(subnet.name(), &format!("{}:{}", EXAMPLE.0, EXAMPLE.1))?;
+    let repository = registry.repository(subnet.name(), &format!("localhost/{}:{}", EXAMPLE.0, EXAMPLE.1))?;
     let old = repository.release("1.0.0", IDLES)?;
     registry.create_login(&subnet.world.kubectl, subnet.name())?;
     let container = json!({ "name": "main", "image": format!("{}:1.0.0", repository.name) });
