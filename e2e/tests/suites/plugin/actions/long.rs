@@ -57,8 +57,8 @@ fn update_is_approved_undone_and_tried_again() -> Result<()> {
     let updates = json!({ "versions": "^1", "intervalSeconds": 10, "plainHttp": true, "requireApproval": true });
     let template = json!({ "spec": { "containers": [container], "imagePullSecrets": [{ "name": "login" }] } });
     deploy(&subnet, json!({ "updates": updates, "template": template }))?;
-    fails(&subnet, &["approve", "validator"], "no image waits")?;
     until_proven(&subnet, &old)?;
+    fails(&subnet, &["approve", "validator"], "no image waits")?;
     let runs = |digest: &str| {
         let image = pod(&subnet)?["status"]["containerStatuses"][0]["imageID"].to_string();
         ensure!(image.contains(digest), "the pod runs {image}");

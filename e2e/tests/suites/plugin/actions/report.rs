@@ -50,9 +50,9 @@ fn report_has_the_facts_and_no_planted_secret() -> Result<()> {
         &mut subnet.world.kubectl.command(&["apply", "--filename=-"]),
         node.to_string().as_bytes(),
     )?;
-    wait_until(PATIENCE, "the program's output in an event", || {
-        let events = subnet.run(&["get", "events"])?;
-        ensure!(events.contains("planted-d"), "{events}");
+    wait_until(PATIENCE, "the program's output in a condition", || {
+        let status = subnet.get(VALIDATOR)?["status"].to_string();
+        ensure!(status.contains("planted-d"), "{status}");
         Ok(())
     })?;
 
@@ -70,7 +70,7 @@ fn report_has_the_facts_and_no_planted_secret() -> Result<()> {
         ("system/pods.json".into(), "mycelium-operator"),
         (own("nodes.json"), "API_KEY"),
         (own("pods.json"), "--netuid"),
-        (own("events.json"), "CrashLoopBackOff"),
+        (own("events.json"), "PodCreated"),
         (own("validator-validator/status.json"), &subnet.hotkey("validator")?),
         (own("validator-validator/submissions.json"), "submissions"),
         (own("validator-validator/sidecar.log"), "\"level\""),
