@@ -35,7 +35,7 @@ pub(crate) fn deploy(subnet: &Subnet, spec: Value) -> Result<()> {
 /// Runs a command that must succeed, and returns its result.
 pub(crate) fn succeeds(subnet: &Subnet, args: &[&str]) -> Result<String> {
     let (status, result, progress) = command::finish(&mut super::mycelium(&subnet.world, subnet.name(), args)?, b"")?;
-    println!("$ kubectl mycelium {}\n{progress}{result}", args.join(" "));
+    eprintln!("$ kubectl mycelium {}\n{progress}{result}", args.join(" "));
     ensure!(status.success(), "{args:?}: {progress}");
     Ok(result)
 }
@@ -43,7 +43,7 @@ pub(crate) fn succeeds(subnet: &Subnet, args: &[&str]) -> Result<String> {
 /// Runs a command that must fail with these words.
 pub(crate) fn fails(subnet: &Subnet, args: &[&str], words: &str) -> Result<()> {
     let (status, result, error) = command::finish(&mut super::mycelium(&subnet.world, subnet.name(), args)?, b"")?;
-    println!("$ kubectl mycelium {}\n{error}", args.join(" "));
+    eprintln!("$ kubectl mycelium {}\n{error}", args.join(" "));
     ensure!(status.code() == Some(1) && result.is_empty() && error.contains(words), "{args:?}: {result} {error}");
     Ok(())
 }
