@@ -64,7 +64,7 @@ impl Target {
         format!("{}s.{GROUP}/{}", self.node.kind.to_lowercase(), self.node.name())
     }
 
-    /// Name of the pod, and the start of the names of the node's ConfigMaps.
+    /// Name of the pod, and the start of the names of the node's `ConfigMap`s.
     pub(super) fn object_name(&self) -> String {
         format!("{}-{}", self.node.kind.to_lowercase(), self.node.name())
     }
