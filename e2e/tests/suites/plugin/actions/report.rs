@@ -73,7 +73,7 @@ fn report_has_the_facts_and_no_planted_secret() -> Result<()> {
         (own("events.json"), "PodCreated"),
         (own("validator-validator/status.json"), &subnet.hotkey("validator")?),
         (own("validator-validator/submissions.json"), "submissions"),
-        (own("validator-validator/sidecar.log"), "\"level\""),
+        (own("validator-validator/sidecar.log"), "INFO"),
     ] {
         ensure!(
             files.get(&path).is_some_and(|content| content.contains(words)),
