@@ -556,8 +556,8 @@ impl World {
     /// Everything that users can see, without times and without what depends on the past.
     fn snapshot(&self) -> BTreeMap<String, Value> {
         // Leases stay, because extrinsics of their hotkeys can still reach the chain. Which volumes there are, and which of them a
-        // node uses, depends on the hotkeys that it had.
-        let hidden = ["/events/", "/leases/", "/persistentvolumeclaims/"];
+        // node uses, depends on the hotkeys that it had. The record of the previous pod depends on its past, too.
+        let hidden = ["/events/", "/leases/", "/persistentvolumeclaims/", "-previous"];
         let mut names = BTreeMap::new();
         let objects = self.server.select(|path, object| {
             if let Some(uid) = object["metadata"]["uid"].as_str() {
