@@ -101,7 +101,8 @@ fn other_endpoint(kubectl: &Kubectl, network: &str) -> Option<String> {
             _ => None,
         })
         .collect();
-    let words = ["helm", "upgrade", release, "charts/mycelium", "--namespace", namespace, "--reuse-values", "--set", &value];
+    let words =
+        ["helm", "upgrade", release, "charts/mycelium", "--namespace", namespace, "--reuse-values", "--set", &value];
     Some(shell(words.into_iter().chain(cluster.iter().map(String::as_str))))
 }
 
