@@ -68,11 +68,12 @@ def build_release() -> None:
         EARLIER.mkdir(exist_ok=True)
         run("git", "archive", f"--output={EARLIER}.tar", RELEASE)
         run("tar", "--extract", f"--file={EARLIER}.tar", f"--directory={EARLIER}")
-    # The release has no profile that compiles fast. Its patch of a dependency was in `.cargo`, and now precedes ours.
+    # The release has no profile that compiles fast. Our `.cargo` replaces the one with its patch of a dependency.
     shutil.copytree(ROOT / ".cargo", EARLIER / ".cargo", dirs_exist_ok=True)
     manifest = run("git", "show", f"{RELEASE}:Cargo.toml")
-    profile = re.findall(r"\[patch\.crates-io\].*?(?=\[profile\.release\])", (ROOT / "Cargo.toml").read_text(), re.DOTALL)
-    (EARLIER / "Cargo.toml").write_text(manifest + profile[0])
+    sections = r"\[patch\.crates-io\].*?\n\n|\[profile\.dev\].*?(?=\[profile\.release\])"
+    ours = re.findall(sections, (ROOT / "Cargo.toml").read_text(), re.DOTALL)
+    (EARLIER / "Cargo.toml").write_text(manifest + "".join(ours))
     build = ["cargo", "build", "--workspace", "--bin=mycelium-operator", "--bin=mycelium-sidecar"]
     run("env", f"--chdir={EARLIER}", *build, "--target-dir=target")
     for name in ("mycelium-devchain", "wheels"):

@@ -15,6 +15,8 @@ pub(crate) const BLOCK_SECONDS: u64 = 12;
 /// A pod can start for this time without counting as failed. Images of subnets have gigabytes.
 const START: SignedDuration = SignedDuration::from_mins(15);
 
+/// Reason of a sidecar that has found another signer of its hotkey.
+pub(crate) const FOREIGN_SIGNER: &str = "ForeignSigner";
 /// The operator has written no status.
 pub(crate) const NO_STATUS: &str = "NoStatus";
 /// The operator reads the chain, but the sidecar does not.
@@ -99,12 +101,13 @@ pub(crate) fn of(node: &Node, now: Timestamp) -> Vec<Problem> {
         sidecar.filter(|sidecar| !sidecar.synced).map(|_| Problem::new(Failing, SIDECAR_NOT_SYNCED, not_synced)),
         ready.filter(is_passing).map(|ready| Problem { health: Warning, ..ready }),
         // A new sidecar waits for its Lease, so only `Ready` knows when the other reasons have lasted too long.
-        only(c::SIGNING, Failing, &["ForeignSigner"]),
+        only(c::SIGNING, Failing, &[FOREIGN_SIGNER]),
         unmet(c::WALLET_HOOK, Failing),
         sidecar.filter(|sidecar| sidecar.fee_unpaid).map(|_| Problem::new(Failing, FEE_UNPAID, fee_unpaid)),
         only(c::WEIGHTS_CURRENT, Failing, &[reason::COMMIT_LOST, reason::RUNTIME_UNSUPPORTED]),
         unmet(c::SIGNING, Warning),
-        unmet(c::WALLET_REQUESTS, Warning),
+        // `Signing` shows whether the second signer is still there.
+        unmet(c::WALLET_REQUESTS, Warning).filter(|refusal| !refusal.message.starts_with(FOREIGN_SIGNER)),
         only(c::WEIGHTS_CURRENT, Failing, &[reason::WEIGHTS_STALE]),
         only(c::WEIGHTS_CURRENT, Warning, &[reason::WEIGHTS_NEVER_SET]),
         late_weights(node, now),

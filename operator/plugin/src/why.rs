@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use jiff::Timestamp;
 use serde::Serialize;
-use sidecar_util::http::SubmissionBody;
+use sidecar_util::http::{SubmissionBody, SubmissionState};
 
 use self::evidence::Evidence;
 use crate::kubectl::Kubectl;
@@ -78,8 +78,9 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
         Health::Warning | Health::Suspended => 33,
         Health::Ok => 32,
     };
-    let newest_error =
-        answer.submissions.iter().rev().find_map(|one| one.detail.clone().or(one.reveal_problem.clone()));
+    let has_worked = |one: &&SubmissionBody| one.state == SubmissionState::Finalized && one.reveal_problem.is_none();
+    let mut since_success = answer.submissions.iter().rev().take_while(|one| !has_worked(one));
+    let newest_error = since_success.find_map(|one| one.detail.clone().or(one.reveal_problem.clone()));
     let others = answer.other_problems.iter().map(|problem| format!("{}: {}", problem.reason, problem.message));
     let sections = [
         ("Run", answer.fix.iter().cloned().collect()),

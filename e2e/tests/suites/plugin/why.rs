@@ -1,5 +1,7 @@
 //! `why` names each common fault of a program that knows nothing of Mycelium.
 
+mod long;
+
 use anyhow::{Result, ensure};
 use e2e::command;
 use e2e::wait::wait_until;
@@ -16,7 +18,6 @@ while True:
     print(chain.set_weights(wallet=wallet, netuid=7, uids=[1], weights=[1.0], version_key=5, max_attempts=1), flush=True)
     time.sleep(3)
 ";
-const SLEEP: &str = "import time; time.sleep(1e6)";
 
 fn python(image: &str, args: &[&str]) -> Value {
     let command = [&["python3"], args].concat();
@@ -86,45 +87,10 @@ fn faults_of_weights() -> Result<()> {
         command::run_with_input(&mut subnet.world.kubectl.command(&exec), file.as_bytes())
     })?;
     fault(&subnet, "validator", "ForeignSigner", "kubectl mycelium acknowledge validator/validator")?;
-    subnet.exec("validator-validator", "sidecar", &["mycelium-sidecar", "signer", "acknowledge"])?;
+    command::run(&mut mycelium(&subnet.world, subnet.name(), &["acknowledge", "validator"])?)?;
     until(&subnet, "validator", 0, "works")?;
 
     // The SDK encrypts its commits for the public beacon, so the development chain drops them.
     tx(&subnet, "sudo-set commit_reveal_weights_enabled true --netuid 7")?;
     fault(&subnet, "validator", "CommitLost", "kubectl mycelium restart validator/validator").map(drop)
-}
-
-#[test]
-#[ignore = "needs a cluster"]
-fn faults_of_neuron_pod_and_chain() -> Result<()> {
-    let limits = json!({ "tempo": 20, "activity_cutoff_factor_milli": 50_000 });
-    let (image, subnet) = (image("bittensor-10")?, Subnet::start_with("why-pods", &limits)?);
-    // The hook has two minutes to load, so this fault is checked late.
-    subnet.deploy("validator", python(&image, &["-S", "-c", SLEEP]))?;
-    subnet.deploy("miner", python(&image, &["-c", r"print('\x1b[2Jno GPU found'); exit(3)"]))?;
-    let mut sleeper = python(&image, &["-c", SLEEP]);
-    sleeper["wallet"] = Value::Null;
-    subnet.deploy("second", sleeper.clone())?;
-
-    let file = json!({ "secretSeed": format!("0x{}", hex::encode(subnet.seed("new")?)), "ss58Address": subnet.hotkey("new")? });
-    subnet.run(&["create", "secret", "generic", "new", &format!("--from-literal=hotkey={file}")])?;
-    subnet.deploy("new", sleeper)?;
-    fault(&subnet, "new", "NotRegistered", "btcli subnet register --netuid 7")?;
-
-    tx(&subnet, "sudo-set max_allowed_validators 1 --netuid 7")?;
-    let hotkey = subnet.hotkey("second")?;
-    fault(&subnet, "second", "NoValidatorPermit", &format!("--hotkey {hotkey}"))?;
-    tx(&subnet, &format!("remove-stake --netuid 7 --hotkey {hotkey} --amount 1900"))?;
-    fault(&subnet, "second", "BelowMinimumStake", "btcli stake add --netuid 7")?;
-
-    wait_until(PATIENCE, "the exit code", || {
-        let text = fault(&subnet, "miner", "PodFailing", "kubectl logs pod/miner-miner")?;
-        ensure!(text.contains("exit code 3") && text.contains(r"\u{1b}[2Jno GPU found"), "{text}");
-        Ok(())
-    })?;
-    fault(&subnet, "validator", "HookNotLoaded", "kubectl edit validator/validator")?;
-
-    subnet.run(&["delete", "pod/chain"])?;
-    fault(&subnet, "validator", "EndpointDown", &format!("kubectl edit network.mycelium.network {}", subnet.name()))
-        .map(drop)
 }

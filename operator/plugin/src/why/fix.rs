@@ -41,7 +41,7 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         (problems::FEE_UNPAID, _) => {
             format!("btcli wallet transfer --wallet-name WALLET --dest {}", evidence.payer().unwrap_or("ACCOUNT"))
         }
-        ("ForeignSigner", _) => with_flags(&["mycelium", "acknowledge", &name]),
+        (problems::FOREIGN_SIGNER, _) => with_flags(&["mycelium", "acknowledge", &name]),
         (reason::SUSPENDED, _) => {
             with_flags(&["patch", &name, "--type=merge", "--patch", r#"{"spec":{"suspend":false}}"#])
         }
