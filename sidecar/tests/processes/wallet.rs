@@ -120,7 +120,7 @@ fn bursts_of_a_busy_validator_are_not_refused() {
 #[test]
 fn no_route_signs_a_request_to_the_sidecar_of_another_subnet() {
     let chain = Devchain::start(&[(1, 5000)]);
-    let mut pod = start(&chain, &["--wallet-mode=sidecar"]);
+    let pod = start(&chain, &["--wallet-mode=sidecar"]);
     pod.until("signing", |status| status.signer.as_ref().is_some_and(|signer| signer.state == SignerState::Held));
     for (target, status) in [("/v1/chat", 200), ("/v1/weights", 403), ("/v1/weights/?a", 403)] {
         let request = json!({"scheme": "btauth/1", "method": "POST", "target": target, "receiver_hotkey": pod.hotkey});

@@ -114,8 +114,8 @@ impl Evidence {
         let status = self.pod.as_ref()?.status.as_ref()?;
         let containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
         containers.filter(|container| container.restart_count >= 2).find_map(|container| {
-            let mut states = container.state.iter().chain(&container.last_state);
-            let end = states.find_map(|state| state.terminated.as_ref())?;
+            let mut runs = container.state.iter().chain(&container.last_state);
+            let end = runs.find_map(|state| state.terminated.as_ref())?;
             let (started, finished) = (end.started_at.as_ref()?.0, end.finished_at.as_ref()?.0);
             let is_loop =
                 finished.duration_since(started) < CRASH_RECENT && now.duration_since(finished) < CRASH_RECENT;

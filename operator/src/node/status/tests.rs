@@ -297,8 +297,8 @@ fn a_failing_container_comes_before_its_old_weights() {
     observed.chain.metagraph = Some(Arc::new(stale));
     check(&status_of(&validator(|_| {}), &observed), c::READY, ("False", "WeightsStale"));
 
-    let state = json!({ "waiting": { "reason": "ImagePullBackOff" } });
-    observed.pod = Some(pod(json!({ "containerStatuses": [{ "name": "main", "state": state }] })));
+    let waiting = json!({ "waiting": { "reason": "ImagePullBackOff" } });
+    observed.pod = Some(pod(json!({ "containerStatuses": [{ "name": "main", "state": waiting }] })));
     check(&status_of(&validator(|_| {}), &observed), c::READY, ("False", "PodFailing"));
 }
 
