@@ -23,7 +23,8 @@ def run(tmp_path):
 
     def run(step, file, source, **variables):
         # nextest refuses settings for a test program that does not exist.
-        for name, text in {"src/lib.rs": "", "tests/hostile.rs": "", "tests/helm.rs": "", file: source}.items():
+        empty = ["src/lib.rs", "tests/dockerfile.rs", "tests/helm.rs", "tests/hostile.rs"]
+        for name, text in {**dict.fromkeys(empty, ""), file: source}.items():
             (tmp_path / name).parent.mkdir(exist_ok=True)
             (tmp_path / name).write_text(text)
         variables |= {"CARGO_TARGET_DIR": str(tmp_path / "target"), "MYCELIUM_SIDECAR": str(tmp_path / "sidecar")}
