@@ -1,7 +1,7 @@
 //! End-to-end tests of Mycelium. They use `kubectl`, as a user does, on the cluster that `make up` started.
 //!
 //! Most tests stop shared parts such as the chain or the leader. They therefore run one after the other, and each test
-//! restores the quickstart. The tests in `isolated` run at the same time.
+//! restores the quickstart. The tests in `isolated`, `plugin` and `wallet` run at the same time.
 
 mod chain;
 mod failover;
