@@ -246,7 +246,7 @@ pub fn how_to_use(kubeconfig: &Path, bin: &Path) -> String {
          export KUBECONFIG={kubeconfig} PATH={bin}:$PATH\n  \
          kubectl mycelium status -A                                all subnets in one table, the worst first\n  \
          kubectl mycelium why -n quickstart val-1                  why a validator or miner earns nothing\n  \
-         kubectl mycelium dashboard                                the fleet in your browser\n  \
+         kubectl mycelium dashboard -A                             the fleet in your browser\n  \
          kubectl mycelium import FILE                              resources from a Compose or pm2 file\n  \
          kubectl get networks                                      the chain, the group and its leader\n  \
          kubectl -n quickstart describe validator val-1            chain data and group role of a validator\n  \
