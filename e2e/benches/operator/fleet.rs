@@ -46,6 +46,23 @@ pub(crate) fn program(variable: &str) -> anyhow::Result<PathBuf> {
     path.with_context(|| format!("{variable} is not set: run `make bench`"))
 }
 
+/// Runs `measure` when the operator has made the pods and the status of this many validators.
+pub(crate) async fn with_validators<T>(
+    count: usize,
+    measure: impl FnOnce(&ApiServer) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let folder = tempfile::tempdir()?;
+    let chain = Chain::start(&program("MYCELIUM_DEVCHAIN")?, &genesis(folder.path(), NEURONS, 360)?, "12s")?;
+    let server = ApiServer::start()?;
+    let fleet = Fleet { client: server.client().await? };
+    fleet.install(&chain).await?;
+    let _operator = Operator::start(&server.kubeconfig(OPERATOR)?)?;
+    fleet.create((0..).step_by(VALIDATORS_EVERY).take(count)).await?;
+    fleet.wait_for_pods(count).await?;
+    server.wait_for_silence(OPERATOR, SILENCE, patience(count))?;
+    measure(&server)
+}
+
 pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
     let folder = tempfile::tempdir()?;
     let chain = Chain::start(&program("MYCELIUM_DEVCHAIN")?, &genesis(folder.path(), NEURONS, 360)?, "12s")?;
@@ -254,7 +271,7 @@ impl Fleet {
         self.put(kind, Some(&namespace(node)), &name(node), &spec).await
     }
 
-    async fn create(&self, nodes: std::ops::Range<usize>) -> anyhow::Result<()> {
+    async fn create(&self, nodes: impl Iterator<Item = usize>) -> anyhow::Result<()> {
         let create = |node| async move {
             self.create_secret(node).await?;
             self.create_node(node).await

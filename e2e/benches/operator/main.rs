@@ -1,10 +1,11 @@
 //! Measures the operator with thousands of validators and miners on a real API server. There are no kubelets, so the pods stay
-//! pending. `make bench` sets `MYCELIUM_DEVCHAIN`, `MYCELIUM_OPERATOR` and `MYCELIUM_SIDECAR`.
+//! pending. `make bench` sets `MYCELIUM_DEVCHAIN`, `MYCELIUM_OPERATOR`, `MYCELIUM_PLUGIN` and `MYCELIUM_SIDECAR`.
 //!
 //! `NODES_MAX=2000` leaves out the measurement with 10,000 nodes, which takes several minutes.
 
 mod api_server;
 mod fleet;
+mod plugin;
 mod sidecar;
 
 use std::process::ExitCode;
@@ -21,10 +22,14 @@ const NAMES: [&str; 6] = [
 ];
 
 fn main() -> ExitCode {
-    run(vec![Bench::new(&NAMES, || {
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        runtime.block_on(fleet::measure())
-    })])
+    run(vec![
+        Bench::new(&NAMES, || block_on(fleet::measure())),
+        Bench::new(&[plugin::STATUS], || block_on(plugin::measure())),
+    ])
+}
+
+fn block_on(measure: impl Future<Output = anyhow::Result<Vec<Measured>>>) -> anyhow::Result<Vec<Measured>> {
+    tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(measure)
 }
 
 fn below(name: &'static str, unit: &'static str, ours: f64, bar: f64) -> Measured {
