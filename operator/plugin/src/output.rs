@@ -3,6 +3,7 @@
 
 mod manifest;
 
+use std::borrow::Cow;
 use std::env;
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -89,6 +90,15 @@ pub(crate) fn duration(seconds: u64) -> String {
         10_800..172_800 => format!("{hours}h{}m", minutes % 60),
         _ => format!("{days}d{}h", hours % 24),
     }
+}
+
+/// A line for a shell, with quotes around the words that need them. `shlex` alone would also quote each `--flag=value`.
+pub(crate) fn shell<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
+    let is_plain =
+        |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./=:@".contains(c));
+    let quote =
+        |word: &'a str| if is_plain(word) { Cow::from(word) } else { shlex::try_quote(word).unwrap_or_default() };
+    words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use super::cache::{Cache, Reading};
 use super::plot::{Matrix, Neurons, Plot};
 use crate::kubectl::{Kubectl, List};
 use crate::node::Node;
+use crate::output::shell;
 use crate::summary::Summary;
 
 /// Less than the five seconds between two requests of a page, so that each of them gets a new list.
@@ -104,7 +105,7 @@ impl Cluster {
         let is_peer = |other: &&Node| other.is_validator() && other.spec["networkRef"] == node.spec["networkRef"];
         let peers = nodes.iter().filter(is_peer).filter_map(|peer| Some((peer.status.hotkey.as_ref()?, path(peer))));
         let why = [vec!["why".into(), node.reference()], source.kubectl.flags()].concat();
-        let why = shlex::try_join(why.iter().map(String::as_str)).unwrap_or_default();
+        let why = shell(why.iter().map(String::as_str));
         // The spec stays here: its variables can hold secrets.
         json!({
             "status": node.status,

@@ -13,6 +13,7 @@ use super::variables::Variable;
 use super::volumes::Volumes;
 use super::{Args, Context, chain, git, pod};
 use crate::kubectl::Kubectl;
+use crate::output::shell;
 
 const API_VERSION: &str = "mycelium.network/v1alpha1";
 const WALLETS: &str = "~/.bittensor/wallets";
@@ -92,7 +93,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
 
     let files = [(hotkey_secret, ("hotkey=", wallet.file))].into_iter().chain(volumes.files);
     let commands = files.map(|(secret, (key, path))| create_secret(kubectl, &secret, key, &path));
-    Ok(Output { objects, commands: commands.collect::<Result<_>>()? })
+    Ok(Output { objects, commands: commands.collect() })
 }
 
 fn netuid(program: &Service, args: &Args) -> Result<Option<u16>> {
@@ -175,16 +176,11 @@ fn axon(services: &mut [Service], role: Role) -> Result<Option<Value>> {
     Ok(port.map(|port| json!({ "exposure": if public.is_some() { "HostPort" } else { "ClusterIP" }, "port": port })))
 }
 
-fn create_secret(kubectl: &Kubectl, secret: &str, key: &str, path: &Path) -> Result<String> {
+fn create_secret(kubectl: &Kubectl, secret: &str, key: &str, path: &Path) -> String {
     let (home, path) = path.strip_prefix("~").map_or(("", path), |rest| ("\"$HOME\"/", rest));
-    let mut words = vec!["kubectl".to_owned()];
-    for flag in kubectl.flags() {
-        let (name, value) = flag.split_once('=').unwrap_or((&flag, ""));
-        words.push(format!("{name}={}", shlex::try_quote(value)?));
-    }
-    let path = path.to_string_lossy();
-    words.push(format!("create secret generic {secret} --from-file={key}{home}{}", shlex::try_quote(&path)?));
-    Ok(words.join(" "))
+    let kubectl = shell(["kubectl"].into_iter().chain(kubectl.flags().iter().map(String::as_str)));
+    let path = shell([&*path.to_string_lossy()]);
+    format!("{kubectl} create secret generic {secret} --from-file={key}{home}{path}")
 }
 
 /// Removes the fields that are null or empty lists.

@@ -1,7 +1,5 @@
 //! The command that fixes a problem. If no command can, the one that shows most about it.
 
-use std::borrow::Cow;
-
 use crds::v1alpha1::GROUP;
 use crds::v1alpha1::conditions::{self as c, reason};
 use jiff::Timestamp;
@@ -10,6 +8,7 @@ use serde_json::Value;
 use super::evidence::{Evidence, STATUS_OUTDATED};
 use crate::kubectl::Kubectl;
 use crate::node::Node;
+use crate::output::shell;
 use crate::problems::{self, Problem};
 
 /// A line for a shell. Words in capitals are for the user to fill in.
@@ -104,12 +103,4 @@ fn other_endpoint(kubectl: &Kubectl, network: &str) -> Option<String> {
     let words =
         ["helm", "upgrade", release, "charts/mycelium", "--namespace", namespace, "--reuse-values", "--set", &value];
     Some(shell(words.into_iter().chain(cluster.iter().map(String::as_str))))
-}
-
-/// Quotes the words that need it. `shlex` alone would also quote each `--flag=value`.
-fn shell<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
-    let is_plain = |word: &str| word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./=:@".contains(c));
-    let quote =
-        |word: &'a str| if is_plain(word) { Cow::from(word) } else { shlex::try_quote(word).unwrap_or_default() };
-    words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
 }
