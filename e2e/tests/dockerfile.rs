@@ -136,5 +136,7 @@ fn make_install_runs_the_first_validator_and_upgrades_it() -> Result<()> {
     let left = run("kubectl get crds,clusterroles,namespaces --output=name; helm list --all-namespaces")?;
     // The roles `mycelium:…` belong to the local cluster.
     ensure!(!left.replace("/mycelium:", "").contains("mycelium"), "{left}");
+    let claims = run("kubectl get pvc --all-namespaces --selector mycelium.network/node --output=name")?;
+    ensure!(claims.contains("/state-validator-my-validator"), "the validator's volume is not among {claims}");
     Ok(())
 }
