@@ -1,4 +1,4 @@
-//! What the commands print. Text from the chain, from logs and from resources passes through [`line`] or [`lines`], so that
+//! What the commands print. Text from the chain, from logs and from resources passes through [`line()`] or [`lines`], so that
 //! it cannot control the terminal.
 
 mod manifest;
