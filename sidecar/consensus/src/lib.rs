@@ -27,7 +27,6 @@ mod state;
 mod storage;
 mod types;
 
-#[cfg(feature = "test-util")]
 pub mod fake;
 
 pub use client::writer::{Group, Writer};

@@ -213,7 +213,6 @@ impl Consensus {
     }
 
     /// Whether the log is being written.
-    #[cfg(feature = "test-util")]
     pub(crate) fn is_flushing(&self) -> bool {
         self.inner.link().is_ok_and(|link| link.disk.log.is_flushing())
     }

@@ -34,7 +34,6 @@ mod plan;
 mod record;
 mod request;
 mod second_signer;
-#[cfg(feature = "test-util")]
 mod simulated_chain;
 mod submitter;
 mod timelock;
@@ -54,7 +53,6 @@ pub use open_request::OpenRequest;
 pub use record::AttemptRecord;
 pub use request::{AxonInfo, CommitmentField, Request, Weights, mechanism_index};
 pub use second_signer::Watched;
-#[cfg(feature = "test-util")]
 pub use simulated_chain::{Inclusion, Line, SimulatedChain, SimulatedClient};
 pub use submitter::{
     Gate, GateError, Intent, OpenGate, Probe, Step, SubmitConfig, Submitter, SubmitterHandle, SubnetCheck, Wait,

@@ -25,7 +25,6 @@ mod subnet_state;
 
 #[cfg(feature = "signing")]
 pub mod extrinsics;
-#[cfg(any(test, feature = "test-util"))]
 pub mod fake;
 pub mod keys;
 

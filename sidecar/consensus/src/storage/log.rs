@@ -93,7 +93,6 @@ struct State {
     work: Work,
     is_closed: bool,
     /// Whether the writer has taken work and not finished it.
-    #[cfg(feature = "test-util")]
     is_writing: bool,
     /// The first write error.
     error: Option<String>,
@@ -283,7 +282,6 @@ impl Log {
     }
 
     /// Whether the writer has work that it will finish.
-    #[cfg(feature = "test-util")]
     pub(crate) fn is_flushing(&self) -> bool {
         #[cfg(test)]
         if self.shared.hangs.load(Ordering::Relaxed) {

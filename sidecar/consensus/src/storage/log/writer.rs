@@ -50,10 +50,7 @@ impl Writer {
             }
             // Nobody waits for this.
             self.shared.check_space(&self.folder);
-            #[cfg(feature = "test-util")]
-            {
-                self.shared.state.lock().is_writing = false;
-            }
+            self.shared.state.lock().is_writing = false;
         }
         if let Some(next) = self.next.take() {
             // The next start must not create the same file at the same time.
@@ -77,10 +74,7 @@ impl Writer {
             }
             self.shared.wake.wait(&mut state);
         }
-        #[cfg(feature = "test-util")]
-        {
-            state.is_writing = true;
-        }
+        state.is_writing = true;
         let mut work = take(&mut state.work);
         let first = state.entries.first_key_value().and_then(|(_, slot)| slot.place.as_ref());
         work.first_file = first.map(|place| place.segment.number);
