@@ -37,3 +37,5 @@ mod weights;
 mod wire;
 
 use support::{free_address, pair, seed, until};
+mod hostile;
+mod http_hardening;

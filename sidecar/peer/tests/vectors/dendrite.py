@@ -2,7 +2,7 @@
 
     "$(e2e/conformance/run.py --python bittensor-10)" sidecar/peer/tests/vectors/dendrite.py
 
-`tests/vectors.rs` verifies them. The script uses no network.
+`tests/peer/vectors.rs` verifies them. The script uses no network.
 """
 
 import hashlib

@@ -1,7 +1,7 @@
 """Verifies the `btauth/1` requests of the crate with the server side of the Bittensor SDK.
 
 `.ci/test` runs this script in the environment of the SDK from `e2e/conformance`. The other direction is a test of the
-crate: `tests/vectors.rs` verifies `btauth.json`, which contains requests that the SDK has signed.
+crate: `tests/peer/vectors.rs` verifies `btauth.json`, which contains requests that the SDK has signed.
 """
 
 import base64

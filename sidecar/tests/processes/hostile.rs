@@ -3,20 +3,8 @@
 //! An attack lasts for a number of steps of its clients, so a slow machine makes it longer and not weaker.
 //!
 //! `MYCELIUM_DEVCHAIN` is the path of the development chain, as in the other tests with processes.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats helpers of integration tests as production code")]
 
-#[path = "../processes/chain.rs"]
-#[allow(dead_code, reason = "shared with the other tests")]
-mod chain;
-#[path = "../processes/pod.rs"]
-#[allow(dead_code, reason = "shared with the other tests")]
-mod pod;
-#[path = "../processes/rpc.rs"]
-#[allow(dead_code, reason = "shared with the other tests")]
-mod rpc;
 mod store;
-#[path = "../processes/support.rs"]
-mod support;
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
@@ -42,9 +30,9 @@ use tonic::Status;
 use tonic::client::Grpc;
 use tonic::transport::Endpoint;
 
-use chain::Devchain;
-use pod::{Pod, network, network_of_group};
-use support::{PATIENCE, free_address, pair, seed, until};
+use crate::chain::Devchain;
+use crate::pod::{Pod, network, network_of_group};
+use crate::support::{PATIENCE, free_address, pair, seed, until};
 
 /// Memory limit of the sidecar's container.
 const MEMORY_MB_MAX: u64 = 256;
@@ -414,7 +402,7 @@ async fn read_some(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> usize {
 }
 
 fn assert_memory_within_limit(pod: &Pod) {
-    let memory = support::memory_mb(pod.pid().unwrap());
+    let memory = crate::support::memory_mb(pod.pid().unwrap());
     assert!(memory < MEMORY_MB_MAX, "{memory} MB");
 }
 

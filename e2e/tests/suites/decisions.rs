@@ -3,7 +3,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a failed helper fails the test")]
 
-#[path = "decisions/install.rs"]
 mod install;
 
 use std::{

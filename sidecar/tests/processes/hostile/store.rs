@@ -23,10 +23,10 @@ use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
+use super::{KillOnDrop, has_leader};
 use crate::chain::Devchain;
 use crate::pod::{Pod, network_of_group};
 use crate::support::{PATIENCE, pair, seed, until};
-use crate::{KillOnDrop, has_leader};
 
 /// Two validators that own the store, and a miner that is connected to them.
 struct Store {

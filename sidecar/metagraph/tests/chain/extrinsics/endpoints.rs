@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
-use crate::lab::{Lab, alice, intent, set_weights, submit};
+use super::lab::{Lab, alice, intent, set_weights, submit};
 
 /// A proxy that replaces a text in the responses of the chain by another one of the same length.
 async fn rewriting(lab: &Lab, from: &str, to: &str) -> Endpoint {

@@ -8,8 +8,8 @@ use sidecar_store::keyspace::{Keyspace, Operation, Put};
 use sidecar_store::{Command, Maintenance, ReplicatedState, RestorePart};
 use sidecar_util::MemberId;
 
-const LOG: &[u8] = include_bytes!("samples/log-2.bin");
-const SNAPSHOT: &[u8] = include_bytes!("samples/snapshot-2.bin");
+const LOG: &[u8] = include_bytes!("../samples/log-2.bin");
+const SNAPSHOT: &[u8] = include_bytes!("../samples/snapshot-2.bin");
 
 /// Each command of version 2, and a write of a replica.
 fn log() -> Vec<Command> {

@@ -10,7 +10,7 @@ use sidecar_metagraph::extrinsics::{
 };
 use sidecar_metagraph::keys::HotkeyPair;
 
-use crate::lab::{ED25519_SEED, Lab, NETUID, WATCHED, alice, charlie, commit, set_weights, submit};
+use super::lab::{ED25519_SEED, Lab, NETUID, WATCHED, alice, charlie, commit, set_weights, submit};
 
 /// A proxy type that every version of the chain has, and that allows weights.
 const PROXY_TYPE: &str = "NonFungible";

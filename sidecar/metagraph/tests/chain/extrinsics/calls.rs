@@ -8,7 +8,7 @@ use sidecar_util::AxonProtocol;
 use sidecar_util::http::SubmissionState;
 use subxt::dynamic::Value;
 
-use crate::lab::{Lab, NETUID, account, alice, intent, set_weights, submit};
+use super::lab::{Lab, NETUID, account, alice, intent, set_weights, submit};
 
 fn scores(mecid: Option<u8>) -> Request {
     Request::Weights(Weights::from_scores(NETUID, mecid, &[1, 2], &[0.5, 1.0], 0).unwrap())

@@ -9,7 +9,7 @@ use sidecar_metagraph::{At, ChainConnection, Querier, Reads};
 use sidecar_util::chain::Channel;
 use sidecar_util::{EpochConsensus, NetUid, Uid};
 
-use crate::chain::{Chain, NETUID, large_genesis, until};
+use super::chain::{Chain, NETUID, large_genesis, until};
 
 /// The public development key `//Alice`.
 const ALICE: &[u8] = br#"{"secretSeed": "0xe5be9a5092b81bca64be81d212e7f2f9eba183bb7a90954f7b76361f6edb5c0a"}"#;

@@ -16,7 +16,7 @@ use sidecar_util::NetUid;
 use sidecar_util::http::SubmissionState;
 use subxt::dynamic::Value;
 
-use crate::lab::{Admin, Lab, NETUID, PATIENCE, WATCHED, alice, charlie, commit, intent, set_weights, submit};
+use super::lab::{Admin, Lab, NETUID, PATIENCE, WATCHED, alice, charlie, commit, intent, set_weights, submit};
 
 const WEIGHTS_SET: (&str, &str) = ("SubtensorModule", "WeightsSet");
 const COMMITMENT: (&str, &str) = ("Commitments", "Commitment");

@@ -1,13 +1,11 @@
 //! A release as its users see it: `mycelium-cluster release` publishes to a registry, and the commands of docs/install.md and
 //! README.md install it on an empty cluster. The test starts a cluster and removes it again.
 
-mod reader;
-
 use std::{fs, path::Path};
 
+use super::reader::{PATIENCE, World};
 use anyhow::{Context as _, Result, ensure};
 use e2e::{kubectl::Kubectl, wait::wait_until};
-use reader::{PATIENCE, World};
 use serde_json::Value;
 
 impl World {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::json;
 use sidecar_metagraph::extrinsics::{OpenGate, Probe, Step, SubmitConfig, SubmitError, Submitter};
 
-use crate::lab::{Lab, alice, intent, set_weights, submit};
+use super::lab::{Lab, alice, intent, set_weights, submit};
 
 /// Ends the submitter after this step.
 struct KillAfter(Step);

@@ -2,11 +2,6 @@
 //! and its memory use must not grow.
 //!
 //! The sidecars here have no chain, because the tests cover only the HTTP layer in front of all endpoints.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats helpers of integration tests as production code")]
-
-#[path = "processes/support.rs"]
-#[allow(dead_code, reason = "shared with the other tests")]
-mod support;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::{Child, Command, Stdio};
@@ -19,7 +14,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use support::{PATIENCE, free_address};
+use crate::support::{PATIENCE, free_address};
 
 /// Maximum time for a request head, as in the sidecar.
 const HEAD_DEADLINE: Duration = Duration::from_secs(10);
@@ -84,7 +79,7 @@ impl Sidecar {
     }
 
     fn memory_mb(&self) -> u64 {
-        support::memory_mb(self.process.id())
+        crate::support::memory_mb(self.process.id())
     }
 
     /// Sends bytes on a new connection, and returns everything that the sidecar sends until it closes the connection.

@@ -4,16 +4,10 @@
 //! `MYCELIUM_DEVCHAIN` names the program. By default, the tests use the one that cargo has built next to them.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats test helpers as production code")]
 
-#[path = "extrinsics/lab.rs"]
 mod lab;
 
-#[path = "extrinsics/authority.rs"]
 mod authority;
-#[path = "extrinsics/calls.rs"]
 mod calls;
-#[path = "extrinsics/endpoints.rs"]
 mod endpoints;
-#[path = "extrinsics/faults.rs"]
 mod faults;
-#[path = "extrinsics/restart.rs"]
 mod restart;

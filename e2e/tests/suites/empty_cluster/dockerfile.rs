@@ -3,8 +3,6 @@
 //! The base images are stand-ins (`dockerfile/stand-ins.sh`), and the build starts from the compiled code of `make build` and
 //! `make package`. So the tests do not cover the images of Docker Hub, an empty cache, or another processor.
 
-mod reader;
-
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -12,9 +10,9 @@ use std::{
     time::SystemTime,
 };
 
+use super::reader::{PATIENCE, World};
 use anyhow::{Context as _, Result, ensure};
 use e2e::{command, kubectl::Kubectl, layout::Layout, packages, wait::wait_until};
-use reader::{PATIENCE, World};
 use tempfile::TempDir;
 
 const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");

@@ -11,7 +11,7 @@ use sidecar_util::chain::HyperparamValue;
 use sidecar_util::{Alpha, Hotkey, Tao, Uid};
 use subxt_signer::sr25519::dev;
 
-use crate::chain::{Chain, NETUID, PATIENCE, genesis, poll, synced, until};
+use super::chain::{Chain, NETUID, PATIENCE, genesis, poll, synced, until};
 
 fn account(pair: &subxt_signer::sr25519::Keypair) -> [u8; 32] {
     pair.public_key().0
@@ -162,7 +162,7 @@ async fn prune_deleted_state_is_read_from_an_archive() {
 
     // A node without the state of final blocks is reported, and can be used again later.
     chain.fault(&json!({"kind": "prune", "keep": 1}));
-    let view = crate::chain::reason(&querier, "RequestRefused").await;
+    let view = super::chain::reason(&querier, "RequestRefused").await;
     assert!(view.problem.as_ref().unwrap().to_string().contains("archive"), "{:?}", view.problem);
     chain.lift();
     synced(&querier).await;

@@ -1,4 +1,4 @@
-//! `make install` with a fake builder and a fake cluster. The real Helm renders the chart. `tests/dockerfile.rs` has no fakes.
+//! `make install` with a fake builder and a fake cluster. The real Helm renders the chart. `empty_cluster/dockerfile.rs` has no fakes.
 
 use std::fs;
 

@@ -1,0 +1,4 @@
+//! Tests of the generated CRDs.
+
+mod deprecated;
+mod generated;

@@ -1,0 +1,6 @@
+//! Tests of the installation. Each starts an empty cluster, and removes it again.
+
+mod dockerfile;
+mod helm;
+mod reader;
+mod release;

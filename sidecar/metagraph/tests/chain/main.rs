@@ -1,0 +1,5 @@
+//! Tests against the development chain.
+
+mod devchain;
+mod extrinsics;
+mod faults;

@@ -1,0 +1,5 @@
+//! Properties, fuzz targets, and test vectors of other libraries.
+
+mod fuzz;
+mod properties;
+mod vectors;
