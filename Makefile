@@ -69,8 +69,6 @@ preflight-tests:
 BUILD := cargo build --profile $(PROFILE) --workspace
 # With `--zig`, maturin finds Zig through the Python in PATH.
 MATURIN = PATH=$(VENV)/bin:$$PATH maturin build --quiet --manifest-path
-# A wheel for this machine and its images.
-PACKAGE = $(MATURIN) python/Cargo.toml --profile $(PROFILE) --compatibility linux --out $(BIN)/wheels
 # Panic messages contain the paths of dependencies, and the same commit should give the same program on every machine.
 REPRODUCIBLE := RUSTFLAGS=--remap-path-prefix=$(or $(CARGO_HOME),$(HOME)/.cargo)=/cargo
 # A wheel for users: on Linux, Zig links it for glibc 2.17 and newer.
@@ -84,9 +82,19 @@ build: ## Build the programs
 build-tools:
 	@$(BUILD) --bin kubectl-mycelium --bin mycelium-cluster
 
+# `maturin build` selects the features of one crate, and would compile 200 dependencies again. So maturin only writes the metadata.
 .PHONY: package
 package: $(VENV)/.build ## Build the Python package for this machine
-	@$(PACKAGE)
+ifeq ($(shell uname),Linux)
+	@$(BUILD) --lib
+	@rm -rf $(BIN)/package && mkdir -p $(BIN)/package $(BIN)/wheels
+	@tar -c -C python/python --exclude=__pycache__ mycelium | tar -x -C $(BIN)/package
+	@strip -o $(BIN)/package/mycelium/_native.abi3.so $(BIN)/lib_native.so
+	@cd python && $(VENV)/bin/maturin pep517 write-dist-info --compatibility linux --metadata-directory $(BIN)/package >/dev/null
+	@SOURCE_DATE_EPOCH=0 $(VENV)/bin/wheel pack --dest-dir $(BIN)/wheels $(BIN)/package
+else
+	@$(MATURIN) python/Cargo.toml --profile $(PROFILE) --out $(BIN)/wheels
+endif
 
 .PHONY: wheel
 wheel: $(VENV)/.build ## Build the wheels of the Python package and of the development chain for users, in target/wheels
@@ -177,7 +185,7 @@ PYTHONS := $(addprefix python/,3.10 3.11 3.12 3.13 3.14) python-freethreading/3.
 
 .PHONY: python-versions
 python-versions: build package $(PYTHONS:%=$(TOOLS)/%/bin/python) ## Run the tests of the Python package on Python 3.10 to 3.14 (PYTHONS=python/3.10, QUICK=1)
-	@$(if $(findstring freethreading,$(PYTHONS)),$(PACKAGE) --interpreter $(FREE_THREADED),true)
+	@$(if $(findstring freethreading,$(PYTHONS)),$(MATURIN) python/Cargo.toml --profile $(PROFILE) --compatibility linux --out $(BIN)/wheels --interpreter $(FREE_THREADED),true)
 	@QUICK=$(QUICK) .ci/test pythons $(PYTHONS:%=$(TOOLS)/%/bin/python)
 
 UV := $(TOOLS)/uv/0.12.21/bin/uv
@@ -232,12 +240,10 @@ check: $(DENY) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks: form
 	@cd e2e/subnet && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
 	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict hook.py fleet.py
 
-# Clippy and rustdoc check the code as it is released. They do not optimise, and do not wait for the lock of a build.
+# In the dev profile, Clippy and rustdoc share the macros and build scripts of the tests.
 .PHONY: lint
 lint: ## Run clippy; warnings are errors
-	@cargo clippy --release --workspace --all-targets -- -D warnings
-	@# Alone, the operator gets only the features that it names itself.
-	@cargo check --quiet --release -p operator
+	@cargo clippy --workspace --all-targets -- -D warnings
 
 # C code of dependencies needs a compiler for the target, and Zig is one.
 ZIG_CC := $(VENV)/bin/maturin zig cc -- -target aarch64-macos
@@ -252,7 +258,7 @@ check-macos: $(VENV)/.build ## Check that the Python package, the development ch
 docs: $(MDBOOK) ## Build the documentation: docs/ into target/book, and that of the code; broken links are errors
 	@$(MDBOOK) build --dest-dir $(CURDIR)/target/book docs
 	@# A link to a private item is not broken, because private items are documented too.
-	@RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" cargo doc --release --keep-going --workspace --no-deps --document-private-items
+	@RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" cargo doc --keep-going --workspace --no-deps --document-private-items
 
 .PHONY: verify
 verify: check lint docs ## Run everything that changes no file of the checkout and needs no cluster, apart from tests
