@@ -47,6 +47,7 @@ DEVCHAIN = Path(os.environ.get("MYCELIUM_DEVCHAIN", TARGET / "release" / "myceli
 SIDECAR = Path(os.environ.get("MYCELIUM_SIDECAR", DEVCHAIN.parent / "mycelium-sidecar"))
 REPORT = TARGET / "conformance" / "report.json"
 GATEWAY_REPORT = REPORT.with_name("report-gateway.json")
+BEACON = ROOT / "e2e" / "beacon.py"
 README = ROOT / "e2e" / "devchain" / "README.md"
 # The table is between these lines of the README.
 README_MARKS = ("<!-- conformance: written by `run.py --readme` -->\n", "<!-- conformance: end -->\n")
@@ -230,7 +231,11 @@ def print_python(stem: str, base: str | None) -> int:
     if not requirements(stem).exists():
         print(f"unknown environment `{stem}`", file=sys.stderr)
         return 1
-    print(python_environment(stem, base) / "bin" / "python")
+    try:
+        print(python_environment(stem, base) / "bin" / "python")
+    except RunError as error:
+        print(error, file=sys.stderr)
+        return 1
     return 0
 
 
@@ -256,7 +261,7 @@ def requirements(stem: str) -> Path:
 def python_environment(stem: str, base: str | None = None) -> Path:
     """Returns the directory of a virtual environment, and creates it if needed. `base` is its interpreter."""
     base = base or interpreter()
-    return made(stem, [requirements(stem)], f"{base} {platform.machine()}", partial(make_venv, base=base))
+    return made(stem, [requirements(stem), BEACON], f"{base} {platform.machine()}", partial(make_venv, base=base))
 
 
 @cache
@@ -268,6 +273,9 @@ def interpreter() -> str:
         found = shutil.which(f"python{version[0]}.{version[1]}")
         if found:
             return str(Path(found).resolve())
+    if sys.version_info[:2] > PYTHONS[0]:
+        # Bittensor 10 and 11 have wheels for a newer Python too. For other clients, pip names what is missing.
+        return str(Path(sys.executable).resolve())
     wanted = ", ".join(f"{major}.{minor}" for major, minor in PYTHONS)
     raise RunError(f"Python {platform.python_version()} is not supported: install Python {wanted}")
 
@@ -292,12 +300,13 @@ def made(name: str, sources: list[Path], tool: str, make: Maker) -> Path:
 
 
 def make_venv(folder: Path, sources: list[Path], base: str | None = None) -> None:
-    """Creates a virtual environment with exactly the pinned packages."""
+    """Creates a virtual environment with exactly the pinned packages, which encrypt for the development chain."""
     command([base or interpreter(), "-m", "venv", str(folder)], "make a virtual environment")
     pip = [str(folder / "bin" / "python"), "-m", "pip", "--disable-pip-version-check", "--quiet"]
     # Installs only pinned packages. `pip check` then reports missing ones.
     command([*pip, "install", "--no-deps", "-r", str(sources[0])], f"install {sources[0].name}")
     command([*pip, "check"], f"complete {sources[0].name}")
+    command([sys.executable, str(BEACON), str(folder)], "replace the key of the beacon")
 
 
 def make_npm(folder: Path, sources: list[Path]) -> None:

@@ -102,7 +102,7 @@ impl Files {
 
     /// Adds the content of a directory of this machine at `prefix`, without the bytecode of Python.
     pub(crate) fn add_tree(&mut self, folder: &Path, prefix: &str) -> Result<()> {
-        self.add_tree_except(folder, prefix, &["__pycache__"])
+        self.add_tree_except(folder, prefix, &["__pycache__", ".mypy_cache", ".pytest_cache", ".ruff_cache"])
     }
 
     /// Adds the whole content of a directory of this machine at `prefix`.

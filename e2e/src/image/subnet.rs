@@ -1,6 +1,6 @@
 //! Images that stand for those of a subnet's owner. They contain the programs of `e2e/subnet`, and nothing of Mycelium.
 //!
-//! They are large, so they are created only on request, and are no part of a release.
+//! Their SDK encrypts commits for the development chain, so they are no part of a release.
 
 use std::{fs, path::Path, process::Command};
 
@@ -72,9 +72,12 @@ impl SubnetImage {
         let system = self.cached(layout, "debian", format!("{} {debian:?}", bases.base.digest), |scratch| {
             base::files_of(step, &debian, scratch)
         })?;
-        let libraries = self.cached(layout, "pip", [bases.python_version.as_bytes(), &pins].concat(), |scratch| {
+        let beacon = workspace.root.join("e2e/beacon.py");
+        let script = fs::read(&beacon).with_context(|| format!("cannot read `{}`", beacon.display()))?;
+        let key = [bases.python_version.as_bytes(), &pins, &script].concat();
+        let libraries = self.cached(layout, "pip", key, |scratch| {
             step.say(format!("installing bittensor {version}"));
-            self.pip(&requirements, scratch)
+            self.pip(&requirements, &beacon, scratch)
         })?;
         let mut programs = Files::default();
         programs.add_tree(&workspace.root.join("e2e/subnet"), PROGRAMS)?;
@@ -109,7 +112,7 @@ impl SubnetImage {
     }
 
     /// Installs the requirements, or downloads them for a later installation in a pod.
-    fn pip(self, requirements: &Path, scratch: &Path) -> Result<Files> {
+    fn pip(self, requirements: &Path, beacon: &Path, scratch: &Path) -> Result<Files> {
         // The image has the Python of this machine's Debian. It decides which pins apply, and which bytecode is valid.
         let python = packages::find("/usr/bin/python3").context("Debian's Python is missing: run `make up` first")?;
         let (action, destination) = match self {
@@ -122,6 +125,7 @@ impl SubnetImage {
         // With this variable, bytecode stays valid although the files of a layer lose their times.
         command::run(pip.arg(requirements).env("SOURCE_DATE_EPOCH", "0"))
             .with_context(|| format!("cannot get the packages of `{}`", requirements.display()))?;
+        command::run(Command::new("python3").arg(beacon).arg(scratch))?;
         let mut files = Files::default();
         files.add_tree_with_bytecode(scratch, destination)?;
         Ok(files)

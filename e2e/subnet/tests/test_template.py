@@ -11,6 +11,7 @@ from world import (
     SIDECAR,
     SUBNET,
     VALIDATOR_IP,
+    WEIGHTS,
     Node,
     Process,
     World,
@@ -72,7 +73,7 @@ def test_subnet_runs_without_keys(make_world: Callable[..., World], environment:
         assert world.chain.weights()[0] == {1: 65535}
     else:
         assert world.committed_weights()
-        assert not world.chain.weights().get(0)
+        assert not world.stored(WEIGHTS, world.chain.neurons()[0].last_update).strip(b"\0")
     sdk, _, version = environment.partition("@")
     assert validator.libraries()["bittensor"].startswith(SDKS[sdk])
     assert validator.wallet()["python"].startswith(version or "3.")

@@ -36,6 +36,7 @@ BLOCK_TIME = "500ms"
 MINER_IP, VALIDATOR_IP = "127.1.2.3", "127.1.2.4"
 # Prefixes of the chain's storage keys: the hashes of pallet and item.
 TIMELOCKED_WEIGHTS = "0x658faa385070e074c85bf6b568cf0555119e1c428ff5c7c6dac4c888a10d1443"
+WEIGHTS = "0x658faa385070e074c85bf6b568cf0555a1e7036061f484bc3048a64b64e35ec4"
 COMMITMENTS = "0xca407206ec1ab726b2636c4b145ac287419a60ae8b01e6dcaebd7317e43c69bf"
 
 _ADDRESSES = {
@@ -301,7 +302,7 @@ class World:
         return b"".join(bytes.fromhex(self.chain.rpc("state_getStorage", key, at)[2:]) for key in keys)
 
     def committed_weights(self) -> bytes:
-        """The time-locked commits at the validator's last update. The chain drops those of an SDK soon."""
+        """The time-locked commits at the validator's last update."""
         return self.stored(TIMELOCKED_WEIGHTS, self.chain.neurons()[0].last_update)
 
     def extrinsics(self, key: Key) -> int:

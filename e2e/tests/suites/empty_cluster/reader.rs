@@ -105,10 +105,7 @@ impl World {
     }
 
     fn serve_chain(&self) -> Result<()> {
-        // The development chain cannot reveal the commits of the SDK.
-        let quickstart = fs::read_to_string(self.checkout.join("e2e/quickstart.genesis.json"))?;
-        let genesis = self.layout.logs().join("genesis.json");
-        fs::write(&genesis, quickstart.replace(r#""commit_reveal": true"#, r#""commit_reveal": false"#))?;
+        let genesis = self.checkout.join("e2e/quickstart.genesis.json");
         let program = program("mycelium-devchain")?;
         let chain = self.daemon("chain", program).flag("listen", format!("{}:9944", self.gateway));
         // The weights of the genesis count for 555 blocks, and the validator must become Ready in that time.

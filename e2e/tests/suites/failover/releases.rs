@@ -16,26 +16,8 @@ use crate::world::SYSTEM;
 
 /// Six epochs. A pod is proven when the chain has revealed its commit.
 const EPOCHS: Duration = Duration::from_mins(12);
-/// Storage key of `Drand.BeaconConfig`. The value starts with the length of the public key, in two bytes.
-const BEACON_CONFIG: &str = "0xa285cdb66e8b8524ea70b1693c7b1e0508194cd5e83170f4eb38043b5770aa61";
-
-/// Runs the validator of the SDK. The SDK has quicknet's key built in, so this first replaces it with that of the development chain.
-const WORKS: &str = "
-import importlib.util, os, pathlib, re
-library = pathlib.Path(importlib.util.find_spec('bittensor_core').origin).with_name('bittensor_core.abi3.so')
-library.write_bytes(re.sub(rb'83cf0f2896[0-9a-f]{182}', b'BEACON', library.read_bytes()))
-os.execvp('python3', ['python3', 'validator.py', '--interval=75'])
-";
-
-fn beacon_key(fleet: &Fleet) -> Result<String> {
-    let request = json!({ "jsonrpc": "2.0", "id": 1, "method": "state_getStorage", "params": [BEACON_CONFIG] });
-    let url = fleet.endpoint().replace("ws://", "http://");
-    fleet.until("the key of the beacon", || {
-        let curl = ["--silent", "--noproxy", "*", "--json", &request.to_string(), &url];
-        let response: Value = serde_json::from_str(&command::run(Command::new("curl").args(curl))?)?;
-        Ok(text(&response["result"]).get(6..198).with_context(|| response.to_string())?.to_owned())
-    })
-}
+/// Runs the validator of the SDK.
+const WORKS: &str = "import os; os.execvp('python3', ['python3', 'validator.py', '--interval=75'])";
 
 /// Sets `caBundle.name` of the chart.
 fn trust(config_map: &str) -> Result<()> {
@@ -77,9 +59,8 @@ impl Observed {
 }
 
 fn follow(fleet: &Fleet, registry: &Registry) -> Result<()> {
-    let works = WORKS.replace("BEACON", &beacon_key(fleet)?);
     let releases = [
-        ("a", format!("{works}# 1.1"), None),
+        ("a", format!("{WORKS}# 1.1"), None),
         ("b", "raise SystemExit('this release is broken')".to_owned(), Some("`validator`")),
         ("c", "import signal; signal.pause()".to_owned(), Some("no weights")),
     ];
@@ -87,7 +68,7 @@ fn follow(fleet: &Fleet, registry: &Registry) -> Result<()> {
     let mut firsts = Vec::new();
     for (name, ..) in &releases {
         let repository = registry.repository(name, &fleet.image)?;
-        let digest = repository.release("1.0.0", &works)?;
+        let digest = repository.release("1.0.0", WORKS)?;
         let program = json!({ "name": PROGRAM, "image": format!("{}:1.0.0", repository.name) });
         let pod = json!({ "containers": [program], "imagePullSecrets": [{ "name": "login" }] });
         let updates = json!({ "versions": "^1", "intervalSeconds": 10 });

@@ -90,7 +90,7 @@ fn faults_of_weights() -> Result<()> {
     command::run(&mut mycelium(&subnet.world, subnet.name(), &["acknowledge", "validator"])?)?;
     until(&subnet, "validator", 0, "works")?;
 
-    // The SDK encrypts its commits for the public beacon, so the development chain drops them.
+    // This SDK assumes blocks of 12 seconds. On a faster chain, the beacon round of its commit comes too late.
     tx(&subnet, "sudo-set commit_reveal_weights_enabled true --netuid 7")?;
     fault(&subnet, "validator", "CommitLost", "kubectl mycelium restart validator/validator").map(drop)
 }
