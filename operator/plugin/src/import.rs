@@ -1,13 +1,14 @@
 //! `kubectl mycelium import`: turns a Compose file or a pm2 app into resources, without a cluster.
 //!
 //! `compose` and `pm2` read their formats into services. `selection` finds the program among them, `settings` reads netuid and wallet
-//! from it, and `resources` builds the objects. All services share the node's pod, so that many subnets can each have a host `redis`
-//! in one namespace.
+//! from it, `guard` looks for keys, and `resources` builds the objects. All services share the node's pod, so that many subnets can each
+//! have a host `redis` in one namespace.
 
 mod chain;
 mod compose;
 mod flags;
 mod git;
+mod guard;
 mod javascript;
 mod order;
 mod pm2;
@@ -28,9 +29,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, io};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use serde_json::json;
 
+use self::guard::Guard;
 use self::selection::Role;
 use self::service::Service;
 use self::source::{Place, Report};
@@ -103,6 +105,13 @@ pub(crate) struct Args {
     /// Keep `privileged`, the Docker socket and the like. The program can then read all hotkeys on its Kubernetes node.
     #[arg(long)]
     allow_host_access: bool,
+    /// Give the program the hotkey's secret: set `wallet.mode: Mounted`, and keep the variables and files that have it. NAME confirms
+    /// that the key in this variable or file is the hotkey, if its name does not show that.
+    #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
+    mount_hotkey: Option<Vec<String>>,
+    /// Keep a variable or file that import mistakes for the key of a wallet.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    not_a_key: Vec<String>,
     /// Output format.
     #[arg(short, long, value_name = "FORMAT", default_value = "yaml")]
     output: Format,
@@ -126,11 +135,29 @@ struct Context<'a> {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
+    let mut guard = Guard::new(args);
+    convert(kubectl, args, &mut guard).map_err(|error| {
+        let message = format!("{error:#}");
+        let redacted = guard.redact(&message);
+        if redacted == message { error } else { anyhow!(redacted) }
+    })
+}
+
+fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode> {
     let (text, start) = input(&args.input)?;
     let mut context = Context { args, variables: Variables::default(), report: Report::default() };
     context.read_variables(&start)?;
-    let services = context.services(&text, &start)?;
+    let services = context.services(&text, &start);
+    // A script adds variables, and its error may quote them.
+    guard.remember(&context.variables.known);
+    let services = services?;
+    for service in &services {
+        guard.remember(&service.environment);
+    }
     let mut selection = selection::select(services, &start, &mut context)?;
+    for (index, service) in selection.services.iter_mut().enumerate() {
+        guard.check(service, index < selection.programs)?;
+    }
     let output = resources::build(&mut selection, kubectl, &mut context)?;
 
     let of_services = selection.services.into_iter().flat_map(|service| service.report.warnings);
@@ -138,7 +165,8 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     for (file, line, message) in
         warnings.map(|(place, message)| (place.file, place.line, message)).collect::<BTreeSet<_>>()
     {
-        output::note(&output::line(&format!("warning: {}:{line}: {message}", file.display())));
+        let warning = guard.redact(&format!("{}:{line}: {message}", file.display()));
+        output::note(&output::line(&format!("warning: {warning}")));
     }
     output::note("Stop the old program. Create these Secrets, unless they exist, and apply the output:");
     for command in &output.commands {
@@ -183,7 +211,7 @@ impl Context<'_> {
         let mut of_files = Environment::new();
         let default = Some(start.resolve(".env")).filter(|path| self.args.env_file.is_empty() && path.is_file());
         for path in self.args.env_file.iter().chain(&default) {
-            self.variables.read(path, &mut of_files, &mut self.report)?;
+            self.variables.read(path, &mut of_files)?;
         }
         of_files.append(&mut self.variables.known);
         self.variables.known = of_files;

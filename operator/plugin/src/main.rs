@@ -4,6 +4,7 @@ mod actions;
 mod complete;
 mod dashboard;
 mod import;
+mod keys;
 mod kubectl;
 mod node;
 mod output;

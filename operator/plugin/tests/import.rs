@@ -6,6 +6,8 @@
 mod bad_input;
 #[path = "import/compose.rs"]
 mod compose;
+#[path = "import/keys.rs"]
+mod keys;
 #[path = "import/pm2.rs"]
 mod pm2;
 #[path = "import/variables.rs"]
@@ -20,6 +22,14 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/import/samples");
+/// The public development phrase of Substrate.
+const PHRASE: &str = "bottom drive obey lake curtain smoke basket hold race lonely fit walk";
+const SEED: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+
+/// The secrets of all tests contain one of these words.
+fn has_secret(text: &str) -> bool {
+    ["hidden", "curtain", SEED].iter().any(|word| text.contains(word))
+}
 
 /// A directory in which the plugin runs.
 struct Project(TempDir);
@@ -68,8 +78,7 @@ impl Project {
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         let output = child.wait_with_output().unwrap();
         let notes = String::from_utf8(output.stderr).unwrap();
-        // The secrets of all tests contain this word.
-        assert!(!notes.contains("hidden") && !notes.contains('\x1b'), "{notes}");
+        assert!(!has_secret(&notes) && !notes.contains('\x1b'), "{notes}");
         if output.status.success() {
             return (Some(serde_json::from_slice(&output.stdout).unwrap()), notes);
         }
@@ -81,7 +90,7 @@ impl Project {
         let (list, notes) = self.run(args, "");
         let objects = list.unwrap_or_else(|| panic!("{notes}"))["items"].as_array().unwrap().clone();
         for object in objects.iter().filter(|object| object["kind"] != "Secret") {
-            assert!(!object.to_string().contains("hidden"), "{object}");
+            assert!(!has_secret(&object.to_string()), "{object}");
         }
         Imported { objects, notes }
     }

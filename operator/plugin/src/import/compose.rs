@@ -161,7 +161,7 @@ impl Reader<'_, '_> {
         self.only(node, "env_file", &["path", "required"]);
         let path = self.path(node.get("path").unwrap_or(node))?;
         if source::on_disk(&path).exists() {
-            let read = self.context.variables.read(&path, &mut self.from_files, &mut self.service.report);
+            let read = self.context.variables.read(&path, &mut self.from_files);
             read.with_context(|| node.place.to_string())?;
         } else if node.get("required").map_or(Ok(true), |required| self.flag(required))? {
             let message = format!("`{}` is missing: create it, or remove it from `env_file`", path.display());

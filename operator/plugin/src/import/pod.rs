@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use super::order;
 use super::service::{Condition, Health, Service};
 use super::text::{Text, slug};
-use super::variables::{KEY_REASON, is_key, is_name};
+use super::variables::is_name;
 use super::volumes::Volumes;
 
 /// Annotation of the pod with the content of `/etc/hosts`.
@@ -78,9 +78,6 @@ fn container(service: &mut Service, awaited: Option<Condition>) -> Result<(Value
     let (mut container, mut hidden) = (service.container.clone(), Hidden::new());
     container["image"] = json!(service.image);
     container["env"] = environment(service, &mut hidden).into();
-    if service.words().any(|word| is_key("", &word.reveal())) {
-        return Err(service.args_place.error("the command has a mnemonic: remove it, because the pod gets a wallet"));
-    }
     for (field, words) in [("command", &service.entrypoint), ("args", &service.args)] {
         container[field] = words.iter().map(|word| word.for_kubernetes(|value| hide(&mut hidden, value))).collect();
     }
@@ -116,8 +113,6 @@ fn environment(service: &mut Service, hidden: &mut Hidden) -> Vec<Value> {
     for (name, variable) in &service.environment {
         if !is_name(name) {
             service.report.warn(&variable.place, "a variable is left out: use letters, digits and `_` in its name");
-        } else if is_key(name, &variable.text.reveal()) {
-            service.report.left_out(&variable.place, name, KEY_REASON);
         } else if variable.text.has_secret() {
             hidden.insert(name.clone(), variable.text.reveal());
         } else {

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::selection::{Role, Selection};
 use super::service::Service;
 use super::settings::{self, AXON_PORT, HOTKEY, NETUID, WALLET, WALLET_PATH};
+use super::source::on_disk;
 use super::text::slug;
 use super::variables::Variable;
 use super::volumes::Volumes;
@@ -41,6 +42,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         bail!("{}: the file does not name the subnet: pass --netuid", services[0].place)
     };
     let wallet = wallet(&mut services[0])?;
+    check_hotkey_file(&wallet.file, &mut services[0], args)?;
     let axon = axon(services, selection.role)?;
     for (index, service) in services.iter_mut().enumerate() {
         chain::redirect(service, index < selection.programs);
@@ -62,10 +64,16 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     let mut volumes = Volumes::new(services, &prefix, args.allow_host_access);
     let pod = pod::build(services, &mut volumes, &prefix)?;
 
+    let mode = args.mount_hotkey.is_some().then_some("Mounted");
+    if mode.is_some() {
+        let message =
+            "the program gets the hotkey in a read-only wallet: turn off any script that writes the key there";
+        context.report.warn(&services[0].place, message);
+    }
     let mut spec = json!({
         "networkRef": { "name": network },
         "hotkeySecretRef": { "name": hotkey_secret },
-        "wallet": { "name": wallet.name, "hotkey": wallet.hotkey, "path": wallet.path },
+        "wallet": { "name": wallet.name, "hotkey": wallet.hotkey, "path": wallet.path, "mode": mode },
         "state": volumes.state.as_ref().map(|(path, _)| json!({ "path": path, "size": args.volume_size })),
         "updates": selection.updates,
         "axon": axon,
@@ -138,6 +146,23 @@ fn wallet(program: &mut Service) -> Result<Wallet> {
     }
     let on_host = mount.map_or(named.map(PathBuf::from), |mount| mount.on_host).unwrap_or(WALLETS.into());
     Ok(Wallet { file: on_host.join(&name).join("hotkeys").join(&hotkey), name, hotkey, path })
+}
+
+/// Checks the path of the file that the user uploads as the hotkey.
+fn check_hotkey_file(file: &Path, program: &mut Service, args: &Args) -> Result<()> {
+    let name = file.display();
+    match on_disk(file).canonicalize() {
+        Ok(real) if real.ends_with("coldkey") && !real.ends_with("hotkeys/coldkey") => {
+            bail!("{}: `{name}` is a link to a coldkey, which never goes to the cluster: use a hotkey", program.place)
+        }
+        // The user may have the key only in a variable.
+        Err(_) if args.mount_hotkey.is_some() => {
+            let message = format!("the sidecar needs the file `{name}`: create it with `btcli wallet regen-hotkey`");
+            program.report.warn(&program.place, message);
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 /// `spec.axon`. It is the only port that is published, because those of databases would collide between subnets.

@@ -103,6 +103,6 @@ pub(super) fn decode(input: impl Read) -> Result<String> {
     Ok(text)
 }
 
-pub(super) fn is_key_file(text: &str) -> bool {
+fn is_key_file(text: &str) -> bool {
     ["\"secretSeed\"", "\"secretPhrase\""].iter().any(|field| text.contains(field))
 }

@@ -8,11 +8,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 
-use super::source::{self, MAX_BYTES, MAX_DEPTH, Place, Report};
+use super::source::{self, MAX_BYTES, MAX_DEPTH, Place};
 use super::text::{Origin, Text};
-
-pub(super) const KEY_REASON: &str = "it looks like a mnemonic or a seed, and only the sidecar should have the hotkey. \
-    If the program cannot use a wallet, add the variable by hand, and set `wallet.mode: Mounted`";
 
 #[derive(Clone)]
 pub(super) struct Variable {
@@ -41,13 +38,8 @@ pub(super) enum Scope<'a> {
 }
 
 impl Variables {
-    pub(super) fn expand(&self, text: &str, scope: Scope, place: &Place, report: &mut Report) -> Result<Text> {
-        let mut keys = Vec::new();
-        let expanded = self.substitute(text, scope, 0, &mut keys).map_err(|error| place.error(error))?;
-        for name in keys {
-            report.left_out(place, &name, KEY_REASON);
-        }
-        Ok(expanded)
+    pub(super) fn expand(&self, text: &str, scope: Scope, place: &Place) -> Result<Text> {
+        self.substitute(text, scope, 0).map_err(|error| place.error(error))
     }
 
     pub(super) fn charge(&self, bytes: usize) -> Result<()> {
@@ -69,7 +61,7 @@ impl Variables {
         }
     }
 
-    fn substitute(&self, mut rest: &str, scope: Scope, depth: usize, keys: &mut Vec<String>) -> Result<Text> {
+    fn substitute(&self, mut rest: &str, scope: Scope, depth: usize) -> Result<Text> {
         ensure!(depth <= MAX_DEPTH, "more than {MAX_DEPTH} variables are nested: flatten this value");
         let mut result = Text::default();
         while let Some((before, after)) = rest.split_once('$') {
@@ -84,7 +76,7 @@ impl Variables {
                     continue;
                 }
             };
-            let value = self.evaluate(expression, scope, depth, keys)?;
+            let value = self.evaluate(expression, scope, depth)?;
             self.charge(value.0.len())?;
             result.0.extend(value.0);
         }
@@ -93,7 +85,7 @@ impl Variables {
     }
 
     /// The value of `NAME`, `NAME:-default` and the like.
-    fn evaluate(&self, expression: &str, scope: Scope, depth: usize, keys: &mut Vec<String>) -> Result<Text> {
+    fn evaluate(&self, expression: &str, scope: Scope, depth: usize) -> Result<Text> {
         let (name, modifier) = expression.split_at(name_length(expression));
         let value = self.lookup(name, scope).filter(|value| !(modifier.starts_with(':') && value.0.is_empty()));
         let mut argument = modifier.strip_prefix(':').unwrap_or(modifier).chars();
@@ -101,12 +93,8 @@ impl Variables {
         let is_valid = !name.is_empty() && (modifier.is_empty() || matches!(operator, Some('-' | '+' | '?')));
         ensure!(is_valid, "`${{…}}` is invalid: write `${{NAME}}` or `${{NAME:-default}}`, or `$$` for a dollar sign");
         match (operator, value) {
-            (Some('-'), None) | (Some('+'), Some(_)) => self.substitute(argument.as_str(), scope, depth + 1, keys),
+            (Some('-'), None) | (Some('+'), Some(_)) => self.substitute(argument.as_str(), scope, depth + 1),
             (Some('+'), None) => Ok(Text::default()),
-            (_, Some(value)) if is_key(name, &value.reveal()) => {
-                keys.push(name.into());
-                Ok(Text::default())
-            }
             (_, Some(value)) => Ok(value),
             // The name may be the end of a password.
             (_, None) if matches!(scope, Scope::File(_)) => {
@@ -117,7 +105,7 @@ impl Variables {
     }
 
     /// Adds the variables of a file to those of earlier files.
-    pub(super) fn read(&self, path: &Path, found: &mut Environment, report: &mut Report) -> Result<()> {
+    pub(super) fn read(&self, path: &Path, found: &mut Environment) -> Result<()> {
         let text = source::read(path)?;
         self.charge(text.len())?;
         let (mut place, mut rest) = (Place::start(path), text.as_str());
@@ -125,7 +113,7 @@ impl Variables {
             let (entry, next) = statement(rest).map_err(|error| place.error(error))?;
             if let Some((name, template)) = entry {
                 let value = match template {
-                    Some(template) => Some(self.expand(&template, Scope::File(found), &place, report)?),
+                    Some(template) => Some(self.expand(&template, Scope::File(found), &place)?),
                     None => self.lookup(name, Scope::Value),
                 };
                 let text = value.map(|value| Text::new(&value.reveal(), Origin::Secret));
@@ -204,16 +192,4 @@ pub(super) fn is_name(name: &str) -> bool {
     (1..=253).contains(&name.len())
         && name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
-}
-
-/// Whether a value looks like the secret of a wallet.
-pub(super) fn is_key(name: &str, value: &str) -> bool {
-    let words: Vec<_> = value.split_whitespace().collect();
-    let is_mnemonic = matches!(words.len(), 12 | 15 | 18 | 21 | 24)
-        && words.iter().all(|word| (3..=8).contains(&word.len()) && word.bytes().all(|c| c.is_ascii_lowercase()));
-    let digits = value.trim_start_matches("0x");
-    let is_seed = matches!(digits.len(), 64 | 128)
-        && digits.bytes().all(|c| c.is_ascii_hexdigit())
-        && ["SEED", "HOTKEY", "COLDKEY", "WALLET"].iter().any(|word| name.to_uppercase().contains(word));
-    is_mnemonic || is_seed || source::is_key_file(value)
 }

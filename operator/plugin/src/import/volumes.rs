@@ -144,6 +144,14 @@ impl Volumes {
     }
 }
 
+/// The file or directory that the user uploads for this mount.
+pub(super) fn uploaded<'a>(mount: &'a Mount, service: &Service) -> Option<&'a Path> {
+    match (&mount.source, kind(mount, service)) {
+        (Source::Bind(path), Kind::Files { .. }) => Some(path),
+        _ => None,
+    }
+}
+
 fn kind(mount: &Mount, service: &Service) -> Kind {
     let path = match &mount.source {
         Source::Memory(size) => return Kind::Empty(json!({ "medium": "Memory", "sizeLimit": size.map(quantity) })),

@@ -70,15 +70,3 @@ fn other_values_get_another_secret() {
     assert_eq!(name("A=1"), name("A='1'"));
     assert_ne!(name("A=1"), name("A=2"));
 }
-
-/// Compose would pass them on.
-#[test]
-fn keys_in_variables_are_left_out() {
-    let (mnemonic, seed) = (["hidden"; 12].join(" "), "ab".repeat(32));
-    let project = Project::validator("env_file: .env\ncommand: regen --words \"${WORDS}\"");
-    let imported = project.write(".env", format!("WORDS={mnemonic}\nHOTKEY_SEED=0x{seed}\nAPI_KEY={seed}")).compose();
-    for place in [".env:1", ".env:2", "compose.yaml:5"] {
-        imported.warns(place, "looks like a mnemonic or a seed");
-    }
-    assert_eq!(imported.objects[1]["stringData"], serde_json::json!({ "API_KEY": seed }));
-}

@@ -25,7 +25,7 @@ impl Reader<'_, '_> {
     }
 
     pub(super) fn expand(&mut self, node: &Node, scope: Scope) -> Result<Text> {
-        self.context.variables.expand(node.scalar()?, scope, &node.place, &mut self.service.report)
+        self.context.variables.expand(node.scalar()?, scope, &node.place)
     }
 
     pub(super) fn text(&mut self, node: &Node) -> Result<Text> {

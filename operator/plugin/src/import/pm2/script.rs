@@ -30,7 +30,7 @@ pub(in crate::import) fn services(text: &str, first: &Place, context: &mut Conte
         if command.contains('\0') {
             return Err(place.error("import never runs a command: replace `$(…)` by its result"));
         }
-        let expanded = context.variables.expand(&command, Scope::HostPath, &place, &mut context.report)?;
+        let expanded = context.variables.expand(&command, Scope::HostPath, &place)?;
         let mut words = expanded.words(false).map_err(|error| place.error(error))?.0.into_iter().peekable();
         words.next_if(|word| word.reveal() == "export");
         let mut own = Environment::new();

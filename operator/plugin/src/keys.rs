@@ -1,0 +1,205 @@
+//! Recognises the secret keys of wallets in values and files. Pure.
+//!
+//! A mnemonic and an encrypted key file have forms of their own. A seed looks like a hash or an API token, so only the name in front of
+//! it tells them apart. Hotkeys and coldkeys also differ only in their names.
+
+mod mnemonic;
+mod name;
+
+use std::io::Read as _;
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD, Engine as _};
+use flate2::read::GzDecoder;
+
+use self::name::Name;
+
+/// The size limit of a Secret. Callers read no more of a file.
+pub(crate) const SEARCHED_BYTES: u64 = 1 << 20;
+/// Enough for Base64 of a compressed file that contains Base64.
+const MAX_ENCODINGS: usize = 3;
+/// No key has a shorter text.
+pub(crate) const MIN_LENGTH: usize = 43;
+
+/// In the order of the harm that a thief can do.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    Hotkey,
+    Unknown,
+    /// The user can overrule this guess.
+    LikelyColdkey,
+    Coldkey,
+}
+
+impl Kind {
+    pub(crate) fn is_cold(self) -> bool {
+        self >= Self::LikelyColdkey
+    }
+
+    pub(crate) fn description(self) -> &'static str {
+        match self {
+            Self::Hotkey => "the secret of a hotkey",
+            Self::Unknown => "a secret key",
+            Self::LikelyColdkey | Self::Coldkey => "the secret of a coldkey",
+        }
+    }
+
+    fn or(self, other: Self) -> Self {
+        if self == Self::Unknown { other } else { self }
+    }
+}
+
+/// The most harmful key in the value of a variable, or in the content of a file, with this name.
+pub(crate) fn find(name: &str, content: &[u8]) -> Option<Kind> {
+    search(name, content, 0)
+}
+
+/// The key that a wallet stores at this path.
+pub(crate) fn at_path(path: &Path) -> Option<Kind> {
+    if path.ends_with("coldkey") {
+        return Some(Kind::Coldkey);
+    }
+    let is_hotkey = path.parent()?.ends_with("hotkeys") && path.extension().is_none();
+    is_hotkey.then_some(Kind::Hotkey)
+}
+
+fn search(name: &str, content: &[u8], depth: usize) -> Option<Kind> {
+    if content.is_empty() || depth > MAX_ENCODINGS {
+        return None;
+    }
+    if content.starts_with(&[0x1f, 0x8b]) {
+        let mut unpacked = Vec::new();
+        // The start of a damaged file counts too.
+        GzDecoder::new(content).take(SEARCHED_BYTES).read_to_end(&mut unpacked).ok();
+        return search(name, &unpacked, depth + 1);
+    }
+    // Without its zero bytes, UTF-16 is readable.
+    let text = String::from_utf8_lossy(content).replace('\0', "").replace("\\n", "\n");
+    let outer = Name::new(name);
+    let mut found = in_words(name, &text, depth).max(encrypted(&outer, &text));
+    if mnemonic::is_mistyped(&text) || outer.is_coldkey_password() {
+        found = found.max(Some(outer.kind()));
+    }
+    // `base64` wraps its lines.
+    if text.trim().contains('\n') {
+        let joined: String = text.split_whitespace().collect();
+        found = found.max(decode(&joined).and_then(|bytes| search(name, &bytes, depth + 1)));
+    }
+    found.map(|kind| kind.or(outer.kind()))
+}
+
+fn encrypted(name: &Name, text: &str) -> Option<Kind> {
+    let is_binary = |rest: &str| rest.chars().take(32).any(|c| c == char::REPLACEMENT_CHARACTER);
+    let is_nacl = text.split("$NACL").skip(1).any(is_binary);
+    let is_polkadot_js = text.contains("\"encoded\"") && text.contains("\"pkcs8\"");
+    if is_nacl || is_polkadot_js {
+        // By default, btcli encrypts only coldkeys.
+        return Some(name.kind().or(Kind::Coldkey));
+    }
+    // Old wallets use Ansible Vault or Fernet, as other secrets do.
+    let is_old = text.starts_with("$ANSIBLE_VAULT") || text.starts_with("gAAAAA");
+    (is_old && name.is_of_key()).then(|| name.kind().or(Kind::LikelyColdkey))
+}
+
+/// Takes each word as the name of the next word. That fits variables, flags, JSON, YAML and TOML.
+fn in_words<'a>(mut name: &'a str, text: &'a str, depth: usize) -> Option<Kind> {
+    let (mut found, mut section) = (None, Kind::Unknown);
+    let mut phrase = Vec::new();
+    let mut previous = name;
+    for word in text.lines().flat_map(words) {
+        // `//1` derives another key, and `-` starts the default value of a variable.
+        let bare = word.text.split("//").next().unwrap_or_default().trim_matches(['.', '-']).to_ascii_lowercase();
+        if bare.len() <= 2 && bare.parse::<u8>().is_ok() && !phrase.is_empty() {
+            // The words of a mnemonic can be numbered.
+            continue;
+        }
+        let mut key = in_word(previous, &word, &bare, depth);
+        if mnemonic::is_word(&bare) && !word.is_label() {
+            phrase.push(bare);
+            if mnemonic::ends(&phrase) || (phrase.len() == 12 && Name::new(name).is_of_key()) {
+                key = Some(Name::new(name).kind());
+            }
+        } else {
+            if bare.ends_with("coldkey") && word.is_heading() {
+                section = Kind::LikelyColdkey;
+            } else if bare.ends_with("hotkey") && word.is_heading() {
+                section = Kind::Unknown;
+            }
+            phrase.clear();
+            name = word.text;
+        }
+        if word.rest.strip_prefix('=').is_some_and(is_literal) && Name::new(word.text).is_coldkey_password() {
+            key = Some(Kind::LikelyColdkey);
+        }
+        found = found.max(key.map(|kind| kind.or(section)));
+        previous = word.text;
+    }
+    found
+}
+
+/// Whether the text after `=` is neither empty nor another variable.
+fn is_literal(value: &str) -> bool {
+    value.trim_start_matches(['"', '\'']).starts_with(|c: char| !c.is_whitespace() && c != '$')
+}
+
+fn in_word(name: &str, word: &Word, bare: &str, depth: usize) -> Option<Kind> {
+    if word.text.len() < MIN_LENGTH {
+        return None;
+    }
+    let mut found = None;
+    if bare.matches(['-', '_']).count() >= 11 {
+        found = search(name, bare.replace(['-', '_'], " ").as_bytes(), depth + 1);
+    }
+    let digits = hex(bare);
+    // Without the padding, it can be an address in Base58.
+    let is_bytes = digits.is_some() || word.rest.starts_with('=');
+    let Some(bytes) = digits.or_else(|| decode(word.text)) else { return found };
+    if is_bytes && matches!(bytes.len(), 32 | 64) {
+        found = found.max(Name::new(name).of_seed(bare.starts_with("0x")));
+    }
+    found.max(search(name, &bytes, depth + 1))
+}
+
+struct Word<'a> {
+    text: &'a str,
+    line: &'a str,
+    /// The line after this word.
+    rest: &'a str,
+}
+
+impl Word<'_> {
+    /// Whether it is the name of a flag, a variable or a field.
+    fn is_label(&self) -> bool {
+        self.text.starts_with("--") || self.rest.trim_start_matches(['"', '\'', '\\', ' ']).starts_with([':', '='])
+    }
+
+    /// Whether it describes what follows: a command of btcli, a comment, or the start of a section.
+    fn is_heading(&self) -> bool {
+        self.text.starts_with("regen")
+            || self.line.starts_with('#')
+            || self.line.trim_matches([' ', ':', '[', ']']) == self.text
+            || self.rest.trim_start_matches(['"', ':', ' ']).starts_with('{')
+    }
+}
+
+fn words(line: &str) -> impl Iterator<Item = Word<'_>> {
+    let is_part = |c: char| c.is_ascii_alphanumeric() || "+/_-.".contains(c);
+    let mut rest = line;
+    let all = std::iter::from_fn(move || {
+        let start = &rest[rest.find(is_part)?..];
+        let text;
+        (text, rest) = start.split_at(start.find(|c| !is_part(c)).unwrap_or(start.len()));
+        Some(Word { text, line, rest })
+    });
+    all.filter(|word| word.text != "-")
+}
+
+fn hex(text: &str) -> Option<Vec<u8>> {
+    let digits = text.trim_start_matches("0x");
+    (0..digits.len()).step_by(2).map(|index| u8::from_str_radix(digits.get(index..index + 2)?, 16).ok()).collect()
+}
+
+fn decode(text: &str) -> Option<Vec<u8>> {
+    let text = text.trim_end_matches('=');
+    hex(text).or_else(|| BASE64_STANDARD_NO_PAD.decode(text).or_else(|_| BASE64_URL_SAFE_NO_PAD.decode(text)).ok())
+}

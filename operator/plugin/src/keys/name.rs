@@ -1,0 +1,63 @@
+//! What the name of a variable, flag, field or file says about its value.
+
+use super::Kind;
+
+const SECRET: [&str; 6] = ["seed", "priv", "mnemonic", "suri", "secretphrase", "keypair"];
+const WALLET: [&str; 5] = ["hotkey", "coldkey", "wallet", "signer", "keyfile"];
+/// Words for public values, and for the secrets of other systems.
+const OTHER: &str = "pub address addr id hash digest sha256 checksum token api jwt random rng eth evm";
+
+pub(super) struct Name {
+    words: Vec<String>,
+    joined: String,
+}
+
+impl Name {
+    pub(super) fn new(text: &str) -> Self {
+        let words: Vec<_> = text.split(|c: char| !c.is_ascii_alphanumeric()).map(str::to_ascii_lowercase).collect();
+        Self { joined: words.concat(), words }
+    }
+
+    fn contains(&self, parts: &[&str]) -> bool {
+        parts.iter().any(|part| self.joined.contains(part))
+    }
+
+    fn has_word(&self, word: &str) -> bool {
+        self.words.iter().any(|own| own == word)
+    }
+
+    fn is_other(&self) -> bool {
+        OTHER.split(' ').any(|word| self.has_word(word)) || self.contains(&["public", "pubkey", "keypub"])
+    }
+
+    /// The kind of a key with this name.
+    pub(super) fn kind(&self) -> Kind {
+        if self.contains(&["cold"]) {
+            Kind::Coldkey
+        } else if self.has_word("hot") || self.words.iter().any(|word| word.contains("hotkey")) {
+            Kind::Hotkey
+        } else {
+            Kind::Unknown
+        }
+    }
+
+    pub(super) fn is_of_key(&self) -> bool {
+        (self.contains(&SECRET) || self.contains(&WALLET)) && !self.is_other()
+    }
+
+    pub(super) fn is_coldkey_password(&self) -> bool {
+        let is_password = ["password", "passphrase", "pass", "pw"].iter().any(|word| self.has_word(word));
+        is_password && self.contains(&["coldkey", "btcoldpw"])
+    }
+
+    /// What 32 or 64 bytes with this name are. Wallets write `0x` in front of them, and API tokens have no such prefix.
+    pub(super) fn of_seed(&self, has_prefix: bool) -> Option<Kind> {
+        let is_key = self.is_of_key() || (has_prefix && self.contains(&["key", "secret"]) && !self.is_other());
+        if !is_key {
+            return None;
+        }
+        let is_secret = self.contains(&SECRET) || self.contains(&["secret"]);
+        // `COLDKEY` alone can be a public key.
+        Some(if is_secret { self.kind() } else { self.kind().min(Kind::LikelyColdkey) })
+    }
+}
