@@ -5,6 +5,7 @@
 mod acknowledge;
 mod approve;
 mod backup;
+mod first_start;
 mod local_file;
 mod relocate;
 mod report;

@@ -18,6 +18,7 @@ mod selection;
 mod service;
 mod settings;
 mod source;
+mod steps;
 mod text;
 mod tree;
 mod variables;
@@ -44,12 +45,12 @@ use crate::output::{self, Format};
 
 /// Turn a Compose file, a pm2 file or a pm2 command line into resources.
 ///
-/// Prints the resources, and needs no cluster. Standard error has a warning for each key that is left out, and the command that stores
-/// the hotkey. Values of `.env` go into a Secret, so do not commit the output.
+/// Prints the resources, and needs no cluster. Standard error has a warning for each key that is left out, and the next
+/// steps. Values of `.env` go into a Secret, so do not commit the output.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  # Move a validator with its databases
-  kubectl mycelium import compose.yaml --netuid 7 | kubectl apply -f -
+  # Move a validator with its scores
+  kubectl mycelium import compose.yaml --netuid 7 --wait-for-state > validator.yaml
 
   # Move a pm2 app that has an image
   kubectl mycelium import ecosystem.config.js --image registry.example/subnet:1.4.2
@@ -102,6 +103,9 @@ pub(crate) struct Args {
     /// Size of each volume claim.
     #[arg(long, value_name = "SIZE", default_value = "10Gi", value_parser = size)]
     volume_size: String,
+    /// Do not start the program until `kubectl mycelium restore state` has copied its old files, such as scores.
+    #[arg(long)]
+    wait_for_state: bool,
     /// Keep `privileged`, the Docker socket and the like. The program can then read all hotkeys on its Kubernetes node.
     #[arg(long)]
     allow_host_access: bool,
@@ -132,6 +136,7 @@ struct Context<'a> {
     args: &'a Args,
     variables: Variables,
     report: Report,
+    is_compose: bool,
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
@@ -145,7 +150,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 
 fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode> {
     let (text, start) = input(&args.input)?;
-    let mut context = Context { args, variables: Variables::default(), report: Report::default() };
+    let mut context = Context { args, variables: Variables::default(), report: Report::default(), is_compose: false };
     context.read_variables(&start)?;
     let services = context.services(&text, &start);
     // A script adds variables, and its error may quote them.
@@ -168,9 +173,8 @@ fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode
         let warning = guard.redact(&format!("{}:{line}: {message}", file.display()));
         output::note(&output::line(&format!("warning: {warning}")));
     }
-    output::note("Stop the old program. Create these Secrets, unless they exist, and apply the output:");
-    for command in &output.commands {
-        output::note(&format!("  {}", output::line(command)));
+    for line in output.steps.lines(kubectl, args.wait_for_state) {
+        output::note(&output::line(&line));
     }
     args.output.print(&json!({ "apiVersion": "v1", "kind": "List", "items": output.objects }))?;
     Ok(ExitCode::SUCCESS)
@@ -226,6 +230,7 @@ impl Context<'_> {
                     self.args.git.is_none(),
                     "--git is for pm2: build the image of the Compose file, and pass --image"
                 );
+                self.is_compose = true;
                 compose::services(root, self)
             }
             Ok(root) if pm2::apps(root).is_some() => pm2::services(root, &self.args.profile, self),

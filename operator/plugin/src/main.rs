@@ -9,6 +9,7 @@ mod kubectl;
 mod node;
 mod output;
 mod problems;
+mod state_gate;
 mod status;
 mod summary;
 mod why;

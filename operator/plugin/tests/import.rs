@@ -10,6 +10,8 @@ mod compose;
 mod keys;
 #[path = "import/pm2.rs"]
 mod pm2;
+#[path = "import/scores.rs"]
+mod scores;
 #[path = "import/variables.rs"]
 mod variables;
 

@@ -8,6 +8,7 @@ use crds::v1alpha1::conditions::UP_TO_DATE;
 use serde_json::json;
 
 use super::backup::{Data, Transfer, exec, store_pod};
+use super::first_start;
 use super::target::Target;
 use super::volume_pod::{VolumePod, state_volume};
 use super::wait::Progress;
@@ -17,6 +18,7 @@ use crate::output;
 /// Put a backup into the directory of spec.state, or into the store.
 ///
 /// For the state, the command suspends the node, replaces the files, and starts it again. The file can be any .tar.gz of a directory.
+/// After `import --wait-for-state`, this is the first start of the program, and the archive must have no key of a wallet.
 /// For the store, all programs keep running. A damaged file changes nothing.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
@@ -28,6 +30,9 @@ pub(crate) struct Args {
     /// Replace the files or keys that exist. Without this flag, there must be none.
     #[arg(long)]
     replace: bool,
+    /// Keep a file or directory of the archive that the command mistakes for the key of a wallet.
+    #[arg(long, value_name = "PATH", value_delimiter = ',')]
+    not_a_key: Vec<String>,
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
@@ -49,9 +54,16 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
 }
 
 fn state(target: &Target, args: &Args) -> Result<()> {
-    target.check_managed()?;
     let timeout = &args.transfer.timeout;
-    let volume = VolumePod::start(target, args.transfer.max_mib, timeout)?;
+    let is_first = first_start::is_waiting(target)?;
+    let mut target = target.clone();
+    // A suspended node gets no pod.
+    if is_first && target.node.spec["suspend"] != true {
+        first_start::refuse_keys(args.open()?, &args.not_a_key)?;
+        target = first_start::until_scheduled(&target, timeout)?;
+    }
+    target.check_managed()?;
+    let volume = VolumePod::start(&target, args.transfer.max_mib, timeout)?;
     let import = |command: &[&str]| volume.state(&args.command(command), Some(args.open()?.into()), Stdio::null());
     import(&["import", "--dry-run"])?;
 
@@ -65,7 +77,10 @@ fn state(target: &Target, args: &Args) -> Result<()> {
         );
         Ok(if now.pod.is_none() { Progress::Done(()) } else { Progress::Pending("the program has to stop".into()) })
     });
-    let imported = stopped.and_then(|()| import(&["import"]));
+    let mut imported = stopped.and_then(|()| import(&["import"]));
+    if is_first && imported.is_ok() {
+        imported = first_start::allow(&target);
+    }
     let resumed = target.patch_node(&json!({ "spec": { "suspend": null } }));
     drop(volume);
     resumed.with_context(|| format!("{name} is still suspended: set spec.suspend to false"))?;

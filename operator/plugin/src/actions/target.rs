@@ -93,6 +93,16 @@ impl Target {
         self.patch(&self.resource(), patch)
     }
 
+    /// Creates an object that is deleted together with the node.
+    pub(super) fn create_owned(&self, mut manifest: Value) -> Result<()> {
+        let (node, version) = (&self.node, format!("{GROUP}/v1alpha1"));
+        let owner = json!({ "apiVersion": version, "kind": node.kind, "name": node.name(), "uid": node.metadata.uid });
+        manifest["metadata"]["ownerReferences"] = json!([owner]);
+        let mut file = tempfile::NamedTempFile::new()?;
+        serde_json::to_writer(&mut file, &manifest)?;
+        self.kubectl.run(&["create", &format!("--filename={}", file.path().display())]).map(drop)
+    }
+
     /// Annotates this pod, and no later one with its name.
     pub(super) fn annotate_pod(&self, annotations: &Value) -> Result<()> {
         let metadata = json!({ "uid": self.pod()?.metadata.uid, "annotations": annotations });

@@ -6,7 +6,6 @@
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result};
-use crds::v1alpha1::GROUP;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
@@ -32,13 +31,9 @@ impl VolumePod {
     pub(super) fn start(target: &Target, max_mib: u32, timeout: &Timeout) -> Result<Self> {
         let name = format!("mycelium-files-{:08x}", rand::random::<u32>());
         let mut manifest = manifest(&json!(target.pod()?), max_mib)?;
-        let (node, version) = (&target.node, format!("{GROUP}/v1alpha1"));
-        let owner = json!({ "apiVersion": version, "kind": node.kind, "name": node.name(), "uid": node.metadata.uid });
         let labels = json!({ "app.kubernetes.io/name": "mycelium", "app.kubernetes.io/component": "files" });
-        manifest["metadata"] = json!({ "name": name, "labels": labels, "ownerReferences": [owner] });
-        let mut file = tempfile::NamedTempFile::new()?;
-        serde_json::to_writer(&mut file, &manifest)?;
-        target.kubectl.run(&["create", &format!("--filename={}", file.path().display())])?;
+        manifest["metadata"] = json!({ "name": name, "labels": labels });
+        target.create_owned(manifest)?;
 
         let started = Self { kubectl: target.kubectl.clone(), name, max_mib };
         timeout.until(|| {

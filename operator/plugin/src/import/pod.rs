@@ -12,6 +12,7 @@ use super::service::{Condition, Health, Service};
 use super::text::{Text, slug};
 use super::variables::is_name;
 use super::volumes::Volumes;
+use crate::state_gate;
 
 /// Annotation of the pod with the content of `/etc/hosts`.
 const HOSTS: &str = "etc-hosts";
@@ -26,7 +27,8 @@ pub(super) struct Pod {
     pub(super) secrets: Vec<(String, Hidden)>,
 }
 
-pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &str) -> Result<Pod> {
+/// The first `waiting` services start only after `restore state`.
+pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &str, waiting: usize) -> Result<Pod> {
     let init = order::init_containers(services)?;
     let (mut names, mut secrets, mut containers) = (Vec::new(), Vec::new(), BTreeMap::new());
     for (index, service) in services.iter_mut().enumerate() {
@@ -35,13 +37,18 @@ pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &st
         let (mut container, hidden) = container(service, awaited)?;
         container["name"] = json!(name);
         container["volumeMounts"] = volumes.mounts(service, &name).into();
+        let mut sources = Vec::new();
         if !hidden.is_empty() {
             // Other values get another Secret. So they replace the pod, and a rollback finds the old ones.
             let hash = Sha256::digest(json!(hidden).to_string());
             let secret = format!("{prefix}-{name}-{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]));
-            container["envFrom"] = json!([{ "secretRef": { "name": secret } }]);
+            sources.push(json!({ "secretRef": { "name": secret } }));
             secrets.push((secret, hidden));
         }
+        if index < waiting {
+            sources.push(json!({ "configMapRef": { "name": state_gate::name(prefix) } }));
+        }
+        container["envFrom"] = sources.into();
         containers.insert(index, container);
         names.push(name);
     }

@@ -9,12 +9,12 @@ use super::selection::{Role, Selection};
 use super::service::Service;
 use super::settings::{self, AXON_PORT, HOTKEY, NETUID, WALLET, WALLET_PATH};
 use super::source::on_disk;
+use super::steps::{OldState, Steps};
 use super::text::slug;
 use super::variables::Variable;
 use super::volumes::Volumes;
 use super::{Args, Context, chain, git, pod};
 use crate::kubectl::Kubectl;
-use crate::output::shell;
 
 const API_VERSION: &str = "mycelium.network/v1alpha1";
 const WALLETS: &str = "~/.bittensor/wallets";
@@ -22,8 +22,7 @@ const DEFAULT_AXON_PORT: u16 = 8091;
 
 pub(super) struct Output {
     pub(super) objects: Vec<Value>,
-    /// Commands that create the Secrets with the user's files.
-    pub(super) commands: Vec<String>,
+    pub(super) steps: Steps,
 }
 
 struct Wallet {
@@ -62,7 +61,14 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     let hotkey_secret =
         args.hotkey_secret.clone().unwrap_or_else(|| slug(&format!("hotkey-{}-{}", wallet.name, wallet.hotkey), 253));
     let mut volumes = Volumes::new(services, &prefix, args.allow_host_access);
-    let pod = pod::build(services, &mut volumes, &prefix)?;
+    if args.wait_for_state && volumes.state.is_none() {
+        bail!(
+            "{}: --wait-for-state needs a directory that only the program writes: remove `.bittensor/miners` from the other services",
+            services[0].place
+        );
+    }
+    let waiting = if args.wait_for_state { selection.programs } else { 0 };
+    let pod = pod::build(services, &mut volumes, &prefix, waiting)?;
 
     let mode = args.mount_hotkey.is_some().then_some("Mounted");
     if mode.is_some() {
@@ -99,9 +105,14 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     objects.extend(volumes.claim().map(|name| object("v1", "PersistentVolumeClaim", &name, "spec", claim)));
     objects.push(object(API_VERSION, kind, &name, "spec", spec));
 
-    let files = [(hotkey_secret, ("hotkey=", wallet.file))].into_iter().chain(volumes.files);
-    let commands = files.map(|(secret, (key, path))| create_secret(kubectl, &secret, key, &path));
-    Ok(Output { objects, commands: commands.collect() })
+    let steps = Steps {
+        node: format!("{}/{name}", kind.to_lowercase()),
+        secrets: [(hotkey_secret, ("hotkey=", wallet.file))].into_iter().chain(volumes.files).collect(),
+        state: volumes
+            .state
+            .map(|(path, source)| OldState::new(&path, source.as_ref(), &services[0], context.is_compose)),
+    };
+    Ok(Output { objects, steps })
 }
 
 fn netuid(program: &Service, args: &Args) -> Result<Option<u16>> {
@@ -199,13 +210,6 @@ fn axon(services: &mut [Service], role: Role) -> Result<Option<Value>> {
             .warn(&place, "peers cannot reach the axon, because no port is published: set `spec.axon.exposure`");
     }
     Ok(port.map(|port| json!({ "exposure": if public.is_some() { "HostPort" } else { "ClusterIP" }, "port": port })))
-}
-
-fn create_secret(kubectl: &Kubectl, secret: &str, key: &str, path: &Path) -> String {
-    let (home, path) = path.strip_prefix("~").map_or(("", path), |rest| ("\"$HOME\"/", rest));
-    let kubectl = shell(["kubectl"].into_iter().chain(kubectl.flags().iter().map(String::as_str)));
-    let path = shell([&*path.to_string_lossy()]);
-    format!("{kubectl} create secret generic {secret} --from-file={key}{home}{path}")
 }
 
 /// Removes the fields that are null or empty lists.

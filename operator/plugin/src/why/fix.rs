@@ -10,6 +10,7 @@ use crate::kubectl::Kubectl;
 use crate::node::Node;
 use crate::output::shell;
 use crate::problems::{self, Problem};
+use crate::state_gate;
 
 /// A line for a shell. Words in capitals are for the user to fill in.
 pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, problem: &Problem) -> String {
@@ -23,6 +24,10 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         with_flags(&evidence.log_args(pod, Timestamp::now()).iter().map(String::as_str).collect::<Vec<_>>())
     };
 
+    // The kubelet names the ConfigMap that is missing.
+    if state_gate::of(node).is_some_and(|gate| problem.message.contains(&gate)) {
+        return with_flags(&["mycelium", "restore", "state", &name, "ARCHIVE"]);
+    }
     match (problem.reason.as_str(), node.pod()) {
         (reason::NOT_REGISTERED, _) => {
             format!("btcli subnet register --netuid {netuid} --wallet-name WALLET --hotkey HOTKEY")

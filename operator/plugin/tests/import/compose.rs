@@ -28,7 +28,7 @@ fn typical_file_needs_no_flag() {
     );
     let command = "kubectl create secret generic hotkey-owner-hot --from-file=hotkey=\"$HOME\"/.bittensor/wallets/owner/hotkeys/hot\n";
     assert!(
-        imported.notes.ends_with(command) && spec["hotkeySecretRef"]["name"] == "hotkey-owner-hot",
+        imported.notes.contains(command) && spec["hotkeySecretRef"]["name"] == "hotkey-owner-hot",
         "{}",
         imported.notes
     );
@@ -163,7 +163,7 @@ fn role_profile_or_name_chooses_the_program() {
         assert_eq!(imported.spec()["axon"], json!({ "exposure": "HostPort", "port": 8123 }));
         assert_eq!(imported.variable("miner", "HOME").unwrap(), "/home/app");
         let command = "kubectl --namespace=mining create secret generic hotkey-cold-m1 --from-file=hotkey=/srv/wallets/cold/hotkeys/m1\n";
-        assert!(imported.notes.ends_with(command), "{}", imported.notes);
+        assert!(imported.notes.contains(command), "{}", imported.notes);
     }
 }
 
