@@ -38,6 +38,13 @@ help: ## List all targets
 install: ## Build and push the images, and install or upgrade Mycelium in the current cluster (REGISTRY=registry.example/me, SET=, VALUES=)
 	@charts/install.sh
 
+# ---- without a cluster -------------------------------------------------------------------------
+
+.PHONY: demo
+demo: preflight-build ## Run an unmodified subnet without its key, as processes, until the chain reveals its weights. Needs no root
+	@$(BUILD) --bin mycelium-devchain --bin mycelium-sidecar
+	@PYTHONPATH=e2e/subnet/tests:e2e/devchain/python exec python3 e2e/demo.py
+
 # ---- the local cluster ---------------------------------------------------------------------------
 
 # kind runs only on request, or if its cluster exists. Docker then compiles the programs of the images, and this machine only the tools.
@@ -56,10 +63,12 @@ down: ## Remove the cluster
 kubeconfig: ## Print the path of the cluster's kubeconfig
 	@$(BIN)/mycelium-cluster kubeconfig
 
-.PHONY: preflight preflight-tests
+.PHONY: preflight preflight-build preflight-tests
 preflight:
-	@[ "$$(uname -s)" = Linux ] || { echo 'error: `make up` needs Linux: use `make install` with kind, as docs/install.md shows' >&2; exit 1; }
+	@[ "$$(uname -s)" = Linux ] || { echo 'error: `make up` needs Linux: use `make install` with kind, as docs/install.md shows, or try `make demo`' >&2; exit 1; }
 	@CLUSTER=$(CHOSEN_CLUSTER) e2e/preflight.sh
+preflight-build:
+	@e2e/preflight.sh build
 preflight-tests:
 	@CLUSTER=$(or $(CLUSTER),local) e2e/preflight.sh tests
 
@@ -238,6 +247,7 @@ check: $(DENY) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks: form
 	@cd e2e/conformance && $(VENV)/bin/mypy --strict --ignore-missing-imports run.py clients/operations.py
 	@cd sidecar/hook && $(VENV)/bin/mypy --strict src
 	@cd e2e/subnet && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
+	@MYPYPATH=e2e/subnet/tests:e2e/devchain/python $(VENV)/bin/mypy --strict e2e/beacon.py e2e/demo.py
 	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict hook.py fleet.py
 
 # In the dev profile, Clippy and rustdoc share the macros and build scripts of the tests.

@@ -1,6 +1,8 @@
 #!/bin/sh
 # Checks whether this machine meets the requirements of `make up`. Reports all missing requirements at once, each with a fix. Changes nothing.
 #
+# With the argument `build`, it checks only what `make demo` and `make test` need.
+#
 # With the argument `tests`, it also requires root, the packages that `make up` installs and those that only tests use,
 # because tests install nothing.
 #
@@ -47,6 +49,7 @@ case $kind in
     ;;
   *) miss "invalid value CLUSTER=$kind" 'choose CLUSTER=local (processes on this machine) or CLUSTER=kind (Docker)' ;;
 esac
+[ "${1:-}" != build ] || kind=none
 
 # ---- build -----------------------------------------------------------------------------------------
 rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$root/Cargo.toml" | head -n 1)
@@ -130,7 +133,7 @@ room() { # DIRECTORY GB PURPOSE FIX
   free=$(free_gb "$1")
   [ "$free" -ge "$2" ] || miss "$3 needs $2 GB in $1, but only $free GB are free" "$4"
 }
-if [ ! -d "$home/programs" ]; then
+if [ "$kind" != none ] && [ ! -d "$home/programs" ]; then
   room "$home" 5 'the cluster' 'free some space, or set MYCELIUM_HOME to a directory with more space'
 fi
 if [ ! -d "$target/debug" ]; then
@@ -140,6 +143,11 @@ memory=$(awk '/^MemTotal:/ { print int($2 / 1048576) }' /proc/meminfo 2>/dev/nul
 [ "$memory" -ge 3 ] || miss "the machine has $memory GB of memory, but 4 GB are required" 'use a larger machine'
 
 if [ "$missing" -gt 0 ]; then
-  printf 'cannot start a cluster: %s missing, see the list above\n' "$missing" >&2
+  if [ "$kind" = none ]; then
+    echo "cannot build Mycelium: $missing missing, see the list above" >&2
+  else
+    echo "cannot start a cluster: $missing missing, see the list above" >&2
+    echo 'make demo runs a subnet without root, Debian or Kubernetes' >&2
+  fi
   exit 1
 fi

@@ -10,10 +10,8 @@ from world import (
     MINER_IP,
     SIDECAR,
     SUBNET,
-    VALIDATOR_IP,
     WEIGHTS,
     Node,
-    Process,
     World,
     free_port,
     output,
@@ -26,23 +24,12 @@ SDKS = {"bittensor-9": "9.12.", "bittensor-10.3": "10.3.", "bittensor-10.4": "10
 SDKS["bittensor-11"] = "11."
 
 
-def start(node: Node, environment: str, *flags: object) -> Process:
-    """Start the program of a node. Without the hook, or without a lookup in the SDK, the program gets its address."""
-    is_11 = environment.startswith("bittensor-11")
-    variable = "BT_AXON_EXTERNAL_IP" if is_11 or node.mode == "mounted" else "MYCELIUM_EXTERNAL_IP"
-    address = MINER_IP if node.key.name == "miner" else VALIDATOR_IP
-    if node.mode == "mounted":
-        flags = (*flags, "--wallet.path", node.wallets)
-    program = SUBNET / ("v11" if is_11 else "") / f"{node.key.name}.py"
-    return node.run(python(environment), program, *flags, **{variable: address})
-
-
 def run_subnet(validator: Node, miner: Node, environment: str, *, port: int = 0, public_port: int = 0) -> None:
     """Run both programs until the validator has set weights, and check all but these."""
     world, port = validator.world, port or free_port()
     ports = ("--axon.port", port, "--axon.external_port", public_port or port)
-    mining = start(miner, environment, "--axon.ip", MINER_IP, *ports)
-    validating = start(validator, environment, "--once", "--interval", 1)
+    mining = miner.program(environment, "--axon.ip", MINER_IP, *ports)
+    validating = validator.program(environment, "--once", "--interval", 1)
 
     assert mining.event("axon")["success"]
     assert mining.event("commitment")["success"]

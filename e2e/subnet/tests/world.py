@@ -170,10 +170,11 @@ class Process:
 class Node:
     """A sidecar, and the home directory of its programs."""
 
-    def __init__(self, world: World, key: Key, mode: str, flags: list[object]) -> None:
+    def __init__(self, world: World, key: Key, mode: str, flags: list[object], netuid: int = 1) -> None:
         self.world = world
         self.key = key
-        self.directory = world.directory / key.name
+        self.netuid = netuid
+        self.directory = world.directory / f"{key.name}{netuid}"
         self.home = self.directory / "home"
         self.home.mkdir(parents=True)
         self.socket = self.directory / "socket"
@@ -190,7 +191,7 @@ class Node:
     def start(self) -> None:
         """Start the sidecar, and wait until it has written the wallet."""
         command: list[object] = [SIDECAR, "run", "--kind", self.key.name, "--socket", self.socket, *self.flags]
-        command += ["--endpoint", self.world.chain.url, "--netuid", 1, "--allow-private-addresses"]
+        command += ["--endpoint", self.world.endpoint, "--netuid", self.netuid, "--allow-private-addresses"]
         command += ["--data-dir", self.directory / "data", "--lease-file", self.directory / "lease"]
         command += ["--wallet-mode", self.mode, "--wallet-dir", self.wallets / "default", "--probe-interval-s", 0]
         command += ["--settings", self.directory / "settings.json"]
@@ -238,7 +239,7 @@ class Node:
     def environment(self) -> dict[str, str]:
         """Variables of a program. Proxies that do not exist keep its requests on this machine."""
         proxies = {"http_proxy": "http://127.0.0.1:9", "https_proxy": "http://127.0.0.1:9"}
-        url = self.world.chain.url
+        url = self.world.endpoint
         chain = {"BT_SUBTENSOR_NETWORK": url, "BT_NETWORK": url, "BT_CHAIN_ENDPOINT": url}
         own = {"HOME": str(self.home), "PATH": os.environ["PATH"], "no_proxy": f"127.0.0.1,{MINER_IP}"}
         return proxies | chain | own
@@ -253,6 +254,28 @@ class Node:
         """Start a program with the wallet."""
         return self.world.start(self.key.name, [*self.wrapper(), *command], self.environment() | variables, piped=piped)
 
+    def program(self, environment: str, *flags: object) -> Process:
+        """Start the validator or the miner. Without the hook, or without a lookup in the SDK, it gets its address."""
+        is_11 = environment.startswith("bittensor-11")
+        variable = "BT_AXON_EXTERNAL_IP" if is_11 or self.mode == "mounted" else "MYCELIUM_EXTERNAL_IP"
+        address = MINER_IP if self.key.name == "miner" else VALIDATOR_IP
+        if self.mode == "mounted":
+            flags = (*flags, "--wallet.path", self.wallets)
+        program = SUBNET / ("v11" if is_11 else "") / f"{self.key.name}.py"
+        command = [python(environment), program, "--netuid", self.netuid, *flags]
+        return self.run(*command, piped=False, **{variable: address})
+
+    def attack(self, environment: str) -> Any:
+        """Run `hostile.py` on all that a container of the pod would have, and return its result."""
+        seed = self.key.seed
+        flags: list[object] = ["--secret", f"{seed[:4].hex()}:{hashlib.sha256(seed).hexdigest()}"]
+        for directory in (self.home, self.wallets, self.hook):
+            flags += ["--directory", directory]
+        program = self.run(python(environment), SUBNET / "hostile.py", *flags)
+        assert program.finish() == 0, "hostile.py has failed"
+        (line,) = (line for line in program.log.read_text().splitlines() if line.startswith('{"hotkey"'))
+        return json.loads(line)
+
     def driver(self, environment: str, library: str, **variables: str) -> Process:
         """Start `driver.py`."""
         return self.run(python(environment), TESTS / "programs/driver.py", library, piped=True, **variables)
@@ -262,7 +285,7 @@ class World:
     """Subnet 1 with a validator (uid 0) and a miner (uid 1). Subnet 2 has the same neurons."""
 
     def __init__(
-        self, directory: Path, schemes: tuple[str, str] = ("sr25519", "sr25519"), **hyperparameters: object
+        self, directory: Path, schemes: tuple[str, str] = ("sr25519", "sr25519"), tempo: int = 10, **hyperparameters: object
     ) -> None:
         self.directory = directory
         self.processes: list[Process] = []
@@ -271,7 +294,7 @@ class World:
             {"hotkey": self.validator.address, "coldkey": "//Alice", "stake": "50000"},
             {"hotkey": self.miner.address, "coldkey": "//Bob"},
         ]
-        settings = {"tempo": 10, "max_validators": 1, "weights_rate_limit": 0, "serving_rate_limit": 0}
+        settings = {"tempo": tempo, "max_validators": 1, "weights_rate_limit": 0, "serving_rate_limit": 0}
         self.genesis = {
             "accounts": [{"account": key.address, "balance": "10"} for key in (self.validator, Key("delegate"))],
             "subnets": [
@@ -283,11 +306,33 @@ class World:
         wrapped = ["--netuid-type", "newtype"]
         self.chain = Devchain(genesis=self.genesis, block_time=BLOCK_TIME, program=self.devchain, arguments=wrapped)
         # The first epoch gives the validator its permit.
-        self.chain.make_blocks(12)
+        self.chain.make_blocks(tempo + 2)
+        self.gateway: str | None = None
 
-    def node(self, key: Key, *flags: object, mode: str = "sidecar") -> Node:
+    @property
+    def endpoint(self) -> str:
+        """The URL that new sidecars and programs get."""
+        return self.gateway or self.chain.url
+
+    def start_gateway(self) -> None:
+        """Put a gateway in front of the chain."""
+        port = free_port()
+        command: list[object] = [SIDECAR, "gateway", "--listen", f"127.0.0.1:{port}", "--endpoint", self.chain.url]
+        gateway = self.start("gateway", command, {})
+
+        def ready() -> bool:
+            assert gateway.popen.poll() is None, "the gateway has ended"
+            with contextlib.suppress(OSError), contextlib.closing(http.client.HTTPConnection("127.0.0.1", port)) as to:
+                to.request("GET", "/readyz")
+                return to.getresponse().status == http.client.OK
+            return False
+
+        until("the gateway", ready)
+        self.gateway = f"ws://127.0.0.1:{port}"
+
+    def node(self, key: Key, *flags: object, mode: str = "sidecar", netuid: int = 1) -> Node:
         """Start a sidecar."""
-        return Node(self, key, mode, list(flags))
+        return Node(self, key, mode, list(flags), netuid)
 
     def start(self, name: str, command: list[object], env: Mapping[str, str], *, piped: bool = False) -> Process:
         """Start a process that ends with the world."""

@@ -1,0 +1,81 @@
+"""The demo shows revealed weights, and leaves no process behind however it ends."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from world import DEADLINE_S, ROOT, TESTS, until
+
+
+class Demo:
+    def __init__(self, directory, **variables):
+        variables |= {"TMPDIR": directory, "PYTHONPATH": f"{TESTS}:{ROOT}/e2e/devchain/python"}
+        self.directory = Path(directory)
+        self.process = subprocess.Popen(
+            [sys.executable, ROOT / "e2e/demo.py"],
+            env=os.environ | variables,
+            cwd=directory,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+    def processes(self):
+        """The command lines of the demo and of all that it has started, by process id."""
+        found = {}
+        for process in Path("/proc").glob("[0-9]*"):
+            with contextlib.suppress(OSError):
+                if (process / "cwd").readlink().is_relative_to(self.directory):
+                    found[int(process.name)] = (process / "cmdline").read_text()
+        return found
+
+    def until_started(self, program):
+        return until(program, lambda: [pid for pid, line in self.processes().items() if program in line])[0]
+
+    def finish(self, status):
+        text = self.process.communicate(timeout=2 * DEADLINE_S)[0]
+        assert self.process.returncode == status, text
+        assert "Traceback" not in text
+        assert self.processes() == {}
+        return text
+
+
+@pytest.fixture
+def directory():
+    with tempfile.TemporaryDirectory() as directory:
+        yield directory
+
+
+def test_demo_shows_the_wallet_and_revealed_weights(directory):
+    demo = Demo(directory)
+    text = demo.finish(0)
+    assert "no key in its" in text
+    assert "Balances.transfer_keep_alive" in text
+    for subnet in ("subnet 1", "subnet 2"):
+        revealed = text.index(f"{subnet}: revealed, the chain has the weights {{1: 65535}}")
+        assert text.index(f"{subnet}: encrypted weights") < revealed
+    assert not list(demo.directory.iterdir())
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_interrupted_demo_stops_its_processes(directory, number):
+    demo = Demo(directory)
+    demo.until_started("--kind")
+    demo.process.send_signal(number)
+    assert "Interrupted" in demo.finish(130)
+
+
+def test_demo_fails_without_weights(directory):
+    demo = Demo(directory)
+    os.kill(demo.until_started("validator.py"), signal.SIGKILL)
+    assert "validator.log has ended" in demo.finish(1)
+
+
+def test_missing_program_is_named(directory):
+    assert "/no/sidecar" in Demo(directory, MYCELIUM_SIDECAR="/no/sidecar").finish(1)
