@@ -21,6 +21,10 @@ SHELLCHECK := $(TOOLS)/shellcheck/0.11.0/bin/shellcheck
 export HELM := $(TOOLS)/$(subst =,/,$(shell grep helm e2e/programs/packages.txt))/bin/helm
 # The charts must also work with Helm 4, which applies objects on the server.
 export HELM_4 := $(TOOLS)/kubernetes-helm/4.2.0/bin/helm
+GO := $(TOOLS)/$(subst =,/,$(shell grep go-nocgo e2e/programs/packages.txt))/bin/go
+# For the judges and the linter. With the Go of the local cluster, all share one build cache.
+export PATH := $(dir $(GO)):$(PATH)
+unexport GOROOT
 # Programs that tests start.
 export MYCELIUM_DEVCHAIN := $(BIN)/mycelium-devchain
 export MYCELIUM_OPERATOR := $(BIN)/mycelium-operator
@@ -52,7 +56,7 @@ KIND_KUBECONFIG := $(MYCELIUM_HOME)/kind.kubeconfig$(addprefix -,$(filter-out my
 CHOSEN_CLUSTER := $(or $(CLUSTER),$(if $(wildcard $(KIND_KUBECONFIG)),kind,local))
 
 .PHONY: up
-up: preflight $(if $(filter kind,$(CHOSEN_CLUSTER)),build-tools,build package) ## Start Kubernetes, a chain, the operator, validators and miners (NODES=3, CLUSTER=local|kind, STORE=mycelium)
+up: preflight $(if $(filter kind,$(CHOSEN_CLUSTER)),build-tools $(VENV)/.build,build package) ## Start Kubernetes, a chain, the operator, validators and miners (NODES=3, CLUSTER=local|kind, STORE=mycelium)
 	@$(BIN)/mycelium-cluster up
 
 .PHONY: down
@@ -205,7 +209,7 @@ subnets: build $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS
 	@cd e2e/subnet && PYTHONPATH=$(CURDIR)/e2e/devchain/python UV=$(UV) PM2=$(PM2) $(VENV)/bin/python -m pytest -q -n 2 -k '$(ONLY)'
 
 .PHONY: judge
-judge: build ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|clients|outages|update, BEFORE=older sidecar for update)
+judge: build $(GO) ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|clients|outages|update, BEFORE=older sidecar for update)
 	@MYCELIUM_SIDECAR_BEFORE=$(BEFORE) e2e/judges/run.py $(if $(ONLY),--only $(ONLY))
 
 .PHONY: e2e
@@ -219,7 +223,7 @@ bench: ## Measure speed, memory and sizes (ONLY=prefix|store, RSS_MINUTES=60, KI
 	@$(MAKE) --no-print-directory measure PROFILE=release
 
 .PHONY: measure
-measure: build package $(VENV)/.test
+measure: build package $(GO) $(VENV)/.test
 	@# The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
 	@# The failover is measured on the cluster of the tests, next to that of `make up`.
 	@MYCELIUM_CLUSTER_NAME=mycelium-test MYCELIUM_NETWORK=$(or $(TEST_NETWORK),10.46.0.0/15) \
@@ -232,7 +236,7 @@ measure: build package $(VENV)/.test
 SNIPPETS := $(CARGO_TARGET_DIR)/snippets
 
 .PHONY: check
-check: $(DENY) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks: format, licences, layers, charts, Python, shell, Go
+check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks: format, licences, layers, charts, Python, shell, Go
 	@cargo fmt --all --check
 	@$(DENY) --log-level error check bans licenses sources
 	@$(VENV)/bin/python .ci/charts $(HELM)
