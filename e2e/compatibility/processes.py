@@ -41,7 +41,14 @@ def reserved_port() -> Iterator[int]:
 class Validator:
     """The sidecar of a validator. Its volume is `data` in its directory, and its hotkey is 32 times one byte."""
 
-    def __init__(self, directory: Path, number: int, network: Json, peer_address: str = "127.0.0.1:0") -> None:
+    def __init__(
+        self,
+        directory: Path,
+        number: int,
+        network: Json,
+        peer_address: str = "127.0.0.1:0",
+        lease_file: str = "data/signer.lease",
+    ) -> None:
         self.socket = directory / "sidecar.sock"
         self.store_socket = directory / "store.sock"
         self.log = directory / "log"
@@ -52,9 +59,9 @@ class Validator:
         (directory / "network.json").write_text(json.dumps(network))
         (directory / "hotkey").write_text("0x" + f"{number:02x}" * 32)
         # With a new file, the signer would wait until an earlier one has expired.
-        (directory / "data/signer.lease").touch()
+        (directory / lease_file).touch()
         files = {"config": "network.json", "hotkey-file": "hotkey", "data-dir": "data", "socket": "sidecar.sock"}
-        files["lease-file"] = "data/signer.lease"
+        files["lease-file"] = lease_file
         self.command = [os.environ["MYCELIUM_SIDECAR"], "run", "--kind=validator", "--probe-interval-s=0"]
         self.command += ["--listen=127.0.0.1:0", f"--peer-listen={peer_address}"]
         self.command += [f"--{flag}={directory / file}" for flag, file in files.items()]

@@ -16,14 +16,18 @@ from pathlib import Path
 import pytest
 
 from mycelium.errors import StoreError
+from mycelium.scores import ScoreTable
 from mycelium.sidecar import Sidecar
 from mycelium.store import Entries, Store
 from mycelium_devchain import Devchain, DevchainError
 from processes import DEADLINE_S, Json, Validator, reserved_port, until
 
 F280815 = Path(__file__).with_name("f280815")
+LATER_RELEASES = [Path(__file__).with_name("328bdb4")]
 VOLUME_77BB755 = Path(__file__).with_name("77bb755") / "data"
-EXPECTED: Json = json.loads((F280815 / "expected.json").read_text())
+
+each_release = pytest.mark.parametrize("release", [F280815, *LATER_RELEASES], ids=lambda release: release.name)
+since_328bdb4 = pytest.mark.parametrize("release", LATER_RELEASES, ids=lambda release: release.name)
 
 
 @pytest.fixture
@@ -34,14 +38,26 @@ def directory() -> Iterator[Path]:
 
 
 @pytest.fixture
-def chain() -> Iterator[Devchain]:
-    with Devchain(genesis=F280815 / "genesis.json", block_time="250ms", timeout=DEADLINE_S) as chain:
+def release() -> Path:
+    """The data for tests that have no parameter with this name."""
+    return F280815
+
+
+@pytest.fixture
+def expected(release: Path) -> Json:
+    content: Json = json.loads((release / "expected.json").read_text())
+    return content
+
+
+@pytest.fixture
+def chain(release: Path) -> Iterator[Devchain]:
+    with Devchain(genesis=release / "genesis.json", block_time="250ms", timeout=DEADLINE_S) as chain:
         yield chain
 
 
 @pytest.fixture
-def network(chain: Devchain) -> Json:
-    released: Json = json.loads((F280815 / "network.json").read_text())
+def network(release: Path, chain: Devchain) -> Json:
+    released: Json = json.loads((release / "network.json").read_text())
     return released | {"endpoints": [chain.url]}
 
 
@@ -80,61 +96,107 @@ def rows(entries: Entries) -> list[list[object]]:
     return [[e.key.hex(), e.value.hex(), e.create_revision, e.revision, e.version, e.lease or 0] for e in entries]
 
 
-def check_store(validator: Validator, *, is_restored: bool = False) -> None:
+def run_sidecar(*arguments: str, stdin: bytes = b"") -> None:
+    subprocess.run([os.environ["MYCELIUM_SIDECAR"], *arguments], input=stdin, check=True, timeout=DEADLINE_S)
+
+
+def program_files(directory: Path) -> dict[str, str]:
+    files = (path for path in directory.rglob("*") if path.is_file() and ".mycelium-state" not in path.parts)
+    return {str(file.relative_to(directory)): file.read_bytes().hex() for file in files}
+
+
+def restore_state(validator: Validator, directory: Path) -> dict[str, str]:
+    """Runs `state restore`, and returns the files that the program would find."""
+    open_store(validator)
+    directory.mkdir(exist_ok=True)
+    run_sidecar("state", "restore", f"--dir={directory}", f"--socket={validator.socket}")
+    return program_files(directory)
+
+
+def check_store(validator: Validator, expected: Json, *, is_restored: bool = False) -> None:
     store = open_store(validator)
     entries = store.range("")
-    assert rows(entries) == EXPECTED["keys"]
+    assert rows(entries) == expected["keys"]
     # A restored store does not repeat the revisions that the lost one had after the backup.
-    assert entries.revision > EXPECTED["revision"] if is_restored else entries.revision == EXPECTED["revision"]
-    assert rows(store.range("", revision=EXPECTED["old_revision"])) == EXPECTED["old_keys"]
+    assert entries.revision > expected["revision"] if is_restored else entries.revision == expected["revision"]
+    assert rows(store.range("", revision=expected["old_revision"])) == expected["old_keys"]
     with pytest.raises(StoreError, match="compacted"):
-        store.range("", revision=EXPECTED["compacted"] - 1)
+        store.range("", revision=expected["compacted"] - 1)
+    if "scores" in expected:
+        assert dict(ScoreTable(store=store, key=expected["scores_key"])) == expected["scores"]
 
     # A later change ends the watch even if events are missing.
-    watch = store.watch(prefix="", after=EXPECTED["compacted"])
-    events = itertools.takewhile(lambda event: event.revision <= EXPECTED["revision"], watch)
-    for lease, ttl in EXPECTED["leases"].items():
+    watch = store.watch(prefix="", after=expected["compacted"])
+    events = itertools.takewhile(lambda event: event.revision <= expected["revision"], watch)
+    for lease, ttl in expected["leases"].items():
         assert validator.granted_ttl(int(lease)) == ttl
-    assert {key: Sidecar(validator.socket).author(key).hotkey for key in EXPECTED["authors"]} == EXPECTED["authors"]
+    assert {key: Sidecar(validator.socket).author(key).hotkey for key in expected["authors"]} == expected["authors"]
     store.put("shared/end", "")
-    assert [[int(event.value is None), event.key.hex(), event.revision] for event in events] == EXPECTED["events"]
+    assert [[int(event.value is None), event.key.hex(), event.revision] for event in events] == expected["events"]
 
 
 @pytest.mark.parametrize("reader", [0, 1, 2])
-def test_volumes_of_f280815_have_their_content(directory: Path, network: Json, reader: int) -> None:
-    with tarfile.open(F280815 / "volumes.tar.gz") as archive:
+@each_release
+def test_volumes_have_their_content(directory: Path, release: Path, expected: Json, network: Json, reader: int) -> None:
+    with tarfile.open(release / "volumes.tar.gz") as archive:
         archive.extractall(directory, filter="data")
     adopt_journal(directory / "1/data/signer/extrinsics", caller(0), caller(os.getuid()))
+    has_lease_files = (directory / "1/lease.1").exists()
 
     with contextlib.ExitStack() as stack:
         members = network["group"]["members"]
         for member in members:
             member["address"] = f"127.0.0.1:{stack.enter_context(reserved_port())}"
         validators = [
-            Validator(directory / str(number), number, network, member["address"])
+            Validator(directory / str(number), number, network, member["address"], lease_file="lease")
             for number, member in enumerate(members, 1)
         ]
         for validator in validators:
+            validator.command += expected.get("flags", [])
             stack.enter_context(validator.running())
 
-        check_store(validators[reader])
-        assert validators[reader].get("/v1/status")["group"]["node_id"] == EXPECTED["node_ids"][reader]
+        check_store(validators[reader], expected)
+        assert validators[reader].get("/v1/status")["group"]["node_id"] == expected["node_ids"][reader]
         validators[0].wait_for_signer()
-        for submission in EXPECTED["submissions"]:
+        for submission in expected["submissions"]:
             result = validators[0].post(submission["path"], submission["request"])
             assert {field: result[field] for field in submission["result"]} == submission["result"]
 
+        if has_lease_files:
+            validators[reader].wait_for_signer()
+            # The file has epoch 1, and each new holder adds 1.
+            assert validators[reader].get("/v1/signer")["epoch"] > 1
+        if "files" in expected:
+            assert restore_state(validators[0], directory / "empty") == expected["files"]
+            # This directory is as new as the checkpoint, so a file that the checkpoint lacks must stay.
+            (directory / "1/program/unsaved").touch()
+            assert restore_state(validators[0], directory / "1/program") == expected["files"] | {"unsaved": ""}
 
-def test_backup_of_f280815_has_its_content(directory: Path, network: Json) -> None:
+
+@each_release
+def test_backup_has_its_content(directory: Path, release: Path, expected: Json, network: Json) -> None:
     with reserved_port() as port:
         member = network["group"]["members"][0] | {"address": f"127.0.0.1:{port}"}
         network["group"] |= {"cluster_id": "restored", "bootstrapped": False, "members": [member]}
         validator = Validator(directory, 1, network, member["address"])
         with validator.running():
             open_store(validator)
-            restore = ["snapshot", "restore", str(F280815 / "backup.db"), f"--endpoint=unix://{validator.store_socket}"]
-            subprocess.run([os.environ["MYCELIUM_SIDECAR"], *restore], check=True, timeout=DEADLINE_S)
-            check_store(validator, is_restored=True)
+            endpoint = f"--endpoint=unix://{validator.store_socket}"
+            run_sidecar("snapshot", "restore", str(release / "backup.db"), endpoint)
+            check_store(validator, expected, is_restored=True)
+            if "files" in expected:
+                assert restore_state(validator, directory / "empty") == expected["files"]
+
+
+@since_328bdb4
+def test_state_archive_has_its_files(directory: Path, release: Path, expected: Json) -> None:
+    run_sidecar("state", "import", f"--dir={directory}", stdin=(release / "state.tar.gz").read_bytes())
+    assert program_files(directory) == expected["files"]
+
+
+@since_328bdb4
+def test_score_file_has_its_scores(directory: Path, release: Path, expected: Json) -> None:
+    assert dict(ScoreTable(shutil.copy(release / "scores.json", directory))) == expected["scores"]
 
 
 def network_of_77bb755(network: Json) -> Json:
