@@ -1,5 +1,6 @@
 //! Weights continue when a machine fails. The tests need a local cluster with three nodes, and run one after the other.
 
+mod day;
 mod fleet;
 mod machines;
 mod observer;

@@ -14,7 +14,7 @@ use anyhow::Result;
 use crate::world::World;
 
 /// `kubectl mycelium ARGS` in a namespace. `make build` puts the plugin beside the other programs.
-fn mycelium(world: &World, namespace: &str, args: &[&str]) -> Result<Command> {
+pub(crate) fn mycelium(world: &World, namespace: &str, args: &[&str]) -> Result<Command> {
     let mut command = world.kubectl.command(&[&["mycelium", "--namespace", namespace], args].concat());
     let programs = [Path::new(env!("CARGO_BIN_EXE_mycelium-cluster")), Path::new(command.get_program())];
     let path = std::env::join_paths(programs.iter().filter_map(|program| program.parent()))?;

@@ -51,6 +51,8 @@ pub(super) enum Chain {
     Fast,
     /// Block time, commit-reveal and rate limit of the public chain, behind a gateway. Only the epochs are shorter.
     Public,
+    /// Commit-reveal behind a gateway, with one block a second. The rate limit allows as many calls for a block as the public one.
+    FastPublic,
 }
 
 pub(super) struct Fleet {
@@ -94,6 +96,7 @@ impl Fleet {
         ]);
         let (block_time, port, rules) = match kind {
             Chain::Fast => ("1s", CHAIN_PORT, json!({})),
+            Chain::FastPublic => ("1s", LIMITED_PORT, json!({ "tempo": 15, "commit_reveal": true })),
             Chain::Public => {
                 ("12s", LIMITED_PORT, json!({ "tempo": PUBLIC_TEMPO, "commit_reveal": true, "weights_rate_limit": 2 }))
             }
@@ -113,12 +116,16 @@ impl Fleet {
         let miner = Daemon::new("failover-miner", "/usr/bin/python3".into(), &network).arg("-c").arg(MINER);
         let miner = miner.arg(address.to_string()).arg(MINER_PORT.to_string());
         let mut daemons = vec![(miner, MINER_PORT)];
-        if kind == Chain::Public {
+        if port == LIMITED_PORT {
+            let rate = if kind == Chain::Public { 1 } else { 12 };
             let gateway = Daemon::new("failover-gateway", devchain().with_file_name("mycelium-sidecar"), &network)
                 .arg("gateway")
                 .flag("listen", format!("{address}:{CHAIN_PORT}"))
                 .flag("endpoint", format!("ws://{address}:{port}"));
-            daemons.extend([(chain.flag("fault", "rate_limit:per_second=1,burst=20"), port), (gateway, CHAIN_PORT)]);
+            daemons.extend([
+                (chain.flag("fault", format!("rate_limit:per_second={rate},burst=20")), port),
+                (gateway, CHAIN_PORT),
+            ]);
         } else {
             daemons.push((chain, port));
         }
@@ -144,7 +151,7 @@ impl Fleet {
 
     /// Creates a Validator of [`SUBNETS`] with its Network. `fields` replace those of the default spec.
     pub(super) fn deploy(&self, name: &str, fields: &Value) -> Result<()> {
-        let network = format!("{}-{name}", self.namespace());
+        let network = self.create_network(name)?;
         let program =
             json!({ "name": PROGRAM, "image": self.image, "args": ["python3", "validator.py", "--interval=3"] });
         let mut spec = json!({
@@ -156,15 +163,22 @@ impl Fleet {
         for (field, value) in fields.as_object().into_iter().flatten() {
             spec[field] = value.clone();
         }
-        let subnet = json!({ "netuid": netuid(name)?, "chain": { "endpoints": [self.endpoint()] }, "allowPrivateAddresses": true });
-        for (kind, name, spec) in [("Network", network.as_str(), subnet), ("Validator", name, spec)] {
-            let metadata =
-                json!({ "name": name, "namespace": self.namespace(), "labels": { "test": self.namespace() } });
-            let object =
-                json!({ "apiVersion": "mycelium.network/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec });
-            self.machines.kubectl.apply(object.to_string().as_bytes())?;
-        }
-        Ok(())
+        self.apply("Validator", name, &spec)
+    }
+
+    /// Creates the Network of a validator of [`SUBNETS`], and returns its name.
+    pub(super) fn create_network(&self, name: &str) -> Result<String> {
+        let network = format!("{}-{name}", self.namespace());
+        let spec = json!({ "netuid": netuid(name)?, "chain": { "endpoints": [self.endpoint()] }, "allowPrivateAddresses": true });
+        self.apply("Network", &network, &spec)?;
+        Ok(network)
+    }
+
+    fn apply(&self, kind: &str, name: &str, spec: &Value) -> Result<()> {
+        let metadata = json!({ "name": name, "namespace": self.namespace(), "labels": { "test": self.namespace() } });
+        let object =
+            json!({ "apiVersion": "mycelium.network/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec });
+        self.machines.kubectl.apply(object.to_string().as_bytes()).map(drop)
     }
 
     /// Runs `kubectl` in the namespace.

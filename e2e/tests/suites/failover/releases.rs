@@ -27,7 +27,7 @@ fn trust(config_map: &str) -> Result<()> {
 }
 
 /// A validator as its status shows it.
-struct Observed {
+pub(super) struct Observed {
     image: String,
     reason: String,
     message: String,
@@ -35,7 +35,7 @@ struct Observed {
 }
 
 impl Observed {
-    fn of(fleet: &Fleet, name: &str) -> Result<Self> {
+    pub(super) fn of(fleet: &Fleet, name: &str) -> Result<Self> {
         let pod = fleet.get("pod", &format!("validator-{name}"))?;
         let mut node = fleet.get("validator", name)?;
         let current = condition(&node, "ImageCurrent");
@@ -48,7 +48,7 @@ impl Observed {
     }
 
     /// Fails unless a pod with this digest has set weights that the chain has revealed.
-    fn is_proven(&self, digest: &str, reason: &str) -> Result<()> {
+    pub(super) fn is_proven(&self, digest: &str, reason: &str) -> Result<()> {
         let Self { image, watchdog, message, .. } = self;
         ensure!(self.reason == reason, "{}: {message} {watchdog}", self.reason);
         ensure!(image.contains(digest), "the pod runs {image}");

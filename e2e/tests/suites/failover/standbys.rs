@@ -39,7 +39,7 @@ fn put_key(fleet: &Fleet, pod: &Pod) -> Result<()> {
 }
 
 /// Waits until `a` has one active pod and two standbys, each on its own machine. Returns the standbys.
-fn until_standbys(fleet: &Fleet) -> Result<Vec<Pod>> {
+pub(super) fn until_standbys(fleet: &Fleet) -> Result<Vec<Pod>> {
     fleet.until("two ready standbys", || {
         let validator = fleet.get("validator", "a")?;
         let (ready, replicas) = (condition(&validator, "StandbysReady"), &validator["status"]["replicas"]);
