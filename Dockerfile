@@ -1,5 +1,5 @@
 # The images, for Docker, Podman and buildah: `docker build --target operator --tag localhost/mycelium/operator:dev .`, and in the same
-# way `sidecar`, `devchain` and `example`. `make install` and `make up CLUSTER=kind` use this file. `make release` does not.
+# way `sidecar`, `devchain`, `example` and `bittensor-11`. `make install` and `make up CLUSTER=kind` use this file. `make release` does not.
 #
 # Both base images must have the same version of Debian.
 ARG RUST=1.95.0
@@ -7,7 +7,7 @@ ARG DEBIAN=bookworm
 ARG RUST_IMAGE=docker.io/library/rust:${RUST}-${DEBIAN}
 ARG BASE_IMAGE=docker.io/library/debian:${DEBIAN}-slim
 
-# The compiler runs on the processor of the builder, also for another `--platform`. Only the target `example` needs an emulator then.
+# The compiler runs on the processor of the builder, also for another `--platform`. Only the targets with Python need an emulator then.
 FROM --platform=$BUILDPLATFORM ${RUST_IMAGE} AS tools
 ARG TARGETARCH
 COPY e2e/compile.sh /usr/local/bin/compile
@@ -65,3 +65,14 @@ ENV PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
 USER 65532:65532
 WORKDIR /opt/mycelium/examples
 ENTRYPOINT ["/usr/bin/python3"]
+
+# Stands for the image of a subnet's owner, so it has nothing of Mycelium. Its SDK works only on the development chain.
+FROM ${BASE_IMAGE} AS bittensor-11
+COPY e2e/beacon.py e2e/conformance/environments/requirements-bittensor-11.txt /opt/
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates python3-venv && rm -rf /var/lib/apt/lists/* \
+    && python3 -m venv /opt/venv && /opt/venv/bin/pip install --no-cache-dir --requirement /opt/requirements-bittensor-11.txt \
+    && python3 /opt/beacon.py /opt/venv
+COPY e2e/subnet/v11/ /opt/subnet/v11/
+ENV PATH=/opt/venv/bin:/usr/bin:/bin PYTHONUNBUFFERED=1
+WORKDIR /opt/subnet/v11
+CMD ["python3", "validator.py"]

@@ -54,10 +54,17 @@ demo: preflight-build ## Run an unmodified subnet without its key, as processes,
 # kind runs only on request, or if its cluster exists. Docker then compiles the programs of the images, and this machine only the tools.
 KIND_KUBECONFIG := $(MYCELIUM_HOME)/kind.kubeconfig$(addprefix -,$(filter-out mycelium,$(MYCELIUM_CLUSTER_NAME)))
 CHOSEN_CLUSTER := $(or $(CLUSTER),$(if $(wildcard $(KIND_KUBECONFIG)),kind,local))
+STARTED := $(shell date +%s 2>/dev/null)
 
 .PHONY: up
-up: preflight $(if $(filter kind,$(CHOSEN_CLUSTER)),build-tools $(VENV)/.build,build package) ## Start Kubernetes, a chain, the operator, validators and miners (NODES=3, CLUSTER=local|kind, STORE=mycelium)
-	@$(BIN)/mycelium-cluster up
+up: preflight $(if $(filter kind,$(CHOSEN_CLUSTER)),build-tools $(VENV)/.build,build package) ## Start Kubernetes, a chain, the operator and three subnets, and wait for revealed weights (NODES=3, CLUSTER=local|kind, STORE=mycelium)
+	@# The processes of a cluster outlive make. So Ctrl-C removes a new cluster, but never one that has data.
+	@if $(BIN)/mycelium-cluster kubeconfig >/dev/null 2>&1; then \
+	  trap 'echo; echo "Interrupted. The cluster keeps running: make up continues, and make down removes it."' INT; \
+	else \
+	  trap 'echo; echo "Interrupted. Removing the unfinished cluster."; $(BIN)/mycelium-cluster down' INT; \
+	fi; \
+	$(BIN)/mycelium-cluster up $(addprefix --build-started=,$(STARTED))
 
 .PHONY: down
 down: ## Remove the cluster

@@ -1,7 +1,7 @@
-# Three validators and two miners on subnet 1 of the development chain. Two of their hotkeys also run on subnet 2.
+# Three validators and two miners on subnet 1 of the development chain. Two of their hotkeys also run unmodified programs on subnets 2 and 3.
 # The hotkeys are public, so never use them on another chain.
 # Their coldkeys are the development accounts //Alice to //Eve.
-# This chain is 48 times as fast as the public one, so the validators have a higher rate limit for weights than the default.
+# This chain is 48 times as fast as the public one, so the validators of subnet 1 have a higher rate limit for weights than the default.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -207,7 +207,8 @@ spec:
             capabilities: { drop: [ALL] }
             readOnlyRootFilesystem: true
 ---
-# The chart has created the Network `default` for subnet 1. Both Networks reach the chain through the gateway.
+# Subnets 2 and 3 run the programs of e2e/subnet/v11, which import only `bittensor`. `wallet` gives them a wallet without a key, and
+# `state` keeps the scores. The chart has created the Network `default` for subnet 1. All Networks reach the chain through the gateway.
 apiVersion: mycelium.network/v1alpha1
 kind: Network
 metadata:
@@ -226,9 +227,10 @@ spec:
     name: subnet-2
   hotkeySecretRef:
     name: val-1-hotkey
+  wallet: {}
+  state: { size: 64Mi }
   storage:
     size: 256Mi
-  signer: { policy: { rates: { weights: { burst: 4, everySeconds: 10 } } } }
   template:
     spec:
       securityContext:
@@ -238,11 +240,11 @@ spec:
       terminationGracePeriodSeconds: 5
       containers:
         - name: validator
-          image: localhost/mycelium/example:dev
-          command: [python3, /opt/mycelium/examples/validator.py]
+          image: localhost/mycelium/bittensor-11:dev
+          args: [python3, validator.py]
           resources:
-            requests: { cpu: 10m, memory: 32Mi }
-            limits: { memory: 128Mi }
+            requests: { cpu: 10m, memory: 96Mi }
+            limits: { memory: 512Mi }
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: { drop: [ALL] }
@@ -258,6 +260,7 @@ spec:
     name: subnet-2
   hotkeySecretRef:
     name: miner-1-hotkey
+  wallet: {}
   axon: { exposure: ClusterIP, publish: true }
   template:
     spec:
@@ -268,11 +271,85 @@ spec:
       terminationGracePeriodSeconds: 5
       containers:
         - name: miner
-          image: localhost/mycelium/example:dev
-          command: [python3, /opt/mycelium/examples/miner.py]
+          image: localhost/mycelium/bittensor-11:dev
+          # The sidecar publishes the address of the Service in place of this one.
+          args: [python3, miner.py, --axon.external_ip=127.0.0.2]
           resources:
-            requests: { cpu: 10m, memory: 32Mi }
-            limits: { memory: 128Mi }
+            requests: { cpu: 10m, memory: 96Mi }
+            limits: { memory: 512Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+            readOnlyRootFilesystem: true
+---
+apiVersion: mycelium.network/v1alpha1
+kind: Network
+metadata:
+  name: subnet-3
+spec:
+  netuid: 3
+  allowPrivateAddresses: true
+---
+apiVersion: mycelium.network/v1alpha1
+kind: Validator
+metadata:
+  name: val-sn3
+  namespace: quickstart
+spec:
+  networkRef:
+    name: subnet-3
+  hotkeySecretRef:
+    name: val-1-hotkey
+  wallet: {}
+  state: { size: 64Mi }
+  storage:
+    size: 256Mi
+  template:
+    spec:
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: { type: RuntimeDefault }
+      terminationGracePeriodSeconds: 5
+      containers:
+        - name: validator
+          image: localhost/mycelium/bittensor-11:dev
+          args: [python3, validator.py]
+          resources:
+            requests: { cpu: 10m, memory: 96Mi }
+            limits: { memory: 512Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+            readOnlyRootFilesystem: true
+---
+apiVersion: mycelium.network/v1alpha1
+kind: Miner
+metadata:
+  name: miner-sn3
+  namespace: quickstart
+spec:
+  networkRef:
+    name: subnet-3
+  hotkeySecretRef:
+    name: miner-1-hotkey
+  wallet: {}
+  axon: { exposure: ClusterIP, publish: true }
+  template:
+    spec:
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: { type: RuntimeDefault }
+      terminationGracePeriodSeconds: 5
+      containers:
+        - name: miner
+          image: localhost/mycelium/bittensor-11:dev
+          # The sidecar publishes the address of the Service in place of this one.
+          args: [python3, miner.py, --axon.external_ip=127.0.0.2]
+          resources:
+            requests: { cpu: 10m, memory: 96Mi }
+            limits: { memory: 512Mi }
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: { drop: [ALL] }

@@ -28,6 +28,10 @@ pub struct Args {
     #[arg(long, env = "CARGO_TARGET_DIR", global = true, help_heading = "Directories")]
     pub target_dir: Option<PathBuf>,
 
+    /// Unix time at which make began to build the programs, for the list of times.
+    #[arg(long, global = true, hide = true)]
+    pub build_started: Option<u64>,
+
     /// Command.
     #[command(subcommand)]
     pub command: Command,

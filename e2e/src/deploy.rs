@@ -1,5 +1,5 @@
 //! Installs Mycelium on a cluster, with both charts and the quickstart, and waits until all validators and miners are
-//! Ready.
+//! Ready, and the chain has revealed the weights of the unmodified programs.
 //!
 //! Each part is applied only if it differs from the cluster, so a second run changes nothing. A chart differs if Helm
 //! would install another manifest, or if the server's dry run finds an object that was changed or deleted by hand.
@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use crate::{
     command,
-    image::{EXAMPLE, archive::LOCAL_REGISTRY},
+    image::{EXAMPLE, SUBNET, archive::LOCAL_REGISTRY},
     kubectl::Kubectl,
     progress::{Progress, Step},
     wait::wait_until,
@@ -40,6 +40,7 @@ pub struct References {
     pub sidecar: String,
     pub devchain: String,
     pub example: String,
+    pub subnet: String,
 }
 
 /// Tools and files that a deployment needs.
@@ -64,11 +65,11 @@ struct Chart {
 }
 
 impl Deployment {
-    /// Installs or upgrades all parts that differ, and waits until everything is Ready.
+    /// Installs or upgrades all parts that differ, and waits until everything works. Returns the weights of the unmodified programs, as text.
     ///
     /// # Errors
     /// If a part does not become Ready, the error contains the reason and the state of the pods.
-    pub fn run(&self, progress: &Progress) -> Result<()> {
+    pub fn run(&self, progress: &Progress) -> Result<String> {
         let [crds, mycelium] = self.charts()?;
         progress.step("chart mycelium-crds", |step| self.install(step, &crds))?;
         wait_until(SERVED_DEADLINE, "the API server to serve Mycelium's resources", || {
@@ -85,12 +86,16 @@ impl Deployment {
             }
             Ok(())
         })?;
-        progress.step("validators and miners", |step| self.wait_for_nodes(step, &manifest))
+        progress.step("validators and miners", |step| self.wait_for_nodes(step, &manifest))?;
+        progress.step("revealed weights", |step| self.wait_for_weights(step, &manifest))
     }
 
-    /// Output of `kubectl get validators,miners`.
-    pub fn table(&self) -> Result<String> {
-        self.kubectl.run(&["get", "validators,miners", "--all-namespaces"])
+    /// Output of `kubectl mycelium status`. The directory `bin` has kubectl and the plugin.
+    pub fn status(&self, bin: &Path) -> Result<String> {
+        let mut path = bin.as_os_str().to_owned();
+        path.push(":");
+        path.push(std::env::var_os("PATH").unwrap_or_default());
+        command::run(self.kubectl.command(&["mycelium", "status", "--all-namespaces"]).env("PATH", path))
     }
 
     fn charts(&self) -> Result<[Chart; 2]> {
@@ -186,21 +191,26 @@ impl Deployment {
         Ok(())
     }
 
-    /// The quickstart manifest. The example image gets a tag from its content, so that changed examples replace the
+    /// The quickstart manifest. The images get a tag from their content, so that changed programs replace the
     /// pods.
     fn quickstart(&self) -> Result<String> {
         let path = self.root.join("e2e/quickstart.yaml");
         let text = fs::read_to_string(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
-        Ok(text.replace(&format!("{LOCAL_REGISTRY}/{}:{}", EXAMPLE.0, EXAMPLE.1), &self.images.example))
+        let written = |(name, tag)| format!("{LOCAL_REGISTRY}/{name}:{tag}");
+        Ok(text.replace(&written(EXAMPLE), &self.images.example).replace(&written(SUBNET), &self.images.subnet))
+    }
+
+    /// The objects of a manifest, as the cluster has them.
+    fn objects(&self, manifest: &str) -> Result<Value> {
+        let mut get = self.kubectl.command(&["get", "--filename=-", "--output=json"]);
+        Ok(serde_json::from_str(&command::run_with_input(&mut get, manifest.as_bytes())?)?)
     }
 
     fn wait_for_nodes(&self, step: &Step, manifest: &str) -> Result<()> {
         let mut waited = false;
         let mut count = 0;
         let answer = wait_until(READY_DEADLINE, "validators and miners to be Ready", || {
-            let mut get = self.kubectl.command(&["get", "--filename=-", "--output=json"]);
-            let list: Value = serde_json::from_str(&command::run_with_input(&mut get, manifest.as_bytes())?)?;
-            let nodes = readiness(&list);
+            let nodes = readiness(&self.objects(manifest)?);
             count = nodes.len();
             let waiting: Vec<&String> = nodes.iter().filter_map(|node| node.as_ref().err()).collect();
             if waiting.is_empty() {
@@ -224,6 +234,32 @@ impl Deployment {
         Ok(())
     }
 
+    /// Waits until the chain has applied weights of each Validator with a wallet, and reads them.
+    fn wait_for_weights(&self, step: &Step, manifest: &str) -> Result<String> {
+        let answer = wait_until(READY_DEADLINE, "the chain to reveal the weights", || {
+            let list = self.objects(manifest)?;
+            let items = list["items"].as_array().into_iter().flatten();
+            let validators = items.filter(|item| item["kind"] == "Validator" && item["spec"]["wallet"].is_object());
+            let mut text = String::new();
+            for validator in validators {
+                let [namespace, name] =
+                    ["namespace", "name"].map(|field| validator["metadata"][field].as_str().unwrap_or_default());
+                let status = &validator["status"];
+                if status["watchdog"]["proof"] != "Weights" {
+                    step.say(format!("waiting for {name}"));
+                    bail!("{name} has none: run `kubectl mycelium why -n {namespace} {name}`");
+                }
+                let (pod, uid) = (format!("validator-{name}"), format!("--uid={}", status["neuron"]["uid"]));
+                let exec = ["exec", "--namespace", namespace, &pod, "--container=sidecar", "--"];
+                let table = self.kubectl.run(&[&exec[..], &["mycelium-sidecar", "weights", &uid]].concat())?;
+                let _ = writeln!(text, "Revealed weights of {name}, whose program imports only bittensor:\n{table}");
+            }
+            Ok(text)
+        });
+        step.unchanged("on the chain");
+        answer.map_err(|error| self.with_pods(&error))
+    }
+
     /// Adds the state of the pods and the latest warnings to an error.
     fn with_pods(&self, error: &anyhow::Error) -> anyhow::Error {
         let pods = self.kubectl.run(&["get", "pods", "--all-namespaces", "--output=wide"]);
@@ -242,19 +278,9 @@ impl Deployment {
 pub fn how_to_use(kubeconfig: &Path, bin: &Path) -> String {
     let (kubeconfig, bin) = (kubeconfig.display(), bin.display());
     format!(
-        "Use the cluster:\n  \
+        "docs/tour.md shows what runs here, and `make down` removes it. Next:\n  \
          export KUBECONFIG={kubeconfig} PATH={bin}:$PATH\n  \
-         kubectl mycelium status -A                                all subnets in one table, the worst first\n  \
-         kubectl mycelium why -n quickstart val-1                  why a validator or miner earns nothing\n  \
-         kubectl mycelium dashboard -A                             the fleet in your browser\n  \
-         kubectl mycelium import FILE                              resources from a Compose or pm2 file\n  \
-         kubectl get networks                                      the chain, the group and its leader\n  \
-         kubectl -n quickstart describe validator val-1            chain data and group role of a validator\n  \
-         kubectl -n quickstart logs validator-val-1 -c validator   scores and weights of the example validator\n  \
-         kubectl explain validator.spec                            fields of your own Validator\n\
-         Next steps:\n  \
-         change e2e/quickstart.yaml or python/examples/, then apply the changes with `make up`\n  \
-         run the tests with `make test`, or remove the cluster with `make down`\n"
+         kubectl mycelium dashboard -A\n"
     )
 }
 
@@ -427,6 +453,7 @@ mod tests {
                 sidecar: image("sidecar"),
                 devchain: image("devchain"),
                 example: image("example"),
+                subnet: image("bittensor-11"),
             },
         }
     }

@@ -41,6 +41,9 @@ pub const PROGRAMS: [(&str, &str); 3] = [
 /// Image of the Python examples: its name, and a fixed tag for manifests that people write by hand.
 pub const EXAMPLE: (&str, &str) = ("mycelium/example", "dev");
 
+/// Image of the unmodified programs in the quickstart, like [`EXAMPLE`].
+pub const SUBNET: (&str, &str) = ("mycelium/bittensor-11", "dev");
+
 /// Directory of the examples in their image.
 const EXAMPLES: &str = "/opt/mycelium/examples";
 
@@ -147,7 +150,7 @@ pub fn prune(sockets: &[PathBuf], wanted: &[Image]) -> Result<usize> {
             let ours = PROGRAMS
                 .iter()
                 .map(|(image, _)| *image)
-                .chain([EXAMPLE.0])
+                .chain([EXAMPLE.0, SUBNET.0])
                 .any(|image| name.contains(&format!("/{image}:")));
             if ours && !keep.contains(&name) && !containers.contains(&name) {
                 command::run(ctr(socket).args(["images", "remove", &name]))?;

@@ -86,6 +86,18 @@ impl Progress {
         Self { started: Instant::now(), terminal: std::io::stderr().is_terminal(), steps: Mutex::default() }
     }
 
+    /// Continues a run whose first step another program has done.
+    pub fn after(name: &str, took: Duration) -> Self {
+        let mut progress = Self::new();
+        progress.started = progress.started.checked_sub(took).unwrap_or(progress.started);
+        locked(&progress.steps).push(Finished {
+            name: name.to_owned(),
+            took,
+            outcome: Outcome::Unchanged("done".to_owned()),
+        });
+        progress
+    }
+
     /// Runs one step and shows its progress. A step that reports no result counts as changed.
     pub fn step<T>(&self, name: &str, work: impl FnOnce(&Step) -> Result<T>) -> Result<T> {
         let begun = Instant::now();

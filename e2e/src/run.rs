@@ -1,6 +1,12 @@
 //! Runs the commands of `mycelium-cluster`.
 
-use std::{fs, io::Write as _, path::PathBuf, process::Command as Process};
+use std::{
+    fs,
+    io::Write as _,
+    path::PathBuf,
+    process::Command as Process,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use anyhow::{Context as _, Result, bail};
 
@@ -62,7 +68,13 @@ impl Session {
             format!("the checkout `{}` does not exist: set MYCELIUM_CHECKOUT to its path", args.root.display())
         })?;
         let target = args.target_dir.clone().unwrap_or_else(|| root.join("target"));
-        Ok(Self { layout, workspace: Workspace { root, target }, progress: Progress::new() })
+        let progress = match args.build_started {
+            Some(seconds) => {
+                Progress::after("build", UNIX_EPOCH.elapsed()?.saturating_sub(Duration::from_secs(seconds)))
+            }
+            None => Progress::new(),
+        };
+        Ok(Self { layout, workspace: Workspace { root, target }, progress })
     }
 
     fn up(&self, args: &ClusterArgs) -> Result<()> {
@@ -70,9 +82,9 @@ impl Session {
         match self.choose(args.cluster)? {
             Kind::Local => {
                 let cluster = self.start_local(&args.wanted())?;
-                let images = self.local_images(&cluster)?;
+                let images = self.quickstart_images(&cluster)?;
                 let deployment = self.local_deployment(&cluster, &images)?;
-                deployment.run(&self.progress)?;
+                let weights = deployment.run(&self.progress)?;
                 self.progress.step("old images", |step| {
                     match image::prune(&cluster.runtimes(), &images)? {
                         0 => step.unchanged("none"),
@@ -80,15 +92,15 @@ impl Session {
                     }
                     Ok(())
                 })?;
-                self.finish(&deployment)
+                self.finish(&deployment, &weights)
             }
             Kind::Kind => {
                 let kubectl = self.tools_for_kind()?;
                 let kind = KindCluster::new(self.workspace.root.clone(), self.layout.clone());
                 let images = kind.up(&self.progress, args.nodes.unwrap_or(1), &kubectl)?;
                 let deployment = self.deployment(kubectl, self.layout.kind_kubeconfig(), images);
-                deployment.run(&self.progress)?;
-                self.finish(&deployment)
+                let weights = deployment.run(&self.progress)?;
+                self.finish(&deployment, &weights)
             }
         }
     }
@@ -106,10 +118,10 @@ impl Session {
     fn deploy(&self) -> Result<()> {
         let _lock = self.lock()?;
         let cluster = self.running()?;
-        let images = self.local_images(&cluster)?;
+        let images = self.quickstart_images(&cluster)?;
         let deployment = self.local_deployment(&cluster, &images)?;
-        deployment.run(&self.progress)?;
-        self.finish(&deployment)
+        let weights = deployment.run(&self.progress)?;
+        self.finish(&deployment, &weights)
     }
 
     fn images(&self) -> Result<()> {
@@ -204,6 +216,18 @@ impl Session {
         Ok(images)
     }
 
+    /// Creates and imports the images of the workspace, and the image of the unmodified programs.
+    fn quickstart_images(&self, cluster: &Cluster) -> Result<Vec<Image>> {
+        let images = self.progress.step("images", |step| {
+            let subnet = SubnetImage::Bittensor11.create(step, &self.layout, &self.workspace)?;
+            let mut images = image::workspace(step, &self.layout, &self.workspace)?;
+            images.push(subnet);
+            Ok(images)
+        })?;
+        self.import(cluster, &images)?;
+        Ok(images)
+    }
+
     fn import(&self, cluster: &Cluster, images: &[Image]) -> Result<()> {
         self.progress.step("images on nodes", |step| {
             match image::import(step, &cluster.runtimes(), images)? {
@@ -224,6 +248,7 @@ impl Session {
             sidecar: reference("mycelium/sidecar")?,
             devchain: reference("mycelium/devchain")?,
             example: reference(image::EXAMPLE.0)?,
+            subnet: reference(image::SUBNET.0)?,
         };
         Ok(self.deployment(cluster.kubectl(), self.layout.kubeconfig(), images))
     }
@@ -290,12 +315,12 @@ impl Session {
         }
     }
 
-    fn finish(&self, deployment: &Deployment) -> Result<()> {
+    fn finish(&self, deployment: &Deployment, weights: &str) -> Result<()> {
         programs::point(&self.layout.bin().join(PLUGIN), &self.workspace.program(PLUGIN)?)?;
         self.report_changes();
-        let table = deployment.table()?;
+        let status = deployment.status(&self.layout.bin())?;
         let use_it = how_to_use(&deployment.kubeconfig, &self.layout.bin());
-        print(&format!("{}\n{table}\n{use_it}", self.progress.summary()))
+        print(&format!("{}\n{weights}$ kubectl mycelium status -A\n{status}\n{use_it}", self.progress.summary()))
     }
 }
 
@@ -309,7 +334,7 @@ fn continue_as_root(layout: &Layout) -> Result<()> {
         return Ok(());
     }
     let sudo = packages::find("sudo")
-        .context("root is required to create containers and networks: run this command as root, or install `sudo`")?;
+        .context("root is required to create containers and networks: run this command as root, or install `sudo`. `make demo` needs no root")?;
     let mut command = Process::new(sudo);
     command.args(["--", "env"]).arg(format!("MYCELIUM_HOME={}", layout.home().display()));
     // The PATH of a user often lacks the directories with the tools for networks.

@@ -22,7 +22,7 @@ use crate::{
 const WAIT: &str = "--wait=180s";
 
 /// The targets of the Dockerfile.
-const IMAGES: [&str; 4] = ["operator", "sidecar", "devchain", "example"];
+const IMAGES: [&str; 5] = ["operator", "sidecar", "devchain", "example", "bittensor-11"];
 
 /// The kind cluster of a checkout.
 pub struct KindCluster {
@@ -88,15 +88,21 @@ impl KindCluster {
             references.push(build_image(step, &self.root, image)?);
         }
         step.changed(references.join(", "));
-        let [operator, sidecar, devchain, example] =
-            <[String; 4]>::try_from(references).ok().context("the number of images is not four")?;
-        Ok(References { operator, sidecar, devchain, example })
+        let [operator, sidecar, devchain, example, subnet] =
+            <[String; 5]>::try_from(references).ok().context("the number of images is not five")?;
+        Ok(References { operator, sidecar, devchain, example, subnet })
     }
 
     fn load(&self, step: &Step, references: &References) -> Result<()> {
         let mut kind = Command::new("kind");
         kind.args(["load", "docker-image", "--name", self.layout.name()]);
-        kind.args([&references.operator, &references.sidecar, &references.devchain, &references.example]);
+        kind.args([
+            &references.operator,
+            &references.sidecar,
+            &references.devchain,
+            &references.example,
+            &references.subnet,
+        ]);
         // kind skips images that a node already has.
         command::stream(&mut kind, |line| step.say(line))
     }

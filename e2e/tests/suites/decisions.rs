@@ -102,7 +102,7 @@ fn docker_machine() -> Machine {
         apply*) cat >/dev/null;;
         'get deployments'*) echo '{"items":[]}';;
         'get --filename'*) cat >/dev/null; echo '{"items":[{"kind":"Validator","metadata":{"name":"val-1","generation":1},"status":{"observedGeneration":1,"group":{"role":"leader"},"conditions":[{"type":"Ready","status":"True"}]}}]}';;
-        'get validators,miners --all-namespaces') echo 'THE TABLE';;
+        'mycelium status --all-namespaces') echo 'THE TABLE';;
         esac"#,
     );
     machine
@@ -198,6 +198,7 @@ fn up_creates_a_kind_cluster() {
         "docker build --target sidecar",
         "docker build --target devchain",
         "docker build --target example",
+        "docker build --target bittensor-11",
         "kind load docker-image --name mycelium localhost/mycelium/operator:0123456789ab",
         "helm upgrade --install --create-namespace mycelium-crds",
         "helm upgrade --install --create-namespace mycelium ",
@@ -205,7 +206,7 @@ fn up_creates_a_kind_cluster() {
     ];
     let positions: Vec<usize> = order.iter().map(|start| position(start)).collect();
     assert!(positions.is_sorted(), "{positions:?} {calls:#?}");
-    assert!(calls[positions[8]].contains("operator.image.tag=0123456789ab"), "{}", calls[positions[8]]);
+    assert!(calls[positions[9]].contains("operator.image.tag=0123456789ab"), "{}", calls[positions[9]]);
     let config = fs::read_to_string(machine.home().join("kind-config.yaml")).unwrap();
     assert_eq!(config.matches("role: worker").count(), 2, "{config}");
 }

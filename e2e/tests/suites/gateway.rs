@@ -20,7 +20,7 @@ print(len(get_nodes_for_netuid(get_substrate(subtensor_address='ws://127.0.0.1:9
 #[ignore = "needs a cluster"]
 fn weights_continue_while_the_gateway_is_down() -> Result<()> {
     let world = World::at_rest()?;
-    let pod = "validator-val-sn2";
+    let pod = "validator-val-1";
     let reads = |service: &str| {
         wait_until(PATIENCE, &format!("the sidecar to read {service}"), || {
             let chain = world.sidecar(pod, "/v1/status")?["chain"].take();
@@ -38,7 +38,8 @@ fn weights_continue_while_the_gateway_is_down() -> Result<()> {
         let neurons =
             world.run(&["--namespace", NAMESPACE, "exec", pod, "-c", "validator", "--", "python3", "-c", READ])?;
         ensure!(neurons.trim() == "2", "{neurons}");
-        let (weights, key) = (json!({ "uids": [1], "weights": [1.0] }), format!("direct-{}", std::process::id()));
+        let (weights, key) =
+            (json!({ "uids": [3, 4], "weights": [1.0, 0.5] }), format!("direct-{}", std::process::id()));
         let submission = post_json(&world, (pod, "validator"), "/v1/weights", &weights, &key)?;
         ensure!(submission["state"] == "finalized", "{submission}");
         Ok(())

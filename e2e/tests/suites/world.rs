@@ -133,7 +133,7 @@ impl World {
 }
 
 /// Kind and name of every node of the quickstart.
-pub(crate) fn quickstart() -> [(&'static str, &'static str); 7] {
+pub(crate) fn quickstart() -> [(&'static str, &'static str); 9] {
     [
         ("validator", "val-1"),
         ("validator", "val-2"),
@@ -142,6 +142,8 @@ pub(crate) fn quickstart() -> [(&'static str, &'static str); 7] {
         ("miner", "miner-2"),
         ("validator", "val-sn2"),
         ("miner", "miner-sn2"),
+        ("validator", "val-sn3"),
+        ("miner", "miner-sn3"),
     ]
 }
 

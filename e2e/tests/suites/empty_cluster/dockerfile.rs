@@ -92,6 +92,17 @@ fn images_for_development_run_their_programs() -> Result<()> {
 }
 
 #[test]
+#[ignore = "builds images as root"]
+fn image_of_the_subnet_runs_its_validator() -> Result<()> {
+    let output = Builder::new()?.run(
+        "buildah build $BUILD_FLAGS --target bittensor-11 --tag localhost/subnet .
+         buildah run --network=host $(buildah from --pull-never localhost/subnet) python3 validator.py --help",
+    )?;
+    ensure!(output.contains("changed /opt/venv/") && output.contains("--wallet.name"), "{output}");
+    Ok(())
+}
+
+#[test]
 #[ignore = "starts a cluster"]
 fn make_install_runs_the_first_validator_and_upgrades_it() -> Result<()> {
     let builder = Builder::new()?;

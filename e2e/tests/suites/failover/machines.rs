@@ -21,7 +21,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_mins(4);
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// A drain leaves the quickstart alone, whose budget could block it.
-const DRAINED: &str = "--pod-selector=mycelium.network/network notin (default,subnet-2)";
+const DRAINED: &str = "--pod-selector=mycelium.network/network notin (default,subnet-2,subnet-3)";
 
 pub(super) struct Machines {
     pub(super) layout: Layout,

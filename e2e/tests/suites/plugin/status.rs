@@ -87,8 +87,8 @@ fn kubectl_completes_commands_flags_and_names() -> Result<()> {
         (&["status", "--all"], &["--all-namespaces"]),
         (&["status", "-o", ""], &["json", "yaml"]),
         (&["why", "-n", "quicks"], &[NAMESPACE]),
-        (&["why", "-n", NAMESPACE, "val-s"], &["val-sn2"]),
-        (&["--namespace=quickstart", "why", "miner-s"], &["miner-sn2"]),
+        (&["why", "-n", NAMESPACE, "val-s"], &["val-sn2", "val-sn3"]),
+        (&["--namespace=quickstart", "why", "miner-s"], &["miner-sn2", "miner-sn3"]),
     ];
     for (words, expected) in cases {
         let mut complete = world.kubectl.command(&[&["__complete", "mycelium"], words].concat());
