@@ -165,16 +165,21 @@ generate-etcd: ## Generate the messages of etcd's API from sidecar/etcd/api/prot
 
 TESTED := build package $(VENV)/.test $(NEXTEST) $(HELM) $(HELM_4)
 
+# Other steps than those of `make test` can need a cluster and Go.
 .PHONY: test
-test: preflight-tests $(TESTED) ## Run the tests and print the totals. They start a cluster of their own (ONLY=steps of .ci/test, TEST_SEED=0)
+test: $(if $(filter-out rust python subnet,$(ONLY)),preflight-tests $(GO),preflight-build) $(TESTED) ## Test all crates, the Python package and the hook, without root (ONLY=steps of .ci/test, TEST_SEED=0)
+	@.ci/test $(or $(ONLY),quick)
+
+.PHONY: test-all
+test-all: preflight-tests $(GO) $(TESTED) ## Run all tests of CI, as root. They start a cluster of their own (ONLY=rest leaves out those of `make test`)
 	@.ci/test $(or $(ONLY),all)
 
 .PHONY: unit
-unit: $(TESTED) ## Run the tests that need no cluster (ONLY=steps of .ci/test)
+unit: $(GO) $(TESTED) ## Run the tests that need no cluster (ONLY=steps of .ci/test)
 	@.ci/test $(or $(ONLY),unit)
 
 .PHONY: test-long
-test-long: preflight-tests $(TESTED) ## Run all tests, also those that are too long for CI, with a new seed (takes hours)
+test-long: preflight-tests $(GO) $(TESTED) ## Run all tests, also those that are too long for CI, with a new seed (takes hours)
 	@.ci/test long
 
 # The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.

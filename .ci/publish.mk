@@ -29,16 +29,19 @@ runner: ## Prepare a new machine with rustup for builds: Debian as root, or macO
 	@git rev-parse HEAD >/dev/null 2>&1 || git config --system --add safe.directory '*'
 	@rustup show active-toolchain || rustup toolchain install
 
-# Programs that only tests start.
-TEST_PACKAGES := buildah chromium redis-server
+# Programs that only tests start, and those of the local cluster.
+TEST_PACKAGES := buildah chromium curl redis-server catatonit containerd containernetworking-plugins iproute2 iptables python3 runc
 
 .PHONY: test-packages
-test-packages: ## Install the Debian packages that the tests need, as root
-	@for program in $(TEST_PACKAGES); do command -v $$program >/dev/null || { $(APT_INSTALL) $(TEST_PACKAGES); }; done
+test-packages: ## Install the Debian packages that `make test-all` needs, as root
+	@# A program can also come from another package, as Docker's containerd does. Debian's package would remove that one.
+	@missing=$$(for package in $(TEST_PACKAGES); do \
+	  command -v $${package/#python3//usr/bin/python3} >/dev/null || dpkg-query --status $$package 2>&1 | grep 'ok installed' >/dev/null || echo $$package; \
+	done); [ -z "$$missing" ] || { $(APT_INSTALL) $$missing; }
 
 .PHONY: test-runner
 test-runner: runner test-packages ## Prepare a new Debian machine for checks and tests too, and print the folders that PATH needs
-	@$(APT_INSTALL) catatonit containerd containernetworking-plugins curl iproute2 iptables kmod procps runc
+	@$(APT_INSTALL) kmod procps
 	@$(MAKE) --no-print-directory $(RUNNER_TOOLS)
 	@printf '%s\n' $(dir $(RUNNER_TOOLS)) | tee -a "$${GITHUB_PATH:-/dev/null}"
 

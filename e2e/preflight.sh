@@ -79,7 +79,7 @@ if [ "$kind" = kind ]; then
   have kind || miss 'kind is not installed' 'go install sigs.k8s.io/kind@v0.33.0, or use CLUSTER=local'
 elif [ "$kind" = local ]; then
   if [ "$(id -u)" -ne 0 ] && [ "${1:-}" = tests ]; then
-    miss 'the tests with a cluster need root' 'run them as root, or run make unit'
+    miss 'the tests with a cluster need root' 'run them as root, or run make test'
   elif [ "$(id -u)" -ne 0 ]; then
     have sudo || miss 'root is required to create containers and networks, and sudo is not installed' 'install sudo, or use CLUSTER=kind with Docker'
   elif ! unshare --net true 2>/dev/null; then
@@ -94,7 +94,7 @@ elif [ "$kind" = local ]; then
   if ! have apt-get || ! have dpkg-deb; then
     miss 'this system is not Debian (no apt-get or dpkg-deb), and images are built from Debian packages' 'use Debian 12 or newer, or CLUSTER=kind with Docker'
   elif [ -n "$packages" ] && [ "${1:-}" = tests ]; then
-    miss "packages are not installed:$packages" "run make up once, or apt-get install$packages"
+    miss "packages are not installed:$packages" 'run make test-packages as root'
   elif [ -n "$packages" ]; then
     # If the package lists are empty, `up` runs `apt-get update`.
     if [ -n "$(apt-cache pkgnames containerd 2>/dev/null | head -n 1)" ]; then

@@ -19,6 +19,7 @@ def run(tmp_path):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
     (tmp_path / "Cargo.toml").write_text('[package]\nname = "sample"\nedition = "2024"\n[workspace]\n')
+    (tmp_path / "Makefile").write_text("up:\n")
     (tmp_path / "mycelium-cluster").symlink_to(shutil.which("true"))
 
     def run(step, source, **variables):

@@ -42,7 +42,7 @@ jobs:
       - uses: ./.github/actions/prepare-tests
         with:
           build: test
-      - run: make test
+      - run: make test-all
       - run: make python-versions PYTHONS=python/3.10 QUICK=1
       - uses: actions/upload-artifact@v7
         if: failure()

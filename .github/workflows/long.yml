@@ -34,7 +34,7 @@ jobs:
       - uses: ./.github/actions/prepare-tests
         with:
           build: test
-      - run: make test
+      - run: make test-all
         env:
           ONLY: ${{ matrix.part }}
       - uses: actions/upload-artifact@v7

@@ -7,7 +7,6 @@ import json
 import os
 import shutil
 import subprocess
-import tarfile
 import tempfile
 import time
 from collections.abc import Iterator
@@ -138,8 +137,8 @@ def check_store(validator: Validator, expected: Json, *, is_restored: bool = Fal
 @pytest.mark.parametrize("reader", [0, 1, 2])
 @each_release
 def test_volumes_have_their_content(directory: Path, release: Path, expected: Json, network: Json, reader: int) -> None:
-    with tarfile.open(release / "volumes.tar.gz") as archive:
-        archive.extractall(directory, filter="data")
+    # The Python of Debian 12 has no filters in `tarfile`.
+    subprocess.run(["tar", "-xzf", release / "volumes.tar.gz", "--no-same-owner", "-C", directory], check=True)  # noqa: S607
     adopt_journal(directory / "1/data/signer/extrinsics", caller(0), caller(os.getuid()))
     has_lease_files = (directory / "1/lease.1").exists()
 

@@ -44,7 +44,10 @@ print(os.getpid(), os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), flush=Tru
 os.kill(1, signal.SIGTERM) if os.getpid() == 1 else None
 print("survived")
 """
-    command = ["unshare", "--map-root-user", "--pid", "--fork", str(python("bittensor-10")), "-B", "-c", code]
+    unshare = ["unshare", "--map-root-user", "--pid", "--fork"]
+    if os.getuid() != 0 and subprocess.run([*unshare, "true"], check=False).returncode:
+        pytest.skip("this system allows namespaces only to root")
+    command = [*unshare, str(python("bittensor-10")), "-B", "-c", code]
     variables = {"PATH": os.environ["PATH"], "PYTHONPATH": str(HOOK / "src")}
     ended = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
     assert (ended.stdout, ended.returncode) == ("1 -15\n", 143), ended.stderr
