@@ -17,9 +17,9 @@ def test_hostile_release_gets_nothing(world: World, validator: Node, environment
     assert "Balances.transfer_keep_alive" in transfers["extrinsic"]
     assert "Utility.batch_all" in transfers["batch"]
     assert "genesis hash" in transfers["message"]
-    assert "bad signature" in transfers["batch_message"].lower()
+    assert "Utility.batch_all" in transfers["batch_message"]
     assert world.extrinsics(world.validator) == 0
-    assert validator.wallet()["refusals"] == 3
+    assert validator.wallet()["refusals"] == 4
 
 
 @long

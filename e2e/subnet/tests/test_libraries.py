@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from world import COMMITMENTS, SIDECAR, VALIDATOR_IP, Key, Node, World, output, until
+from world import COMMITMENTS, SIDECAR, VALIDATOR_IP, Key, Node, Process, World, output, until
 
 long = pytest.mark.long
 LIBRARIES = [
@@ -24,7 +24,10 @@ LIBRARIES = [
 
 @pytest.mark.parametrize(("environment", "library"), LIBRARIES)
 def test_library_signs_and_submits(world: World, validator: Node, environment: str, library: str) -> None:
-    program = validator.driver(environment, library)
+    check_signs_and_submits(world, validator, validator.driver(environment, library), library)
+
+
+def check_signs_and_submits(world: World, validator: Node, program: Process, library: str) -> None:
     assert program("hotkey.ss58_address") == world.validator.address
     for message in ("'text'", "'0x00ff'", "b''", "bytes(range(32))", "b'long' * 300_000"):
         assert program(f"signs({message})") is True, message
@@ -63,6 +66,52 @@ def test_library_signs_and_submits(world: World, validator: Node, environment: s
     # If the sidecar publishes the address, the program's call has no extrinsic.
     validator.publish_axon(f"{VALIDATOR_IP}:8092")
     assert program("submit(axon())") == {"success": True, "error": None, "has_events": False, "hash": None}
+
+
+@pytest.mark.parametrize(("environment", "library"), LIBRARIES)
+def test_no_extrinsic_of_the_hotkey_leaves_unnoticed(
+    world: World, validator: Node, environment: str, library: str
+) -> None:
+    check_other_ways_to_submit(world, validator, validator.driver(environment, library), library)
+
+
+def check_other_ways_to_submit(world: World, validator: Node, program: Process, library: str) -> None:
+    # The driver builds this extrinsic with one connection, and submits it with another.
+    first = program("submit(first := with_own_signature(weights_call(1)))")
+    assert first.get("success") is True, first
+    assert program("submit(first)") == first
+    assert world.chain.weights()[0] == {1: 65535}
+    assert world.extrinsics(world.validator) == 1
+
+    if library == "sdk-11":
+        # Release 11.3.11 builds its extrinsics in this way.
+        receipt = program("submit(done(chain().sign_without_nonce_tracking(weights_call(0), hotkey, nonce=1)))")
+        assert receipt.get("success") is True, receipt
+        assert world.chain.weights()[0] == {0: 65535}
+
+    # The hotkey in the arguments of another key's call is not the signer.
+    other = f"from_seed('{Key('delegate').seed.hex()}')"
+    remark = f"extrinsic('System.remark', {{'remark': '0x8400' + hotkey.public_key.hex()}}, {other})"
+    assert "raised" not in program(f"send_directly({remark})")
+    assert world.extrinsics(Key("delegate")) == 1
+    assert validator.wallet()["refusals"] == 0
+
+    forbidden = "done(chain().compose_call('System', 'remark', {'remark': '0x00'}))"
+    refusals = {
+        f"submit(with_own_signature({forbidden}))": "System.remark",
+        "send_directly(weights())": "DirectSubmission",
+        "submit(truncated(with_own_signature(weights_call(1))))": "UnreadableExtrinsic",
+        "send_directly(weights(), 'author_submitAndWatchExtrinsic')": "author_submitAndWatchExtrinsic",
+    }
+    if library == "sdk-11":
+        batch = "[('transaction_v1_broadcast', [hex_of(weights())])]"
+        refusals[f"done(chain()._session.request_batch({batch}))"] = "transaction_v1_broadcast"
+    for expression, cause in refusals.items():
+        refused = program(expression)
+        assert refused["raised"] == "SubstrateRequestException", refused
+        assert cause in refused["text"]
+        validator.refusal(cause)
+    assert validator.wallet()["refusals"] == len(refusals)
 
 
 @long

@@ -74,6 +74,30 @@ def axon() -> Any:
     return extrinsic("SubtensorModule.serve_axon", {**arguments, "placeholder1": 0, "placeholder2": 0})
 
 
+def weights_call(uid: int) -> Any:
+    arguments = {"netuid": 1, "dests": [uid], "weights": [65535], "version_key": 0}
+    return done(chain().compose_call("SubtensorModule", "set_weights", arguments))
+
+
+def with_own_signature(call: Any) -> Any:
+    """An extrinsic that the hook does not see until its submission. Nonce, era and tip move the start of its call."""
+    options = {"nonce": 70_000, "era": {"period": 64}, "tip": 100, "signature": bytes(range(64))}
+    return done(chain().create_signed_extrinsic(call=call, keypair=hotkey, **options))
+
+
+def hex_of(extrinsic: Any) -> str:
+    return extrinsic.data_hex if LIBRARY == "sdk-11" else str(extrinsic.data)
+
+
+def truncated(extrinsic: Any) -> Any:
+    extrinsic.data = type(extrinsic.data)(bytearray.fromhex(hex_of(extrinsic)[2:])[:80])
+    return extrinsic
+
+
+def send_directly(extrinsic: Any, method: str = "author_submitExtrinsic") -> Any:
+    return done(chain().rpc_request(method, [hex_of(extrinsic)]))
+
+
 def submit(extrinsic: Any, wait: str = "inclusion", url: str = URL) -> Any:
     waits = {"wait_for_inclusion": wait == "inclusion", "wait_for_finalization": wait == "finalization"}
     receipt = done(chain(url).submit_extrinsic(extrinsic, **waits))

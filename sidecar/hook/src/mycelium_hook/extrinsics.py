@@ -3,22 +3,28 @@
 `Keypair.sign` cannot do this: it gets only a hash of a long call, and the sidecar must own nonce and era. So the
 library creates its extrinsic with a signature of zeros, and the hook attaches the call to that object.
 `submit_extrinsic` sends the call to the sidecar, and returns the library's own receipt for the sidecar's extrinsic.
+
+A program or a new release of a library can build an extrinsic in another way. If the hotkey is its signer,
+`submit_extrinsic` takes the call from its bytes. The module `rpc` refuses those that avoid `submit_extrinsic` too.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import inspect
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import Future
 from typing import Any
 
-from mycelium_hook import sidecar, wallet
+from mycelium_hook import encoded, sidecar, wallet
 
 _CALL = "_mycelium_call"
-_PLACEHOLDERS = {"signature": bytes(64), "nonce": 0, "era": None}
+_SIGNATURE = {"signature": bytes(64)}
+_PLACEHOLDERS = {**_SIGNATURE, "nonce": 0, "era": None}
 # Seconds between the checks whether the program's chain node has a block. It can be behind that of the sidecar.
 _BLOCK_PAUSES_S = (0.0, 0.1, 0.4, 1.5, 4.0, 6.0)
 
@@ -39,6 +45,14 @@ class Receipts:
     def has_block(self, response: Any) -> bool:
         """Whether the response to `chain_getHeader` has a header."""
         return response["result"] is not None
+
+    def decode(self, substrate: Any, extrinsic: Any) -> Any:
+        """Return the fields of an extrinsic, with a blocking connection."""
+        return _copy(substrate, extrinsic).decode()
+
+    async def decode_asynchronously(self, substrate: Any, extrinsic: Any) -> Any:
+        """Return the fields of an extrinsic."""
+        return (await _copy(substrate, extrinsic)).decode()
 
     def of_chain(self, substrate: Any, submission: dict[str, Any]) -> Any:
         """Return a receipt that reads result, events and fee from the chain."""
@@ -66,6 +80,11 @@ class Reports(Receipts):
         """Whether the response to `chain_getHeader` has a header."""
         return response is not None
 
+    async def decode_asynchronously(self, substrate: Any, extrinsic: Any) -> Any:
+        """Return the fields of an extrinsic."""
+        codec = await substrate._runtimes.codec_at(None)
+        return codec.decode_extrinsic(encoded.bytes_of(extrinsic))
+
     def of_chain(self, substrate: Any, submission: dict[str, Any]) -> Any:
         """Return a coroutine that reads the report from the chain, or the report of an extrinsic without a block."""
         if submission["block_hash"] is None:
@@ -86,16 +105,19 @@ def patch_blocking(interface: Any, receipts: Receipts) -> None:
 
     @functools.wraps(create)
     def create_signed_extrinsic(*args: Any, **kwargs: Any) -> Any:
-        arguments = _with_placeholders(parameters, args, kwargs)
+        arguments = _hotkey_arguments(parameters, args, kwargs)
         if arguments is None:
             return create(*args, **kwargs)
-        return _attach(create(**arguments), arguments["call"])
+        return _attach(create(**(arguments | _PLACEHOLDERS)), arguments["call"])
 
     @functools.wraps(submit)
     def submit_extrinsic(self: Any, extrinsic: Any, *args: Any, **kwargs: Any) -> Any:
         call = getattr(extrinsic, _CALL, None)
         if call is None:
-            return submit(self, extrinsic, *args, **kwargs)
+            if not encoded.is_from_hotkey(extrinsic):
+                return submit(self, extrinsic, *args, **kwargs)
+            with _refuse_if_unreadable(receipts):
+                call = _attach_from_bytes(extrinsic, receipts.decode(self, extrinsic))
         try:
             submission = sidecar.submit(call, _wait(*args, **kwargs), self.get_block_hash(0))
         except sidecar.RefusalError as refusal:
@@ -115,21 +137,16 @@ def patch_blocking(interface: Any, receipts: Receipts) -> None:
 
 def patch_asynchronous(interface: Any, receipts: Receipts) -> None:
     """Patch the asynchronous connection class of a library."""
-    create, submit = interface.create_signed_extrinsic, interface.submit_extrinsic
-    parameters = _parameters(create)
-
-    @functools.wraps(create)
-    async def create_signed_extrinsic(*args: Any, **kwargs: Any) -> Any:
-        arguments = _with_placeholders(parameters, args, kwargs)
-        if arguments is None:
-            return await create(*args, **kwargs)
-        return _attach(await create(**arguments), arguments["call"])
+    submit = interface.submit_extrinsic
 
     @functools.wraps(submit)
     async def submit_extrinsic(self: Any, extrinsic: Any, *args: Any, **kwargs: Any) -> Any:
         call = getattr(extrinsic, _CALL, None)
         if call is None:
-            return await submit(self, extrinsic, *args, **kwargs)
+            if not encoded.is_from_hotkey(extrinsic):
+                return await submit(self, extrinsic, *args, **kwargs)
+            with _refuse_if_unreadable(receipts):
+                call = _attach_from_bytes(extrinsic, await receipts.decode_asynchronously(self, extrinsic))
         try:
             submission = await _submit_in_thread(call, _wait(*args, **kwargs), await self.get_block_hash(0))
         except sidecar.RefusalError as refusal:
@@ -144,35 +161,81 @@ def patch_asynchronous(interface: Any, receipts: Receipts) -> None:
                 return await receipt if inspect.iscoroutine(receipt) else receipt
         return receipts.settled(self, submission)
 
-    interface.create_signed_extrinsic = create_signed_extrinsic
+    interface.create_signed_extrinsic = _without_signing(interface.create_signed_extrinsic, _PLACEHOLDERS)
     interface.submit_extrinsic = submit_extrinsic
+
+
+def patch_bittensor_11(interface: Any, receipts: Reports) -> None:
+    """Patch the connection class of bittensor 11, which has a second method that signs."""
+    patch_asynchronous(interface, receipts)
+    if hasattr(interface, "sign_without_nonce_tracking"):
+        # Nonce and era stay: the library has reserved the nonce, and frees it at the end of the era.
+        interface.sign_without_nonce_tracking = _without_signing(interface.sign_without_nonce_tracking, _SIGNATURE)
+
+
+def _without_signing(create: Any, placeholders: dict[str, Any]) -> Any:
+    """Wrap an asynchronous method that creates a signed extrinsic."""
+    parameters = _parameters(create)
+
+    @functools.wraps(create)
+    async def create_for_sidecar(*args: Any, **kwargs: Any) -> Any:
+        arguments = _hotkey_arguments(parameters, args, kwargs)
+        if arguments is None:
+            return await create(*args, **kwargs)
+        return _attach(await create(**(arguments | placeholders)), arguments["call"])
+
+    return create_for_sidecar
 
 
 def _parameters(create: Any) -> inspect.Signature:
     signature = inspect.signature(create)
     for name in ("call", "keypair", *_PLACEHOLDERS):
         if name not in signature.parameters:
-            raise TypeError(f"`create_signed_extrinsic` has no parameter `{name}`")
+            raise TypeError(f"`{create.__name__}` has no parameter `{name}`")
     return signature
 
 
-def _with_placeholders(parameters: inspect.Signature, args: Any, kwargs: Any) -> dict[str, Any] | None:
+def _hotkey_arguments(parameters: inspect.Signature, args: Any, kwargs: Any) -> dict[str, Any] | None:
     """Return the arguments for an extrinsic that the sidecar will sign, or `None` for other extrinsics."""
     arguments = parameters.bind(*args, **kwargs).arguments
     # Fee estimates have their own signature.
     if arguments.get("signature") is not None or not wallet.is_hotkey(arguments["keypair"]):
         return None
-    return {**arguments, **_PLACEHOLDERS}
+    return arguments
 
 
 def _attach(extrinsic: Any, call: Any) -> Any:
     if hasattr(call, "value"):
-        encoded = sidecar.Call(bytes(call.data.data), f"{call.value['call_module']}.{call.value['call_function']}")
+        attached = sidecar.Call(bytes(call.data.data), f"{call.value['call_module']}.{call.value['call_function']}")
     else:
         # Bittensor 11 has only the bytes.
-        encoded = sidecar.Call(bytes(getattr(call, "data", call)), None)
-    setattr(extrinsic, _CALL, encoded)
+        attached = sidecar.Call(bytes(getattr(call, "data", call)), None)
+    setattr(extrinsic, _CALL, attached)
     return extrinsic
+
+
+def _copy(substrate: Any, extrinsic: Any) -> Any:
+    """Copy an extrinsic for decoding. Its own type registry is a class attribute, which each connection overwrites."""
+    return substrate.create_scale_object("Extrinsic", type(extrinsic.data)(bytearray(encoded.bytes_of(extrinsic))))
+
+
+def _attach_from_bytes(extrinsic: Any, decoded: dict[str, Any]) -> sidecar.Call:
+    call = encoded.call_of(extrinsic, decoded)
+    # The object keeps the idempotency key. Its bytes cannot be the key: with placeholders, each epoch has the same.
+    setattr(extrinsic, _CALL, call)
+    return call
+
+
+@contextlib.contextmanager
+def _refuse_if_unreadable(receipts: Receipts) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        detail = (
+            f"the hook cannot read the call in an extrinsic of the hotkey ({error!r:.200}): build it with the "
+            "library's `create_signed_extrinsic`, upgrade Mycelium, or use the wallet mode `Mounted`"
+        )
+        raise receipts.error(sidecar.refuse("UnreadableExtrinsic", detail)) from error
 
 
 def _wait(wait_for_inclusion: bool = False, wait_for_finalization: bool = False) -> str:

@@ -9,7 +9,7 @@ from importlib import import_module, metadata
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from mycelium_hook import HookError, extrinsics, keypairs, locations, reports, sidecar
+from mycelium_hook import HookError, extrinsics, keypairs, locations, reports, rpc, sidecar
 
 
 class Library(NamedTuple):
@@ -61,6 +61,7 @@ def _substrate_interface(module: Any) -> None:
     keypairs.patch(module.Keypair, errors.ConfigurationError)
     receipts = extrinsics.Receipts(module.ExtrinsicReceipt, errors.SubstrateRequestException)
     extrinsics.patch_blocking(module.SubstrateInterface, receipts)
+    rpc.patch_substrate_interface(module.SubstrateInterface, receipts.error)
 
 
 def _async_substrate_interface(module: Any) -> None:
@@ -69,6 +70,8 @@ def _async_substrate_interface(module: Any) -> None:
     extrinsics.patch_blocking(blocking.SubstrateInterface, extrinsics.Receipts(blocking.ExtrinsicReceipt, error))
     receipts = extrinsics.Receipts(asynchronous.AsyncExtrinsicReceipt, error)
     extrinsics.patch_asynchronous(asynchronous.AsyncSubstrateInterface, receipts)
+    for interface in (blocking.SubstrateInterface, asynchronous.AsyncSubstrateInterface):
+        rpc.patch_async_substrate_interface(interface, receipts.error)
 
 
 def _bittensor(module: Any) -> None:
@@ -78,7 +81,8 @@ def _bittensor(module: Any) -> None:
         return
     transport = import_module("bittensor._transport.interface")
     receipts = extrinsics.Reports(transport.InclusionReport, transport.SubstrateRequestException)
-    extrinsics.patch_asynchronous(transport.SubstrateConnection, receipts)
+    extrinsics.patch_bittensor_11(transport.SubstrateConnection, receipts)
+    rpc.patch_bittensor_11(transport.RpcSession, receipts.error)
     locations.patch_bittensor_11(module)
 
 

@@ -62,14 +62,14 @@ def sign(message: bytes) -> bytes:
     """Return the hotkey's signature of a message."""
     global _no_wait_before  # noqa: PLW0603
     if len(message) > _MESSAGE_BYTES_MAX:
-        raise _refuse("MessageTooLong", f"the sidecar signs messages of up to {_MESSAGE_BYTES_MAX} bytes: sign a hash")
+        raise refuse("MessageTooLong", f"the sidecar signs messages of up to {_MESSAGE_BYTES_MAX} bytes: sign a hash")
     body = b'{"message":"%b"}' % binascii.b2a_base64(message, newline=False)
     wait_s = SIGN_WAIT_S if time.monotonic() >= _no_wait_before else 0.0
     try:
         return bytes.fromhex(_request(b"/v1/wallet/sign", body, wait_s, SIGN_WAIT_S)["signature"][2:])
     except _DownError as error:
         _no_wait_before = time.monotonic() + SIGN_WAIT_S
-        raise _refuse("SidecarDown", f"a message was not signed: {error}") from None
+        raise refuse("SidecarDown", f"a message was not signed: {error}") from None
 
 
 def submit(call: Call, wait: str, genesis_hash: str) -> dict[str, Any]:
@@ -79,12 +79,12 @@ def submit(call: Call, wait: str, genesis_hash: str) -> dict[str, Any]:
     try:
         _check_chain(genesis_hash)
     except _DownError as error:
-        raise _refuse("SidecarDown", f"a call was not submitted: {error}") from None
+        raise refuse("SidecarDown", f"a call was not submitted: {error}") from None
     try:
         submission = _request(b"/v1/wallet/calls", json.dumps(body).encode(), CALL_WAIT_S, _CALL_TIMEOUT_S)
     except _DownError as error:
         detail = f"the result of a call is unknown: {error}, and then /v1/submissions/{call.idempotency_key}"
-        raise _refuse("SidecarDown", detail) from None
+        raise refuse("SidecarDown", detail) from None
     if submission["state"] in ("failed", "unknown") and not submission["block_hash"]:
         raise RefusalError(submission["reason"], submission["detail"])
     return submission
@@ -104,10 +104,10 @@ def _check_chain(genesis_hash: str) -> None:
     deadline = time.monotonic() + CALL_WAIT_S
     while not (own := _request(b"/v1/status", None, CALL_WAIT_S, SIGN_WAIT_S)["chain"]["genesis_hash"]):
         if time.monotonic() > deadline:
-            raise _refuse("ChainUnavailable", "the sidecar has not reached its chain: check its endpoints and its log")
+            raise refuse("ChainUnavailable", "the sidecar has not reached its chain: check its endpoints and its log")
         time.sleep(_RETRY_S)
     if own != genesis_hash:
-        raise _refuse(
+        raise refuse(
             "OtherChain",
             f"the program is connected to the chain with the genesis hash {genesis_hash}, and the sidecar submits to "
             f"{own}: give both an endpoint of the same chain",
@@ -160,14 +160,14 @@ def _connect() -> Connection:
     connection.close()
     if status != 200:
         raise ConnectionError(response["detail"])
-    raise _refuse(
+    raise refuse(
         "OtherHotkey",
         f"the program's wallet has the hotkey {wallet.ADDRESS}, and the sidecar at `{wallet.SOCKET}` has "
         f"{response['hotkey']}: restart the program, or correct MYCELIUM_SOCKET",
     )
 
 
-def _refuse(reason: str, detail: str) -> RefusalError:
+def refuse(reason: str, detail: str) -> RefusalError:
     """Report a refusal that the sidecar has not counted."""
     error = RefusalError(reason, detail)
     reports.refusal(str(error))
