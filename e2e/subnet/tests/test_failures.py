@@ -128,6 +128,20 @@ def test_call_that_cannot_be_decoded_is_refused(world: World, validator: Node) -
     assert world.extrinsics(world.validator) == 0
 
 
+@long
+@pytest.mark.parametrize(("environment", "library"), [("bittensor-10", "blocking"), ("bittensor-11", "sdk-11")])
+def test_key_file_of_the_program_is_reported(world: World, validator: Node, environment: str, library: str) -> None:
+    path = validator.home / ".bittensor/wallets/own/hotkeys/own"
+    path.parent.mkdir(parents=True)
+    world.validator.write(path)
+    program = validator.driver(environment, library)
+    keypair = ("bittensor.Wallet" if library == "sdk-11" else "Wallet") + "('own', 'own').hotkey"
+
+    assert program(f"submit(done(chain().create_signed_extrinsic(weights_call(1), {keypair})))")["success"] is True
+    assert world.chain.weights()[0] == {1: 65535}
+    assert world.validator.seed.hex() not in validator.refusal("HotkeyExposed")
+
+
 def test_fiber_gets_no_hotkey_for_the_public_file_of_another(validator: Node) -> None:
     path = validator.home / ".bittensor/wallets/other/hotkeys/other"
     path.parent.mkdir(parents=True)

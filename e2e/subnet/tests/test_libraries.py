@@ -67,6 +67,14 @@ def check_signs_and_submits(world: World, validator: Node, program: Process, lib
     validator.publish_axon(f"{VALIDATOR_IP}:8092")
     assert program("submit(axon())") == {"success": True, "error": None, "has_events": False, "hash": None}
 
+    # A keypair with the hotkey's secret works, and is reported once.
+    assert "HotkeyExposed" not in program.log.read_text()
+    exposed = f"from_seed('{world.validator.seed.hex()}')"
+    assert program(f"signs('first', {exposed})") is True
+    validator.refusal("HotkeyExposed")
+    assert program(f"signs('second', {exposed})") is True
+    assert program.log.read_text().count("HotkeyExposed") == 1
+
 
 @pytest.mark.parametrize(("environment", "library"), LIBRARIES)
 def test_no_extrinsic_of_the_hotkey_leaves_unnoticed(
@@ -124,6 +132,7 @@ def test_library_works_with_ed25519(make_world: Callable[..., World], environmen
     program = world.node(world.validator).driver(environment, library)
     assert program("signs('text'), hotkey.crypto_type") == [True, 0]
     assert program("submit(weights())")["success"] is True
+    assert "HotkeyExposed" not in program.log.read_text()
 
 
 @long

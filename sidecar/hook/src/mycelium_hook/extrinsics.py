@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from concurrent.futures import Future
 from typing import Any
 
-from mycelium_hook import encoded, sidecar, wallet
+from mycelium_hook import encoded, keypairs, sidecar, wallet
 
 _CALL = "_mycelium_call"
 _SIGNATURE = {"signature": bytes(64)}
@@ -201,6 +201,7 @@ def _hotkey_arguments(parameters: inspect.Signature, args: Any, kwargs: Any) -> 
     # Fee estimates have their own signature.
     if arguments.get("signature") is not None or not wallet.is_hotkey(arguments["keypair"]):
         return None
+    keypairs.report_secret(arguments["keypair"])
     return arguments
 
 

@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from typing import Any
 
-from mycelium_hook import sidecar, wallet
+from mycelium_hook import reports, sidecar, wallet
+
+# The libraries' own `sign` methods, by their class.
+_native_sign: dict[type, Any] = {}
+_secret_is_reported = False
 
 
 def patch(keypair_class: Any, error_class: type[Exception]) -> None:
     """Patch the class of a library. `error_class` is what the library raises if it cannot sign."""
     sign, create_from_seed = keypair_class.sign, keypair_class.create_from_seed
+    # After a reload of the library, `sign` can be the hook's method.
+    _native_sign.setdefault(keypair_class, sign)
 
     @functools.wraps(sign)
     def sign_in_sidecar(self: Any, *args: Any, **kwargs: Any) -> Any:
         if not wallet.is_hotkey(self):
             return sign(self, *args, **kwargs)
+        report_secret(self)
         try:
             # The libraries have different names for the one argument.
             (data,) = (*args, *kwargs.values())
@@ -34,6 +42,27 @@ def patch(keypair_class: Any, error_class: type[Exception]) -> None:
 
     keypair_class.sign = sign_in_sidecar
     keypair_class.create_from_seed = classmethod(create_from_public_file)
+
+
+def report_secret(hotkey: Any) -> None:
+    """Report a keypair of the hotkey that has its secret. Only once, because the status shows only the last refusal."""
+    global _secret_is_reported  # noqa: PLW0603
+    if not _secret_is_reported and _has_secret(hotkey):
+        _secret_is_reported = True
+        reports.refusal(
+            "HotkeyExposed: the program has the secret of the hotkey, although the wallet mode is `Sidecar`. The hook "
+            "does not use that secret, and the program continues: remove the key from its variables, files and image, "
+            "or use the wallet mode `Mounted`"
+        )
+
+
+def _has_secret(keypair: Any) -> bool:
+    """The classes in Rust do not show their secret, but they sign only with one. The signature is discarded."""
+    for keypair_class in type(keypair).__mro__:
+        if keypair_class in _native_sign:
+            with contextlib.suppress(Exception):
+                return bool(_native_sign[keypair_class](keypair, b"probe"))
+    return False
 
 
 def _message(data: Any) -> bytes:
