@@ -141,6 +141,25 @@ def in_processes(method: str) -> list[bool]:
         return [signs_many("parent"), *children.get()]
 
 
+@cache
+def sdk_client() -> Any:
+    import bittensor as bt
+
+    return bt.Subtensor(URL, fallback_endpoints=[], archive_endpoints=[])
+
+
+def set_weights_with_sdk() -> dict[str, Any]:
+    """Let the SDK choose the call and build the extrinsic."""
+    import bittensor as bt
+
+    wallet = bt.Wallet(NAME, HOTKEY)
+    if LIBRARY == "sdk-11":
+        result = sdk_client().execute(bt.SetWeights(netuid=1, uids=[1], weights=[1.0]), wallet)
+        return {"success": result.success, "message": result.message}
+    success, message = sdk_client().set_weights(wallet, 1, [1], [1.0], wait_for_inclusion=True)
+    return {"success": success, "message": message}
+
+
 def with_asynchronous_sdk() -> list[bool]:
     """Set weights and a time-locked commitment with bittensor 9 or 10."""
     import bittensor as bt
