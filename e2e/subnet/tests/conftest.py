@@ -11,14 +11,16 @@ from world import Node, World
 
 
 @pytest.fixture
-def make_world() -> Iterator[Callable[..., World]]:
+def make_world(request: pytest.FixtureRequest) -> Iterator[Callable[..., World]]:
     """Start a world with the arguments of `World`. A failed test shows the end of each log."""
     worlds: list[World] = []
+    # Bittensor 9 cannot encode the public chain's type NetUid in runtime calls, also without the hook.
+    netuid_type = "u16" if "bittensor-9" in request.node.name else "newtype"
     # The directories of pytest are too long for the path of a socket.
     with tempfile.TemporaryDirectory() as directory:
 
         def make(**options: Any) -> World:
-            worlds.append(World(Path(directory), **options))
+            worlds.append(World(Path(directory), netuid_type=netuid_type, **options))
             return worlds[-1]
 
         yield make

@@ -132,8 +132,6 @@ def test_newest_sdk_sets_weights(
     # The SDK keeps track of nonces, so the second call can differ from the first.
     for _ in range(2):
         result = program("set_weights_with_sdk()")
-        if environment == "bittensor-9" and "Invalid type for data" in result.get("message", ""):
-            pytest.xfail("bittensor 9 cannot encode the chain's type NetUid in runtime calls, also without the hook")
         assert result.get("success") is True, result
         # The SDK refuses weights in the block of the last ones.
         world.chain.make_blocks(1)

@@ -285,7 +285,12 @@ class World:
     """Subnet 1 with a validator (uid 0) and a miner (uid 1). Subnet 2 has the same neurons."""
 
     def __init__(
-        self, directory: Path, schemes: tuple[str, str] = ("sr25519", "sr25519"), tempo: int = 10, **hyperparameters: object
+        self,
+        directory: Path,
+        schemes: tuple[str, str] = ("sr25519", "sr25519"),
+        tempo: int = 10,
+        netuid_type: str = "newtype",
+        **hyperparameters: object,
     ) -> None:
         self.directory = directory
         self.processes: list[Process] = []
@@ -303,8 +308,8 @@ class World:
             ],
         }
         self.devchain = os.environ.get("MYCELIUM_DEVCHAIN", ROOT / "target/debug/mycelium-devchain")
-        wrapped = ["--netuid-type", "newtype"]
-        self.chain = Devchain(genesis=self.genesis, block_time=BLOCK_TIME, program=self.devchain, arguments=wrapped)
+        flags = ["--netuid-type", netuid_type]
+        self.chain = Devchain(genesis=self.genesis, block_time=BLOCK_TIME, program=self.devchain, arguments=flags)
         # The first epoch gives the validator its permit.
         self.chain.make_blocks(tempo + 2)
         self.gateway: str | None = None
