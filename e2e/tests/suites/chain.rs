@@ -1,5 +1,7 @@
 //! Changes on the chain appear in the cluster, and a stopped chain breaks nothing.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use e2e::wait::wait_until;
 
@@ -83,7 +85,16 @@ fn validator_below_the_minimum_stake_is_inactive_everywhere() -> Result<()> {
 fn stopped_chain_is_reported_and_restarts_no_container() -> Result<()> {
     let world = World::at_rest()?;
     let containers = || -> Result<Vec<_>> {
-        quickstart().iter().map(|(kind, name)| world.containers(NAMESPACE, &format!("{kind}-{name}"))).collect()
+        let mut all = Vec::new();
+        for (kind, name) in quickstart() {
+            let mut containers = world.containers(NAMESPACE, &format!("{kind}-{name}"))?;
+            // The SDK raises an error without a chain, so its programs end by themselves. Their pods and sidecars must stay.
+            if world.get(kind, name)?["spec"]["wallet"].is_object() {
+                containers.retain(|(container, _, _)| container != kind);
+            }
+            all.extend(containers);
+        }
+        Ok(all)
     };
     let before = containers()?;
     let restarts = world.operator_restarts()?;
@@ -114,7 +125,8 @@ fn stopped_chain_is_reported_and_restarts_no_container() -> Result<()> {
     outage?;
     ensure!(["EndpointDown", "NoNewBlock"].contains(&reason.as_str()), "{reason}: {message}");
     ensure!(silent? >= stake_before, "the last known chain values are gone");
-    wait_until(PATIENCE, "everything to recover", || {
+    // After a minute of crashes, the kubelet's backoff delays the programs of the SDK by up to 80 seconds.
+    wait_until(PATIENCE + Duration::from_secs(80), "everything to recover", || {
         for (kind, name) in quickstart() {
             world.expect_condition(kind, name, "ChainSynced", "True")?;
             world.expect_condition(kind, name, "Ready", "True")?;
