@@ -82,7 +82,7 @@ def validator(page: Page, _namespace: str, folder: Path) -> None:
     started = time.monotonic()
     with dashboard("-n", "quickstart", "--no-browser", KUBECTL_PATH=recorder) as address:
         page.goto(address)
-        expect(page.get_by_role("heading")).to_have_text(re.compile(r"\d+ nodes on 2 subnets"))
+        expect(page.get_by_role("heading")).to_have_text(re.compile(r"\d+ nodes on 3 subnets"))
         assert "token" not in page.url
         assert " exec " not in calls.read_text()
         fits_a_phone(page)
