@@ -1,7 +1,7 @@
-//! End-to-end tests of Mycelium. They use `kubectl`, as a user does, on the cluster that `make up` started.
+//! End-to-end tests of Mycelium. Most use `kubectl`, as a user does, on the cluster that `make up` started.
 //!
-//! Most tests stop shared parts such as the chain or the leader. They therefore run one after the other, and each test
-//! restores the quickstart. The tests in `isolated`, `plugin` and `wallet` run at the same time.
+//! Tests that change the quickstart take turns, and each restores it. Tests with a chain of their own run beside them, and those that
+//! stop the operator or the API server run alone. `.ci/test` has the order.
 
 mod alerts;
 mod chain;

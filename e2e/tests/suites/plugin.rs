@@ -1,4 +1,4 @@
-//! `kubectl mycelium`, started by kubectl as a plugin. The tests change only their own objects, and run at the same time.
+//! `kubectl mycelium`, started by kubectl as a plugin. The tests change only their own objects.
 
 pub(crate) mod actions;
 mod dashboard;
