@@ -48,7 +48,8 @@ def show_wallet(validator: Node) -> None:
     if result["found"]:
         raise DemoError(f"the program has found the key in {result['found']}")
     fields = json.loads((validator.wallets / "default/hotkeys/default").read_text())
-    show(f"the hotkey file has values only for {', '.join(name for name, value in fields.items() if value is not None)}")
+    filled = [name for name, value in fields.items() if value is not None]
+    show(f"the hotkey file has values only for {', '.join(filled)}")
     show(f"no key in its {result['searched']['files']} files, its variables or its memory")
     if validator.world.extrinsics(validator.key) or not validator.wallet()["refusals"]:
         raise DemoError(f"the sidecar has not refused the transfers: {result['transfers']}")

@@ -31,8 +31,10 @@ class Demo:
         found = {}
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
-                if (process / "cwd").readlink().is_relative_to(self.directory):
-                    found[int(process.name)] = (process / "cmdline").read_text()
+                line = (process / "cmdline").read_text(errors="replace")
+                # A sidecar protects its key, so only root can read its working directory.
+                if f"{self.directory}/" in line or (process / "cwd").readlink().is_relative_to(self.directory):
+                    found[int(process.name)] = line
         return found
 
     def until_started(self, program):
