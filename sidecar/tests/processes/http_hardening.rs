@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -29,7 +29,7 @@ const OF_ADDRESS_MAX: usize = 256;
 struct Sidecar {
     address: SocketAddr,
     process: Child,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 impl Sidecar {
@@ -53,7 +53,7 @@ impl Sidecar {
             command.arg(flag).arg(path(name));
         }
         let process = command.stdin(Stdio::null()).spawn().unwrap();
-        let sidecar = Self { address, process, _directory: directory };
+        let sidecar = Self { address, process, directory };
         let start = Instant::now();
         while TcpStream::connect(address).await.is_err() {
             assert!(start.elapsed() < PATIENCE, "the sidecar did not start");
@@ -80,6 +80,16 @@ impl Sidecar {
 
     fn memory_mb(&self) -> u64 {
         crate::support::memory_mb(self.process.id())
+    }
+
+    /// From the metrics, because only root can list the files of a process that protects its key.
+    async fn open_files(&self) -> usize {
+        let mut stream = UnixStream::connect(self.directory.path().join("sidecar.sock")).await.unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
+        let mut metrics = String::new();
+        timeout(PATIENCE, stream.read_to_string(&mut metrics)).await.unwrap().unwrap();
+        let count = metrics.lines().find_map(|line| line.strip_prefix("process_open_fds "));
+        count.unwrap_or_else(|| panic!("{metrics}")).parse().unwrap()
     }
 
     /// Sends bytes on a new connection, and returns everything that the sidecar sends until it closes the connection.
@@ -421,7 +431,7 @@ async fn sidecar_serves_clients_during_ten_thousand_connections() {
         // The sidecar accepts connections in their order, so it has now seen all of them.
         sidecar.assert_healthy().await;
         // It also has other files, and may still be closing some connections.
-        let open = std::fs::read_dir(format!("/proc/{}/fd", sidecar.process.id())).unwrap().count();
+        let open = sidecar.open_files().await;
         assert!(open <= CONNECTIONS_MAX + 200, "{open} files are open");
     }
     assert!(sidecar.memory_mb() < before + 60, "{} MB, before {before} MB", sidecar.memory_mb());

@@ -389,7 +389,11 @@ fn key_is_never_exposed_and_only_the_socket_can_sign() {
 
     let mut shown = Vec::new();
     for name in ["environ", "cmdline", "status", "maps"] {
-        shown.push(std::fs::read(format!("/proc/{}/{name}", pod.pid().unwrap())).unwrap());
+        match std::fs::read(format!("/proc/{}/{name}", pod.pid().unwrap())) {
+            Ok(content) => shown.push(content),
+            // The sidecar hides some of these from all users but root.
+            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied, "{name}"),
+        }
     }
     for path in ["/v1/status", "/v1/signer", "/metrics"] {
         shown.push(pod.get_by_socket(path).unwrap().body.to_string().into_bytes());
