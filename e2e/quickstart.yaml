@@ -241,7 +241,7 @@ spec:
       containers:
         - name: validator
           image: localhost/mycelium/bittensor-11:dev
-          args: [python3, validator.py, --interval=5, --epoch-start]
+          args: [python3, validator.py]
           resources:
             requests: { cpu: 10m, memory: 96Mi }
             limits: { memory: 512Mi }
@@ -314,7 +314,7 @@ spec:
       containers:
         - name: validator
           image: localhost/mycelium/bittensor-11:dev
-          args: [python3, validator.py, --interval=5, --epoch-start]
+          args: [python3, validator.py]
           resources:
             requests: { cpu: 10m, memory: 96Mi }
             limits: { memory: 512Mi }

@@ -55,8 +55,6 @@ class Validator:
         weights = {uid: float(score) for uid, score in scores.items() if score}
         if not weights:
             return False
-        if self.config.epoch_start:
-            self.subtensor.wait_for_epoch(self.config.netuid)
         intent = bt.SetWeights(netuid=self.config.netuid, uids=list(weights), weights=list(weights.values()))
         try:
             result = self.subtensor.execute(intent, self.wallet, wait_for_finalization=False)
@@ -82,5 +80,4 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--interval", type=float, default=12, help="seconds between two rounds")
     parser.add_argument("--once", action="store_true", help="end after the first weights that the chain accepts")
-    parser.add_argument("--epoch-start", action="store_true", help="set weights only when an epoch has just begun")
     Validator(*configure(parser)).run()
