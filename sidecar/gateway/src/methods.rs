@@ -37,7 +37,7 @@ enum Call {
     Now,
     BlockHash,
     FinalHead,
-    NextIndex,
+    NextIndex(turns::Client),
     Pool,
     Submit,
 }
@@ -62,7 +62,8 @@ const CALLS: &[(&str, &[&str], Call)] = &[
     ("state_getStorageHash", &["state_getStorageHashAt"], Call::At(1)),
     ("state_getStorageSize", &["state_getStorageSizeAt"], Call::At(1)),
     ("state_queryStorageAt", &[], Call::At(1)),
-    ("system_accountNextIndex", &["account_nextIndex"], Call::NextIndex),
+    ("account_nextIndex", &[], Call::NextIndex(turns::Client::Sdk)),
+    ("system_accountNextIndex", &[], Call::NextIndex(turns::Client::Signer)),
     ("system_chain", &[], Call::Property),
     ("system_chainType", &[], Call::Property),
     ("system_health", &[], Call::Now),
@@ -149,9 +150,9 @@ impl Backend {
             Call::Now => self.read_now(address, method, &params).await,
             Call::BlockHash => self.block_hash(address, params.first().unwrap_or_default()).await,
             Call::FinalHead => Ok(to_json(&self.heads().await?.finalized.header.hash)),
-            Call::NextIndex => {
+            Call::NextIndex(client) => {
                 let connection = *from.get::<ConnectionId>().expect("jsonrpsee adds the connection to each request");
-                self.next_index(address, connection, &params).await
+                self.next_index(turns::Caller { address, connection, client }, &params).await
             }
             Call::Pool => self.upstream.read((Lane::Urgent, address), &Arc::default(), method, &params).await,
             Call::Submit => self.submit(address, &params).await,

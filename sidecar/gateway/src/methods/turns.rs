@@ -3,6 +3,9 @@
 //! Two signers that ask for the next index at the same time get the same nonce, and the pool refuses the second
 //! extrinsic. So the gateway holds back an account's next index until the previous caller's submission is answered. A
 //! turn only saves calls: nothing unsafe follows if it ends too early.
+//!
+//! The Bittensor SDKs read the index also when their sidecar signs. So a sidecar continues the turn of an SDK at its
+//! address. Otherwise all weights of such a program would wait until that turn has expired.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -27,9 +30,31 @@ const TURN: Duration = Duration::from_secs(3);
 /// The version byte of a signed extrinsic, and the tag of an address that is an account id.
 const SIGNED_BY_ACCOUNT: [u8; 2] = [0x84, 0];
 
+/// The kind of a caller, by its name for the method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Client {
+    /// `account_nextIndex`, which the Bittensor SDKs use.
+    Sdk,
+    /// `system_accountNextIndex`, which sidecars use.
+    Signer,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Caller {
+    pub(super) address: IpAddr,
+    pub(super) connection: ConnectionId,
+    pub(super) client: Client,
+}
+
+impl Caller {
+    fn signs_for(self, other: Self) -> bool {
+        self.address == other.address && self.client == Client::Signer && other.client == Client::Sdk
+    }
+}
+
 /// The next caller gets its index when this is dropped.
 pub(super) struct Turn {
-    connection: ConnectionId,
+    caller: Caller,
     _locks: [OwnedMutexGuard<()>; 2],
 }
 
@@ -51,36 +76,35 @@ impl Turns {
         self.open.get(*account).lock().take()
     }
 
-    async fn wait(&self, account: [u8; 32], address: IpAddr, connection: ConnectionId) -> Turn {
-        let of_address = self.locks.get((account, Some(address))).lock_owned().await;
+    async fn wait(&self, account: [u8; 32], caller: Caller) -> Turn {
+        let of_address = self.locks.get((account, Some(caller.address))).lock_owned().await;
         let of_account = self.locks.get((account, None)).lock_owned().await;
-        Turn { connection, _locks: [of_account, of_address] }
+        Turn { caller, _locks: [of_account, of_address] }
     }
 }
 
 impl Backend {
     /// `system_accountNextIndex`.
-    pub(super) async fn next_index(
-        &self,
-        address: IpAddr,
-        connection: ConnectionId,
-        params: &[Value],
-    ) -> RpcResult<Json> {
+    pub(super) async fn next_index(&self, caller: Caller, params: &[Value]) -> RpcResult<Json> {
         let ticket = Arc::default();
-        let ask = self.upstream.read((Lane::Urgent, address), &ticket, "system_accountNextIndex", params);
+        let ask = self.upstream.read((Lane::Urgent, caller.address), &ticket, "system_accountNextIndex", params);
         let account =
             params.first().and_then(Value::as_str).and_then(|text| AccountId::parse_any("account", text).ok());
         // The node has the error for an invalid account.
         let Some((AccountId(account), _)) = account else { return ask.await };
         let open = self.turns.open.get(account);
-        if open.lock().as_ref().is_some_and(|turn| turn.connection == connection) {
+        if open.lock().as_ref().is_some_and(|turn| turn.caller.connection == caller.connection) {
             return ask.await;
         }
 
-        let turn = timeout(QUEUE_TIMEOUT, self.turns.wait(account, address, connection)).await.map_err(|_| {
-            self.metrics.reject("turn");
-            error::busy("too many callers wait for the next index of this account")
-        })?;
+        let of_program = open.lock().take_if(|turn| caller.signs_for(turn.caller));
+        let turn = match of_program.and_then(Arc::into_inner) {
+            Some(turn) => Turn { caller, ..turn },
+            None => timeout(QUEUE_TIMEOUT, self.turns.wait(account, caller)).await.map_err(|_| {
+                self.metrics.reject("turn");
+                error::busy("too many callers wait for the next index of this account")
+            })?,
+        };
         let index = ask.await?;
         let turn = Arc::new(turn);
         let own = Arc::downgrade(&turn);

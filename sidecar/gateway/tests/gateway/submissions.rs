@@ -98,3 +98,18 @@ async fn a_turn_without_a_submission_expires() {
     assert_eq!(waiting.call("account_nextIndex", json!([account()])).await, 0);
     assert!(started.elapsed() >= Duration::from_secs(3));
 }
+
+#[tokio::test]
+async fn a_sidecar_continues_the_turn_of_its_program() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway().await;
+    let (program, sidecar) = (gateway.client_at(1).await, gateway.client_at(1).await);
+    let (other, remark) = (gateway.client_at(2).await, chain.remark(0).await);
+    program.call("account_nextIndex", json!([account()])).await;
+    let sign = async {
+        assert_eq!(sidecar.call("system_accountNextIndex", json!([account()])).await, 0);
+        sidecar.call("author_submitExtrinsic", json!([remark])).await;
+    };
+    let (next, ()) = tokio::join!(other.call("system_accountNextIndex", json!([account()])), sign);
+    assert_eq!(next, 1, "the sidecar had to wait for a new turn");
+}
