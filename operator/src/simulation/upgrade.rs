@@ -44,14 +44,17 @@ async fn upgrade(world: Arc<World>) -> Result<(), String> {
     *world.faults.lock() = Faults { refused: 0.02, lost: 0.02, killed: world.events.pick(&[0.0, 0.05]) };
     tokio::spawn(Arc::clone(&world).keep_operator("b"));
     // Shorter than the resync, so the waiting node needs a trigger.
-    let until = Instant::now() + Duration::from_mins(8);
+    let start = Instant::now();
+    // An operator that is killed needs up to 10 seconds to start, and 15 more to get its Lease.
+    let starts = || world.trace.lock().iter().filter(|line| line.contains("operator b starts")).count() as u64;
+    let until = || start + Duration::from_mins(8) + Duration::from_secs(25 * starts().saturating_sub(1));
     while signers().len() < FLEET.len() {
         sleep(Duration::from_millis(500)).await;
         world.check()?;
         if !signers().is_superset(&before) {
             return Err("a pod that signed was replaced, or has lost its Lease".into());
         }
-        if Instant::now() > until {
+        if Instant::now() > until() {
             return Err("the second subnet does not sign".into());
         }
     }
