@@ -30,10 +30,9 @@ def store_in_memory(folder: Path, *options: str) -> StoreServer:
 
 
 def etcd(folder: Path, scheme: str = "http", *options: str) -> StoreServer:
-    """An etcd. The local cluster and the judges compile one."""
+    """An etcd. The judges compile one."""
     home = Path(os.environ.get("MYCELIUM_HOME", Path.home() / ".cache/mycelium"))
-    found = [[str(path)] for path in home.glob("programs/*/etcd")]
-    found += [[str(path), "etcd"] for path in home.glob("judges/go-*/judges")]
+    found = [[str(path), "etcd"] for path in home.glob("judges/go-*/judges")]
     if not found:
         pytest.skip("no etcd: `make judge` compiles one")
     address, peer = (f"{scheme}://127.0.0.1:{free_port()}" for scheme in (scheme, "http"))

@@ -1,7 +1,7 @@
 //! buildah builds the Dockerfile, and `make install` brings its images to an empty cluster. Too long for CI.
 //!
-//! The base images are stand-ins (`dockerfile/stand-ins.sh`), and the build starts from the compiled code of `make build` and
-//! `make package`. So the tests do not cover the images of Docker Hub, an empty cache, or another processor.
+//! The base images are stand-ins (`dockerfile/stand-ins.sh`), and the build starts from the compiled code of `make build`.
+//! So the tests do not cover the images of Docker Hub, an empty cache, or another processor.
 
 use std::{
     fs,
