@@ -11,6 +11,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod directory;
+pub(crate) mod saver;
 pub(crate) mod scan;
 pub(crate) mod store;
 pub(crate) mod tarball;

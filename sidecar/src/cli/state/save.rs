@@ -1,39 +1,12 @@
-//! `state save`: publishes the content of the directory at an interval and at the end, and reports each result to the sidecar.
+//! `state save`: saves checkpoints of the directory until it is stopped.
 
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::{Args, value_parser};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
-use sidecar_client::{Client, ClientError};
-use sidecar_util::http::CheckpointStatus;
-use tokio::time::{sleep, timeout};
-use tracing::{info, warn};
 
 use super::StateArgs;
-use crate::checkpoint::archive::Archive;
-use crate::checkpoint::directory::Directory;
-use crate::checkpoint::scan::{ScanError, capture};
-use crate::checkpoint::{Checkpoint, PartRequest, PublishBody, PublishRequest, VERSION, now_ms};
+use crate::checkpoint::saver;
 use crate::signals::stop_token;
-
-/// Longest pause after the store or the sidecar was not available.
-const RETRY: Duration = Duration::from_secs(5);
-
-/// Time for the last checkpoint. A pod has 30 seconds to stop, and the sidecar must release its lease afterwards.
-const LAST_DEADLINE: Duration = Duration::from_secs(10);
-
-/// Time for a report, which the sidecar answers from memory.
-const REPORT_DEADLINE: Duration = Duration::from_secs(1);
-
-/// Number of parts that are sent at the same time. They share log entries, and so flushes.
-const UPLOADS_MAX: usize = 8;
-
-/// Reason of a problem that has no other one.
-const UNAVAILABLE: &str = "StoreUnavailable";
 
 /// Flags of `state save`.
 #[derive(Debug, Args)]
@@ -48,144 +21,9 @@ pub(crate) struct SaveArgs {
     max_mib: u32,
 }
 
-/// Reason why an attempt has published nothing.
-struct Failure {
-    reason: String,
-    problem: String,
-}
-
-impl Failure {
-    fn unavailable(problem: impl Into<String>) -> Self {
-        Self { reason: UNAVAILABLE.to_owned(), problem: problem.into() }
-    }
-
-    /// Whether the cause usually ends within seconds, as after the start of a pod.
-    fn is_temporary(&self) -> bool {
-        [UNAVAILABLE, "LeaseNotHeld", "StoreDenied"].contains(&&*self.reason)
-    }
-}
-
-impl From<ScanError> for Failure {
-    fn from(error: ScanError) -> Self {
-        Self { reason: error.reason().to_owned(), problem: error.to_string() }
-    }
-}
-
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Self {
-        let reason = if let ClientError::Problem(problem) = &error { problem.reason.clone() } else { None };
-        Self { reason: reason.unwrap_or_else(|| UNAVAILABLE.to_owned()), problem: error.to_string() }
-    }
-}
-
-struct Saver {
-    directory: Directory,
-    client: Client,
-    bytes_max: u64,
-    run: u64,
-    /// Whether the directory had a file since the start of this process.
-    had_files: bool,
-    /// The last problem in the log.
-    logged: Option<String>,
-}
-
 pub(super) async fn run(args: &SaveArgs) -> anyhow::Result<()> {
     let stop = stop_token()?;
     let (directory, client) = args.state.open()?;
-    let run = directory.run()?.unwrap_or_else(now_ms);
-    let bytes_max = u64::from(args.max_mib) << 20;
-    let mut saver = Saver { directory, client, bytes_max, run, had_files: false, logged: None };
-
     let interval = Duration::from_secs(args.interval_s.into());
-    while !stop.is_cancelled() {
-        let Some(result) = saver.save(stop.cancelled()).await else { break };
-        let pause = if result.as_ref().is_err_and(Failure::is_temporary) { interval.min(RETRY) } else { interval };
-        saver.report(result, false).await;
-        stop.run_until_cancelled(sleep(pause)).await;
-    }
-    let late = || Err(Failure::unavailable("the last checkpoint took too long: check the group of validators"));
-    let result = saver.save(sleep(LAST_DEADLINE)).await.unwrap_or_else(late);
-    saver.report(result, true).await;
-    Ok(())
-}
-
-impl Saver {
-    /// Returns `None` if `give_up` ends first. That never interrupts the scan, because two scans would end each other's locks.
-    async fn save(&mut self, give_up: impl Future<Output = ()>) -> Option<Result<CheckpointStatus, Failure>> {
-        // A program may empty its directory, and `state restore` keeps files without a run forever.
-        if matches!(self.directory.run(), Ok(None))
-            && let Err(error) = self.directory.set_run(self.run)
-        {
-            warn!(%error, "cannot mark the directory: `state restore` will never replace its files");
-        }
-        let time_ms = now_ms();
-        let captured = match capture(&self.directory.root, self.bytes_max) {
-            Ok(captured) => captured,
-            Err(error) => return Some(Err(error.into())),
-        };
-        self.had_files |= captured.has_files();
-        let (archive, bytes, problem) = (Archive::new(&captured.entries), captured.bytes, captured.skipped);
-        drop(captured.entries);
-        // A program that has started without its checkpoint must not replace it by nothing.
-        if self.had_files {
-            let checkpoint =
-                Checkpoint { version: VERSION, run: self.run, time_ms, bytes, parts: archive.parts.clone() };
-            let published = tokio::select! {
-                biased;
-                () = give_up => return None,
-                published = self.publish(&checkpoint, &archive) => published,
-            };
-            if let Err(failure) = published {
-                return Some(Err(failure));
-            }
-        }
-        let reason = problem.as_ref().map(|_| "UnsupportedFiles".to_owned());
-        Some(Ok(CheckpointStatus { time_ms: Some(time_ms), bytes, reason, problem }))
-    }
-
-    async fn publish(&self, checkpoint: &Checkpoint, archive: &Archive) -> Result<(), Failure> {
-        let offer = async |upload_bytes| {
-            let request = PublishRequest { checkpoint: checkpoint.clone(), upload_bytes };
-            self.post::<PublishBody>("/v1/checkpoint", &request).await.map(|body| body.missing)
-        };
-        let missing = offer(0).await?;
-        if missing.is_empty() {
-            return Ok(());
-        }
-        let parts: Vec<_> = missing.into_iter().filter_map(|id| archive.compress(&id).map(|data| (id, data))).collect();
-        let upload_bytes = parts.iter().map(|(_, data)| data.len() as u64).sum();
-        offer(upload_bytes).await?;
-        let upload = async |(id, data)| {
-            let request = PartRequest { id, data: BASE64.encode(data) };
-            self.post::<IgnoredAny>("/v1/checkpoint/parts", &request).await.map(drop)
-        };
-        stream::iter(parts).map(upload).buffer_unordered(UPLOADS_MAX).try_collect::<()>().await?;
-        if !offer(0).await?.is_empty() {
-            return Err(Failure::unavailable(
-                "another process deletes the keys in `checkpoints/` of the store: stop it",
-            ));
-        }
-        info!(bytes = checkpoint.bytes, upload_bytes, "saved a checkpoint");
-        Ok(())
-    }
-
-    async fn post<T: DeserializeOwned>(&self, path: &str, request: &impl Serialize) -> Result<T, ClientError> {
-        let json = serde_json::to_vec(request).expect("strings and numbers always serialize");
-        self.client.decode(&self.client.post(path, json, None).await?)
-    }
-
-    async fn report(&mut self, result: Result<CheckpointStatus, Failure>, is_last: bool) {
-        let status = result.unwrap_or_else(|Failure { reason, problem }| CheckpointStatus {
-            reason: Some(reason),
-            problem: Some(problem),
-            ..CheckpointStatus::default()
-        });
-        if status.problem.is_some() && status.problem != self.logged {
-            warn!(reason = status.reason, problem = status.problem, "the directory is not fully copied");
-        }
-        self.logged.clone_from(&status.problem);
-        // A sidecar that misses a report gets the next one.
-        let path = format!("/v1/checkpoint/report?last={is_last}");
-        let _ = timeout(REPORT_DEADLINE, self.post::<IgnoredAny>(&path, &status)).await;
-    }
+    saver::run(directory, client, interval, u64::from(args.max_mib) << 20, &stop).await
 }
