@@ -164,7 +164,14 @@ fn count_results(subnet: &Subnet, known: &mut Option<BTreeMap<String, Submission
 
 fn summary(submissions: &[Submission]) -> SubmissionsStatus {
     let open = submissions.iter().filter(|one| is_open(one.state));
+    let weights = submissions.iter().filter(|one| one.call.contains("weights"));
+    let is_sent = |one: &&Submission| matches!(one.state, SubmissionState::Included | SubmissionState::Finalized);
+    let is_refused =
+        |one: &&Submission| one.problem.as_ref().is_some_and(|(reason, _)| reason == "IncorrectWeightVersionKey");
+    let last = weights.clone().filter(|one| is_sent(one) || is_refused(one)).max_by_key(|one| one.made_at_s);
     SubmissionsStatus {
+        weights_block: Some(weights.filter(is_sent).filter_map(|one| one.block).max().unwrap_or(0)),
+        version_refused_s: last.filter(is_refused).map(|one| one.made_at_s),
         open: open.clone().count(),
         open_since_s: open.map(|one| one.made_at_s).min(),
         fee_unpaid: submissions
@@ -204,6 +211,18 @@ mod tests {
             problem: None,
             made_at_s,
         }
+    }
+
+    #[test]
+    fn own_weights_and_a_refused_version_key_are_reported() {
+        let sent = |time: u64| Submission { block: Some(time * 10), ..submission(SubmissionState::Finalized, time) };
+        let problem = Some(("IncorrectWeightVersionKey".to_owned(), String::new()));
+        let refused = Submission { problem, state: SubmissionState::Failed, ..sent(2) };
+        let axon = Submission { call: "serve_axon".into(), ..sent(3) };
+        let result = |all: &[Submission]| (summary(all).weights_block, summary(all).version_refused_s);
+        assert_eq!(result(&[]), (Some(0), None));
+        assert_eq!(result(&[sent(1), refused.clone(), axon]), (Some(10), Some(2)));
+        assert_eq!(result(&[refused, sent(4)]), (Some(40), None));
     }
 
     #[test]

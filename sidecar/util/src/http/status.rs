@@ -118,6 +118,12 @@ pub struct SubmissionsStatus {
     /// Why the sidecar cannot set weights with the chain's current runtime, and the fix; null if it can.
     #[serde(default)]
     pub unsupported: Option<String>,
+    /// Newest block with weights or a commit that this sidecar has sent in the last 48 hours, or 0; null for an earlier release.
+    #[serde(default)]
+    pub weights_block: Option<u64>,
+    /// Time of the last weights that were refused for their version key, in seconds since 1970; null if newer ones succeeded.
+    #[serde(default)]
+    pub version_refused_s: Option<u64>,
 }
 
 /// Scheduled snapshots of the store.
