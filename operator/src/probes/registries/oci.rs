@@ -10,7 +10,9 @@ use futures::future::BoxFuture;
 use oci_client::client::{ClientConfig, ClientProtocol};
 use oci_client::errors::{OciDistributionError as OciError, OciErrorCode};
 use oci_client::secrets::RegistryAuth;
-use oci_client::{Client, Reference};
+use oci_client::{Client, Reference, RegistryOperation};
+use oci_http::Url;
+use serde::Deserialize;
 
 use super::Answer;
 use crate::model::feed::{Feed, FeedProblem, Release, Selector};
@@ -19,6 +21,7 @@ use crate::model::feed::{Feed, FeedProblem, Release, Selector};
 const PAGE: usize = 1000;
 /// Requests for the tags of one repository.
 const PAGES_MAX: usize = 100;
+const NO_REGISTRY: &str = "its response is not that of a registry";
 
 pub(crate) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer> {
     Box::pin(async move {
@@ -43,25 +46,58 @@ fn reference(feed: &Feed, tag: &str) -> Reference {
     Reference::with_tag(feed.registry.clone(), feed.repository.clone(), tag.to_owned())
 }
 
-/// The library does not show the header that links to the next page. So this asks until a page has no new tag, which also works with
-/// registries that send smaller pages than they are asked for, or all tags each time.
+#[derive(Deserialize)]
+struct TagPage {
+    /// Some registries send `null` for a page without tags.
+    tags: Option<Vec<String>>,
+}
+
+/// The library does not show the header that links to the next page, and some registries have opaque tokens in that link.
 async fn tags(client: &Client, feed: &Feed, auth: &RegistryAuth) -> Result<Vec<String>, FeedProblem> {
-    let (repository, mut tags, mut last) = (reference(feed, "latest"), BTreeSet::new(), None);
+    let failed = |error: OciError| problem(feed, None, &error);
+    let repository = reference(feed, "latest");
+    let token = client.auth(&repository, auth, RegistryOperation::Pull).await.map_err(failed)?;
+    let http = oci_http::Client::builder().build().map_err(|error| failed(error.into()))?;
+    let scheme = if feed.plain_http { "http" } else { "https" };
+    let first = format!("{scheme}://{}/v2/{}/tags/list?n={PAGE}", repository.resolve_registry(), feed.repository);
+    let first = Url::parse(&first).map_err(|_| unreachable(feed, "its name is invalid"))?;
+
+    let (mut url, mut tags) = (first.clone(), BTreeSet::new());
     for _ in 0..PAGES_MAX {
-        let page = match client.list_tags(&repository, auth, Some(PAGE), last.as_deref()).await {
-            // Some registries send `null` for a page without tags.
-            Err(OciError::JsonError(error)) if error.to_string().starts_with("invalid type: null") => Vec::new(),
-            page => page.map_err(|error| problem(feed, None, &error))?.tags,
+        let request = match (&token, auth) {
+            (Some(token), _) => http.get(url).bearer_auth(token),
+            (None, RegistryAuth::Basic(user, password)) => http.get(url).basic_auth(user, Some(password)),
+            (None, _) => http.get(url),
         };
-        let known = tags.len();
-        last = page.last().cloned();
-        tags.extend(page);
-        if tags.len() == known {
-            return Ok(tags.into_iter().collect());
+        let response = request.send().await.map_err(|error| failed(error.into()))?;
+        if !response.status().is_success() {
+            return Err(refusal(feed, None, response.status().as_u16()));
         }
+        let next = next_query(&response);
+        let page =
+            response.json::<TagPage>().await.map_err(|_| unreachable(feed, NO_REGISTRY))?.tags.unwrap_or_default();
+        // Only the query of a link is used, so the login goes to no other address.
+        url = first.clone();
+        match (next, page.last()) {
+            (Some(query), _) => url.set_query(Some(&query)),
+            // A registry need not send the link.
+            (None, Some(last)) if page.len() == PAGE && !tags.contains(last) => {
+                url.query_pairs_mut().append_pair("last", last);
+            }
+            (None, _) => return Ok(tags.into_iter().chain(page).collect()),
+        }
+        tags.extend(page);
     }
     let message = format!("`{}` has more than {PAGES_MAX} pages of tags: follow a tag with updates.tag", feed.name());
     Err(FeedProblem { reason: reason::IMAGE_NOT_FOUND, message })
+}
+
+/// The query of the address in `Link: <…>; rel="next"`.
+fn next_query(response: &oci_http::Response) -> Option<String> {
+    let headers = response.headers().get_all("link").iter().filter_map(|header| header.to_str().ok());
+    let mut links = headers.flat_map(|header| header.split('<')).filter_map(|link| link.split_once('>'));
+    let (address, _) = links.find(|(_, parameters)| parameters.contains("next"))?;
+    Some(address.split_once('?')?.1.to_owned())
 }
 
 pub(super) fn unreachable(feed: &Feed, cause: &str) -> FeedProblem {
@@ -87,8 +123,12 @@ fn problem(feed: &Feed, tag: Option<&str>, error: &OciError) -> FeedProblem {
             let cause = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()).last();
             return unreachable(feed, &cause.map(ToString::to_string).unwrap_or_default());
         }
-        _ => return unreachable(feed, "its response is not that of a registry"),
+        _ => return unreachable(feed, NO_REGISTRY),
     };
+    refusal(feed, tag, status)
+}
+
+fn refusal(feed: &Feed, tag: Option<&str>, status: u16) -> FeedProblem {
     let (registry, name) = (&feed.registry, feed.name());
     let (reason, message) = match (status, tag) {
         (429, _) => (
@@ -132,17 +172,26 @@ mod tests {
         let with = |status: u16, body: String| Response::builder().status(status).body(body).unwrap();
         let page =
             |tags: Vec<&str>| with(200, json!({ "name": "x", "tags": (!tags.is_empty()).then_some(tags) }).to_string());
+        let linked = |tags: Vec<&str>, token: &str| {
+            let (mut response, link) =
+                (page(tags), format!("<https://elsewhere.invalid{path}?last={token}>; rel=\"next\""));
+            response.headers_mut().insert("link", link.parse().unwrap());
+            response
+        };
         match path.split('/').skip(2).collect::<Vec<_>>()[..] {
             ["limited", ..] => with(429, json!({ "errors": [{ "code": "TOOMANYREQUESTS" }] }).to_string()),
             ["proxied", ..] => with(429, "slow down".into()),
             ["private", ..] => with(401, String::new()),
             ["broken", ..] => with(503, "a secret of another server".into()),
-            ["paged", "tags", _] => {
-                page(TAGS.into_iter().filter(|tag| Some(*tag) > last.map(String::as_str)).take(2).collect())
-            }
-            ["unpaged", "tags", _] => page(TAGS.into()),
+            ["paged", "tags", _] => match last.map(String::as_str) {
+                None => linked(TAGS[..2].into(), "opaque%3D"),
+                Some("opaque=") => page(TAGS[2..].into()),
+                Some(_) => with(400, "invalid token".into()),
+            },
+            ["unlinked", "tags", _] if last.is_none() => page(vec!["0.1.0"; PAGE]),
+            ["unpaged" | "unlinked", "tags", _] => page(TAGS.into()),
             ["names", "tags", _] => page(vec!["latest", "1.2"]),
-            ["endless", "tags", _] => page(vec![&format!("{}x", last.map_or("", String::as_str))]),
+            ["endless", "tags", _] => linked(Vec::new(), "more"),
             [_, "manifests", tag] if TAGS.contains(&tag) => {
                 let digest = format!("sha256:{}", "1".repeat(64));
                 Response::builder().header("docker-content-digest", digest).body(String::new()).unwrap()
@@ -168,6 +217,7 @@ mod tests {
         for (repository, follows, start, words) in [
             ("paged", "^1", "v1.10.1", ""),
             ("unpaged", "*", "2.0.0", ""),
+            ("unlinked", "*", "2.0.0", ""),
             ("paged", "latest", "latest", ""),
             ("paged", "gone", "ImageNotFound", "has no tag `gone`"),
             ("paged", "^3", "ImageNotFound", "the highest is `2.0.0`"),
