@@ -16,6 +16,8 @@ operator:
   resources:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 256Mi }
+  # With `system-cluster-critical`, the kubelet does not evict these pods when its disk is full.
+  priorityClassName: ""
   nodeSelector: {}
   # A pod on a Kubernetes node that is not ready or unreachable is replaced after 10 seconds, unless you tolerate these taints here.
   tolerations: []
@@ -62,6 +64,8 @@ gateway:
   resources:
     requests: { cpu: 50m, memory: 96Mi }
     limits: { memory: 512Mi }
+  # With `system-cluster-critical`, the kubelet does not evict these pods when its disk is full.
+  priorityClassName: ""
   nodeSelector: {}
   # The same default applies as in `operator.tolerations`.
   tolerations: []

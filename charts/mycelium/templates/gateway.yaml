@@ -104,6 +104,9 @@ spec:
             # A gateway that also avoided its own old pod could join the other gateway during an upgrade.
             matchExpressions:
               - { key: mycelium.network/gateway, operator: NotIn, values: [{{ $name }}] }
+      {{- with $gateway.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
       {{- with $gateway.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -75,6 +75,9 @@ spec:
           volumeMounts: {{- toYaml $authorities.mounts | nindent 12 }}
       volumes: {{- toYaml $authorities.volumes | nindent 8 }}
       {{- end }}
+      {{- with .Values.operator.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
       {{- with .Values.operator.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
