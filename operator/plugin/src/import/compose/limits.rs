@@ -11,6 +11,7 @@ use crate::import::tree::Node;
 const HOST_CAPABILITIES: [&str; 8] =
     ["ALL", "BPF", "DAC_READ_SEARCH", "PERFMON", "SYS_ADMIN", "SYS_MODULE", "SYS_PTRACE", "SYS_RAWIO"];
 const GPU: &str = "nvidia.com/gpu";
+const GPU_RUNTIME: &str = "on k3s, a pod with a GPU needs NVIDIA's runtime: add `runtimeClassName: nvidia` to template.spec, unless that is the default";
 
 impl Reader<'_, '_> {
     /// Returns whether the key is one of this module.
@@ -22,6 +23,7 @@ impl Reader<'_, '_> {
             "deploy" => self.deploy(node)?,
             "gpus" => node.items().iter().try_for_each(|request| self.gpus(request))?,
             "runtime" if self.string(node)? == "nvidia" => {
+                self.service.report.warn(&node.place, GPU_RUNTIME);
                 if self.service.container.pointer("/resources/limits").is_none_or(|limits| limits[GPU].is_null()) {
                     self.service.container["resources"]["limits"][GPU] = json!("1");
                 }
@@ -107,6 +109,7 @@ impl Reader<'_, '_> {
 
     fn gpus(&mut self, node: &Node) -> Result<()> {
         self.only(node, "devices", &["count", "driver", "capabilities"]);
+        self.service.report.warn(&node.place, GPU_RUNTIME);
         let count = if node.is_map() { node.get("count") } else { Some(node) };
         let count = count.map(|count| self.string(count)).transpose()?.and_then(|count| count.parse().ok());
         let count = count.or(node.get("device_ids").map(|ids| ids.items().len())).unwrap_or_else(|| {
