@@ -1,13 +1,16 @@
 //! Version `v1alpha1` of the group `mycelium.network`.
 
 mod amount;
+pub mod annotations;
 mod axon;
 mod common;
 pub mod conditions;
 mod failover;
 mod miner;
 mod network;
+pub mod problems;
 mod reservation;
+mod revision;
 mod signer;
 mod state;
 mod status;
@@ -30,6 +33,7 @@ pub use network::{
     RolloutSpec, SidecarSpec, StoreSpec, TierSpec, VoterStatus,
 };
 pub use reservation::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder};
+pub use revision::{RevisionStatus, phase};
 pub use signer::{
     DelegateGrant, DelegateSpec, HotkeyScheme, MessageDomain, MessageForm, OtherCall, OtherCallName, RemoteSignerSpec,
     SignedCall, SignerPolicy, SignerRate, SignerRates, SignerSpec, WeightLimits,
@@ -39,7 +43,7 @@ pub use status::{
     AxonStatus, GroupMemberStatus, LostCommitStatus, NeuronMechanismStatus, NeuronStatus, NodeStatus, PodStatus,
     SidecarStatus,
 };
-pub use updates::{Day, UpdateWindow, UpdatesSpec, UpdatesStatus};
+pub use updates::{AdditionalImage, Day, UpdateWindow, UpdatesSpec, UpdatesStatus};
 pub use validator::{Validator, ValidatorSpec};
 pub use wallet::{WalletLibrary, WalletMode, WalletRefusal, WalletSpec, WalletStatus};
 pub use watchdog::{Proof, WatchdogSpec, WatchdogStatus};

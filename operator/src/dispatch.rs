@@ -149,8 +149,11 @@ impl Dispatcher {
 /// Triggers the node, or else the Network, that an object was created for.
 fn trigger_owner(triggers: &Triggers, object: &ObjectMeta) {
     let label = |name: &str| object.labels.as_ref()?.get(name);
-    let name = label(labels::NODE).or_else(|| label(labels::REPLICA_OF));
-    match (label(labels::KIND).and_then(|kind| Kind::parse(kind)), name, &object.namespace) {
+    // A download pod lacks the labels of its node.
+    let owner = object.owner_references.iter().flatten().next();
+    let name = label(labels::NODE).or(label(labels::REPLICA_OF)).or(owner.map(|owner| &owner.name));
+    let kind = label(labels::KIND).or(owner.map(|owner| &owner.kind));
+    match (kind.and_then(|kind| Kind::parse(&kind.to_lowercase())), name, &object.namespace) {
         (Some(kind), Some(name), Some(namespace)) => {
             triggers.node(&NodeKey { kind, namespace: namespace.clone(), name: name.clone() });
         }

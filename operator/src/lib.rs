@@ -5,7 +5,7 @@
 //!
 //! - `run` starts everything, and `dispatch` turns changes into triggers.
 //! - `node` and `network` are the reconciles. They do not depend on what triggered them.
-//! - `context` holds what they share.
+//! - `context` holds what they share, and `lifecycle` decides which revision the pod of a node runs.
 //! - `rollout` decides about disruptions, and `telemetry` serves health and metrics.
 //! - `probes` reads chains, sidecars, axons and registries.
 //! - `cluster` reads from and writes to the API server.
@@ -22,6 +22,7 @@ mod cluster;
 mod context;
 mod dispatch;
 mod error;
+mod lifecycle;
 mod model;
 mod network;
 mod node;

@@ -14,3 +14,4 @@ pub(crate) mod node;
 pub(crate) mod pod_health;
 pub(crate) mod quantity;
 pub(crate) mod replicas;
+pub(crate) mod revision;

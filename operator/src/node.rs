@@ -6,6 +6,7 @@
 
 pub(crate) mod apply;
 mod axon_address;
+mod blocked;
 pub(crate) mod finalize;
 pub(crate) mod observe;
 mod plan;
@@ -13,4 +14,4 @@ pub(crate) mod reconcile;
 mod signing_lease;
 mod spec_check;
 pub(crate) mod status;
-mod watchdog;
+mod step;

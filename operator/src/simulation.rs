@@ -15,6 +15,7 @@ mod failover;
 mod machines;
 mod releases;
 mod upgrade;
+mod watchtower;
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -50,7 +51,7 @@ use crate::probes::registries::Answer;
 use crate::resources::claim;
 use crate::run::{Clients, operate};
 use crate::telemetry::metrics::Metrics;
-use cluster::{BROKEN, Cluster, change};
+use cluster::{BROKEN, Cluster, change, is_download};
 
 const NODES: &str = "/apis/mycelium.network/v1alpha1/namespaces/default";
 const NETWORK: &str = "/apis/mycelium.network/v1alpha1/networks/default";
@@ -303,7 +304,7 @@ impl World {
     /// Records what a new pod was made from. Right after an event, the operator may not know the event yet.
     fn remember_source(&self, pod: &Value) {
         // The last working pod stands in until the one of the spec may run.
-        if pod["metadata"]["annotations"][crate::model::labels::RESTORED].is_string() {
+        if pod["metadata"]["annotations"][labels::RESTORED].is_string() || is_download(pod) {
             return;
         }
         let path = format!("{CORE}/pods/{}", pod["metadata"]["name"].as_str().unwrap());
@@ -556,8 +557,8 @@ impl World {
     /// Everything that users can see, without times and without what depends on the past.
     fn snapshot(&self) -> BTreeMap<String, Value> {
         // Leases stay, because extrinsics of their hotkeys can still reach the chain. Which volumes there are, and which of them a
-        // node uses, depends on the hotkeys that it had. The record of the previous pod depends on its past, too.
-        let hidden = ["/events/", "/leases/", "/persistentvolumeclaims/", "-previous"];
+        // node uses, depends on the hotkeys that it had.
+        let hidden = ["/events/", "/leases/", "/persistentvolumeclaims/"];
         let mut names = BTreeMap::new();
         let objects = self.server.select(|path, object| {
             if let Some(uid) = object["metadata"]["uid"].as_str() {
@@ -639,8 +640,8 @@ fn visible(mut object: Value) -> Value {
     }
     let mut data = object["data"].take();
     if let Some(record) = data.as_object_mut() {
-        // The last pod that did not work.
-        record.retain(|field, _| !["failed", "why"].contains(&field.as_str()));
+        // The earlier pods.
+        record.retain(|field, _| !["history.v1.json", "previous.json"].contains(&field.as_str()));
     }
     for file in data.as_object_mut().into_iter().flat_map(|files| files.values_mut()) {
         if let Some(mut content) = file.as_str().and_then(|text| serde_json::from_str::<Value>(text).ok()) {
@@ -658,7 +659,7 @@ fn visible(mut object: Value) -> Value {
     });
     json!({
         "labels": labels,
-        "revision": [annotation(labels::ASKED), annotation(labels::MADE)],
+        "revision": [annotation(labels::SPEC_HASH), annotation(labels::SETTINGS_HASH)],
         "owners": metadata["ownerReferences"],
         "finalizers": metadata["finalizers"],
         "deleted": !metadata["deletionTimestamp"].is_null(),

@@ -4440,13 +4440,51 @@ spec:
                   Example: `{}`
                 nullable: true
                 properties:
+                  additionalImages:
+                    description: >-
+                      Other images of the template to follow, at most 8. Images that are not listed
+                      stay as they are.
+                    items:
+                      description: |-
+                        Another image that `updates` follows.
+
+                        Example: `{container: worker}`
+                      properties:
+                        container:
+                          description: Name of a container in `template` that has the image.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        tag:
+                          description: "Tag to follow. Default: the tag of the image."
+                          nullable: true
+                          pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$
+                          type: string
+                        versions:
+                          description: Follow the highest tag in this range of versions.
+                          maxLength: 128
+                          minLength: 1
+                          nullable: true
+                          type: string
+                      required:
+                      - container
+                      type: object
+                      x-kubernetes-validations:
+                      - message: "an additional image has tag and versions: remove one of them"
+                        rule: "!has(self.tag) || !has(self.versions)"
+                    maxItems: 8
+                    type: array
                   approvedDigest:
-                    description: "Digest of the image that you approve: `sha256:` and 64 hexadecimal digits."
+                    description: |-
+                      Digest of the image that you approve: `sha256:` and 64 hexadecimal digits. A release of several images has one
+                      digest for all of them, in `status.updates.availableDigest`.
                     nullable: true
                     pattern: ^sha256:[0-9a-f]{64}$
                     type: string
                   container:
-                    description: "Name of the container in `template`. Default: the first container of `sidecar.containers`, or of the template."
+                    description: |-
+                      Name of the container in `template`. All containers with the same image move together.
+                      Default: the first container of `sidecar.containers`, or of the template.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -4593,11 +4631,17 @@ spec:
                     minimum: 1.0
                     nullable: true
                     type: integer
+                  retries:
+                    description: |-
+                      Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses and trials.
+                      Default: true.
+                    nullable: true
+                    type: boolean
                   trialEpochs:
                     description: |-
                       Epochs in which a changed pod must set weights, or a miner's axon must answer, 0 to 100. Half an epoch is added. After
-                      that, the last working pod returns. With 0, a ready pod is enough. Default: the validator's usual time between
-                      weights, and 75 blocks for a miner.
+                      that, the last working pod returns. With 0, a ready pod is enough. Default: the validator's warm-up and its
+                      usual time between weights, and 75 blocks for a miner.
                     format: uint32
                     maximum: 100.0
                     minimum: 0.0
@@ -4641,6 +4685,20 @@ spec:
                     format: uint64
                     minimum: 0.0
                     type: integer
+                  claim:
+                    description: Name of the claim whose directory was copied.
+                    nullable: true
+                    type: string
+                  failingSince:
+                    description: Time since which later copies have failed.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  outdated:
+                    description: >-
+                      Whether they have failed for three intervals. A move then waits for the volume,
+                      as it does without a copy.
+                    type: boolean
                   time:
                     description: Last time at which the copy was equal to the directory.
                     format: date-time
@@ -4738,6 +4796,50 @@ spec:
                 - role
                 - term
                 type: object
+              history:
+                description: The last 10 revisions, oldest first, and an older one if the pod runs it.
+                items:
+                  description: All that a pod has run, and the result.
+                  properties:
+                    cause:
+                      description: Why the last trial has failed.
+                      nullable: true
+                      type: string
+                    change:
+                      description: "What was new: `First`, `Edit`, `Release`, `EditAndRelease`, `Shared` (the Network or the sidecar), or `Tag` (a tag has moved)."
+                      type: string
+                    images:
+                      description: Images of the program, the first container first.
+                      items:
+                        type: string
+                      type: array
+                    result:
+                      description: |-
+                        `Trial`, `Proven`, `Replaced` (during its trial), `RollingBack`, `RolledBack` (until its next try), `Final` (rolled back
+                        until you retry it), `Kept` (a rollback does not help), or `Failed` (and replaced since).
+                      type: string
+                    retryBlock:
+                      description: Block from which the revision is tried again.
+                      format: uint64
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    revision:
+                      description: Number of the revision, from 1.
+                      format: uint32
+                      minimum: 0.0
+                      type: integer
+                    time:
+                      description: Time of the result. Absent for results of an earlier release.
+                      format: date-time
+                      nullable: true
+                      type: string
+                  required:
+                  - change
+                  - result
+                  - revision
+                  type: object
+                type: array
               hotkey:
                 description: SS58 address of the hotkey that the node runs.
                 nullable: true
@@ -4914,6 +5016,17 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  weightsDueBlock:
+                    description: Block after which the validator is late with its next weights.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  weightsDueTime:
+                    description: Time of `weightsDueBlock`, with 12 seconds for each block.
+                    format: date-time
+                    nullable: true
+                    type: string
                 required:
                 - active
                 - alphaStake
@@ -4936,6 +5049,45 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              outdatedStart:
+                description: >-
+                  The outdated copy from which the program has started after a move. Its claim
+                  has newer files.
+                nullable: true
+                properties:
+                  bytes:
+                    description: Size of the copy.
+                    format: uint64
+                    minimum: 0.0
+                    type: integer
+                  claim:
+                    description: Name of the claim whose directory was copied.
+                    nullable: true
+                    type: string
+                  failingSince:
+                    description: Time since which later copies have failed.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  outdated:
+                    description: >-
+                      Whether they have failed for three intervals. A move then waits for the volume,
+                      as it does without a copy.
+                    type: boolean
+                  time:
+                    description: Last time at which the copy was equal to the directory.
+                    format: date-time
+                    type: string
+                required:
+                - bytes
+                - time
+                type: object
+              phase:
+                description: |-
+                  Phase of the pod: `Absent`, `Stopping`, `Lost`, `Starting`, `OnTrial`, `Working`, `RollingBack`,
+                  `RollbackOnTrial` or `Kept`.
+                nullable: true
+                type: string
               pod:
                 description: Pod of the node.
                 nullable: true
@@ -4960,6 +5112,33 @@ spec:
                 required:
                 - name
                 type: object
+              problems:
+                description: >-
+                  Problems of the node, with causes before their results. The first one is the
+                  one to fix.
+                items:
+                  description: A problem of a node.
+                  properties:
+                    health:
+                      description: "How urgent it is: `failing`, `warning` or `suspended`."
+                      enum:
+                      - failing
+                      - warning
+                      - suspended
+                      - ok
+                      type: string
+                    message:
+                      description: Cause and fix.
+                      type: string
+                    reason:
+                      description: A name in `CamelCase`, for programs.
+                      type: string
+                  required:
+                  - health
+                  - message
+                  - reason
+                  type: object
+                type: array
               replicas:
                 description: The active replica and the standbys. Absent without `spec.replicas`.
                 items:
@@ -4995,6 +5174,12 @@ spec:
                   - role
                   type: object
                 type: array
+              revision:
+                description: Number of the revision in `history` that the pod runs.
+                format: uint32
+                minimum: 0.0
+                nullable: true
+                type: integer
               sidecar:
                 description: State of the sidecar. Absent while the sidecar does not respond.
                 nullable: true
@@ -5022,10 +5207,26 @@ spec:
                 description: Images that `spec.updates` has found. Absent without that field.
                 nullable: true
                 properties:
+                  alsoAvailable:
+                    description: The other new images of the same release.
+                    items:
+                      type: string
+                    type: array
                   available:
                     description: >-
                       Newest image in the registry, if it is another one. The condition
                       `ImageCurrent` shows what it waits for.
+                    nullable: true
+                    type: string
+                  availableDigest:
+                    description: >-
+                      The value of `approvedDigest` that approves all images of the release that
+                      waits.
+                    nullable: true
+                    type: string
+                  availableSince:
+                    description: Time since which that release has waited.
+                    format: date-time
                     nullable: true
                     type: string
                   failed:
@@ -5102,6 +5303,14 @@ spec:
                 description: Whether the pod works, and when the operator gives it up.
                 nullable: true
                 properties:
+                  appliedBlock:
+                    description: >-
+                      Block of the newest weights, or their commit, that this node has set and the
+                      chain has applied.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   countingSinceBlock:
                     description: Block from which the deadline is counted, unless there are newer weights.
                     format: uint64
@@ -5142,6 +5351,13 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  nextCheckTime:
+                    description: >-
+                      Time by which the operator looks at the deadline again. If it is a minute late,
+                      the count starts again.
+                    format: date-time
+                    nullable: true
+                    type: string
                   proof:
                     description: How a pod has shown that it works.
                     enum:
@@ -5153,12 +5369,40 @@ spec:
                   recounted:
                     description: Whether a hindrance has started the count again since the last weights.
                     type: boolean
-                  run:
-                    description: Hash of the pod and its images, once the pod has been ready.
+                  resumedTime:
+                    description: End of the last such outage of the operator.
+                    format: date-time
                     nullable: true
                     type: string
+                  run:
+                    description: Hash of the pod and its images, once its program has started.
+                    nullable: true
+                    type: string
+                  slowed:
+                    description: >-
+                      Whether calls have waited for the rate limit of the endpoint since the last
+                      weights. That doubles the deadline.
+                    type: boolean
                   startedBlock:
-                    description: Block at which the pod was ready for the first time.
+                    description: Block at which the program has started.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  versionKey:
+                    description: Version key of the subnet. Only read for `spec.updates`.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  versionKeyBlock:
+                    description: Block at which the operator has seen the version key rise.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  warmUpBlocks:
+                    description: Blocks from the start of a pod to its first weights.
                     format: uint64
                     minimum: 0.0
                     nullable: true

@@ -18,13 +18,13 @@ groups:
       - alert: MyceliumWeightsLate
         expr: >-
           max by (cluster, network, kind, namespace, name) (mycelium_node_weights_age_blocks)
-          > 2 * max by (cluster, network, kind, namespace, name) (mycelium_node_weights_interval_blocks)
+          > max by (cluster, network, kind, namespace, name) (mycelium_node_weights_due_blocks)
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is late with its weights"
-          description: "The last weights are {{ $value }} blocks old, more than twice the usual time."
+          description: "The last weights are {{ $value }} blocks old, more than its usual time and its warm-up explain."
           runbook_url: docs/runbooks/MyceliumWeightsLate.md
       - alert: MyceliumRolledBack
         expr: >-
@@ -35,6 +35,16 @@ groups:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} was rolled back"
           description: "A change did not work, and the last working pod runs again. `kubectl describe` shows the cause."
           runbook_url: docs/runbooks/MyceliumRolledBack.md
+      - alert: MyceliumUpdateStuck
+        expr: >-
+          max by (cluster, network, kind, namespace, name, reason) (mycelium_node_problem{reason=~"DownloadFailed|RollbackFailed"}) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A change of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is stuck: {{ $labels.reason }}"
+          description: "The next image cannot be pulled, or neither the new pod nor the old one works. `kubectl mycelium why` shows the cause."
+          runbook_url: docs/runbooks/MyceliumUpdateStuck.md
       - alert: MyceliumNotSigning
         expr: >-
           max by (cluster, network, kind, namespace, name) (mycelium_node_signing) == 0

@@ -29,7 +29,7 @@ pub const VOLUME_BOUND: &str = "VolumeBound";
 pub const STANDBYS_READY: &str = "StandbysReady";
 /// The last checkpoint of `spec.state` has succeeded. Only with `spec.replicas`.
 pub const STATE_COPIED: &str = "StateCopied";
-/// A failover has left volumes on another Kubernetes node. The message names their data, and how to get it back. Absent otherwise.
+/// A move has left volumes or newer files on another Kubernetes node. The message names their data, and how to get it back. Absent otherwise.
 pub const DATA_LEFT_BEHIND: &str = "DataLeftBehind";
 /// The sidecar holds the signing lease of the hotkey. If not, reason and message are those of the sidecar's signer.
 pub const SIGNING: &str = "Signing";
@@ -126,11 +126,13 @@ pub mod reason {
     pub const WAITING_FOR_MACHINE: &str = "WaitingForMachine";
     /// A volume could not follow its pod to another Kubernetes node.
     pub const VOLUME_CANNOT_MOVE: &str = "VolumeCannotMove";
+    /// The program has started from an outdated checkpoint, and another volume has newer files.
+    pub const CHECKPOINT_OUTDATED: &str = "CheckpointOutdated";
     /// The old pod is terminating. The operator creates the new pod after that.
     pub const REPLACING: &str = "Replacing";
     /// The pod waits, because another pod of the Network restarts first.
     pub const ONE_AT_A_TIME: &str = "OneAtATime";
-    /// The pod waits, because another validator has just restarted.
+    /// The pod waits, because another validator has just restarted, or because its own trial has not ended.
     pub const SETTLING: &str = "Settling";
     /// The pod waits, because the group would lose its majority without this validator.
     pub const QUORUM_AT_RISK: &str = "QuorumAtRisk";
@@ -149,6 +151,12 @@ pub mod reason {
     pub const ENDPOINT_FAILED: &str = "EndpointFailed";
     /// The new pod does not work, so the last working pod runs again.
     pub const ROLLED_BACK: &str = "RolledBack";
+    /// The new pod does not work, and stays, because the last working pod does not work either.
+    pub const ROLLBACK_FAILED: &str = "RollbackFailed";
+    /// The pod runs until its Kubernetes node has the next images.
+    pub const DOWNLOADING: &str = "Downloading";
+    /// The pod stays, because its Kubernetes node cannot pull the next images.
+    pub const DOWNLOAD_FAILED: &str = "DownloadFailed";
     /// The persistent volume is not bound.
     pub const VOLUME_PENDING: &str = "VolumePending";
     /// `spec.suspend` is true.
@@ -162,7 +170,7 @@ pub mod reason {
     /// The resource is being deleted.
     pub const DELETING: &str = "Deleting";
 
-    /// A new image waits for its delay, its window, or the next weights.
+    /// A new image waits for its delay, its download, its window, or the next weights.
     pub const UPDATE_PENDING: &str = "UpdatePending";
     /// A new image waits for `updates.approvedDigest`.
     pub const AWAITING_APPROVAL: &str = "AwaitingApproval";
@@ -185,6 +193,8 @@ pub mod reason {
     pub const NOT_IN_GROUP: &str = "NotInGroup";
     /// The validator cannot take part in the Raft group. It signs and serves its API anyway.
     pub const GROUP_FAULT: &str = "GroupFault";
+    /// Most voters of the group are gone.
+    pub const QUORUM_LOST: &str = "QuorumLost";
     /// The last scheduled snapshot of the store failed.
     pub const SNAPSHOT_FAILED: &str = "SnapshotFailed";
     /// The sidecar does not respond.

@@ -5,7 +5,8 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{CheckpointStatus, ReplicaStatus, UpdatesStatus, WalletStatus, WatchdogStatus};
+use super::problems::Problem;
+use super::{CheckpointStatus, ReplicaStatus, RevisionStatus, UpdatesStatus, WalletStatus, WatchdogStatus};
 
 /// Observed state of the Validator or Miner. The chain's values are updated even while the pod is stopped.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
@@ -18,6 +19,19 @@ pub struct NodeStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
+    /// Phase of the pod: `Absent`, `Stopping`, `Lost`, `Starting`, `OnTrial`, `Working`, `RollingBack`,
+    /// `RollbackOnTrial` or `Kept`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<String>,
+    /// Problems of the node, with causes before their results. The first one is the one to fix.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
+    /// Number of the revision in `history` that the pod runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u32>,
+    /// The last 10 revisions, oldest first, and an older one if the pod runs it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<RevisionStatus>,
     /// SS58 address of the hotkey that the node runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hotkey: Option<String>,
@@ -51,6 +65,9 @@ pub struct NodeStatus {
     /// Last copy of `spec.state` for the standbys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointStatus>,
+    /// The outdated copy from which the program has started after a move. Its claim has newer files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outdated_start: Option<CheckpointStatus>,
     /// Wallet of the program. Absent without `spec.wallet`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wallet: Option<WalletStatus>,
@@ -94,6 +111,12 @@ pub struct NeuronStatus {
     /// Number of blocks from `lastWeightsBlock` to `block`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_age_blocks: Option<u64>,
+    /// Block after which the validator is late with its next weights.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weights_due_block: Option<u64>,
+    /// Time of `weightsDueBlock`, with 12 seconds for each block.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weights_due_time: Option<Time>,
     /// Age of the weights in blocks at which the chain starts to ignore them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity_cutoff_blocks: Option<u64>,

@@ -1,11 +1,12 @@
 //! Guarded updates of a container's image.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Follow a tag or a range of versions in the registry of a container's image. The operator pins the digest, replaces the pod right
-/// after it has set weights, and goes back if the new image does not work. It never changes the spec.
+/// Follow a tag or a range of versions in the registry of a container's image. The operator downloads a new image, replaces the pod
+/// right after it has set weights, and goes back if the new image does not work. It never changes the spec.
 ///
 /// Example: `{versions: "^1.4", delaySeconds: 3600}`
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, KubeSchema)]
@@ -13,7 +14,8 @@ use serde::{Deserialize, Serialize};
     .message("updates has tag and versions: remove one of them"))]
 #[serde(rename_all = "camelCase")]
 pub struct UpdatesSpec {
-    /// Name of the container in `template`. Default: the first container of `sidecar.containers`, or of the template.
+    /// Name of the container in `template`. All containers with the same image move together.
+    /// Default: the first container of `sidecar.containers`, or of the template.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub container: Option<String>,
@@ -27,6 +29,10 @@ pub struct UpdatesSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128))]
     pub versions: Option<String>,
+    /// Other images of the template to follow, at most 8. Images that are not listed stay as they are.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    pub additional_images: Vec<AdditionalImage>,
     /// Seconds between two checks of the registry, 10 to 86400. A raised version key of the subnet starts a check earlier.
     /// Default: 300.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -42,13 +48,35 @@ pub struct UpdatesSpec {
     /// Update only to the image with `approvedDigest`. The condition `ImageCurrent` names the digest that waits. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_approval: bool,
-    /// Digest of the image that you approve: `sha256:` and 64 hexadecimal digits.
+    /// Digest of the image that you approve: `sha256:` and 64 hexadecimal digits. A release of several images has one
+    /// digest for all of them, in `status.updates.availableDigest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^sha256:[0-9a-f]{64}$"))]
     pub approved_digest: Option<String>,
     /// Connect to the registry without TLS, also with the credentials of the pull secret. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub plain_http: bool,
+}
+
+/// Another image that `updates` follows.
+///
+/// Example: `{container: worker}`
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = Rule::new("!has(self.tag) || !has(self.versions)")
+    .message("an additional image has tag and versions: remove one of them"))]
+#[serde(rename_all = "camelCase")]
+pub struct AdditionalImage {
+    /// Name of a container in `template` that has the image.
+    #[schemars(length(min = 1, max = 63))]
+    pub container: String,
+    /// Tag to follow. Default: the tag of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$"))]
+    pub tag: Option<String>,
+    /// Follow the highest tag in this range of versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 128))]
+    pub versions: Option<String>,
 }
 
 /// A time of the day in UTC, on some days of the week.
@@ -92,6 +120,15 @@ pub struct UpdatesStatus {
     /// Newest image in the registry, if it is another one. The condition `ImageCurrent` shows what it waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub available: Option<String>,
+    /// The other new images of the same release.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub also_available: Vec<String>,
+    /// The value of `approvedDigest` that approves all images of the release that waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub available_digest: Option<String>,
+    /// Time since which that release has waited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub available_since: Option<Time>,
     /// The last 20 images that were rolled back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed: Vec<String>,

@@ -1,5 +1,6 @@
 //! When a pod counts as working, and when it is replaced because it does not work.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -10,8 +11,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct WatchdogSpec {
     /// Epochs in which a changed pod must set weights, or a miner's axon must answer, 0 to 100. Half an epoch is added. After
-    /// that, the last working pod returns. With 0, a ready pod is enough. Default: the validator's usual time between
-    /// weights, and 75 blocks for a miner.
+    /// that, the last working pod returns. With 0, a ready pod is enough. Default: the validator's warm-up and its
+    /// usual time between weights, and 75 blocks for a miner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100))]
     pub trial_epochs: Option<u32>,
@@ -20,6 +21,10 @@ pub struct WatchdogSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub restart_after_epochs: Option<u32>,
+    /// Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses and trials.
+    /// Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retries: Option<bool>,
 }
 
 /// How a pod has shown that it works.
@@ -47,10 +52,10 @@ pub struct WatchdogStatus {
     /// Cause outside the pod that keeps it from working, such as the chain. There is no deadline while it lasts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hindrance: Option<String>,
-    /// Hash of the pod and its images, once the pod has been ready.
+    /// Hash of the pod and its images, once its program has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
-    /// Block at which the pod was ready for the first time.
+    /// Block at which the program has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_block: Option<u64>,
     /// Block at which the hindrance began.
@@ -68,4 +73,25 @@ pub struct WatchdogStatus {
     /// Usual number of blocks between two weights. Absent until one pod has set weights twice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval_blocks: Option<u64>,
+    /// Blocks from the start of a pod to its first weights.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warm_up_blocks: Option<u64>,
+    /// Block of the newest weights, or their commit, that this node has set and the chain has applied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub applied_block: Option<u64>,
+    /// Whether calls have waited for the rate limit of the endpoint since the last weights. That doubles the deadline.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub slowed: bool,
+    /// Time by which the operator looks at the deadline again. If it is a minute late, the count starts again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_check_time: Option<Time>,
+    /// End of the last such outage of the operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resumed_time: Option<Time>,
+    /// Version key of the subnet. Only read for `spec.updates`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version_key: Option<u64>,
+    /// Block at which the operator has seen the version key rise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version_key_block: Option<u64>,
 }

@@ -73,7 +73,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'mycelium_node_weights_age_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 700+5x20 }
-      - { series: 'mycelium_node_weights_interval_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 360x20 }
+      - { series: 'mycelium_node_weights_due_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 720x20 }
       - { series: 'mycelium_node_activity_cutoff_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 5000x20 }
       - { series: 'mycelium_node_rolled_back{network="default", kind="validator", namespace="a", name="v"}', values: 1x9 0x10 }
       - { series: 'mycelium_network_chain_synced{network="default"}', values: 1x20 }
@@ -86,6 +86,18 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="MyceliumWeightsLate"}', value: 1 }
+
+  - name: A change that is stuck fires, and other problems have their own alerts
+    interval: 1m
+    input_series:
+      - { series: 'mycelium_node_problem{network="default", kind="validator", namespace="a", name="v", reason="DownloadFailed"}', values: 1x20 }
+      - { series: 'mycelium_node_problem{network="default", kind="validator", namespace="a", name="v", reason="NoOwnWeights"}', values: 1x20 }
+      - { series: 'mycelium_network_chain_synced{network="default"}', values: 1x20 }
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="MyceliumUpdateStuck"}', value: 1 }
 
   - name: A gate without verified requests fires, whether it has had any or not
     interval: 1m

@@ -2,6 +2,7 @@
 //!
 //! Each release has a chain and a Network of its own, so they run at the same time.
 
+mod circumstances;
 mod follower;
 mod long;
 pub(crate) mod registry;
@@ -40,6 +41,7 @@ fn good_release_stays_and_bad_ones_are_rolled_back() -> Result<()> {
         &|| bad("crash", "1.0.1", json!({ "versions": "^1", "intervalSeconds": 10 }), (CRASHES, "`main`")),
         // The tag moves.
         &|| bad("idle", "1.0.0", json!({ "intervalSeconds": 10 }), (IDLES, "no weights")),
+        &|| circumstances::download_and_hotfix(&registry),
     ])?;
 
     let follower = &followers[2];
@@ -50,6 +52,19 @@ fn good_release_stays_and_bad_ones_are_rolled_back() -> Result<()> {
     ensure!(message.contains(&registry.address) && pod()? == before, "{message}");
     thread::scope(|scope| followers.into_iter().for_each(|follower| drop(scope.spawn(|| drop(follower)))));
     Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn long_warm_ups_outages_and_new_flags_keep_no_good_release_away() -> Result<()> {
+    let registry = &Registry::start(false)?;
+    together([
+        &|| circumstances::warm_up(registry),
+        &|| circumstances::outage(registry, false),
+        &|| circumstances::outage(registry, true),
+        &|| circumstances::new_flag(registry),
+    ])
+    .map(drop)
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod restore;
 mod retry;
 mod target;
 mod undo;
+mod update;
 mod volume_pod;
 mod wait;
 
@@ -27,6 +28,7 @@ use crate::kubectl::Kubectl;
 pub(crate) enum Command {
     Restart(restart::Args),
     Move(relocate::Args),
+    Update(update::Args),
     Undo(undo::Args),
     Retry(retry::Args),
     Approve(approve::Args),
@@ -40,6 +42,7 @@ pub(crate) fn run(kubectl: &Kubectl, command: &Command) -> Result<ExitCode> {
     match command {
         Command::Restart(args) => restart::run(kubectl, args),
         Command::Move(args) => relocate::run(kubectl, args),
+        Command::Update(args) => update::run(kubectl, args),
         Command::Undo(args) => undo::run(kubectl, args),
         Command::Retry(args) => retry::run(kubectl, args),
         Command::Approve(args) => approve::run(kubectl, args),

@@ -3,7 +3,8 @@
 //! A client library would know only some of kubectl's logins, proxies and flags, and the commands need `kubectl exec` anyway.
 
 use std::env;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use serde::de::DeserializeOwned;
@@ -27,12 +28,20 @@ pub(crate) struct Kubectl {
     /// Time after which a request fails, such as `5s`. 0 waits for ever.
     #[arg(long, global = true, value_name = "DURATION")]
     request_timeout: Option<String>,
+    /// Time at which kubectl is stopped. Its own timeout does not end an `exec` on a machine that is frozen.
+    #[arg(skip)]
+    deadline: Option<Instant>,
 }
 
 impl Kubectl {
     /// The same cluster and user with another namespace.
     pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
         Self { namespace: Some(namespace.into()), ..self.clone() }
+    }
+
+    /// The same with an end for all commands of [`Self::run`].
+    pub(crate) fn until(&self, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), ..self.clone() }
     }
 
     /// The user's flags, for kubectl and for commands that we suggest.
@@ -57,7 +66,12 @@ impl Kubectl {
     /// Runs kubectl and returns its output. A failure has kubectl's message.
     pub(crate) fn run(&self, args: &[&str]) -> Result<String> {
         // A login plugin of the kubeconfig may ask for a password.
-        let output = self.command(args).stdin(Stdio::inherit()).output();
+        let mut command = self.command(args);
+        command.stdin(Stdio::inherit());
+        let output = match self.deadline {
+            None => command.output(),
+            Some(deadline) => output_until(command, deadline)?,
+        };
         let output = output.context("cannot run kubectl: install it, and add its directory to PATH")?;
         let message = String::from_utf8_lossy(&output.stderr);
         // `kubectl exec` adds this line to the command's own error.
@@ -78,6 +92,15 @@ impl Kubectl {
         let pod = format!("pod/{pod}");
         self.run(&[&["exec", &pod, "--container=sidecar", "--", "mycelium-sidecar"], args].concat())
     }
+}
+
+fn output_until(command: Command, deadline: Instant) -> Result<std::io::Result<Output>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let output = runtime.block_on(async {
+        tokio::time::timeout_at(deadline.into(), tokio::process::Command::from(command).kill_on_drop(true).output())
+            .await
+    });
+    output.ok().context("no answer in time: check the pod's Kubernetes node")
 }
 
 /// The answer of `kubectl get` without a name.

@@ -3,6 +3,7 @@
 mod actions;
 mod complete;
 mod dashboard;
+mod history;
 mod import;
 mod keys;
 mod kubectl;
@@ -37,6 +38,7 @@ enum Command {
     Import(Box<import::Args>),
     Status(status::Args),
     Why(why::Args),
+    History(history::Args),
     Dashboard(dashboard::Args),
     #[command(flatten)]
     Action(actions::Command),
@@ -47,6 +49,7 @@ fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
         Command::Import(args) => import::run(&kubectl, &args),
         Command::Status(args) => status::run(&kubectl, &args),
         Command::Why(args) => why::run(&kubectl, &args),
+        Command::History(args) => history::run(&kubectl, &args),
         Command::Dashboard(args) => dashboard::run(&kubectl, &args),
         Command::Action(command) => actions::run(&kubectl, &command),
     }

@@ -79,6 +79,6 @@ impl Node {
     }
 
     pub(crate) fn condition(&self, type_: &str) -> Option<&Condition> {
-        self.status.conditions.iter().find(|condition| condition.type_ == type_)
+        self.status.condition(type_)
     }
 }

@@ -81,6 +81,17 @@ pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
     rows.iter().map(pad).collect()
 }
 
+/// 0 for a time in the future: the clocks of two machines can differ.
+pub(crate) fn seconds_since(time: jiff::Timestamp, now: jiff::Timestamp) -> u64 {
+    now.duration_since(time).as_secs().max(0).unsigned_abs()
+}
+
+/// The last part of an image's name, with its tag and the start of its digest.
+pub(crate) fn short_image(image: &str) -> String {
+    let name = image.rsplit('/').next().unwrap_or(image);
+    name.split_once("@sha256:").map_or_else(|| name.into(), |(name, digest)| format!("{name}@{digest:.7}"))
+}
+
 /// A duration with the precision of kubectl's ages, such as `45s`, `12m` or `3h20m`.
 pub(crate) fn duration(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);

@@ -37,7 +37,8 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 }
 
 fn table(rows: &[Summary], with_namespace: bool) -> String {
-    let header = ["NAMESPACE", "NAME", "NETUID", "WEIGHTS", "CUTOFF", "VTRUST", "ACTIVE", "PROBLEM"].map(String::from);
+    let header = ["NAMESPACE", "NAME", "NETUID", "WEIGHTS", "CUTOFF", "VTRUST", "ACTIVE", "PROBLEM", "PHASE", "IMAGE"]
+        .map(String::from);
     let skipped = usize::from(!with_namespace);
     let all = std::iter::once(header).chain(rows.iter().map(cells)).map(|row| row[skipped..].to_vec());
     let colours = std::iter::once(Health::Ok).chain(rows.iter().map(|row| row.health));
@@ -49,7 +50,7 @@ fn table(rows: &[Summary], with_namespace: bool) -> String {
     output::table(&all.collect::<Vec<_>>()).into_iter().zip(colours).map(paint).collect()
 }
 
-fn cells(row: &Summary) -> [String; 8] {
+fn cells(row: &Summary) -> [String; 10] {
     let cutoff = |seconds: i64| match u64::try_from(seconds) {
         Ok(seconds) => format!("in {}", output::duration(seconds)),
         Err(_) => "passed".into(),
@@ -57,6 +58,10 @@ fn cells(row: &Summary) -> [String; 8] {
     let active = |machine: &String| match row.active_replica {
         Some(replica) => format!("{replica}@{machine}"),
         None => machine.clone(),
+    };
+    let image = |image: &str| match row.update_waiting_seconds {
+        Some(seconds) => format!("{} (update waits {})", output::short_image(image), output::duration(seconds)),
+        None => output::short_image(image),
     };
     [
         Some(row.namespace.clone()),
@@ -67,6 +72,8 @@ fn cells(row: &Summary) -> [String; 8] {
         row.vtrust.clone(),
         row.machine.as_ref().map(active),
         row.problem.as_ref().map(|problem| problem.reason.clone()),
+        row.phase.clone(),
+        row.image.as_deref().map(image),
     ]
     .map(|cell| cell.unwrap_or_else(|| "-".into()))
 }

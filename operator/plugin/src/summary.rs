@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::node::Node;
+use crate::output;
 use crate::problems::{self, BLOCK_SECONDS, Health, Problem};
 
 /// The state of a node.
@@ -26,6 +27,12 @@ pub(crate) struct Summary {
     /// Kubernetes node that runs the program.
     pub(crate) machine: Option<String>,
     pub(crate) problem: Option<Problem>,
+    pub(crate) phase: Option<String>,
+    /// Number of the running revision, and the image of its first container.
+    pub(crate) revision: Option<u32>,
+    pub(crate) image: Option<String>,
+    /// Time for which a newer release has waited.
+    pub(crate) update_waiting_seconds: Option<u64>,
 }
 
 impl Summary {
@@ -36,7 +43,13 @@ impl Summary {
         let seconds = |blocks: u64| i64::try_from(blocks.checked_mul(BLOCK_SECONDS)?).ok();
         let cutoff_seconds = || Some(seconds(validator?.activity_cutoff_blocks?)? - seconds(age?.1)?);
         let problems = problems::of(node, now);
+        let running = status.history.iter().find(|entry| Some(entry.revision) == status.revision);
+        let waiting = status.updates.as_ref().and_then(|updates| updates.available_since.as_ref());
         Self {
+            phase: status.phase.clone(),
+            revision: status.revision,
+            image: running.and_then(|entry| entry.images.first().cloned()),
+            update_waiting_seconds: waiting.map(|since| output::seconds_since(since.0, now)),
             namespace: node.namespace().into(),
             kind: node.kind.clone(),
             name: node.name().into(),

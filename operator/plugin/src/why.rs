@@ -5,8 +5,11 @@ mod fix;
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
+use crds::v1alpha1::phase;
 use jiff::Timestamp;
 use serde::Serialize;
 use sidecar_util::http::{SubmissionBody, SubmissionState};
@@ -20,6 +23,8 @@ use crate::summary::Summary;
 
 /// Number of submissions in the answer.
 const SUBMISSIONS: usize = 5;
+/// Time for all requests to the pod. Its machine may be frozen, and the status alone has an answer.
+const EVIDENCE_MAX: Duration = Duration::from_secs(7);
 
 /// Explain why a node earns nothing, and print the command that fixes it. The exit code is 2 if the node is failing.
 #[derive(clap::Args)]
@@ -51,14 +56,15 @@ struct Answer {
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     let node = Node::find(kubectl, &args.name)?;
     let kubectl = kubectl.in_namespace(node.namespace());
-    let mut evidence = Evidence::collect(&kubectl, &node);
+    let limited = kubectl.until(Instant::now() + EVIDENCE_MAX);
+    let mut evidence = Evidence::collect(&limited, &node);
     let now = Timestamp::now();
     let mut problems = evidence.explain(&node, problems::of(&node, now), now);
     let health = problems::health(&problems);
     let problem = (!problems.is_empty()).then(|| problems.remove(0));
     let answer = Answer {
         fix: problem.as_ref().map(|problem| fix::command(&kubectl, &node, &evidence, problem)),
-        log: problem.as_ref().map(|problem| evidence.log(&kubectl, &node, problem, now)).unwrap_or_default(),
+        log: problem.as_ref().map(|problem| evidence.log(&limited, &node, problem, now)).unwrap_or_default(),
         summary: Summary { health, problem, ..Summary::of(&node, now) },
         other_problems: problems,
         submissions: evidence.submissions.split_off(evidence.submissions.len().saturating_sub(SUBMISSIONS)),
@@ -82,11 +88,14 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
     let mut since_success = answer.submissions.iter().rev().take_while(|one| !has_worked(one));
     let newest_error = since_success.find_map(|one| one.detail.clone().or(one.reveal_problem.clone()));
     let others = answer.other_problems.iter().map(|problem| format!("{}: {}", problem.reason, problem.message));
+    let change =
+        node.condition(IMAGE_CURRENT).filter(|it| [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*it.reason));
     let sections = [
         ("Run", answer.fix.iter().cloned().collect()),
         ("Last submissions", submissions(&answer.submissions, now)),
         ("Last error of the chain", newest_error.into_iter().collect()),
         ("End of the log", answer.log.clone()),
+        ("Update", change.map(|change| change.message.clone()).into_iter().collect()),
         ("Other problems", others.collect()),
         ("Not available", answer.missing.clone()),
     ];
@@ -103,6 +112,9 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
 fn verdict(node: &Node, summary: &Summary) -> String {
     let Some(Problem { reason, message, .. }) = &summary.problem else {
         return match (summary.weights_age_seconds, &summary.vtrust, &node.status.neuron) {
+            _ if summary.phase.as_deref() == Some(phase::ON_TRIAL) => {
+                "is on trial: its new pod has yet to show that it works".into()
+            }
             (Some(age), Some(vtrust), _) => {
                 format!("works: it set weights {} ago, and its vtrust is {vtrust}", output::duration(age))
             }

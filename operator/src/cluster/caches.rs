@@ -27,7 +27,7 @@ use crate::model::machine::Machine;
 mod facts;
 mod fields;
 
-pub(crate) use facts::{Record, Reserved};
+pub(crate) use facts::Reserved;
 pub(crate) use fields::{Live, controller};
 
 /// A kind with a cache.

@@ -114,7 +114,7 @@ fn is_bad(condition: &Condition) -> bool {
         // Another validator sets the weights, as the subnet wants it.
         _ if condition.reason == reason::NULL_CONSENSUS => false,
         // Most pods that do not match the spec wait for their turn.
-        c::UP_TO_DATE => condition.reason == reason::REJECTED,
+        c::UP_TO_DATE => [reason::REJECTED, reason::DOWNLOAD_FAILED].contains(&&*condition.reason),
         c::IMAGE_CURRENT if [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*condition.reason) => false,
         // A pause was asked for; Ready repeats what another condition said first; a learner or an unexposed axon is as the
         // user wanted it. Refusals of the wallet have events of their own.

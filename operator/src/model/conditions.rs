@@ -40,6 +40,11 @@ impl Verdict {
     }
 }
 
+/// A time as the API server stores it, so that a status compares equal after it was written.
+pub(crate) fn whole_seconds(time: Timestamp) -> Time {
+    Time(Timestamp::from_second(time.as_second()).unwrap_or(time))
+}
+
 /// Gives verdicts their times: a status that stays keeps the time of its last change.
 pub(crate) fn conditions(
     before: &[Condition],

@@ -1,9 +1,11 @@
 //! What a node follows in a registry, and what the registry can answer. Pure.
 
+use crds::v1alpha1::AdditionalImage;
 use crds::v1alpha1::conditions::reason;
 use oci_client::Reference;
 use semver::{Version, VersionReq};
 
+use crate::model::images;
 use crate::model::node::NodeSpec;
 
 /// Which image of a repository is the newest one.
@@ -22,7 +24,7 @@ pub(crate) struct Feed {
     pub(crate) plain_http: bool,
 }
 
-/// `spec.updates`, resolved with the template.
+/// An image of `spec.updates`, resolved with the template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Followed {
     pub(crate) container: String,
@@ -45,37 +47,56 @@ pub(crate) struct FeedProblem {
 }
 
 impl Followed {
-    /// `None` without `spec.updates`. An error names the field and the fix.
-    pub(crate) fn of(spec: &NodeSpec) -> Option<Result<Self, String>> {
-        let updates = spec.updates.as_ref()?;
+    /// The images that a node follows, that of `updates.container` first. An error names the field and the fix.
+    pub(crate) fn of(spec: &NodeSpec) -> Result<Vec<Self>, String> {
+        let Some(updates) = &spec.updates else { return Ok(Vec::new()) };
         let pod = spec.template.spec.read();
         let container =
             updates.container.clone().or_else(|| spec.programs(&pod).into_iter().next()).unwrap_or_default();
-        let mut all = pod.containers.iter().chain(pod.init_containers.iter().flatten());
-        let Some(template) = all.find(|one| one.name == container).and_then(|one| one.image.clone()) else {
-            return Some(Err(format!(
-                "updates.container: the template has no container `{container}` with an image: name one that it has"
-            )));
-        };
-        let feed = || {
-            let image: Reference = template.parse().map_err(|_| {
-                format!("template: `{template}` is no image name: use the form registry.example/subnet/validator:1.0")
+        let main = AdditionalImage { container, tag: updates.tag.clone(), versions: updates.versions.clone() };
+        let additional = updates.additional_images.iter().enumerate();
+        let additional = additional.map(|(index, image)| (format!("updates.additionalImages[{index}]"), image));
+
+        let mut followed: Vec<Self> = Vec::new();
+        for (field, image) in [("updates".to_owned(), &main)].into_iter().chain(additional) {
+            let container = image.container.clone();
+            let mut all = pod.containers.iter().chain(pod.init_containers.iter().flatten());
+            let template = all.find(|one| one.name == container).and_then(|one| one.image.clone()).ok_or_else(|| {
+                format!("{field}.container: the template has no container `{container}` with an image: name one that it has")
             })?;
-            let selector = match (&updates.versions, updates.tag.as_deref().or(image.tag())) {
-                (Some(range), _) => Selector::Versions(range.parse().map_err(|error| {
-                    format!("updates.versions: `{range}` is no range of versions: {error}: use a form such as `^1.4` or `>=1.4, <3`")
-                })?),
-                (None, Some(tag)) => Selector::Tag(tag.to_owned()),
-                (None, None) => return Err(format!("updates: the image `{template}` has no tag to follow: set updates.tag or updates.versions")),
-            };
-            let (registry, repository) = (image.registry().to_owned(), image.repository().to_owned());
-            Ok(Feed { registry, repository, selector, plain_http: updates.plain_http })
-        };
-        Some(Ok(Self { feed: feed(), container, template }))
+            // Containers with the same image move together anyway.
+            if !followed.iter().any(|earlier| images::is_same(&earlier.template, &template)) {
+                followed.push(Self {
+                    feed: Feed::of(&field, image, &template, updates.plain_http),
+                    container,
+                    template,
+                });
+            }
+        }
+        Ok(followed)
     }
 }
 
 impl Feed {
+    fn of(field: &str, spec: &AdditionalImage, template: &str, plain_http: bool) -> Result<Self, String> {
+        let image: Reference = template.parse().map_err(|_| {
+            format!("template: `{template}` is no image name: use the form registry.example/subnet/validator:1.0")
+        })?;
+        let selector = match (&spec.versions, spec.tag.as_deref().or(image.tag())) {
+            (Some(range), _) => Selector::Versions(range.parse().map_err(|error| {
+                format!("{field}.versions: `{range}` is no range of versions: {error}: use a form such as `^1.4` or `>=1.4, <3`")
+            })?),
+            (None, Some(tag)) => Selector::Tag(tag.to_owned()),
+            (None, None) => return Err(format!("{field}: the image `{template}` has no tag to follow: set {field}.tag or {field}.versions")),
+        };
+        Ok(Self {
+            registry: image.registry().to_owned(),
+            repository: image.repository().to_owned(),
+            selector,
+            plain_http,
+        })
+    }
+
     pub(crate) fn name(&self) -> String {
         format!("{}/{}", self.registry, self.repository)
     }

@@ -46,6 +46,11 @@ pub(crate) fn digest(image: &str) -> Option<&str> {
     Some(image.split_once('@')?.1)
 }
 
+/// Whether two names stand for one image, such as `redis` and `docker.io/library/redis:latest`.
+pub(crate) fn is_same(one: &str, other: &str) -> bool {
+    one == other || one.parse::<Reference>().is_ok_and(|one| other.parse::<Reference>().is_ok_and(|other| one == other))
+}
+
 /// Whether a tag of the pod has led to another image than these, or to none.
 pub(crate) fn have_moved(known: &Images, pod: &Pod) -> bool {
     containers(pod).any(|(container, status)| {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+pub(crate) use crds::v1alpha1::annotations::*;
+
 use crate::model::node::NodeKey;
 
 /// Field manager of everything the operator applies.
@@ -26,15 +28,6 @@ pub(crate) const REPLICA: &str = "mycelium.network/replica";
 pub(crate) const COMPONENT: &str = "app.kubernetes.io/component";
 pub(crate) const INSTANCE: &str = "app.kubernetes.io/instance";
 
-/// Annotation of a Validator: the replica that runs the program. Users can change it to move the program.
-pub(crate) const ACTIVE_REPLICA: &str = "mycelium.network/active-replica";
-/// Annotation of a node: the Kubernetes node that the scheduler should prefer for its next pods.
-pub(crate) const PREFERRED_MACHINE: &str = "mycelium.network/preferred-machine";
-/// Annotations of a pod, with which users ask to replace it, and to take back its last change.
-pub(crate) const RESTART: &str = "mycelium.network/restart";
-pub(crate) const UNDO: &str = "mycelium.network/undo";
-/// Annotation of a pod: why the operator has removed [`UNDO`] without a rollback.
-pub(crate) const UNDO_REFUSED: &str = "mycelium.network/undo-refused";
 /// Annotation of a claim: the Kubernetes node that has mounted it last.
 pub(crate) const MACHINE: &str = "mycelium.network/machine";
 /// Annotation of a claim: the time at which its replica got another claim. Users remove it to return to this one.
@@ -48,17 +41,11 @@ pub(crate) const GROUP: &str = "mycelium.network/group";
 
 /// Annotation: hash of what was applied last; a field taken back from the desired state shows in nothing else.
 pub(crate) const APPLIED: &str = "mycelium.network/applied";
-/// Annotation: hash of what the Validator or Miner itself asks of its pod.
-pub(crate) const ASKED: &str = "mycelium.network/spec-hash";
-/// Annotation: hash of what the pod has from the Network and the operator, without the sidecar's image.
-pub(crate) const MADE: &str = "mycelium.network/settings-hash";
-/// Annotation: image of the sidecar as the operator asked for it. An admission webhook may have changed the one in the pod.
-pub(crate) const SIDECAR_IMAGE: &str = "mycelium.network/sidecar-image";
 /// Annotation of a pod: the time at which its sidecar got another image.
 pub(crate) const SIDECAR_CHANGED: &str = "mycelium.network/sidecar-changed";
 /// Annotation of a pod that was made from the last working one, because the spec is invalid or a shared change is not proven.
 pub(crate) const RESTORED: &str = "mycelium.network/restored";
-/// Annotation of a pod: the image that `spec.updates` has put in place of the template's, as JSON.
+/// Annotation of a pod: the images that `spec.updates` has put in place of the template's, as JSON.
 pub(crate) const UPDATE: &str = "mycelium.network/update";
 /// Annotation of a pod: the port at which it receives the requests of peers.
 pub(crate) const AXON_PORT: &str = "mycelium.network/axon-port";
@@ -70,6 +57,16 @@ pub(crate) const CONFIG_VERSION: &str = "mycelium.network/config-version";
 
 /// Annotation: hash of the node's own settings that apply while the pod runs. Works like [`CONFIG_VERSION`].
 pub(crate) const SETTINGS_VERSION: &str = "mycelium.network/node-settings-version";
+
+/// Annotation of a pod: the names of the labels from its template, so that one can be removed when the template drops it.
+pub(crate) const TEMPLATE_LABELS: &str = "mycelium.network/template-labels";
+/// The annotations that follow the node while its pod runs, whatever the pod's revision is.
+pub(crate) const PATCHED_ANNOTATIONS: [&str; 3] = [CONFIG_VERSION, SETTINGS_VERSION, TEMPLATE_LABELS];
+
+/// Annotation of a download pod: its images, as JSON.
+pub(crate) const DOWNLOAD: &str = "mycelium.network/download";
+/// Annotation of a node's pod: the images of a download pod that the API server has refused.
+pub(crate) const DOWNLOAD_REFUSED: &str = "mycelium.network/download-refused";
 
 /// Selects everything of the operator's.
 pub(crate) const MANAGED: &str = "app.kubernetes.io/managed-by=mycelium";

@@ -9,8 +9,8 @@ use kube::ResourceExt as _;
 /// Taints that an administrator or a cloud gives to a machine that is switched off.
 const OFF: [&str; 2] = ["node.kubernetes.io/out-of-service", "node.cloudprovider.kubernetes.io/shutdown"];
 /// Taints of machines that are being emptied without a cordon.
-const CLOSED: [&str; 3] =
-    ["node.kubernetes.io/disk-pressure", "karpenter.sh/disrupted", "ToBeDeletedByClusterAutoscaler"];
+const CLOSED: [&str; 3] = [DISK_PRESSURE, "karpenter.sh/disrupted", "ToBeDeletedByClusterAutoscaler"];
+const DISK_PRESSURE: &str = "node.kubernetes.io/disk-pressure";
 
 /// A Kubernetes node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -19,6 +19,8 @@ pub(crate) struct Machine {
     pub(crate) labels: BTreeMap<String, String>,
     /// Whether it takes no new pods, as during `kubectl drain`.
     pub(crate) is_cordoned: bool,
+    /// Whether its kubelet evicts pods to free disk space.
+    pub(crate) is_disk_full: bool,
     /// Whether it is known to run nothing.
     pub(crate) is_off: bool,
     /// Time since which it has not reported that it works. Its containers may still run.
@@ -35,6 +37,7 @@ impl Machine {
             name: node.name_any(),
             labels: node.labels().clone(),
             is_cordoned: node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)) || has_taint(&CLOSED),
+            is_disk_full: has_taint(&[DISK_PRESSURE]),
             is_off: has_taint(&OFF),
             silent_since: silent.and_then(|silent| silent.last_transition_time.as_ref()).map(|time| time.0),
         }

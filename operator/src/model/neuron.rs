@@ -33,6 +33,8 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
         emission: neuron.emission.to_string(),
         last_weights_block: oldest.map_or(0, |oldest| oldest.last_update),
         last_weights_time: None,
+        weights_due_block: None,
+        weights_due_time: None,
         weights_age_blocks: oldest.map(age),
         activity_cutoff_blocks: Some(metagraph.limits.activity_cutoff),
         mechanisms: metagraph

@@ -1,10 +1,13 @@
 //! Whether a pod does its job, and what keeps the pod from doing it. Pure.
 
 use crds::v1alpha1::conditions::reason;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 
 use crate::model::labels;
+
+/// A container that has run for this long since its last restart has left its crash loop.
+const RECOVERED_AFTER: SignedDuration = SignedDuration::from_mins(1);
 
 fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
     pod.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == type_)
@@ -29,6 +32,47 @@ pub(crate) fn has_ended(pod: &Pod) -> bool {
 pub(crate) fn sidecar_runs(pod: &Pod) -> bool {
     let mut containers = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
     containers.any(|container| container.name == labels::SIDECAR && container.started == Some(true))
+}
+
+fn main_containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten())
+}
+
+/// Whether a container of the program runs, whatever its probes say.
+pub(crate) fn program_runs(pod: &Pod) -> bool {
+    is_ready(pod)
+        || main_containers(pod).any(|container| container.state.as_ref().is_some_and(|state| state.running.is_some()))
+}
+
+/// Whether a container cannot start, or keeps ending. Such a container runs for moments.
+pub(crate) fn is_in_crash_loop(pod: &Pod, now: Timestamp) -> bool {
+    let has_just_restarted = |container: &ContainerStatus| {
+        let started = container.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.as_ref());
+        let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
+        let last_run =
+            last.and_then(|last| Some(last.finished_at.as_ref()?.0.duration_since(last.started_at.as_ref()?.0)));
+        last_run.is_some_and(|lasted| lasted < RECOVERED_AFTER)
+            && started.is_none_or(|started| now.duration_since(started.0) < RECOVERED_AFTER)
+    };
+    fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) || main_containers(pod).any(has_just_restarted)
+}
+
+/// Whether the kubelet fails to pull an image of the pod.
+pub(crate) fn cannot_pull(pod: &Pod) -> bool {
+    let init = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
+    let mut reasons =
+        init.chain(main_containers(pod)).filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_deref());
+    reasons.any(|reason| matches!(reason, "ErrImagePull" | "ImagePullBackOff"))
+}
+
+/// Start of the last run of a container that has ended.
+pub(crate) fn last_failed_start(pod: &Pod) -> Option<Timestamp> {
+    let ends = main_containers(pod).filter_map(|container| container.last_state.as_ref()?.terminated.as_ref());
+    ends.filter_map(|end| Some(end.started_at.as_ref()?.0)).max()
+}
+
+pub(crate) fn created(pod: &Pod) -> Option<Timestamp> {
+    pod.metadata.creation_timestamp.as_ref().map(|time| time.0)
 }
 
 /// Time since which the pod has been ready, or has not been ready.

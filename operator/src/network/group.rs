@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crds::v1alpha1::conditions::reason::QUORUM_LOST;
 use crds::v1alpha1::{MemberStatus, NetworkGroupStatus, VoterStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -130,8 +131,6 @@ pub(crate) fn problem(network: &str, group: &NetworkGroupStatus, seen: &Observat
 
 /// Reason: no leader is known.
 pub(crate) const NO_LEADER: &str = "NoLeader";
-/// Reason: a majority of the voters cannot return.
-const QUORUM_LOST: &str = "QuorumLost";
 
 fn new_cluster_id() -> String {
     let mut bytes = [0; 16];

@@ -7,7 +7,7 @@ use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::{NodeStatus, Validator};
 use futures::future::join_all;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use serde_json::json;
@@ -21,12 +21,16 @@ use crate::cluster::stores::StoredNode;
 use crate::cluster::writes::{self, ignore_missing, refusal};
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
+use crate::lifecycle::stored::{self, StoredState};
+use crate::lifecycle::{Report, Transition};
 use crate::model::node::NodeObject;
 use crate::model::replicas::Placement;
 use crate::model::{labels, machine};
 use crate::node::observe::Observed;
-use crate::node::plan::{ApplyPhase, Disruption, DisruptionMethod, Plan, Step, UpdatesReport};
+use crate::node::plan::Plan;
+use crate::node::step::{ApplyPhase, Disruption, DisruptionMethod, Step};
 use crate::probes::sidecars::PollResult;
+use crate::resources::record::Record;
 use crate::rollout::decide::{Decision, DisruptionReason};
 
 /// The result of applying a plan.
@@ -44,17 +48,23 @@ pub(crate) struct Outcome {
     pub(crate) requeue_now: bool,
     /// Requeue delay for a step that has to wait.
     pub(crate) requeue_after: Option<Duration>,
-    pub(crate) updates: Option<UpdatesReport>,
+    pub(crate) lifecycle: Box<Report>,
     /// Events to publish.
     pub(crate) messages: Vec<EventMessage>,
 }
 
 /// Applies the steps. A refused step does not stop the others: a volume that cannot grow must not cost the pod.
 pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed, plan: Plan) -> Result<Outcome, Error> {
-    let behind = plan.rolled_back.map(|message| (reason::ROLLED_BACK, message));
-    let rejected = observed.config_problem.clone();
-    let Plan { requeue_after, updates, waits_for_machine, .. } = plan;
-    let mut outcome = Outcome { rejected, behind, waits_for_machine, requeue_after, updates, ..Outcome::default() };
+    let Plan { requeue_after, lifecycle, waits_for_machine, .. } = plan;
+    let (rejected, behind) = (observed.config_problem.clone(), lifecycle.behind.clone());
+    let mut outcome = Outcome { rejected, behind, waits_for_machine, requeue_after, lifecycle, ..Outcome::default() };
+    if let StoredState::Unreadable(file) = &observed.history_state {
+        outcome.rejected = Some(format!(
+            "the operator cannot read `{file}` in the ConfigMap {}, so it neither updates nor rolls back: \
+             upgrade the operator, or remove that key",
+            Record::LastGood.name(&node.key)
+        ));
+    }
     if let Some((claim, hotkey)) = &plan.label_claim {
         let patch = json!({ "metadata": { "labels": { labels::HOTKEY: hotkey.to_string() } } });
         ctx.writer().patch_claim(&node.key.namespace, claim, &patch).await?;
@@ -67,17 +77,49 @@ pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed,
             outcome.requeue_now |= unless_refused(written, &mut outcome)?.unwrap_or_default();
         }
     }
-    let mut fallback = plan.fallback;
+    let mut fallback = None;
     for step in steps {
-        let creates_pod = matches!(step, Step::CreatePod(_));
-        let done = apply_step(ctx, node, observed, step, &mut outcome).await;
-        let is_refused = unless_refused(done, &mut outcome)?.is_none();
-        if let Some(pod) = fallback.take_if(|_| creates_pod && is_refused) {
-            let done = apply_step(ctx, node, observed, Step::CreatePod(pod), &mut outcome).await;
-            unless_refused(done, &mut outcome)?;
+        match step {
+            Step::Fallback(pod) => fallback = Some(pod),
+            Step::Record(transition) => {
+                let written = record(ctx, node, &transition).await;
+                if unless_refused(written, &mut outcome)? == Some(true) {
+                    outcome.messages.extend(transition.event);
+                    // A request for a disruption keeps its place until the next reconcile.
+                    return Ok(Outcome { requeue_now: true, waits: true, ..outcome });
+                }
+            }
+            step => {
+                let done = apply_step(ctx, node, observed, step, &mut outcome).await;
+                if let (None, Some(pod)) = (unless_refused(done, &mut outcome)?, fallback.take()) {
+                    let done = apply_step(ctx, node, observed, Step::CreatePod(pod), &mut outcome).await;
+                    unless_refused(done, &mut outcome)?;
+                }
+            }
         }
     }
     Ok(outcome)
+}
+
+/// Stores the history, and returns whether that needed a write.
+async fn record(ctx: &Context, node: &NodeObject, transition: &Transition) -> Result<bool, Error> {
+    let mut is_written = false;
+    for config_map in stored::config_maps(node, &transition.history) {
+        is_written |= ctx.writer().apply_if_needed(&node.key.namespace, config_map).await?;
+    }
+    Ok(is_written)
+}
+
+/// A quota or a policy can refuse the download pod. That must not block all changes, so the next pod then pulls its own images.
+async fn start_download(ctx: &Context, node: &NodeObject, pod: &Pod, outcome: &mut Outcome) -> Result<(), Error> {
+    let Err(error) = ctx.writer().create_pod(&node.key.namespace, pod).await else { return Ok(()) };
+    let message = refusal(&error).ok_or(error)?;
+    let text =
+        format!("the program stops before its next images are there, because their download was refused: {message}");
+    outcome.messages.push(EventMessage::warning("DownloadRefused", text));
+    outcome.requeue_now = true;
+    let annotations = json!({ labels::DOWNLOAD_REFUSED: pod.annotations().get(labels::DOWNLOAD) });
+    ctx.writer().patch_pod(&node.key, &json!({ "metadata": { "annotations": annotations } })).await
 }
 
 fn unless_refused<T>(result: Result<T, Error>, outcome: &mut Outcome) -> Result<Option<T>, Error> {
@@ -98,9 +140,7 @@ async fn apply_object(ctx: &Context, node: &NodeObject, observed: &Observed, ste
         Step::Role(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::Service(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::Claim(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
-        Step::Settings(desired) | Step::Variables(desired) | Step::Updates(desired) | Step::Previous(desired) => {
-            ctx.writer().apply_if_needed(namespace, *desired).await
-        }
+        Step::Settings(desired) | Step::Variables(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::RoleBinding(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         // Sidecars write into their Leases all the time, so Leases are not watched. One that is missing stops its sidecar.
         Step::Lease(desired) if observed.pod.is_none() || misses_lease(&observed.sidecar) => {
@@ -166,28 +206,21 @@ async fn apply_step(
             }
         }
         Step::Disrupt(disruption) => disrupt(ctx, node, observed, *disruption, outcome).await?,
-        Step::Remember(record) => {
-            outcome.requeue_now |= ctx.writer().apply_if_needed(namespace, record.config_map(node)).await?;
-            if let Some(failure) = &record.failure {
-                let text = format!("the last working pod returns, because the new pod does not work: {}", failure.why);
-                outcome.messages.push(EventMessage::warning(reason::ROLLED_BACK, text));
-                outcome.requeue_now = true;
-            }
-        }
+        Step::Download(pod) => start_download(ctx, node, &pod, outcome).await?,
         Step::DeleteService(name) => {
             let api: Api<Service> = Api::namespaced(ctx.client.clone(), namespace);
             ignore_missing(api.delete(&name, &DeleteParams::default()).await)
                 .during(|| format!("delete Service {namespace}/{name}"))?;
         }
-        // Applied before.
+        // `apply` handles these.
         Step::ServiceAccount(_)
         | Step::Role(_)
         | Step::RoleBinding(_)
         | Step::Service(_)
         | Step::Claim(_)
         | Step::Settings(_)
-        | Step::Updates(_)
-        | Step::Previous(_)
+        | Step::Record(_)
+        | Step::Fallback(_)
         | Step::Variables(_)
         | Step::Lease(_) => {}
     }
@@ -280,6 +313,7 @@ async fn disrupt(
         }
         DisruptionReason::Hotkey => "the node gets another hotkey",
         DisruptionReason::Rollback => "it does not work, and the last working pod returns",
+        DisruptionReason::Return => "the rollback has not helped, and the newest revision returns",
         DisruptionReason::Stalled => "it has set no weights for the epochs of watchdog.restartAfterEpochs",
         DisruptionReason::Edit if node.spec.updates.is_some() => "the spec has changed, or its image is updated",
         DisruptionReason::Edit => "the spec has changed",

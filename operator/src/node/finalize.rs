@@ -16,6 +16,7 @@ use crate::cluster::writes::{self, ignore_missing};
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error, chain};
 use crate::model::node::{Kind, Node, NodeKey, NodeObject};
+use crate::model::revision::SharedRevision;
 use crate::model::{labels, machine, pod_health};
 use crate::node::apply::write_status;
 use crate::node::observe::{is_gone, sidecar_address};
@@ -127,10 +128,9 @@ fn request_deletion<N: Node>(ctx: &Context, key: &NodeKey, node: Option<&N>, pod
         ready_since: pod_health::since(pod).filter(|_| ready),
         cordoned: machine::name_of(pod).is_some_and(|name| ctx.caches.machine(name).is_cordoned),
         standbys: Vec::new(),
-        failed: None,
     };
     ctx.disruptions.report(key, report, now);
-    ctx.rollout().request(key, DisruptionReason::Delete, String::new(), now)
+    ctx.rollout().request(key, DisruptionReason::Delete, SharedRevision::default(), now)
 }
 
 /// Keeps the volumes of earlier hotkeys, too. They still belong to the node if it had another `storage.retention` then.

@@ -7,31 +7,29 @@ use std::sync::Arc;
 
 use crds::v1alpha1::Network;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ConfigMap, Node as Machine, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::core::v1::{Node as Machine, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
-use sidecar_util::{Hotkey, NetUid};
+use sidecar_util::{Hotkey, NetUid, Neuron};
 
-use crate::cluster::caches::{Record, Reserved};
+use crate::cluster::caches::Reserved;
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
-use crate::model::labels;
+use crate::lifecycle::history::History;
+use crate::lifecycle::stored::StoredState;
 use crate::model::node::{Kind, NodeObject};
-use crate::model::replicas::{Placement, base_name};
+use crate::model::replicas::Placement;
 use crate::node::axon_address;
 use crate::probes::chains::ChainState;
-use crate::probes::registries::Checked;
+use crate::probes::registries::Checks;
 use crate::probes::sidecars::PollResult;
-use crate::resources::last_good::{self, LastGood};
 use crate::resources::ports::SidecarPorts;
-use crate::resources::update_record::UpdateRecord;
-use crate::resources::{claim, service, settings};
+use crate::resources::{service, settings};
 
 mod key_files;
+mod lifecycle;
 mod placement;
 mod reservations;
-mod trial;
 mod updates;
 mod volumes;
 
@@ -77,22 +75,32 @@ pub(crate) struct Observed {
     pub(crate) pod: Option<Pod>,
     /// The address of the axon that the sidecar publishes, or why there is none yet; `None` if it publishes none.
     pub(crate) axon: Option<Result<SocketAddr, String>>,
-    /// The pod to go back to if this one does not work.
-    pub(crate) last_good: Option<LastGood>,
-    /// The working pod before that one. Only read while the user asks to undo a change.
-    pub(crate) previous_good: Option<LastGood>,
+    pub(crate) history: History,
+    pub(crate) history_state: StoredState,
+    /// The pod that pulls the next images.
+    pub(crate) download: Option<Box<Pod>>,
     /// Whether the program of a miner accepts connections. Only checked until the pod has proven that.
     pub(crate) axon_answers: bool,
     /// The shared changes that the next pod may have. Only known while there is no pod.
     pub(crate) cleared_changes: Option<BTreeSet<String>>,
-    pub(crate) update_record: Option<UpdateRecord>,
-    /// The newest image that `spec.updates` follows.
-    pub(crate) registry: Checked,
+    /// The newest images that `spec.updates` follows.
+    pub(crate) registry: Checks,
     pub(crate) sidecar: PollResult,
     /// Hash of the Network's file as it stands in the node's namespace; `None` while it is not known to stand there.
     pub(crate) config_version: Option<String>,
     /// Why that file could not be written.
     pub(crate) config_problem: Option<String>,
+}
+
+/// The hotkey of the pod, or without a pod, of the next one.
+pub(super) fn hotkey(node: &NodeObject, observed: &Observed) -> Option<Hotkey> {
+    let asked_for = || observed.hotkey.as_ref()?.as_ref().ok().copied();
+    observed.old_hotkey.or_else(asked_for).or_else(|| node.recorded_hotkey())
+}
+
+/// The node's own neuron in the metagraph.
+pub(super) fn neuron<'a>(node: &NodeObject, observed: &'a Observed) -> Option<&'a Neuron> {
+    observed.chain.metagraph.as_ref()?.by_hotkey(&hotkey(node, observed)?)
 }
 
 /// Reads everything that belongs to a node.
@@ -139,8 +147,6 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         ),
         None => Default::default(),
     };
-    // A working pod of another hotkey must not return: that hotkey may have leaked.
-    let has_same_hotkey = |record: &LastGood| claim::mounted(&record.pod).map(base_name) == Some(claim_name.as_str());
     let observed = Observed {
         unlabelled_claim: volumes::unlabelled_claim(ctx, node, wanted.as_ref()),
         chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
@@ -160,8 +166,6 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
             .then(|| ctx.disruptions.awaits_turn(&node.key)),
         axon_service,
         network_problem: ctx.stores.network_problem(&node.spec.network),
-        last_good: last_good(ctx, node, pod.as_ref()).await?.filter(has_same_hotkey),
-        previous_good: previous_good(ctx, node, pod.as_ref()).await?.filter(has_same_hotkey),
         sidecar: ctx.sidecars.last_poll(&node.key),
         config_version: config.as_ref().and_then(|config| config.clone().ok()),
         config_problem: config.and_then(Result::err),
@@ -172,7 +176,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         network,
         ..Observed::default()
     };
-    Ok(trial::complete(ctx, node, updates::complete(ctx, node, observed)))
+    Ok(lifecycle::complete(ctx, node, updates::complete(ctx, node, observed)))
 }
 
 /// Address of a pod's sidecar while the pod is there to stay.
@@ -186,27 +190,6 @@ pub(crate) fn pod_ip(pod: &Pod) -> Option<IpAddr> {
 /// Address of the HTTP API of a pod's sidecar.
 pub(crate) fn sidecar_address(pod: &Pod) -> Option<SocketAddr> {
     Some(SocketAddr::new(pod_ip(pod)?, SidecarPorts::of_pod(pod).http))
-}
-
-/// The pod to go back to. Most of the time that is the running one, and the record need not be read.
-async fn last_good(ctx: &Context, node: &NodeObject, pod: Option<&Pod>) -> Result<Option<LastGood>, Error> {
-    let name = last_good::name(&node.key);
-    let Some(proven) = ctx.caches.config_maps.get(&node.key.namespace, &name) else { return Ok(None) };
-    if let (Some(Record::Proven(proven)), Some(pod)) = (proven, pod)
-        && let Some(record) = proven.with(pod)
-    {
-        return Ok(Some(record));
-    }
-    let record = get::<ConfigMap>(ctx, &node.key.namespace, &name).await?;
-    Ok(record.and_then(|record| LastGood::read(node, &record)))
-}
-
-async fn previous_good(ctx: &Context, node: &NodeObject, pod: Option<&Pod>) -> Result<Option<LastGood>, Error> {
-    if !pod.is_some_and(|pod| pod.annotations().contains_key(labels::UNDO)) {
-        return Ok(None);
-    }
-    let record = get::<ConfigMap>(ctx, &node.key.namespace, &last_good::previous_name(&node.key)).await?;
-    Ok(record.and_then(|record| LastGood::read(node, &record)))
 }
 
 async fn get<K>(ctx: &Context, namespace: &str, name: &str) -> Result<Option<K>, Error>

@@ -17,10 +17,10 @@ use crate::model::node::NodeObject;
 use crate::model::pod_health;
 use crate::model::replicas::Replica;
 use crate::node::apply::{self, Outcome, write_status};
+use crate::node::blocked::{BlockedReason, blocked_reason};
 use crate::node::observe::{Observed, observe};
-use crate::node::plan::{BlockedReason, blocked_reason, plan};
-use crate::node::{finalize, status, watchdog};
-use crate::resources::last_good::LastGood;
+use crate::node::plan::plan;
+use crate::node::{finalize, status};
 use crate::rollout::decide::PodState;
 use crate::rollout::disruptions::Report;
 
@@ -62,8 +62,8 @@ async fn reconcile_node<N: StoredNode>(node: &NodeObject, ctx: &Context) -> Resu
         ctx.triggers.network(&node.spec.network);
     }
 
-    ctx.disruptions.stand(&node.key, watchdog::standing(node, &observed, now));
     let plan = plan(node, &observed, &ctx.default_image, now);
+    ctx.disruptions.stand(&node.key, plan.lifecycle.standing.clone());
 
     let outcome = apply::apply(ctx, node, &observed, plan).await?;
     if !outcome.waits {
@@ -108,7 +108,10 @@ fn requeue_delay(
     let rollout = outcome.waits.then(|| ctx.disruptions.recheck());
     let wallet = status::wallet::recheck(status);
     let resync = RESYNC.mul_f64(rand::random_range(1.0 - RESYNC_JITTER..=1.0 + RESYNC_JITTER));
-    [recheck, rollout, wallet, outcome.requeue_after].into_iter().flatten().fold(resync, Duration::min)
+    [recheck, rollout, wallet, status::checkpoint::recheck(status), outcome.requeue_after]
+        .into_iter()
+        .flatten()
+        .fold(resync, Duration::min)
 }
 
 /// A quarter of the time for which the node has not been ready.
@@ -135,7 +138,6 @@ fn report(node: &NodeObject, observed: &Observed) -> Report {
         },
         cordoned: placement.machines.iter().any(|machine| machine.is_cordoned),
         standbys: placement.standbys.iter().filter(|replica| replica.sidecar.home.is_some()).map(is_ready).collect(),
-        failed: observed.last_good.as_ref().and_then(LastGood::shared_failure),
     }
 }
 

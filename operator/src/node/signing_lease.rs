@@ -20,10 +20,11 @@ use sidecar_util::{Hotkey, NetUid};
 use crate::model::genesis::genesis;
 use crate::model::labels;
 use crate::model::node::NodeObject;
+use crate::model::revision::Revision;
 use crate::node::observe::{Observed, Reservation};
-use crate::node::plan::Step;
+use crate::node::step::Step;
 use crate::resources::lease::{self, LeaseAccess};
-use crate::resources::pod::{DefaultImage, Revision};
+use crate::resources::pod::DefaultImage;
 use crate::resources::sidecar::sidecar_image;
 use crate::resources::{reservation, wallet};
 
@@ -106,9 +107,9 @@ impl<'a> SigningLeases<'a> {
     /// Whether neither the running pod, nor the next one, nor a rollback has an earlier sidecar. Only the default image is known to be
     /// of this release. A suspended node proves no pod, and must not block the others.
     fn is_upgraded(&self, default_image: &DefaultImage) -> bool {
-        let rollback = self.observed.last_good.as_ref().filter(|_| !self.node.spec.suspend);
-        let mut pods = self.observed.pod.iter().chain(rollback.map(|record| &record.pod));
+        let rollback = self.observed.history.working.as_ref().filter(|_| !self.node.spec.suspend);
+        let mut pods = self.observed.pod.iter().chain(rollback.map(|record| &*record.pod));
         sidecar_image(self.node, self.network, default_image) == default_image.name
-            && pods.all(|pod| Revision::of(pod).image == default_image.name)
+            && pods.all(|pod| Revision::of(pod).shared.sidecar == default_image.name)
     }
 }

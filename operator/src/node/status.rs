@@ -8,24 +8,25 @@ use std::net::SocketAddr;
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::{
     AxonExposure, GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, ReservationHolder, SidecarStatus,
-    WalletStatus,
+    WalletStatus, problems,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 use sidecar_util::http::{GroupRole, SignerState, StatusBody};
-use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron, Tao};
+use sidecar_util::{EpochConsensus, Metagraph, Neuron, Tao};
 
 use crate::model::conditions::{Verdict, conditions};
 use crate::model::neuron::neuron_status;
 use crate::model::node::{Kind, NodeObject};
 use crate::node::apply::Outcome;
-use crate::node::observe::{Observed, Reservation};
-use crate::node::plan::{BlockedReason, blocked_reason};
+use crate::node::blocked::{BlockedReason, blocked_reason};
+use crate::node::observe::{Observed, Reservation, hotkey, neuron};
 use crate::node::signing_lease::SigningLeases;
 use crate::probes::sidecars::PollResult;
 
+pub(crate) mod checkpoint;
 mod ready;
 mod replicas;
 mod unregistered;
@@ -39,19 +40,27 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
     let wallet = wallet::status(node, observed, now);
     let verdicts = verdicts(node, observed, outcome, neuron, wallet.as_ref(), now);
     let up_to_date = verdicts.iter().find(|(type_, _)| *type_ == c::UP_TO_DATE).map(|(_, verdict)| verdict.clone());
-    NodeStatus {
+    let lifecycle = &outcome.lifecycle;
+    let status = NodeStatus {
         observed_generation: node.generation,
+        phase: lifecycle.phase.map(|phase| phase.name().into()),
+        revision: lifecycle.revision,
+        history: lifecycle.history.clone(),
+        problems: Vec::new(),
         conditions: conditions(&node.status.conditions, verdicts, node.generation, now),
         hotkey: hotkey(node, observed).map(|hotkey| hotkey.to_string()),
         netuid: observed.network.as_ref().map(|network| network.spec.netuid),
         // What the chain said last stays while the chain cannot be read.
         neuron: match &observed.chain.metagraph {
-            Some(metagraph) => neuron.map(|neuron| weights::with_time(node, neuron_status(neuron, metagraph), now)),
+            Some(metagraph) => neuron.map(|neuron| {
+                let neuron = weights::with_time(node, neuron_status(neuron, metagraph), now);
+                weights::with_due(neuron, metagraph, lifecycle.watchdog.as_ref())
+            }),
             None => node.status.neuron.clone(),
         },
         lost_commits: weights::lost_commits(node, observed, neuron),
         updates: updates::status(node, outcome),
-        watchdog: super::watchdog::status(node, observed, now),
+        watchdog: lifecycle.watchdog.clone(),
         sidecar: match &observed.sidecar {
             PollResult::NotPolled => node.status.sidecar.clone(),
             answer => answer.body().map(sidecar_status),
@@ -67,20 +76,11 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             pending: up_to_date.filter(|verdict| verdict.status == "False").map(|verdict| verdict.reason),
         }),
         replicas: replicas::replicas(observed),
-        checkpoint: replicas::checkpoint(node, observed),
+        checkpoint: checkpoint::status(node, observed, now),
+        outdated_start: checkpoint::outdated_start(node, observed),
         wallet,
-    }
-}
-
-/// The hotkey of the pod, or without a pod, of the next one.
-fn hotkey(node: &NodeObject, observed: &Observed) -> Option<Hotkey> {
-    let asked_for = || observed.hotkey.as_ref()?.as_ref().ok().copied();
-    observed.old_hotkey.or_else(asked_for).or_else(|| node.recorded_hotkey())
-}
-
-/// The node's own neuron in the metagraph.
-pub(super) fn neuron<'a>(node: &NodeObject, observed: &'a Observed) -> Option<&'a Neuron> {
-    observed.chain.metagraph.as_ref()?.by_hotkey(&hotkey(node, observed)?)
+    };
+    NodeStatus { problems: problems::rank(&status, node.key.kind == Kind::Validator, now), ..status }
 }
 
 fn sidecar_status(sidecar: &StatusBody) -> SidecarStatus {
@@ -358,6 +358,17 @@ fn voter(observed: &Observed) -> Verdict {
             format!("the validator works, but not as part of the group: {problem}"),
         );
     }
+    // The message of the Network has the command that recovers the store.
+    let mut of_network =
+        observed.network.iter().flat_map(|network| &network.status).flat_map(|status| &status.conditions);
+    if let Some(lost) =
+        of_network.find(|condition| condition.type_ == c::LEADER_ELECTED && condition.reason == reason::QUORUM_LOST)
+    {
+        return Verdict::no(
+            reason::GROUP_FAULT,
+            format!("the validator works, but cannot write to the store: {}", lost.message),
+        );
+    }
     match sidecar.group.as_ref().map(|group| group.role) {
         Some(GroupRole::Leader | GroupRole::Follower | GroupRole::Candidate) => {
             Verdict::yes("the validator is a voter of the group")
@@ -452,17 +463,23 @@ pub(crate) fn deleting(node: &NodeObject, progress: &str, now: Timestamp) -> Nod
     let ready = Verdict::no(reason::DELETING, format!("the {} is being deleted: {progress}", node.key.kind.name()));
     let mut all = conditions(before, [(c::READY, ready)], node.generation, now);
     all.extend(before.iter().filter(|condition| condition.type_ != c::READY).cloned());
-    NodeStatus { conditions: all, ..node.status.clone() }
+    let status = NodeStatus { conditions: all, ..node.status.clone() };
+    NodeStatus { problems: problems::rank(&status, node.key.kind == Kind::Validator, now), ..status }
 }
 
 /// Whether a new status should be written over an old one.
 pub(crate) fn worth_writing(old: &NodeStatus, new: &NodeStatus, tempo: Option<u16>) -> bool {
-    if without_chain_drift(old) != without_chain_drift(new) {
+    if without_chain_drift(old) != without_chain_drift(new) || has_become_late(old, new) {
         return true;
     }
     let block = |status: &NodeStatus| status.neuron.as_ref().map_or(0, |neuron| neuron.block);
     let due = block(new).abs_diff(block(old)) >= u64::from(tempo.unwrap_or(u16::MAX));
     due && old != new
+}
+
+fn has_become_late(old: &NodeStatus, new: &NodeStatus) -> bool {
+    let Some((old, new)) = old.neuron.as_ref().zip(new.neuron.as_ref()) else { return false };
+    old.weights_due_block.is_some_and(|due| old.block <= due && due < new.block)
 }
 
 /// Whether a metagraph changes the status of a node enough to reconcile it.

@@ -45,11 +45,23 @@ pub(crate) struct Checked {
     pub(crate) next_in: Option<Duration>,
 }
 
+/// The same for all feeds of a node.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Checks {
+    /// By the name of the container.
+    pub(crate) answers: HashMap<String, Answer>,
+    pub(crate) next_in: Option<Duration>,
+    /// Version key of the node's subnet.
+    pub(crate) version_key: Option<u64>,
+}
+
 /// A node that follows a feed.
 pub(crate) struct Follower<'a> {
     pub(crate) key: &'a NodeKey,
     pub(crate) network: &'a str,
     pub(crate) interval: Duration,
+    /// A request of the user for the newest release. Each new value starts a check.
+    pub(crate) request: Option<&'a String>,
 }
 
 type Key = (Feed, Option<PullSecrets>);
@@ -63,6 +75,8 @@ struct Entry {
     running: Option<AbortOnDropHandle<()>>,
     /// The Network of each node, and when it asked last.
     followers: HashMap<NodeKey, (String, Instant)>,
+    /// The last request of each node.
+    requests: HashMap<NodeKey, String>,
 }
 
 #[derive(Default)]
@@ -70,6 +84,8 @@ struct State {
     feeds: HashMap<Key, Entry>,
     /// By registry: the end of the pause after it has reported its rate limit.
     limited: HashMap<String, (Instant, FeedProblem)>,
+    /// By Network.
+    version_keys: HashMap<String, u64>,
 }
 
 pub(crate) struct Registries {
@@ -91,6 +107,11 @@ impl Registries {
         let limited = state.limited.get(&feed.registry).filter(|(until, _)| *until > now).cloned();
         let entry = state.feeds.entry(key.clone()).or_default();
         entry.followers.insert(follower.key.clone(), (follower.network.to_owned(), now));
+        if let Some(request) = follower.request
+            && entry.requests.insert(follower.key.clone(), request.clone()).as_ref() != Some(request)
+        {
+            (entry.answer, entry.checked_at) = (None, None);
+        }
 
         let mut due = entry.checked_at.map_or(now, |at| at + backoff(follower.interval, entry.failures));
         if let Some((until, problem)) = limited.filter(|_| due <= now && entry.running.is_none()) {
@@ -100,6 +121,11 @@ impl Registries {
             entry.running = Some(self.start(key, follower.interval));
         }
         Checked { answer: entry.answer.clone(), next_in: (due > now).then(|| due - now) }
+    }
+
+    /// The version key of a Network's subnet, if one of its nodes follows a feed.
+    pub(crate) fn version_key(&self, network: &str) -> Option<u64> {
+        self.state.lock().version_keys.get(network).copied()
     }
 
     fn start(&self, key: Key, interval: Duration) -> AbortOnDropHandle<()> {
@@ -115,7 +141,7 @@ impl Registries {
                 .unwrap_or_else(|_| Err(oci::unreachable(feed, "no answer in a minute")));
 
             let Some(state) = state.upgrade() else { return };
-            let State { feeds, limited } = &mut *state.lock();
+            let State { feeds, limited, .. } = &mut *state.lock();
             let Some(entry) = feeds.get_mut(&key) else { return };
             entry.failures = if answer.is_ok() { 0 } else { entry.failures.saturating_add(1) };
             if let Some(problem) =
@@ -145,6 +171,7 @@ impl Registries {
         state.limited.retain(|_, (until, _)| *until > Instant::now());
         state.feeds.retain(|_, entry| {
             entry.followers.retain(|_, (_, asked)| asked.elapsed() < FOLLOWER_TTL);
+            entry.requests.retain(|node, _| entry.followers.contains_key(node));
             !entry.followers.is_empty()
         });
         let mut networks: Vec<_> = state
@@ -160,16 +187,17 @@ impl Registries {
 
     /// Starts a check when a subnet raises its version key: from then on, the chain refuses the weights of older code.
     pub(crate) async fn follow_version_keys(&self, chains: &Chains) {
-        let (mut known, mut rounds) = (HashMap::new(), interval(VERSION_KEY_INTERVAL));
+        let mut rounds = interval(VERSION_KEY_INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             rounds.tick().await;
             let networks = self.followed_networks();
-            known.retain(|network, _| networks.contains(network));
+            self.state.lock().version_keys.retain(|network, _| networks.contains(network));
             for network in networks {
                 let Some(key) = chains.version_key(&network).await else { continue };
                 // The key may have risen between the first check and its first read.
-                if known.insert(network.clone(), key).unwrap_or(0) < key {
+                let known = self.state.lock().version_keys.insert(network.clone(), key);
+                if known.unwrap_or(0) < key {
                     tracing::info!(network, key, "version key of the subnet is new, checking the registries");
                     self.check_now(&network);
                 }
@@ -219,7 +247,7 @@ mod tests {
                 registries.newest(
                     &feed,
                     None,
-                    &Follower { key: &key, network: "default", interval: Duration::from_secs(20) },
+                    &Follower { key: &key, network: "default", interval: Duration::from_secs(20), request: None },
                 );
                 tokio::task::yield_now().await;
             }

@@ -164,7 +164,10 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
         (wallet.python.is_some(), wallet.libraries.clone(), minute)
     });
     let results: Vec<_> = body.mechanisms.iter().map(|one| (one.applied_block, one.lost_commit.clone())).collect();
-    let weights = (results, body.submissions.as_ref().and_then(|all| all.unsupported.clone()));
+    let sent = body.submissions.as_ref().map(|all| {
+        (all.unsupported.clone(), all.fee_unpaid, all.weights_block, all.version_refused_s.map(|time_s| time_s / 60))
+    });
+    let weights = (results, sent);
     (
         body.version.clone(),
         body.chain.synced,

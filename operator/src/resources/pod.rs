@@ -4,7 +4,6 @@
 //! pod, unless `FORM` was raised.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
 
 use crds::v1alpha1::{AxonExposure, Network};
@@ -26,6 +25,7 @@ use super::sidecar::{
 use super::{checkpoint, mounts, owned_meta, service_account, settings, variables};
 use crate::model::labels;
 use crate::model::node::{NodeObject, NodeSpec};
+use crate::model::revision::Revision;
 
 /// Where the user's code finds the socket.
 pub(super) const SOCKET_ENV: &str = "MYCELIUM_SOCKET";
@@ -57,46 +57,6 @@ pub(crate) struct PodContext<'a> {
     pub(crate) restart: Option<bool>,
 }
 
-/// What tells a pod of a node from another one of the same node.
-///
-/// The hashes cover what users ask for, and not what the builder below makes of it. So an upgrade of the operator leaves the
-/// running pods as they are, and only the next pod of a node is made in the new way.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Revision {
-    /// From the node's own spec.
-    pub(crate) asked: String,
-    /// From the Network and the operator.
-    pub(crate) made: String,
-    /// Image of the sidecar, which can be changed in a running pod.
-    pub(crate) image: String,
-}
-
-impl Revision {
-    pub(crate) fn of(pod: &Pod) -> Self {
-        let annotation = |name: &str| pod.annotations().get(name).cloned().unwrap_or_default();
-        let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-        let sidecar = containers.find(|container| container.name == labels::SIDECAR);
-        // Pods of an earlier version of the operator lack the annotation.
-        let image = pod.annotations().get(labels::SIDECAR_IMAGE).or_else(|| sidecar?.image.as_ref());
-        Self {
-            asked: annotation(labels::ASKED),
-            made: annotation(labels::MADE),
-            image: image.cloned().unwrap_or_default(),
-        }
-    }
-
-    /// What the node has in common with others.
-    pub(crate) fn shared(&self) -> String {
-        format!("{} {}", self.made, self.image)
-    }
-}
-
-impl fmt::Display for Revision {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.asked, self.made, self.image)
-    }
-}
-
 /// Raise this number if running pods must be replaced to get what a new version of the operator adds to them.
 const FORM: u32 = 1;
 
@@ -106,7 +66,7 @@ pub(crate) fn is_asked_in_earlier_form(live: &Pod, node: &NodeObject, context: P
     let annotations = template_annotations(node);
     !annotations.is_empty()
         && annotations.iter().all(|(name, value)| live.annotations().get(name) == Some(value))
-        && Revision::of(live).asked == asked(node, context, &BTreeMap::new())
+        && Revision::of(live).spec_hash == asked(node, context, &BTreeMap::new())
 }
 
 fn template_annotations(node: &NodeObject) -> BTreeMap<String, String> {
@@ -209,13 +169,16 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
 
     let mut metadata = owned_meta(node, node.key.object_name());
     let template = node.spec.template.metadata.clone().unwrap_or_default();
+    let mut annotations = template.annotations;
     let mut all_labels = template.labels;
+    if !all_labels.is_empty() {
+        annotations.insert(labels::TEMPLATE_LABELS.into(), all_labels.keys().cloned().collect::<Vec<_>>().join(","));
+    }
     all_labels.extend(metadata.labels.take().unwrap_or_default());
     metadata.labels = Some(all_labels);
-    let mut annotations = template.annotations;
 
-    annotations.insert(labels::ASKED.into(), asked(node, context, &template_annotations(node)));
-    annotations.insert(labels::MADE.into(), made(node, context));
+    annotations.insert(labels::SPEC_HASH.into(), asked(node, context, &template_annotations(node)));
+    annotations.insert(labels::SETTINGS_HASH.into(), made(node, context));
     annotations.insert(labels::SIDECAR_IMAGE.into(), sidecar_image(node, context.network, context.default_image));
     annotations.insert(labels::AXON_PORT.into(), node.spec.axon.pod_port().to_string());
     if let Some(version) = context.config_version {
@@ -284,8 +247,8 @@ fn add_spread(node: &NodeObject, spec: &mut PodSpec) {
 }
 
 /// Only a preference, so that it never keeps a pod from a failover. It is no part of the revision.
-pub(crate) fn prefer_machine(mut pod: Pod, node: &NodeObject) -> Pod {
-    if let Some((machine, spec)) = node.preferred_machine.as_ref().zip(pod.spec.as_mut()) {
+pub(crate) fn prefer_machine(mut pod: Pod, machine: Option<&String>) -> Pod {
+    if let Some((machine, spec)) = machine.zip(pod.spec.as_mut()) {
         let values = Some(vec![machine.clone()]);
         let rule = NodeSelectorRequirement { key: "metadata.name".into(), operator: "In".into(), values };
         let preference = NodeSelectorTerm { match_fields: Some(vec![rule]), match_expressions: None };
@@ -304,6 +267,12 @@ fn add_pull_secrets(names: &[String], spec: &mut PodSpec) {
             secrets.push(secret);
         }
     }
+}
+
+/// The containers and init containers that come from the template.
+pub(crate) fn program_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    let all = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+    all.filter(|container| container.name != labels::SIDECAR && !checkpoint::is_own(container))
 }
 
 /// The containers and init containers with these names.

@@ -12,6 +12,7 @@ use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
 
 use crate::model::node::NodeKey;
+use crate::model::revision::SharedRevision;
 use crate::rollout::decide::{DisruptionReason, DisruptionRequest, Objection};
 
 /// A node that does not work now would blame the change. It leaves the first try to the others for this long.
@@ -33,11 +34,11 @@ pub(crate) enum Health {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Standing {
     /// That of the pod.
-    pub(crate) running: String,
+    pub(crate) running: SharedRevision,
     /// That of the last working pod, and how it has shown that it works.
-    pub(crate) proven: Option<(String, Proof)>,
+    pub(crate) proven: Option<(SharedRevision, Proof)>,
     /// The last one that the node could not run.
-    pub(crate) failed: Option<String>,
+    pub(crate) failed: Option<SharedRevision>,
     /// What a changed pod of the node must show.
     pub(crate) required: Proof,
     /// Whether a trial can end: the operator reads the chain, and the node is not paused.
@@ -47,11 +48,6 @@ pub(crate) struct Standing {
 
 /// A node, and its last request that was granted, with the time of the decision.
 pub(crate) type Candidate<'a> = (&'a NodeKey, &'a Standing, Option<&'a DisruptionRequest>);
-
-/// The parts of a shared revision that another one lacks.
-pub(crate) fn changes<'a>(from: &'a str, to: &'a str) -> impl Iterator<Item = &'a str> {
-    to.split_whitespace().filter(|part| !from.split_whitespace().any(|known| known == *part))
-}
 
 #[derive(Default)]
 struct Change<'a> {
@@ -64,8 +60,8 @@ struct Change<'a> {
 /// What the cluster knows of each change.
 pub(crate) struct Canaries<'a> {
     changes: HashMap<&'a str, Change<'a>>,
-    /// Whole revisions that have failed.
-    failed: HashMap<&'a str, &'a NodeKey>,
+    /// Whole revisions that have failed. Of several nodes, the first one is named here, and only that one retries them.
+    failed: HashMap<&'a SharedRevision, &'a NodeKey>,
     /// Whether all nodes have reported since the operator started.
     is_complete: bool,
     now: Timestamp,
@@ -75,14 +71,17 @@ impl<'a> Canaries<'a> {
     pub(crate) fn new(nodes: impl Iterator<Item = Candidate<'a>>, is_complete: bool, now: Timestamp) -> Self {
         let mut all = Self { changes: HashMap::new(), failed: HashMap::new(), is_complete, now };
         for (key, node, granted) in nodes {
-            let (proven, proof) = node.proven.as_ref().map_or(("", None), |(shared, proof)| (shared, Some(*proof)));
-            for part in proven.split_whitespace() {
+            let (proven, proof) = node.proven.as_ref().map(|(shared, proof)| (shared, *proof)).unzip();
+            for part in proven.into_iter().flat_map(SharedRevision::parts) {
                 let change = all.changes.entry(part).or_default();
                 change.proof = change.proof.max(proof);
             }
             if let Some(failed) = &node.failed {
-                all.failed.insert(failed, key);
-                changes(proven, failed).for_each(|part| all.changes.entry(part).or_default().failed_on = Some(key));
+                all.failed.entry(failed).and_modify(|first| *first = key.min(first)).or_insert(key);
+                for part in failed.changes_since(proven) {
+                    let first = all.changes.entry(part).or_default().failed_on.get_or_insert(key);
+                    *first = key.min(first);
+                }
             }
             let granted = granted.filter(|granted| {
                 let is_recent = now < granted.since + PERMISSION_MAX;
@@ -92,7 +91,7 @@ impl<'a> Canaries<'a> {
             });
             let running = proof.is_some().then_some(&node.running);
             let tried = granted.map(|granted| &granted.revision).into_iter().chain(running).filter(|_| node.is_judged);
-            for part in tried.flat_map(|shared| changes(proven, shared)) {
+            for part in tried.flat_map(|shared| shared.changes_since(proven)) {
                 all.changes.entry(part).or_default().canaries.push((key, node.required));
             }
         }
@@ -115,11 +114,12 @@ impl<'a> Canaries<'a> {
             let message = format!("the same change failed on {other}: correct the Network or the sidecar's image");
             (reason::HELD_BACK, message)
         };
-        if let Some(other) = self.failed.get(request.revision.as_str()).filter(|other| **other != key) {
+        if let Some(other) = self.failed.get(&request.revision).filter(|other| **other != key) {
             return Some(held_back(other));
         }
         let (unknown, needed) = (Change::default(), needed(node));
-        let all = changes(&node.running, &request.revision).map(|part| self.changes.get(part).unwrap_or(&unknown));
+        let all =
+            request.revision.changes_since(Some(&node.running)).map(|part| self.changes.get(part).unwrap_or(&unknown));
         let open: Vec<&Change<'_>> = all.filter(|change| change.proof < Some(needed)).collect();
         if open.is_empty() {
             return None;

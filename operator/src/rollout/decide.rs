@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use sidecar_util::Tao;
 
 use crate::model::node::{Kind, NodeKey};
+use crate::model::revision::SharedRevision;
 
 /// The limits of [`decide`].
 #[derive(Debug, Clone, Copy)]
@@ -66,6 +67,8 @@ pub(crate) enum DisruptionReason {
     Repair,
     /// The pod does not work, and the last working one returns.
     Rollback,
+    /// The rollback has not helped, and the newest revision returns.
+    Return,
     /// The validator has set no weights for too long.
     Stalled,
     /// The node gets another hotkey. In the group, one member leaves and another one joins.
@@ -103,7 +106,7 @@ impl DisruptionReason {
 pub(crate) struct DisruptionRequest {
     pub(crate) reason: DisruptionReason,
     /// What the node will share with others after an [`DisruptionReason::Upgrade`].
-    pub(crate) revision: String,
+    pub(crate) revision: SharedRevision,
     pub(crate) since: Timestamp,
 }
 
@@ -145,7 +148,7 @@ pub(crate) struct NodeView {
     /// Number of blocks until weights are due; `None` if the node has set them in this epoch, or never does.
     pub(crate) weights_due_in: Option<u64>,
     /// The last [`DisruptionRequest::revision`] that the node could not run.
-    pub(crate) failed: Option<String>,
+    pub(crate) failed: Option<SharedRevision>,
     /// Why the request must wait for a node of any Network.
     pub(crate) canary: Option<Objection>,
 }
@@ -250,10 +253,13 @@ impl Round<'_> {
         self.going.iter().any(|going| going.key == node.key)
     }
 
-    /// A revision that failed on one node is not tried on the next.
+    /// A revision that failed on one node is not tried on the next. Of the nodes on which it failed, the first one retries it.
     fn held_back(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
-        let failed = |other: &&NodeView| other.key != node.key && other.failed.as_ref() == Some(&request.revision);
-        let failed = self.nodes.iter().filter(|_| request.reason == DisruptionReason::Upgrade).find(failed)?;
+        let failed = self.nodes.iter().filter(|other| other.failed.as_ref() == Some(&request.revision));
+        let failed = failed.min_by_key(|other| &other.key)?;
+        if request.reason != DisruptionReason::Upgrade || failed.key == node.key {
+            return None;
+        }
         let message = format!("the same change failed on {}: correct the Network or the sidecar's image", failed.key);
         Some((reason::HELD_BACK, message))
     }
@@ -350,7 +356,8 @@ impl Round<'_> {
     }
 
     fn weights_due(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
-        let is_idle = matches!(request.reason, DisruptionReason::Rollback | DisruptionReason::Stalled);
+        let is_idle =
+            matches!(request.reason, DisruptionReason::Rollback | DisruptionReason::Return | DisruptionReason::Stalled);
         node.weights_due_in.filter(|blocks| !is_idle && *blocks <= self.policy.weights_window)?;
         let message =
             "the validator has yet to set weights in this epoch, which ends soon: the pod restarts after that";

@@ -17,6 +17,7 @@ use sidecar_util::{Hotkey, Metagraph, Neuron, Tao};
 use crate::cluster::stores::Stores;
 use crate::cluster::triggers::Triggers;
 use crate::model::node::{Kind, NodeKey};
+use crate::model::revision::SharedRevision;
 use crate::probes::chains::Chains;
 use crate::probes::sidecars::{PollResult, Sidecars};
 use crate::rollout::canary::{Canaries, Standing};
@@ -45,8 +46,6 @@ pub(crate) struct Report {
     pub(crate) cordoned: bool,
     /// Whether each standby is ready, without those that have never started.
     pub(crate) standbys: Vec<bool>,
-    /// The last shared revision that the node could not run.
-    pub(crate) failed: Option<String>,
 }
 
 struct NodeState {
@@ -110,7 +109,7 @@ impl Disruptions {
         let nodes = self.0.lock();
         let mut cleared = canaries(&nodes, true, now).cleared_for(&Standing { required, ..Standing::default() });
         let granted = nodes.get(key).and_then(|node| node.granted.as_ref());
-        cleared.extend(granted.iter().flat_map(|granted| granted.revision.split_whitespace()).map(str::to_owned));
+        cleared.extend(granted.iter().flat_map(|granted| granted.revision.parts()).map(str::to_owned));
         cleared
     }
 
@@ -160,7 +159,7 @@ impl Rollout<'_> {
         &self,
         key: &NodeKey,
         reason: DisruptionReason,
-        revision: String,
+        revision: SharedRevision,
         now: Timestamp,
     ) -> Decision {
         let mut nodes = self.disruptions.0.lock();
@@ -243,7 +242,7 @@ impl Rollout<'_> {
                     .as_ref()
                     .zip(neuron)
                     .and_then(|(metagraph, neuron)| due_in(metagraph, neuron)),
-                failed: node.report.failed.clone(),
+                failed: node.standing.failed.clone(),
                 canary: None,
             }
         };
@@ -303,7 +302,6 @@ mod tests {
                 ready_since,
                 cordoned: false,
                 standbys: Vec::new(),
-                failed: None,
             };
             nodes.report(&key(), report, at(now));
             nodes.0.lock()[&key()].report.pod

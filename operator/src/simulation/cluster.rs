@@ -135,7 +135,11 @@ impl Cluster {
         let marked = self.machines.mark_silent(server);
         for (path, object) in pods {
             let machine = object["spec"]["nodeName"].as_str().unwrap_or_default();
-            if self.machines.failure(machine).is_none() {
+            if is_download(&object) {
+                if self.machines.failure(machine).is_none() {
+                    download(server, &path, &object);
+                }
+            } else if self.machines.failure(machine).is_none() {
                 self.step_pod(server, rng, &path, &object);
             } else if marked.iter().any(|marked| marked == machine) && object["status"]["podIP"].is_string() {
                 change(server, &path, |object| object["status"]["conditions"][1]["status"] = json!("False"));
@@ -332,6 +336,14 @@ impl Cluster {
         }
     }
 
+    /// The state of a node's program becomes too large for further checkpoints.
+    pub(super) fn outgrow(&mut self, node: &str) {
+        let own = self.pods.values_mut().filter_map(|pod| pod.sidecar.as_mut()).filter(|sidecar| sidecar.node == node);
+        for checkpoint in own.filter_map(|sidecar| sidecar.checkpoint.as_mut()) {
+            (checkpoint.reason, checkpoint.problem) = (Some("TooLarge".into()), Some("too large".into()));
+        }
+    }
+
     /// What the sidecar at an address says.
     pub(super) fn poll(&self, ip: IpAddr) -> Option<StatusBody> {
         let sidecar = self
@@ -443,6 +455,28 @@ pub(super) fn change(server: &ApiServer, path: &str, change: impl FnOnce(&mut Va
     if let Some(mut object) = server.get(path) {
         change(&mut object);
         server.put(path, object);
+    }
+}
+
+pub(super) fn is_download(pod: &Value) -> bool {
+    pod["metadata"]["labels"]["app.kubernetes.io/component"] == "download"
+}
+
+/// The registry has all images but those with `missing` in their names.
+fn download(server: &ApiServer, path: &str, pod: &Value) {
+    if !pod["metadata"]["deletionTimestamp"].is_null() {
+        server.remove(path);
+        return;
+    }
+    let statuses = pod["spec"]["containers"].as_array().unwrap().iter().map(|container| {
+        let is_missing = container["image"].as_str().unwrap().contains("missing");
+        let state =
+            if is_missing { json!({ "waiting": { "reason": "ErrImagePull" } }) } else { json!({ "terminated": {} }) };
+        json!({ "name": container["name"], "state": state })
+    });
+    let status = json!({ "containerStatuses": statuses.collect::<Value>() });
+    if pod["status"] != status {
+        change(server, path, |pod| pod["status"] = status);
     }
 }
 

@@ -253,6 +253,48 @@ fn standby_without_a_checkpoint_waits_like_an_empty_volume() {
 }
 
 #[test]
+fn outdated_checkpoint_waits_for_the_better_volume_and_names_it_afterwards() {
+    for event in [Some(Failure::Frozen), None] {
+        play(0, async |world| {
+            world.start_fleet([Setup::Standbys, Setup::Plain]).await;
+            world.edit(&path_of("v1", "Validator"), |spec| {
+                spec["failover"] = json!({ "emptyStateAfterSeconds": EMPTY_STATE_AFTER });
+            });
+            world.cluster.lock().outgrow("validator-v1");
+            sleep(Duration::from_mins(4)).await;
+            let home = world.works_on("v1").unwrap();
+            world.strike(&home, event);
+            sleep(Duration::from_secs(EMPTY_STATE_AFTER - 20)).await;
+            assert_eq!(world.works_on("v1"), None);
+            assert!(world.condition("v1", "Ready").to_string().contains("have kept failing"));
+            sleep(Duration::from_mins(3)).await;
+            assert!(world.works_on("v1").is_some_and(|machine| machine != home));
+            let left = world.condition("v1", "DataLeftBehind").to_string();
+            assert!(
+                left.contains("CheckpointOutdated") && left.contains(&format!("data-validator-v1 on `{home}`")),
+                "{left}"
+            );
+            world.check()
+        });
+    }
+}
+
+#[test]
+fn full_disk_is_named() {
+    play(0, async |world| {
+        world.start_fleet([Setup::State, Setup::Plain]).await;
+        let home = world.works_on("v1").unwrap();
+        world.strike(&home, None);
+        let taints = json!([{ "key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule" }]);
+        change(&world.server, &format!("/api/v1/nodes/{home}"), |machine| machine["spec"]["taints"] = taints);
+        sleep(Duration::from_mins(1)).await;
+        let first = world.server.get(&path_of("v1", "Validator")).unwrap()["status"]["problems"][0].to_string();
+        assert!(first.contains("has a full disk"), "{first}");
+        world.check()
+    });
+}
+
+#[test]
 fn invalid_spec_does_not_stop_a_failover() {
     for setup in [Setup::Plain, Setup::Standbys] {
         play(0, async |world| {

@@ -212,6 +212,53 @@ fn a_new_sidecar_reaches_the_second_subnet_only_after_weights_on_the_first() {
 }
 
 #[test]
+fn a_failed_sidecar_is_tried_again_on_the_same_node_only() {
+    play(async |world| {
+        let fleet = Fleet::start(world, |_| {}).await;
+        fleet.upgrade_operator("example/broken-sidecar");
+        let trying = || (0..2).filter(|index| fleet.sidecars()[*index] == "example/broken-sidecar").collect::<Vec<_>>();
+        let mut tries = Vec::new();
+        for _ in 0..2 {
+            fleet.until(8, "a trial", || !trying().is_empty()).await;
+            tries.push((trying(), fleet.epoch()));
+            fleet.until(2, "the rollback", || trying() != tries[0].0).await;
+            assert!(trying().is_empty());
+        }
+        assert!(tries[0].0 == tries[1].0 && tries[1].1 >= tries[0].1 + 5, "{tries:?}");
+    });
+}
+
+#[test]
+fn an_image_that_cannot_be_pulled_stops_no_program() {
+    play(async |world| {
+        let fleet = Fleet::start(world, |_| {}).await;
+        let before = fleet.pod_uids();
+        fleet.set_image("example/missing:2");
+        fleet.pass(2).await;
+        assert_eq!(fleet.pod_uids(), before);
+        assert!(fleet.status("v1")["problems"].to_string().contains("DownloadFailed"));
+        fleet.set_image(&format!("{WORKING}:2"));
+        fleet.until(2, "the corrected edit", || fleet.status("v1")["history"][1]["result"] == "Proven").await;
+        assert_eq!((fleet.missed(), fleet.world.server.all("/pods/download-").len()), ([0, 0], 0));
+    });
+}
+
+#[test]
+fn an_outage_of_the_api_server_rolls_nothing_back() {
+    play(async |world| {
+        let fleet = Fleet::start(world, |_| {}).await;
+        fleet.set_image("example/idle:2");
+        fleet.until(1, "the trial", || fleet.status("v1")["watchdog"]["deadlineBlock"].is_u64()).await;
+        fleet.world.faults.lock().refused = 1.0;
+        fleet.pass(3).await;
+        fleet.world.faults.lock().refused = 0.0;
+        fleet.pass(1).await;
+        assert_eq!(fleet.status("v1")["phase"], "OnTrial");
+        fleet.until(2, "the rollback", || reason_of(&fleet.status("v1"), "UpToDate") == "RolledBack").await;
+    });
+}
+
+#[test]
 fn a_mistyped_endpoint_reaches_no_node() {
     play(async |world| {
         let fleet = Fleet::start(world, |_| {}).await;

@@ -52,7 +52,11 @@ fn move_in(fleet: &Fleet, image: &str) -> Result<()> {
     command::run(Command::new("tar").args(["-czf", "scores.tar.gz", "-C", "data", "."]).current_dir(home.path()))?;
     // Docker has these settings of the registry outside the Compose file.
     let pod = json!({ "imagePullSecrets": [{ "name": "login" }] });
-    let patch = json!({ "spec": { "updates": { "plainHttp": true }, "template": { "spec": pod } } }).to_string();
+    // Five epochs of this chain are so short that the next try of the bad release would fall into the failover.
+    let watchdog = json!({ "retries": false });
+    let patch =
+        json!({ "spec": { "updates": { "plainHttp": true }, "watchdog": watchdog, "template": { "spec": pod } } })
+            .to_string();
     let mut edit = world.kubectl.command(&[
         "patch",
         "--local",
@@ -108,6 +112,9 @@ fn imported_validator_survives_a_bad_release_and_a_frozen_machine() -> Result<()
         until_standbys(fleet)?;
         let old = fleet.active("a")?;
         fleet.machines.fail(&old.machine, Failure::Freeze)?;
+        let world = World { kubectl: fleet.machines.cluster.kubectl() };
+        let why = String::from_utf8(mycelium(&world, fleet.namespace(), &["why", "a"])?.output()?.stdout)?;
+        ensure!(why.contains("UpdateFailed") && why.contains("Not available"), "{why}");
         fleet.until_moved("a", &old)?;
         // The tag still names the bad release.
         until_revealed(fleet, &good, "UpdateFailed")?;

@@ -72,7 +72,9 @@ fn follow(fleet: &Fleet, registry: &Registry) -> Result<()> {
         let program = json!({ "name": PROGRAM, "image": format!("{}:1.0.0", repository.name) });
         let pod = json!({ "containers": [program], "imagePullSecrets": [{ "name": "login" }] });
         let updates = json!({ "versions": "^1", "intervalSeconds": 10 });
-        fleet.deploy(name, &json!({ "updates": updates, "template": { "spec": pod } }))?;
+        // With epochs of 10 blocks, the next try of one bad release would fall into the checks of another.
+        let watchdog = json!({ "retries": false });
+        fleet.deploy(name, &json!({ "updates": updates, "watchdog": watchdog, "template": { "spec": pod } }))?;
         firsts.push((repository, digest));
     }
 

@@ -46,16 +46,30 @@ impl Follower {
         Self::on(Subnet::start_with(name, &rules)?, registry, updates)
     }
 
-    pub(super) fn on(subnet: Subnet, registry: &Registry, mut updates: Value) -> Result<Self> {
+    /// Five of these epochs pass in a minute. So a release that has failed gets no further try, which would disturb the checks.
+    pub(super) fn on(subnet: Subnet, registry: &Registry, updates: Value) -> Result<Self> {
+        Self::with(subnet, registry, WORKS, |spec| {
+            (spec["updates"], spec["watchdog"]) = (updates, json!({ "retries": false }));
+        })
+    }
+
+    pub(super) fn with(
+        subnet: Subnet,
+        registry: &Registry,
+        program: &str,
+        change: impl FnOnce(&mut Value),
+    ) -> Result<Self> {
         let repository = registry.repository(subnet.name(), &format!("localhost/{}:{}", EXAMPLE.0, EXAMPLE.1))?;
-        let digest = repository.release("1.0.0", WORKS)?;
+        let digest = repository.release("1.0.0", program)?;
         registry.create_login(&subnet.world.kubectl, subnet.name())?;
-        updates["plainHttp"] = json!(true);
         let container = json!({ "name": "main", "image": format!("{}:1.0.0", repository.name) });
         let mut pod = json!({ "containers": [container], "imagePullSecrets": [{ "name": "login" }] });
         crate::wallet::subnet::restrict(&mut pod);
         let signer = json!({ "policy": { "rates": { "weights": { "burst": 4, "everySeconds": 2 } } } });
-        subnet.deploy("validator", json!({ "updates": updates, "signer": signer, "template": { "spec": pod } }))?;
+        let mut spec = json!({ "signer": signer, "template": { "spec": pod } });
+        change(&mut spec);
+        spec["updates"]["plainHttp"] = json!(true);
+        subnet.deploy("validator", spec)?;
         let spec = wait_until(PATIENCE, "two weights", || {
             let mut node = subnet.get(VALIDATOR)?;
             let watchdog = &node["status"]["watchdog"];
@@ -107,7 +121,7 @@ impl Follower {
         let before =
             self.subnet.get(VALIDATOR)?["status"]["watchdog"]["newestWeightsBlock"].as_u64().context("no weights")?;
         let after = self.until_weights_of(&self.digest)?;
-        ensure!(after > before && self.until_reason("UpdateFailed")? == message, "the release was tried again");
+        ensure!(after > before && self.until_reason("UpdateFailed")?.contains(digest), "the release was tried again");
         Ok((before, after))
     }
 }

@@ -90,6 +90,19 @@ impl Registry {
         daemon::Registry::new(&self.layout).stop(NAME, Duration::from_secs(5));
     }
 
+    /// Takes a blob of an image away, so that its tag has a digest and its pull fails. The result puts the blob back.
+    pub(super) fn break_image(&self, digest: &str) -> Result<impl FnOnce() -> std::io::Result<()> + use<>> {
+        let blob = |digest: &str| {
+            let hash = digest.trim_start_matches("sha256:");
+            self.layout.cluster().join(format!("{NAME}/storage/docker/registry/v2/blobs/sha256/{hash:.2}/{hash}/data"))
+        };
+        let manifest: Value = serde_json::from_slice(&fs::read(blob(digest))?)?;
+        let config = blob(manifest["config"]["digest"].as_str().context("the manifest has no config")?);
+        let hidden = config.with_extension("hidden");
+        fs::rename(&config, &hidden)?;
+        Ok(move || fs::rename(hidden, config))
+    }
+
     /// Creates the pull secret `login`.
     pub(crate) fn create_login(&self, kubectl: &Kubectl, namespace: &str) -> Result<()> {
         let login = [("server", &*self.address), ("username", USER), ("password", PASSWORD)];

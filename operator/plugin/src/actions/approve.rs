@@ -1,6 +1,6 @@
 //! `approve`: lets the image that waits for approval run.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
 use serde_json::json;
 
@@ -39,14 +39,16 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         target.node.spec["updates"]["requireApproval"] == true,
         "{name} needs no approval: spec.updates.requireApproval is not set"
     );
-    let image = target.until(&args.wait.timeout, |now| {
+    let Release { images, digest } = target.until(&args.wait.timeout, |now| {
         let Some(condition) = now.current(IMAGE_CURRENT) else { return Ok(now.explain(IMAGE_CURRENT)) };
-        let image = waiting(&now).with_context(|| format!("no image waits for approval: {}", condition.message))?;
-        Ok(Progress::Done(image.to_owned()))
+        waiting(&now).map(Progress::Done).with_context(|| format!("no image waits for approval: {}", condition.message))
     })?;
-    let (_, digest) = image.split_once('@').with_context(|| format!("`{image}` has no digest"))?;
+    let image = match &images[..] {
+        [one] if one.ends_with(&digest) => one.clone(),
+        all => format!("{} (together {digest})", all.join(", ")),
+    };
     if let Some(checked) = &args.digest {
-        ensure!(checked == digest, "--digest: {image} waits, not {checked}: check that image, and name its digest");
+        ensure!(*checked == digest, "--digest: {image} waits, not {checked}: check that image, and name its digest");
     }
     if args.dry_run {
         return target.say(&format!("waits for the approval of {image}"));
@@ -59,15 +61,29 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     output::note(&format!("approved {image}"));
     target.until_ready(&args.wait.timeout, IMAGE_CURRENT, |now, pod| {
         let spec = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
-        let has_image = spec.filter_map(|container| container.image.as_ref()).any(|image| image.ends_with(digest));
-        let newer = waiting(now).filter(|newer| !has_image && !newer.ends_with(digest));
-        ensure!(newer.is_none(), "a newer image has appeared, and waits for approval: {}", newer.unwrap_or_default());
+        let running: Vec<_> = spec.filter_map(|container| container.image.as_deref()?.rsplit('@').next()).collect();
+        let has_image = images.iter().all(|image| running.iter().any(|digest| image.ends_with(digest)));
+        if let Some(newer) = waiting(now).filter(|newer| !has_image && newer.digest != digest) {
+            bail!("a newer image has appeared, and waits for approval: {}", newer.images.join(", "));
+        }
         Ok(has_image)
     })?;
     target.say(&format!("runs {image}"))
 }
 
-fn waiting(target: &Target) -> Option<&str> {
-    let image = target.node.status.updates.as_ref()?.available.as_deref();
-    image.filter(|_| target.has_reason(IMAGE_CURRENT, reason::AWAITING_APPROVAL))
+/// New images, and the digest that approves them.
+struct Release {
+    images: Vec<String>,
+    digest: String,
+}
+
+fn waiting(target: &Target) -> Option<Release> {
+    if !target.has_reason(IMAGE_CURRENT, reason::AWAITING_APPROVAL) {
+        return None;
+    }
+    let updates = target.node.status.updates.clone()?;
+    let first = updates.available?;
+    // An operator of an earlier release follows one image, and names no digest.
+    let digest = updates.available_digest.or_else(|| Some(first.split_once('@')?.1.to_owned()))?;
+    Some(Release { images: [vec![first], updates.also_available].concat(), digest })
 }

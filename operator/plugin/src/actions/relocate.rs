@@ -2,13 +2,13 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::ReplicaStatus;
+use crds::v1alpha1::annotations::{ACTIVE_REPLICA, PREFERRED_MACHINE, RESTART};
 use crds::v1alpha1::conditions::{STANDBYS_READY, STATE_COPIED, UP_TO_DATE};
 use k8s_openapi::api::core::v1::{
     Node as Machine, NodeSelector, NodeSelectorRequirement, PersistentVolume, PersistentVolumeClaim, Pod,
 };
 use serde_json::json;
 
-use super::restart;
 use super::target::{Target, machine};
 use super::wait::Wait;
 use crate::kubectl::{Kubectl, List};
@@ -63,7 +63,7 @@ fn switch(target: &Target, to: Option<&str>) -> Result<String> {
     let standby = standby(&target.node.status.replicas, to).with_context(|| {
         target.node.condition(STANDBYS_READY).map_or("the status has no standbys yet".into(), |it| it.message.clone())
     })?;
-    let annotations = json!({ "mycelium.network/active-replica": standby.replica.to_string() });
+    let annotations = json!({ ACTIVE_REPLICA: standby.replica.to_string() });
     target.patch_node(&json!({ "metadata": { "annotations": annotations } }))?;
     Ok(standby.node.clone().unwrap_or_default())
 }
@@ -106,8 +106,8 @@ fn reschedule(target: &Target, to: Option<&str>) -> Result<String> {
         );
     }
     let wanted = name(&machines[0]);
-    target.patch_node(&json!({ "metadata": { "annotations": { "mycelium.network/preferred-machine": wanted } } }))?;
-    restart::request(target)?;
+    target.patch_node(&json!({ "metadata": { "annotations": { PREFERRED_MACHINE: wanted } } }))?;
+    target.request(RESTART)?;
     Ok(wanted.into())
 }
 

@@ -1,9 +1,8 @@
 //! `restart`: a new pod, at a moment that the operator chooses.
 
 use anyhow::Result;
+use crds::v1alpha1::annotations::RESTART;
 use crds::v1alpha1::conditions::UP_TO_DATE;
-use jiff::Timestamp;
-use serde_json::json;
 
 use super::target::Target;
 use super::wait::Wait;
@@ -33,15 +32,11 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         target.pod()?;
         target.kubectl.run(&["delete", "pod", &target.object_name(), "--wait=false"])?;
     } else {
-        request(&target)?;
+        target.request(RESTART)?;
     }
     if !args.wait.is_on {
         return target.say("restart requested");
     }
     target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
     target.say("restarted")
-}
-
-pub(super) fn request(target: &Target) -> Result<()> {
-    target.annotate_pod(&json!({ "mycelium.network/restart": Timestamp::now() }))
 }

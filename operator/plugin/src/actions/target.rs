@@ -3,8 +3,10 @@
 //! A status can be older than a command's change. So results are read from the pod, and conditions only explain a wait.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use crds::v1alpha1::GROUP;
+use crds::v1alpha1::annotations::{SETTINGS_HASH, SIDECAR_IMAGE, SPEC_HASH};
 use crds::v1alpha1::conditions::{INVALID_SPEC, UP_TO_DATE, reason};
+use crds::v1alpha1::{GROUP, phase};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
@@ -64,7 +66,7 @@ impl Target {
         format!("{}s.{GROUP}/{}", self.node.kind.to_lowercase(), self.node.name())
     }
 
-    /// Name of the pod, and the start of the names of the node's `ConfigMap`s.
+    /// Name of the pod.
     pub(super) fn object_name(&self) -> String {
         format!("{}-{}", self.node.kind.to_lowercase(), self.node.name())
     }
@@ -107,6 +109,29 @@ impl Target {
     pub(super) fn annotate_pod(&self, annotations: &Value) -> Result<()> {
         let metadata = json!({ "uid": self.pod()?.metadata.uid, "annotations": annotations });
         self.patch(&format!("pod/{}", self.object_name()), &json!({ "metadata": metadata }))
+    }
+
+    /// Asks the operator for something, with one of the annotations for requests.
+    pub(super) fn request(&self, annotation: &str) -> Result<()> {
+        self.annotate_pod(&json!({ annotation: Timestamp::now() }))
+    }
+
+    /// Waits for a pod that is there to stay, because a request ends with its pod.
+    pub(super) fn until_settled(&self, timeout: &Timeout) -> Result<Self> {
+        self.until(timeout, |now| {
+            let stays = now.pod.as_ref().is_some_and(|pod| pod.metadata.deletion_timestamp.is_none());
+            let is_changing = |reason: &str| [reason::REPLACING, reason::POD_STARTING].contains(&reason);
+            if !stays || now.current(UP_TO_DATE).is_none_or(|condition| is_changing(&condition.reason)) {
+                return Ok(now.explain(UP_TO_DATE));
+            }
+            match now.node.status.phase.as_deref() {
+                None => bail!(
+                    "the operator is older than this plugin: upgrade the operator, or use the plugin of its release"
+                ),
+                Some(phase::ROLLING_BACK) => Ok(Progress::Pending("the rollback has not ended yet".into())),
+                Some(_) => Ok(Progress::Done(now)),
+            }
+        })
     }
 
     pub(super) fn is_other(&self, pod: &Pod) -> bool {
@@ -200,15 +225,9 @@ pub(super) fn machine(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 
-/// What the operator has made a pod from, in the form of its record of a failure.
-pub(super) fn revision(pod: &Pod) -> String {
-    let part = |name: &str| annotation(pod, &format!("{GROUP}/{name}")).unwrap_or_default();
-    ["spec-hash", "settings-hash", "sidecar-image"].map(part).join(" ")
-}
-
 /// Differs between a pod and the one to which it is rolled back. That one has a digest in place of a tag that has moved.
 pub(super) fn fingerprint(pod: &Pod) -> String {
-    format!("{} {}", revision(pod), images(pod))
+    format!("{:?} {}", [SPEC_HASH, SETTINGS_HASH, SIDECAR_IMAGE].map(|name| annotation(pod, name)), images(pod))
 }
 
 /// The images of the program's containers.

@@ -1,6 +1,7 @@
 //! `undo`: back to the pod before the last change. The operator decides whether there is one.
 
 use anyhow::{Result, bail};
+use crds::v1alpha1::annotations::{UNDO, UNDO_REFUSED};
 use crds::v1alpha1::conditions::UP_TO_DATE;
 use jiff::Timestamp;
 use serde_json::json;
@@ -8,9 +9,6 @@ use serde_json::json;
 use super::target::{Target, annotation, fingerprint, images};
 use super::wait::{Progress, Wait};
 use crate::kubectl::Kubectl;
-
-const UNDO: &str = "mycelium.network/undo";
-const REFUSED: &str = "mycelium.network/undo-refused";
 
 /// Return to the pod that worked before the last edit or image update.
 ///
@@ -28,13 +26,13 @@ pub(crate) struct Args {
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find_managed(kubectl, &args.name)?;
-    target.annotate_pod(&json!({ UNDO: Timestamp::now(), REFUSED: null }))?;
+    target.annotate_pod(&json!({ UNDO: Timestamp::now(), UNDO_REFUSED: null }))?;
     if !args.wait.is_on {
         return target.say("rollback requested");
     }
     target.until(&args.wait.timeout, |now| {
         let Some(pod) = now.pod.as_ref().filter(|pod| !target.is_other(pod)) else { return Ok(Progress::Done(())) };
-        match annotation(pod, REFUSED) {
+        match annotation(pod, UNDO_REFUSED) {
             Some(refusal) => bail!("nothing has changed: {refusal}"),
             None if pod.metadata.deletion_timestamp.is_some() => Ok(Progress::Done(())),
             None => Ok(now.explain(UP_TO_DATE)),

@@ -1,3 +1,5 @@
+use crds::v1alpha1::NeuronStatus;
+use crds::v1alpha1::conditions::{self as c, reason};
 use serde_json::{Value, json};
 
 use super::*;
@@ -14,6 +16,7 @@ pub(crate) fn validator(age_blocks: u64, unusual: &[(&str, &str, &str)]) -> Node
             NOW - std::time::Duration::from_secs(age_blocks * BLOCK_SECONDS),
         )),
         weights_age_blocks: Some(0),
+        weights_due_block: Some(720),
         activity_cutoff_blocks: Some(5000),
         ..NeuronStatus::default()
     };
@@ -35,6 +38,31 @@ fn weights_become_late_without_a_new_status() {
     assert_eq!(verdict(&validator(720, &[])), (Health::Ok, vec![]));
     assert_eq!(verdict(&validator(721, &[])), (Health::Warning, vec![WEIGHTS_LATE.into()]));
     assert_eq!(verdict(&validator(5001, &[])), (Health::Failing, vec![WEIGHTS_LATE.into()]));
+}
+
+#[test]
+fn verdict_of_the_operator_holds_until_the_weights_are_due() {
+    let mut node = validator(720, &[]);
+    node.status.phase = Some("Working".into());
+    node.status.problems = vec![Problem::new(Health::Warning, "OfANewerOperator", "")];
+    node.status.neuron.as_mut().unwrap().weights_due_time = serde_json::from_value(json!(NOW)).unwrap();
+    assert_eq!(verdict(&node).1, ["OfANewerOperator"]);
+    assert_eq!(of(&node, NOW + START)[0].reason, WEIGHTS_LATE);
+}
+
+#[test]
+fn node_that_has_not_worked_since_its_start_or_a_rollback_says_so_first() {
+    let first = |phase: &str, unusual: &[(&str, &str, &str)]| {
+        let mut status = validator(1, unusual).status;
+        status.phase = Some(phase.into());
+        rank(&status, true, NOW).remove(0).reason
+    };
+    let crashes = (c::READY, "False", reason::POD_FAILING);
+    assert_eq!(first("Working", &[]), NO_OWN_WEIGHTS);
+    assert_eq!(first("Kept", &[crashes, (c::UP_TO_DATE, "False", reason::ROLLBACK_FAILED)]), reason::ROLLBACK_FAILED);
+    let rolled_back = [crashes, (c::IMAGE_CURRENT, "False", reason::UPDATE_FAILED)];
+    assert_eq!(first("RollbackOnTrial", &rolled_back), reason::UPDATE_FAILED);
+    assert_eq!(first("Working", &rolled_back), reason::POD_FAILING);
 }
 
 #[test]

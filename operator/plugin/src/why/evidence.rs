@@ -63,16 +63,20 @@ impl Evidence {
             };
             problem.message = detail.unwrap_or_else(|| problem.message.clone());
         }
+        let rollback = problems::rollback(&node.status);
+        let is_rollback = |problem: &Problem| rollback.as_ref() == Some(problem);
         if let Some(crash) = self.crash(now).map(|(container, end)| crash_problem(container, end)) {
             problems.retain(|problem| ![reason::POD_FAILING, reason::POD_STARTING].contains(&problem.reason.as_str()));
             let is_of_neuron = |problem: &&Problem| {
                 let mut conditions = OF_NEURON.iter().filter_map(|type_| node.condition(type_));
-                conditions.any(|condition| condition.reason == problem.reason)
+                conditions.any(|condition| condition.reason == problem.reason) || is_rollback(problem)
             };
             problems.insert(problems.iter().take_while(is_of_neuron).count(), crash);
         }
         if let Some(cause) = self.refused_weights().or_else(|| self.outdated(node, &problems)) {
-            let is_cause = |problem: &&Problem| problem.health != Health::Warning && !problem.is_symptom();
+            let is_cause = |problem: &&Problem| {
+                (problem.health != Health::Warning && !problem.is_symptom()) || is_rollback(problem)
+            };
             problems.insert(problems.iter().take_while(is_cause).count(), cause);
         }
         problems
@@ -137,8 +141,8 @@ impl Evidence {
 
     /// The end of the log, if the cause of the problem is in the program.
     pub(super) fn log(&mut self, kubectl: &Kubectl, node: &Node, problem: &Problem, now: Timestamp) -> Vec<String> {
-        let is_in_program =
-            problem.is_symptom() || [reason::POD_FAILING, reason::HOOK_NOT_LOADED].contains(&&*problem.reason);
+        let is_in_program = problem.is_symptom()
+            || [reason::POD_FAILING, reason::HOOK_NOT_LOADED, reason::ROLLBACK_FAILED].contains(&&*problem.reason);
         let Some(pod) = node.pod().filter(|_| is_in_program) else { return Vec::new() };
         let args = self.log_args(pod, now);
         let args: Vec<&str> = args.iter().map(String::as_str).chain(["--tail=10", "--limit-bytes=8192"]).collect();

@@ -55,6 +55,11 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         {
             with_flags(&["mycelium", "approve", &name])
         }
+        ("IncorrectWeightVersionKey" | reason::COMMIT_LOST, _)
+            if has(c::IMAGE_CURRENT, reason::UPDATE_PENDING) || has(c::IMAGE_CURRENT, reason::UPDATE_FAILED) =>
+        {
+            with_flags(&["mycelium", "update", &name])
+        }
         (reason::ROLLED_BACK | reason::UPDATE_FAILED, _) => with_flags(&["mycelium", "retry", &name]),
         (reason::COMMIT_LOST, _) => with_flags(&["mycelium", "restart", &name]),
         (
@@ -80,7 +85,10 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
             with_flags(&["describe", "pod", pod])
         }
         (problems::SIDECAR_NOT_SYNCED, Some(pod)) => with_flags(&["logs", pod, "--container=sidecar"]),
-        (reason::POD_FAILING | reason::AXON_NOT_PUBLISHED | problems::NO_INCENTIVE, Some(pod)) => log(pod),
+        (
+            reason::POD_FAILING | reason::ROLLBACK_FAILED | reason::AXON_NOT_PUBLISHED | problems::NO_INCENTIVE,
+            Some(pod),
+        ) => log(pod),
         (_, Some(pod)) if problem.is_symptom() => log(pod),
         _ => with_flags(&["describe", &name]),
     }

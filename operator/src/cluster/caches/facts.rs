@@ -1,6 +1,7 @@
 //! What the cache of each kind keeps of an object.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use crds::Json;
 use crds::v1alpha1::{HotkeyReservation, HotkeyReservationSpec};
@@ -18,10 +19,10 @@ use super::{Cache, Cached, Caches};
 use crate::model::labels;
 use crate::model::machine::Machine;
 use crate::resources::mounts::DATA_VOLUME;
+use crate::resources::record::{Data, Record};
+use crate::resources::service;
 use crate::resources::sidecar::{SETTINGS_VOLUME, STATE_VOLUME};
-use crate::resources::update_record::UpdateRecord;
 use crate::resources::wallet::{HOOK_VOLUME, WALLET_VOLUME};
-use crate::resources::{last_good, service};
 
 /// An object as text, without what changes with each write.
 fn text<K: Resource + Serialize + DeserializeOwned>(mut object: K) -> Json<K> {
@@ -92,20 +93,21 @@ impl Cached for Node {
     }
 }
 
-/// The content of a ConfigMap, if a reconcile reads it.
+/// A ConfigMap with a part of a node's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Record {
-    /// The last working pod, if no later one has failed.
-    Proven(Box<last_good::Proven>),
-    Updates(Box<UpdateRecord>),
+pub(crate) struct StoredRecord {
+    /// Uid of the node. A restored ConfigMap has no owner.
+    pub(crate) owner: Option<String>,
+    pub(crate) data: Arc<Data>,
 }
 
 impl Cached for ConfigMap {
-    type Facts = Option<Record>;
+    type Facts = Option<StoredRecord>;
 
     fn facts(&self) -> Self::Facts {
-        let proven = last_good::Proven::of(self).map(|proven| Record::Proven(Box::new(proven)));
-        proven.or_else(|| Some(Record::Updates(Box::new(UpdateRecord::read(self)?))))
+        Record::ALL.iter().find(|record| self.name_any().ends_with(record.suffix()))?;
+        let owner = self.owner_references().first().map(|owner| owner.uid.clone());
+        Some(StoredRecord { owner, data: Arc::new(self.data.clone().unwrap_or_default()) })
     }
 
     fn cache(caches: &Caches) -> &Cache<Self> {

@@ -1,31 +1,37 @@
-//! The record of a node's updates, and the last answer of its registry.
+//! The last answers of the registries that a node follows.
 
 use std::time::Duration;
 
+use kube::ResourceExt as _;
+
 use super::Observed;
-use crate::cluster::caches::Record;
 use crate::context::Context;
 use crate::model::feed::Followed;
+use crate::model::labels;
 use crate::model::node::NodeObject;
-use crate::probes::registries::{Follower, PullSecrets};
-use crate::resources::update_record;
+use crate::probes::registries::{Checks, Follower, PullSecrets};
 
 /// Default of `updates.intervalSeconds`.
 const INTERVAL: Duration = Duration::from_mins(5);
 
 pub(super) fn complete(ctx: &Context, node: &NodeObject, mut observed: Observed) -> Observed {
     let Some(spec) = &node.spec.updates else { return observed };
-    if let Some(Some(Record::Updates(record))) =
-        ctx.caches.config_maps.get(&node.key.namespace, &update_record::name(&node.key))
-    {
-        observed.update_record = Some(*record);
+    if node.spec.suspend || node.spec.paused {
+        return observed;
     }
-    let feed = Followed::of(&node.spec).and_then(|followed| followed.ok()?.feed.ok());
-    if let Some(feed) = feed.filter(|_| !node.spec.suspend && !node.spec.paused) {
-        let interval = spec.interval_seconds.map_or(INTERVAL, |seconds| Duration::from_secs(seconds.into()));
-        let follower = Follower { key: &node.key, network: &node.spec.network, interval };
-        observed.registry = ctx.registries.newest(&feed, pull_secrets(ctx, node, &observed), &follower);
+    let interval = spec.interval_seconds.map_or(INTERVAL, |seconds| Duration::from_secs(seconds.into()));
+    let request = observed.pod.as_ref().and_then(|pod| pod.annotations().get(labels::UPDATE_NOW));
+    let follower = Follower { key: &node.key, network: &node.spec.network, interval, request };
+    let mut checks = Checks { version_key: ctx.registries.version_key(&node.spec.network), ..Checks::default() };
+    for Followed { container, feed, .. } in Followed::of(&node.spec).unwrap_or_default() {
+        let Ok(feed) = feed else { continue };
+        let checked = ctx.registries.newest(&feed, pull_secrets(ctx, node, &observed), &follower);
+        checks.next_in = checks.next_in.into_iter().chain(checked.next_in).min();
+        if let Some(answer) = checked.answer {
+            checks.answers.insert(container, answer);
+        }
     }
+    observed.registry = checks;
     observed
 }
 

@@ -3,7 +3,7 @@
 //! A pod is *lost* if nobody renews its signing Lease and its machine is silent. The lost pod is removed without its kubelet, which
 //! ends its token. Then the first of these applies:
 //!
-//! 1. A standby becomes the active replica, unless the state has never had a checkpoint.
+//! 1. A standby becomes the active replica, unless the checkpoint of the state is missing or outdated.
 //! 2. The volumes can move, and the scheduler finds a machine.
 //! 3. Only the sidecar's volume cannot move, and is left behind at once.
 //! 4. The program's volume cannot move. The pod waits, because old weights are better than weights from empty scores, and later
@@ -20,12 +20,12 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::{Plan, Step};
 use crate::model::machine::{self, Machine};
 use crate::model::node::{Kind, NodeObject};
 use crate::model::replicas::{self, Placement, Reach, Replica, Volume};
 use crate::model::{labels, pod_health};
 use crate::node::observe::Observed;
+use crate::node::step::Step;
 use crate::resources::{standby, wallet};
 
 /// Default of `failover.emptyStateAfterSeconds`. A reboot takes less, and so does the forced detach of a cloud disk.
@@ -33,28 +33,57 @@ pub(super) const WAIT_MIN: Duration = Duration::from_mins(10);
 /// Requeue delay of a pod that waits for its machine. Only the machines of scheduled pods trigger a reconcile.
 pub(super) const RECHECK: Duration = Duration::from_secs(10);
 
-/// Adds the steps of a failover. Returns whether the active pod needs no other plan.
-pub(super) fn plan(plan: &mut Plan, node: &NodeObject, observed: &Observed, now: Timestamp) -> bool {
+/// What a failover does about the active pod. By default nothing.
+#[derive(Default)]
+pub(super) struct Failover {
+    pub(super) steps: Vec<Step>,
+    /// Whether nothing else may create, change or remove the pod now.
+    pub(super) holds_pod: bool,
+    /// Why the pod has not left its machine.
+    pub(super) waits: Option<String>,
+    pub(super) recheck: Option<Duration>,
+}
+
+impl Failover {
+    fn act(steps: Vec<Step>) -> Self {
+        Self { holds_pod: !steps.is_empty(), steps, waits: None, recheck: Some(RECHECK) }
+    }
+
+    fn wait(machine: &Machine, detail: &str) -> Self {
+        let state = match machine {
+            Machine { is_off: true, .. } => "is off",
+            Machine { silent_since: Some(_), .. } => "does not respond",
+            Machine { is_disk_full: true, .. } => "has a full disk (DiskPressure): free space on it. Otherwise",
+            _ => "takes no pods",
+        };
+        let waits = Some(format!("the Kubernetes node `{}` {state}: {detail}", machine.name));
+        Self { waits, recheck: Some(RECHECK), ..Self::default() }
+    }
+
+    /// Waits if the machine is down. Otherwise only its sidecar has vanished.
+    fn hold_if_down(machine: &Machine, detail: &str) -> Self {
+        if machine.is_down() { Self { holds_pod: true, ..Self::wait(machine, detail) } } else { Self::default() }
+    }
+}
+
+pub(super) fn plan(node: &NodeObject, observed: &Observed, now: Timestamp) -> Failover {
     let (placement, pod) = (&observed.placement, observed.pod.as_ref());
-    let steps = plan.steps.len();
-    record_volumes(plan, &placement.active, pod, now);
-    if let Some(pod) =
-        pod.filter(|pod| placement.machine_of(pod).is_some_and(Machine::is_down) || placement.lease.is_some())
-    {
-        return !pod_health::has_ended(pod) && plan_lost(plan, node, observed, pod, now);
-    }
-    if pod.is_some_and(pod_health::has_started) {
-        return false;
-    }
-    // The next steps depend on the claims that these ones change.
-    if plan.steps.len() > steps {
-        return true;
-    }
-    node.spec.failover.enabled && plan_stranded(plan, node, observed, now)
+    let of_volumes = record_volumes(&placement.active, pod, now);
+    let is_silent = |pod: &Pod| placement.machine_of(pod).is_some_and(Machine::is_down) || placement.lease.is_some();
+    let failover = match pod {
+        Some(pod) if is_silent(pod) && !pod_health::has_ended(pod) => plan_lost(node, observed, pod, now),
+        Some(pod) if is_silent(pod) || pod_health::has_started(pod) => Failover::default(),
+        // The next steps depend on the claims that these ones change.
+        _ if !of_volumes.is_empty() => Failover { holds_pod: true, ..Failover::default() },
+        _ if node.spec.failover.enabled => plan_stranded(node, observed, now),
+        _ => Failover::default(),
+    };
+    Failover { steps: [of_volumes, failover.steps].concat(), ..failover }
 }
 
 /// Keeps the annotations of a replica's claims up to date.
-pub(super) fn record_volumes(plan: &mut Plan, replica: &Replica, pod: Option<&Pod>, now: Timestamp) {
+pub(super) fn record_volumes(replica: &Replica, pod: Option<&Pod>, now: Timestamp) -> Vec<Step> {
+    let mut steps = Vec::new();
     let mounted_on = pod.filter(|pod| pod_health::has_started(pod) && standby::is_assigned(pod, replica));
     let mounted_on = mounted_on.and_then(machine::name_of);
     for volume in replica.volumes() {
@@ -62,11 +91,12 @@ pub(super) fn record_volumes(plan: &mut Plan, replica: &Replica, pod: Option<&Po
             volume.claim.as_ref().filter(|claim| mounted_on.is_some() && replicas::home_of(claim) != mounted_on);
         // Claims of earlier releases also have a label for which Argo CD prunes them.
         let metadata = json!({ "annotations": { labels::MACHINE: mounted_on }, "labels": { labels::INSTANCE: null } });
-        plan.steps.extend(moved.map(|claim| Step::PatchClaim(claim.name_any(), json!({ "metadata": metadata }))));
-        plan.steps.extend(volume.superseded.clone().map(|claim| annotate(claim, labels::LEFT_BEHIND, json!(now))));
+        steps.extend(moved.map(|claim| Step::PatchClaim(claim.name_any(), json!({ "metadata": metadata }))));
+        steps.extend(volume.superseded.clone().map(|claim| annotate(claim, labels::LEFT_BEHIND, json!(now))));
         let returned = volume.returned.clone().filter(|_| mounted_on.is_none());
-        plan.steps.extend(returned.map(|claim| annotate(claim, labels::LEFT_BEHIND, Value::Null)));
+        steps.extend(returned.map(|claim| annotate(claim, labels::LEFT_BEHIND, Value::Null)));
     }
+    steps
 }
 
 fn annotate(claim: String, name: &str, value: Value) -> Step {
@@ -81,20 +111,16 @@ pub(super) fn leave_behind<'a>(volumes: impl IntoIterator<Item = &'a Volume>, no
 }
 
 /// The pod's machine is down, or its sidecar has vanished.
-fn plan_lost(plan: &mut Plan, node: &NodeObject, observed: &Observed, pod: &Pod, now: Timestamp) -> bool {
+fn plan_lost(node: &NodeObject, observed: &Observed, pod: &Pod, now: Timestamp) -> Failover {
     let placement = &observed.placement;
-    let Some(machine) = placement.machine_of(pod) else { return false };
+    let Some(machine) = placement.machine_of(pod) else { return Failover::default() };
     if !node.spec.failover.enabled {
-        plan.wait_for(machine, "set spec.failover.enabled to true to continue on another one");
-        return false;
+        return Failover::wait(machine, "set spec.failover.enabled to true to continue on another one");
     }
-    let Some(lease) = &placement.lease else { return false };
+    let Some(lease) = &placement.lease else { return Failover::default() };
     // A program with the hotkey goes on signing on a silent machine, whatever the spec says by now.
     if wallet::mode_of(pod) == Some(WalletMode::Mounted) && !machine.is_off {
-        if machine.is_down() {
-            plan.wait_for(machine, &needs_taint(machine));
-        }
-        return machine.is_down();
+        return Failover::hold_if_down(machine, &needs_taint(machine));
     }
     let is_due = match (node.spec.failover_after, machine.silent_since) {
         _ if machine.is_off => true,
@@ -103,11 +129,11 @@ fn plan_lost(plan: &mut Plan, node: &NodeObject, observed: &Observed, pod: &Pod,
         (after, None) => after.is_none() && lease.has_holder,
     };
     if !lease.is_expired || !is_due {
-        plan.requeue_within(if lease.is_expired { RECHECK } else { Placement::LEASE_RECHECK });
-        if machine.is_down() {
-            plan.wait_for(machine, "the pod moves when its signing Lease has expired");
-        }
-        return machine.is_down();
+        let recheck = Some(if lease.is_expired { RECHECK } else { Placement::LEASE_RECHECK });
+        return Failover {
+            recheck,
+            ..Failover::hold_if_down(machine, "the pod moves when its signing Lease has expired")
+        };
     }
 
     // The operator may have stopped after it had chosen the successor.
@@ -115,42 +141,35 @@ fn plan_lost(plan: &mut Plan, node: &NodeObject, observed: &Observed, pod: &Pod,
     let since = lost_since(machine, Some(pod), now);
     let successor = successor(node, observed, since, now).filter(|_| !has_successor);
     if !has_successor && successor.is_none() {
-        plan.requeue_within(RECHECK);
         if !machine.is_down() {
-            return false;
+            return Failover { recheck: Some(RECHECK), ..Failover::default() };
         }
         if let Some(obstacle) = obstacle(node, observed, since, now) {
-            plan.wait_for(machine, &obstacle);
-            return true;
+            return Failover::hold_if_down(machine, &obstacle);
         }
     }
     let lease = lease.object.clone().filter(|_| lease.has_holder);
-    plan.steps.push(Step::FailOver { lease, successor });
-    true
+    Failover::act(vec![Step::FailOver { lease, successor }])
 }
 
 /// The pod does not exist or has not started, and a machine with its volumes may not be available.
-fn plan_stranded(plan: &mut Plan, node: &NodeObject, observed: &Observed, now: Timestamp) -> bool {
+fn plan_stranded(node: &NodeObject, observed: &Observed, now: Timestamp) -> Failover {
     let (placement, pod) = (&observed.placement, observed.pod.as_ref());
     let active = &placement.active;
-    let Some(home) = active.volumes().find_map(Volume::stranded_on) else { return false };
+    let Some(home) = active.volumes().find_map(Volume::stranded_on) else { return Failover::default() };
     if pod.is_some_and(|pod| !standby::is_assigned(pod, active)) {
-        return false;
+        return Failover::default();
     }
-    plan.requeue_within(RECHECK);
     // Somebody may have removed the old pod by force.
     if node.spec.wallet_mode() == Some(WalletMode::Mounted) && home.is_down() && !home.is_off {
-        plan.wait_for(home, &needs_taint(home));
-        return pod.is_none();
+        return Failover { holds_pod: pod.is_none(), ..Failover::wait(home, &needs_taint(home)) };
     }
     let since = lost_since(home, pod, now);
     if let Some(successor) = successor(node, observed, since, now) {
-        plan.steps.push(Step::Activate(successor));
-        return true;
+        return Failover::act(vec![Step::Activate(successor)]);
     }
     if let Some(obstacle) = obstacle(node, observed, since, now) {
-        plan.wait_for(home, &obstacle);
-        return false;
+        return Failover::wait(home, &obstacle);
     }
 
     let with_reach = |reach: Reach| active.volumes().filter(|volume| volume.reach == reach).collect::<Vec<_>>();
@@ -166,9 +185,7 @@ fn plan_stranded(plan: &mut Plan, node: &NodeObject, observed: &Observed, now: T
             _ => Vec::new(),
         };
     }
-    let leaves = !left.is_empty();
-    plan.steps.extend(leave_behind(left, now));
-    leaves
+    Failover::act(leave_behind(left, now))
 }
 
 /// The standby that can run the program. Without a majority of the group none is ready, and signing does not wait for that.
@@ -189,9 +206,17 @@ fn successor(node: &NodeObject, observed: &Observed, since: Timestamp, now: Time
 fn obstacle(node: &NodeObject, observed: &Observed, since: Timestamp, now: Timestamp) -> Option<String> {
     let placement = &observed.placement;
     let is_pinned = placement.active.program.as_ref().is_some_and(|volume| volume.reach == Reach::Pinned);
+    let is_outdated = node.status.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.outdated);
+    let state = if is_outdated { "an outdated" } else { "an empty" };
     let cause = match placement.has_spare_machine {
         true if !is_pinned => return None,
-        _ if lacks_checkpoint(node) && !has_waited(node, observed, since, now) => "spec.state has no checkpoint",
+        _ if lacks_checkpoint(node) && !has_waited(node, observed, since, now) => {
+            if is_outdated {
+                "the checkpoints of spec.state have kept failing"
+            } else {
+                "spec.state has no checkpoint"
+            }
+        }
         true => "the volume of spec.state cannot move",
         false => return Some("no other Kubernetes node is available: add one".into()),
     };
@@ -202,15 +227,15 @@ fn obstacle(node: &NodeObject, observed: &Observed, since: Timestamp, now: Times
     };
     (!has_waited(node, observed, since, now)).then(|| {
         format!(
-            "{cause}, so the program starts elsewhere with an empty state {when}: \
+            "{cause}, so the program starts elsewhere with {state} state {when}: \
              set spec.failover.emptyStateAfterSeconds to change that"
         )
     })
 }
 
-/// Whether a standby would start the program with an empty state.
+/// Whether a standby would start the program with an empty or outdated state.
 fn lacks_checkpoint(node: &NodeObject) -> bool {
-    node.spec.checkpoint().is_some() && node.status.checkpoint.is_none()
+    node.spec.checkpoint().is_some() && node.status.checkpoint.as_ref().is_none_or(|checkpoint| checkpoint.outdated)
 }
 
 fn sets_weights(node: &NodeObject) -> bool {
@@ -232,7 +257,9 @@ fn has_waited(node: &NodeObject, observed: &Observed, since: Timestamp, now: Tim
 
 /// Time since which a pod has waited for a machine. Nothing records the time of a drain, except the pod that followed it.
 pub(super) fn lost_since(machine: &Machine, pod: Option<&Pod>, now: Timestamp) -> Timestamp {
-    machine.silent_since.or_else(|| pod_health::since(pod?)).unwrap_or(now)
+    // A Lease expires before its machine counts as silent. Until then, the pod looks as it has since its start.
+    let waiting = pod.filter(|pod| !pod_health::sidecar_runs(pod));
+    machine.silent_since.or_else(|| pod_health::since(waiting?)).unwrap_or(now)
 }
 
 pub(super) fn age(since: Timestamp, now: Timestamp) -> Duration {
@@ -245,15 +272,4 @@ fn needs_taint(machine: &Machine) -> String {
          `kubectl taint node {} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`",
         machine.name
     )
-}
-
-impl Plan {
-    fn wait_for(&mut self, machine: &Machine, detail: &str) {
-        let state = match machine {
-            Machine { is_off: true, .. } => "is off",
-            Machine { silent_since: Some(_), .. } => "does not respond",
-            _ => "takes no pods",
-        };
-        self.waits_for_machine = Some(format!("the Kubernetes node `{}` {state}: {detail}", machine.name));
-    }
 }

@@ -7,22 +7,22 @@
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::{Plan, Step};
 use crate::model::node::{Kind, NodeObject};
 use crate::node::observe::Observed;
+use crate::node::step::Step;
 use crate::resources::service;
 
-pub(super) fn add_reservation(plan: &mut Plan, node: &NodeObject, observed: &Observed) {
+pub(super) fn with_reservation(mut steps: Vec<Step>, node: &NodeObject, observed: &Observed) -> Vec<Step> {
     let Some(reservation) = observed.reservation_owner.as_ref().filter(|_| node.key.kind == Kind::Validator) else {
-        return;
+        return steps;
     };
     let owners = vec![node.owner.clone(), reservation.clone()];
-    let created = plan.steps.iter_mut().filter_map(|step| match step {
-        Step::CreatePod(pod) => Some(&mut pod.metadata),
+    let created = steps.iter_mut().filter_map(|step| match step {
+        Step::CreatePod(pod) | Step::Fallback(pod) => Some(&mut pod.metadata),
         Step::Service(service) if !service::is_of_axon(&service.name_any()) => Some(&mut service.metadata),
         _ => None,
     });
-    for metadata in created.chain(plan.fallback.as_mut().map(|pod| &mut pod.metadata)) {
+    for metadata in created {
         metadata.owner_references = Some(owners.clone());
     }
 
@@ -31,8 +31,8 @@ pub(super) fn add_reservation(plan: &mut Plan, node: &NodeObject, observed: &Obs
     for pod in pods.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
         let has = |uid: &str| pod.owner_references().iter().any(|owner| owner.uid == uid);
         if has(&node.uid) && !has(&reservation.uid) {
-            plan.steps
-                .insert(0, Step::PatchNamedPod(pod.name_any(), json!({ "metadata": { "ownerReferences": owners } })));
+            steps.insert(0, Step::PatchNamedPod(pod.name_any(), json!({ "metadata": { "ownerReferences": owners } })));
         }
     }
+    steps
 }

@@ -1,22 +1,28 @@
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crds::v1alpha1::ReservationHolder;
 use k8s_openapi::api::core::v1::{Container, LocalObjectReference, PodStatus};
 use kube::ResourceExt as _;
-use serde_json::json;
+use serde_json::{Value, json};
+use sidecar_util::NetUid;
 use sidecar_util::http::StatusBody;
 
 use super::*;
 use crate::cluster::caches::Cached as _;
 use crate::fixtures::{GENESIS, bad_hotkey_file, hotkey, observed, status_body, validator};
+use crate::lifecycle::history::{History, Working};
 use crate::model::node::Node as _;
 use crate::node::observe::FileCause;
+use crate::node::step::ApplyPhase;
 use crate::probes::sidecars::PollResult;
-use crate::resources::last_good::Failure;
-use crate::resources::last_good::LastGood;
 use crate::resources::pod::DefaultImage;
+use crate::resources::{claim, lease, reservation, service, variables};
 
 mod programs;
+mod records;
 mod requests;
+mod rollbacks;
 mod trial;
 mod updates;
 mod upgrade;
@@ -44,8 +50,8 @@ fn kinds(steps: &[Step]) -> Vec<&'static str> {
         Step::PatchNamedPod(..) => "patch named pod",
         Step::PullImages(..) => "pull images",
         Step::PatchClaim(..) => "patch claim",
-        Step::Updates(_) => "updates",
-        Step::Previous(_) => "previous",
+        Step::Download(_) => "download",
+        Step::Fallback(_) => "fallback",
         Step::CreatePod(_) => "create pod",
         Step::PatchPod(_) => "patch pod",
         Step::DeletePod(_) => "delete pod",
@@ -55,7 +61,7 @@ fn kinds(steps: &[Step]) -> Vec<&'static str> {
             DisruptionMethod::StopPod => "stop pod",
             DisruptionMethod::StopStandby(_) => "stop standby",
         },
-        Step::Remember(_) => "remember",
+        Step::Record(_) => "remember",
         Step::DeleteService(_) => "delete service",
     };
     steps.iter().map(kind).collect()
@@ -324,10 +330,12 @@ fn the_last_working_pod_returns_if_the_new_one_does_not_become_ready() {
         validator(|_| {}),
         validator(|value| value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("typo")),
     );
-    let remembered = |node: &NodeObject, pod: Pod, last_good: Option<LastGood>| {
-        let observed = Observed { pod: Some(pod), last_good, ..observed() };
+    let remembered = |node: &NodeObject, pod: Pod, history: Option<History>| {
+        let observed = Observed { pod: Some(pod), history: history.unwrap_or_default(), ..observed() };
         steps(node, &observed).into_iter().find_map(|step| match step {
-            Step::Remember(record) => Some(*record),
+            Step::Record(next) if next.event.is_some() || next.history.working != observed.history.working => {
+                Some(next.history)
+            }
             _ => None,
         })
     };
@@ -338,7 +346,7 @@ fn the_last_working_pod_returns_if_the_new_one_does_not_become_ready() {
         "a pod that crashes is ready for moments"
     );
     let record = remembered(&good, aged(working, 60, true, None), None).unwrap();
-    assert_eq!(record.failure, None);
+    assert_eq!(record.entries[0].cause, None);
 
     let broken = running(&bad, &observed());
     let after = |seconds: i64, why: Option<&str>| {
@@ -349,15 +357,15 @@ fn the_last_working_pod_returns_if_the_new_one_does_not_become_ready() {
     assert!(after(900, None).is_some());
     assert_eq!(remembered(&bad, aged(broken.clone(), 900, false, None), None), None, "there is nothing to go back to");
     let record = after(60, Some("ImagePullBackOff")).unwrap();
-    assert!(record.failure.as_ref().unwrap().why.contains("`main`: ImagePullBackOff"), "{record:?}");
+    assert!(record.entries[1].cause.as_ref().unwrap().contains("`main`: ImagePullBackOff"), "{record:?}");
 
-    let known = Observed { last_good: Some(record.clone()), ..observed() };
+    let known = Observed { history: record.clone(), ..observed() };
     let replacing = plan(&bad, &Observed { pod: Some(broken), ..known.clone() }, &image(IMAGE), now());
     assert_eq!(kinds(&replacing.steps).last(), Some(&"replace pod"));
     let back = plan(&bad, &known, &image(IMAGE), now());
     let Some(Step::CreatePod(pod)) = back.steps.last() else { panic!("{back:?}") };
     assert_eq!(pod.spec.as_ref().unwrap().containers[0].image.as_deref(), Some("example/validator:1"));
-    assert!(back.rolled_back.unwrap().contains("kubectl -n default patch configmap validator-v1-last-good"));
+    assert!(back.lifecycle.behind.unwrap().1.contains("kubectl mycelium retry"));
     let running = plan(&bad, &Observed { pod: Some((**pod).clone()), ..known.clone() }, &image(IMAGE), now());
     assert_eq!(kinds(&running.steps), LASTING, "the working pod is left alone");
     let upgraded =
@@ -365,22 +373,19 @@ fn the_last_working_pod_returns_if_the_new_one_does_not_become_ready() {
     assert_eq!(kinds(&upgraded.steps), LASTING, "an upgrade of the operator does not try the failed edit again");
     let corrected = validator(|value| value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("right"));
     let next = plan(&corrected, &Observed { pod: Some((**pod).clone()), ..known }, &image(IMAGE), now());
-    assert_eq!((kinds(&next.steps).last(), next.rolled_back), (Some(&"replace pod"), None));
+    assert_eq!((kinds(&next.steps).last(), next.lifecycle.behind), (Some(&"replace pod"), None));
 }
 
 #[test]
 fn what_failed_on_one_node_is_known_only_if_others_share_it() {
-    let record = |asked: &str| {
-        let mut pod = running(&validator(|_| {}), &observed());
-        pod.annotations_mut().insert(labels::ASKED.into(), "a1".into());
-        LastGood {
-            pod,
-            failure: Some(Failure { revision: format!("{asked} m2 image:2"), why: String::new() }),
-            ..LastGood::default()
-        }
+    let failure = |image: &str| {
+        let mut run = trial::Run::new(image, crds::v1alpha1::Proof::Ready, &json!({}));
+        Arc::make_mut(run.observed.network.as_mut().unwrap()).spec.sidecar.image = Some("image:2".into());
+        run.crash_next_pod(100);
+        run.observed.history.shared_failure().map(|shared| shared.sidecar)
     };
-    assert_eq!(record("a1").shared_failure().as_deref(), Some("m2 image:2"));
-    assert_eq!(record("a2").shared_failure(), None, "the user's own edit may be the reason");
+    assert_eq!(failure("example/validator:1").as_deref(), Some("image:2"));
+    assert_eq!(failure("example/validator:2"), None, "the user's own edit may be the reason");
 }
 
 #[test]
@@ -743,7 +748,7 @@ fn miner() -> NodeObject {
 #[test]
 fn fields_that_are_not_used_do_not_replace_the_pods_of_an_earlier_version() {
     let pod = running(&validator(|_| {}), &observed());
-    let hashes = [labels::ASKED, labels::MADE].map(|name| pod.annotations()[name].as_str());
+    let hashes = [labels::SPEC_HASH, labels::SETTINGS_HASH].map(|name| pod.annotations()[name].as_str());
     assert_eq!(hashes, ["269e2105080c10d6", "388ba07b393fe785"]);
 }
 
@@ -888,7 +893,11 @@ fn only_the_sidecars_of_validators_get_the_certificate_of_the_store_and_they_sta
     let (before, mut observed) = (observed(), observed());
     Arc::make_mut(observed.network.as_mut().unwrap()).spec.store.tls_secret = Some("store".into());
     let [old, pod] = [&before, &observed].map(|observed| running(&validator(|_| {}), observed));
-    assert_ne!(old.annotations()[labels::MADE], pod.annotations()[labels::MADE], "the pod must be replaced");
+    assert_ne!(
+        old.annotations()[labels::SETTINGS_HASH],
+        pod.annotations()[labels::SETTINGS_HASH],
+        "the pod must be replaced"
+    );
     let spec = pod.spec.as_ref().unwrap();
     let secret = spec.volumes.iter().flatten().find_map(|volume| volume.secret.as_ref()).unwrap();
     assert_eq!((secret.secret_name.as_deref(), secret.optional), (Some("store"), Some(true)));
@@ -907,14 +916,18 @@ fn claim_for_snapshots_is_mounted_by_the_sidecars_of_validators() {
     network.spec.store.snapshots = serde_json::from_value(json!({ "claim": "backups" })).unwrap();
     observed.network = Some(Arc::new(network));
     let pod = running(&validator(|_| {}), &observed);
-    assert_ne!(before.annotations()[labels::MADE], pod.annotations()[labels::MADE], "the pod must be replaced");
+    assert_ne!(
+        before.annotations()[labels::SETTINGS_HASH],
+        pod.annotations()[labels::SETTINGS_HASH],
+        "the pod must be replaced"
+    );
     let volume = pod.spec.as_ref().unwrap().volumes.iter().flatten().find(|volume| volume.name == "mycelium-snapshots");
     assert_eq!(volume.unwrap().persistent_volume_claim.as_ref().unwrap().claim_name, "backups");
     let folder = sidecar_of(&pod).env.iter().flatten().find(|entry| entry.name == "MYCELIUM_SNAPSHOT_DIR").unwrap();
     assert_eq!(folder.value.as_deref(), Some("/var/lib/mycelium-snapshots/v1"));
     assert_eq!(
-        running(&miner(), &observed).annotations()[labels::MADE],
-        running(&miner(), &self::observed()).annotations()[labels::MADE]
+        running(&miner(), &observed).annotations()[labels::SETTINGS_HASH],
+        running(&miner(), &self::observed()).annotations()[labels::SETTINGS_HASH]
     );
 }
 
@@ -1030,19 +1043,26 @@ fn readiness_of_the_old_sidecar_does_not_prove_a_new_image() {
 }
 
 #[test]
-fn pod_and_record_without_an_owner_are_adopted() {
+fn pod_without_an_owner_is_adopted() {
     let node = validator(|_| {});
     let mut pod = running(&node, &observed());
-    let record = LastGood { pod: pod.clone(), ..LastGood::default() };
     let owners = pod.metadata.owner_references.take();
     let all = steps(&node, &Observed { pod: Some(pod), ..observed() });
     assert_eq!(all.last(), Some(&Step::PatchPod(json!({ "metadata": { "ownerReferences": owners } }))));
+}
 
-    let mut stored = record.config_map(&node);
-    stored.owner_references_mut()[0].uid = "of an earlier node".into();
-    assert_eq!(LastGood::read(&node, &stored), None);
-    stored.metadata.owner_references = None;
-    assert_eq!(LastGood::read(&node, &stored), Some(record));
+#[test]
+fn a_label_that_leaves_the_template_leaves_the_pod() {
+    let with = |labels: Value| validator(|value| value["spec"]["template"]["metadata"] = json!({ "labels": labels }));
+    let mut pod = running(&with(json!({ "access": "db", "team": "a" })), &observed());
+    pod.labels_mut().insert("of-another-tool".into(), "x".into());
+    let observed = Observed { pod: Some(pod), ..observed() };
+    let removed = |labels: Value| match steps(&with(labels), &observed).pop() {
+        Some(Step::PatchPod(patch)) => patch["metadata"]["labels"].clone(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(removed(json!({ "team": "a" })), json!({ "access": null }));
+    assert_eq!(removed(json!({})), json!({ "access": null, "team": null }));
 }
 
 #[test]

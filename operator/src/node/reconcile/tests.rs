@@ -848,6 +848,24 @@ async fn a_volume_without_a_label_stays_with_the_hotkey_that_the_status_names() 
 }
 
 #[tokio::test]
+async fn a_restored_history_counts_and_that_of_an_earlier_node_does_not() {
+    for (owner, revision) in [(None, 7), (Some("of an earlier node"), 1)] {
+        let world = World::new().with_secret().with_running_validator().await;
+        let path = "/api/v1/namespaces/default/configmaps/validator-v1-last-good";
+        let mut record = world.server.get(path).unwrap();
+        let history = &mut record["data"]["history.v1.json"];
+        *history = json!(history.as_str().unwrap().replace(r#""number":1"#, r#""number":7"#));
+        match owner {
+            Some(uid) => record["metadata"]["ownerReferences"][0]["uid"] = json!(uid),
+            None => record["metadata"]["ownerReferences"] = json!([]),
+        }
+        world.server.put(path, record);
+        world.settle().await;
+        assert_eq!(world.stored()["status"]["revision"], revision);
+    }
+}
+
+#[tokio::test]
 async fn the_last_working_pod_of_the_old_hotkey_does_not_return() {
     let world = World::new().with_secret().with_running_validator().await;
     let record = "/api/v1/namespaces/default/configmaps/validator-v1-last-good";

@@ -1,13 +1,11 @@
 //! The status of standbys, of checkpoints, and of volumes that were left behind. Pure.
 
+use crds::v1alpha1::ReplicaStatus;
 use crds::v1alpha1::conditions::{self as c, reason};
-use crds::v1alpha1::{CheckpointStatus, ReplicaStatus};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use super::{Verdict, silent};
+use super::{Verdict, checkpoint, silent};
 use crate::model::node::{Kind, NodeObject};
 use crate::model::replicas::{Placement, Replica, home_of};
 use crate::model::{labels, machine, pod_health};
@@ -36,23 +34,17 @@ pub(super) fn replicas(observed: &Observed) -> Vec<ReplicaStatus> {
     all
 }
 
-/// The last known checkpoint stays while the sidecar is silent, because that is when its age matters.
-pub(super) fn checkpoint(node: &NodeObject, observed: &Observed) -> Option<CheckpointStatus> {
-    node.spec.checkpoint()?;
-    let reported = observed.sidecar.body().and_then(|body| body.checkpoint.as_ref()).and_then(|checkpoint| {
-        let time = Timestamp::from_second(i64::try_from(checkpoint.time_ms? / 1000).ok()?).ok()?;
-        Some(CheckpointStatus { time: Time(time), bytes: checkpoint.bytes })
-    });
-    reported.or_else(|| node.status.checkpoint.clone())
-}
-
 /// The conditions that apply to the node.
 pub(super) fn verdicts(node: &NodeObject, observed: &Observed) -> impl Iterator<Item = (&'static str, Verdict)> {
     let placement = &observed.placement;
     let standbys = (!placement.standbys.is_empty()).then(|| (c::STANDBYS_READY, standbys_ready(node, placement)));
     let copied = node.spec.checkpoint().map(|_| (c::STATE_COPIED, state_copied(observed)));
-    let left = (!placement.left_behind.is_empty()).then(|| (c::DATA_LEFT_BEHIND, data_left_behind(node, observed)));
-    [standbys, copied, left].into_iter().flatten()
+    let left = (!placement.left_behind.is_empty()).then(|| data_left_behind(node, observed));
+    let left = match (checkpoint::newer_files(node, observed), left) {
+        (Some(newer), Some(left)) => Some(Verdict { message: format!("{}. {}", newer.message, left.message), ..newer }),
+        (newer, left) => newer.or(left),
+    };
+    [standbys, copied, left.map(|verdict| (c::DATA_LEFT_BEHIND, verdict))].into_iter().flatten()
 }
 
 fn standbys_ready(node: &NodeObject, placement: &Placement) -> Verdict {

@@ -9,13 +9,13 @@ use crate::node::apply::Outcome;
 /// What is on record stays while the node has no plan, or the registry has yet to answer. Both are absent without `spec.updates`.
 pub(super) fn status(node: &NodeObject, outcome: &Outcome) -> Option<UpdatesStatus> {
     node.spec.updates.as_ref()?;
-    outcome.updates.as_ref().map(|report| &report.status).or(node.status.updates.as_ref()).cloned()
+    outcome.lifecycle.updates.as_ref().map(|(status, _)| status).or(node.status.updates.as_ref()).cloned()
 }
 
 pub(super) fn verdict(node: &NodeObject, outcome: &Outcome) -> Option<(&'static str, Verdict)> {
     node.spec.updates.as_ref()?;
     let on_record =
         || node.status.conditions.iter().find(|condition| condition.type_ == c::IMAGE_CURRENT).map(Verdict::on_record);
-    let verdict = outcome.updates.as_ref().and_then(|report| report.verdict.clone()).or_else(on_record);
+    let verdict = outcome.lifecycle.updates.clone().map(|(_, verdict)| verdict).or_else(on_record);
     Some((c::IMAGE_CURRENT, verdict.unwrap_or_else(|| Verdict::unknown("the registry has not been checked yet"))))
 }

@@ -1,28 +1,41 @@
 //! The time of the last weights, the condition `WeightsCurrent`, and the lost commits that it reports. Pure.
 
+use std::time::Duration;
+
 use crds::v1alpha1::conditions::reason;
-use crds::v1alpha1::{LostCommitStatus, NeuronStatus};
+use crds::v1alpha1::problems::BLOCK_SECONDS;
+use crds::v1alpha1::{LostCommitStatus, NeuronStatus, WatchdogStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use sidecar_util::http::MechanismStatus;
 use sidecar_util::{Metagraph, Neuron};
 
 use super::{Verdict, hotkey, stands_by};
+use crate::lifecycle::deadline;
 use crate::model::node::NodeObject;
 use crate::node::observe::Observed;
-
-/// Block time of the public chain.
-const BLOCK_SECONDS: i64 = 12;
 
 /// Adds the time of the last weights. From a time, `kubectl` shows an age that is current although the status is written rarely.
 pub(super) fn with_time(node: &NodeObject, neuron: NeuronStatus, now: Timestamp) -> NeuronStatus {
     let before = node.status.neuron.as_ref().filter(|before| before.last_weights_block == neuron.last_weights_block);
     let estimate = || {
-        let seconds = i64::try_from(neuron.weights_age_blocks?).ok()?.checked_mul(BLOCK_SECONDS)?;
+        let seconds = i64::try_from(neuron.weights_age_blocks?.checked_mul(BLOCK_SECONDS)?).ok()?;
         Timestamp::from_second(now.as_second().checked_sub(seconds)?).ok().map(Time)
     };
     let last_weights_time = before.and_then(|before| before.last_weights_time.clone()).or_else(estimate);
     NeuronStatus { last_weights_time, ..neuron }
+}
+
+/// Adds the block and the time after which the next weights are late. Problems, metrics and alerts all use them.
+pub(super) fn with_due(neuron: NeuronStatus, metagraph: &Metagraph, watchdog: Option<&WatchdogStatus>) -> NeuronStatus {
+    let Some(watchdog) = watchdog.filter(|watchdog| watchdog.newest_weights_block.is_some() && neuron.validator_permit)
+    else {
+        return neuron;
+    };
+    let due = deadline::weights_due(metagraph, watchdog, neuron.last_weights_block);
+    let wait = Duration::from_secs((due - neuron.last_weights_block).saturating_mul(BLOCK_SECONDS));
+    let weights_due_time = neuron.last_weights_time.as_ref().and_then(|last| last.0.checked_add(wait).ok()).map(Time);
+    NeuronStatus { weights_due_block: Some(due), weights_due_time, ..neuron }
 }
 
 /// The newest lost commit of each mechanism in which the chain has applied no newer weights.

@@ -44,6 +44,13 @@ struct MechanismLabels {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ProblemLabels {
+    reason: String,
+    #[prometheus(flatten)]
+    node: NodeLabels,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct NetworkLabels {
     network: String,
 }
@@ -92,7 +99,7 @@ type NodeGauge = (&'static str, &'static str, fn(&NodeFacts<'_>) -> Option<f64>)
 type MechanismGauge = (&'static str, &'static str, fn(&NodeFacts<'_>, NeuronMechanism) -> Option<f64>);
 type NetworkGauge = (&'static str, &'static str, fn(&Network, &ChainState) -> Option<f64>);
 
-const OF_NODES: [NodeGauge; 21] = [
+const OF_NODES: [NodeGauge; 22] = [
     ("ready", "1 if the condition Ready is true, otherwise 0. Absent while the node is suspended", |node| {
         node.unless_suspended(is_true(&node.status.conditions, c::READY))
     }),
@@ -132,6 +139,14 @@ const OF_NODES: [NodeGauge; 21] = [
             watchdog.newest_weights_block?;
             let least = metagraph.limits.weights_rate_limit.max(metagraph.tempo.into());
             Some(number(watchdog.interval_blocks.unwrap_or(0).max(least)))
+        },
+    ),
+    (
+        "weights_due_blocks",
+        "Age of the weights after which the validator is late. Absent before its first weights",
+        |node| {
+            let neuron = node.status.neuron.as_ref()?;
+            Some(number(neuron.weights_due_block?.saturating_sub(neuron.last_weights_block)))
         },
     ),
     (
@@ -263,8 +278,9 @@ type Sample<L, const N: usize> = (L, [Option<f64>; N]);
 #[derive(Default)]
 struct Samples {
     networks: Vec<Sample<NetworkLabels, 5>>,
-    nodes: Vec<Sample<NodeLabels, 21>>,
+    nodes: Vec<Sample<NodeLabels, 22>>,
     mechanisms: Vec<Sample<MechanismLabels, 3>>,
+    problems: Vec<Sample<ProblemLabels, 1>>,
 }
 
 impl Fleet {
@@ -313,6 +329,11 @@ impl Fleet {
                 (labels, OF_MECHANISMS.map(|(.., value)| value(&facts, values)))
             }));
         }
+        for problem in &status.problems {
+            // Some reasons come from a sidecar, and the encoder does not escape labels.
+            let reason = problem.reason.replace(|letter: char| !letter.is_ascii_alphanumeric(), "");
+            samples.problems.push((ProblemLabels { reason, node: labels.clone() }, [Some(1.0)]));
+        }
         samples.nodes.push((labels, OF_NODES.map(|(.., value)| value(&facts))));
     }
 }
@@ -329,9 +350,15 @@ impl fmt::Debug for FleetCollector {
 
 impl Collector for FleetCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Samples { networks, nodes, mechanisms } = self.0.get().map(Fleet::samples).unwrap_or_default();
+        let Samples { networks, nodes, mechanisms, problems } = self.0.get().map(Fleet::samples).unwrap_or_default();
         encode(&mut encoder, "network", OF_NETWORKS.map(|(name, help, _)| (name, help)), &networks)?;
         encode(&mut encoder, "node", OF_NODES.map(|(name, help, _)| (name, help)), &nodes)?;
+        encode(
+            &mut encoder,
+            "node",
+            [("problem", "1 for each reason in status.problems. Absent otherwise")],
+            &problems,
+        )?;
         encode(&mut encoder, "node", OF_MECHANISMS.map(|(name, help, _)| (name, help)), &mechanisms)
     }
 }

@@ -13,7 +13,8 @@ use crate::world::condition_of;
 /// Waits until a pod with these words in its spec has passed its trial.
 fn until_proven(subnet: &Subnet, words: &str) -> Result<()> {
     wait_until(PATIENCE, &format!("a working pod with {words}"), || {
-        let record = subnet.get(&format!("configmap/{POD}-last-good"))?["data"].to_string();
+        let data = subnet.get(&format!("configmap/{POD}-last-good"))?["data"].take();
+        let record = format!("{} {}", data["pod.json"], data["images.json"]);
         ensure!(record.contains(words), "{record}");
         Ok(())
     })

@@ -27,7 +27,7 @@ export function nodeView({ fleet, now }, path, node, width) {
   const { Subnet, Active, ...ofValidator } = figures(row);
   const ofKind = row.kind === "Validator" ? ofValidator : { Incentive: neuron?.incentive };
   const stake = neuron && `${Number(neuron.stake).toLocaleString("en", { maximumFractionDigits: 0 })} α`;
-  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: stake, Active };
+  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: stake, Active, Phase: row.phase };
   return h(
     "div.node",
     { "data-key": path },
@@ -57,6 +57,7 @@ function cards(node, now, width) {
   const others = [
     node.group && card("group", "Group", group(node, member), gap("members", node.group, now)),
     replicas?.length > 0 && card("replicas", "Replicas", replicaTable(node.status, now)),
+    node.status.history?.length > 0 && card("revisions", "Revisions", revisions(node.status, now)),
     updates && card("updates", "Updates", images(updates)),
     card("conditions", "Conditions", conditions(node.status)),
   ];
@@ -100,8 +101,22 @@ function replicaTable({ replicas, checkpoint }, now) {
   ];
 }
 
-function images({ image, available, failed = [] }) {
-  const all = [["Current", image ?? "none yet"], ["Available", available], ...failed.map((one) => ["Rolled back", one])];
+function revisions({ history, revision }, now) {
+  const item = (one) => {
+    const age = one.time && `, ${duration(secondsSince(one.time, now))} ago`;
+    return [
+      h("dt", `${one.revision}. ${one.change}: ${one.result}`, age, one.revision === revision && " (running)"),
+      (one.images ?? []).map((image) => h("dd", h("code", { title: image }, image.replace(/@sha256:(.{7}).*/, "@$1")))),
+      one.cause && h("dd", `Failure: ${one.cause}`),
+      one.retryBlock && h("dd", `Next try: after block ${one.retryBlock}`),
+    ];
+  };
+  return h("dl", [...history].reverse().map(item));
+}
+
+function images({ image, available, alsoAvailable = [], failed = [] }) {
+  const newer = [available, ...alsoAvailable].map((one) => ["Available", one]);
+  const all = [["Current", image ?? "none yet"], ...newer, ...failed.map((one) => ["Rolled back", one])];
   return h("dl", all.map(([name, value]) => value && [h("dt", name), h("dd", h("code", value))]));
 }
 

@@ -12,7 +12,9 @@ impl Run {
 
     fn refusal(&mut self) -> String {
         self.request(labels::UNDO);
-        let Some(Step::PatchPod(patch)) = steps(&self.node, &self.observed).pop() else { panic!("no refusal") };
+        let Step::PatchPod(patch) = steps(&self.node, &self.observed).remove(LASTING.len()) else {
+            panic!("no refusal")
+        };
         assert_eq!(patch["metadata"]["annotations"].get(labels::UNDO), Some(&Value::Null));
         patch["metadata"]["annotations"][labels::UNDO_REFUSED].to_string()
     }
@@ -55,15 +57,10 @@ fn an_edit_is_undone_during_and_after_its_trial() {
 fn undo_needs_an_earlier_pod_of_the_node_itself() {
     let mut run = unchanged();
     assert!(run.refusal().contains("no earlier pod"));
-    run.observed.previous_good = run.observed.last_good.clone();
+    run.observed.history.previous = run.observed.history.working.clone();
     assert!(run.refusal().contains("no earlier pod"));
-    run.observed
-        .previous_good
-        .as_mut()
-        .unwrap()
-        .pod
-        .annotations_mut()
-        .insert(labels::SIDECAR_IMAGE.into(), "old".into());
+    let previous = Arc::make_mut(&mut run.observed.history.previous.as_mut().unwrap().pod);
+    previous.annotations_mut().insert(labels::SIDECAR_IMAGE.into(), "old".into());
     assert!(run.refusal().contains("new sidecar"));
     run.node.spec.sidecar.log = Some("debug".into());
     assert!(run.refusal().contains("has not reached the pod"));

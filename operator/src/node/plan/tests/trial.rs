@@ -8,7 +8,7 @@ use sidecar_util::http::SignerState;
 
 use super::*;
 use crate::fixtures::{condition, metagraph};
-use crate::node::watchdog;
+use crate::lifecycle::stored;
 use crate::probes::chains::Problem;
 
 pub(super) const DIGEST: &str = "sha256:1111111111111111111111111111111111111111111111111111111111111111";
@@ -18,6 +18,8 @@ pub(super) const OTHER_DIGEST: &str = "sha256:2222222222222222222222222222222222
 pub(super) struct Run {
     pub(super) node: NodeObject,
     pub(super) observed: Observed,
+    /// The data of its `ConfigMap`s, by the ends of their names.
+    pub(super) records: Value,
 }
 
 fn with_image(image: &str, watchdog: &Value) -> NodeObject {
@@ -47,14 +49,16 @@ impl Run {
     /// The pod on record has the image `example/validator:1`, and has shown `proof`.
     pub(super) fn new(image: &str, proof: Proof, watchdog: &Value) -> Self {
         let mut node = with_image(image, watchdog);
-        let record = LastGood { pod: running(&validator(|_| {}), &observed()), proof, ..LastGood::default() };
+        let working = Working { pod: running(&validator(|_| {}), &observed()).into(), proof, ..Working::default() };
+        let history = History { working: Some(working), ..History::default() };
         let sidecar = PollResult::Status(Arc::new(sidecar(SignerState::Held)));
-        let observed = Observed { pod: Some(ready_pod(&node)), last_good: Some(record), sidecar, ..observed() };
-        node.status.watchdog = Some(WatchdogStatus { interval_blocks: Some(40), ..WatchdogStatus::default() });
-        Self { node, observed }
+        let observed = Observed { pod: Some(ready_pod(&node)), history, sidecar, ..observed() };
+        node.status.watchdog =
+            Some(WatchdogStatus { interval_blocks: Some(40), warm_up_blocks: Some(10), ..WatchdogStatus::default() });
+        Self { node, observed, records: json!({}) }
     }
 
-    fn changed() -> Self {
+    pub(super) fn changed() -> Self {
         Self::new("example/validator:2", Proof::Weights, &json!({}))
     }
 
@@ -62,23 +66,57 @@ impl Run {
         Arc::make_mut(self.observed.chain.metagraph.as_mut().unwrap())
     }
 
-    /// Reconciles at a block, and returns what happens to the pod.
+    pub(super) fn slow_endpoint(&mut self) {
+        let status = Arc::make_mut(self.observed.network.as_mut().unwrap()).status.get_or_insert_default();
+        status.conditions.push(condition("EndpointSufficient", "False", "BudgetShort"));
+    }
+
+    pub(super) fn load(&mut self) {
+        let stored = stored::read(
+            |record| serde_json::from_value(self.records[record.suffix()].clone()).ok().map(Arc::new),
+            now(),
+        );
+        (self.observed.history, self.observed.history_state) = (stored.history, stored.state);
+    }
+
+    /// Reconciles some seconds later, until the history stays as it is.
+    pub(super) fn settle(&mut self, seconds: u64) -> Plan {
+        for _ in 0..8 {
+            let plan = plan(&self.node, &self.observed, &image(IMAGE), now() + Duration::from_secs(seconds));
+            let Some(Step::Record(next)) = plan.steps.iter().find(|step| matches!(step, Step::Record(_))) else {
+                self.node.status.watchdog.clone_from(&plan.lifecycle.watchdog);
+                return plan;
+            };
+            for map in stored::config_maps(&self.node, &next.history) {
+                self.records[map.name_any().splitn(3, '-').last().unwrap()] = json!(map.data);
+            }
+            self.load();
+            assert_eq!(self.observed.history, next.history, "the history has changed in its ConfigMaps");
+        }
+        panic!("the history keeps changing: {:#?}", self.observed.history.entries);
+    }
+
+    /// Reconciles at a block, and returns what happens to the pod: the cause of a failure, a proof, or a disruption.
     pub(super) fn at(&mut self, block: u64) -> String {
         self.chain().block = block;
-        let mut all = steps(&self.node, &self.observed);
-        let last = all.pop();
-        if let Some(Step::Previous(record)) = all.last() {
-            self.observed.previous_good = LastGood::read(&self.node, record);
-        }
-        self.node.status.watchdog = watchdog::status(&self.node, &self.observed, now());
-        match last {
-            Some(Step::Remember(record)) => {
-                let result =
-                    record.failure.as_ref().map_or(format!("{:?}", record.proof), |failure| failure.why.clone());
-                self.observed.last_good = Some(*record);
-                result
-            }
-            Some(Step::Disrupt(disruption)) => format!("{:?}", disruption.reason),
+        let failures = |history: &History| -> Vec<_> {
+            history
+                .entries
+                .iter()
+                .filter_map(|entry| Some((entry.number, entry.failures, entry.cause.clone()?)))
+                .collect()
+        };
+        let proof =
+            |history: &History| history.working.clone().map(|working| (working.number, working.images, working.proof));
+        let before = self.observed.history.clone();
+        let (last, after) = (self.settle(0).steps.pop(), &self.observed.history);
+        let failure = failures(after)
+            .into_iter()
+            .find(|new| !failures(&before).iter().any(|old| (old.0, &old.2) == (new.0, &new.2) && old.1 >= new.1));
+        match (failure, last) {
+            (Some((.., cause)), _) => cause,
+            _ if proof(after) != proof(&before) => format!("{:?}", proof(after).unwrap().2),
+            (_, Some(Step::Disrupt(disruption))) => format!("{:?}", disruption.reason),
             _ => String::new(),
         }
     }
@@ -159,10 +197,9 @@ fn a_pod_whose_commit_the_chain_rejects_is_rolled_back() {
         "",
         "it is not on trial"
     );
-    let mut hindered = Run::changed();
-    let status = Arc::make_mut(hindered.observed.network.as_mut().unwrap()).status.get_or_insert_default();
-    status.conditions.push(condition("EndpointSufficient", "False", "BudgetShort"));
-    assert_eq!(result(hindered, 140, true), "");
+    let mut slow = Run::changed();
+    slow.slow_endpoint();
+    assert_eq!(result(slow, 140, true), "dropped", "a slow endpoint does not change a commit");
 }
 
 #[test]
@@ -199,17 +236,13 @@ fn readiness_is_enough_for_a_validator_that_never_set_weights_or_cannot() {
 
 #[test]
 fn a_cause_outside_the_pod_starts_the_count_again() {
-    let causes: [fn(&mut Observed); 4] = [
+    let causes: [fn(&mut Observed); 3] = [
         |observed| observed.chain.problem = Some(Problem { reason: "EndpointDown", message: String::new() }),
         |observed| observed.sidecar = PollResult::Status(Arc::new(sidecar(SignerState::ForeignSigner))),
         |observed| {
             let mut body = sidecar(SignerState::Held);
             body.chain.synced = false;
             observed.sidecar = PollResult::Status(Arc::new(body));
-        },
-        |observed| {
-            let status = Arc::make_mut(observed.network.as_mut().unwrap()).status.get_or_insert_default();
-            status.conditions.push(condition("EndpointSufficient", "False", "BudgetShort"));
         },
     ];
     for cause in causes {
@@ -288,8 +321,8 @@ fn the_recorded_digest_returns_if_the_tag_moves_to_a_broken_image() {
     let crashing = aged(ready_pod(&run.node), 60, false, Some("CrashLoopBackOff"));
     run.observed.pod = Some(pulled(crashing, &format!("docker.io/example/validator@{OTHER_DIGEST}")));
     assert!(run.at(102).contains("CrashLoopBackOff"));
-    assert_eq!((run.at(103), run.next_image().unwrap()), ("Rollback".into(), good.clone()));
-    assert_eq!(run.observed.last_good.as_ref().unwrap().shared_failure(), None, "other nodes are not held back");
+    assert_eq!((run.at(103), run.next_image().unwrap()), ("Rollback".into(), format!("example/validator:1@{DIGEST}")));
+    assert_eq!(run.observed.history.shared_failure(), None, "other nodes are not held back");
     run.observed.pod = Some(pulled(aged(run.next_pod().unwrap(), 600, true, None), &good));
     assert_eq!(run.at(104), "");
 }

@@ -1,6 +1,7 @@
 //! Pods and reservations of the releases in which a hotkey had one Lease for all subnets.
 
 use super::*;
+use crate::lifecycle::history::{self, Entry};
 use crate::node::apply::Outcome;
 use crate::node::status::node_status;
 
@@ -87,9 +88,10 @@ fn the_holder_keeps_its_pod_and_the_shared_lease_until_its_next_pod() {
 fn the_shared_reservation_stays_while_an_earlier_sidecar_runs_or_can_return() {
     let releases = |node: &NodeObject, pod: Option<&str>, last_good: &str| {
         let made = |image| with_image(running(&validator(|_| {}), &holding()), image);
-        let last_good = Some(LastGood { pod: made(last_good), ..LastGood::default() });
+        let working = Some(Working { pod: made(last_good).into(), ..Working::default() });
+        let history = History { working, ..History::default() };
         let release = Step::Release { name: reservation::name(GENESIS, None, &hotkey(1)), uid: None };
-        steps(node, &Observed { pod: pod.map(made), last_good, ..holding() }).contains(&release)
+        steps(node, &Observed { pod: pod.map(made), history, ..holding() }).contains(&release)
     };
     let node = validator(|_| {});
     assert!(releases(&node, Some(IMAGE), IMAGE));
@@ -136,10 +138,10 @@ fn a_pod_with_a_mounted_wallet_stays_without_a_lease() {
 #[test]
 fn a_rolled_back_pod_gets_the_lease_that_its_role_names() {
     let bad = validator(|value| value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("typo"));
-    let failure = Failure { revision: Revision::of(&earlier_pod(&bad)).to_string(), why: String::new() };
-    let last_good =
-        Some(LastGood { pod: earlier_pod(&validator(|_| {})), failure: Some(failure), ..LastGood::default() });
-    let known = Observed { last_good, ..observed() };
+    let failure =
+        Entry { revision: Revision::of(&earlier_pod(&bad)), outcome: history::Outcome::Final, ..Entry::default() };
+    let working = Some(Working { pod: earlier_pod(&validator(|_| {})).into(), ..Working::default() });
+    let known = Observed { history: History { entries: vec![failure], working, ..History::default() }, ..observed() };
     let pod = running(&bad, &known);
     assert_eq!(pod.spec.as_ref().unwrap().containers[0].image.as_deref(), Some("example/validator:1"));
     assert_eq!(lease_of(&pod), of_subnet());

@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service,
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use serde_json::Value;
 
-use crate::resources::last_good::LastGood;
+use crate::lifecycle::Transition;
+use crate::model::revision::SharedRevision;
 use crate::rollout::decide::DisruptionReason;
 
 /// One change in the cluster.
@@ -31,10 +32,8 @@ pub(crate) enum Step {
     Settings(Box<ConfigMap>),
     /// Environment variables of the program.
     Variables(Box<ConfigMap>),
-    /// What `spec.updates` has decided.
-    Updates(Box<ConfigMap>),
-    /// The working pod before the one that is about to be recorded.
-    Previous(Box<ConfigMap>),
+    /// The last working pod. It is created if the API server refuses the pod of the next step.
+    Fallback(Box<Pod>),
     /// Make the pod; there is none.
     CreatePod(Box<Pod>),
     /// Change what may be changed in a running pod.
@@ -50,7 +49,7 @@ pub(crate) enum Step {
     },
     /// Record which replica runs the program.
     Activate(u8),
-    /// Remove a standby pod, or a pod that has not started. `force` does not wait for its kubelet.
+    /// Remove a pod that signs nothing. `force` does not wait for its kubelet.
     RemovePod {
         pod: Box<Pod>,
         force: bool,
@@ -62,8 +61,10 @@ pub(crate) enum Step {
     PatchClaim(String, Value),
     /// Disrupt the pod as soon as the Network's other nodes allow it.
     Disrupt(Box<Disruption>),
-    /// Record which pod works.
-    Remember(Box<LastGood>),
+    /// Store the next history. The later steps follow from the old one, so they are dropped if this succeeds.
+    Record(Box<Transition>),
+    /// Create the pod that pulls the next images.
+    Download(Box<Pod>),
     /// Remove a Service that the spec no longer asks for.
     DeleteService(String),
 }
@@ -80,6 +81,11 @@ pub(crate) enum ApplyPhase {
 }
 
 impl Step {
+    /// A disruption that brings no shared change.
+    pub(crate) fn disrupt(reason: DisruptionReason, method: DisruptionMethod) -> Self {
+        Self::Disrupt(Box::new(Disruption { reason, revision: SharedRevision::default(), method }))
+    }
+
     pub(crate) fn phase(&self) -> ApplyPhase {
         match self {
             Self::ServiceAccount(_)
@@ -88,8 +94,6 @@ impl Step {
             | Self::Service(_)
             | Self::Claim(_)
             | Self::Settings(_)
-            | Self::Updates(_)
-            | Self::Previous(_)
             | Self::Variables(_) => ApplyPhase::Objects,
             Self::RoleBinding(_) => ApplyPhase::RoleBinding,
             _ => ApplyPhase::Pod,
@@ -102,7 +106,7 @@ impl Step {
 pub(crate) struct Disruption {
     pub(crate) reason: DisruptionReason,
     /// What the pod will have in common with pods of other nodes.
-    pub(crate) revision: String,
+    pub(crate) revision: SharedRevision,
     pub(crate) method: DisruptionMethod,
 }
 

@@ -1,0 +1,205 @@
+//! The problems of a node, with causes before their results.
+//!
+//! The condition `Ready` is not enough. It stays true until the chain ignores the weights, which takes hours, and then it names the
+//! old weights instead of their cause. The operator writes the result of [`rank`] to `status.problems`. The plugin calls it only for a
+//! status that no operator of this release keeps up to date.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::conditions::{self as c, reason};
+use super::{NeuronStatus, NodeStatus, phase};
+
+/// Block time of the public chain.
+pub const BLOCK_SECONDS: u64 = 12;
+/// A pod can start for this time without counting as failed. Images of subnets have gigabytes.
+pub const START: SignedDuration = SignedDuration::from_mins(15);
+
+/// Reason of a sidecar that has found another signer of its hotkey.
+pub const FOREIGN_SIGNER: &str = "ForeignSigner";
+/// The operator has written no status.
+pub const NO_STATUS: &str = "NoStatus";
+/// The operator reads the chain, but the sidecar does not.
+pub const SIDECAR_NOT_SYNCED: &str = "SidecarNotSynced";
+/// The last submission failed, because the account cannot pay the fee.
+pub const FEE_UNPAID: &str = "FeeUnpaid";
+/// The last weights of the hotkey are from before the start of this node.
+pub const NO_OWN_WEIGHTS: &str = "NoOwnWeights";
+/// The chain has passed `neuron.weightsDueBlock`.
+pub const WEIGHTS_LATE: &str = "WeightsLate";
+/// The validators gave the miner no weight in the last epoch.
+pub const NO_INCENTIVE: &str = "NoIncentive";
+
+/// How urgent a node is, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Health {
+    /// The node earns nothing, or soon will.
+    Failing,
+    /// The node works, but somebody should look at it.
+    Warning,
+    /// The owner has suspended the node.
+    Suspended,
+    /// The node works.
+    Ok,
+}
+
+/// A problem of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Problem {
+    /// A name in `CamelCase`, for programs.
+    pub reason: String,
+    /// Cause and fix.
+    pub message: String,
+    /// How urgent it is: `failing`, `warning` or `suspended`.
+    pub health: Health,
+}
+
+impl Problem {
+    /// A problem with a reason and a message.
+    pub fn new(health: Health, reason: &str, message: impl Into<String>) -> Self {
+        Self { reason: reason.into(), message: message.into(), health }
+    }
+
+    /// Whether this says only that weights are missing, and not why.
+    pub fn is_symptom(&self) -> bool {
+        [reason::WEIGHTS_STALE, reason::WEIGHTS_NEVER_SET, WEIGHTS_LATE, NO_OWN_WEIGHTS].contains(&self.reason.as_str())
+    }
+}
+
+/// Seconds since the last weights, and their age in blocks. The operator writes the age only once in an epoch.
+pub fn weights_age(neuron: &NeuronStatus, now: Timestamp) -> Option<(u64, u64)> {
+    let seconds = u64::try_from(now.as_second() - neuron.last_weights_time.as_ref()?.0.as_second()).unwrap_or(0);
+    Some((seconds, neuron.weights_age_blocks?.max(seconds / BLOCK_SECONDS)))
+}
+
+impl NodeStatus {
+    /// The condition of a type.
+    pub fn condition(&self, type_: &str) -> Option<&Condition> {
+        self.conditions.iter().find(|condition| condition.type_ == type_)
+    }
+}
+
+/// All problems of a node. The first one is the one to fix.
+pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Problem> {
+    use Health::{Failing, Suspended, Warning};
+
+    let with_status = |type_: &str, status: &str, health: Health| {
+        let condition = node.condition(type_).filter(|condition| condition.status == status)?;
+        Some(Problem::new(health, &condition.reason, &condition.message))
+    };
+    let unmet = |type_: &str, health: Health| with_status(type_, "False", health);
+    let only = |type_: &str, health: Health, reasons: &[&str]| {
+        unmet(type_, health).filter(|problem| reasons.contains(&problem.reason.as_str()))
+    };
+    if node.condition(c::READY).is_none() {
+        return vec![Problem::new(Failing, NO_STATUS, "the operator has not seen this resource: check that it runs")];
+    }
+    if let Some(suspended) = with_status(c::SUSPENDED, "True", Suspended) {
+        return vec![suspended];
+    }
+
+    let sidecar = node.sidecar.as_ref();
+    let not_synced = "the sidecar has no recent block: check the connection from the pod to the chain endpoint";
+    let fee_unpaid = "the last submission failed, because its fee cannot be paid: transfer TAO to the paying account";
+    let chain_of_new_node = only(c::READY, Failing, &[reason::WAITING_FOR_CHAIN]).and(unmet(c::CHAIN_SYNCED, Failing));
+    let ready = chain_of_new_node.or(unmet(c::READY, Failing));
+    let is_about_weights = |problem: &Problem| problem.is_symptom() || problem.reason == reason::COMMIT_LOST;
+    let is_new = node.condition(c::READY).is_some_and(|ready| now.duration_since(ready.last_transition_time.0) < START);
+    let is_passing =
+        |problem: &Problem| is_new && [reason::POD_STARTING, reason::REPLACING].contains(&&*problem.reason);
+    let of_pod = [reason::POD_FAILING, reason::POD_STARTING, reason::REPLACING];
+    let candidates = [
+        ready.clone().filter(|ready| !is_about_weights(ready) && !of_pod.contains(&&*ready.reason)),
+        rollback(node),
+        ready.clone().filter(|ready| !is_about_weights(ready) && !is_passing(ready)),
+        sidecar.filter(|sidecar| !sidecar.synced).map(|_| Problem::new(Failing, SIDECAR_NOT_SYNCED, not_synced)),
+        ready.filter(is_passing).map(|ready| Problem { health: Warning, ..ready }),
+        // A new sidecar waits for its Lease, so only `Ready` knows when the other reasons have lasted too long.
+        only(c::SIGNING, Failing, &[FOREIGN_SIGNER]),
+        unmet(c::WALLET_HOOK, Failing),
+        sidecar.filter(|sidecar| sidecar.fee_unpaid).map(|_| Problem::new(Failing, FEE_UNPAID, fee_unpaid)),
+        only(c::WEIGHTS_CURRENT, Failing, &[reason::COMMIT_LOST, reason::RUNTIME_UNSUPPORTED]),
+        unmet(c::SIGNING, Warning),
+        // `Signing` shows whether the second signer is still there.
+        unmet(c::WALLET_REQUESTS, Warning).filter(|refusal| !refusal.message.starts_with(FOREIGN_SIGNER)),
+        only(c::WEIGHTS_CURRENT, Failing, &[reason::WEIGHTS_STALE]),
+        only(c::WEIGHTS_CURRENT, Warning, &[reason::WEIGHTS_NEVER_SET]),
+        late_weights(node, now),
+        no_own_weights(node),
+        only(c::AXON_PUBLISHED, Warning, &[reason::AXON_NOT_PUBLISHED]),
+        if is_validator { None } else { no_incentive(node) },
+        with_status(c::INVALID_SPEC, "True", Warning),
+        only(
+            c::UP_TO_DATE,
+            Warning,
+            &[reason::ROLLED_BACK, reason::HELD_BACK, reason::REJECTED, reason::DOWNLOAD_FAILED],
+        ),
+        unmet(c::IMAGE_CURRENT, Warning)
+            .filter(|problem| ![reason::UPDATE_PENDING, reason::UPDATING].contains(&problem.reason.as_str())),
+        unmet(c::STANDBYS_READY, Warning),
+        unmet(c::STATE_COPIED, Warning),
+        with_status(c::DATA_LEFT_BEHIND, "True", Warning),
+        only(c::VOTER, Warning, &[reason::GROUP_FAULT]),
+        unmet(c::SNAPSHOTS_WRITTEN, Warning),
+    ];
+    let mut problems: Vec<Problem> = Vec::new();
+    for problem in candidates.into_iter().flatten() {
+        if problems.iter().all(|earlier| earlier.reason != problem.reason) {
+            problems.push(problem);
+        }
+    }
+    problems
+}
+
+/// The health of a node with these problems.
+pub fn health(problems: &[Problem]) -> Health {
+    problems.iter().map(|problem| problem.health).min().unwrap_or(Health::Ok)
+}
+
+/// A node that has not worked since a rollback. The faults of its pod are only the result.
+pub fn rollback(node: &NodeStatus) -> Option<Problem> {
+    let (health, reasons) = match node.phase.as_deref()? {
+        phase::KEPT => (Health::Failing, &[reason::ROLLBACK_FAILED][..]),
+        phase::ROLLBACK_ON_TRIAL => (Health::Warning, &[reason::ROLLED_BACK, reason::UPDATE_FAILED][..]),
+        _ => return None,
+    };
+    let condition = node.conditions.iter().find(|condition| reasons.contains(&&*condition.reason))?;
+    Some(Problem::new(health, &condition.reason, &condition.message))
+}
+
+/// The messages have no age, so that they stay the same from block to block.
+fn late_weights(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
+    node.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
+    let neuron = node.neuron.as_ref()?;
+    let (last, cutoff) = (neuron.last_weights_block, neuron.activity_cutoff_blocks?);
+    let (_, age) = weights_age(neuron, now)?;
+    let due = neuron.weights_due_block.unwrap_or(last + cutoff / 2);
+    let (health, limit) = if age > cutoff {
+        (Health::Failing, format!("are older than the activity cutoff of {cutoff} blocks"))
+    } else if last + age > due {
+        (Health::Warning, format!("the next ones were due at block {due}"))
+    } else {
+        return None;
+    };
+    Some(Problem::new(health, WEIGHTS_LATE, format!("the last weights are from block {last}, and {limit}")))
+}
+
+fn no_own_weights(node: &NodeStatus) -> Option<Problem> {
+    node.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
+    // An operator of an earlier release writes no phase, and does not record the node's own weights.
+    node.phase.as_ref()?;
+    let message = "the chain has applied no weights of this node yet, only those of an earlier program: \
+                   if that lasts longer than the warm-up and a reveal, check the program's log";
+    let has_own = node.watchdog.as_ref().is_some_and(|watchdog| watchdog.applied_block.is_some());
+    (!has_own).then(|| Problem::new(Health::Warning, NO_OWN_WEIGHTS, message))
+}
+
+fn no_incentive(node: &NodeStatus) -> Option<Problem> {
+    let neuron = node.neuron.as_ref()?;
+    let is_zero = |amount: &String| amount.chars().all(|digit| matches!(digit, '0' | '.'));
+    let message = "the validators gave this miner no weight in the last epoch: check that their requests reach it";
+    is_zero(&neuron.emission).then(|| Problem::new(Health::Warning, NO_INCENTIVE, message))
+}

@@ -1,0 +1,125 @@
+//! Good releases in bad circumstances. Each of them works under Watchtower, so it must run in the end, without a person.
+
+use anyhow::{Result, ensure};
+use e2e::wait::wait_until;
+use serde_json::{Value, json};
+
+use super::follower::{Follower, IDLES, POD, VALIDATOR, WORKS};
+use super::registry::Registry;
+use crate::wallet::subnet::{PATIENCE, Subnet};
+
+impl Follower {
+    /// The output of the plugin. `why` has the exit code 2 for a node that is failing.
+    fn plugin(&self, args: &[&str]) -> Result<String> {
+        let output = crate::plugin::mycelium(&self.subnet.world, self.subnet.name(), args)?.output()?;
+        ensure!(matches!(output.status.code(), Some(0 | 2)), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    }
+}
+
+/// `setup` is the code that the first release runs before it sets weights.
+fn start(registry: &Registry, name: &str, setup: &str, change: impl FnOnce(&mut Value)) -> Result<Follower> {
+    let rules = json!({ "tempo": 16, "weights_rate_limit": 1, "commit_reveal": false });
+    Follower::with(Subnet::start_with(name, &rules)?, registry, &program(setup), |spec| {
+        spec["updates"]["intervalSeconds"] = json!(10);
+        spec["state"] = json!({ "path": "/state" });
+        change(spec);
+    })
+}
+
+fn program(setup: &str) -> String {
+    format!("import os, socket, time\nfrom pathlib import Path\n{setup}\n{WORKS}")
+}
+
+/// Waits until `kubectl mycelium history` has these results.
+fn until_results(follower: &Follower, results: &[&str]) -> Result<()> {
+    wait_until(2 * PATIENCE, &format!("the results {results:?}"), || {
+        let history: Vec<Value> = serde_json::from_str(&follower.plugin(&["history", "validator", "-o", "json"])?)?;
+        ensure!(history.iter().map(|entry| &entry["result"]).eq(results), "{}", json!(history));
+        Ok(())
+    })
+}
+
+fn never_failed(follower: &Follower) -> Result<()> {
+    let history = follower.plugin(&["history", "validator"])?;
+    ensure!(history.contains("Proven") && !history.contains("failed"), "{history}");
+    Ok(())
+}
+
+/// Ten epochs pass before the first weights, and the release comes with a raised version key.
+pub(super) fn warm_up(registry: &Registry) -> Result<()> {
+    let follower = start(registry, "warm-up", "time.sleep(80)", |_| {})?;
+    let digest = follower.repository.release("1.0.0", &program("time.sleep(81)"))?;
+    follower.raise_version_key()?;
+    follower.until_weights_of(&digest)?;
+    never_failed(&follower)
+}
+
+/// The release crashes while its owner's API is down, which ends when the old code has run again. That code crashes too if the release
+/// has migrated its data.
+pub(super) fn outage(registry: &Registry, migrates: bool) -> Result<()> {
+    let old = format!("if Path('/state/new').exists(): Path('/state/api').touch(); assert not {}", u8::from(migrates));
+    let follower = start(registry, if migrates { "migration" } else { "outage" }, &old, |_| {})?;
+    let new = format!(
+        "Path('/state/new').touch(); assert Path('/state/api').exists(); time.sleep({})",
+        if migrates { 30 } else { 0 }
+    );
+    let digest = follower.repository.release("1.0.0", &program(&new))?;
+    until_results(&follower, &["Proven", if migrates { "Kept" } else { "RolledBack" }])?;
+    let verdict = if migrates { "is failing (RollbackFailed)" } else { "needs attention (UpdateFailed)" };
+    wait_until(PATIENCE, verdict, || {
+        let why = follower.plugin(&["why", "validator"])?;
+        ensure!(why.contains(verdict), "{why}");
+        Ok(())
+    })?;
+    follower.until_weights_of(&digest)?;
+    until_results(&follower, &["Proven", "Proven"])
+}
+
+/// The old code refuses the variable that the release needs.
+pub(super) fn new_flag(registry: &Registry) -> Result<()> {
+    let follower = start(registry, "flag", "assert 'FLAG' not in os.environ", |_| {})?;
+    let add = json!([{ "op": "add", "path": "/spec/template/spec/containers/0/env", "value": [{ "name": "FLAG", "value": "1" }] }]);
+    follower.subnet.run(&["patch", VALIDATOR, "--type=json", "--patch", &add.to_string()])?;
+    until_results(&follower, &["Proven", "RolledBack"])?;
+    follower.repository.release("1.0.0", &program("assert 'FLAG' in os.environ"))?;
+    until_results(&follower, &["Proven", "Failed", "Proven"])
+}
+
+/// A release cannot be pulled at first, and then sets no weights. Its hotfix fails the probe. Three containers have the image.
+pub(super) fn download_and_hotfix(registry: &Registry) -> Result<Follower> {
+    let follower = start(registry, "hotfix", "probe = socket.create_server(('', 8000), backlog=999)", |spec| {
+        spec["updates"]["intervalSeconds"] = json!(3600);
+        spec["watchdog"] = json!({ "trialEpochs": 100 });
+        let pod = &mut spec["template"]["spec"];
+        let other = |name: &str, code: &str| {
+            let mut container = pod["containers"][0].clone();
+            (container["name"], container["args"]) = (json!(name), json!(["-c", code]));
+            container
+        };
+        let (worker, migrate) = (other("worker", IDLES), other("migrate", "pass"));
+        pod["containers"][0]["readinessProbe"] = json!({ "tcpSocket": { "port": 8000 }, "periodSeconds": 2 });
+        (pod["containers"], pod["initContainers"]) = (json!([pod["containers"][0], worker]), json!([migrate]));
+    })?;
+    let answer = follower.plugin(&["update", "validator", "--timeout=1m"])?;
+    ensure!(answer.contains("has the newest release already"), "{answer}");
+
+    let before = follower.subnet.get(POD)?["status"]["containerStatuses"].take();
+    let restore = registry.break_image(&follower.repository.release("1.0.0", IDLES)?)?;
+    follower.plugin(&["update", "validator", "--wait=false"])?;
+    follower.until_reason("DownloadFailed")?;
+    let status = follower.plugin(&["status"])?;
+    ensure!(status.contains("update waits"), "{status}");
+    ensure!(follower.subnet.get(POD)?["status"]["containerStatuses"] == before, "the program has stopped");
+    restore()?;
+    until_results(&follower, &["Proven", "Trial"])?;
+
+    let digest = follower.repository.release("1.0.0", WORKS)?;
+    follower.plugin(&["update", "validator", "--wait=false"])?;
+    until_results(&follower, &["Proven", "Replaced", "Proven"])?;
+    let pod = follower.subnet.get(POD)?;
+    ensure!(pod["spec"].to_string().matches(&digest).count() == 3, "{}", pod["spec"]);
+    ensure!(pod["status"]["containerStatuses"][0]["ready"] == false, "the probe works");
+    never_failed(&follower)?;
+    Ok(follower)
+}

@@ -1,0 +1,81 @@
+//! The life of a node's pod: which revision runs, whether it works, and what follows. Pure.
+//!
+//! A *revision* is all that a pod runs. An edit, a release, `undo` and `retry` differ only in how they choose one.
+//!
+//! | module | answers |
+//! |---|---|
+//! | [`history`] | Which revisions have run, and with what result? [`stored`] reads and writes it |
+//! | [`target`] | Which revision should run? The newest one that no failure bars |
+//! | [`assess`] | Which [`Phase`] is the pod in, and what has it shown? [`watchdog`] counts the blocks, and [`deadline`] limits them |
+//! | [`plan`] | What follows? All transitions are in one `match` |
+//! | [`release`] | When does the newest release of `spec.updates` become part of the target? |
+//! | [`download`] | Does the machine have the next images? |
+//! | [`report`] | What does the status say? |
+//!
+//! Actions follow the stored history only. A transition is stored first, and the next reconcile acts on it, so the operator can stop
+//! between any two requests.
+
+mod assess;
+pub(crate) mod deadline;
+mod download;
+mod facts;
+pub(crate) mod history;
+mod plan;
+mod release;
+mod report;
+mod requests;
+pub(crate) mod stored;
+mod target;
+mod timing;
+mod watchdog;
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::Value;
+
+pub(crate) use self::assess::{Phase, required_proof};
+pub(crate) use self::download::DownloadStep;
+pub(crate) use self::facts::Facts;
+use self::history::History;
+pub(crate) use self::plan::{Action, Transition};
+pub(crate) use self::report::Report;
+
+/// What happens to the pod of a node.
+#[derive(Debug)]
+pub(crate) struct Decision {
+    /// The next history, if it differs from the stored one. Once it is stored, the rest is out of date.
+    pub(crate) transition: Option<Transition>,
+    /// The pod that should run. `None` if the spec is invalid, and no pod has worked.
+    pub(crate) target: Option<Pod>,
+    pub(crate) action: Action,
+    pub(crate) download: Option<DownloadStep>,
+    /// Annotations of the pod that end a request of the user.
+    pub(crate) answer: Option<Value>,
+    pub(crate) report: Report,
+    /// Time until the decision can change without an event.
+    pub(crate) recheck: Option<Duration>,
+}
+
+pub(crate) fn decide(facts: &Facts<'_>, stored: &History) -> Decision {
+    let (history, target) = target::choose(facts, stored);
+    let assessment = assess::assess(facts, &history, &target);
+    let release = release::follow(facts, &history, &target, &assessment);
+    let next = plan::transition(facts, &history, &target, &assessment, &release);
+    let action = plan::action(facts, &history, &target, &assessment);
+
+    let mut images = release.images.clone();
+    if let Action::Download { images: next, .. } | Action::Replace { images: next, .. } = &action {
+        images.extend(next.clone());
+    }
+    let retry = target.barred_by(&history).find_map(|entry| entry.retry_block).map(|_| timing::RETRY_RECHECK);
+    Decision {
+        transition: (next.history != *stored).then_some(next),
+        download: download::step(facts, target.pod(), &images),
+        answer: requests::answer(facts, &history, &target, &release),
+        recheck: [assessment.recheck, release.recheck, retry].into_iter().flatten().min(),
+        report: report::report(facts, &history, &target, (&assessment, &action), &release),
+        target: target.pod().cloned(),
+        action,
+    }
+}

@@ -1,0 +1,138 @@
+//! Download first, then stop: a running program stays until its machine has the next images.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Container, Pod};
+use kube::ResourceExt as _;
+use oci_client::Reference;
+
+use super::facts::Facts;
+use crate::model::{labels, machine, pod_health};
+use crate::resources::download::{self, Pulls};
+use crate::resources::pod::program_containers;
+
+/// A download that takes longer is reported, and continues. 50 GB need this time at 60 Mbit/s.
+const SLOW_AFTER: Duration = Duration::from_hours(2);
+/// Time between two downloads on a machine that evicts them.
+const EVICTED_PAUSE: Duration = Duration::from_mins(10);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Done,
+    Running,
+    /// With cause and fix. The kubelet keeps trying.
+    Failed(String),
+}
+
+#[derive(Debug)]
+pub(crate) enum DownloadStep {
+    Start(Box<Pod>),
+    Remove,
+}
+
+/// The images for which the next pod would need a registry.
+pub(super) fn needed(live: &Pod, next: &Pod) -> Pulls {
+    let selector = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.node_selector.clone()).unwrap_or_default();
+    let current = selector(live);
+    // The next pod may run on a machine with another architecture.
+    if selector(next).iter().any(|(label, value)| current.get(label) != Some(value)) {
+        return Pulls::new();
+    }
+    let mut images = Pulls::new();
+    for container in program_containers(next) {
+        let Some(image) = &container.image else { continue };
+        let is_there = program_containers(live).any(|running| running.image == container.image);
+        let policy = pull_policy(container, image);
+        if policy == "Always" || (policy != "Never" && !is_there) {
+            images.insert(image.clone(), policy.into());
+        }
+    }
+    images
+}
+
+/// With the default of Kubernetes.
+fn pull_policy<'a>(container: &'a Container, image: &str) -> &'a str {
+    let is_latest = image.parse::<Reference>().is_ok_and(|image| image.tag() == Some("latest"));
+    container.image_pull_policy.as_deref().unwrap_or(if is_latest { "Always" } else { "IfNotPresent" })
+}
+
+/// The machine on which a download protects a program. `None` also if the API server has refused the download.
+fn machine<'a>(facts: &Facts<'a>, images: &Pulls) -> Option<&'a str> {
+    let live = facts.live()?;
+    let refused = download::listed(live, labels::DOWNLOAD_REFUSED);
+    if facts.is_lost || !pod_health::has_started(live) || images.keys().all(|image| refused.contains(image)) {
+        return None;
+    }
+    machine::name_of(live)
+}
+
+pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
+    let Some(machine) = machine(facts, images) else { return Progress::Done };
+    let Some(pod) = facts.download.filter(|pod| machine::name_of(pod) == Some(machine)) else {
+        return Progress::Running;
+    };
+    let status = pod.status.clone().unwrap_or_default();
+    match status.reason.as_deref() {
+        Some("Evicted") => {
+            let cause = status.message.unwrap_or_default();
+            return Progress::Failed(format!(
+                "`{machine}` has evicted the download: {}: free space there",
+                cause.trim()
+            ));
+        }
+        // The kubelet has no room for one more pod. That must not block all changes.
+        Some(_) if pod_health::has_ended(pod) => return Progress::Done,
+        _ => {}
+    }
+
+    let (listed, mut progress) = (download::listed(pod, labels::DOWNLOAD), Progress::Done);
+    for image in images.keys() {
+        let name = listed.iter().position(|one| one == image).map(download::container_name);
+        let container = status.container_statuses.iter().flatten().find(|one| Some(&one.name) == name.as_ref());
+        let Some(state) = container.and_then(|container| container.state.as_ref()) else {
+            progress = Progress::Running;
+            continue;
+        };
+        let Some(waiting) = &state.waiting else { continue };
+        match waiting.reason.as_deref() {
+            // These follow the pull.
+            Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {}
+            None | Some("ContainerCreating" | "PodInitializing") => progress = Progress::Running,
+            Some(reason) => {
+                let detail = waiting.message.as_deref().unwrap_or_default();
+                return Progress::Failed(format!(
+                    "`{machine}` cannot pull {image}: {reason}: {detail}: check the image, the pull secrets and the free disk space"
+                ));
+            }
+        }
+    }
+    if progress == Progress::Running && is_older(facts, pod, SLOW_AFTER) {
+        let name = pod.name_any();
+        return Progress::Failed(format!("the download has run for two hours: see `kubectl describe pod {name}`"));
+    }
+    progress
+}
+
+fn is_older(facts: &Facts<'_>, pod: &Pod, age: Duration) -> bool {
+    pod_health::created(pod).is_some_and(|created| facts.now >= created + age)
+}
+
+/// Starts or removes the download pod. While it exists, the kubelet does not delete its images.
+pub(super) fn step(facts: &Facts<'_>, next: Option<&Pod>, images: &Pulls) -> Option<DownloadStep> {
+    if !facts.live().is_some_and(pod_health::has_started) {
+        return None;
+    }
+    let wanted =
+        machine(facts, images).zip(next).map(|(machine, next)| download::pod(facts.node, next, machine, images));
+    let Some(existing) = facts.download else { return wanted.map(|pod| DownloadStep::Start(Box::new(pod))) };
+    let Some(wanted) = wanted else { return Some(DownloadStep::Remove) };
+
+    let listed = download::listed(existing, labels::DOWNLOAD);
+    let fits = existing.annotations().get(labels::SPEC_HASH) == wanted.annotations().get(labels::SPEC_HASH)
+        && images.keys().all(|image| listed.contains(image));
+    let is_evicted = existing.status.as_ref().is_some_and(|status| status.reason.as_deref() == Some("Evicted"));
+    if !fits || (is_evicted && is_older(facts, existing, EVICTED_PAUSE)) {
+        return Some(DownloadStep::Remove);
+    }
+    None
+}

@@ -1,0 +1,306 @@
+//! The revisions of a node with their results, and the pods to go back to.
+
+use std::sync::Arc;
+
+use crds::v1alpha1::Proof;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use serde::{Deserialize, Serialize};
+
+use crate::model::images::{self, Images};
+use crate::model::labels;
+use crate::model::revision::{Revision, SharedRevision};
+use crate::resources::pod::program_containers;
+
+/// Closed entries that are kept, and final ones. Only the newest release is tried, so older failures rarely matter.
+const ENTRIES_MAX: usize = 20;
+
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub(crate) struct History {
+    /// Oldest first.
+    pub(crate) entries: Vec<Entry>,
+    /// The last pod that has worked.
+    pub(crate) working: Option<Working>,
+    /// The working pod before it, for `undo`.
+    pub(crate) previous: Option<Working>,
+    /// The newest release whose wait has ended, ordered by template. It stays here while it is rolled back.
+    pub(crate) updates: Vec<Update>,
+    /// A newer release that still waits.
+    pub(crate) waiting: Option<Waiting>,
+    /// The machine that has downloaded `updates`.
+    pub(crate) machine: Option<String>,
+}
+
+/// A pod that has passed its trial.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub(crate) struct Working {
+    /// Number of its entry.
+    pub(crate) number: u32,
+    #[serde(skip)]
+    pub(crate) pod: Arc<Pod>,
+    /// What the tags of the pod stood for.
+    pub(crate) images: Images,
+    pub(crate) proof: Proof,
+    /// Whether the chain refuses its version key.
+    pub(crate) is_refused: bool,
+}
+
+/// An image in place of one in the template. It ends when the template no longer has that image.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Update {
+    pub(crate) template: String,
+    /// With tag and digest.
+    pub(crate) image: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Waiting {
+    pub(crate) updates: Vec<Update>,
+    pub(crate) since: Timestamp,
+    /// Time and block since which it waits for nothing but the next weights.
+    pub(crate) ready: Option<(Timestamp, u64)>,
+}
+
+/// A revision that has run.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) number: u32,
+    pub(crate) revision: Revision,
+    pub(crate) change: Change,
+    pub(crate) updates: Vec<Update>,
+    /// The images of the program, with the digests that are known.
+    pub(crate) images: Vec<String>,
+    pub(crate) outcome: Outcome,
+    /// Time of the outcome.
+    pub(crate) time: Option<Timestamp>,
+    /// Number of failed trials, and the cause of the last one.
+    pub(crate) failures: u32,
+    pub(crate) cause: Option<String>,
+    /// End of the pause of [`Outcome::RolledBack`].
+    pub(crate) retry_block: Option<u64>,
+}
+
+/// How a revision differs from the working one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) enum Change {
+    /// No pod has worked before.
+    #[default]
+    First,
+    Edit,
+    Release,
+    EditAndRelease,
+    /// Only the settings of the Network, or the sidecar.
+    Shared,
+    /// Only the image behind a tag.
+    Tag,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    /// It is on trial, or is about to be again.
+    #[default]
+    Trial,
+    /// It has failed, and the older revision has yet to work again.
+    RollingBack,
+    /// It has failed, and waits for its next try while the older revision works.
+    RolledBack,
+    /// Only a person brings it back.
+    Final,
+    /// It has failed, and runs because a rollback does not help.
+    Kept,
+    // These three are closed: they decide nothing any more.
+    Proven,
+    Replaced,
+    Failed,
+}
+
+impl Change {
+    pub(super) fn has_release(self) -> bool {
+        matches!(self, Self::Release | Self::EditAndRelease)
+    }
+
+    pub(super) fn has_edit(self) -> bool {
+        matches!(self, Self::Edit | Self::EditAndRelease)
+    }
+}
+
+impl Update {
+    /// The updates of a pod. Earlier releases wrote a single one.
+    pub(super) fn of(pod: &Pod) -> Vec<Self> {
+        let Some(text) = pod.annotations().get(labels::UPDATE) else { return Vec::new() };
+        serde_json::from_str(text).or_else(|_| serde_json::from_str(text).map(|one| vec![one])).unwrap_or_default()
+    }
+}
+
+impl Working {
+    pub(crate) fn revision(&self) -> Revision {
+        Revision::of(&self.pod)
+    }
+
+    /// Whether a running pod is this one, with the same images.
+    pub(crate) fn is_of(&self, live: &Pod) -> bool {
+        self.revision() == Revision::of(live) && !images::have_moved(&self.images, live)
+    }
+
+    /// How another pod differs from this one. Hashes do not show an edit that has come with a release.
+    pub(super) fn change_to(&self, revision: &Revision, updates: &[Update]) -> Change {
+        let own = self.revision();
+        if own == *revision {
+            Change::Tag
+        } else if own.spec_hash == revision.spec_hash {
+            Change::Shared
+        } else if updates.is_empty() || Update::of(&self.pod) == updates {
+            Change::Edit
+        } else {
+            Change::Release
+        }
+    }
+}
+
+impl Entry {
+    pub(super) fn of(pod: &Pod, change: Change) -> Self {
+        Self {
+            revision: Revision::of(pod),
+            change,
+            updates: Update::of(pod),
+            images: images_of(pod),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !matches!(self.outcome, Outcome::Proven | Outcome::Replaced | Outcome::Failed)
+    }
+
+    /// Whether the revision must not run now.
+    pub(super) fn is_barred(&self) -> bool {
+        matches!(self.outcome, Outcome::RollingBack | Outcome::RolledBack | Outcome::Final)
+    }
+
+    pub(super) fn set(&mut self, outcome: Outcome, now: Timestamp) {
+        (self.outcome, self.time, self.retry_block) = (outcome, Some(now), None);
+    }
+
+    pub(super) fn close(&mut self) {
+        self.outcome = if self.cause.is_some() { Outcome::Failed } else { Outcome::Replaced };
+        self.retry_block = None;
+    }
+}
+
+fn images_of(pod: &Pod) -> Vec<String> {
+    let mut all = Vec::new();
+    for container in program_containers(pod) {
+        let named = container.image.clone().unwrap_or_default();
+        let image = match images::running_digest(pod, &container.name) {
+            Some(digest) if images::digest(&named).is_none() => format!("{named}@{digest}"),
+            _ => named,
+        };
+        if !all.contains(&image) {
+            all.push(image);
+        }
+    }
+    all
+}
+
+impl History {
+    pub(crate) fn is_working(&self, live: &Pod) -> bool {
+        self.working.as_ref().is_some_and(|working| working.is_of(live))
+    }
+
+    pub(crate) fn is_rolling_back(&self) -> bool {
+        self.entries.iter().any(|entry| entry.outcome == Outcome::RollingBack)
+    }
+
+    pub(super) fn working_updates(&self) -> Vec<Update> {
+        self.working.as_ref().map(|working| Update::of(&working.pod)).unwrap_or_default()
+    }
+
+    pub(super) fn get(&self, number: u32) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.number == number)
+    }
+
+    /// The open entry of a running pod. A new sidecar does not make an edit or a release another revision.
+    pub(super) fn entry_of(&self, live: &Pod) -> Option<&Entry> {
+        if self.is_working(live) {
+            return None;
+        }
+        let revision = Revision::of(live);
+        self.entries.iter().filter(|entry| entry.is_open()).rfind(|entry| match entry.change {
+            Change::Shared => entry.revision.shared == revision.shared && self.has_working_spec(&revision),
+            _ => entry.revision.spec_hash == revision.spec_hash,
+        })
+    }
+
+    fn has_working_spec(&self, revision: &Revision) -> bool {
+        self.working.as_ref().is_some_and(|working| working.revision().spec_hash == revision.spec_hash)
+    }
+
+    /// The shared revision that this node could not run. It stays during a retry, so that no other node gets it.
+    pub(crate) fn shared_failure(&self) -> Option<SharedRevision> {
+        let mut open = self.entries.iter().filter(|entry| entry.is_open() && entry.failures > 0);
+        open.rfind(|entry| entry.change == Change::Shared).map(|entry| entry.revision.shared.clone())
+    }
+
+    /// Adds an entry, and returns its number.
+    pub(super) fn push(&mut self, entry: Entry) -> u32 {
+        let number = self.entries.last().map_or(1, |last| last.number + 1);
+        self.entries.push(Entry { number, ..entry });
+        let in_use = [&self.working, &self.previous].map(|pod| pod.as_ref().map(|pod| pod.number));
+        let kinds: [fn(&Entry) -> bool; 2] = [|entry| !entry.is_open(), |entry| entry.outcome == Outcome::Final];
+        for is_of_kind in kinds {
+            let old = self.entries.iter().rev().filter(|entry| is_of_kind(entry)).skip(ENTRIES_MAX);
+            let old: Vec<u32> = old.map(|entry| entry.number).collect();
+            self.entries.retain(|entry| !old.contains(&entry.number) || in_use.contains(&Some(entry.number)));
+        }
+        number
+    }
+
+    /// Sets the outcome of a running pod, and returns its entry.
+    pub(super) fn record(&mut self, live: &Pod, change: Change, outcome: Outcome, now: Timestamp) -> &mut Entry {
+        let number = if let Some(entry) = self.entry_of(live) {
+            entry.number
+        } else {
+            let unfinished = self.entries.iter_mut().filter(|entry| entry.outcome == Outcome::Trial);
+            unfinished.filter(|entry| entry.failures == 0).for_each(Entry::close);
+            self.push(Entry::default())
+        };
+        let entry = self.entries.iter_mut().find(|entry| entry.number == number).expect("the entry exists");
+        *entry = Entry { number, failures: entry.failures, cause: entry.cause.take(), ..Entry::of(live, change) };
+        entry.set(outcome, now);
+        entry
+    }
+
+    pub(super) fn set(&mut self, number: u32, outcome: Outcome, now: Timestamp) {
+        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.number == number) {
+            entry.set(outcome, now);
+        }
+    }
+
+    /// Lets barred revisions run again, at the request of a person. A release waits like a new one.
+    pub(super) fn lift(&mut self, is_meant: impl Fn(Change) -> bool, now: Timestamp) {
+        let working = self.working_updates();
+        for entry in self.entries.iter_mut().filter(|entry| entry.is_barred() && is_meant(entry.change)) {
+            if entry.change.has_release() {
+                entry.close();
+                if entry.updates == self.updates {
+                    self.updates.clone_from(&working);
+                }
+            } else {
+                entry.failures = 0;
+                entry.set(Outcome::Trial, now);
+            }
+        }
+    }
+
+    /// Drops the pods of another hotkey, which must not return: that hotkey may have leaked.
+    pub(crate) fn retain_pods(&mut self, has_hotkey: impl Fn(&Pod) -> bool) {
+        self.previous.take_if(|previous| !has_hotkey(&previous.pod));
+        if self.working.as_ref().is_some_and(|working| !has_hotkey(&working.pod)) {
+            if self.entries.iter().any(|entry| entry.is_barred() && entry.updates == self.updates) {
+                self.updates = self.working_updates();
+            }
+            self.working = None;
+        }
+    }
+}

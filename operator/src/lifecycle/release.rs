@@ -1,0 +1,266 @@
+//! Finds the newest release of `spec.updates`, and decides when its wait ends.
+//!
+//! A release is a set of digests. It waits for the user's approval and delay, for its download, for the user's window, and then for one
+//! interval of weights at most.
+
+use std::time::Duration;
+
+use crds::v1alpha1::UpdatesSpec;
+use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::problems::BLOCK_SECONDS;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use oci_client::Reference;
+
+use super::assess::{Assessment, Phase};
+use super::download::{self, Progress};
+use super::facts::Facts;
+use super::history::{History, Outcome, Update, Waiting};
+use super::target::Target;
+use super::timing;
+use crate::model::feed::{self, Feed, FeedProblem, Followed, Release, Selector};
+use crate::model::images::{self, digest};
+use crate::model::revision::Revision;
+use crate::model::{labels, pod_health};
+use crate::resources::download::Pulls;
+use crate::resources::pod::program_containers;
+
+/// Requeue delay of a release that waits for its window, or for a block.
+const WAIT_RECHECK: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) enum ReleaseState {
+    /// The node follows no image.
+    #[default]
+    Off,
+    /// A registry has yet to answer.
+    Unknown,
+    Problem(FeedProblem),
+    /// The history has the newest release.
+    Current,
+    /// The newest release has the final entry with this number.
+    Undone(u32),
+    Waits(Wait),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Wait {
+    Approval,
+    Delay(Timestamp),
+    Download(Progress),
+    Window,
+    Pod,
+    Weights,
+}
+
+#[derive(Default)]
+pub(super) struct Following {
+    pub(super) state: ReleaseState,
+    /// The next `History::waiting`.
+    pub(super) waiting: Option<Waiting>,
+    /// The next `History::updates`, once the wait has ended.
+    pub(super) install: Option<Vec<Update>>,
+    /// The images to download.
+    pub(super) images: Pulls,
+    pub(super) recheck: Option<Duration>,
+}
+
+impl Following {
+    /// Whether a release may still follow without a person.
+    pub(super) fn is_under_way(&self) -> bool {
+        matches!(self.state, ReleaseState::Unknown | ReleaseState::Waits(_))
+            && self.state != ReleaseState::Waits(Wait::Approval)
+    }
+}
+
+pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Following {
+    let Some(spec) = &facts.node.spec.updates else { return Following::default() };
+    let unchanged =
+        Following { waiting: history.waiting.clone(), recheck: facts.registry.next_in, ..Following::default() };
+    let followed = match Followed::of(&facts.node.spec) {
+        Ok(_) if facts.asked.is_none() => return Following { state: ReleaseState::Unknown, ..unchanged },
+        Ok(followed) => followed,
+        Err(message) => return Following { state: invalid(message), ..unchanged },
+    };
+
+    let (mut updates, mut state) = (history.updates.clone(), ReleaseState::Current);
+    for one in &followed {
+        let image = match newest(facts, history, target, one) {
+            Ok(image) => image,
+            Err(obstacle) => {
+                // A registry that fails does not take back the release that it has named.
+                let is_silent = match &obstacle {
+                    ReleaseState::Problem(problem) => {
+                        ![reason::IMAGE_NOT_FOUND, reason::INVALID_FIELD].contains(&problem.reason)
+                    }
+                    other => *other == ReleaseState::Unknown,
+                };
+                if state == ReleaseState::Current || obstacle == ReleaseState::Unknown {
+                    state = obstacle;
+                }
+                match &history.waiting {
+                    Some(waiting) if is_silent => image_for(&waiting.updates, one).or(image_for(&updates, one)),
+                    _ => continue,
+                }
+            }
+        };
+        updates.retain(|update| update.template != one.template);
+        updates.extend(image.map(|image| Update { template: one.template.clone(), image }));
+    }
+    updates.sort();
+
+    if updates == history.updates {
+        let is_answered = matches!(state, ReleaseState::Current | ReleaseState::Undone(_))
+            || matches!(&state, ReleaseState::Problem(problem) if problem.reason == reason::IMAGE_NOT_FOUND);
+        let waiting = if is_answered { None } else { unchanged.waiting.clone() };
+        return Following { state, waiting, ..unchanged };
+    }
+    // The owner has withdrawn a release that has not passed its trial.
+    if history.working.is_some() && updates == history.working_updates() {
+        return Following { state, waiting: None, install: Some(updates), ..unchanged };
+    }
+
+    let mut waiting = match &history.waiting {
+        Some(same) if timing::digest(&same.updates) == timing::digest(&updates) => Waiting { updates, ..same.clone() },
+        _ => Waiting { updates, since: facts.now, ready: None },
+    };
+    let new = waiting.updates.iter().filter(|update| !history.updates.contains(update));
+    let mut images: Pulls = new.map(|update| (update.image.clone(), "IfNotPresent".into())).collect();
+    let wait = wait(facts, spec, assessment, &waiting, &images);
+    let recheck = match wait {
+        Some(Wait::Approval) => None,
+        Some(Wait::Delay(due)) => facts.until(due),
+        _ => Some(WAIT_RECHECK),
+    };
+    match wait {
+        Some(Wait::Approval | Wait::Delay(_)) => images.clear(),
+        Some(Wait::Window) => waiting.ready = None,
+        Some(Wait::Pod | Wait::Weights) => waiting.ready = waiting.ready.or(Some((facts.now, facts.block()))),
+        None | Some(Wait::Download(_)) => {}
+    }
+    let recheck = recheck.into_iter().chain(unchanged.recheck).min();
+    match wait {
+        Some(wait) => {
+            Following { state: ReleaseState::Waits(wait), waiting: Some(waiting), install: None, images, recheck }
+        }
+        // The other images of the release may be about to appear.
+        None if state == ReleaseState::Unknown => {
+            Following { state, waiting: Some(waiting), install: None, images, recheck }
+        }
+        None => Following { state, waiting: None, install: Some(waiting.updates), images, recheck },
+    }
+}
+
+fn invalid(message: String) -> ReleaseState {
+    ReleaseState::Problem(FeedProblem { reason: reason::INVALID_FIELD, message })
+}
+
+fn image_for(updates: &[Update], followed: &Followed) -> Option<String> {
+    updates.iter().find(|update| update.template == followed.template).map(|update| update.image.clone())
+}
+
+/// The image that should stand for one of the template. `None` if the template's own image is the newest one.
+fn newest(
+    facts: &Facts<'_>,
+    history: &History,
+    target: &Target,
+    followed: &Followed,
+) -> Result<Option<String>, ReleaseState> {
+    let feed = followed.feed.as_ref().map_err(|message| invalid(message.clone()))?;
+    let answer = facts.registry.answers.get(&followed.container).ok_or(ReleaseState::Unknown)?;
+    let release = answer.as_ref().map_err(|problem| ReleaseState::Problem(problem.clone()))?;
+
+    let running = target.pod().and_then(|pod| image_for(&Update::of(pod), followed));
+    if let Some(tag) = higher_tag(feed, running.as_ref().unwrap_or(&followed.template), release) {
+        let message = format!(
+            "`{}` no longer has the tag `{tag}`, and the pod keeps its image: to go back to `{}`, exclude `{tag}` in updates.versions",
+            feed.name(),
+            release.tag
+        );
+        return Err(ReleaseState::Problem(FeedProblem { reason: reason::IMAGE_NOT_FOUND, message }));
+    }
+
+    let is_newest = |image: &str| digest(image) == Some(&release.digest);
+    for candidate in target.candidates.iter().filter(|candidate| candidate.is_from_spec) {
+        let mut tried =
+            candidate.entry.and_then(|number| history.get(number)).into_iter().flat_map(|entry| &entry.images);
+        let has_it = match digest_in(facts, &candidate.pod, followed) {
+            Some(digest) => digest == release.digest,
+            None => tried.any(|image| is_newest(image)),
+        };
+        if has_it {
+            return Ok(image_for(&Update::of(&candidate.pod), followed));
+        }
+    }
+    let mut undone =
+        history.entries.iter().filter(|entry| entry.outcome == Outcome::Final && entry.change.has_release());
+    match undone.find(|entry| entry.updates.iter().any(|update| is_newest(&update.image))) {
+        Some(entry) => Err(ReleaseState::Undone(entry.number)),
+        None => Ok(Some(feed.image(release))),
+    }
+}
+
+/// The digest that a pod has for a followed image. A tag has one only after the kubelet has pulled it.
+fn digest_in<'a>(facts: &Facts<'a>, pod: &'a Pod, followed: &Followed) -> Option<&'a str> {
+    let image = program_containers(pod).find(|container| container.name == followed.container)?.image.as_ref()?;
+    let running = facts.pod.filter(|live| Revision::of(live).spec_hash == Revision::of(pod).spec_hash);
+    digest(image).or_else(|| images::running_digest(running?, &followed.container))
+}
+
+/// The tag of the pod, if it is in the range and above the newest one. A tag that disappears is no reason to run older code.
+fn higher_tag(feed: &Feed, current: &str, release: &Release) -> Option<String> {
+    let Selector::Versions(range) = &feed.selector else { return None };
+    let tag = current.parse::<Reference>().ok()?.tag()?.to_owned();
+    let version = feed::version(&tag).filter(|version| range.matches(version))?;
+    (version > feed::version(&release.tag)?).then_some(tag)
+}
+
+fn wait(
+    facts: &Facts<'_>,
+    spec: &UpdatesSpec,
+    assessment: &Assessment,
+    waiting: &Waiting,
+    images: &Pulls,
+) -> Option<Wait> {
+    let is_urgent = facts.is_requested(labels::UPDATE_NOW);
+    if !timing::is_approved(spec, &waiting.updates) {
+        return Some(Wait::Approval);
+    }
+    let due = waiting.since + Duration::from_secs(spec.delay_seconds.unwrap_or(0).into());
+    if facts.now < due && !is_urgent {
+        return Some(Wait::Delay(due));
+    }
+    if matches!(assessment.phase, Phase::Absent | Phase::Stopping | Phase::Lost) {
+        return Some(Wait::Pod);
+    }
+    let progress = download::progress(facts, images);
+    if progress != Progress::Done {
+        return Some(Wait::Download(progress));
+    }
+    if is_urgent {
+        return None;
+    }
+    if !timing::is_in_window(facts, facts.now) {
+        return Some(Wait::Window);
+    }
+
+    // The clock ends the wait while the chain cannot be read.
+    let blocks = timing::wait_max(facts, assessment);
+    let has_waited = |(time, block): (Timestamp, u64)| {
+        (block > 0 && facts.block() >= block + blocks)
+            || facts.now >= time + Duration::from_secs(blocks * BLOCK_SECONDS)
+    };
+    if waiting.ready.is_some_and(has_waited) {
+        return None;
+    }
+    let pod = facts.pod?;
+    let is_failing = pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING);
+    match assessment.phase {
+        _ if is_failing => None,
+        // The first pod is about to become the one to go back to. A pod that starts may pull the newest image by its tag.
+        Phase::Starting => Some(Wait::Pod),
+        _ if assessment.watchdog.run.is_none() && !pod_health::program_runs(pod) => Some(Wait::Pod),
+        Phase::Working if timing::awaits_weights(facts, assessment) => Some(Wait::Weights),
+        _ => None,
+    }
+}

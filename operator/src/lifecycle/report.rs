@@ -1,0 +1,222 @@
+//! What the status says about the lifecycle, and what other nodes must know of it.
+
+use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::{Proof, RevisionStatus, UpdatesStatus, WatchdogStatus};
+
+use super::assess::{Assessment, Phase};
+use super::download::Progress;
+use super::facts::Facts;
+use super::history::{Change, Entry, History, Outcome, Update};
+use super::plan::Action;
+use super::release::{Following, ReleaseState, Wait};
+use super::target::Target;
+use super::{deadline, timing};
+use crate::model::conditions::{Verdict, whole_seconds};
+use crate::model::feed::Followed;
+use crate::model::revision::Revision;
+use crate::model::{images, pod_health};
+use crate::resources::pod::program_containers;
+use crate::rollout::canary::{Health, Standing};
+
+/// Revisions in the status, and failed images.
+const REVISIONS_MAX: usize = 10;
+const FAILED_MAX: usize = 20;
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Report {
+    pub(crate) phase: Option<Phase>,
+    /// Number of the running revision.
+    pub(crate) revision: Option<u32>,
+    pub(crate) history: Vec<RevisionStatus>,
+    pub(crate) watchdog: Option<WatchdogStatus>,
+    /// Reason and message of the condition `UpToDate`, if it is false.
+    pub(crate) behind: Option<(&'static str, String)>,
+    /// `status.updates` and the condition `ImageCurrent`. `None` until the registry has answered.
+    pub(crate) updates: Option<(UpdatesStatus, Verdict)>,
+    pub(crate) standing: Standing,
+}
+
+pub(super) fn report(
+    facts: &Facts<'_>,
+    history: &History,
+    target: &Target,
+    (assessment, action): (&Assessment, &Action),
+    release: &Following,
+) -> Report {
+    let revision = facts.pod.and_then(|pod| match &history.working {
+        Some(working) if working.is_of(pod) => Some(working.number),
+        _ => history.entry_of(pod).map(|entry| entry.number),
+    });
+    let first = history.entries.len().saturating_sub(REVISIONS_MAX);
+    let shown =
+        history.entries.iter().enumerate().filter(|(index, entry)| *index >= first || Some(entry.number) == revision);
+    Report {
+        phase: Some(assessment.phase),
+        revision,
+        history: shown.map(|(_, entry)| revision_status(facts, entry)).collect(),
+        watchdog: Some(assessment.watchdog.clone()).filter(|status| *status != WatchdogStatus::default()),
+        behind: behind(facts, history, target, action),
+        updates: updates(facts, history, target, release),
+        standing: standing(facts, history, assessment),
+    }
+}
+
+fn retries(facts: &Facts<'_>) -> bool {
+    facts.node.spec.watchdog.retries != Some(false)
+}
+
+fn revision_status(facts: &Facts<'_>, entry: &Entry) -> RevisionStatus {
+    RevisionStatus {
+        revision: entry.number,
+        change: format!("{:?}", entry.change),
+        images: entry.images.clone(),
+        result: format!("{:?}", entry.outcome),
+        time: entry.time.map(whole_seconds),
+        cause: entry.cause.clone(),
+        retry_block: if retries(facts) { entry.retry_block } else { None },
+    }
+}
+
+/// The cause of a failure, and what can follow.
+fn explain(facts: &Facts<'_>, entry: &Entry, fix: &str) -> String {
+    let cause = entry.cause.as_deref().unwrap_or_default();
+    let next = match entry.retry_block {
+        _ if entry.outcome == Outcome::RollingBack => " It returns if the older pod does not work either.".into(),
+        Some(block) if retries(facts) => format!(" Its next try is after block {block}."),
+        _ => String::new(),
+    };
+    format!("{cause}: {fix}, or try it again with `kubectl mycelium retry`.{next}")
+}
+
+fn behind(facts: &Facts<'_>, history: &History, target: &Target, action: &Action) -> Option<(&'static str, String)> {
+    match action {
+        Action::Download { progress: Progress::Failed(cause), .. } => {
+            return Some((reason::DOWNLOAD_FAILED, format!("the running pod stays: {cause}")));
+        }
+        Action::Download { .. } => {
+            return Some((reason::DOWNLOADING, "the pod runs until its Kubernetes node has the next images".into()));
+        }
+        Action::FinishTrial => {
+            return Some((reason::SETTLING, "the pod gets a shared change after its own trial".into()));
+        }
+        _ => {}
+    }
+    if let Some(entry) = facts.pod.and_then(|pod| history.entry_of(pod)).filter(|entry| entry.outcome == Outcome::Kept)
+    {
+        let message = format!(
+            "revision {} does not work, and stays because a rollback does not help: {}: check the program's log and the services \
+             that it needs, or go back for good with `kubectl mycelium undo`",
+            entry.number,
+            entry.cause.as_deref().unwrap_or_default()
+        );
+        return Some((reason::ROLLBACK_FAILED, message));
+    }
+    if target.chosen()?.is_from_spec {
+        return None;
+    }
+    let entry = history.get(target.barred().iter().rfind(|candidate| candidate.is_from_spec)?.entry?)?;
+    let (what, fix) = if entry.change == Change::Tag {
+        ("image runs again, because its tag has moved to one that", "name another image, set spec.updates")
+    } else {
+        ("pod runs again, because the new pod", "correct the spec")
+    };
+    Some((reason::ROLLED_BACK, format!("the last working {what} does not work: {}", explain(facts, entry, fix))))
+}
+
+fn updates(
+    facts: &Facts<'_>,
+    history: &History,
+    target: &Target,
+    release: &Following,
+) -> Option<(UpdatesStatus, Verdict)> {
+    let (running, proven) = (target.pod().map(Update::of).unwrap_or_default(), history.working_updates());
+    let new_in = |updates: &[Update], known: &[Update]| -> Vec<String> {
+        updates.iter().filter(|update| !known.contains(update)).map(|update| update.image.clone()).collect()
+    };
+    let failure = match release.state {
+        ReleaseState::Undone(number) => history.get(number).map(|entry| (entry, &entry.updates)),
+        _ if new_in(&history.updates, &running).is_empty() => None,
+        _ => target.barred_by(history).next().map(|entry| (entry, &history.updates)),
+    };
+    let waiting = release.waiting.as_ref();
+    let available = waiting.map(|waiting| &waiting.updates).or(failure.map(|(_, updates)| updates));
+    let available = available.map(|updates| new_in(updates, &running)).unwrap_or_default();
+    let digest = waiting.map(|waiting| timing::digest(&waiting.updates));
+    let (names, on_trial) = (available.join(", "), new_in(&running, &proven).join(", "));
+
+    let verdict = match (&release.state, failure) {
+        (ReleaseState::Off | ReleaseState::Unknown, _) => return None,
+        (ReleaseState::Problem(problem), _) => Verdict::no(problem.reason, &problem.message),
+        (ReleaseState::Waits(wait), _) => waits(&names, wait, digest.as_deref().unwrap_or_default()),
+        (_, Some((entry, _))) => {
+            let rest = explain(facts, entry, "wait for the next release");
+            Verdict::no(reason::UPDATE_FAILED, format!("{names} was rolled back: {rest}"))
+        }
+        _ if on_trial.is_empty() || history.working.is_none() => Verdict::yes("the pod has the newest image"),
+        _ => Verdict::no(reason::UPDATING, format!("the pod gets {on_trial}, which has yet to show that it works")),
+    };
+
+    let mut failed = Vec::new();
+    for entry in history.entries.iter().filter(|entry| entry.change.has_release()) {
+        if entry.is_barred() || entry.outcome == Outcome::Failed {
+            failed.retain(|image| entry.updates.iter().all(|update| update.image != *image));
+            failed.extend(new_in(&entry.updates, &running));
+        }
+    }
+    failed.drain(..failed.len().saturating_sub(FAILED_MAX));
+    let status = UpdatesStatus {
+        image: main_image(facts, target),
+        available: available.first().cloned(),
+        also_available: available.into_iter().skip(1).collect(),
+        available_digest: digest,
+        available_since: waiting.map(|waiting| whole_seconds(waiting.since)),
+        failed,
+    };
+    Some((status, verdict))
+}
+
+fn waits(images: &str, wait: &Wait, digest: &str) -> Verdict {
+    let (reason, what) = match wait {
+        Wait::Approval => (
+            reason::AWAITING_APPROVAL,
+            format!("for your approval: run `kubectl mycelium approve`, or set updates.approvedDigest to {digest}"),
+        ),
+        Wait::Download(Progress::Failed(cause)) => (reason::DOWNLOAD_FAILED, format!("for its download: {cause}")),
+        Wait::Download(_) => (reason::UPDATE_PENDING, "for its download".into()),
+        Wait::Delay(due) => (reason::UPDATE_PENDING, format!("until {due:.0}, as updates.delaySeconds asks")),
+        Wait::Window => (reason::UPDATE_PENDING, "for updates.window".into()),
+        Wait::Pod => (reason::UPDATE_PENDING, "until the pod has started".into()),
+        Wait::Weights => (reason::UPDATE_PENDING, "for the next weights, and for one interval at most".into()),
+    };
+    Verdict::no(reason, format!("{images} waits {what}"))
+}
+
+/// The image of `updates.container`, with its digest.
+fn main_image(facts: &Facts<'_>, target: &Target) -> Option<String> {
+    let name = Followed::of(&facts.node.spec).ok()?.into_iter().next()?.container;
+    let pinned = program_containers(target.pod()?).find(|container| container.name == name)?.image.clone();
+    pinned.filter(|image| images::digest(image).is_some()).or_else(|| images::of(facts.pod?).remove(&name))
+}
+
+/// The node as a canary of shared changes.
+fn standing(facts: &Facts<'_>, history: &History, assessment: &Assessment) -> Standing {
+    let (status, reads_chain) = (&assessment.watchdog, facts.chain.problem.is_none());
+    let sets_weights = status.hindrance.is_none()
+        && facts.metagraph().is_some_and(|metagraph| !deadline::has_stopped(metagraph, status));
+    let health = if !facts.pod.is_some_and(pod_health::is_ready) {
+        Health::Down
+    } else if reads_chain && (assessment.required != Proof::Weights || sets_weights) {
+        Health::Works
+    } else {
+        Health::Idle
+    };
+    Standing {
+        running: facts.pod.map(|pod| Revision::of(pod).shared).unwrap_or_default(),
+        proven: history.working.as_ref().map(|working| (working.revision().shared, working.proof)),
+        failed: history.shared_failure(),
+        required: assessment.required,
+        // Right after its start, the operator has yet to read the chain.
+        is_judged: !facts.node.spec.paused && (reads_chain || !facts.chain.attempted),
+        health,
+    }
+}

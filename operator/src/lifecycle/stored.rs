@@ -1,0 +1,178 @@
+//! The history in its `ConfigMap`s. The spec is never rewritten, and a restore from a backup drops the status.
+//!
+//! | ConfigMap | key | content |
+//! |---|---|---|
+//! | `KIND-NAME-last-good` | `history.v1.json` | The history without its pods |
+//! | | `pod.json`, `previous.json` | The last two working pods |
+//! | | `images.json`, `proof`, `failed`, `why` | Copies in the format of 328bdb4 |
+//! | `KIND-NAME-updates` | `updates.v1.json` | A copy of the update and of the failed images, in that format |
+//! | `KIND-NAME-previous` | | Only 328bdb4 wrote it |
+//!
+//! Without `history.v1.json`, the history is built from the rest. The copies keep two commands of that release working: to remove
+//! `failed`, or to delete `KIND-NAME-updates`, is a retry.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::history::{Change, Entry, History, Outcome, Update, Waiting, Working};
+use crate::model::images::{self, Images};
+use crate::model::node::NodeObject;
+use crate::model::revision::{Revision, SharedRevision};
+use crate::resources::pod::program_containers;
+use crate::resources::record::{self, Data, Record};
+
+const HISTORY: &str = "history.v1.json";
+const POD: &str = "pod.json";
+const PREVIOUS: &str = "previous.json";
+const IMAGES: &str = "images.json";
+const PROOF: &str = "proof";
+const FAILED: &str = "failed";
+const WHY: &str = "why";
+const UPDATES: &str = "updates.v1.json";
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct UpdatesFile {
+    update: Option<Update>,
+    /// The newest image, and the time since which it has waited.
+    seen: Option<(String, Timestamp)>,
+    failed: Vec<FailedImage>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+struct FailedImage {
+    image: String,
+    why: String,
+    /// `None` if the failure is final.
+    retry_at: Option<Timestamp>,
+}
+
+/// What the `ConfigMap`s of a node say.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Stored {
+    pub(crate) history: History,
+    pub(crate) state: StoredState,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum StoredState {
+    #[default]
+    Current,
+    /// A user has changed the copies to ask for a retry. The history has the result, and must be written.
+    Edited,
+    /// The file with this name is damaged or of a newer release, and must not be overwritten.
+    Unreadable(String),
+}
+
+fn parse<T: DeserializeOwned>(data: &Data, key: &str) -> Option<T> {
+    serde_json::from_str(data.get(key)?).ok()
+}
+
+pub(crate) fn read(get: impl Fn(Record) -> Option<Arc<Data>>, now: Timestamp) -> Stored {
+    let (data, updates) = (get(Record::LastGood).unwrap_or_default(), get(Record::Updates));
+    let Some(mut history) = parse::<History>(&data, HISTORY) else {
+        let history = migrate(&data, get(Record::Previous).as_deref(), updates.and_then(|data| parse(&data, UPDATES)));
+        let file = data.keys().find(|key| key.starts_with("history."));
+        return Stored { history, state: file.cloned().map_or(StoredState::Current, StoredState::Unreadable) };
+    };
+    for (working, key) in [(&mut history.working, POD), (&mut history.previous, PREVIOUS)] {
+        *working = working.take().zip(parse::<Pod>(&data, key)).map(|(rest, pod)| Working { pod: pod.into(), ..rest });
+    }
+    let is_retried = |change: Change| if change.has_release() { updates.is_none() } else { !data.contains_key(FAILED) };
+    if !history.entries.iter().any(|entry| entry.is_barred() && is_retried(entry.change)) {
+        return Stored { history, state: StoredState::Current };
+    }
+    history.lift(is_retried, now);
+    Stored { history, state: StoredState::Edited }
+}
+
+/// The failures of 328bdb4 are final, because its records do not tell them from an `undo`.
+fn migrate(last_good: &Data, previous: Option<&Data>, updates: Option<UpdatesFile>) -> History {
+    let mut history = History::default();
+    if let Some(last) = earlier_pod(last_good) {
+        // After an `undo`, both records have the same pod.
+        let previous = previous
+            .and_then(earlier_pod)
+            .filter(|one| (one.revision(), &one.images) != (last.revision(), &last.images));
+        for working in previous.into_iter().chain([last]) {
+            let change = |before: &Working| before.change_to(&working.revision(), &Update::of(&working.pod));
+            let entry = Entry::of(&working.pod, history.working.as_ref().map_or(Change::First, change));
+            let number = history.push(Entry { outcome: Outcome::Proven, ..entry });
+            history.previous = history.working.replace(Working { number, ..working });
+        }
+    }
+
+    let failure = |why: String| Entry { outcome: Outcome::Final, failures: 1, cause: Some(why), ..Entry::default() };
+    let without_template = |image: String| vec![Update { template: String::new(), image }];
+    let UpdatesFile { update, seen, failed } = updates.unwrap_or_default();
+    history.updates = update.map_or_else(|| history.working_updates(), |update| vec![update]);
+    history.waiting = seen.map(|(image, since)| Waiting { updates: without_template(image), since, ready: None });
+    for FailedImage { image, why, .. } in failed.into_iter().filter(|failed| failed.retry_at.is_none()) {
+        let (images, updates) = (vec![image.clone()], without_template(image));
+        history.push(Entry { change: Change::Release, images, updates, ..failure(why) });
+    }
+
+    if let Some((failed, working)) = last_good.get(FAILED).zip(history.working.as_ref()) {
+        let mut parts = failed.split(' ');
+        let [spec_hash, settings_hash, sidecar] = std::array::from_fn(|_| parts.next().unwrap_or_default().to_owned());
+        let revision = Revision { spec_hash, shared: SharedRevision { settings_hash, sidecar } };
+        let change = working.change_to(&revision, &history.updates);
+        let updates = std::mem::replace(&mut history.updates, Update::of(&working.pod));
+        history.push(Entry { revision, change, updates, ..failure(last_good.get(WHY).cloned().unwrap_or_default()) });
+    }
+    history
+}
+
+/// Records of f280815 have neither images nor a proof.
+fn earlier_pod(data: &Data) -> Option<Working> {
+    let proof = serde_json::from_value(json!(data.get(PROOF))).unwrap_or_default();
+    let pod = Arc::new(parse::<Pod>(data, POD)?);
+    let named =
+        program_containers(&pod).filter_map(|container| Some((container.name.clone(), container.image.clone()?)));
+    let mut images: Images = named.filter(|(_, image)| images::digest(image).is_some()).collect();
+    images.extend(parse::<Images>(data, IMAGES).unwrap_or_default());
+    Some(Working { pod, images, proof, ..Working::default() })
+}
+
+/// The `ConfigMap`s in the order of their writes. The copy comes first, or its absence would look like a retry.
+pub(crate) fn config_maps(node: &NodeObject, history: &History) -> Vec<ConfigMap> {
+    let mut data = BTreeMap::from([(HISTORY.to_owned(), json!(history).to_string())]);
+    if let Some(working) = &history.working {
+        data.insert(POD.into(), json!(*working.pod).to_string());
+        data.insert(IMAGES.into(), json!(working.images).to_string());
+        data.insert(PROOF.into(), json!(working.proof).as_str().unwrap_or_default().to_owned());
+    }
+    if let Some(previous) = &history.previous {
+        data.insert(PREVIOUS.into(), json!(*previous.pod).to_string());
+    }
+
+    let mut file = UpdatesFile { update: history.updates.first().cloned(), ..UpdatesFile::default() };
+    for entry in history.entries.iter().filter(|entry| entry.is_barred()) {
+        let why = entry.cause.clone().unwrap_or_default();
+        if entry.change.has_release() {
+            let retry_at = if entry.outcome == Outcome::Final { None } else { entry.time };
+            let image = entry.updates.first().map(|update| update.image.clone()).unwrap_or_default();
+            file.failed.push(FailedImage { image, why, retry_at });
+            if entry.updates == history.updates {
+                file.update = history.working_updates().into_iter().next();
+            }
+        } else {
+            let Revision { spec_hash, shared } = &entry.revision;
+            data.insert(FAILED.into(), format!("{spec_hash} {} {}", shared.settings_hash, shared.sidecar));
+            data.insert(WHY.into(), why);
+        }
+    }
+
+    let mut maps = Vec::new();
+    if node.spec.updates.is_some() || file != UpdatesFile::default() {
+        maps.push(record::config_map(node, Record::Updates, [(UPDATES.into(), format!("{:#}", json!(file)))].into()));
+    }
+    maps.push(record::config_map(node, Record::LastGood, data));
+    maps
+}

@@ -1,0 +1,248 @@
+//! Chooses the revision that should run: the first candidate that no failure bars.
+//!
+//! 1. The spec with the newest release. So an edit and a release that need each other meet.
+//! 2. The spec with the working release, so that a bad release does not block a good edit.
+//! 3. The working pod with the newest release, so that a bad edit or a bad sidecar does not block a good release.
+//! 4. The working pod. With an invalid spec, it is the only candidate.
+
+use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use super::facts::Facts;
+use super::history::{Change, Entry, History, Outcome, Update, Working};
+use crate::model::feed::Followed;
+use crate::model::images::{self, Images};
+use crate::model::labels;
+use crate::model::revision::Revision;
+use crate::resources::pod::{hash, named, program_containers};
+
+pub(super) struct Candidate {
+    pub(super) pod: Pod,
+    /// `None` for the working pod itself.
+    pub(super) change: Option<Change>,
+    /// Whether it has the template of the spec, and the current settings of the Network.
+    pub(super) is_from_spec: bool,
+    /// Number of the open entry that applies to it.
+    pub(super) entry: Option<u32>,
+}
+
+pub(super) struct Target {
+    /// The best one first.
+    pub(super) candidates: Vec<Candidate>,
+    /// Number of candidates before the chosen one.
+    barred: usize,
+}
+
+impl Target {
+    pub(super) fn chosen(&self) -> Option<&Candidate> {
+        self.candidates.get(self.barred)
+    }
+
+    pub(super) fn pod(&self) -> Option<&Pod> {
+        self.chosen().map(|candidate| &candidate.pod)
+    }
+
+    /// The candidates that are better than the chosen one.
+    pub(super) fn barred(&self) -> &[Candidate] {
+        &self.candidates[..self.barred]
+    }
+
+    /// Their failures.
+    pub(super) fn barred_by<'a>(&'a self, history: &'a History) -> impl Iterator<Item = &'a Entry> {
+        self.barred().iter().filter_map(|candidate| history.get(candidate.entry?))
+    }
+
+    /// The pod from which a running one was made. The cache has only a part of the running pod.
+    pub(super) fn source_of(&self, live: &Pod) -> Option<&Pod> {
+        self.candidates.iter().map(|candidate| &candidate.pod).find(|pod| Revision::of(pod) == Revision::of(live))
+    }
+
+    /// How a running pod differs from the working one.
+    pub(super) fn change_of(&self, history: &History, live: &Pod) -> Change {
+        let Some(working) = &history.working else { return Change::First };
+        let revision = Revision::of(live);
+        let same = self.candidates.iter().find(|one| Revision::of(&one.pod).spec_hash == revision.spec_hash);
+        match same.and_then(|candidate| candidate.change) {
+            None | Some(Change::Shared) => working.change_to(&revision, &Update::of(live)),
+            Some(change) => change,
+        }
+    }
+}
+
+/// Returns the target, and the history without the updates and failures that the spec has left behind.
+pub(super) fn choose(facts: &Facts<'_>, stored: &History) -> (History, Target) {
+    let mut history = stored.clone();
+    let mut candidates = Vec::new();
+    if let Some(asked) = facts.asked {
+        history.updates = in_template(facts, asked, [stored.updates.clone(), stored.working_updates()].concat());
+        candidates = changed_pods(facts, asked, &history);
+
+        let running = facts.pod.and_then(|pod| stored.entry_of(pod)).map(|entry| entry.number);
+        for entry in history.entries.iter_mut().filter(|entry| entry.is_open()) {
+            let is_undone_release = entry.outcome == Outcome::Final && entry.change.has_release();
+            let applies = candidates.iter().any(|candidate| applies(entry, candidate, asked, stored));
+            if !applies && !is_undone_release && running != Some(entry.number) {
+                entry.close();
+            }
+        }
+        for candidate in &mut candidates {
+            let own =
+                history.entries.iter().filter(|entry| entry.is_open() && applies(entry, candidate, asked, stored));
+            candidate.entry =
+                own.max_by_key(|entry| (entry.outcome == Outcome::Final, entry.is_barred())).map(|entry| entry.number);
+        }
+    }
+
+    let Some(working) = &history.working else { return (history, Target { candidates, barred: 0 }) };
+    candidates.push(Candidate { pod: pod_again(facts, working), change: None, is_from_spec: false, entry: None });
+    let is_barred = |one: &&Candidate| one.entry.and_then(|number| history.get(number)).is_some_and(Entry::is_barred);
+    let barred = candidates.iter().take_while(is_barred).count();
+    (history, Target { candidates, barred })
+}
+
+/// Whether the outcome of an entry holds for a candidate.
+fn applies(entry: &Entry, candidate: &Candidate, asked: &Pod, history: &History) -> bool {
+    let revision = Revision::of(&candidate.pod);
+    if entry.change == Change::Shared {
+        let is_proven = history.working.as_ref().is_some_and(|working| working.revision().shared == revision.shared);
+        // A node that the user edits gets a shared change at once.
+        return revision.shared == entry.revision.shared
+            && !is_proven
+            && !candidate.change.is_some_and(Change::has_edit);
+    }
+    // No release brings back an edit that a person has taken back.
+    let is_undone_edit = entry.outcome == Outcome::Final
+        && entry.change.has_edit()
+        && candidate.is_from_spec
+        && spec_hash(asked, &entry.updates) == entry.revision.spec_hash;
+    is_undone_edit || revision.spec_hash == entry.revision.spec_hash
+}
+
+/// The first update for each image that the template still has.
+fn in_template(facts: &Facts<'_>, asked: &Pod, mut updates: Vec<Update>) -> Vec<Update> {
+    updates.retain(|update| facts.node.spec.updates.is_some() && users(asked, &update.template).next().is_some());
+    updates.sort_by(|one, other| one.template.cmp(&other.template));
+    updates.dedup_by(|one, other| one.template == other.template);
+    updates
+}
+
+/// The containers and init containers with an image.
+fn users<'a>(pod: &'a Pod, image: &'a str) -> impl Iterator<Item = &'a Container> {
+    program_containers(pod)
+        .filter(move |container| container.image.as_ref().is_some_and(|own| images::is_same(own, image)))
+}
+
+fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candidate> {
+    let pinned = pin_followed(facts, asked, history.working.as_ref());
+    let from_spec = |updates: &[Update], change: Change| {
+        let pod = with_updates(pinned.clone(), asked, updates, spec_hash(asked, updates));
+        Candidate { pod, change: Some(change), is_from_spec: true, entry: None }
+    };
+    let newest = &history.updates;
+    let Some(working) = &history.working else { return vec![from_spec(newest, Change::First)] };
+    let proven = in_template(facts, asked, history.working_updates());
+    let is_edited = spec_hash(asked, &proven) != working.revision().spec_hash;
+    let mut without_release = from_spec(&proven, if is_edited { Change::Edit } else { Change::Shared });
+    if *newest == proven {
+        return vec![without_release];
+    }
+
+    let fits =
+        !is_edited || newest.iter().all(|update| users(asked, &update.template).all(|user| follows(working, user)));
+    let without_edit = fits.then(|| {
+        let hash = spec_hash(if is_edited { &working.pod } else { asked }, newest);
+        let pod = with_updates(pod_again(facts, working), asked, newest, hash);
+        Candidate { pod, change: Some(Change::Release), is_from_spec: false, entry: None }
+    });
+    let ordered = if is_edited && working.is_refused {
+        [Some(from_spec(newest, Change::EditAndRelease)), without_edit, Some(without_release)]
+    } else if is_edited {
+        [Some(from_spec(newest, Change::EditAndRelease)), Some(without_release), without_edit]
+    } else {
+        // This is the rollback, which must not depend on a registry.
+        pin_tags(&mut without_release.pod, &working.images);
+        [Some(from_spec(newest, Change::Release)), without_edit, Some(without_release)]
+    };
+    ordered.into_iter().flatten().collect()
+}
+
+/// Whether the working pod was made from a template in which this container had the same image.
+fn follows(working: &Working, container: &Container) -> bool {
+    let Some(template) = container.image.as_deref() else { return false };
+    let own = program_containers(&working.pod).find(|own| own.name == container.name);
+    let Some(image) = own.and_then(|own| own.image.as_deref()) else { return false };
+    image == template
+        || image.split('@').next() == Some(template)
+        || Update::of(&working.pod).iter().any(|update| images::is_same(&update.template, template))
+}
+
+/// Gives the followed images the digests that have worked. The revision stays, so to turn updates on replaces no pod.
+fn pin_followed(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Pod {
+    let mut pod = asked.clone();
+    let followed = Followed::of(&facts.node.spec).unwrap_or_default();
+    let containers: Vec<&Container> = followed.iter().flat_map(|followed| users(asked, &followed.template)).collect();
+    if let Some(working) = working {
+        let is_unchanged = working.revision().spec_hash == Revision::of(asked).spec_hash;
+        let mut digests = working.images.clone();
+        digests.retain(|name, _| {
+            containers.iter().any(|one| one.name == *name && (is_unchanged || follows(working, one)))
+        });
+        pin_tags(&mut pod, &digests);
+    }
+    // With the default for `latest`, a restart of the container would pull past all guards.
+    let names: Vec<String> = containers.iter().map(|container| container.name.clone()).collect();
+    for container in pod.spec.iter_mut().flat_map(|spec| named(spec, &names)) {
+        container.image_pull_policy.get_or_insert_with(|| "IfNotPresent".into());
+    }
+    pod
+}
+
+/// Adds these digests to the images that have none. The tags stay, and show which image of the template each one stands for.
+fn pin_tags(pod: &mut Pod, running: &Images) {
+    let pinned = program_containers(pod).filter_map(|container| {
+        let (image, digest) = (container.image.as_ref()?, images::digest(running.get(&container.name)?)?);
+        let image = if images::digest(image).is_some() { image.clone() } else { format!("{image}@{digest}") };
+        Some((container.name.clone(), image))
+    });
+    let pinned = pinned.collect();
+    images::pin(pod, &pinned);
+}
+
+fn spec_hash(pod: &Pod, updates: &[Update]) -> String {
+    let own = Revision::of(pod).spec_hash;
+    if updates.is_empty() {
+        return own;
+    }
+    hash([&own].into_iter().chain(updates.iter().map(|update| &update.image)).map(|part| json!(part)).collect())
+}
+
+fn with_updates(mut pod: Pod, asked: &Pod, updates: &[Update], spec_hash: String) -> Pod {
+    let annotation = match updates {
+        [] => return pod,
+        [one] => json!(one),
+        several => json!(several),
+    };
+    pod.annotations_mut().insert(labels::SPEC_HASH.into(), spec_hash);
+    pod.annotations_mut().insert(labels::UPDATE.into(), annotation.to_string());
+    for Update { template, image } in updates {
+        images::pin(&mut pod, &users(asked, template).map(|user| (user.name.clone(), image.clone())).collect());
+    }
+    pod
+}
+
+/// The working pod once more, with its images, and with the labels and the owner that the node has now.
+fn pod_again(facts: &Facts<'_>, working: &Working) -> Pod {
+    let mut pod = Pod::clone(&working.pod);
+    if let Some(asked) = facts.asked {
+        pod.metadata = ObjectMeta { annotations: pod.metadata.annotations, ..asked.metadata.clone() };
+        for name in labels::PATCHED_ANNOTATIONS {
+            pod.annotations_mut().remove(name);
+            pod.annotations_mut().extend(asked.annotations().get(name).map(|value| (name.into(), value.clone())));
+        }
+    }
+    pod.metadata.owner_references = Some(vec![facts.node.owner.clone()]);
+    pin_tags(&mut pod, &working.images);
+    pod
+}

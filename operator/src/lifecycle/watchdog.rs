@@ -1,0 +1,213 @@
+//! Measures the habits of a program, and counts the blocks in which its pod could have worked.
+//!
+//! The count is in the status, so it survives a restart of the operator. It starts again after a hindrance, because a program
+//! that failed to set weights during an outage may try again only in the next epoch.
+
+use std::time::Duration;
+
+use crds::v1alpha1::{Proof, WalletMode, WatchdogStatus};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use serde_json::json;
+use sidecar_util::http::SignerState;
+use sidecar_util::{Metagraph, Neuron};
+
+use super::deadline::{is_own, period};
+use super::facts::Facts;
+use super::history::History;
+use crate::model::conditions::whole_seconds;
+use crate::model::node::Kind;
+use crate::model::revision::Revision;
+use crate::model::{images, labels, pod_health};
+use crate::probes::sidecars::PollResult;
+use crate::resources::pod::hash;
+use crate::resources::wallet;
+
+/// The kubelet has restarted a changed sidecar after this time, even if the pod never looked unready.
+const SIDECAR_RESTART_MAX: Duration = Duration::from_mins(1);
+/// A check that is this late shows an outage of the operator or the API server. A restart of the operator takes less.
+const OUTAGE_AFTER: Duration = Duration::from_mins(1);
+
+/// The next `status.watchdog`, without proof and deadline.
+pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
+    let mut status = facts.node.status.watchdog.clone().unwrap_or_default();
+    let Some(metagraph) = facts.metagraph() else { return status };
+
+    let run = facts.live().map(run);
+    if status.run != run {
+        let has_started = facts.chain.problem.is_none() && facts.live().is_some_and(|pod| has_started(facts, pod));
+        (status.run, status.started_block) = if has_started { (run, Some(metagraph.block)) } else { (None, None) };
+        (status.counting_since_block, status.recounted, status.slowed) = (None, false, false);
+    }
+
+    // No sidecar signs while the API server is down.
+    let missed = status.next_check_time.take_if(|check| facts.now >= check.0);
+    if missed.is_some_and(|check| facts.now > check.0 + OUTAGE_AFTER) {
+        (status.counting_since_block, status.recounted) = (None, true);
+        status.resumed_time = Some(whole_seconds(facts.now));
+    }
+    if !matches!(facts.sidecar, PollResult::NotPolled) {
+        status.hindrance = hindrance(facts, history).map(str::to_owned);
+        count(&mut status, metagraph);
+    }
+
+    if facts.node.key.kind == Kind::Validator {
+        let newest = facts.neuron.and_then(|neuron| newest_weights(metagraph, neuron));
+        // The program does not restart with its sidecar.
+        if facts.live().and_then(sidecar_changed).is_none() {
+            note_warm_up(&mut status, metagraph, newest);
+        }
+        note_weights(&mut status, newest);
+        status.applied_block = applied_weights(facts, &status).or(match &history.working {
+            // The status of an earlier release, and a restored one, lack the block.
+            Some(working) if working.proof == Proof::Weights => status.applied_block.or(newest),
+            Some(_) => status.applied_block,
+            None => None,
+        });
+    }
+    status.slowed |= facts.is_endpoint_slow;
+    if let Some(key) = facts.registry.version_key
+        && status.version_key.replace(key).is_some_and(|before| before < key)
+    {
+        status.version_key_block = Some(metagraph.block);
+    }
+    status
+}
+
+/// Changes whenever other code runs: with the pod, its sidecar, or the image behind a tag.
+fn run(pod: &Pod) -> String {
+    hash(json!([pod.uid(), pod.annotations().get(labels::SIDECAR_CHANGED), images::of(pod)]))
+}
+
+/// Time at which the sidecar got another image.
+pub(super) fn sidecar_changed(pod: &Pod) -> Option<Timestamp> {
+    pod.annotations().get(labels::SIDECAR_CHANGED)?.parse().ok()
+}
+
+/// Until the kubelet has stopped the old sidecar, the pod looks as before.
+fn has_started(facts: &Facts<'_>, pod: &Pod) -> bool {
+    let is_ready = pod_health::is_ready(pod);
+    let has_restarted = |changed: Timestamp| {
+        (is_ready && pod_health::since(pod) > Some(changed)) || facts.now >= changed + SIDECAR_RESTART_MAX
+    };
+    // A validator can set weights although its probe fails.
+    let runs = is_ready || (facts.node.key.kind == Kind::Validator && pod_health::program_runs(pod));
+    runs && sidecar_changed(pod).is_none_or(has_restarted)
+}
+
+/// A busy endpoint can fail for moments in each epoch. So of the short hindrances, only the first one starts the count again.
+fn count(status: &mut WatchdogStatus, metagraph: &Metagraph) {
+    if status.hindrance.is_some() {
+        status.hindered_since_block.get_or_insert(metagraph.block);
+        return;
+    }
+    let lasted = status.hindered_since_block.take().map(|since| metagraph.block.saturating_sub(since));
+    if status.counting_since_block.is_none() {
+        status.counting_since_block = status.run.as_ref().map(|_| metagraph.block);
+    } else if lasted.is_some_and(|blocks| blocks > period(metagraph) / 8 || !status.recounted) {
+        (status.counting_since_block, status.recounted) = (Some(metagraph.block), true);
+    }
+}
+
+fn newest_weights(metagraph: &Metagraph, neuron: &Neuron) -> Option<u64> {
+    metagraph.mechanisms_of(neuron).filter(|values| values.has_set_weights).map(|values| values.last_update).max()
+}
+
+fn note_warm_up(status: &mut WatchdogStatus, metagraph: &Metagraph, newest: Option<u64>) {
+    let are_first = is_own(status, newest) && !is_own(status, status.newest_weights_block);
+    // After a hindrance, the time since the start is too long. It is still better than none.
+    if !are_first || (status.recounted && status.warm_up_blocks.is_some()) {
+        return;
+    }
+    let measured = (newest.unwrap_or(0) - status.started_block.unwrap_or(0)).min(metagraph.limits.activity_cutoff);
+    // One quick start, such as with a warm cache, must not hide the slow ones.
+    status.warm_up_blocks = Some(measured.max(status.warm_up_blocks.unwrap_or(0) / 2));
+}
+
+fn note_weights(status: &mut WatchdogStatus, newest: Option<u64>) {
+    let before = std::mem::replace(&mut status.newest_weights_block, newest);
+    let Some(newest) = newest.filter(|newest| Some(*newest) > before) else { return };
+    status.slowed = false;
+    let was_hindered = std::mem::take(&mut status.recounted) || status.hindrance.is_some();
+    let Some(before) = before.filter(|before| status.started_block.is_some_and(|started| started <= *before)) else {
+        return;
+    };
+    let gap = newest - before;
+    status.interval_blocks = Some(match status.interval_blocks {
+        None => gap,
+        Some(usual) if was_hindered && gap > usual => usual,
+        // One short gap, such as between two mechanisms, must not hide the long ones.
+        Some(usual) => gap.max(usual - usual / 4),
+    });
+}
+
+/// What keeps the node from working, unless its pod is to blame.
+fn hindrance(facts: &Facts<'_>, history: &History) -> Option<&'static str> {
+    if facts.chain.problem.is_some() {
+        return Some("the operator cannot read the chain");
+    }
+    let is_validator = facts.node.key.kind == Kind::Validator;
+    let Some(neuron) = facts.neuron else { return Some("the hotkey is not registered") };
+    if is_validator && !neuron.validator_permit {
+        return Some("the hotkey has no validator permit");
+    }
+
+    let (sidecar, pod) = facts.sidecar.body().zip(facts.pod)?;
+    let signer = sidecar.signer.as_ref().map(|signer| signer.state);
+    let needs_signer = is_validator && sidecar_signs(pod);
+    let submissions = sidecar.submissions.clone().unwrap_or_default();
+    let image = Revision::of(pod).shared.sidecar;
+    let is_new = history.working.as_ref().is_some_and(|working| working.revision().shared.sidecar != image);
+    match signer {
+        Some(SignerState::ForeignSigner) if needs_signer => Some("another process signs with the hotkey"),
+        Some(SignerState::Starting | SignerState::Waiting) if needs_signer => Some("the sidecar waits for its Lease"),
+        _ if needs_signer && submissions.fee_unpaid => Some("the account cannot pay the fee"),
+        // The rest can be faults of a new sidecar.
+        _ if is_new => None,
+        _ if !sidecar.chain.synced => Some("the sidecar cannot read the chain"),
+        _ if !needs_signer => None,
+        _ if submissions.unsupported.is_some() => Some("the sidecar does not support the runtime of the chain"),
+        Some(SignerState::Held) => None,
+        _ => Some("the sidecar cannot sign"),
+    }
+}
+
+fn sidecar_signs(pod: &Pod) -> bool {
+    wallet::mode_of(pod) != Some(WalletMode::Mounted)
+}
+
+/// Block of the newest weights of the running pod that the chain has applied. The metagraph tells them neither from a commit nor from
+/// those of another program, so the sidecar must confirm them, as far as its release can.
+pub(super) fn applied_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> Option<u64> {
+    let (sidecar, pod) = facts.sidecar.body().zip(facts.pod)?;
+    let sent = sidecar.submissions.as_ref().and_then(|submissions| submissions.weights_block);
+    if !is_own(status, status.newest_weights_block) || (sidecar_signs(pod) && sent.is_some() && !is_own(status, sent)) {
+        return None;
+    }
+    if sidecar.mechanisms.is_empty() {
+        return status.newest_weights_block;
+    }
+    sidecar.mechanisms.iter().filter_map(|one| one.applied_block).max().filter(|block| is_own(status, Some(*block)))
+}
+
+/// Why the chain has rejected a commit of the running pod. An earlier outage is no excuse, because it does not change a commit.
+pub(super) fn rejected_commit<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Option<&'a str> {
+    if status.hindrance.is_some() {
+        return None;
+    }
+    let mut lost = facts.sidecar.body()?.mechanisms.iter().filter_map(|one| one.lost_commit.as_ref());
+    lost.find(|commit| commit.rejected && is_own(status, Some(commit.block)))?.problem.as_deref()
+}
+
+/// Whether the subnet has raised its version key since the last weights that it has applied.
+pub(super) fn is_version_key_raised(status: &WatchdogStatus) -> bool {
+    status.version_key_block.is_some() && status.version_key_block >= status.applied_block
+}
+
+/// Whether the chain has refused the version key of the running pod. It drops a commit without naming the cause.
+pub(super) fn is_version_refused(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
+    let refused = facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()?.version_refused_s);
+    let created = facts.pod.and_then(pod_health::created).map(|time| time.as_second().unsigned_abs());
+    refused > created || (is_version_key_raised(status) && rejected_commit(facts, status).is_some())
+}

@@ -1,0 +1,66 @@
+//! What tells one pod of a node from another.
+//!
+//! The hashes cover what users ask for, and not what the operator makes of it. So an upgrade of the operator leaves the running pods as
+//! they are, and only the next pod of a node is made in the new way.
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use serde::{Deserialize, Serialize};
+
+use crate::model::labels;
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Revision {
+    /// Hash of the node's own spec, and of the images of `spec.updates`.
+    pub(crate) spec_hash: String,
+    pub(crate) shared: SharedRevision,
+}
+
+/// What a pod has in common with the pods of other nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub(crate) struct SharedRevision {
+    /// Hash of the settings from the Network and the operator.
+    pub(crate) settings_hash: String,
+    /// Image of the sidecar, which can be changed in a running pod.
+    pub(crate) sidecar: String,
+}
+
+impl Revision {
+    pub(crate) fn of(pod: &Pod) -> Self {
+        let annotation = |name: &str| pod.annotations().get(name).cloned().unwrap_or_default();
+        let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+        let sidecar = containers.find(|container| container.name == labels::SIDECAR);
+        // Pods of an earlier version of the operator lack the annotation.
+        let image = pod.annotations().get(labels::SIDECAR_IMAGE).or_else(|| sidecar?.image.as_ref());
+        let sidecar = image.cloned().unwrap_or_default();
+        Self {
+            spec_hash: annotation(labels::SPEC_HASH),
+            shared: SharedRevision { settings_hash: annotation(labels::SETTINGS_HASH), sidecar },
+        }
+    }
+
+    /// Whether the two differ in more than the sidecar's image.
+    pub(crate) fn needs_new_pod(&self, next: &Self) -> bool {
+        self.spec_hash != next.spec_hash || self.shared.settings_hash != next.shared.settings_hash
+    }
+}
+
+impl SharedRevision {
+    /// The settings and the sidecar's image. Each of them is proven separately.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &str> {
+        [&*self.settings_hash, &*self.sidecar].into_iter().filter(|part| !part.is_empty())
+    }
+
+    /// The parts that an earlier revision lacks.
+    pub(crate) fn changes_since<'a>(&'a self, earlier: Option<&'a Self>) -> impl Iterator<Item = &'a str> {
+        self.parts().filter(move |part| !earlier.into_iter().flat_map(Self::parts).any(|known| known == *part))
+    }
+}
+
+#[cfg(test)]
+impl From<&str> for SharedRevision {
+    fn from(text: &str) -> Self {
+        let (settings_hash, sidecar) = text.split_once(' ').unwrap_or((text, ""));
+        Self { settings_hash: settings_hash.into(), sidecar: sidecar.into() }
+    }
+}

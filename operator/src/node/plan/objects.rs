@@ -1,0 +1,111 @@
+//! Steps for the objects that the pods of a node need. Pure.
+
+use crds::v1alpha1::Network;
+use sidecar_util::{Hotkey, NetUid};
+
+use crate::model::genesis::genesis;
+use crate::model::node::NodeObject;
+use crate::model::replicas::Replica;
+use crate::node::observe::{Observed, Reservation};
+use crate::node::signing_lease::SigningLeases;
+use crate::node::step::Step;
+use crate::resources::ports::SidecarPorts;
+use crate::resources::settings::ObservedSettings;
+use crate::resources::{claim, lease, reservation, role, role_binding, service, service_account, settings, variables};
+
+/// All that a valid spec asks for besides pods.
+pub(super) fn of_spec(
+    node: &NodeObject,
+    observed: &Observed,
+    network: &Network,
+    hotkey: &Hotkey,
+    leases: &SigningLeases<'_>,
+) -> Vec<Step> {
+    let mut steps = vec![Step::ServiceAccount(Box::new(service_account::service_account(node)))];
+    let access = leases.current();
+    steps.extend(access.map(|access| Step::Role(Box::new(role::role(node, access)))));
+    let last_good = observed.history.working.iter().map(|working| &*working.pod);
+    steps.push(Step::RoleBinding(Box::new(role_binding::role_binding(node, observed.pod.iter().chain(last_good)))));
+    if let Some(access) = access.filter(|access| access.may_hold) {
+        steps.push(Step::Lease(Box::new(lease::lease(node, access.name, hotkey))));
+    }
+    // The pod that runs can have other ports than the spec.
+    let ports = observed.pod.as_ref().map_or_else(|| SidecarPorts::of_spec(&node.spec), SidecarPorts::of_pod);
+    steps.extend(service::sidecar_service(node, ports).map(|service| Step::Service(Box::new(service))));
+    match service::axon_service(node, observed.pod.as_ref()) {
+        Some(axon) => steps.push(Step::Service(Box::new(axon))),
+        None if observed.axon_service.is_some() => {
+            steps.push(Step::DeleteService(service::axon_service_name(&node.key)));
+        }
+        None => {}
+    }
+    steps.extend(claims(node, observed, network, hotkey, &observed.placement.active));
+    steps.extend(of_standbys(node, observed, network, hotkey));
+    steps.extend(variables::config_maps(node, network).into_iter().map(|map| Step::Variables(Box::new(map))));
+    let axon = observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied());
+    let settings = settings::config_map(node, ObservedSettings { axon, restart: observed.restart });
+    // Settings that were removed from the spec must not stay in force.
+    let settings = settings.or_else(|| observed.has_settings.then(|| settings::empty(node)));
+    steps.extend(settings.map(|settings| Step::Settings(Box::new(settings))));
+    steps.extend(release(observed));
+    steps
+}
+
+/// What the last working pod needs to return in place of an invalid spec.
+pub(super) fn of_working_pod(
+    node: &NodeObject,
+    observed: &Observed,
+    network: &Network,
+    leases: &SigningLeases<'_>,
+) -> Vec<Step> {
+    let (active, access) = (&observed.placement.active, leases.next());
+    let mut steps = vec![Step::Role(Box::new(role::role(node, access)))];
+    let Some(hotkey) = node.recorded_hotkey() else { return steps };
+    if active.volumes().any(|volume| volume.claim.is_none()) {
+        steps.extend(claims(node, observed, network, &hotkey, active));
+    }
+    if access.may_hold {
+        steps.push(Step::Lease(Box::new(lease::lease(node, access.name, &hotkey))));
+    }
+    steps
+}
+
+/// The claims of the standbys, and the Services of all replicas.
+fn of_standbys(node: &NodeObject, observed: &Observed, network: &Network, hotkey: &Hotkey) -> Vec<Step> {
+    let placement = &observed.placement;
+    let mut steps = Vec::new();
+    for replica in placement.replicas().filter(|_| !placement.standbys.is_empty()) {
+        let pod = replica.standby.as_ref().or(observed.pod.as_ref());
+        let ports = pod.map_or_else(|| SidecarPorts::of_spec(&node.spec), SidecarPorts::of_pod);
+        steps.push(Step::Service(Box::new(service::replica_service(node, replica.number, ports))));
+    }
+    steps.extend(placement.standbys.iter().flat_map(|replica| claims(node, observed, network, hotkey, replica)));
+    steps
+}
+
+/// The claims of a replica. That of a new hotkey waits until the old pod is gone.
+fn claims(node: &NodeObject, observed: &Observed, network: &Network, hotkey: &Hotkey, replica: &Replica) -> Vec<Step> {
+    let name = format!("{}{}", observed.claim_name, replica.sidecar.suffix);
+    let of_sidecar = claim::claim(node, network, replica.sidecar.claim.as_ref(), &name, hotkey);
+    let of_sidecar = observed.old_hotkey.is_none().then_some(of_sidecar);
+    let claims = of_sidecar.into_iter().chain(claim::program_claim(node, replica.program.as_ref()));
+    claims.map(|claim| Step::Claim(Box::new(claim))).collect()
+}
+
+/// Takes the hotkey on the subnet, unless a node has it.
+pub(super) fn reserve(node: &NodeObject, observed: &Observed) -> Vec<Step> {
+    let Some(network) = observed.network.as_deref() else { return Vec::new() };
+    let (Some(genesis), Some(Ok(hotkey))) = (genesis(network), &observed.hotkey) else { return Vec::new() };
+    let netuid = NetUid(network.spec.netuid);
+    let reserve = || Step::Reserve(Box::new(reservation::reservation(node, genesis, netuid, hotkey)));
+    match &observed.reservation {
+        Reservation::Free => vec![reserve()],
+        Reservation::Abandoned { name, uid } => vec![Step::Release { name: name.clone(), uid: uid.clone() }, reserve()],
+        Reservation::Unknown | Reservation::Held | Reservation::Taken(_) => Vec::new(),
+    }
+}
+
+/// Frees the hotkeys that the node had before.
+pub(super) fn release(observed: &Observed) -> impl Iterator<Item = Step> {
+    observed.outdated.iter().map(|held| Step::Release { name: held.name.clone(), uid: held.uid.clone() })
+}

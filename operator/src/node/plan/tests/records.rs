@@ -1,0 +1,95 @@
+//! The stored history, and the records of earlier releases.
+
+use crds::v1alpha1::Proof;
+
+use super::trial::{DIGEST, IDLE, OTHER_DIGEST, Run};
+use super::updates::following;
+use super::*;
+use crate::lifecycle::stored::StoredState;
+
+const RELEASED: &str = include_str!("../../../../../e2e/compatibility/328bdb4/operator.json");
+const HISTORY_V1: &str = include_str!("../../../../../e2e/compatibility/history.v1.json");
+
+/// A node as the operator of 328bdb4 has left it.
+fn upgraded(case: &str) -> Run {
+    let sample = serde_json::from_str::<Value>(RELEASED).unwrap()[case].take();
+    let mut run = Run::new(sample["image"].as_str().unwrap(), Proof::Ready, &json!({}));
+    run.node.spec.updates = serde_json::from_value(sample["updates"].clone()).unwrap();
+    run.node.status.watchdog = serde_json::from_value(sample["watchdog"].clone()).unwrap();
+    run.observed.pod = serde_json::from_value(sample["pod"].clone()).unwrap();
+    let weights = sample["watchdog"]["newestWeightsBlock"].as_u64().unwrap();
+    (run.chain().block, run.chain().neurons[0].last_update) = (weights + 15, weights);
+    run.records = sample["configMaps"].clone();
+    run.load();
+    run.publish("1.5.0", OTHER_DIGEST);
+    run
+}
+
+#[test]
+fn an_upgrade_from_328bdb4_restarts_no_program() {
+    for (case, phase, results) in [
+        ("release on trial", Phase::OnTrial, "Proven Proven Trial"),
+        ("release proven", Phase::Working, "Proven Proven"),
+        ("release rolled back", Phase::Working, "Proven Final"),
+        ("edit on trial", Phase::OnTrial, "Proven Trial"),
+        ("edit rolled back", Phase::Working, "Proven Final"),
+    ] {
+        let mut run = upgraded(case);
+        let settled = run.settle(0);
+        let found: Vec<_> = settled.lifecycle.history.iter().map(|entry| &*entry.result).collect();
+        assert_eq!((settled.lifecycle.phase, &*found.join(" ")), (Some(phase), results), "{case}");
+        assert_eq!(kinds(&settled.steps), LASTING, "{case}");
+        let with_sidecar = kinds(&plan(&run.node, &run.observed, &image("example/sidecar:2"), now()).steps);
+        assert!(matches!(with_sidecar[LASTING.len()..], [] | ["restart sidecar"]), "{case}: {with_sidecar:?}");
+    }
+}
+
+#[test]
+fn trials_of_328bdb4_continue_and_its_failures_are_final() {
+    assert_eq!(upgraded("release on trial").weights_at(140), "Weights");
+    assert_eq!(upgraded("edit on trial").at(9000), IDLE);
+
+    let mut proven = upgraded("release proven");
+    proven.request(labels::UNDO);
+    for mut run in std::iter::once(proven)
+        .chain(["release undone, pod still runs", "release rolled back"].into_iter().map(upgraded))
+    {
+        run.expect(0, "UpdateFailed", "undo");
+        run.prove_next_pod(300);
+        assert_eq!([run.weights_at(9000), run.at(90_000)], ["", ""]);
+        assert!(run.next_image().unwrap().ends_with(DIGEST));
+    }
+    assert_eq!(upgraded("edit rolled back").weights_at(9000), "");
+}
+
+#[test]
+fn the_commands_of_328bdb4_still_retry() {
+    let mut edit = Run::changed();
+    edit.crash_next_pod(100);
+    edit.prove_next_pod(140);
+    edit.records["last-good"].as_object_mut().unwrap().remove("failed").unwrap();
+
+    let mut release = following(json!({}), "1.5.0");
+    release.expect(0, "Updating", "");
+    release.crash_next_pod(101);
+    release.prove_next_pod(140);
+    release.records["updates"].take();
+
+    for run in [&mut edit, &mut release] {
+        assert_eq!(run.at(141), "");
+        run.load();
+        assert_eq!(run.at(142), "Edit");
+        assert_eq!(run.observed.history_state, StoredState::Current);
+    }
+}
+
+#[test]
+fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
+    let sample: Value = serde_json::from_str(HISTORY_V1).unwrap();
+    assert_eq!(json!(serde_json::from_str::<History>(HISTORY_V1).unwrap()), sample);
+
+    let mut run = upgraded("edit on trial");
+    run.records["last-good"]["history.v2.json"] = json!("{}");
+    run.load();
+    assert_eq!(kinds(&steps(&run.node, &run.observed)), LASTING);
+}

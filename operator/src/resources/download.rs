@@ -1,0 +1,78 @@
+//! The pod that pulls a node's next images to its machine. Its containers end at once, and have no volume and no token.
+//!
+//! Ephemeral containers, which standbys use, do not fit a running program. The kubelet restarts no container of a pod while it pulls an
+//! image for that pod. They also cannot be removed, and cannot use the pull secrets of the next pod.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use super::owned_meta;
+use super::pod::hash;
+use crate::model::labels;
+use crate::model::node::{NodeKey, NodeObject};
+
+/// Images with their pull policies.
+pub(crate) type Pulls = BTreeMap<String, String>;
+
+pub(crate) fn name(key: &NodeKey) -> String {
+    format!("download-{}", key.object_name())
+}
+
+/// `next` is the pod that needs the images.
+pub(crate) fn pod(node: &NodeObject, next: &Pod, machine: &str, images: &Pulls) -> Pod {
+    let next = next.spec.clone().unwrap_or_default();
+    let sidecar = next.init_containers.iter().flatten().find(|container| container.name == labels::SIDECAR);
+    // A quota refuses containers without requests and limits.
+    let amounts = |cpu: &str, memory: &str| {
+        Some([("cpu".into(), Quantity(cpu.into())), ("memory".into(), Quantity(memory.into()))].into())
+    };
+    let container = |(index, (image, policy)): (usize, (&String, &String))| Container {
+        name: container_name(index),
+        image: Some(image.clone()),
+        image_pull_policy: Some(policy.clone()),
+        // An image without this command is pulled all the same.
+        command: Some(vec!["true".into()]),
+        resources: Some(ResourceRequirements {
+            requests: amounts("0", "0"),
+            limits: amounts("100m", "64Mi"),
+            claims: None,
+        }),
+        security_context: sidecar.and_then(|sidecar| sidecar.security_context.clone()),
+        ..Container::default()
+    };
+
+    let mut metadata = owned_meta(node, name(&node.key));
+    // Services, disruption budgets and affinities select the pods of a node by these labels.
+    let own = metadata.labels.get_or_insert_default();
+    own.retain(|label, _| ![labels::KIND, labels::NODE, labels::NETWORK, labels::INSTANCE].contains(&label.as_str()));
+    own.insert(labels::COMPONENT.into(), "download".into());
+    let access = hash(json!([machine, next.image_pull_secrets, next.service_account_name]));
+    let listed = json!(images.keys().collect::<Vec<_>>()).to_string();
+    metadata.annotations = Some([(labels::SPEC_HASH.into(), access), (labels::DOWNLOAD.into(), listed)].into());
+    let spec = PodSpec {
+        containers: images.iter().enumerate().map(container).collect(),
+        node_name: Some(machine.into()),
+        restart_policy: Some("Never".into()),
+        termination_grace_period_seconds: Some(1),
+        automount_service_account_token: Some(false),
+        enable_service_links: Some(false),
+        image_pull_secrets: next.image_pull_secrets,
+        service_account_name: next.service_account_name,
+        tolerations: next.tolerations,
+        ..PodSpec::default()
+    };
+    Pod { metadata, spec: Some(spec), status: None }
+}
+
+pub(crate) fn container_name(index: usize) -> String {
+    format!("image-{index}")
+}
+
+/// The images in an annotation. An admission webhook may have changed those of the containers.
+pub(crate) fn listed(pod: &Pod, annotation: &str) -> Vec<String> {
+    pod.annotations().get(annotation).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}

@@ -1,0 +1,37 @@
+//! The `ConfigMap`s with the history of a node. They need not be Secrets: everybody who can read a node can read its template.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::ConfigMap;
+
+use super::owned_meta;
+use crate::model::node::{NodeKey, NodeObject};
+
+pub(crate) type Data = BTreeMap<String, String>;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Record {
+    LastGood,
+    Previous,
+    Updates,
+}
+
+impl Record {
+    pub(crate) const ALL: [Self; 3] = [Self::LastGood, Self::Previous, Self::Updates];
+
+    pub(crate) fn suffix(self) -> &'static str {
+        match self {
+            Self::LastGood => "last-good",
+            Self::Previous => "previous",
+            Self::Updates => "updates",
+        }
+    }
+
+    pub(crate) fn name(self, key: &NodeKey) -> String {
+        format!("{}-{}", key.object_name(), self.suffix())
+    }
+}
+
+pub(crate) fn config_map(node: &NodeObject, record: Record, data: Data) -> ConfigMap {
+    ConfigMap { metadata: owned_meta(node, record.name(&node.key)), data: Some(data), ..ConfigMap::default() }
+}

@@ -1,0 +1,232 @@
+//! The lifecycle of one validator, with the kubelet, the sidecar and the triggers that it has in a cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::{Value, json};
+use sidecar_util::http::{
+    CommitStatus, MechanismStatus, RevealState, SignerState, SignerStatus, StatusBody, SubmissionsStatus,
+};
+
+use super::subnet::{Program, Subnet, TEMPO};
+use super::{POLL, Policy};
+use crate::fixtures::{metagraph, status_body, validator};
+use crate::lifecycle::history::History;
+use crate::lifecycle::{Action, Decision, DownloadStep, Facts, decide};
+use crate::model::feed::Release;
+use crate::model::node::NodeObject;
+use crate::model::{images, labels};
+use crate::probes::chains::ChainState;
+use crate::probes::registries::Checks;
+use crate::probes::sidecars::PollResult;
+
+/// Blocks between two reconciles without a trigger.
+const RESYNC: u64 = 50;
+/// Blocks from the deletion of a pod to the start of the next program.
+const POD_START: u64 = 3;
+
+pub(super) struct Kubernetes {
+    node: NodeObject,
+    asked: Pod,
+    history: History,
+    program: Program,
+    /// With the block of its creation.
+    pod: Option<(Pod, u64)>,
+    download: Option<Pod>,
+    /// By release: the end of its download.
+    pulled: BTreeMap<usize, u64>,
+    /// The last answer of the registry.
+    newest: usize,
+    next_reconcile: u64,
+    pub(super) trace: Vec<(u64, String)>,
+}
+
+fn time(block: u64) -> Timestamp {
+    Timestamp::from_second(i64::try_from(block * 12).unwrap()).unwrap()
+}
+
+fn digest(release: usize) -> String {
+    format!("sha256:{release:064}")
+}
+
+/// The release of each container. The tag stands for the first one.
+fn releases(pod: &Pod) -> impl Iterator<Item = usize> {
+    let images = pod.spec.iter().flat_map(|spec| &spec.containers).filter_map(|container| container.image.as_deref());
+    images.map(|image| images::digest(image).map_or(0, |digest| digest["sha256:".len()..].parse().unwrap()))
+}
+
+impl Kubernetes {
+    pub(super) fn new(subnet: &Subnet) -> Self {
+        let node = validator(|value| value["spec"]["updates"] = json!({}));
+        let asked =
+            json!({ "metadata": { "annotations": { labels::SPEC_HASH: "spec" } }, "spec": node.spec.template.spec });
+        Self {
+            node,
+            asked: serde_json::from_value(asked).unwrap(),
+            history: History::default(),
+            // The kubelet waits five minutes at most before a restart.
+            program: Program::new(25),
+            pod: None,
+            download: None,
+            pulled: BTreeMap::new(),
+            newest: subnet.newest(0),
+            next_reconcile: 0,
+            trace: Vec::new(),
+        }
+    }
+
+    fn pull(&mut self, subnet: &Subnet, release: usize, block: u64) -> u64 {
+        *self.pulled.entry(release).or_insert(block + subnet.releases[release].download)
+    }
+
+    fn pod(&self, block: u64) -> Option<Pod> {
+        let ((mut pod, created), program) = (self.pod.clone()?, &self.program);
+        let runs = block >= program.started;
+        let (state, since) = match program.crash {
+            _ if runs => (json!({ "running": { "startedAt": time(program.started) } }), program.started),
+            Some((_, end)) => (json!({ "waiting": { "reason": "CrashLoopBackOff" } }), end),
+            None => (json!({ "waiting": { "reason": "PodInitializing" } }), created),
+        };
+        let last = program
+            .crash
+            .map(|(start, end)| json!({ "exitCode": 1, "startedAt": time(start), "finishedAt": time(end) }));
+        let image = format!("docker.io/example/validator@{}", digest(program.release?));
+        let status = json!({
+            "podIP": "10.0.0.1",
+            "conditions": [{ "type": "Ready", "status": if runs { "True" } else { "False" }, "lastTransitionTime": time(since) }],
+            "containerStatuses": [{ "name": "main", "imageID": image, "ready": runs, "state": state, "lastState": { "terminated": last } }],
+        });
+        pod.status = serde_json::from_value(status).unwrap();
+        pod.metadata.uid = Some(created.to_string());
+        pod.metadata.creation_timestamp = serde_json::from_value(json!(time(created))).unwrap();
+        pod.spec.as_mut()?.node_name = Some("a".into());
+        Some(pod)
+    }
+
+    fn download(&self, block: u64) -> Option<Pod> {
+        let mut pod = self.download.clone()?;
+        let statuses = releases(&pod).enumerate().map(|(index, release)| {
+            let state = if block >= self.pulled[&release] { "terminated" } else { "waiting" };
+            json!({ "name": format!("image-{index}"), "state": { state: {} } })
+        });
+        pod.status = serde_json::from_value(json!({ "containerStatuses": statuses.collect::<Value>() })).unwrap();
+        Some(pod)
+    }
+
+    /// The block of the last weights or commit, and what the sidecar says. The chain checks the version key of a commit at its reveal.
+    fn sidecar(&self, subnet: &Subnet, block: u64) -> (u64, StatusBody) {
+        let (Program { accepted, refused, .. }, reveal) = (&self.program, subnet.habits.reveal);
+        let revealed = if reveal == 0 { block + 1 } else { (block / TEMPO + 1).saturating_sub(reveal) * TEMPO };
+        let applied_block = accepted.range(..revealed).next_back().copied();
+        let dropped = refused.range(applied_block.unwrap_or(0)..revealed).next_back().copied();
+        let (last, lost_commit, version_refused_s) = if reveal == 0 {
+            (accepted.last(), None, dropped.map(|block| block * 12))
+        } else {
+            let (state, problem) = (RevealState::Lost, Some("the chain dropped the commit".to_owned()));
+            let commit =
+                |block| CommitStatus { block, reveal_block: 0, reveal_round: 0, state, problem, rejected: true };
+            (accepted.last().max(refused.last()), dropped.map(commit), None)
+        };
+        let last = last.copied().unwrap_or(0);
+        let body = StatusBody {
+            signer: Some(SignerStatus {
+                state: SignerState::Held,
+                held_since: None,
+                epoch: None,
+                reason: String::new(),
+                detail: None,
+            }),
+            mechanisms: vec![MechanismStatus { applied_block, lost_commit, ..MechanismStatus::default() }],
+            submissions: Some(SubmissionsStatus { weights_block: Some(last), version_refused_s, ..<_>::default() }),
+            ..status_body()
+        };
+        (last, body)
+    }
+
+    fn decide(&self, subnet: &Subnet, block: u64) -> Decision {
+        let (last_update, sidecar) = self.sidecar(subnet, block);
+        let mut metagraph = metagraph(&[(1, 1000)]);
+        (metagraph.block, metagraph.tempo, metagraph.limits.activity_cutoff) = (block, TEMPO.try_into().unwrap(), 5000);
+        metagraph.neurons[0].last_update = last_update;
+        let metagraph = Arc::new(metagraph);
+        let answers = [("main".into(), Ok(Release { tag: "1".into(), digest: digest(self.newest) }))].into();
+        let (pod, download) = (self.pod(block), self.download(block));
+        let facts = Facts {
+            node: &self.node,
+            now: time(block),
+            asked: Some(&self.asked),
+            pod: pod.as_ref(),
+            may_replace: true,
+            repair: None,
+            is_lost: false,
+            needs_settings: false,
+            download: download.as_ref(),
+            chain: &ChainState { metagraph: Some(Arc::clone(&metagraph)), attempted: true, ..ChainState::default() },
+            neuron: metagraph.neurons.first(),
+            is_endpoint_slow: subnet.habits.has_slow_endpoint,
+            sidecar: &PollResult::Status(Arc::new(sidecar)),
+            axon_answers: false,
+            registry: &Checks { answers, next_in: None, version_key: Some(subnet.version_key(block)) },
+            cleared_changes: None,
+        };
+        decide(&facts, &self.history)
+    }
+
+    /// Returns whether another reconcile follows at once.
+    fn reconcile(&mut self, subnet: &Subnet, block: u64) -> bool {
+        let Decision { transition, action, download, report, recheck, .. } = self.decide(subnet, block);
+        if let Some(transition) = transition {
+            self.history = transition.history;
+            self.trace.extend(transition.event.map(|event| (block, format!("{event:?}"))));
+            return true;
+        }
+        let deadline = report.watchdog.as_ref().and_then(|watchdog| watchdog.deadline_block);
+        let delay = recheck.map_or(RESYNC, |delay| delay.as_secs().div_ceil(12).min(RESYNC));
+        self.next_reconcile = (block + delay).min(deadline.unwrap_or(u64::MAX));
+        self.node.status.watchdog = report.watchdog;
+        match (download, action) {
+            (Some(DownloadStep::Remove), _) => self.download = None,
+            (Some(DownloadStep::Start(pod)), _) => {
+                for release in releases(&pod) {
+                    self.pull(subnet, release, block);
+                }
+                self.download = Some(*pod);
+            }
+            (_, Action::Replace { .. } | Action::Stop(_)) => (self.pod, self.program.release) = (None, None),
+            (_, Action::Create { pod, .. }) => {
+                let release = releases(&pod).next().unwrap();
+                let pulled = self.pull(subnet, release, block);
+                assert!(pulled <= block || release == 0, "the program has stopped before its next image was there");
+                self.program.start(release, pulled.max(block) + POD_START);
+                self.pod = Some((*pod, block));
+                self.trace.push((block, format!("pod with release {release}")));
+            }
+            _ => return false,
+        }
+        true
+    }
+}
+
+impl Policy for Kubernetes {
+    fn step(&mut self, subnet: &Subnet, block: u64) {
+        self.program.step(subnet, block);
+        // The operator reads the version key once a minute.
+        let is_raised = subnet.version_key(block.saturating_sub(5)) > subnet.releases[self.newest].version_key;
+        let has_release = (block.is_multiple_of(POLL) || is_raised) && self.newest != subnet.newest(block);
+        if has_release {
+            self.newest = subnet.newest(block);
+        }
+        let Program { started, crash, accepted, refused, .. } = &self.program;
+        let events = [Some(started), crash.as_ref().map(|(_, end)| end), accepted.last(), refused.last()];
+        let has_event = events.contains(&Some(&block)) || self.pulled.values().any(|end| *end == block);
+        if has_release || has_event || block.is_multiple_of(TEMPO) || block >= self.next_reconcile {
+            assert!((0..12).any(|_| !self.reconcile(subnet, block)), "the reconciles do not end: {:#?}", self.history);
+        }
+    }
+
+    fn program(&self) -> &Program {
+        &self.program
+    }
+}

@@ -1,0 +1,179 @@
+//! A month of a subnet: its releases, the outages of its owner's API, and what its program does. Times are blocks of 12 seconds.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use rand::seq::SliceRandom as _;
+
+use crate::simulation::Dice;
+
+pub(super) const TEMPO: u64 = 360;
+const HOUR: u64 = 300;
+/// Each of the ten kinds gets three days.
+pub(super) const EPISODE: u64 = 72 * HOUR;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Good,
+    /// Needs three epochs more for its first weights.
+    Slow,
+    /// Needs 16 minutes for its download.
+    Large,
+    /// Older code crashes on its data, and the API is down for up to two hours of its deployment.
+    Migrating,
+    /// Comes with a raised version key.
+    Mandatory,
+    MandatoryAndSlow,
+    /// These two are fixed after a day.
+    Crashing,
+    Silent,
+    /// Crashes or is silent, and is fixed within the hour.
+    Hotfix,
+    /// A good release while the API is down for one to five epochs.
+    Outage,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Release {
+    published: u64,
+    pub(super) download: u64,
+    warm_up: u64,
+    schema: u32,
+    pub(super) version_key: u64,
+    crashes: bool,
+    is_silent: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Habits {
+    warm_up: u64,
+    /// Blocks between two weights. With `TEMPO`, the program sets them at `point` of each epoch.
+    interval: u64,
+    point: u64,
+    /// Epochs from a commit to its reveal. 0 without commit-reveal.
+    pub(super) reveal: u64,
+    /// Otherwise it runs on, and sets no weights.
+    crashes_without_api: bool,
+    pub(super) has_slow_endpoint: bool,
+}
+
+pub(super) struct Subnet {
+    pub(super) habits: Habits,
+    pub(super) episodes: Vec<Kind>,
+    pub(super) releases: Vec<Release>,
+    outages: Vec<Range<u64>>,
+}
+
+impl Subnet {
+    pub(super) fn draw(seed: u64) -> Self {
+        use Kind::*;
+
+        let dice = Dice::new(seed);
+        let habits = Habits {
+            warm_up: dice.pick(&[10, 10, 50, 100, 3 * TEMPO]),
+            interval: dice.pick(&[100, 300, TEMPO]),
+            point: dice.draw(0..TEMPO),
+            reveal: dice.pick(&[0, 1, 1, 5]),
+            crashes_without_api: dice.happens(0.5),
+            has_slow_endpoint: dice.happens(0.25),
+        };
+        let mut episodes =
+            vec![Good, Slow, Large, Migrating, Mandatory, MandatoryAndSlow, Crashing, Silent, Hotfix, Outage];
+        episodes.shuffle(&mut dice.0.lock());
+        let mut good = Release { download: 3, warm_up: habits.warm_up, ..Release::default() };
+        let (mut releases, mut outages) = (vec![good.clone()], Vec::new());
+        for (kind, episode) in episodes.iter().zip(1..) {
+            let at = episode * EPISODE + dice.draw(0..TEMPO);
+            good.published = at;
+            good.schema += u32::from(*kind == Migrating);
+            good.version_key += u64::from(matches!(kind, Mandatory | MandatoryAndSlow));
+            let mut release = good.clone();
+            match kind {
+                Good | Mandatory => {}
+                Slow | MandatoryAndSlow => release.warm_up += 3 * TEMPO,
+                Large => release.download = 80,
+                Migrating => outages.push(at..at + dice.draw(20..2 * HOUR)),
+                Outage => outages.push(at..at + dice.draw(TEMPO..5 * TEMPO)),
+                Crashing | Silent | Hotfix => {
+                    let crashes = *kind == Crashing || (*kind == Hotfix && dice.happens(0.5));
+                    releases.push(Release { crashes, is_silent: !crashes, ..good.clone() });
+                    release.published += if *kind == Hotfix { dice.draw(50..HOUR) } else { 24 * HOUR };
+                }
+            }
+            releases.push(release);
+        }
+        Self { habits, episodes, releases, outages }
+    }
+
+    pub(super) fn newest(&self, block: u64) -> usize {
+        self.releases.iter().rposition(|release| release.published <= block).unwrap()
+    }
+
+    pub(super) fn version_key(&self, block: u64) -> u64 {
+        self.releases[self.newest(block)].version_key
+    }
+
+    /// The row of the report for an episode.
+    pub(super) fn row(&self, index: usize) -> &'static str {
+        let old = &self.releases[self.newest((index as u64 + 1) * EPISODE - 1)];
+        match self.episodes[index] {
+            Kind::Good => "good",
+            Kind::Slow => "slow",
+            Kind::Large => "large",
+            Kind::Migrating => "migrating",
+            Kind::Mandatory => "mandatory",
+            Kind::MandatoryAndSlow => "mandatory_slow",
+            Kind::Crashing | Kind::Silent if old.warm_up > TEMPO => "bad_long_warm_up",
+            Kind::Crashing => "crashing",
+            Kind::Silent => "silent",
+            Kind::Hotfix => "hotfix",
+            Kind::Outage => "outage",
+        }
+    }
+}
+
+/// A container with its volume, and its weights on the chain.
+#[derive(Default)]
+pub(super) struct Program {
+    pub(super) release: Option<usize>,
+    /// Block of its last start, or of its next one.
+    pub(super) started: u64,
+    /// Start and end of the last run that has crashed.
+    pub(super) crash: Option<(u64, u64)>,
+    backoff: u64,
+    backoff_max: u64,
+    schema: u32,
+    /// Blocks of its weights.
+    pub(super) accepted: BTreeSet<u64>,
+    pub(super) refused: BTreeSet<u64>,
+}
+
+impl Program {
+    pub(super) fn new(backoff_max: u64) -> Self {
+        Self { backoff_max, ..Self::default() }
+    }
+
+    pub(super) fn start(&mut self, release: usize, block: u64) {
+        (self.release, self.started, self.crash, self.backoff) = (Some(release), block, None, 0);
+    }
+
+    pub(super) fn step(&mut self, subnet: &Subnet, block: u64) {
+        let Some(release) = self.release.map(|release| &subnet.releases[release]) else { return };
+        if block <= self.started {
+            return;
+        }
+        let (habits, has_api) = (&subnet.habits, !subnet.outages.iter().any(|outage| outage.contains(&block)));
+        self.schema = self.schema.max(release.schema);
+        if release.crashes || release.schema < self.schema || (habits.crashes_without_api && !has_api) {
+            self.backoff = (self.backoff * 2).clamp(1, self.backoff_max);
+            (self.crash, self.started) = (Some((self.started, block)), block + self.backoff);
+            return;
+        }
+        let Some(warm) = block.checked_sub(self.started + release.warm_up) else { return };
+        let is_due = if habits.interval == TEMPO { block % TEMPO == habits.point } else { warm % habits.interval == 0 };
+        if is_due && has_api && !release.is_silent {
+            let is_accepted = release.version_key >= subnet.version_key(block);
+            if is_accepted { &mut self.accepted } else { &mut self.refused }.insert(block);
+        }
+    }
+}
