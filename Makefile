@@ -190,6 +190,7 @@ simulate: ## Simulate one hotkey on several subnets, the whole operator, and gro
 	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) signer::simulation::schedules_of_submissions_include_each_request_once_or_report_that_it_failed
 	@SEEDS=$(or $(SEEDS),1000) $(SIMULATE) simulation::fleets_converge_to_the_same_state_whatever_happens
 	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::failover::every_subnet_continues_when_machines_fail
+	@SEEDS=$(or $(SEEDS),300) $(SIMULATE) simulation::watchtower::the_newest_release_runs_in_the_end_if_it_works_under_watchtower
 	@SEEDS=$(or $(SEEDS),100) cargo test --quiet --profile $(PROFILE) --workspace --test cluster -- --nocapture schedules::
 
 .PHONY: seeds
@@ -239,7 +240,7 @@ measure: build package $(GO) $(VENV)/.test
 	@# The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
 	@# The failover is measured on the cluster of the tests, next to that of `make up`.
 	@MYCELIUM_CLUSTER_NAME=mycelium-test MYCELIUM_NETWORK=$(or $(TEST_NETWORK),10.46.0.0/15) \
-		cargo bench --quiet --profile $(PROFILE) --workspace --bench build --bench devchain --bench failover --bench operator --bench sidecar --bench store --no-fail-fast -- --only '$(ONLY)' \
+		cargo bench --quiet --profile $(PROFILE) --workspace --bench build --bench devchain --bench failover --bench operator --bench sidecar --bench store --bench updates --no-fail-fast -- --only '$(ONLY)' \
 		--report $(CURDIR)/target/bench/report.json
 
 # ---- checks ------------------------------------------------------------------------------------------
