@@ -27,7 +27,9 @@ export function nodeView({ fleet, now }, path, node, width) {
   const { Subnet, Active, ...ofValidator } = figures(row);
   const ofKind = row.kind === "Validator" ? ofValidator : { Incentive: neuron?.incentive };
   const stake = neuron && `${Number(neuron.stake).toLocaleString("en", { maximumFractionDigits: 0 })} α`;
-  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: stake, Active, Phase: row.phase };
+  // With spaces, a long name wraps between its words.
+  const Phase = row.phase?.replace(/\B[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
+  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: stake, Active, Phase };
   return h(
     "div.node",
     { "data-key": path },
