@@ -194,7 +194,12 @@ mod tests {
             submission(SubmissionState::Sent, 5),
             submission(SubmissionState::Queued, 9),
         ];
-        let expected = SubmissionsStatus { open: 2, open_since_s: Some(5), ..SubmissionsStatus::default() };
+        let expected = SubmissionsStatus {
+            open: 2,
+            open_since_s: Some(5),
+            weights_block: Some(0),
+            ..SubmissionsStatus::default()
+        };
         assert_eq!(summary(&all), expected);
     }
 
