@@ -81,8 +81,11 @@ fn stake_below_the_minimum_ends_verification_by_peers_at_once() {
         // A new block takes effect at once, although the metagraph may be used for a minute.
         let body = until("rejected", || pod.read::<VerifyBody>(&verify).filter(|body| !body.verified));
         assert_eq!(body.reason, EntryReason::BelowMinimumStake);
-        let validators: ValidatorsBody = pod.read("/v1/validators").unwrap();
-        let entry = validators.validators.iter().find(|entry| entry.hotkey == poor.hotkey).unwrap();
+        // The list follows the same block in its own task.
+        let entry = until("listed as inactive", || {
+            let validators = pod.read::<ValidatorsBody>("/v1/validators")?.validators;
+            validators.into_iter().find(|entry| entry.hotkey == poor.hotkey && entry.state != EntryState::Active)
+        });
         assert_eq!((entry.state, entry.reason), (EntryState::BelowStake, EntryReason::BelowMinimumStake));
     }
     chain.transact(&["add-stake", "--from", "//Ferdie", "--hotkey", &hotkey, "--netuid", "1", "--amount", "1500"]);
