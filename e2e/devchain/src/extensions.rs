@@ -18,7 +18,7 @@ use sp_runtime::transaction_validity::{
 
 /// Checks and increments the nonce of the signer.
 ///
-/// Unlike FRAME's extension, it accepts accounts without a balance: hotkeys hold no TAO, and their coldkeys pay for their calls.
+/// Unlike FRAME's extension, it accepts accounts without a balance: hotkeys need no TAO for their calls.
 #[derive(Clone, PartialEq, Eq, Encode, Decode, DecodeWithMemTracking, TypeInfo)]
 #[scale_info(skip_type_params(T))]
 pub struct CheckNonce<T: Config>(#[codec(compact)] pub T::Nonce);

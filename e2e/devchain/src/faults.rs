@@ -20,12 +20,13 @@ use serde::Serialize;
 pub(crate) use limit::{Refusal, Work};
 pub(crate) use socket::{FaultyStream, SocketState};
 pub use spec::{
-    AtBlock, Fault, FaultError, FaultKind, FinalityStall, LateBeacon, PoolFault, Prune, RateLimit, Reorg, ReplyFault,
-    Slow, SocketFault,
+    AtBlock, Fault, FaultError, FaultKind, FinalityStall, LargeHeader, LateBeacon, PoolFault, Prune, RateLimit, Reorg,
+    ReplyFault, Slow, SocketFault,
 };
 
 use crate::node::PoolError;
 use limit::{Budget, TOO_MANY_REQUESTS, TOO_MUCH_STORAGE_WORK};
+use spec::concerns;
 
 /// Maximum number of clients with a request count. Beyond it, the counts of idle clients are removed.
 const MAX_CLIENTS: usize = 4096;
@@ -87,7 +88,7 @@ impl Faults {
         if matches!(kind, FaultKind::Drop | FaultKind::HalfOpen) {
             sockets = inner.sockets.values().filter_map(Weak::upgrade).collect();
             for socket in &sockets {
-                self.apply_to_socket(&mut inner, socket);
+                self.apply_to_socket(&mut inner, socket, &[]);
             }
         }
         Ok(())
@@ -124,7 +125,7 @@ impl Faults {
         let socket = Arc::new(SocketState::new(id, peer, Arc::downgrade(self)));
         let mut inner = self.inner.lock();
         inner.sockets.insert(id, Arc::downgrade(&socket));
-        self.apply_to_socket(&mut inner, &socket);
+        self.apply_to_socket(&mut inner, &socket, &[]);
         socket
     }
 
@@ -143,12 +144,14 @@ impl Faults {
     }
 
     /// Drops or freezes a socket that has had its number of replies. Returns whether the socket is dead.
-    fn apply_to_socket(&self, inner: &mut Inner, socket: &SocketState) -> bool {
+    fn apply_to_socket(&self, inner: &mut Inner, socket: &SocketState, methods: &[&str]) -> bool {
         if socket.is_dead() {
             return true;
         }
         let due = |inner: &Inner, kind| match inner.active.get(&kind).map(|active| &active.fault) {
-            Some(Fault::Drop(fault) | Fault::HalfOpen(fault)) => socket.replies() >= fault.after_replies,
+            Some(Fault::Drop(fault) | Fault::HalfOpen(fault)) => {
+                socket.replies() >= fault.after_replies && concerns(&fault.methods, methods)
+            }
             _ => false,
         };
         if due(inner, FaultKind::Drop) {
@@ -165,14 +168,14 @@ impl Faults {
     }
 
     /// Counts the work of a client. Returns the refusal if the work exceeds a limit.
-    pub(crate) fn rate_limited(&self, peer: IpAddr, work: Work) -> Option<Refusal> {
+    pub(crate) fn rate_limited(&self, peer: IpAddr, work: Work, methods: &[&str]) -> Option<Refusal> {
         let (kind, usual_code) = match work {
             Work::Keys(_) => (FaultKind::StorageLimit, TOO_MUCH_STORAGE_WORK),
             Work::Http | Work::Message { .. } => (FaultKind::RateLimit, TOO_MANY_REQUESTS),
         };
         let mut inner = self.inner.lock();
         let limit = match &inner.active.get(&kind)?.fault {
-            Fault::RateLimit(limit) | Fault::StorageLimit(limit) => limit.clone(),
+            Fault::RateLimit(limit) | Fault::StorageLimit(limit) if concerns(&limit.methods, methods) => limit.clone(),
             _ => return None,
         };
         let code = limit.code.unwrap_or(usual_code);
@@ -199,18 +202,18 @@ impl Faults {
         if inner.active.is_empty() && !socket.is_dead() {
             return FaultAction::Reply { delay: None, truncate: false };
         }
-        if self.apply_to_socket(&mut inner, socket) {
+        if self.apply_to_socket(&mut inner, socket, methods) {
             return FaultAction::NoReply;
         }
         let delay = match inner.active.get(&FaultKind::Slow).map(|active| &active.fault) {
-            Some(Fault::Slow(slow)) if slow.concerns(methods) => Some(Duration::from_millis(slow.delay_ms)),
+            Some(Fault::Slow(slow)) if concerns(&slow.methods, methods) => Some(Duration::from_millis(slow.delay_ms)),
             _ => None,
         };
         if delay.is_some() {
             self.count(&mut inner, FaultKind::Slow);
         }
         let truncate = match inner.active.get(&FaultKind::Truncate).map(|active| &active.fault) {
-            Some(Fault::Truncate(fault)) => fault.concerns(methods),
+            Some(Fault::Truncate(fault)) => concerns(&fault.methods, methods),
             _ => false,
         };
         if truncate {
@@ -255,6 +258,14 @@ impl Faults {
     pub(crate) fn beacon_delay_ms(&self) -> u64 {
         match self.inner.lock().active.get(&FaultKind::LateBeacon).map(|active| &active.fault) {
             Some(Fault::LateBeacon(late)) => late.delay_ms.unwrap_or(u64::MAX),
+            _ => 0,
+        }
+    }
+
+    /// Number of EVM transactions that the next header lists.
+    pub(crate) fn evm_transactions(&self) -> u16 {
+        match self.inner.lock().active.get(&FaultKind::LargeHeader).map(|active| &active.fault) {
+            Some(Fault::LargeHeader(header)) => header.transactions,
             _ => 0,
         }
     }
@@ -351,8 +362,8 @@ mod tests {
     fn rate_limit_is_per_client() {
         let faults = faults(&["rate_limit:per_second=2"]);
         let other = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 2));
-        assert_eq!([(); 3].map(|()| faults.rate_limited(CLIENT, Work::Http).is_some()), [false, false, true]);
-        assert_eq!(faults.rate_limited(other, Work::Http), None);
+        assert_eq!([(); 3].map(|()| faults.rate_limited(CLIENT, Work::Http, &[]).is_some()), [false, false, true]);
+        assert_eq!(faults.rate_limited(other, Work::Http, &[]), None);
     }
 
     #[test]

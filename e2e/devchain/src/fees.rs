@@ -1,7 +1,7 @@
-//! Fees of extrinsics. The coldkey pays for the calls of its hotkeys, which usually have no TAO.
+//! Fees of extrinsics. The calls of hotkeys are free, unless the genesis file has `hotkey_fees`. Then the coldkey pays.
 //!
 //! As on the public chain, a hotkey cannot spend its coldkey's TAO on a tip, so tips on these calls are ignored. If a
-//! hotkey has no owner, it pays itself. In the older spec, the calls of hotkeys are free.
+//! hotkey has no owner, it pays itself.
 
 use frame_support::dispatch::Pays;
 use frame_support::traits::NoDrop;
@@ -12,7 +12,6 @@ use sp_runtime::transaction_validity::TransactionValidityError;
 
 use crate::pallets::{commitments, subtensor};
 use crate::runtime::{AccountId, Balances, Runtime, RuntimeCall};
-use crate::upgrade::{NEWEST_SPEC_VERSION, StateSpecVersion};
 
 /// Fees are burned. The author is a development account, and its balance should stay easy to predict.
 type Payment = FungibleAdapter<Balances, ()>;
@@ -22,9 +21,14 @@ type LiquidityInfo = <Payment as OnChargeTransaction<Runtime>>::LiquidityInfo;
 /// Takes the fee from the account that has to pay it.
 pub struct FeePayer;
 
-/// Whether the calls of hotkeys cost a fee in the current spec. They do since about spec 470.
+frame_support::parameter_types! {
+    /// `hotkey_fees` of the genesis file.
+    pub(crate) storage HotkeyFees: bool = false;
+}
+
+/// Whether the calls of hotkeys cost a fee.
 pub(crate) fn hotkeys_pay() -> Pays {
-    if StateSpecVersion::get() < NEWEST_SPEC_VERSION { Pays::No } else { Pays::Yes }
+    if HotkeyFees::get() { Pays::Yes } else { Pays::No }
 }
 
 /// The coldkey that pays for a call, or `None` if the signer does.

@@ -22,6 +22,7 @@ use sp_runtime::BuildStorage;
 use sp_state_machine::BasicExternalities;
 
 use self::source::Source;
+use crate::fees::HotkeyFees;
 use crate::keys::{self, DEV_NAMES};
 use crate::node::{BlockTime, StateMap};
 use crate::pallets::subtensor::{self, AxonInfo, EpochConsensus, NetUid, NetuidType, NewSubnet, Pallet};
@@ -34,7 +35,7 @@ use crate::upgrade::{self, NEWEST_SPEC_VERSION, SPEC_VERSIONS, SpecVersion, Stat
 /// Balance of each development account, in rao.
 const DEV_BALANCE: u64 = 1_000_000_000_000_000;
 
-/// Balance of the neurons' coldkeys that the file does not fund, in rao. It pays the fees of their hotkeys.
+/// Balance of the neurons' coldkeys that the file does not fund, in rao. It pays their fees.
 const COLDKEY_BALANCE: u64 = 1_000_000_000;
 
 /// Slot duration in instant mode, in milliseconds.
@@ -84,6 +85,9 @@ pub struct Genesis {
     /// Minimum total stake to set weights and to take part in an epoch.
     #[serde(default)]
     pub stake_threshold: Tao,
+    /// Whether coldkeys pay a fee for the weights, axons and commitments of their hotkeys. Default: false.
+    #[serde(default)]
+    pub hotkey_fees: bool,
     /// Subnets. The root network always exists.
     #[serde(default)]
     pub subnets: Vec<Subnet>,
@@ -347,6 +351,7 @@ impl Genesis {
             sudo: alice(),
             accounts: Vec::new(),
             stake_threshold: Tao::ZERO,
+            hotkey_fees: false,
             subnets: vec![subnet],
             netuid_type: NetuidType::default(),
             spec_version: newest_spec_version(),
@@ -399,6 +404,9 @@ impl Genesis {
         ManyBlocksPerSlot::set(&instant);
         if self.netuid_type == NetuidType::Newtype {
             NetuidIsNewtype::set(&true);
+        }
+        if self.hotkey_fees {
+            HotkeyFees::set(&true);
         }
         // Without a value, a state has the oldest version.
         if self.spec_version > SPEC_VERSIONS[0] {

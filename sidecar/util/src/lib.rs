@@ -23,6 +23,7 @@ pub mod consensus;
 pub mod group;
 pub mod http;
 pub mod proof;
+pub mod rpc;
 pub mod wallet;
 
 pub use account::{AccountId, Coldkey, Hotkey, SS58_PREFIX};

@@ -13,6 +13,9 @@ pub(super) const TOO_MANY_REQUESTS: i32 = -32005;
 /// Error code of public endpoints for too many storage reads.
 pub(super) const TOO_MUCH_STORAGE_WORK: i32 = -32004;
 
+/// Error code of some providers for too many requests.
+pub(super) const PROVIDER_LIMIT: i32 = -32029;
+
 /// Error code of a node with `--rpc-rate-limit`.
 pub(super) const NODE_LIMIT: i32 = -32999;
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Number, Value};
 use sp_runtime::transaction_validity::InvalidTransaction;
 
-use super::limit::{NODE_LIMIT, TOO_MANY_REQUESTS, TOO_MUCH_STORAGE_WORK};
+use super::limit::{NODE_LIMIT, PROVIDER_LIMIT, TOO_MANY_REQUESTS, TOO_MUCH_STORAGE_WORK};
 use crate::node::PoolError;
 
 /// Maximum delay of a response. No client waits longer.
@@ -55,6 +55,8 @@ pub enum Fault {
     Reorg(Reorg),
     /// Delays the rounds of the drand beacon, so that timelocked weights are revealed late or lost.
     LateBeacon(LateBeacon),
+    /// Adds the hashes of EVM transactions to each header, as the public chain does.
+    LargeHeader(LargeHeader),
 }
 
 /// Kind of a fault. At most one fault of each kind is enabled.
@@ -75,6 +77,7 @@ pub enum FaultKind {
     Upgrade,
     Reorg,
     LateBeacon,
+    LargeHeader,
 }
 
 /// Selects sockets for `drop` and `half_open`.
@@ -83,6 +86,9 @@ pub enum FaultKind {
 pub struct SocketFault {
     /// Number of replies that each socket gets first. With 0, open sockets and new ones are affected immediately.
     pub after_replies: u32,
+    /// Names or prefixes of the methods whose call causes the fault. The node does not execute that call.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub methods: Vec<String>,
     /// Number of affected sockets after which the fault ends. Default: unlimited.
     pub times: Option<u32>,
 }
@@ -96,20 +102,23 @@ pub struct RateLimit {
     /// Size of a token bucket that `per_second` refills. Default: each second has its own count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub burst: Option<u32>,
-    /// Error code: -32005 or -32004 as public endpoints send them, or -32999 as a node does. Default: -32005 for
-    /// requests, and -32004 for keys.
+    /// Error code: -32005 or -32004 as public endpoints send them, -32029 as some providers do, or -32999 as a node does.
+    /// Default: -32005 for requests, and -32004 for keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<i32>,
     /// Pause that a refusal demands, in seconds. Default: 1, and none in an error with code -32005.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after: Option<u32>,
+    /// Names of the limited methods, or prefixes of names. Default: all methods.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub methods: Vec<String>,
     /// Number of rejected requests after which the fault ends. Default: unlimited.
     pub times: Option<u32>,
 }
 
 impl Default for RateLimit {
     fn default() -> Self {
-        Self { per_second: 1, burst: None, code: None, retry_after: None, times: None }
+        Self { per_second: 1, burst: None, code: None, retry_after: None, methods: Vec::new(), times: None }
     }
 }
 
@@ -183,6 +192,20 @@ pub struct LateBeacon {
     pub delay_ms: Option<u64>,
 }
 
+/// Fields of `large_header`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LargeHeader {
+    /// Number of hashes. The default is about the most that the gas limit of the public chain allows.
+    pub transactions: u16,
+}
+
+impl Default for LargeHeader {
+    fn default() -> Self {
+        Self { transactions: 3_500 }
+    }
+}
+
 /// Fields of `prune`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -227,20 +250,8 @@ impl Reorg {
     }
 }
 
-fn concerns(wanted: &[String], methods: &[&str]) -> bool {
+pub(super) fn concerns(wanted: &[String], methods: &[&str]) -> bool {
     wanted.is_empty() || methods.iter().any(|method| wanted.iter().any(|name| method.starts_with(name.as_str())))
-}
-
-impl Slow {
-    pub(super) fn concerns(&self, methods: &[&str]) -> bool {
-        concerns(&self.methods, methods)
-    }
-}
-
-impl ReplyFault {
-    pub(super) fn concerns(&self, methods: &[&str]) -> bool {
-        concerns(&self.methods, methods)
-    }
 }
 
 impl PoolFault {
@@ -270,6 +281,7 @@ impl Fault {
             Self::Upgrade(_) => FaultKind::Upgrade,
             Self::Reorg(_) => FaultKind::Reorg,
             Self::LateBeacon(_) => FaultKind::LateBeacon,
+            Self::LargeHeader(_) => FaultKind::LargeHeader,
         }
     }
 
@@ -283,7 +295,9 @@ impl Fault {
             Self::PoolError(fault) => fault.times,
             Self::Upgrade(_) => Some(1),
             Self::Reorg(fault) => fault.every.is_none().then_some(1),
-            Self::Stall(_) | Self::FinalityStall(_) | Self::Prune(_) | Self::LateBeacon(_) => None,
+            Self::Stall(_) | Self::FinalityStall(_) | Self::Prune(_) | Self::LateBeacon(_) | Self::LargeHeader(_) => {
+                None
+            }
         }
     }
 
@@ -311,8 +325,8 @@ impl Fault {
                 let kind = self.kind().name();
                 ensure(limit.burst != Some(0), kind, "burst", 0, "at least 1")?;
                 let code = limit.code.unwrap_or(TOO_MANY_REQUESTS);
-                let known = matches!(code, TOO_MANY_REQUESTS | TOO_MUCH_STORAGE_WORK | NODE_LIMIT);
-                ensure(known, kind, "code", code.into(), "-32005, -32004 or -32999")?;
+                let known = matches!(code, TOO_MANY_REQUESTS | TOO_MUCH_STORAGE_WORK | PROVIDER_LIMIT | NODE_LIMIT);
+                ensure(known, kind, "code", code.into(), "-32005, -32004, -32029 or -32999")?;
                 let pause = limit.retry_after.unwrap_or_default();
                 let fits = limit.retry_after.is_none() || code != NODE_LIMIT;
                 ensure(fits, kind, "retry_after", pause.into(), "absent if `code` is -32999")
@@ -346,6 +360,7 @@ impl FaultKind {
             Self::Upgrade => "upgrade",
             Self::Reorg => "reorg",
             Self::LateBeacon => "late_beacon",
+            Self::LargeHeader => "large_header",
         }
     }
 }
@@ -413,7 +428,7 @@ mod tests {
         check("pool_error:code=1011", "invalid value 1011 for `pool_error.code`: must be 1010, 1012 or 1014");
         check("pool_error:code=1014,custom=6", "pool_error.custom");
         check("reorg:blocks=3,every=3", "reorg.every");
-        check("rate_limit:code=-1", "invalid value -1 for `rate_limit.code`: must be -32005, -32004 or -32999");
+        check("rate_limit:code=-1", "invalid value -1 for `rate_limit.code`: must be -32005, -32004, -32029 or -32999");
         check("storage_limit:burst=0", "invalid value 0 for `storage_limit.burst`: must be at least 1");
         check("rate_limit:code=-32999,retry_after=5", "invalid value 5 for `rate_limit.retry_after`");
         check("prune:keep=0", "prune.keep");

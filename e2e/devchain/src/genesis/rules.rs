@@ -29,6 +29,7 @@ pub(super) const GENESIS: Rule = Rule::Object(&[
     optional("sudo", ACCOUNT),
     optional("accounts", Rule::List(&FUNDED)),
     optional("stake_threshold", TAO),
+    optional("hotkey_fees", BOOL),
     optional("subnets", Rule::List(&SUBNET)),
 ]);
 

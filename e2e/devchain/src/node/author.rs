@@ -297,6 +297,7 @@ impl Author {
             author: self.key.clone(),
             upgrade: options.upgrade,
             beacon_delay_ms,
+            evm_transactions: self.node.faults.evm_transactions(),
         })
     }
 

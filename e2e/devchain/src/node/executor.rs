@@ -132,6 +132,8 @@ pub(super) struct Authorship {
     pub(super) upgrade: bool,
     /// Time by which the rounds of the beacon are late.
     pub(super) beacon_delay_ms: u64,
+    /// Number of hashes in the digest of the EVM.
+    pub(super) evm_transactions: u16,
 }
 
 /// A new block that is not part of the chain yet.
@@ -202,6 +204,11 @@ pub(super) fn build_block(
         (header, body)
     })?;
     let changes = overlay.drain_storage_changes(&backend, STATE_VERSION).map_err(CallError::Trapped)?;
+    if authorship.evm_transactions > 0 {
+        // The kind of the log, the hash of the EVM's block, and the hashes of its transactions.
+        let log = (1_u8, Hash::zero(), vec![Hash::zero(); authorship.evm_transactions.into()]);
+        header.digest_mut().push(DigestItem::Consensus(*b"fron", log.encode()));
+    }
     let seal = authorship.author.sign(header.hash().as_bytes());
     header.digest_mut().push(DigestItem::Seal(AURA_ENGINE_ID, seal.encode()));
     Ok(Built { header, body, changes })

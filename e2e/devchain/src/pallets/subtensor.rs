@@ -1870,7 +1870,7 @@ pub mod pallet {
             version_key: u64,
         ) -> DispatchResult {
             let hotkey = ensure_signed(origin)?;
-            Self::do_set_weights(&hotkey, netuid, 0, &dests, &weights, version_key)
+            Self::do_set_plain_weights(&hotkey, netuid, 0, &dests, &weights, version_key)
         }
 
         /// Swaps TAO of the signing coldkey for alpha, and stakes the alpha on a hotkey.
@@ -2131,7 +2131,7 @@ pub mod pallet {
             version_key: u64,
         ) -> DispatchResult {
             let hotkey = ensure_signed(origin)?;
-            Self::do_set_weights(&hotkey, netuid, mecid, &dests, &weights, version_key)
+            Self::do_set_plain_weights(&hotkey, netuid, mecid, &dests, &weights, version_key)
         }
 
         /// Registers a hotkey with a maximum price.
@@ -2741,7 +2741,7 @@ pub mod pallet {
             version_key: u64,
         ) -> DispatchResult {
             Self::ensure_weight_delegate(&ensure_signed(origin)?, netuid, mecid, &hotkey)?;
-            Self::do_set_weights(&hotkey, netuid, mecid, &dests, &weights, version_key)
+            Self::do_set_plain_weights(&hotkey, netuid, mecid, &dests, &weights, version_key)
         }
 
         /// Commits weights of a validator by hash, signed by its weight delegate.

@@ -1,14 +1,24 @@
 //! Parameters as clients send them: hex with or without `0x`, hashes that may be absent or `null`.
 
+use std::borrow::Cow;
+
 use jsonrpsee::types::error::INVALID_PARAMS_CODE;
 use jsonrpsee::types::params::ParamsSequence;
-use jsonrpsee::types::{ErrorObjectOwned, Params};
+use jsonrpsee::types::{ErrorObjectOwned, Params, Request};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::{RpcFailure, RpcResult};
 use crate::runtime::Hash;
+
+/// Replaces named parameters with the list that [`Args`] reads.
+pub(super) fn order_named(request: &mut Request<'_>) {
+    if let Some(named) = request.params.as_ref().and_then(|params| serde_json::from_str(params.get()).ok()) {
+        let list = sidecar_util::rpc::positional(request.method_name(), named);
+        request.params = serde_json::value::to_raw_value(&list).ok().map(Cow::Owned);
+    }
+}
 
 /// Reads the parameters of a call in their order.
 pub(super) struct Args<'a>(ParamsSequence<'a>);

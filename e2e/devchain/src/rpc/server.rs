@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Request as HttpRequest, StatusCode, header};
 use jsonrpsee::Methods;
 use jsonrpsee::server::middleware::rpc::{
-    Batch, MethodResponse, Notification, Request, RpcServiceBuilder, RpcServiceT,
+    Batch, BatchEntry, MethodResponse, Notification, Request, RpcServiceBuilder, RpcServiceT,
 };
 use jsonrpsee::server::{
     HttpBody, HttpResponse, Server, ServerConfig, ServerHandle, StopHandle, serve_with_graceful_shutdown, stop_channel,
@@ -20,6 +20,7 @@ use serde_json::value::RawValue;
 use tokio::net::{TcpListener, TcpStream};
 use tower::Service;
 
+use super::params::order_named;
 use super::session::Session;
 use crate::faults::{FaultAction, FaultKind, FaultyStream, Refusal, SocketState, Work};
 use crate::node::{Node, NodeRole};
@@ -132,7 +133,7 @@ fn local_response(
             _ => None,
         };
     }
-    let refusal = shared.node.faults().rate_limited(connection.peer, Work::Http)?;
+    let refusal = shared.node.faults().rate_limited(connection.peer, Work::Http, &[])?;
     let mut rejected = response(StatusCode::TOO_MANY_REQUESTS, "text/plain", refusal.message());
     rejected.headers_mut().insert(header::RETRY_AFTER, refusal.pause_seconds().into());
     Some(rejected)
@@ -183,10 +184,10 @@ enum Decision {
 impl Watch {
     /// Decides on the calls of a message, each with its method and its parameters.
     async fn decide(&self, calls: &[(&str, Option<&str>)]) -> Decision {
-        if let Some(refusal) = self.refusal(calls) {
+        let methods: Vec<&str> = calls.iter().map(|(method, _)| *method).collect();
+        if let Some(refusal) = self.refusal(calls, &methods) {
             return Decision::Reject(refusal.error());
         }
-        let methods: Vec<&str> = calls.iter().map(|(method, _)| *method).collect();
         match self.shared.node.faults().request(&self.connection, &methods) {
             FaultAction::Reply { delay, truncate } => {
                 if let Some(delay) = delay {
@@ -199,15 +200,16 @@ impl Watch {
         }
     }
 
-    fn refusal(&self, calls: &[(&str, Option<&str>)]) -> Option<Refusal> {
+    fn refusal(&self, calls: &[(&str, Option<&str>)], methods: &[&str]) -> Option<Refusal> {
         let (faults, peer) = (self.shared.node.faults(), self.connection.peer);
-        let refusal = faults.rate_limited(peer, Work::Message { calls: calls.len(), is_websocket: self.is_websocket });
+        let refusal =
+            faults.rate_limited(peer, Work::Message { calls: calls.len(), is_websocket: self.is_websocket }, methods);
         // The number of keys needs a second pass over the parameters.
         if refusal.is_some() || !faults.is_enabled(FaultKind::StorageLimit) {
             return refusal;
         }
         let keys = calls.iter().map(|(method, params)| storage_keys(method, *params)).fold(0, usize::saturating_add);
-        faults.rate_limited(peer, Work::Keys(keys))
+        faults.rate_limited(peer, Work::Keys(keys), methods)
     }
 
     fn finish(&self, response: &MethodResponse, truncate: bool) {
@@ -239,7 +241,8 @@ where
     type NotificationResponse = MethodResponse;
     type BatchResponse = MethodResponse;
 
-    fn call<'a>(&self, request: Request<'a>) -> impl Future<Output = MethodResponse> + Send + 'a {
+    fn call<'a>(&self, mut request: Request<'a>) -> impl Future<Output = MethodResponse> + Send + 'a {
+        order_named(&mut request);
         let (service, watch) = (self.service.clone(), Arc::clone(&self.watch));
         async move {
             let started = Instant::now();
@@ -258,7 +261,12 @@ where
         }
     }
 
-    fn batch<'a>(&self, batch: Batch<'a>) -> impl Future<Output = MethodResponse> + Send + 'a {
+    fn batch<'a>(&self, mut batch: Batch<'a>) -> impl Future<Output = MethodResponse> + Send + 'a {
+        for entry in batch.iter_mut() {
+            if let Ok(BatchEntry::Call(request)) = entry {
+                order_named(request);
+            }
+        }
         let (service, watch) = (self.service.clone(), Arc::clone(&self.watch));
         async move {
             let started = Instant::now();

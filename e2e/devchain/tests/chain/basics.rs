@@ -148,7 +148,6 @@ async fn errors_contain_the_reason() {
         placeholder1: 0,
         placeholder2: 0,
     };
-    // It can pay, because the fee is checked first.
     let unregistered = connection.sign(axon.into(), &pair("Charlie")).await.unwrap();
     refused(connection.submit(&unregistered).await.unwrap_err(), "Custom error: 10");
 }

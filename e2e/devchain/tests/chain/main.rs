@@ -9,5 +9,6 @@ mod fuzz;
 mod harness;
 mod operation;
 mod pool;
+mod real_runtime;
 mod specs;
 mod yuma;

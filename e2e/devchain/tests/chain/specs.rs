@@ -42,7 +42,7 @@ fn appoint(delegate: Option<&str>) -> subtensor::Call<Runtime> {
 }
 
 /// Error of an extrinsic.
-fn error_of(inclusion: &Inclusion) -> Option<DispatchError> {
+pub(crate) fn error_of(inclusion: &Inclusion) -> Option<DispatchError> {
     inclusion.events.iter().find_map(|event| match event {
         RuntimeEvent::System(frame_system::Event::ExtrinsicFailed { dispatch_error, .. }) => Some(*dispatch_error),
         _ => None,
@@ -54,7 +54,7 @@ fn has(metadata: &str, name: &str) -> bool {
     metadata.contains(&hex::encode(name.encode()))
 }
 
-async fn weights(chain: &DevchainClient, uid: u16) -> Vec<(u16, u16)> {
+pub(crate) async fn weights(chain: &DevchainClient, uid: u16) -> Vec<(u16, u16)> {
     let key = subtensor::Weights::<Runtime>::hashed_key_for(2, uid);
     chain.storage(&key, None).await.unwrap().unwrap_or_default()
 }
@@ -78,24 +78,12 @@ async fn delegate_sets_weights_for_a_validator_until_it_is_dismissed() {
 }
 
 #[tokio::test]
-async fn coldkey_pays_for_the_calls_of_its_hotkey() {
-    let set = || subtensor::Call::set_weights { netuid: NetUid(2), dests: vec![2], weights: vec![1], version_key: 0 };
-    for (spec, is_free) in [("461", true), ("497", false)] {
-        let (_chain, chain) = start(&["--spec", spec]).await;
-        let balances = async || (free(&chain, "Bob").await, free(&chain, "Bob//hot").await);
-        let (coldkey, hotkey) = balances().await;
-        assert!(succeeded(&send(&chain, set(), "Bob//hot").await.unwrap()));
-        let (coldkey_after, hotkey_after) = balances().await;
-        assert_eq!((coldkey_after == coldkey, hotkey_after), (is_free, hotkey), "{spec}");
-    }
-}
-
-#[tokio::test]
-async fn hotkey_of_an_empty_coldkey_cannot_set_weights() {
+async fn with_hotkey_fees_the_coldkey_pays() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("genesis.json");
     let neuron = |name: &str| json!({ "hotkey": format!("//{name}//hot"), "coldkey": format!("//{name}") });
     let file = json!({
+        "hotkey_fees": true,
         "accounts": [{ "account": "//Poor", "balance": "0" }],
         "subnets": [{ "netuid": 2, "neurons": [neuron("Poor"), neuron("Other")] }],
     });
@@ -108,6 +96,7 @@ async fn hotkey_of_an_empty_coldkey_cannot_set_weights() {
     assert!(refused.contains("Inability to pay"), "{refused}");
     // The coldkeys that the file does not fund have 1 TAO.
     assert!(succeeded(&send(&connection, set(1), "Other//hot").await.unwrap()));
+    assert!(free(&connection, "Other").await < 1_000_000_000);
 }
 
 #[tokio::test]

@@ -111,9 +111,8 @@ impl<T: Config> Pallet<T> {
         }
         let n = usize::from(SubnetworkN::<T>::get(netuid));
         for mecid in old..count {
-            // No neuron has set weights on the new mechanism, which block 0 indicates.
+            // As on the public chain, `LastUpdate` stays empty until the first weights.
             Incentive::<T>::insert(netuid.index(mecid), vec![0u16; n]);
-            LastUpdate::<T>::insert(netuid.index(mecid), vec![0u64; n]);
         }
         MechanismCountCurrent::<T>::insert(netuid, count);
         MechanismEmissionSplit::<T>::remove(netuid);

@@ -156,7 +156,7 @@ impl<T: Config> Pallet<T> {
         StakeWeight::<T>::append(netuid, 0u16);
         for mecid in 0..MechanismCountCurrent::<T>::get(netuid) {
             Incentive::<T>::append(netuid.index(mecid), 0u16);
-            LastUpdate::<T>::append(netuid.index(mecid), Self::block());
+            LastUpdate::<T>::mutate(netuid.index(mecid), |all| set(all, usize::from(uid), Self::block()));
         }
         Self::bind_uid(netuid, uid, hotkey);
     }

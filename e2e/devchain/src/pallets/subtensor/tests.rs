@@ -77,8 +77,10 @@ fn set(name: &str, uids: &[u16], values: &[u16], version_key: u64) -> Result<(),
 #[test]
 fn weights_are_checked_in_the_order_of_the_public_chain() {
     with_subnet(|| {
-        let root = Subtensor::set_weights(by("Nobody"), NetUid::ROOT, vec![0], vec![], 0);
-        refused(root, Error::CanNotSetRootNetworkWeights);
+        let root = || Subtensor::set_weights(by("Nobody"), NetUid::ROOT, vec![0], vec![], 0);
+        refused(root(), Error::CommitRevealEnabled);
+        CommitRevealWeightsEnabled::<Runtime>::insert(NetUid::ROOT, false);
+        refused(root(), Error::CanNotSetRootNetworkWeights);
         // At first, all conditions are violated. Each step fixes one of them and reaches the next check.
         StakeThreshold::<Runtime>::put(60 * TAO);
         WeightsVersionKey::<Runtime>::insert(NET, 7);

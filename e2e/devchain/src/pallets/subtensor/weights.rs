@@ -11,6 +11,19 @@ use super::registration::set;
 use super::types::{MechId, NetUid, NetUidStorageIndex};
 
 impl<T: Config> Pallet<T> {
+    /// Sets weights that were not committed.
+    pub(super) fn do_set_plain_weights(
+        hotkey: &T::AccountId,
+        netuid: NetUid,
+        mecid: MechId,
+        uids: &[u16],
+        values: &[u16],
+        version_key: u64,
+    ) -> DispatchResult {
+        ensure!(!CommitRevealWeightsEnabled::<T>::get(netuid), Error::<T>::CommitRevealEnabled);
+        Self::do_set_weights(hotkey, netuid, mecid, uids, values, version_key)
+    }
+
     /// Sets weights. The checks have the order of the public chain, because the order determines the error.
     pub(super) fn do_set_weights(
         hotkey: &T::AccountId,
@@ -66,9 +79,8 @@ impl<T: Config> Pallet<T> {
         let equal = netuids.len() == weights.len() && netuids.len() == version_keys.len();
         ensure!(equal, Error::<T>::InputLengthsUnequal);
         let set = |netuid: NetUid, row: Vec<(Compact<u16>, Compact<u16>)>, version_key: u64| {
-            ensure!(!CommitRevealWeightsEnabled::<T>::get(netuid), Error::<T>::CommitRevealEnabled);
             let (uids, values): (Vec<u16>, Vec<u16>) = row.into_iter().map(|(uid, value)| (uid.0, value.0)).unzip();
-            Self::do_set_weights(&hotkey, netuid, 0, &uids, &values, version_key)
+            Self::do_set_plain_weights(&hotkey, netuid, 0, &uids, &values, version_key)
         };
         let items = netuids.iter().zip(weights).zip(version_keys);
         let results = items.map(|((netuid, row), version_key)| (netuid.0, set(netuid.0, row, version_key.0)));
