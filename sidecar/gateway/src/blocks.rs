@@ -10,6 +10,10 @@ use crate::header::Header;
 /// Number of headers in memory. Nodes keep the state of as many blocks by default.
 const BLOCKS_MAX: usize = 256;
 
+/// Size of the headers in memory, apart from the newest one. A header lists all EVM transactions of its block, so it can
+/// have more than 200 KiB.
+const BYTES_MAX: usize = 8 << 20;
+
 #[derive(Debug)]
 pub(crate) struct Block {
     pub(crate) header: Header,
@@ -43,7 +47,12 @@ impl Blocks {
         }
         let inherited = self.get(header.parent).filter(|_| !header.upgrades).map(|parent| parent.runtime);
         let block = Arc::new(Block { runtime: inherited.unwrap_or(header.hash), header });
+        let mut bytes = 0;
         self.recent.truncate(BLOCKS_MAX - 1);
+        self.recent.retain(|older| {
+            bytes += older.header.json.get().len();
+            bytes <= BYTES_MAX
+        });
         self.recent.push_front(block.clone());
         block
     }

@@ -28,6 +28,10 @@ pub struct Config {
     pub cache_bytes: usize,
     /// Time between two comparisons of the endpoint in use with the other ones.
     pub probe_interval: Duration,
+    /// Time limit of a call. With a usual wait in the queue, the default stays below the 60 s that the SDKs wait.
+    pub call_timeout: Duration,
+    /// Whether the gateway lacks the methods `author_*`, so that no client can submit an extrinsic.
+    pub read_only: bool,
 }
 
 impl Config {
@@ -40,6 +44,8 @@ impl Config {
         burst: 20,
         cache_bytes: 32 << 20,
         probe_interval: Duration::from_secs(30),
+        call_timeout: Duration::from_secs(20),
+        read_only: false,
     };
 
     pub(crate) fn check(&self) -> Result<(), StartError> {

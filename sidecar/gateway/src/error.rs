@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use jsonrpsee::types::ErrorObjectOwned;
 use jsonrpsee::types::error::INVALID_PARAMS_CODE;
+use sidecar_transport::refusal::GATEWAY_UNAVAILABLE;
 use sidecar_util::ValueError;
 
 /// The gateway cannot start.
@@ -34,15 +35,12 @@ pub(crate) fn busy(reason: &str) -> ErrorObjectOwned {
 
 /// No endpoint has answered. A submission with this error was not sent.
 pub(crate) fn unavailable(reason: impl Display) -> ErrorObjectOwned {
-    error(-32090, format_args!("The gateway cannot reach the chain: {reason}"))
+    error(GATEWAY_UNAVAILABLE, format_args!("The gateway cannot reach the chain: {reason}"))
 }
 
 /// A submission was sent, but not answered.
 pub(crate) fn outcome_unknown() -> ErrorObjectOwned {
-    error(
-        -32091,
-        "The endpoint did not answer the submission. It can still be included: look for it in the next blocks",
-    )
+    error(-32091, "The endpoint did not answer the submission. It can still be included: send the same bytes again")
 }
 
 pub(crate) fn invalid_params(reason: impl Display) -> ErrorObjectOwned {

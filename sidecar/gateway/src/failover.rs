@@ -1,16 +1,19 @@
-//! Chooses the endpoint, and changes to another one if it fails or lags.
+//! Keeps a session to the endpoint that [`Endpoints`] chooses.
 //!
 //! Each round opens a session to all endpoints that are not in use and not in backoff. The best session stays, and the
 //! other ones are closed. A round starts when the endpoint in use fails, and after each probe interval.
 
 mod session;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use parking_lot::Mutex;
+use sidecar_transport::budget::Budget;
+use sidecar_transport::endpoints::{Endpoints, FailureClass};
+use sidecar_transport::request_limiter::RequestLimiters;
 use sidecar_util::BlockHash;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -19,21 +22,11 @@ use tracing::{info, warn};
 use crate::Config;
 use crate::blocks::Blocks;
 use crate::metrics::Metrics;
-use crate::upstream::{Budget, Provider, Upstream};
-use session::Session;
+use crate::upstream::{Provider, Upstream};
+use session::{Opened, Session};
 
-/// Number of blocks by which healthy nodes can differ.
-const LAG_MAX: u32 = 3;
-
-/// Pause after a failure of an endpoint. It doubles with each further failure, up to 32 s.
-const BACKOFF: Duration = Duration::from_secs(1);
-const DOUBLINGS_MAX: u32 = 5;
-
-/// A failure that comes this long after the previous one starts with the shortest pause again.
-const BACKOFF_RESET: Duration = Duration::from_mins(1);
-
-/// Number of probe intervals without a failure after which an endpoint has its place in the order of preference again.
-const PROBATION_INTERVALS: u32 = 4;
+/// A failure is not logged if the previous one had the same reason, and is more recent than this.
+const REPEAT_TIME: Duration = Duration::from_mins(3);
 
 /// Time without any endpoint after which one is accepted that is behind the last final block. A test chain that has
 /// been reset never reaches this block.
@@ -48,22 +41,16 @@ struct Candidate {
 struct Failure {
     reason: String,
     at: Instant,
-    /// Number of failures in a row before this one.
-    repeats: u32,
 }
 
 impl Candidate {
-    fn retry_at(&self, now: Instant) -> Instant {
-        let backoff = |failure: &Failure| failure.at + BACKOFF * 2_u32.pow(failure.repeats.min(DOUBLINGS_MAX));
-        self.failure.as_ref().map_or(now, backoff).max(self.provider.budget.lock().ready_at(now))
-    }
-
     fn label(&self) -> [(&'static str, String); 1] {
         [("endpoint", self.provider.endpoint.to_string())]
     }
 }
 
 pub(crate) struct Failover {
+    endpoints: Endpoints,
     candidates: Vec<Candidate>,
     genesis: Option<BlockHash>,
     probe_interval: Duration,
@@ -85,12 +72,23 @@ impl Failover {
         metrics: Arc<Metrics>,
     ) -> Self {
         let now = Instant::now();
+        let limiters = RequestLimiters::default();
         let candidates = config.endpoints.iter().cloned().map(|endpoint| {
-            let budget = Mutex::new(Budget::new(config.rate, config.burst, now));
-            Candidate { provider: Arc::new(Provider { endpoint, budget, metrics: metrics.clone() }), failure: None }
+            let limiter = limiters.of(&endpoint);
+            *limiter.budget() = Budget::of_gateway(config.rate, config.burst, now);
+            Candidate {
+                provider: Arc::new(Provider {
+                    endpoint,
+                    call_timeout: config.call_timeout,
+                    limiter,
+                    metrics: metrics.clone(),
+                }),
+                failure: None,
+            }
         });
         let (candidates, genesis, probe_interval) = (candidates.collect(), config.genesis_hash, config.probe_interval);
-        Self { candidates, genesis, probe_interval, served_at: now, upstream, blocks, metrics }
+        let endpoints = Endpoints::new(&config.endpoints, limiters);
+        Self { endpoints, candidates, genesis, probe_interval, served_at: now, upstream, blocks, metrics }
     }
 
     pub(crate) async fn run(mut self) -> Infallible {
@@ -106,10 +104,11 @@ impl Failover {
                     reason = session.follow(&self.blocks) => Err(reason),
                 };
                 self.served_at = Instant::now();
-                round.unwrap_or_else(|reason| vec![(*index, Err(reason))])
+                round.unwrap_or_else(|reason| vec![(*index, Err((FailureClass::Unreachable, reason)))])
             } else {
-                let now = Instant::now();
-                sleep_until(self.candidates.iter().map(|one| one.retry_at(now)).min().unwrap_or(now)).await;
+                if let Some(Err(ready_at)) = self.endpoints.choose(Instant::now()) {
+                    sleep_until(ready_at).await;
+                }
                 self.open_others(None).await
             };
             let before = current.as_ref().map(|(index, _)| *index);
@@ -118,53 +117,66 @@ impl Failover {
         }
     }
 
-    async fn open_others(&self, in_use: Option<usize>) -> Vec<(usize, Result<Session, String>)> {
+    async fn open_others(&self, in_use: Option<usize>) -> Vec<(usize, Opened)> {
         let now = Instant::now();
         let due = self
             .candidates
             .iter()
             .enumerate()
-            .filter(|(index, one)| Some(*index) != in_use && one.retry_at(now) <= now);
+            .filter(|(index, _)| Some(*index) != in_use && self.endpoints.ready_at(*index, now) <= now);
         join_all(due.map(|(index, one)| async move { (index, Session::open(one.provider.clone()).await) })).await
     }
 
     /// Records the failures of a round, and returns the best session that is left.
-    fn choose(&mut self, current: Option<Open>, opened: Vec<(usize, Result<Session, String>)>) -> Option<Open> {
-        let mut usable = Vec::from_iter(current);
-        if let Some((index, _)) = usable.iter().find(|(_, session)| session.connection.is_impaired()) {
-            self.record_failure(*index, "it refuses calls, or does not answer them".to_owned());
-        }
+    fn choose(&mut self, current: Option<Open>, opened: Vec<(usize, Opened)>) -> Option<Open> {
+        let in_use = current.as_ref().map(|(index, _)| *index);
+        let mut usable = BTreeMap::from_iter(current);
         for (index, session) in opened {
             match session.and_then(|session| self.check(session)) {
-                Ok(session) => usable.push((index, session)),
-                Err(reason) => {
-                    usable.retain(|(other, _)| *other != index);
-                    self.record_failure(index, reason);
+                Ok(session) => {
+                    usable.insert(index, session);
+                }
+                Err((class, reason)) => {
+                    usable.remove(&index);
+                    self.record_failure(index, class, reason);
                 }
             }
         }
-        let best = usable.iter().map(|(_, session)| session.best.last.number).max()?;
-        let finalized = usable.iter().map(|(_, session)| session.finalized.last.number).max()?;
-        usable.into_iter().min_by_key(|(index, session)| {
-            let lags = [best - session.best.last.number, finalized - session.finalized.last.number];
-            let lags = lags.map(|lag| lag > LAG_MAX);
-            if lags.contains(&true) {
-                self.record_failure(*index, "it lags behind another endpoint".to_owned());
+        let now = Instant::now();
+        for (&index, session) in &usable {
+            self.endpoints.record_head(index, session.best.last.number.into(), now);
+            self.endpoints.record_final_head(index, session.finalized.last.number.into(), now);
+        }
+        for (&index, session) in &usable {
+            if session.connection.is_impaired() {
+                self.record_failure(
+                    index,
+                    FailureClass::Refused,
+                    "it refuses calls, or does not answer them".to_owned(),
+                );
+            } else if self.endpoints.lags(index, now) {
+                self.record_failure(index, FailureClass::Stale, "it lags behind another endpoint".to_owned());
+            } else if in_use == Some(index) {
+                self.endpoints.record_success(index);
+            } else {
+                self.endpoints.count_probe(index, now);
             }
-            (lags, session.connection.is_impaired(), self.recent_failure(*index).is_some(), *index)
-        })
+        }
+        let chosen = self.endpoints.choose_among(&usable.keys().copied().collect(), now)?;
+        usable.remove_entry(&chosen)
     }
 
-    fn check(&mut self, mut session: Session) -> Result<Session, String> {
+    fn check(&mut self, mut session: Session) -> Opened {
         let genesis = *self.genesis.get_or_insert(session.genesis);
         if session.genesis != genesis {
-            return Err(format!("it serves another chain: its genesis hash is {}, not {genesis}", session.genesis));
+            let reason = format!("it serves another chain: its genesis hash is {}, not {genesis}", session.genesis);
+            return Err((FailureClass::WrongChain, reason));
         }
         session.catch_up();
         let finalized = self.blocks.borrow().heads.as_ref().map_or(0, |heads| heads.finalized.header.number);
         if session.best.last.number < finalized {
             if self.served_at.elapsed() < FINALITY_KEPT {
-                return Err("it lags behind the last final block".to_owned());
+                return Err((FailureClass::Stale, "it lags behind the last final block".to_owned()));
             }
             self.blocks.send_replace(Blocks::default());
         }
@@ -194,20 +206,14 @@ impl Failover {
         }
     }
 
-    fn recent_failure(&self, index: usize) -> Option<&Failure> {
-        let probation = self.probe_interval * PROBATION_INTERVALS + BACKOFF * 2_u32.pow(DOUBLINGS_MAX);
-        self.candidates[index].failure.as_ref().filter(|failure| failure.at.elapsed() < probation)
-    }
-
-    fn record_failure(&mut self, index: usize, reason: String) {
-        let candidate = &self.candidates[index];
-        let recent = self.recent_failure(index);
-        if recent.is_none_or(|failure| failure.reason != reason) {
+    fn record_failure(&mut self, index: usize, class: FailureClass, reason: String) {
+        let now = Instant::now();
+        self.endpoints.record_failure(index, class, now);
+        let candidate = &mut self.candidates[index];
+        if candidate.failure.as_ref().is_none_or(|last| last.reason != reason || now > last.at + REPEAT_TIME) {
             warn!(endpoint = %candidate.provider.endpoint, reason, "endpoint failed");
         }
         self.metrics.failures.get_or_create(&candidate.label()).inc();
-        let previous = recent.filter(|failure| failure.at.elapsed() < BACKOFF_RESET);
-        let repeats = previous.map_or(0, |failure| failure.repeats.saturating_add(1));
-        self.candidates[index].failure = Some(Failure { reason, at: Instant::now(), repeats });
+        candidate.failure = Some(Failure { reason, at: now });
     }
 }

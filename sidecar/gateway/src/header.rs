@@ -8,9 +8,6 @@ use crate::Json;
 /// Encoding of the digest item `RuntimeEnvironmentUpdated`.
 const RUNTIME_UPDATED: [u8; 1] = [8];
 
-/// Headers stay in memory. A real one has less than 1 KiB.
-const HEADER_BYTES_MAX: usize = 16 << 10;
-
 /// A header, with the values that the gateway needs from it.
 #[derive(Debug, Clone)]
 pub(crate) struct Header {
@@ -40,8 +37,7 @@ struct Digest {
 impl Header {
     /// `None` if the JSON is not a header.
     pub(crate) fn parse(json: Json) -> Option<Self> {
-        let text = Some(json.get()).filter(|text| text.len() <= HEADER_BYTES_MAX)?;
-        let fields: Fields = serde_json::from_str(text).ok()?;
+        let fields: Fields = serde_json::from_str(json.get()).ok()?;
         let number = hex_number(&fields.number)?;
         let logs = fields.digest.logs.iter().map(hex::decode).collect::<Result<Vec<_>, _>>().ok()?;
 

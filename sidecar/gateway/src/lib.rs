@@ -23,6 +23,7 @@ mod weak_map;
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -48,6 +49,7 @@ pub struct Gateway {
     config: Config,
     listener: TcpListener,
     address: SocketAddr,
+    unanswered_reads: Arc<AtomicU64>,
 }
 
 impl Gateway {
@@ -64,7 +66,7 @@ impl Gateway {
         };
         let listener = listener.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        Ok(Self { config, listener, address })
+        Ok(Self { config, listener, address, unanswered_reads: Arc::default() })
     }
 
     /// The address on which the gateway listens.
@@ -72,17 +74,22 @@ impl Gateway {
         self.address
     }
 
+    /// Counts the reads that have ended without the node's answer, because of a limit or a failure of the endpoint.
+    pub fn unanswered_reads(&self) -> Arc<AtomicU64> {
+        self.unanswered_reads.clone()
+    }
+
     /// Serves clients. Dropping the future closes the port and the connections of all clients.
     pub async fn run(self) -> Infallible {
         let metrics = Arc::new(Metrics::default());
-        let upstream = Arc::new(Upstream::new(metrics.clone()));
+        let upstream = Arc::new(Upstream::new(metrics.clone(), self.unanswered_reads));
         let blocks = watch::Sender::new(Blocks::default());
         let backend = Backend::new(upstream.clone(), blocks.subscribe(), self.config.cache_bytes, metrics.clone());
         let failover = Failover::new(&self.config, upstream.clone(), blocks, metrics);
         tokio::select! {
             never = upstream.dispatch() => never,
             never = failover.run() => never,
-            never = server::serve(self.listener, Arc::new(backend)) => never,
+            never = server::serve(self.listener, Arc::new(backend), self.config.read_only) => never,
         }
     }
 }

@@ -86,13 +86,14 @@ const SUBSCRIPTIONS: &[([&str; 3], Topic)] = &[
     (["state_subscribeStorage", "state_storage", "state_unsubscribeStorage"], Topic::Storage),
 ];
 
+const SUBMIT_AND_WATCH: &str = "author_submitAndWatchExtrinsic";
+
 /// What all methods share. The modules below add the methods of their subject.
 pub(crate) struct Backend {
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) metrics: Arc<Metrics>,
     blocks: watch::Receiver<Blocks>,
     reads: reads::Reads,
-    submissions: submissions::Submissions,
     turns: turns::Turns,
 }
 
@@ -104,8 +105,7 @@ impl Backend {
         metrics: Arc<Metrics>,
     ) -> Self {
         let reads = reads::Reads::new(cache_bytes);
-        let (submissions, turns) = Default::default();
-        Self { upstream, metrics, blocks, reads, submissions, turns }
+        Self { upstream, metrics, blocks, reads, turns: turns::Turns::default() }
     }
 
     /// The metrics in the text format of Prometheus.
@@ -161,11 +161,11 @@ impl Backend {
 }
 
 /// All methods. The extensions of a request must contain the client's `IpAddr`.
-pub(crate) fn module(backend: Arc<Backend>) -> Result<RpcModule<Backend>, RegisterMethodError> {
+pub(crate) fn module(backend: Arc<Backend>, read_only: bool) -> Result<RpcModule<Backend>, RegisterMethodError> {
     let mut module = RpcModule::from_arc(backend);
     for &(method, aliases, call) in CALLS {
         module.register_async_method(method, move |params, backend, from| async move {
-            backend.call(method, call, list(&params)?, &from).await.map(|result| (*result).to_owned())
+            backend.call(method, call, list(method, &params)?, &from).await.map(|result| (*result).to_owned())
         })?;
         aliases.iter().try_for_each(|alias| module.register_alias(alias, method))?;
     }
@@ -175,18 +175,26 @@ pub(crate) fn module(backend: Arc<Backend>) -> Result<RpcModule<Backend>, Regist
             notify,
             unsubscribe,
             move |params, pending, backend, from| async move {
-                backend.subscribe(address(&from), topic, &list(&params).unwrap_or_default(), pending).await
+                backend.subscribe(address(&from), topic, &list(subscribe, &params).unwrap_or_default(), pending).await
             },
         )?;
     }
     module.register_subscription(
-        "author_submitAndWatchExtrinsic",
+        SUBMIT_AND_WATCH,
         "author_extrinsicUpdate",
         "author_unwatchExtrinsic",
         |params, pending, backend, from| async move {
-            backend.submit_and_watch(address(&from), &list(&params).unwrap_or_default(), pending).await
+            backend
+                .submit_and_watch(address(&from), &list(SUBMIT_AND_WATCH, &params).unwrap_or_default(), pending)
+                .await
         },
     )?;
+    if read_only {
+        let of_pool: Vec<_> = module.method_names().filter(|name| name.starts_with("author_")).collect();
+        for name in of_pool {
+            module.remove_method(name);
+        }
+    }
     let mut names: Vec<&str> = module.method_names().chain(["rpc_methods"]).collect();
     names.sort_unstable();
     module.register_method("rpc_methods", move |_, _, _| json!({ "methods": names }))?;
@@ -197,9 +205,14 @@ fn address(from: &Extensions) -> IpAddr {
     *from.get().expect("the server adds the address to each request")
 }
 
-fn list(params: &Params<'_>) -> RpcResult<Vec<Value>> {
-    let list: Option<Vec<Value>> = params.parse().map_err(|_| error::invalid_params("the gateway needs a list"))?;
-    Ok(list.unwrap_or_default())
+/// Named parameters become a list, so both forms share the cache.
+fn list(method: &str, params: &Params<'_>) -> RpcResult<Vec<Value>> {
+    match params.parse() {
+        Ok(Value::Null) => Ok(Vec::new()),
+        Ok(Value::Array(list)) => Ok(list),
+        Ok(Value::Object(named)) => Ok(sidecar_util::rpc::positional(method, named)),
+        _ => Err(error::invalid_params("the gateway needs a list or an object")),
+    }
 }
 
 fn to_json(value: &impl Serialize) -> Json {

@@ -1,13 +1,16 @@
 //! Metrics for Prometheus. `docs/gateway.md` lists them.
 
+mod clients;
+
 use std::sync::atomic::AtomicU64;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// A metric with one label. Its values come from the gateway's own tables and settings, never from a client.
+/// A metric with one label. Its values come from the gateway's own tables and settings, never from a request.
 type Labelled<V, M> = Family<[(&'static str, V); 1], M>;
 
 #[derive(Default)]
@@ -16,6 +19,7 @@ pub(crate) struct Metrics {
     pub(crate) rejections: Labelled<&'static str, Counter>,
     pub(crate) connections: Gauge,
     pub(crate) upstream_calls: Labelled<&'static str, Counter>,
+    pub(crate) clients: Mutex<clients::ClientRates>,
     pub(crate) refusals: Counter,
     pub(crate) rate: Gauge<f64, AtomicU64>,
     pub(crate) queued: Gauge,
@@ -46,6 +50,11 @@ impl Metrics {
         all.register("block", "Numbers of the best and the final block", self.block.clone());
         all.register("endpoint_in_use", "1 for the endpoint that gets the calls", self.in_use.clone());
         all.register("endpoint_failures", "Failed connections and checks", self.failures.clone());
+        let clients = Labelled::<String, Gauge<f64, AtomicU64>>::default();
+        for (address, rate) in self.clients.lock().current() {
+            clients.get_or_create(&[("address", address.to_string())]).set(rate);
+        }
+        all.register("client_rate", "Calls a second to endpoints for a client, over five minutes", clients);
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &all).expect("writing to a string cannot fail");
         text

@@ -59,7 +59,7 @@ struct Server {
     stop: StopHandle,
 }
 
-pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>) -> Infallible {
+pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>, read_only: bool) -> Infallible {
     let config = ServerConfig::builder()
         .max_connections(SOCKETS_MAX)
         .max_request_body_size(REQUEST_BYTES_MAX)
@@ -70,7 +70,7 @@ pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>) -> Infal
         // The SDKs expect strings, as nodes send them.
         .set_id_provider(RandomStringIdProvider::new(16));
     let builder = jsonrpsee::server::Server::builder().set_config(config.build()).to_service_builder();
-    let methods = methods::module(backend.clone()).expect("each method has one entry in the tables").into();
+    let methods = methods::module(backend.clone(), read_only).expect("each method has one entry in the tables").into();
     let (stop, _running) = jsonrpsee::server::stop_channel();
     let server = Server { backend, methods, builder, stop };
 

@@ -1,20 +1,23 @@
 //! Sends the calls of clients to the endpoint in use, within its budget and in a fair order.
 
-mod budget;
 mod connection;
 mod queue;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::Value;
+use sidecar_transport::budget::{LONG_WAIT, PAUSE_MIN};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tracing::warn;
 
-pub(crate) use budget::Budget;
 pub(crate) use connection::{CallError, Connection, Provider, Subscription};
 pub(crate) use queue::Lane;
 
@@ -26,9 +29,6 @@ use queue::Queue;
 /// Longest wait for the budget. The SDKs give up after 60 s.
 pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Calls that wait this long for the budget are about a block late, so the budget is too short.
-const LONG_WAIT: Duration = Duration::from_secs(10);
-
 /// Time for which one long wait shows in the metrics. It spans several scrapes.
 const SHORTAGE_SHOWN: Duration = Duration::from_mins(2);
 
@@ -38,8 +38,14 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of unanswered calls. The other ones wait in the fair queue, and not in the node's.
 const IN_FLIGHT_MAX: usize = 32;
 
-/// Maximum number of sends of a call that a rate limit refuses. Some calls are too expensive to be ever accepted.
+/// Maximum number of sends of a call that a rate limit refuses.
 const REFUSED_SENDS_MAX: u32 = 5;
+
+/// Maximum number of sends of a call that is too expensive. Its budget may refill, but some calls are never accepted.
+const EXPENSIVE_SENDS_MAX: u32 = 4;
+
+/// Time between two log lines about refusals of one method.
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Maximum number of connections on which a read is tried. The read itself can be what breaks them.
 const CONNECTIONS_MAX: u32 = 3;
@@ -57,18 +63,22 @@ pub(crate) struct Upstream {
     queue: Mutex<Queue<Ticket>>,
     queued: Notify,
     long_wait_at: Mutex<Option<Instant>>,
+    logged_at: Mutex<BTreeMap<&'static str, Instant>>,
     metrics: Arc<Metrics>,
+    unanswered_reads: Arc<AtomicU64>,
 }
 
 impl Upstream {
-    pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(metrics: Arc<Metrics>, unanswered_reads: Arc<AtomicU64>) -> Self {
         let current = watch::Sender::new(Err("no endpoint has answered yet".to_owned()));
         Self {
             current,
             queue: Mutex::new(Queue::new()),
             queued: Notify::new(),
             long_wait_at: Mutex::default(),
+            logged_at: Mutex::default(),
             metrics,
+            unanswered_reads,
         }
     }
 
@@ -88,14 +98,18 @@ impl Upstream {
         params: &[Value],
     ) -> RpcResult<Json> {
         let call = |connection: Arc<Connection>| async move { connection.call(method, params).await };
-        for _ in 1..CONNECTIONS_MAX {
-            match self.send((lane, address), ticket, call).await {
+        let mut connections = 1;
+        loop {
+            match self.send((lane, address), ticket, method, call).await {
                 // The next send waits for a new connection.
-                Err(CallError::Lost(_)) => {}
-                answer => return Ok(answer?),
+                Err(CallError::Lost(_)) if connections < CONNECTIONS_MAX => connections += 1,
+                answer @ (Ok(_) | Err(CallError::Node(_))) => return Ok(answer?),
+                Err(error) => {
+                    self.unanswered_reads.fetch_add(1, Ordering::Relaxed);
+                    return Err(error.into());
+                }
             }
         }
-        Ok(self.send((lane, address), ticket, call).await?)
     }
 
     /// Makes a call that the node executes at most once. It is repeated only after a refusal by the rate limit.
@@ -103,19 +117,43 @@ impl Upstream {
         &self,
         (lane, address): (Lane, IpAddr),
         ticket: &Arc<Ticket>,
+        method: &'static str,
         call: impl Fn(Arc<Connection>) -> F,
     ) -> Result<T, CallError> {
-        let started = Instant::now();
+        let deadline = Instant::now() + QUEUE_TIMEOUT;
+        let mut started = Instant::now();
         let mut sends = 0;
         loop {
-            let granted = self.wait((lane, address), ticket, sends > 0, started).await;
-            let (connection, _in_flight) = granted.map_err(CallError::NotExecuted)?;
+            let granted = self.wait((lane, address), ticket, sends > 0, started..deadline).await;
+            let (connection, in_flight) = granted.map_err(CallError::NotExecuted)?;
             sends += 1;
-            match call(connection).await {
+            let provider = connection.provider.clone();
+            let answer = call(connection).await;
+            drop(in_flight);
+            let (error, pause, sends_max) = match &answer {
                 // The refusal has paused the budget.
-                Err(CallError::NotExecuted(_)) if sends < REFUSED_SENDS_MAX => {}
-                answer => return answer,
+                Err(CallError::NotExecuted(error)) => (error, Duration::ZERO, REFUSED_SENDS_MAX),
+                // Only this call waits.
+                Err(CallError::TooExpensive(error, pause)) => {
+                    (error, pause.unwrap_or_default().max(PAUSE_MIN * 2_u32.pow(sends - 1)), EXPENSIVE_SENDS_MAX)
+                }
+                _ => return answer,
+            };
+            if sends >= sends_max || pause >= deadline.saturating_duration_since(Instant::now()) {
+                self.log_refusal(address, method, &provider.reason(error.message()));
+                return answer;
             }
+            sleep(pause).await;
+            // This pause is no sign of a short budget.
+            started += pause;
+        }
+    }
+
+    fn log_refusal(&self, client: IpAddr, method: &'static str, reason: &str) {
+        let mut logged_at = self.logged_at.lock();
+        if logged_at.get(method).is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            logged_at.insert(method, Instant::now());
+            warn!(%client, method, reason, "the endpoint refuses a call");
         }
     }
 
@@ -132,7 +170,7 @@ impl Upstream {
         (lane, address): (Lane, IpAddr),
         ticket: &Arc<Ticket>,
         is_retry: bool,
-        started: Instant,
+        time: Range<Instant>,
     ) -> RpcResult<Grant> {
         self.available().await?;
         let (grant, granted) = oneshot::channel();
@@ -142,11 +180,12 @@ impl Upstream {
             return Err(error::busy("too many calls of this address wait for the endpoint"));
         }
         self.queued.notify_one();
-        let granted = timeout_at(started + QUEUE_TIMEOUT, granted).await;
-        if started.elapsed() >= LONG_WAIT && self.rate().is_some() {
+        let granted = timeout_at(time.end, granted).await;
+        if time.start.elapsed() >= LONG_WAIT && self.rate().is_some() {
             *self.long_wait_at.lock() = Some(Instant::now());
         }
         if let Ok(Ok(grant)) = granted {
+            self.metrics.clients.lock().record(address);
             return Ok(grant);
         }
         self.metrics.reject("budget");
@@ -169,7 +208,7 @@ impl Upstream {
                 continue;
             };
             let now = Instant::now();
-            let ready_at = connection.provider.budget.lock().ready_at(now);
+            let ready_at = connection.provider.limiter.budget().ready_at(now);
             if ready_at > now {
                 // The next call is chosen after the wait, so that an urgent one can still overtake.
                 let _ = timeout_at(ready_at, current.changed()).await;
@@ -177,7 +216,7 @@ impl Upstream {
             }
             let next = self.queue.lock().pop(|ticket| ticket.0.lock().take().filter(|grant| !grant.is_closed()));
             if let Some(grant) = next {
-                connection.provider.budget.lock().spend(now);
+                connection.provider.limiter.budget().spend(now);
                 let _ = grant.send((connection, permit));
             }
         }
@@ -192,6 +231,6 @@ impl Upstream {
     }
 
     fn rate(&self) -> Option<f64> {
-        self.current.borrow().as_ref().ok()?.provider.budget.lock().rate()
+        self.current.borrow().as_ref().ok()?.provider.limiter.budget().rate()
     }
 }

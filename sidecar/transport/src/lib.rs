@@ -1,12 +1,18 @@
 //! Connections to the endpoints of a chain, for the chain client, the gateway and the relay.
 //!
 //! Each step uses the one before it: `stream` opens a socket, [`websocket`] makes a JSON-RPC client of it, and [`relay`]
-//! lends it to another program. [`refusal`] knows how endpoints report their rate limits.
+//! lends it to another program.
+//!
+//! [`refusal`] reads the errors of rate limits, [`budget`] learns a rate from them, and [`request_limiter`] makes calls
+//! wait for it. [`endpoints`] chooses the endpoint.
 //!
 //! No function has a time limit for connecting. The caller's limit covers name resolution, proxy, TLS and handshake.
 
+pub mod budget;
+pub mod endpoints;
 pub mod refusal;
 pub mod relay;
+pub mod request_limiter;
 mod stream;
 pub mod websocket;
 

@@ -2,18 +2,74 @@
 
 use std::time::Duration;
 
-/// JSON-RPC error codes: two of the public endpoints, that of some proxies, and that of a node's own limiter.
-pub const CODES: [i32; 4] = [-32005, -32004, 429, -32999];
+use jsonrpsee::types::error::INVALID_PARAMS_CODE;
 
-/// Fields of an error's `data` that contain the requested pause, with their number of units in a second.
-const PAUSE_FIELDS: [(&str, f64); 4] =
-    [("retry_after", 1.0), ("retryAfter", 1.0), ("retry_after_ms", 1e3), ("retryAfterMs", 1e3)];
+/// Error code of a gateway without an endpoint. Its message can quote a refusal.
+pub const GATEWAY_UNAVAILABLE: i32 = -32090;
 
-/// The pause that the `data` of a refusal requests.
-pub fn requested_pause(data: &str) -> Option<Duration> {
+/// Error codes of the public endpoints, of some providers, of some proxies, and of a node's own limiter.
+const CODES: [i32; 4] = [-32005, -32029, 429, -32999];
+
+/// Words that mark a refusal with any other code.
+const WORDS: [&str; 6] = ["too many requests", "rate limit", "ratelimit", "request limit", "quota", "throttl"];
+
+/// Error code and names of the budgets that public endpoints have for expensive calls.
+const WORK_CODE: i32 = -32004;
+const WORK_WORDS: [&str; 2] = ["storage work", "historical work"];
+
+/// Error codes of Substrate's methods.
+const NODE_CODES: std::ops::Range<i32> = 1000..10_000;
+
+/// The calls that a refusal applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// The endpoint gets too many calls.
+    Endpoint,
+    /// This call is too expensive, for now or for ever. The endpoint accepts other calls.
+    Call,
+}
+
+/// The answer of a rate limit. The node has not executed the call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Refusal {
+    /// The calls that must wait.
+    pub scope: Scope,
+    /// The pause that the endpoint requests.
+    pub pause: Option<Duration>,
+}
+
+impl Refusal {
+    /// Reads a JSON-RPC error. `None` if it does not come from a rate limit.
+    pub fn parse(code: i32, message: &str, data: Option<&str>) -> Option<Self> {
+        // A node's errors can name the chain's own rate limits, and quote the parameters of a client.
+        let is_of_node =
+            NODE_CODES.contains(&code) || code == INVALID_PARAMS_CODE || message.starts_with("Client error");
+        if is_of_node || code == GATEWAY_UNAVAILABLE {
+            return None;
+        }
+        let pause = data.and_then(requested_pause);
+        let text = format!("{message} {}", data.unwrap_or_default()).to_ascii_lowercase().replace(['_', '-'], " ");
+        let has_any = |words: &[&str]| words.iter().any(|word| text.contains(word));
+        if code == WORK_CODE || has_any(&WORK_WORDS) {
+            Some(Self { scope: Scope::Call, pause })
+        } else if CODES.contains(&code) || has_any(&WORDS) || pause.is_some() {
+            Some(Self { scope: Scope::Endpoint, pause })
+        } else {
+            None
+        }
+    }
+}
+
+/// The pause in the `data` of a refusal: a field `retry_after` in any spelling, with an optional unit.
+fn requested_pause(data: &str) -> Option<Duration> {
     let data: serde_json::Value = serde_json::from_str(data).ok()?;
-    PAUSE_FIELDS.iter().find_map(|(field, per_second)| {
-        let number = data[field].as_f64().or_else(|| data[field].as_str()?.parse().ok())?;
+    data.as_object()?.iter().find_map(|(field, value)| {
+        let per_second = match field.to_ascii_lowercase().replace(['_', '-'], "").strip_prefix("retryafter")? {
+            "" | "s" | "sec" | "secs" | "seconds" => 1.0,
+            "ms" | "millis" | "milliseconds" => 1e3,
+            _ => return None,
+        };
+        let number = value.as_f64().or_else(|| value.as_str()?.parse().ok())?;
         Duration::try_from_secs_f64(number / per_second).ok()
     })
 }
@@ -31,9 +87,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn refusals_are_found_by_code_words_or_pause() {
+        for (code, message, data, scope) in [
+            (-32029, "", None, Some(Scope::Endpoint)),
+            (-32000, "Too Many Requests", None, Some(Scope::Endpoint)),
+            (-32603, "You are rate-limited", None, Some(Scope::Endpoint)),
+            (-1, "later", Some(r#"{"retry_after_seconds":3}"#), Some(Scope::Endpoint)),
+            (-32004, "", None, Some(Scope::Call)),
+            (-32005, "Historical work rate limit exceeded", None, Some(Scope::Call)),
+            (-32005, "refused", Some(r#"{"policy":"storage_work"}"#), Some(Scope::Call)),
+            (-32601, "Method not found", None, None),
+            (1010, "Invalid Transaction", Some(r#""RateLimitExceeded""#), None),
+            (-32000, "Client error: Exported method rate_limit is not found", None, None),
+            (GATEWAY_UNAVAILABLE, "its rate limit refused the connection", None, None),
+        ] {
+            assert_eq!(Refusal::parse(code, message, data).map(|refusal| refusal.scope), scope, "{code} {message}");
+        }
+    }
+
+    #[test]
     fn pause_of_a_refusal_is_read_in_all_its_forms() {
         let forms = [
             r#"{"retry_after":1.5}"#,
+            r#"{"retry_after_seconds":1.5}"#,
             r#"{"retryAfter":"1.5"}"#,
             r#"{"retry_after_ms":1500}"#,
             r#"{"policy":"a","retryAfterMs":1500}"#,

@@ -6,6 +6,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use serde_json::json;
 use serde_json::value::RawValue;
+use sidecar_transport::budget::PAUSE_MIN;
+use sidecar_transport::endpoints::FailureClass;
 use sidecar_util::BlockHash;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -31,6 +33,8 @@ const ASK_PAUSE: Duration = Duration::from_secs(3);
 const BEST_HEADS: [&str; 3] = ["chain_subscribeNewHeads", "chain_unsubscribeNewHeads", "chain_getHead"];
 const FINAL_HEADS: [&str; 3] =
     ["chain_subscribeFinalizedHeads", "chain_unsubscribeFinalizedHeads", "chain_getFinalizedHead"];
+
+pub(super) type Opened = Result<Session, (FailureClass, String)>;
 
 pub(super) struct Session {
     pub(super) connection: Arc<Connection>,
@@ -61,6 +65,10 @@ impl Feed {
                 break item;
             }
             self.ask_at = Instant::now() + ASK_PAUSE;
+            // A cancelled question keeps its share of the budget, so repeated ones could take all of a small one.
+            if connection.provider.limiter.wait() > PAUSE_MIN {
+                continue;
+            }
             // Either the chain has stalled, or a proxy has lost the subscription and still answers pings.
             let head = timeout(OPEN_TIMEOUT, paced(connection, || connection.call(self.ask, &[]))).await;
             let head = head.ok().and_then(|head| serde_json::from_str::<BlockHash>(head.ok()?.get()).ok());
@@ -76,18 +84,24 @@ impl Feed {
 }
 
 impl Session {
-    /// The error is the reason, without the API key.
-    pub(super) async fn open(provider: Arc<Provider>) -> Result<Self, String> {
+    /// The error has the reason, without the API key.
+    pub(super) async fn open(provider: Arc<Provider>) -> Opened {
         let opening = async {
             let connection = Arc::new(Connection::open(provider).await?);
-            let params = [json!(0)];
-            let genesis = paced(&connection, || connection.call("chain_getBlockHash", &params)).await?;
-            let genesis = serde_json::from_str(genesis.get()).map_err(|_| "its genesis hash is not a hash")?;
-            let finalized = Feed::open(&connection, FINAL_HEADS).await?;
-            let best = Feed::open(&connection, BEST_HEADS).await?;
-            Ok(Self { connection, genesis, best, finalized })
+            Self::subscribe(connection).await.map_err(|reason| (FailureClass::Unreachable, reason))
         };
-        timeout(OPEN_TIMEOUT, opening).await.map_err(|_| format!("it sent no head within {OPEN_TIMEOUT:?}"))?
+        timeout(OPEN_TIMEOUT, opening)
+            .await
+            .map_err(|_| (FailureClass::Timeout, format!("it sent no head within {OPEN_TIMEOUT:?}")))?
+    }
+
+    async fn subscribe(connection: Arc<Connection>) -> Result<Self, String> {
+        let params = [json!(0)];
+        let genesis = paced(&connection, || connection.call("chain_getBlockHash", &params)).await?;
+        let genesis = serde_json::from_str(genesis.get()).map_err(|_| "its genesis hash is not a hash")?;
+        let finalized = Feed::open(&connection, FINAL_HEADS).await?;
+        let best = Feed::open(&connection, BEST_HEADS).await?;
+        Ok(Self { connection, genesis, best, finalized })
     }
 
     /// Skips to the newest heads that have arrived, so that sessions can be compared.
@@ -164,6 +178,13 @@ where
         connection.provider.pace().await;
         match call().await {
             Err(CallError::NotExecuted(_)) if !connection.is_impaired() => {}
+            // No call is cheaper than the gateway's own, so this refusal applies to all calls.
+            Err(CallError::TooExpensive(error, pause)) => {
+                connection.provider.limiter.back_off(pause);
+                if connection.is_impaired() {
+                    return Err(connection.provider.reason(error.message()));
+                }
+            }
             answer => return answer.map_err(|error| connection.provider.reason(error)),
         }
     }

@@ -1,38 +1,30 @@
-//! Submissions. The node gets each extrinsic at most once, and callers with equal bytes share its answer.
+//! Submissions. Each one goes to the node, also with known bytes: clients repair a lost extrinsic by sending it again,
+//! and the pool's answer can change. Equal bytes have one nonce, so they cannot take effect twice.
 //!
-//! A second send could be refused although the first one is included, and its caller would sign the request again. So
-//! a watch that loses its endpoint is not renewed. The gateway looks for the extrinsic in the final blocks instead.
+//! The gateway itself repeats nothing that the node may have. A second send could be refused although the first one is
+//! included, and its caller would sign the request again. So a watch that loses its endpoint is not renewed. The
+//! gateway looks for the extrinsic in the final blocks instead.
 
-use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jsonrpsee::PendingSubscriptionSink;
 use jsonrpsee::core::SubscriptionResult;
-use parking_lot::Mutex;
+use jsonrpsee::types::ErrorObjectOwned;
+use jsonrpsee::{PendingSubscriptionSink, SubscriptionSink};
 use serde::Deserialize;
 use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
 use sidecar_util::BlockHash;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
-use super::{Backend, RETRY_PAUSE, to_json};
+use super::{Backend, RETRY_PAUSE, SUBMIT_AND_WATCH};
 use crate::Json;
 use crate::blocks::Blocks;
 use crate::error::{self, RpcResult};
-use crate::header::blake2;
-use crate::upstream::{CallError, Connection, Lane, Subscription};
+use crate::upstream::{CallError, Connection, Lane, Provider, Subscription};
 
-/// Time for which a submission is remembered. A node bans known bytes for as long.
-const REMEMBERED_FOR: Duration = Duration::from_mins(30);
-
-/// Maximum number of remembered submissions. A fleet makes a few hundred in that time.
-const REMEMBERED_MAX: usize = 8192;
-
-/// Maximum number of statuses of an extrinsic. The usual number is four.
-const STATUSES_MAX: usize = 64;
+const SUBMIT: &str = "author_submitExtrinsic";
 
 /// Statuses that no other status follows.
 const LAST_STATUSES: [&str; 5] = ["finalized", "finalityTimeout", "usurped", "dropped", "invalid"];
@@ -43,154 +35,86 @@ const SEARCH_BLOCKS: u32 = 140;
 /// Longest time for which a status waits for the head of its block.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The recent submissions, oldest first.
-#[derive(Default)]
-pub(super) struct Submissions(Mutex<VecDeque<Submission>>);
-
-#[derive(Clone)]
-struct Submission {
-    hash: BlockHash,
-    at: Instant,
-    /// The final block at that time. Only later blocks can contain the extrinsic.
+/// An extrinsic that the node has accepted.
+struct Watch {
+    extrinsic: String,
+    /// The final block before the submission. Only later blocks can contain the extrinsic.
     after_block: u32,
-    progress: watch::Sender<Progress>,
-}
-
-#[derive(Default)]
-struct Progress {
-    answer: Option<Result<(), CallError>>,
-    statuses: Vec<Value>,
-    /// Whether the node sends no further status.
-    has_ended: bool,
+    statuses: Subscription,
+    provider: Arc<Provider>,
 }
 
 impl Backend {
-    /// `author_submitExtrinsic`.
+    /// `author_submitExtrinsic`. The submission continues if its caller leaves.
     pub(super) async fn submit(self: &Arc<Self>, address: IpAddr, params: &[Value]) -> RpcResult<Json> {
-        let (submission, mut progress) = self.start(address, &extrinsic(params)?, false).await?;
-        match answer(&mut progress).await {
-            Ok(()) => Ok(to_json(&submission.hash)),
-            Err(CallError::Timeout | CallError::Lost(_)) => Err(error::outcome_unknown()),
-            Err(error) => Err(error.into()),
-        }
+        let (backend, extrinsic) = (self.clone(), extrinsic(params)?);
+        let sending = tokio::spawn(async move {
+            let _turn = backend.turns.claim(&extrinsic);
+            let params = &[json!(hex::encode_prefixed(extrinsic))];
+            let call = |connection: Arc<Connection>| async move { connection.call(SUBMIT, params).await };
+            backend.upstream.send((Lane::Urgent, address), &Arc::default(), SUBMIT, call).await
+        });
+        sending.await.map_err(|_| error::outcome_unknown())?.map_err(submission_error)
     }
 
     /// `author_submitAndWatchExtrinsic`.
     pub(super) async fn submit_and_watch(
-        self: &Arc<Self>,
+        &self,
         address: IpAddr,
         params: &[Value],
         pending: PendingSubscriptionSink,
     ) -> SubscriptionResult {
-        let started = async {
-            let extrinsic = extrinsic(params)?;
-            let (submission, mut progress) = self.start(address, &extrinsic, true).await?;
-            match answer(&mut progress).await {
-                Err(CallError::NotExecuted(error) | CallError::Node(error)) => Err(error),
-                // Without an answer, the blocks show the outcome.
-                _ => Ok((hex::encode_prefixed(extrinsic), submission.after_block, progress)),
-            }
-        };
-        let (extrinsic, after_block, mut progress) = match started.await {
-            Ok(started) => started,
+        let mut watch = match self.start_watch(address, params).await {
+            Ok(watch) => watch,
             Err(error) => {
                 pending.reject(error).await;
                 return Ok(());
             }
         };
         let sink = pending.accept().await?;
-        let watching = async {
-            for index in 0.. {
-                let known = progress.wait_for(|known| known.has_ended || known.statuses.len() > index).await;
-                let Some(status) = known.ok().and_then(|known| known.statuses.get(index).cloned()) else { break };
-                sink.send(to_raw_value(&status)?).await?;
-                if is_last(&status) {
-                    return Ok(());
-                }
-            }
-            let statuses = match self.search(address, &extrinsic, after_block).await {
-                Some(block) => vec![json!({ "inBlock": block }), json!({ "finalized": block })],
-                None => vec![json!("dropped")],
-            };
-            for status in statuses {
-                sink.send(to_raw_value(&status)?).await?;
-            }
-            Ok(())
-        };
-        tokio::select! {
-            ended = watching => ended,
+        let ended = tokio::select! {
+            ended = self.send_statuses(address, &mut watch, &sink) => ended,
             () = sink.closed() => Ok(()),
-        }
-    }
-
-    /// Joins the submission with the same bytes, or starts one. It continues if its caller leaves.
-    async fn start(
-        self: &Arc<Self>,
-        address: IpAddr,
-        extrinsic: &[u8],
-        is_watched: bool,
-    ) -> RpcResult<(Submission, watch::Receiver<Progress>)> {
-        let hash = BlockHash(blake2(extrinsic));
-        // A known submission is looked up without an endpoint, because "unavailable" would mean that it was not sent.
-        let after_block = self.heads().await.map(|heads| heads.finalized.header.number);
-        let mut recent = self.submissions.0.lock();
-        recent.retain(|submission| submission.at.elapsed() < REMEMBERED_FOR);
-        if let Some(first) = recent.iter().find(|submission| submission.hash == hash) {
-            return Ok((first.clone(), first.progress.subscribe()));
-        }
-        let (sender, progress) = watch::channel(Progress::default());
-        let submission = Submission { hash, at: Instant::now(), after_block: after_block?, progress: sender };
-        if recent.len() >= REMEMBERED_MAX {
-            recent.pop_front();
-        }
-        recent.push_back(submission.clone());
-        tokio::spawn(self.clone().send(address, extrinsic.to_vec(), is_watched, submission.clone()));
-        Ok((submission, progress))
-    }
-
-    async fn send(self: Arc<Self>, address: IpAddr, extrinsic: Vec<u8>, is_watched: bool, submission: Submission) {
-        let turn = self.turns.claim(&extrinsic);
-        let params = &[json!(hex::encode_prefixed(extrinsic))];
-        let call = |connection: Arc<Connection>| async move {
-            if !is_watched {
-                return connection.call("author_submitExtrinsic", params).await.map(|_| None);
-            }
-            let statuses = connection.subscribe("author_submitAndWatchExtrinsic", params, "author_unwatchExtrinsic");
-            Ok(Some((statuses.await?, connection.provider.clone())))
         };
-        let sent = self.upstream.send((Lane::Urgent, address), &Arc::default(), call).await;
-        drop(turn);
-        if matches!(sent, Err(CallError::NotExecuted(_))) {
-            self.submissions.0.lock().retain(|other| other.hash != submission.hash);
-        }
-        let progress = submission.progress;
-        progress.send_modify(|progress| progress.answer = Some(sent.as_ref().map(drop).map_err(CallError::clone)));
-        let mut watch = sent.ok().flatten();
-        if let Some((statuses, _)) = &mut watch {
-            tokio::select! {
-                () = self.record(statuses, &progress) => {}
-                () = progress.closed() => {}
-            }
-        }
-        progress.send_modify(|progress| progress.has_ended = true);
-        if let Some((_statuses, provider)) = watch {
-            // Dropping the subscription sends a call.
-            provider.pace().await;
-        }
+        drop(sink);
+        // Dropping the node's subscription sends a call.
+        watch.provider.pace().await;
+        ended
     }
 
-    async fn record(&self, statuses: &mut Subscription, progress: &watch::Sender<Progress>) {
-        for _ in 0..STATUSES_MAX {
-            let Some(Ok(status)) = statuses.next().await else { return };
-            let Ok(status) = serde_json::from_str::<Value>(status.get()) else { return };
+    async fn start_watch(&self, address: IpAddr, params: &[Value]) -> RpcResult<Watch> {
+        let bytes = extrinsic(params)?;
+        let _turn = self.turns.claim(&bytes);
+        let after_block = self.heads().await?.finalized.header.number;
+        let extrinsic = hex::encode_prefixed(bytes);
+        let params = &[json!(extrinsic)];
+        let call = |connection: Arc<Connection>| async move {
+            let statuses = connection.subscribe(SUBMIT_AND_WATCH, params, "author_unwatchExtrinsic").await?;
+            Ok((statuses, connection.provider.clone()))
+        };
+        let sent = self.upstream.send((Lane::Urgent, address), &Arc::default(), SUBMIT_AND_WATCH, call).await;
+        let (statuses, provider) = sent.map_err(submission_error)?;
+        Ok(Watch { extrinsic, after_block, statuses, provider })
+    }
+
+    async fn send_statuses(&self, address: IpAddr, watch: &mut Watch, sink: &SubscriptionSink) -> SubscriptionResult {
+        while let Some(Ok(json)) = watch.statuses.next().await {
+            let Ok(status) = serde_json::from_str::<Value>(json.get()) else { break };
             // The client's next read must see the effect of its extrinsic.
             let _ = timeout(HEAD_TIMEOUT, self.blocks.clone().wait_for(|blocks| has_reached(blocks, &status))).await;
-            let has_ended = is_last(&status);
-            progress.send_modify(|progress| progress.statuses.push(status));
-            if has_ended {
-                return;
+            sink.send(json).await?;
+            if is_last(&status) {
+                return Ok(());
             }
         }
+        let statuses = match self.search(address, &watch.extrinsic, watch.after_block).await {
+            Some(block) => vec![json!({ "inBlock": block }), json!({ "finalized": block })],
+            None => vec![json!("dropped")],
+        };
+        for status in statuses {
+            sink.send(to_raw_value(&status)?).await?;
+        }
+        Ok(())
     }
 
     /// The final block that contains an extrinsic.
@@ -226,9 +150,11 @@ fn extrinsic(params: &[Value]) -> RpcResult<Vec<u8>> {
     bytes.ok_or_else(|| error::invalid_params("the extrinsic is not a string of hex digits"))
 }
 
-async fn answer(progress: &mut watch::Receiver<Progress>) -> Result<(), CallError> {
-    let known = progress.wait_for(|progress| progress.answer.is_some()).await;
-    known.ok().and_then(|progress| progress.answer.clone()).unwrap_or(Err(CallError::Timeout))
+fn submission_error(error: CallError) -> ErrorObjectOwned {
+    match error {
+        CallError::Timeout | CallError::Lost(_) => error::outcome_unknown(),
+        error => error.into(),
+    }
 }
 
 fn is_last(status: &Value) -> bool {

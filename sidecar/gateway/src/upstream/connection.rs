@@ -1,5 +1,6 @@
 //! A connection to an endpoint. It reports each answer to the budget, and removes the API key from all errors.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,23 +12,24 @@ use jsonrpsee::ws_client::WsClientBuilder;
 use parking_lot::Mutex;
 use serde_json::Value;
 use serde_json::value::RawValue;
-use sidecar_transport::refusal;
+use sidecar_transport::endpoints::FailureClass;
+use sidecar_transport::refusal::{Refusal, Scope};
+use sidecar_transport::request_limiter::RequestLimiter;
 use sidecar_transport::websocket::{self, Failure, WsClient};
 use sidecar_util::Endpoint;
 use tokio::time::{Instant, sleep_until};
 
-use super::budget::Budget;
 use crate::metrics::Metrics;
 use crate::{Json, error};
-
-/// Time limit of a call. Together with a usual wait in the queue, it stays below the 60 s that the SDKs wait.
-const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A larger message closes the connection, so this is well above the 15 MiB that nodes send by default.
 const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
 /// One slow call can be the client's fault. This many timeouts in a row are the endpoint's.
 const TIMEOUTS_MAX: u32 = 3;
+
+/// An endpoint that calls this many different methods too expensive, and accepts nothing in between, refuses all calls.
+const EXPENSIVE_METHODS_MAX: usize = 3;
 
 /// Length to which the reason of a failure is cut, because it can quote whatever the endpoint has sent.
 const REASON_CHARS_MAX: usize = 200;
@@ -39,6 +41,9 @@ pub(crate) enum CallError {
     /// The call was not executed: a rate limit refused it, or it never left the gateway.
     #[error("{}", .0.message())]
     NotExecuted(ErrorObjectOwned),
+    /// The endpoint refused only this call, and may have named a pause.
+    #[error("{}", .0.message())]
+    TooExpensive(ErrorObjectOwned, Option<Duration>),
     /// The node's own answer.
     #[error("{}", .0.message())]
     Node(ErrorObjectOwned),
@@ -51,7 +56,7 @@ pub(crate) enum CallError {
 impl From<CallError> for ErrorObjectOwned {
     fn from(error: CallError) -> Self {
         match error {
-            CallError::NotExecuted(error) | CallError::Node(error) => error,
+            CallError::NotExecuted(error) | CallError::TooExpensive(error, _) | CallError::Node(error) => error,
             CallError::Timeout | CallError::Lost(_) => error::unavailable(error),
         }
     }
@@ -60,14 +65,15 @@ impl From<CallError> for ErrorObjectOwned {
 /// An endpoint with its budget, which outlives connections.
 pub(crate) struct Provider {
     pub(crate) endpoint: Endpoint,
-    pub(crate) budget: Mutex<Budget>,
+    pub(crate) call_timeout: Duration,
+    pub(crate) limiter: Arc<RequestLimiter>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
 impl Provider {
     /// Waits for the budget, ahead of all calls of clients.
     pub(crate) async fn pace(&self) {
-        let at = self.budget.lock().spend(Instant::now());
+        let at = self.limiter.budget().spend(Instant::now());
         sleep_until(at).await;
     }
 
@@ -80,30 +86,33 @@ impl Provider {
             .take(REASON_CHARS_MAX)
             .collect()
     }
-
-    fn record_refused(&self, retry_after: Option<Duration>) {
-        self.metrics.refusals.inc();
-        self.budget.lock().record_refused(Instant::now(), retry_after);
-    }
 }
 
 pub(crate) struct Connection {
     pub(crate) provider: Arc<Provider>,
     client: WsClient,
     timeouts_in_a_row: AtomicU32,
+    /// The methods that were too expensive since the last accepted call.
+    expensive: Mutex<BTreeSet<&'static str>>,
 }
 
 impl Connection {
-    pub(crate) async fn open(provider: Arc<Provider>) -> Result<Self, String> {
+    pub(crate) async fn open(provider: Arc<Provider>) -> Result<Self, (FailureClass, String)> {
         provider.pace().await;
-        let limits = WsClientBuilder::new().request_timeout(CALL_TIMEOUT).max_response_size(MESSAGE_BYTES_MAX);
+        let limits = WsClientBuilder::new().request_timeout(provider.call_timeout).max_response_size(MESSAGE_BYTES_MAX);
         match websocket::open(&provider.endpoint, limits).await {
-            Ok(client) => Ok(Self { provider, client, timeouts_in_a_row: AtomicU32::new(0) }),
-            Err(Failure { status: Some(429), retry_after, .. }) => {
-                provider.record_refused(retry_after);
-                Err("its rate limit refused the connection (HTTP 429)".to_owned())
+            Ok(client) => {
+                Ok(Self { provider, client, timeouts_in_a_row: AtomicU32::new(0), expensive: Mutex::default() })
             }
-            Err(failure) => Err(provider.reason(failure.cause)),
+            Err(Failure { status: Some(429), retry_after, .. }) => {
+                provider.metrics.refusals.inc();
+                provider.limiter.back_off(retry_after);
+                Err((FailureClass::RateLimited, "its rate limit refused the connection (HTTP 429)".to_owned()))
+            }
+            Err(Failure { status: Some(401 | 403), cause, .. }) => {
+                Err((FailureClass::AccessDenied, provider.reason(cause)))
+            }
+            Err(failure) => Err((FailureClass::Unreachable, provider.reason(failure.cause))),
         }
     }
 
@@ -122,13 +131,14 @@ impl Connection {
     /// Whether the connection is open, but of no use for calls.
     pub(crate) fn is_impaired(&self) -> bool {
         self.timeouts_in_a_row.load(Ordering::Relaxed) >= TIMEOUTS_MAX
-            || self.provider.budget.lock().is_blocked(Instant::now())
+            || self.expensive.lock().len() >= EXPENSIVE_METHODS_MAX
+            || self.provider.limiter.budget().is_blocked(Instant::now())
     }
 
     /// Sends a call at once. The caller has waited for the budget.
     pub(crate) async fn call(&self, method: &'static str, params: &[Value]) -> Result<Json, CallError> {
         self.count(method);
-        self.classify(self.client.request::<Box<RawValue>, _>(method, params).await).map(Json::from)
+        self.classify(method, self.client.request::<Box<RawValue>, _>(method, params).await).map(Json::from)
     }
 
     /// Like [`Self::call`]. Dropping the subscription sends `unsubscribe`.
@@ -139,14 +149,14 @@ impl Connection {
         unsubscribe: &'static str,
     ) -> Result<Subscription, CallError> {
         self.count(method);
-        self.classify(self.client.subscribe(method, params, unsubscribe).await)
+        self.classify(method, self.client.subscribe(method, params, unsubscribe).await)
     }
 
     fn count(&self, method: &'static str) {
         self.provider.metrics.upstream_calls.get_or_create(&[("method", method)]).inc();
     }
 
-    fn classify<T>(&self, answer: Result<T, Error>) -> Result<T, CallError> {
+    fn classify<T>(&self, method: &'static str, answer: Result<T, Error>) -> Result<T, CallError> {
         let answer = match answer {
             Ok(result) => Ok(result),
             Err(Error::Call(error)) => Err(redact(&self.provider.endpoint, &error)),
@@ -158,16 +168,21 @@ impl Connection {
             Err(error) => return Err(CallError::Lost(self.provider.reason(error))),
         };
         self.timeouts_in_a_row.store(0, Ordering::Relaxed);
-        match answer {
-            Err(error) if refusal::CODES.contains(&error.code()) => {
-                self.provider.record_refused(error.data().and_then(|data| refusal::requested_pause(data.get())));
-                Err(CallError::NotExecuted(error))
-            }
-            answer => {
-                self.provider.budget.lock().record_accepted(Instant::now());
-                answer.map_err(CallError::Node)
-            }
+        let parse =
+            |error: &ErrorObjectOwned| Refusal::parse(error.code(), error.message(), error.data().map(RawValue::get));
+        let refusal = self.provider.limiter.record(method, answer.as_ref().err().and_then(parse));
+        if let (Err(error), Some(Refusal { scope, pause })) = (&answer, refusal) {
+            self.provider.metrics.refusals.inc();
+            return Err(match scope {
+                Scope::Endpoint => CallError::NotExecuted(error.clone()),
+                Scope::Call => {
+                    self.expensive.lock().insert(method);
+                    CallError::TooExpensive(error.clone(), pause)
+                }
+            });
         }
+        self.expensive.lock().clear();
+        answer.map_err(CallError::Node)
     }
 }
 

@@ -25,6 +25,17 @@ async fn clients_stay_connected_when_the_endpoint_dies() {
 }
 
 #[tokio::test]
+async fn an_endpoint_that_denies_access_gets_a_long_pause() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let gateway = start(config(&[Server(listener.local_addr().unwrap()).url()])).await;
+    let (mut socket, _) = listener.accept().await.unwrap();
+    socket.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n").await.unwrap();
+    until("the gateway names the status", async || gateway.get("/readyz").await.1.contains("403")).await;
+    // After other failures, the first pause is a quarter of a second.
+    assert!(tokio::time::timeout(std::time::Duration::from_secs(2), listener.accept()).await.is_err());
+}
+
+#[tokio::test]
 async fn an_endpoint_that_lags_is_not_used() {
     let (first, second) = (Chain::start().await, Chain::start().await);
     second.blocks(10).await;
@@ -57,6 +68,38 @@ async fn an_endpoint_that_refuses_all_calls_is_left() {
     let client = gateway.client().await;
     until("a read succeeds", async || client.try_call("system_health", json!([])).await.is_ok()).await;
     assert_eq!(second.calls("system_health").await, 1);
+}
+
+#[tokio::test]
+async fn an_endpoint_for_which_all_calls_are_too_expensive_is_left() {
+    let (first, second) = (Chain::start().await, Chain::start().await);
+    let gateway = start(config(&[first.server.url(), second.server.url()])).await;
+    gateway.wait_for_endpoint(first.server).await;
+    first.fault(json!({"kind": "rate_limit", "per_second": 0, "code": -32004, "retry_after": 600})).await;
+    let client = gateway.client().await;
+    for method in ["system_health", "system_name", "state_getMetadata"] {
+        client.try_call(method, json!([])).await.unwrap_err();
+    }
+    gateway.wait_for_endpoint(second.server).await;
+}
+
+#[tokio::test]
+async fn full_blocks_are_no_failure_and_have_a_limit_in_memory() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway().await;
+    let (direct, client) = (chain.server.client().await, gateway.client().await);
+    chain.fault(json!({"kind": "large_header"})).await;
+    for number in 1..=45 {
+        chain.blocks(1).await;
+        gateway.wait_for_block(number).await;
+    }
+    assert_eq!(gateway.metric(&["endpoint_failures"]).await, 0);
+    let calls = async || gateway.metric(&["upstream_calls", "chain_getHeader"]).await;
+    for (number, cost) in [(45, 0), (1, 1)] {
+        let (hash, before) = (json!([direct.call("chain_getBlockHash", json!([number])).await]), calls().await);
+        assert_eq!(client.call("chain_getHeader", hash.clone()).await, direct.call("chain_getHeader", hash).await);
+        assert_eq!(calls().await - before, cost);
+    }
 }
 
 #[tokio::test]

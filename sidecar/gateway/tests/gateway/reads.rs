@@ -39,6 +39,9 @@ async fn results_and_errors_are_those_of_the_node() {
     }
     let batch = json!([{"jsonrpc": "2.0", "id": 1, "method": "chain_getBlockHash", "params": [3]}]);
     assert_eq!(gateway.post(&batch).await[0]["result"], old);
+    let named = json!([{"jsonrpc": "2.0", "id": 1, "method": "chain_getBlockHash", "params": {"hash": 3}}]);
+    assert_eq!(gateway.post(&named).await[0]["result"], old);
+    assert_eq!(chain.server.post(&named).await[0]["result"], old);
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! An extrinsic reaches the node once, and the signers of an account take turns.
+//! Each submission reaches the node once, and the signers of an account take turns.
 
 use std::time::{Duration, Instant};
 
@@ -8,50 +8,38 @@ use serde_json::json;
 use crate::lab::{Chain, account, next, until};
 
 #[tokio::test]
-async fn equal_bytes_join_the_first_submission() {
+async fn equal_bytes_get_the_present_answer_of_the_pool() {
     let chain = Chain::start().await;
     let client = chain.gateway().await.client().await;
     let params = json!([chain.remark(0).await]);
-    let watch = || client.subscribe("author_submitAndWatchExtrinsic", params.clone());
-    let (first, second) = tokio::join!(watch(), watch());
-    client.call("author_submitExtrinsic", params.clone()).await;
-    chain.blocks(3).await;
-
-    let block = chain.server.client().await.call("chain_getBlockHash", json!([1])).await;
-    for mut statuses in [first, second, watch().await] {
-        assert_eq!(next(&mut statuses).await, "ready");
-        assert_eq!(next(&mut statuses).await, json!({ "inBlock": block }));
-        assert_eq!(client.call("chain_getBlockHash", json!([1])).await, block);
-        assert_eq!(next(&mut statuses).await, json!({ "finalized": block }));
-    }
-    assert_eq!(chain.calls("author_submit").await, 1);
-}
-
-#[tokio::test]
-async fn a_refusal_of_the_pool_is_passed_on_and_remembered() {
-    let chain = Chain::start().await;
-    let client = chain.gateway().await.client().await;
-    let params = json!([chain.remark(0).await]);
-    chain.fault(json!({"kind": "pool_error", "code": 1010, "custom": 6, "times": 1})).await;
-    for method in ["author_submitExtrinsic", "author_submitExtrinsic", "author_submitAndWatchExtrinsic"] {
+    chain.fault(json!({"kind": "pool_error", "code": 1010, "custom": 6, "times": 2})).await;
+    for method in ["author_submitExtrinsic", "author_submitAndWatchExtrinsic"] {
         let error = client.try_call(method, params.clone()).await.unwrap_err();
         assert_eq!((error.code(), error.data().unwrap().get()), (1010, "\"Custom error: 6\""));
     }
+    let mut statuses = client.subscribe("author_submitAndWatchExtrinsic", params.clone()).await;
+    assert_eq!(client.try_call("author_submitExtrinsic", params).await.unwrap_err().code(), 1013);
+    chain.blocks(3).await;
+
+    let block = chain.server.client().await.call("chain_getBlockHash", json!([1])).await;
+    assert_eq!(next(&mut statuses).await, "ready");
+    assert_eq!(next(&mut statuses).await, json!({ "inBlock": block }));
+    assert_eq!(client.call("chain_getBlockHash", json!([1])).await, block);
+    assert_eq!(next(&mut statuses).await, json!({ "finalized": block }));
 }
 
 #[tokio::test]
-async fn a_submission_without_an_answer_is_not_sent_again() {
+async fn only_the_client_repeats_a_submission_without_an_answer() {
     let chain = Chain::start().await;
     let client = chain.gateway().await.client().await;
     let params = json!([chain.remark(0).await]);
-    chain.fault(json!({"kind": "truncate", "methods": ["author_"], "times": 1})).await;
-    for _ in 0..2 {
-        assert_eq!(client.try_call("author_submitExtrinsic", params.clone()).await.unwrap_err().code(), -32091);
+    for method in ["author_submitExtrinsic", "author_submitAndWatchExtrinsic"] {
+        chain.fault(json!({"kind": "drop", "methods": [method], "times": 1})).await;
+        assert_eq!(client.try_call(method, params.clone()).await.unwrap_err().code(), -32091);
+        assert_eq!(client.call("author_pendingExtrinsics", json!([])).await, json!([]));
     }
-    let mut statuses = client.subscribe("author_submitAndWatchExtrinsic", params).await;
-    chain.blocks(3).await;
-    assert_eq!(next(&mut statuses).await["inBlock"], client.call("chain_getBlockHash", json!([1])).await);
-    assert_eq!(chain.calls("author_submit").await, 1);
+    client.call("author_submitExtrinsic", params.clone()).await;
+    assert_eq!(client.call("author_pendingExtrinsics", json!([])).await, params);
 }
 
 #[tokio::test]
