@@ -5,6 +5,7 @@
 mod follower;
 mod stall;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 use sidecar_metagraph::{
     ChainConnection, ChainError, ChainSource as _, Connect as _, Head, Reads, RequestLimiters, SubxtConnect,
 };
+use sidecar_transport::endpoints::{Endpoints, FailureClass};
 use sidecar_util::{BlockHash, Endpoint};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinHandle;
@@ -47,8 +49,11 @@ pub(crate) enum ConnectionFailure {
 /// A connection that may be open.
 #[derive(Default)]
 struct Held {
+    endpoints: Endpoints,
+    /// The endpoints that are left in this round. A call has a deadline, so it tries each one before it repeats any.
+    untried: BTreeSet<usize>,
     reads: Option<Arc<Reads>>,
-    /// Number of the endpoint in use, or of the next one to try.
+    /// Number of the endpoint in use, or of the last one that was tried.
     endpoint: usize,
     genesis_hash: Option<BlockHash>,
     /// Start of the last check for a stall of this connection.
@@ -58,12 +63,38 @@ struct Held {
 }
 
 impl Held {
+    fn shared(endpoints: &[Endpoint], limiters: &RequestLimiters) -> Arc<AsyncMutex<Self>> {
+        Arc::new(AsyncMutex::new(Self { endpoints: Endpoints::new(endpoints, limiters.clone()), ..Self::default() }))
+    }
+
+    /// The endpoint to try. It counts as failed until it answers, because a timeout cancels the attempt.
+    fn next_endpoint(&mut self) -> Endpoint {
+        if self.untried.is_empty() {
+            self.untried.extend(0..self.endpoints.len());
+        }
+        self.endpoint =
+            self.endpoints.choose_among(&self.untried, Instant::now()).expect("a connection has an endpoint");
+        self.record_failure(FailureClass::Unreachable);
+        self.endpoints.endpoint(self.endpoint).clone()
+    }
+
+    fn record_failure(&mut self, class: FailureClass) {
+        self.untried.remove(&self.endpoint);
+        self.endpoints.record_failure(self.endpoint, class, Instant::now());
+    }
+
+    fn record_success(&mut self) {
+        self.untried.extend(0..self.endpoints.len());
+        self.endpoints.record_success(self.endpoint);
+    }
+
     fn uses(&self, reads: &Arc<Reads>) -> bool {
         self.reads.as_ref().is_some_and(|open| Arc::ptr_eq(open, reads))
     }
 
     fn insert(&mut self, connection: ChainConnection) -> Arc<Reads> {
         self.genesis_hash = Some(connection.genesis_hash());
+        self.record_success();
         self.checked = None;
         self.finalized = None;
         self.reads.insert(Arc::new(Reads::over(connection))).clone()
@@ -83,8 +114,9 @@ pub(crate) struct Connection {
 impl Connection {
     /// `timeout` is the time limit of a call with all its attempts.
     pub(crate) fn new(endpoints: Vec<Endpoint>, timeout: Duration) -> Self {
-        let held = Mutex::new((std::process::id(), Arc::default()));
-        Self { endpoints, timeout, limiters: RequestLimiters::default(), held }
+        let limiters = RequestLimiters::default();
+        let held = Mutex::new((std::process::id(), Held::shared(&endpoints, &limiters)));
+        Self { endpoints, timeout, limiters, held }
     }
 
     pub(crate) fn endpoints(&self) -> &[Endpoint] {
@@ -93,7 +125,7 @@ impl Connection {
 
     /// Closes the connection after the calls in progress. The next call reconnects.
     pub(crate) fn close(&self) {
-        let closed = std::mem::take(&mut self.held.lock().1);
+        let closed = std::mem::replace(&mut self.held.lock().1, Held::shared(&self.endpoints, &self.limiters));
         drop(closed);
     }
 
@@ -101,7 +133,7 @@ impl Connection {
         let process = std::process::id();
         let mut held = self.held.lock();
         if held.0 != process {
-            let parents = std::mem::replace(&mut *held, (process, Arc::default()));
+            let parents = std::mem::replace(&mut *held, (process, Held::shared(&self.endpoints, &self.limiters)));
             // Closing it here would close the connection of the parent.
             std::mem::forget(parents);
         }
@@ -189,9 +221,9 @@ impl Connection {
                 if let Some(known) = held.genesis_hash {
                     return Ok(known);
                 }
-                let endpoint = self.next_endpoint(&mut held);
+                let endpoint = &held.next_endpoint();
                 let probe = SubxtConnect.probe(endpoint.url(), self.limiters.of(endpoint.clone())).await?;
-                held.endpoint -= 1;
+                held.record_success();
                 Ok(*held.genesis_hash.insert(probe.genesis_hash))
             });
             match answer.await {
@@ -202,20 +234,13 @@ impl Connection {
         }
     }
 
-    /// The endpoint to try. The next call of this function returns the next one, unless the caller reverts `endpoint`.
-    fn next_endpoint(&self, held: &mut Held) -> &Endpoint {
-        let endpoint = &self.endpoints[held.endpoint % self.endpoints.len()];
-        held.endpoint += 1;
-        endpoint
-    }
-
     async fn open(&self) -> Result<Arc<Reads>, ConnectionFailure> {
         let held = self.held();
         let mut held = held.lock().await;
         if let Some(reads) = &held.reads {
             return Ok(reads.clone());
         }
-        let endpoint = self.next_endpoint(&mut held);
+        let endpoint = &held.next_endpoint();
         let connection = ChainConnection::open(endpoint, self.limiters.of(endpoint.clone()));
         let connection = connection.await.map_err(|error| match error {
             ChainError::Rpc { .. } | ChainError::Decode { .. } => {
@@ -228,15 +253,13 @@ impl Connection {
         if self.endpoints.len() > 1 && held.genesis_hash.is_some_and(|expected| expected != genesis_hash) {
             return Err(ConnectionFailure::OtherChain(endpoint.clone()));
         }
-        held.endpoint -= 1;
         Ok(held.insert(connection))
     }
 
     /// Starts a check for a stall, if there are other endpoints and the last check is a few blocks old. Only calls start
     /// checks, so an idle connection sends no requests.
     async fn start_stall_check(&self, reads: &Arc<Reads>) -> Option<JoinHandle<()>> {
-        let count = self.endpoints.len();
-        if count == 1 {
+        if self.endpoints.len() == 1 {
             return None;
         }
         let interval = stall::stall_time(&reads.connection().await.ok()?).unwrap_or(self.timeout);
@@ -247,7 +270,7 @@ impl Connection {
         }
         held.checked = Some(Instant::now());
 
-        let others = self.endpoints.iter().enumerate().filter(|(number, _)| *number != held.endpoint % count);
+        let others = self.endpoints.iter().enumerate().filter(|(number, _)| *number != held.endpoint);
         let others = others.map(|(number, endpoint)| (number, endpoint.clone(), self.limiters.of(endpoint.clone())));
         let check = timeout(self.timeout, leave_if_stalled(shared.clone(), reads.clone(), others.collect()));
         // Calls find and report a connection that fails.
@@ -260,7 +283,9 @@ impl Connection {
         let mut held = held.lock().await;
         if held.uses(reads) {
             held.reads = None;
-            held.endpoint += usize::from(!keep_endpoint);
+            if !keep_endpoint {
+                held.record_failure(FailureClass::Unreachable);
+            }
         }
     }
 }
@@ -283,6 +308,7 @@ async fn leave_if_stalled(
     if held.uses(&reads) {
         let (old, new) = (current.endpoint(), other.endpoint());
         log_warning(format!("`{old}` has no final block after {}, so `{new}` replaces it", last.number));
+        held.record_failure(FailureClass::FinalityStalled);
         held.endpoint = number;
         held.insert(other);
     }

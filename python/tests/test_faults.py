@@ -5,7 +5,6 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -206,7 +205,14 @@ def test_miner_starts_during_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
         chain.stop()
         for name, value in {"REFRESH_NODES": "true", "SUBTENSOR_ADDRESS": chain.url, "NETUID": "1"}.items():
             monkeypatch.setenv(name, value)
-        monkeypatch.setattr(interface, "get_substrate", partial(interface.get_substrate, timeout=0.2))
+        connect = interface.get_substrate
+
+        def connect_or_fail_soon(subtensor_network: str | None, subtensor_address: str | None) -> SubstrateInterface:
+            # The short limit must not apply to later reads.
+            connect(subtensor_network, subtensor_address, timeout=0.2).close()
+            return connect(subtensor_network, subtensor_address)
+
+        monkeypatch.setattr(interface, "get_substrate", connect_or_fail_soon)
         metagraph = factory_config().metagraph
         chain.start()
         metagraph.sync_nodes()

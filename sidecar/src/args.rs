@@ -52,36 +52,14 @@ pub const DEFAULTS: Defaults = Defaults {
 
 /// Flags of `run`. Each flag has an environment variable.
 #[derive(Debug, Clone, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct RunArgs {
     /// Kind of node. Only validators join the Raft group
     #[arg(long, env = "MYCELIUM_KIND", value_enum)]
     pub kind: Kind,
-    /// JSON file that describes the Network. The sidecar applies changes of this file while it runs
-    #[arg(long, env = "MYCELIUM_CONFIG", default_value = DEFAULTS.config)]
-    pub config: PathBuf,
-    /// Chain endpoint or the name finney, test or local, instead of --config. Can be repeated. The sidecar then joins no group,
-    /// and listens on a free port of 127.0.0.1 by default
-    #[arg(
-        long = "endpoint",
-        env = "MYCELIUM_ENDPOINTS",
-        hide_env_values = true,
-        value_delimiter = ',',
-        requires = "netuid",
-        conflicts_with = "config"
-    )]
-    pub endpoints: Vec<Endpoint>,
-    /// Subnet, with --endpoint
-    #[arg(long, env = "MYCELIUM_NETUID", requires = "endpoints")]
-    pub netuid: Option<u16>,
-    /// Block in which the subnet was registered, with --endpoint. Accepts a new subnet that has got the netuid
-    #[arg(long, env = "MYCELIUM_SUBNET_REGISTERED_AT", requires = "endpoints")]
-    pub subnet_registered_at: Option<u64>,
-    /// Minimum stake weight of an accepted validator, in alpha, with --endpoint. Default: 0
-    #[arg(long, env = "MYCELIUM_MINIMUM_STAKE", requires = "endpoints")]
-    pub minimum_stake: Option<Tao>,
-    /// Accept private addresses of axons, with --endpoint. For chains that are not on the internet
-    #[arg(long, env = "MYCELIUM_ALLOW_PRIVATE_ADDRESSES", requires = "endpoints")]
-    pub allow_private_addresses: bool,
+    /// Chain and subnet
+    #[command(flatten)]
+    pub network: NetworkArgs,
     /// Serve a program that expects a Bittensor wallet. Default: the sidecar signs only what its API creates
     #[arg(long, env = "MYCELIUM_WALLET_MODE", value_enum)]
     pub wallet_mode: Option<WalletMode>,
@@ -91,36 +69,15 @@ pub struct RunArgs {
     /// Name of the hotkey in --wallet-dir
     #[arg(long, env = "MYCELIUM_WALLET_HOTKEY", default_value = DEFAULTS.wallet_name)]
     pub wallet_hotkey: String,
+    /// Do not let the hook give the hotkey to a missing wallet, or lead `finney` to --chain-listen
+    #[arg(long, env = "MYCELIUM_WALLET_STRICT")]
+    pub wallet_strict: bool,
     /// Directory into which the sidecar writes the Python hook. Not needed with `exec`
     #[arg(long, env = "MYCELIUM_HOOK_DIR", requires = "wallet_mode")]
     pub hook_dir: Option<PathBuf>,
-    /// Hotkey file of a Bittensor wallet
-    #[arg(long, env = "MYCELIUM_HOTKEY_FILE", default_value = DEFAULTS.hotkey_file)]
-    pub hotkey_file: PathBuf,
-    /// File with the password of an encrypted hotkey file. Decryption takes a few seconds and 512 MiB of memory
-    #[arg(long, env = "MYCELIUM_HOTKEY_PASSWORD_FILE")]
-    pub hotkey_password_file: Option<PathBuf>,
-    /// SS58 address of the hotkey, if the hotkey stays on another machine
-    #[arg(long, env = "MYCELIUM_HOTKEY")]
-    pub hotkey: Option<String>,
-    /// Address of a remote signer that holds the hotkey, as HOST:PORT. Start it with `mycelium-sidecar signer serve`
-    #[arg(long, env = "MYCELIUM_REMOTE_SIGNER", requires_all = ["hotkey", "remote_signer_id", "identity_file"])]
-    pub remote_signer: Option<String>,
-    /// Public id of the remote signer, which `signer serve` prints
-    #[arg(long, env = "MYCELIUM_REMOTE_SIGNER_ID")]
-    pub remote_signer_id: Option<String>,
-    /// Signature algorithm of the hotkey in the remote signer
-    #[arg(long, env = "MYCELIUM_HOTKEY_SCHEME", value_enum, default_value_t)]
-    pub hotkey_scheme: HotkeyScheme,
-    /// TLS key that proves to the remote signer who connects. Create it with `mycelium-sidecar signer identity`
-    #[arg(long, env = "MYCELIUM_IDENTITY_FILE")]
-    pub identity_file: Option<PathBuf>,
-    /// Key file of an account that submits extrinsics for the hotkey
-    #[arg(long, env = "MYCELIUM_DELEGATE_KEY_FILE", requires = "hotkey")]
-    pub delegate_key_file: Option<PathBuf>,
-    /// Permission that the hotkey has given to this account with `mycelium-sidecar signer grant`
-    #[arg(long, env = "MYCELIUM_DELEGATE_GRANT", value_enum, default_value_t)]
-    pub delegate_grant: DelegateGrant,
+    /// The keys
+    #[command(flatten)]
+    pub keys: KeyArgs,
     /// Directory for persistent state: the journal of extrinsics, the state of the signer, and the data of the Raft
     /// group. Each sidecar needs its own directory
     #[arg(long, env = "MYCELIUM_DATA_DIR", default_value = DEFAULTS.data_dir)]
@@ -187,6 +144,12 @@ pub struct RunArgs {
     /// Kubernetes Lease that the sidecar must hold to sign, as NAMESPACE/NAME
     #[arg(long, env = "MYCELIUM_LEASE", conflicts_with = "lease_file")]
     pub lease: Option<String>,
+    /// Send no weights while the API server does not answer. By default, the last holder of --lease keeps setting them
+    #[arg(long, env = "MYCELIUM_STRICT_LEASE")]
+    pub strict_lease: bool,
+    /// Name of the Kubernetes node. The next holder of --lease names it if this sidecar keeps setting weights
+    #[arg(long, env = "MYCELIUM_MACHINE")]
+    pub machine: Option<String>,
     /// File that the sidecar must lock to sign, if --lease is not set. Sidecars with the same hotkey on one machine
     /// must use the same file, and each subnet gets FILE.NETUID beside it. Default: `/var/tmp/mycelium-HOTKEY.lease`
     #[arg(long, env = "MYCELIUM_LEASE_FILE")]
@@ -212,6 +175,69 @@ pub struct RunArgs {
     /// OTLP collector (gRPC) for traces, such as `http://collector:4317`. Default: no traces
     #[arg(long, env = "MYCELIUM_OTLP_ENDPOINT")]
     pub otlp_endpoint: Option<String>,
+}
+
+/// Flags for chain and subnet, which `run` and `doctor` share.
+#[derive(Debug, Clone, Args)]
+pub struct NetworkArgs {
+    /// JSON file that describes the Network. The sidecar applies changes of this file while it runs
+    #[arg(long, env = "MYCELIUM_CONFIG", default_value = DEFAULTS.config)]
+    pub config: PathBuf,
+    /// Chain endpoint or the name finney, test or local, instead of --config. Can be repeated. The sidecar then joins no group,
+    /// and listens on a free port of 127.0.0.1 by default
+    #[arg(
+        long = "endpoint",
+        env = "MYCELIUM_ENDPOINTS",
+        hide_env_values = true,
+        value_delimiter = ',',
+        requires = "netuid",
+        conflicts_with = "config"
+    )]
+    pub endpoints: Vec<Endpoint>,
+    /// Subnet, with --endpoint
+    #[arg(long, env = "MYCELIUM_NETUID", requires = "endpoints")]
+    pub netuid: Option<u16>,
+    /// Block in which the subnet was registered, with --endpoint. Accepts a new subnet that has got the netuid
+    #[arg(long, env = "MYCELIUM_SUBNET_REGISTERED_AT", requires = "endpoints")]
+    pub subnet_registered_at: Option<u64>,
+    /// Minimum stake weight of an accepted validator, in alpha, with --endpoint. Default: 0
+    #[arg(long, env = "MYCELIUM_MINIMUM_STAKE", requires = "endpoints")]
+    pub minimum_stake: Option<Tao>,
+    /// Accept private addresses of axons, with --endpoint. For chains that are not on the internet
+    #[arg(long, env = "MYCELIUM_ALLOW_PRIVATE_ADDRESSES", requires = "endpoints")]
+    pub allow_private_addresses: bool,
+}
+
+/// Flags for the keys, which `run` and `doctor` share.
+#[derive(Debug, Clone, Args)]
+pub struct KeyArgs {
+    /// Hotkey file of a Bittensor wallet
+    #[arg(long, env = "MYCELIUM_HOTKEY_FILE", default_value = DEFAULTS.hotkey_file)]
+    pub hotkey_file: PathBuf,
+    /// File with the password of an encrypted hotkey file. Decryption takes a few seconds and 512 MiB of memory
+    #[arg(long, env = "MYCELIUM_HOTKEY_PASSWORD_FILE")]
+    pub hotkey_password_file: Option<PathBuf>,
+    /// SS58 address of the hotkey, if the hotkey stays on another machine
+    #[arg(long, env = "MYCELIUM_HOTKEY")]
+    pub hotkey: Option<String>,
+    /// Address of a remote signer that holds the hotkey, as HOST:PORT. Start it with `mycelium-sidecar signer serve`
+    #[arg(long, env = "MYCELIUM_REMOTE_SIGNER", requires_all = ["hotkey", "remote_signer_id", "identity_file"])]
+    pub remote_signer: Option<String>,
+    /// Public id of the remote signer, which `signer serve` prints
+    #[arg(long, env = "MYCELIUM_REMOTE_SIGNER_ID")]
+    pub remote_signer_id: Option<String>,
+    /// Signature algorithm of the hotkey in the remote signer
+    #[arg(long, env = "MYCELIUM_HOTKEY_SCHEME", value_enum, default_value_t)]
+    pub hotkey_scheme: HotkeyScheme,
+    /// TLS key that proves to the remote signer who connects. Create it with `mycelium-sidecar signer identity`
+    #[arg(long, env = "MYCELIUM_IDENTITY_FILE")]
+    pub identity_file: Option<PathBuf>,
+    /// Key file of an account that submits extrinsics for the hotkey
+    #[arg(long, env = "MYCELIUM_DELEGATE_KEY_FILE", requires = "hotkey")]
+    pub delegate_key_file: Option<PathBuf>,
+    /// Permission that the hotkey has given to this account with `mycelium-sidecar signer grant`
+    #[arg(long, env = "MYCELIUM_DELEGATE_GRANT", value_enum, default_value_t)]
+    pub delegate_grant: DelegateGrant,
 }
 
 /// Values of `--hotkey-scheme`.

@@ -6,6 +6,7 @@ mod author;
 mod can_i;
 mod client;
 mod consensus;
+mod doctor;
 mod exec;
 mod gateway;
 mod idle;
@@ -73,6 +74,12 @@ pub(crate) enum Command {
     /// The sidecar must run with `--wallet-mode sidecar`. The command replaces this process, so it gets all signals and gives
     /// the exit code.
     Exec(exec::ExecArgs),
+    /// Check whether Mycelium can set this hotkey's weights, without changing the chain. The exit code is 2 if a check fails or
+    /// cannot run
+    ///
+    /// Your present validator can keep running. The command takes no lease, submits nothing, and signs only extrinsics that have
+    /// already expired.
+    Doctor(doctor::DoctorArgs),
     /// Check whether a hotkey is a validator with sufficient stake. The exit code is 2 if it is not
     Verify(verify::VerifyArgs),
     /// List the validators and miners of the subnet
@@ -120,6 +127,7 @@ pub(crate) enum Command {
 pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Exec(args) => return block_on(exec::prepare(&args)).map(exec::replace),
+        Command::Doctor(args) => return block_on(Box::pin(doctor::run(&args))),
         Command::Verify(args) => return block_on(verify::run(&args)),
         Command::CanI(args) => return block_on(can_i::run(&args)),
         Command::Author(args) => return block_on(author::run(&args)),

@@ -15,7 +15,7 @@ use sidecar_util::http::NodeKind;
 use sidecar_util::wallet::WalletMode;
 use sidecar_util::{CryptoType, Hotkey, NetUid, ValueError};
 
-use crate::args::{self, DelegateGrant, FiberScheme, HotkeyScheme, RequestScheme, RunArgs};
+use crate::args::{self, DelegateGrant, FiberScheme, HotkeyScheme, KeyArgs, NetworkArgs, RequestScheme, RunArgs};
 use crate::axon::{AxonConfig, check_upstream};
 use crate::network_file::{NetworkSource, check};
 use crate::signer::keys::{DelegateKey, HotkeyLocation};
@@ -76,7 +76,7 @@ impl TryFrom<&RunArgs> for Config {
             let expected = "is already used by --listen or --peer-listen: use another port for the axon gate";
             return Err(ValueError::new("--axon-listen", address, expected));
         }
-        if args.standby && (args.kind == args::Kind::Miner || args.netuid.is_some()) {
+        if args.standby && (args.kind == args::Kind::Miner || args.network.netuid.is_some()) {
             let expected = "needs a group: set --kind validator and --config, or remove the flag";
             return Err(ValueError::new("--standby", true, expected));
         }
@@ -84,15 +84,9 @@ impl TryFrom<&RunArgs> for Config {
         let is_active = !args.standby;
         Ok(Self {
             kind: args.kind.into(),
-            network: network_source(args)?,
-            hotkey: hotkey_location(args)?,
-            delegate_key: args.delegate_key_file.clone().map(|file| DelegateKey {
-                file,
-                authority: match args.delegate_grant {
-                    DelegateGrant::Weights => Authority::WeightDelegate,
-                    DelegateGrant::Proxy => Authority::Proxy,
-                },
-            }),
+            network: network_source(&args.network)?,
+            hotkey: hotkey_location(&args.keys)?,
+            delegate_key: delegate_key(&args.keys),
             data_dir: args.data_dir.clone(),
             snapshot_dir: args.snapshot_dir.clone().unwrap_or_else(|| args.data_dir.join("snapshots")),
             store_tls_dir: args.store_tls_dir.clone(),
@@ -115,7 +109,7 @@ impl TryFrom<&RunArgs> for Config {
     }
 }
 
-fn network_source(args: &RunArgs) -> Result<NetworkSource, ValueError> {
+pub(crate) fn network_source(args: &NetworkArgs) -> Result<NetworkSource, ValueError> {
     let Some(netuid) = args.netuid else { return Ok(NetworkSource::File(args.config.clone())) };
     let network = NetworkConfig {
         network: "default".to_owned(),
@@ -143,7 +137,7 @@ fn wallet(args: &RunArgs) -> Result<Option<WalletConfig>, ValueError> {
         Some(args::WalletMode::Sidecar) => WalletMode::Sidecar,
         Some(args::WalletMode::Mounted) => WalletMode::Mounted,
     };
-    if mode == WalletMode::Mounted && args.hotkey.is_some() {
+    if mode == WalletMode::Mounted && args.keys.hotkey.is_some() {
         let expected = "gives the hotkey to the program: use --hotkey-file, without a remote signer or a delegate";
         return Err(ValueError::new("--wallet-mode", "mounted", expected));
     }
@@ -152,6 +146,7 @@ fn wallet(args: &RunArgs) -> Result<Option<WalletConfig>, ValueError> {
         directory: args.wallet_dir.clone(),
         hotkey_name: check_name("--wallet-hotkey", &args.wallet_hotkey)?,
         hook_directory: args.hook_dir.clone(),
+        strict: args.wallet_strict,
     }))
 }
 
@@ -167,7 +162,17 @@ fn sockets(args: &RunArgs) -> Result<Vec<PathBuf>, ValueError> {
     Ok(sockets)
 }
 
-fn hotkey_location(args: &RunArgs) -> Result<HotkeyLocation, ValueError> {
+pub(crate) fn delegate_key(args: &KeyArgs) -> Option<DelegateKey> {
+    args.delegate_key_file.clone().map(|file| DelegateKey {
+        file,
+        authority: match args.delegate_grant {
+            DelegateGrant::Weights => Authority::WeightDelegate,
+            DelegateGrant::Proxy => Authority::Proxy,
+        },
+    })
+}
+
+pub(crate) fn hotkey_location(args: &KeyArgs) -> Result<HotkeyLocation, ValueError> {
     let Some(hotkey) = &args.hotkey else {
         return Ok(HotkeyLocation::File {
             file: args.hotkey_file.clone(),
@@ -254,9 +259,12 @@ fn lease_location(args: &RunArgs) -> Result<Option<LeaseLocation>, ValueError> {
         alphanumeric(name.chars().next()) && alphanumeric(name.chars().next_back()) && name.chars().all(inner)
     };
     match lease.split_once('/') {
-        Some((namespace, name)) if plain(namespace) && plain(name) => {
-            Ok(Some(LeaseLocation::Kubernetes { namespace: namespace.to_owned(), name: name.to_owned() }))
-        }
+        Some((namespace, name)) if plain(namespace) && plain(name) => Ok(Some(LeaseLocation::Kubernetes {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            machine: args.machine.clone(),
+            is_strict: args.strict_lease,
+        })),
         _ => Err(ValueError::new(
             "--lease",
             lease,
@@ -325,7 +333,8 @@ mod tests {
     #[test]
     fn lease_is_a_kubernetes_lease_or_a_file() {
         let place = |flags: &[&str]| Config::try_from(&args(flags)).unwrap().lease;
-        let kubernetes = LeaseLocation::Kubernetes { namespace: "a".into(), name: "b-c".into() };
+        let kubernetes =
+            LeaseLocation::Kubernetes { namespace: "a".into(), name: "b-c".into(), machine: None, is_strict: false };
         assert_eq!(place(&["--lease=a/b-c"]), Some(kubernetes));
         assert_eq!(place(&["--data-dir=/x"]), None);
         assert_eq!(place(&["--data-dir=/x", "--lease-file=/y"]), Some(LeaseLocation::File("/y".into())));

@@ -20,6 +20,7 @@ mod checkpoint;
 mod commitments;
 mod consensus;
 mod cursor;
+mod freshness;
 mod nodes;
 mod openapi;
 mod own_api;
@@ -267,6 +268,8 @@ impl Exchange {
             }
         };
         self.principal.get_or_init(|| principal);
+        // Only now, so that a rejected request costs no calls of the endpoint's rate limit.
+        freshness::catch_up(&app.subnet, &self.uri).await;
         Ok(Call { api: self.api.clone(), app: app.clone(), principal, headers, body })
     }
 

@@ -4,6 +4,7 @@
 //! No module imports one of an earlier line:
 //!
 //! - `program` and `cli` are the command line. `run` builds all parts from `config` and `args`, and owns the order of shutdown.
+//! - `doctor` checks chain, keys and library without a running sidecar.
 //! - `http` serves the API from the handles in `app`.
 //! - `standby` has the tasks of a replica without a program.
 //! - `checkpoint` copies the program's directory through the store.
@@ -18,6 +19,7 @@ mod axon;
 mod chain;
 mod checkpoint;
 mod cli;
+mod doctor;
 mod group;
 mod http;
 mod net;

@@ -96,11 +96,8 @@ impl Sidecar {
 
         let mut networks = file.network.clone();
         let refresh_interval = if config.standby { standby::REFRESH_INTERVAL } else { ChainConfig::MIN_INTERVAL };
-        let querier = Querier::resume(
-            chain_config(&networks.borrow_and_update(), keys.hotkey(), refresh_interval),
-            Arc::new(SubxtConnect),
-            subnet_file.registration,
-        );
+        let chain = chain_config(&networks.borrow_and_update(), keys.hotkey(), refresh_interval);
+        let querier = start_querier(&config, chain, &subnet_file);
         let (member, group) = watch::channel(GroupMember::default());
         let app = Arc::new(App::new(config.kind, keys.hotkey(), file, querier.handle(), group));
 
@@ -117,7 +114,8 @@ impl Sidecar {
         file_watches.push(tokio::spawn(guarded(&ended_early, subnet_file.follow(querier.handle()))));
         file_watches.extend(settings_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         file_watches.extend(policy_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
-        let coldkey_file = start_wallet(&config, &keys, &app, &settings.content).await?;
+        let relay_address = chain_listener.as_ref().map(TcpListener::local_addr).transpose()?;
+        let coldkey_file = start_wallet(&config, &keys, &app, relay_address, &settings.content).await?;
         file_watches.extend(coldkey_file.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         let subnet = &app.subnet;
         let ingesting = ingest::run(subnet.clone(), app.group.clone(), stop_core.clone());
@@ -224,6 +222,15 @@ impl Sidecar {
     }
 }
 
+fn start_querier(config: &Config, chain: ChainConfig, subnet_file: &SubnetFile) -> Querier {
+    let querier = Querier::resume(chain, Arc::new(SubxtConnect), subnet_file.registration);
+    // A program with a wallet reads the chain itself. The axon gate judges each request by the registry.
+    if config.wallet.is_some() && config.axon.is_none() {
+        querier.allow_idle();
+    }
+    querier
+}
+
 fn signer_parts(
     config: &Config,
     keys: &Keys,
@@ -276,15 +283,19 @@ async fn start_wallet(
     config: &Config,
     keys: &Keys,
     app: &App,
+    relay: Option<std::net::SocketAddr>,
     settings: &watch::Receiver<Arc<NodeSettings>>,
 ) -> anyhow::Result<Option<ColdkeyFile>> {
     let Some(wallet) = &config.wallet else { return Ok(None) };
     // In a pod, the directory of the socket lasts as long as the program.
     let cache = config.sockets[0].with_extension("hook.json");
-    app.wallet.get_or_init(|| Arc::new(Wallet::new(wallet.mode, cache, settings.clone(), app.subnet.metrics.wallet())));
-    files::write_configured(wallet, (&config.hotkey, keys), &config.sockets[0])?;
+    let state = Wallet::new(wallet, relay, cache, settings.clone(), app.subnet.metrics.wallet());
+    let status = app.wallet.get_or_init(|| Arc::new(state)).status();
+    files::write_configured(wallet, (&config.hotkey, keys), &config.sockets[0], &status)?;
     let Some(directory) = &wallet.directory else { return Ok(None) };
-    Ok(Some(ColdkeyFile::start(directory.clone(), keys.hotkey(), app.subnet.chain.clone()).await))
+    let fallback = wallet.hook_directory.iter().map(|hook| hook.join(files::FALLBACK_WALLET));
+    let wallets = fallback.chain([directory.clone()]).collect();
+    Ok(Some(ColdkeyFile::start(wallets, keys.hotkey(), app.subnet.chain.clone()).await))
 }
 
 /// Prefers the error of a task over the fact that a task has ended.

@@ -2,7 +2,7 @@
 //!
 //! A signature needs four checks, in this order: the policy allows it ([`policy`]), this process is the active one
 //! ([`guard`]), no foreign signer was found ([`foreign`]), and the caller is within its rate ([`limits`]). If the lease
-//! cannot be written, messages are signed and extrinsics are not. Certificates, peer records and probes are signed outside
+//! cannot be written, only messages and weights are signed. Certificates, peer records and probes are signed outside
 //! of this module, without a lease.
 //! The messages of a program with a wallet need only the policy and the rate ([`wallet`]).
 //!
@@ -20,6 +20,7 @@ mod lease;
 mod limits;
 mod metrics;
 mod policy;
+mod predecessor;
 mod remote;
 mod submission;
 mod wallet;
@@ -77,6 +78,10 @@ pub(crate) enum LeaseLocation {
         namespace: String,
         /// Its name.
         name: String,
+        /// The Kubernetes node of this pod.
+        machine: Option<String>,
+        /// Whether weights stop while the API server does not answer.
+        is_strict: bool,
     },
     /// A lock on a file.
     File(PathBuf),
@@ -227,6 +232,8 @@ pub(crate) struct Signer {
     submitter: Mutex<Result<Running, String>>,
     /// Why the signing key may not act for the hotkey, as of the last check.
     missing_grant: Mutex<Option<String>>,
+    /// Why the journal cannot be written, as of the last check.
+    journal_problem: Mutex<Option<String>>,
     /// For the parts that outlive a call.
     own: Weak<Self>,
     chain: QuerierHandle,
@@ -245,13 +252,15 @@ impl Signer {
             parts;
         let subject = subject(keys.signatory.account(), &network.borrow());
         let foreign = ForeignState::open(folder.join("signer.json"), subject)?;
-        let rules = match place {
-            LeaseLocation::Kubernetes { .. } => Rules::KUBERNETES,
-            LeaseLocation::File(_) => Rules::FILE,
+        let (rules, machine) = match place {
+            LeaseLocation::Kubernetes { machine, is_strict, .. } => {
+                (Rules { is_strict: *is_strict, ..Rules::KUBERNETES }, machine.as_deref())
+            }
+            LeaseLocation::File(_) => (Rules::FILE, None),
         };
         let rates = policy.content.borrow().rates;
         let signer = Arc::new_cyclic(|own| Self {
-            lease: Lease::new(rules, lease::identity(), Arc::new(MachineClock)),
+            lease: Lease::new(rules, lease::identity(machine), Arc::new(MachineClock)),
             limits: Mutex::new(Arc::new(Limits::new(rates, wallet == Some(WalletMode::Sidecar)))),
             foreign: Mutex::new(foreign),
             keys,
@@ -261,6 +270,7 @@ impl Signer {
             folder,
             submitter: Mutex::new(Err("the sidecar is starting".to_owned())),
             missing_grant: Mutex::default(),
+            journal_problem: Mutex::default(),
             own: own.clone(),
             chain,
             network,
@@ -287,7 +297,7 @@ impl Signer {
         };
         let store: Box<dyn LeaseStore> = match place {
             LeaseLocation::File(path) => Box::new(FileStore::new(path, subnet)),
-            LeaseLocation::Kubernetes { namespace, name } => {
+            LeaseLocation::Kubernetes { namespace, name, .. } => {
                 match KubernetesStore::in_cluster(&namespace, &name, self.keys.hotkey()) {
                     Ok(store) => Box::new(store),
                     // Everything else goes on: what is missing may come by a restart of this pod, and is said in the status.
@@ -537,6 +547,7 @@ impl Signer {
     /// # Errors
     /// Signatures that were found later, or a memory that cannot be written.
     pub(crate) fn acknowledge(&self, before: Option<u64>) -> Result<(), Refusal> {
+        self.lease.acknowledge_predecessor();
         let Some(finding) = self.foreign.lock().finding() else { return Ok(()) };
         if before.is_some_and(|before| finding.block >= before) {
             return Err(Refusal::Foreign(finding));
@@ -575,13 +586,31 @@ impl Signer {
             Some(_) => SignerState::Waiting,
         };
         let held_since = tenure.and_then(|(held, _)| Timestamp::now().checked_sub(held).ok());
+        let (reason, detail) = match refusal {
+            Some(refusal @ Refusal::NotHeld(_)) if self.lease.is_cut_off() => {
+                (refusal.reason(), Some(format!("{refusal}; weights are sent until another process sets them")))
+            }
+            Some(refusal) => (refusal.reason(), Some(refusal.to_string())),
+            None => self.warning(),
+        };
         SignerStatus {
             state,
             held_since: held_since.map(|since| since.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()),
             epoch: tenure.map(|(_, epoch)| epoch),
-            reason: refusal.as_ref().map_or("Held", Refusal::reason).to_owned(),
-            detail: refusal.map(|refusal| refusal.to_string()).or_else(|| self.policy.error.borrow().clone()),
+            reason: reason.to_owned(),
+            detail,
         }
+    }
+
+    /// Reason and detail of a signer that signs.
+    fn warning(&self) -> (&'static str, Option<String>) {
+        if let Some(report) = self.lease.predecessor_report() {
+            return ("PreviousPodActive", Some(report));
+        }
+        if let Some(problem) = &*self.journal_problem.lock() {
+            return ("JournalInMemory", Some(format!("extrinsics are sent, but {problem}")));
+        }
+        ("Held", self.policy.error.borrow().clone())
     }
 
     /// Whether extrinsics can be submitted.
@@ -595,7 +624,8 @@ impl Signer {
     }
 
     fn gauges(&self) -> metrics::Gauges {
-        let reason = self.status().reason;
+        let status = self.status();
+        let reason = if status.state == SignerState::Held { "Held".to_owned() } else { status.reason };
         metrics::Gauges {
             held: self.lease.held().is_ok(),
             lease_left_s: self.lease.time_left().as_secs_f64(),

@@ -10,6 +10,7 @@ pub(crate) mod files;
 mod metrics;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +31,7 @@ pub(crate) use metrics::WalletMetrics;
 /// Limits of a report. The status shows it, and the program is not trusted.
 const LIBRARIES_MAX: usize = 32;
 const NAME_CHARS_MAX: usize = 64;
+const WALLET_CHARS_MAX: usize = 256;
 const DETAIL_CHARS_MAX: usize = 1024;
 
 /// Minimum time between two refusals in the log. A busy axon can cause thousands in a second.
@@ -49,6 +51,8 @@ pub struct WalletConfig {
     pub hotkey_name: String,
     /// Directory of the hook, if the sidecar writes it.
     pub hook_directory: Option<PathBuf>,
+    /// Whether the hook leaves missing wallets and `finney` as they are.
+    pub strict: bool,
 }
 
 /// What was refused.
@@ -73,6 +77,9 @@ struct Found {
     python: Option<String>,
     /// Versions by the name of the library.
     libraries: BTreeMap<String, String>,
+    /// The missing wallet that gets the hotkey.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fallback: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +92,8 @@ struct Refusals {
 /// State of the program's wallet.
 pub(crate) struct Wallet {
     pub(crate) mode: WalletMode,
+    strict: bool,
+    relay: Option<SocketAddr>,
     settings: watch::Receiver<Arc<NodeSettings>>,
     found: Mutex<Found>,
     /// Cache of `found`. The hook reports when a process starts, and the sidecar can restart without the program.
@@ -97,11 +106,13 @@ pub(crate) struct Wallet {
 
 impl Wallet {
     pub(crate) fn new(
-        mode: WalletMode,
+        config: &WalletConfig,
+        relay: Option<SocketAddr>,
         cache: PathBuf,
         settings: watch::Receiver<Arc<NodeSettings>>,
         metrics: WalletMetrics,
     ) -> Self {
+        let WalletConfig { mode, strict, .. } = *config;
         // Without a readable cache, the status only lacks the libraries until the next report.
         let cached = std::fs::read(&cache).ok().filter(|_| mode == WalletMode::Sidecar);
         let version = check_version(&cache, cached.as_deref().unwrap_or_default(), "version", CACHE_VERSION);
@@ -113,11 +124,11 @@ impl Wallet {
             metrics.hook_loaded(found.python.is_some());
         }
         let (refusals, axon) = (Mutex::default(), Mutex::default());
-        Self { mode, settings, found: Mutex::new(found), cache, refusals, axon, metrics }
+        Self { mode, strict, relay, settings, found: Mutex::new(found), cache, refusals, axon, metrics }
     }
 
     pub(crate) fn status(&self) -> WalletStatus {
-        let Found { python, libraries } = self.found.lock().clone();
+        let Found { python, libraries, fallback } = self.found.lock().clone();
         let refusals = self.refusals.lock();
         WalletStatus {
             mode: self.mode,
@@ -126,15 +137,18 @@ impl Wallet {
             refusals: refusals.count,
             last_refusal: refusals.last.clone(),
             axon: self.settings.borrow().axon.map(|address| address.to_string()),
+            strict: self.strict,
+            fallback: if self.strict { None } else { fallback },
+            relay: self.relay.map(|address| format!("ws://{address}")),
         }
     }
 
     /// Adds the report of one process.
     ///
     /// # Errors
-    /// The report has too many libraries.
+    /// The report has too many libraries, or a text that is too long.
     pub(crate) fn report(&self, report: WalletReportRequest) -> Result<(), ValueError> {
-        let WalletReportRequest { python, libraries, refusal } = report;
+        let WalletReportRequest { python, libraries, refusal, missing_wallet } = report;
         if libraries.len() > LIBRARIES_MAX {
             let expected = format!("libraries exceed the maximum of {LIBRARIES_MAX}");
             return Err(ValueError::new("libraries", libraries.len(), expected));
@@ -147,6 +161,13 @@ impl Wallet {
         if let Some(long) = refusal.as_ref().filter(|text| text.chars().count() > DETAIL_CHARS_MAX) {
             return Err(ValueError::new("refusal", long, format!("has more than {DETAIL_CHARS_MAX} characters")));
         }
+        if let Some(long) = missing_wallet.as_ref().filter(|name| name.chars().count() > WALLET_CHARS_MAX) {
+            return Err(ValueError::new(
+                "missing_wallet",
+                long,
+                format!("has more than {WALLET_CHARS_MAX} characters"),
+            ));
+        }
 
         let mut found = self.found.lock();
         let before = found.clone();
@@ -156,6 +177,16 @@ impl Wallet {
             if found.libraries.len() < LIBRARIES_MAX || found.libraries.contains_key(&name) {
                 found.libraries.insert(name, printable(version));
             }
+        }
+        // The first name stays. A program that has read only the coldkey of that wallet can add the hotkey's name.
+        if let Some(name) = missing_wallet
+            && !self.strict
+            && found
+                .fallback
+                .as_ref()
+                .is_none_or(|first| name.rsplit_once('/').is_some_and(|(wallet, _)| wallet == first))
+        {
+            found.fallback = Some(printable(&name));
         }
         if let Some(cache) = self.cache.as_ref().filter(|_| *found != before) {
             let mut content = serde_json::json!(*found);
@@ -213,6 +244,6 @@ impl Wallet {
 }
 
 /// Text of the program that is safe for a terminal, and short enough for an Event.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.chars().take(DETAIL_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -77,21 +78,44 @@ def test_home_has_the_directory_of_the_pod(tmp_path: Path, home: str) -> None:
     assert packages == own / ".local"
 
 
+def copy_interpreter(environment: str, prefix: Path) -> Path:
+    """Give an interpreter a prefix of its own. Return the path at which a pod would mount the hook."""
+    code = "import sys; print(sys.base_prefix, '%d%d' % sys.version_info[:2])"
+    base, version = output(python(environment), "-c", code).split()
+    for directory in (prefix / "bin", prefix / "lib"):
+        directory.mkdir(parents=True)
+    shutil.copy(python(environment), prefix / "bin/python")
+    for entry in Path(base, "lib").iterdir():
+        (prefix / "lib" / entry.name).symlink_to(entry)
+    return prefix / f"lib/python{version}.zip"
+
+
+def test_environment_of_uv_gets_the_hook_with_any_prefix(world: World, validator: Node, tmp_path: Path) -> None:
+    prefix, venv, uv = tmp_path / "prefix", tmp_path / "venv", Path(sys.executable).with_name("uv")
+    mount = copy_interpreter("bittensor-10", prefix)
+    output(uv, "venv", "--offline", "--python", prefix / "bin/python", venv, env=validator.environment())
+    packages = next(python("bittensor-10").parent.parent.glob("lib/*/site-packages"))
+    (next(venv.glob("lib/*/site-packages")) / "sdk.pth").write_text(str(packages))
+
+    def signs(*start: object, **variables: str) -> bool:
+        command = [*start, venv / "bin/python", SIGN, validator.home, "cold", "hot"]
+        return world.start("sign", command, validator.environment() | variables).finish() == 0
+
+    assert not signs()
+    assert signs(PYTHONPATH=f"{validator.hook}:{tmp_path}")
+    assert signs(uv, "run", "--offline", "--no-project", "--python", UV_ENV_FILE=str(validator.hook / "uv.env"))
+    mount.symlink_to(validator.hook)
+    assert signs()
+
+
 @pytest.mark.parametrize(
     "environment",
     ["bittensor-10", pytest.param("bittensor-9@3.9", marks=long), pytest.param("bittensor-10@3.14", marks=long)],
 )
 def test_zip_directory_needs_no_variable(world: World, validator: Node, tmp_path: Path, environment: str) -> None:
-    # A copy of the interpreter has a prefix in which the test can create what a pod mounts.
-    code = "import sys; print(sys.base_prefix, '%d.%d' % sys.version_info[:2])"
-    base, version = output(python(environment), "-c", code).split()
     prefix, venv = tmp_path / "prefix", tmp_path / "venv"
-    for directory in (prefix / "bin", prefix / "lib", venv / "bin"):
-        directory.mkdir(parents=True)
-    shutil.copy(python(environment), prefix / "bin/python")
-    for entry in Path(base, "lib").iterdir():
-        (prefix / "lib" / entry.name).symlink_to(entry)
-    (prefix / f"lib/python{version.replace('.', '')}.zip").symlink_to(validator.hook)
+    copy_interpreter(environment, prefix).symlink_to(validator.hook)
+    (venv / "bin").mkdir(parents=True)
     (venv / "pyvenv.cfg").write_text(f"home = {prefix / 'bin'}\n")
     (venv / "bin/python").symlink_to(prefix / "bin/python")
     (venv / "lib").symlink_to(python(environment).parent.parent / "lib")

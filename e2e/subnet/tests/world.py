@@ -284,12 +284,15 @@ class Node:
 class World:
     """Subnet 1 with a validator (uid 0) and a miner (uid 1). Subnet 2 has the same neurons."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the options have defaults
         self,
         directory: Path,
         schemes: tuple[str, str] = ("sr25519", "sr25519"),
         tempo: int = 10,
         netuid_type: str = "newtype",
+        other_miners: int = 0,
+        *,
+        stake_threshold: str = "0",
         **hyperparameters: object,
     ) -> None:
         self.directory = directory
@@ -298,9 +301,11 @@ class World:
         neurons = [
             {"hotkey": self.validator.address, "coldkey": "//Alice", "stake": "50000"},
             {"hotkey": self.miner.address, "coldkey": "//Bob"},
+            *({"hotkey": f"//Miner{number}", "coldkey": "//Bob"} for number in range(other_miners)),
         ]
         settings = {"tempo": tempo, "max_validators": 1, "weights_rate_limit": 0, "serving_rate_limit": 0}
         self.genesis = {
+            "stake_threshold": stake_threshold,
             "accounts": [{"account": key.address, "balance": "10"} for key in (self.validator, Key("delegate"))],
             "subnets": [
                 {"netuid": 1, "neurons": neurons, "hyperparameters": settings | hyperparameters},

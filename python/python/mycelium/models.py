@@ -280,8 +280,10 @@ class CommitStatus(_Response):
     state: str
     # Why the commit is lost, and the fix.
     problem: str | None
-    # Whether it is lost for its content, and not because its round was late.
+    # Whether it is lost for its content, and not for a late round, or the hotkey's stake, permit or rate limit.
     rejected: bool = False
+    # The check of the reveal that has failed, such as `IncorrectWeightVersionKey`.
+    reason: str | None = None
 
 
 class MechanismStatus(_Response):

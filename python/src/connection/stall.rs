@@ -9,10 +9,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use sidecar_metagraph::{At, ChainConnection, ChainError, ChainSource as _, Head, Reads, RequestLimiter};
+use sidecar_transport::endpoints::is_behind;
 use sidecar_util::Endpoint;
 
-/// Number of block times without a new block that count as a stall, and number of blocks by which a replacement must be
-/// ahead. Healthy nodes differ by one or two blocks.
+/// Number of block times without a new block that count as a stall.
 const STALL_BLOCKS: u32 = 3;
 
 /// Age of a final block, in block times, that counts as a stall. Finality takes about three.
@@ -61,6 +61,6 @@ async fn if_ahead(
     // In this order, the time between the two reads cannot make the other one look better.
     let theirs = other.finalized_head().await.ok()?.number;
     let ours = current.finalized_head().await.ok()?.number;
-    let is_ahead = other.genesis_hash() == current.genesis_hash() && theirs >= ours + u64::from(STALL_BLOCKS);
+    let is_ahead = other.genesis_hash() == current.genesis_hash() && is_behind(ours, theirs);
     is_ahead.then_some((number, other))
 }

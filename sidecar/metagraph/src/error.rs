@@ -5,6 +5,7 @@ use std::time::Duration;
 use sidecar_util::{BlockHash, Endpoint, NetUid, ValueError};
 
 use crate::block_age::BLOCK_AGE_MAX;
+use crate::endpoints::FailureClass;
 
 /// Cause of a [`ChainError`], as the client library returned it.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -101,6 +102,20 @@ impl ChainError {
             Self::Timeout { after, .. } => Self::Timeout { operation, after },
             Self::RateLimited { detail, retry_after, .. } => Self::RateLimited { operation, detail, retry_after },
             other => other,
+        }
+    }
+
+    /// How this failure counts in the choice of an endpoint.
+    pub(crate) fn class(&self) -> FailureClass {
+        match self {
+            Self::Timeout { .. } => FailureClass::Timeout,
+            Self::RateLimited { .. } => FailureClass::RateLimited,
+            Self::AccessDenied { .. } => FailureClass::AccessDenied,
+            Self::NodeUnavailable { .. } => FailureClass::NodeUnavailable,
+            Self::Behind { .. } => FailureClass::Behind,
+            Self::Decode { .. } => FailureClass::Undecodable,
+            error if error.is_connection_lost() => FailureClass::Unreachable,
+            _ => FailureClass::Refused,
         }
     }
 

@@ -23,6 +23,8 @@ mod chain_link;
 mod client;
 mod decide;
 mod decoded;
+mod dropped;
+mod dry_run;
 mod facts;
 mod failure;
 mod hotkey_weights;
@@ -46,13 +48,15 @@ pub use call::Reveal;
 pub use chain_link::Connector;
 pub use client::{CallFailure, Executed, ExtrinsicClient};
 pub use decoded::{CALLS, CallName, CallPurpose, DecodedCall};
+pub use dropped::DropCause;
+pub use dry_run::{DryRun, DryRunError, DryRunVerdict, Encryption, TestWeights};
 pub use failure::{FailureClass, Limit, SubmitError};
 pub use inspect::{ExtrinsicInspector, Inspected};
 pub use journal::{ChainEvent, ExtrinsicHash, JournalError, Receipt, Submission};
 pub use open_request::OpenRequest;
 pub use record::AttemptRecord;
 pub use request::{AxonInfo, CommitmentField, Request, Weights, mechanism_index};
-pub use second_signer::Watched;
+pub use second_signer::{ForeignExtrinsic, Watched};
 pub use simulated_chain::{Inclusion, Line, SimulatedChain, SimulatedClient};
 pub use submitter::{
     Gate, GateError, Intent, OpenGate, Probe, Step, SubmitConfig, Submitter, SubmitterHandle, SubnetCheck, Wait,

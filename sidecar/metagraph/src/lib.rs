@@ -10,14 +10,12 @@ mod block_age;
 mod client;
 mod convert;
 mod decode_plan;
-mod endpoints;
 mod error;
 mod json;
 mod querier;
 mod queries;
 mod reads;
 mod registration;
-mod request_limiter;
 mod rpc;
 mod runtime;
 mod source;
@@ -27,6 +25,8 @@ mod subnet_state;
 pub mod extrinsics;
 pub mod fake;
 pub mod keys;
+
+use sidecar_transport::{endpoints, request_limiter};
 
 pub use client::{ChainConnection, SubxtConnect};
 pub use endpoints::{EndpointHealth, EndpointState, FailureClass};

@@ -2,6 +2,7 @@
 //!
 //! [`Querier`] owns the task, which is in `follower`. Callers read a [`ChainView`].
 
+mod demand;
 mod follower;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use crate::registration::Registration;
 use crate::request_limiter::RequestLimiters;
 use crate::source::Connect;
 use crate::{ChainError, ChainProblem};
+use demand::Demand;
 use follower::Follower;
 
 /// Time for which a caller waits for a refresh.
@@ -89,6 +91,8 @@ pub struct ChainView {
     pub registration: Option<Registration>,
     /// The hotkey that has replaced [`ChainConfig::hotkey`] with `swap_hotkey`. `None` while the hotkey is registered.
     pub successor: Option<Hotkey>,
+    /// Whether a final block after `block` was skipped, because nobody needed it.
+    pub is_idle: bool,
     /// Time of the last refresh.
     pub refreshed_at: Option<Instant>,
     /// Duration of the last refresh.
@@ -129,6 +133,7 @@ pub struct Querier {
 pub struct QuerierHandle {
     view: watch::Receiver<Arc<ChainView>>,
     requests: mpsc::Sender<Reply>,
+    demand: Demand,
     reads: Reads,
     limiters: RequestLimiters,
 }
@@ -159,6 +164,7 @@ impl Querier {
         let handle = QuerierHandle {
             view: view_rx.clone(),
             requests,
+            demand: Demand::default(),
             reads: Reads::new(connection_rx, config_rx.clone(), view_rx, limiters.clone()),
             limiters: limiters.clone(),
         };
@@ -167,6 +173,7 @@ impl Querier {
             connect,
             config: config_rx,
             requests: requests_rx,
+            demand: handle.demand.clone(),
             view,
             connection,
             endpoints,
@@ -186,6 +193,11 @@ impl Querier {
     /// The current view.
     pub fn view(&self) -> Arc<ChainView> {
         self.handle.view()
+    }
+
+    /// From now on, most blocks are read only for some time after [`QuerierHandle::mark_used`].
+    pub fn allow_idle(&self) {
+        self.handle.demand.allow_idle();
     }
 
     /// A handle for readers.
@@ -222,6 +234,11 @@ impl QuerierHandle {
     /// The current view.
     pub fn view(&self) -> Arc<ChainView> {
         self.view.borrow().clone()
+    }
+
+    /// Keeps the metagraph current for the next minutes.
+    pub fn mark_used(&self) {
+        self.demand.mark_used();
     }
 
     /// Reads other data of the same chain over the same connection.

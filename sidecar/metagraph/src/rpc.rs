@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Visitor};
 use serde_json::value::RawValue;
-use sidecar_transport::refusal::{self, requested_pause};
+use sidecar_transport::refusal::Refusal;
 use sidecar_transport::websocket::{self, Failure, WsClient};
 use sidecar_util::Endpoint;
 use subxt::rpcs::RpcClientT;
@@ -104,7 +104,7 @@ impl Rpc {
     pub(crate) async fn connect(endpoint: &Endpoint, limiter: Arc<RequestLimiter>) -> Result<Self, ChainError> {
         endpoint.check().map_err(ChainError::Endpoint)?;
         let failed = |source: Cause| ChainError::Connect { endpoint: endpoint.clone(), source };
-        admit(&limiter, "a connection").await?;
+        admit(&limiter, "a connection", "handshake").await?;
         let limits = WsClientBuilder::new()
             .request_timeout(CALL_DEADLINE)
             .max_response_size(RESPONSE_BYTES_MAX)
@@ -155,9 +155,9 @@ impl Rpc {
         method: &str,
         params: ArrayParams,
     ) -> Result<R, ChainError> {
-        self.admit(operation).await?;
+        self.admit(operation, method).await?;
         let answer = self.with_deadline(operation, self.inner.client.request(method, params)).await?;
-        answer.map_err(|error| self.failed(operation, error))
+        self.classify(operation, method, answer)
     }
 
     /// Calls a function of the runtime at a block.
@@ -196,18 +196,17 @@ impl Rpc {
         subscribe: &str,
         unsubscribe: &str,
     ) -> Result<impl Stream<Item = Result<R, ChainError>> + Send + use<R>, ChainError> {
-        self.admit(operation).await?;
+        self.admit(operation, subscribe).await?;
         let subscription = self.inner.client.subscribe::<R, _>(subscribe, ArrayParams::new(), unsubscribe);
-        let subscription =
-            self.with_deadline(operation, subscription).await?.map_err(|error| self.failed(operation, error))?;
+        let subscription = self.classify(operation, subscribe, self.with_deadline(operation, subscription).await?)?;
         let items = subscription
             .map(move |item| item.map_err(|error| ChainError::Decode { what: operation, source: error.into() }));
         Ok(items.chain(futures::stream::iter([Err(ChainError::Disconnected { operation })])))
     }
 
-    async fn admit(&self, operation: &'static str) -> Result<(), ChainError> {
+    async fn admit(&self, operation: &'static str, method: &str) -> Result<(), ChainError> {
         self.inner.calls.fetch_add(1, Ordering::Relaxed);
-        admit(&self.inner.limiter, operation).await
+        admit(&self.inner.limiter, operation, method).await
     }
 
     /// Applies the time limit to a call.
@@ -216,12 +215,19 @@ impl Rpc {
         tokio::time::timeout(after, call).await.map_err(|_| ChainError::Timeout { operation, after })
     }
 
-    fn failed(&self, operation: &'static str, error: RpcError) -> ChainError {
-        let error = from_rpc_error(operation, error, &self.inner.endpoint);
-        if let ChainError::RateLimited { retry_after, .. } = &error {
-            self.inner.limiter.back_off(*retry_after);
+    /// Reports an answer to the limiter, and converts its error.
+    fn classify<T>(&self, operation: &'static str, method: &str, answer: Result<T, RpcError>) -> Result<T, ChainError> {
+        match &answer {
+            Ok(_) => {
+                self.inner.limiter.record(method, None);
+            }
+            Err(RpcError::Call(error)) => {
+                let refusal = Refusal::parse(error.code(), error.message(), error.data().map(RawValue::get));
+                self.inner.limiter.record(method, refusal);
+            }
+            Err(_) => {}
         }
-        error
+        answer.map_err(|error| from_rpc_error(operation, error, &self.inner.endpoint))
     }
 }
 
@@ -233,8 +239,8 @@ pub(crate) fn params<const N: usize>(values: [&str; N]) -> ArrayParams {
     params
 }
 
-async fn admit(limiter: &RequestLimiter, operation: &'static str) -> Result<(), ChainError> {
-    limiter.admit(ADMISSION_DEADLINE).await.map_err(|wait| ChainError::RateLimited {
+async fn admit(limiter: &RequestLimiter, operation: &'static str, method: &str) -> Result<(), ChainError> {
+    limiter.admit(method, ADMISSION_DEADLINE).await.map_err(|wait| ChainError::RateLimited {
         operation,
         detail: "the endpoint has requested a pause".to_owned(),
         retry_after: Some(wait),
@@ -260,8 +266,8 @@ fn from_code(operation: &'static str, code: i32, message: &str, data: Option<&st
     if let Some(data) = data {
         let _ = write!(detail, ": {data}");
     }
-    if refusal::CODES.contains(&code) {
-        ChainError::RateLimited { operation, detail, retry_after: data.and_then(requested_pause) }
+    if let Some(refusal) = Refusal::parse(code, message, data) {
+        ChainError::RateLimited { operation, detail, retry_after: refusal.pause }
     } else if detail.contains(STATE_DISCARDED) {
         ChainError::StateDiscarded { operation, detail }
     } else {
@@ -322,7 +328,7 @@ impl RpcClientT for Rpc {
             let call = self.inner.client.request(method, RawParams(params.clone()));
             async { Ok(call.await?) }.boxed()
         };
-        Box::pin(self.call_with_retries("a call", call))
+        Box::pin(self.call_with_retries("a call", method, call))
     }
 
     fn subscribe_raw<'a>(
@@ -346,7 +352,7 @@ impl RpcClientT for Rpc {
             };
             opened.boxed()
         };
-        Box::pin(self.call_with_retries("a subscription", call))
+        Box::pin(self.call_with_retries("a subscription", sub, call))
     }
 }
 
@@ -355,21 +361,23 @@ impl Rpc {
     async fn call_with_retries<'a, T>(
         &'a self,
         operation: &'static str,
+        method: &str,
         call: impl Fn() -> RawRpcFuture<'a, T> + Send,
     ) -> Result<T, subxt::rpcs::Error> {
         let mut retries = self.retries;
         loop {
-            self.admit(operation).await?;
+            self.admit(operation, method).await?;
             let mut answer = self.with_deadline(operation, call()).await?;
+            if answer.is_ok() {
+                self.inner.limiter.record(method, None);
+            }
             let Err(subxt::rpcs::Error::User(user)) = &mut answer else { return answer };
             user.message = self.inner.endpoint.redact(&user.message);
             user.data =
                 user.data.take().and_then(|data| RawValue::from_string(self.inner.endpoint.redact(data.get())).ok());
-            if !refusal::CODES.contains(&user.code) {
-                return answer;
-            }
-            self.inner.limiter.back_off(user.data.as_deref().map(RawValue::get).and_then(requested_pause));
-            if retries == 0 {
+            let refusal = Refusal::parse(user.code, &user.message, user.data.as_deref().map(RawValue::get));
+            self.inner.limiter.record(method, refusal);
+            if refusal.is_none() || retries == 0 {
                 return answer;
             }
             retries -= 1;
@@ -393,7 +401,7 @@ mod tests {
 
     #[test]
     fn node_errors_are_classified() {
-        for code in refusal::CODES {
+        for code in [-32004, -32005, -32029] {
             assert!(from_code("a call", code, "slow down", None).is_rate_limited());
         }
         let pruned = "Client error: UnknownBlock: State already discarded for 0x12";

@@ -146,9 +146,19 @@ async fn advance(
     latest: Latest,
     head: Head,
 ) -> Result<(), ChainError> {
-    for _ in 0..READS_MAX {
+    for count in 0.. {
         match tracker.next(latest) {
             None => break,
+            // The operator acts on a loss at once, so its cause does not wait for the next metagraph.
+            Some(Read::Causes { block, epoch }) => {
+                let causes = reads.drop_causes(committer, epoch, block).await;
+                tracker.explain(block, causes.as_deref().ok());
+                if let Some(lost) = tracker.lost() {
+                    warn!(mechanism = committer.mechanism, problem = lost.problem, "committed weights are lost");
+                }
+                causes?;
+            }
+            Some(_) if count >= READS_MAX => break,
             Some(Read::Queue { block, epoch }) => match reads.commit_queue(committer, epoch, block, head).await {
                 Ok(queue) => tracker.observe(epoch, &queue, latest),
                 Err(error) if error.is_state_discarded() && block < head.number => tracker.discard(block),
@@ -170,7 +180,8 @@ async fn advance(
                 };
                 let before = tracker.lost().map(|lost| lost.block);
                 tracker.settle(block, reveals);
-                if let Some(lost) = tracker.lost().filter(|lost| Some(lost.block) != before) {
+                // A rejected commit is logged with its cause.
+                if let Some(lost) = tracker.lost().filter(|lost| Some(lost.block) != before && !lost.rejected) {
                     warn!(mechanism = committer.mechanism, problem = lost.problem, "committed weights are lost");
                 }
             }

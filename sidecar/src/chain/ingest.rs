@@ -26,6 +26,10 @@ pub(crate) async fn run(subnet: Arc<Subnet>, mut groups: watch::Receiver<GroupMe
         let group = groups.borrow_and_update().clone();
         if let Some(group) = group.running() {
             group.observe_access(access(view.metagraph.as_deref(), &network));
+            // The rights to these keys follow each block.
+            if group.status().keys > 0 {
+                subnet.chain.mark_used();
+            }
         }
         if let Some(metagraph) = &view.metagraph {
             take_in(&subnet, metagraph, &network, group.running());

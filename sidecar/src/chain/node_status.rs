@@ -4,11 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sidecar_metagraph::extrinsics::Submission;
+use sidecar_util::chain::is_weights_call;
 use sidecar_util::http::{CheckpointStatus, LimitsStatus, SnapshotsStatus, SubmissionState, SubmissionsStatus};
 use sidecar_util::{Metagraph, Neuron, Tao};
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -20,6 +23,9 @@ use crate::subnet::Subnet;
 /// Blocks between two reads of a value that seldom changes, or after a failed read: five minutes on the public chain. Public
 /// endpoints allow one call per second.
 const READ_BLOCKS: u64 = 25;
+
+/// Submissions also change in the blocks whose metagraph is not read.
+const SUBMISSIONS_INTERVAL: Duration = Duration::from_secs(12);
 
 /// Reason of a submission whose fee the account cannot pay.
 const FEE_UNPAID: &str = "Payment";
@@ -107,7 +113,7 @@ async fn follow(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, node: 
             count_results(subnet, &mut known, &submissions);
             node.send_modify(|node| node.submissions = Some(summary(&submissions)));
         }
-        if chain.changed().await.is_err() {
+        if let Ok(Err(_ended)) = timeout(SUBMISSIONS_INTERVAL, chain.changed()).await {
             return;
         }
     }
@@ -164,7 +170,7 @@ fn count_results(subnet: &Subnet, known: &mut Option<BTreeMap<String, Submission
 
 fn summary(submissions: &[Submission]) -> SubmissionsStatus {
     let open = submissions.iter().filter(|one| is_open(one.state));
-    let weights = submissions.iter().filter(|one| one.call.contains("weights"));
+    let weights = submissions.iter().filter(|one| is_weights_call(&one.call));
     let is_sent = |one: &&Submission| matches!(one.state, SubmissionState::Included | SubmissionState::Finalized);
     let is_refused =
         |one: &&Submission| one.problem.as_ref().is_some_and(|(reason, _)| reason == "IncorrectWeightVersionKey");

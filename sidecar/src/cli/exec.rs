@@ -86,10 +86,13 @@ pub(super) async fn prepare(args: &ExecArgs) -> anyhow::Result<Command> {
         ),
     }
     let hook = directory.join(hook_name(&socket));
-    files::write_hook(&hook, (status.hotkey, crypto), &socket)?;
+    let wallet_status = status.wallet.as_ref().context("the sidecar has no wallet")?;
+    files::write_hook(&hook, (status.hotkey, crypto), &socket, wallet_status)?;
+    if let Some(neuron) = &status.neuron {
+        files::write_coldkey(&hook.join(files::FALLBACK_WALLET), neuron.coldkey)?;
+    }
 
-    let inherited = env::var_os("PYTHONPATH").filter(|paths| !paths.is_empty());
-    let python_path = env::join_paths([hook].into_iter().chain(inherited.iter().flat_map(env::split_paths)));
+    let python_path = files::python_path(hook);
     let (program, arguments) = args.command.split_first().context("give a command after `--`")?;
     let mut command = Command::new(program);
     command

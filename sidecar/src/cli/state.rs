@@ -3,6 +3,7 @@
 mod restore;
 mod save;
 mod transfer;
+mod unpack;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,6 +29,8 @@ pub(crate) enum StateCommand {
     Export(transfer::TransferArgs),
     /// Replace the content of the directory by a .tar.gz from the standard input. The program must not run
     Import(transfer::ImportArgs),
+    /// Add the files of a .tar.gz of any size from the standard input to the directory. The program must not run
+    Unpack(unpack::UnpackArgs),
 }
 
 /// Flags of `restore` and `save`.
@@ -59,5 +62,6 @@ pub(super) async fn run(command: StateCommand) -> anyhow::Result<()> {
         StateCommand::Save(args) => save::run(&args).await,
         StateCommand::Export(args) => transfer::export(&args),
         StateCommand::Import(args) => transfer::import(&args),
+        StateCommand::Unpack(args) => unpack::run(&args),
     }
 }

@@ -24,6 +24,8 @@ pub(crate) struct Status {
 }
 
 /// Get the status of the sidecar, its node, its chain and its group
+///
+/// With the query `refresh=false`, the request causes no call to the chain, and the values can be three minutes old.
 #[utoipa::path(
     get,
     path = "/v1/status",

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, stream};
+use futures::{Stream, StreamExt as _, stream};
 use http::{HeaderValue, header};
 use serde::Serialize;
 use sidecar_peer::{Entry, Registry, Watch, WatchEvent};
@@ -134,7 +134,10 @@ pub(crate) fn watch(call: Call) -> Result<Response, Problem> {
     let Some(watcher) = call.api.watchers.admit(&call.app.subnet.registry, call.principal.origins(), seen) else {
         return Err(Problem::TooManyWatchers);
     };
-    let mut response = warp::reply::stream(events(watcher)).into_response();
+    // Heartbeats count too, so the metagraph stays current while the stream is open.
+    let chain = call.app.subnet.chain.clone();
+    let events = events(watcher).inspect(move |_| chain.mark_used());
+    let mut response = warp::reply::stream(events).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sidecar_metagraph::extrinsics::{SubnetCheck, Watched};
+use sidecar_metagraph::extrinsics::{ForeignExtrinsic, SubnetCheck, Watched};
 use sidecar_util::Metagraph;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -37,9 +37,9 @@ impl Signer {
             heard.mark_unchanged();
             let view = views.borrow_and_update().clone();
             if let (Some(metagraph), Ok(Permit { epoch })) = (&view.metagraph, self.lease.held()) {
-                let (netuid, block) = (metagraph.netuid, metagraph.block);
+                let (netuid, block) = (metagraph.netuid, view.finalized_block.unwrap_or(metagraph.block));
                 progress.take_if(|progress| (progress.epoch, progress.watched.netuid) != (epoch, netuid));
-                let watched = Watched { netuid, since: block + GRACE_BLOCKS, checked: block };
+                let watched = Watched { netuid, since: block + GRACE_BLOCKS, checked: block, for_successor: false };
                 let progress = progress.get_or_insert(Progress { epoch, watched, changes: None });
                 stop.run_until_cancelled(self.check_if_due(progress, metagraph)).await;
             }
@@ -63,16 +63,18 @@ impl Signer {
         }
         let Ok(handle) = self.with_submitter(Running::handle) else { return };
         // The next block brings another try, and the status of the chain shows a lasting problem.
-        let SubnetCheck { block, foreign, missing_grant } =
-            match timeout(CHECK_DEADLINE, handle.check(progress.watched)).await {
-                Ok(Ok(check)) => check,
-                failed => return debug!(?failed, "cannot check the subnet for a second signer"),
-            };
+        let mut check = match timeout(CHECK_DEADLINE, handle.check(progress.watched)).await {
+            Ok(Ok(check)) => check,
+            failed => return debug!(?failed, "cannot check the subnet for a second signer"),
+        };
         // After the end of the lease, a successor may have signed, and its records are unknown. A renewal repeats the check.
         if self.lease.held() != Ok(Permit { epoch: progress.epoch }) {
             return;
         }
-        progress.watched.checked = progress.watched.checked.max(block);
+        progress.watched.checked = progress.watched.checked.max(check.block);
+        self.lease.note_check(progress.watched, &mut check);
+        let SubnetCheck { block, foreign, journal_problem, missing_grant, .. } = check;
+        *self.journal_problem.lock() = journal_problem;
         progress.changes = Some(changes).filter(|(weights, axon)| *weights.max(axon) <= block);
 
         let before = std::mem::replace(&mut *self.missing_grant.lock(), missing_grant.clone());
@@ -81,7 +83,7 @@ impl Signer {
             (Some(_), None) => info!("the hotkey allows this sidecar to submit extrinsics"),
             _ => {}
         }
-        if let Some(block) = foreign {
+        if let Some(ForeignExtrinsic { block, .. }) = foreign {
             error!(block, "another process signs with this hotkey on this subnet: this sidecar has stopped signing");
             if let Err(cause) = self.set_finding(Some(ForeignSignature { block })) {
                 warn!(%cause, "a restart would forget the second signer");

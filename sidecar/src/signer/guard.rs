@@ -7,14 +7,18 @@
 //!    no disk of the previous holder.
 //! 3. **Time decides only when another process takes over.** The holder counts from before its request, and ends a margin
 //!    earlier. Others count from after they saw the last change. Nobody compares wall clocks.
+//! 4. **Weights are the exception to the first rule.** The chain punishes missing weights, and not those that are set twice. So the
+//!    last holder sends them while the store does not answer, until the chain shows a successor ([`super::predecessor`]).
 //!
 //! An identity belongs to one process: a restarted one does not take itself for its predecessor.
 
 use std::time::Duration;
 
-use sidecar_metagraph::extrinsics::{AttemptRecord, ExtrinsicHash};
+use sidecar_metagraph::extrinsics::{AttemptRecord, ExtrinsicHash, SubnetCheck, Watched};
+use sidecar_util::chain::is_weights_call;
 
 use super::clock::Moment;
+use super::predecessor::Predecessor;
 
 /// Durations that everything else follows from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +31,8 @@ pub(crate) struct Rules {
     pub(crate) retry_after: Duration,
     /// Time for one request to the store.
     pub(crate) deadline: Duration,
+    /// Whether weights need the store too.
+    pub(crate) is_strict: bool,
 }
 
 /// How much sooner a lease ends for its holder, because clocks run unequally.
@@ -46,6 +52,7 @@ impl Rules {
         renew_after: Duration::from_secs(16),
         retry_after: Duration::from_secs(2),
         deadline: Duration::from_secs(4),
+        is_strict: false,
     };
 
     /// Of a lock on a file, which the kernel takes back when its holder ends.
@@ -54,6 +61,7 @@ impl Rules {
         renew_after: Duration::from_secs(7),
         retry_after: Duration::from_millis(500),
         deadline: Duration::from_secs(1),
+        is_strict: true,
     };
 }
 
@@ -73,6 +81,8 @@ pub(crate) struct LeaseRecord {
     pub(crate) attempts: Vec<AttemptRecord>,
     /// The open requests of the holder that has released it. See [`super::handover`].
     pub(crate) handover: Option<String>,
+    /// An earlier holder that may still set weights. See [`super::predecessor`].
+    pub(crate) predecessor: Option<String>,
     /// Tells this state of the record from all others; given by the store.
     pub(crate) version: String,
     /// Whether the store itself knows that the holder lives, as the kernel does of a lock: then it does not lapse.
@@ -97,7 +107,9 @@ pub(crate) enum Answer {
     Written(LeaseRecord),
     /// Somebody else wrote in between.
     Conflict,
-    /// Nobody knows: no answer, or an error.
+    /// The store is down or unreachable. A write may have had its effect.
+    Unavailable(String),
+    /// The store has refused the request, or its record is unusable.
     Failed(String),
 }
 
@@ -182,6 +194,15 @@ enum LeaseState {
     Standby,
 }
 
+/// What the store has done since the last successful write. Reads prove little: an API server with a full disk still serves them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Contact {
+    Working,
+    Lost,
+    /// A later outage does not restore a permission that was withdrawn.
+    Refused,
+}
+
 /// A lease that this process holds.
 #[derive(Debug, Clone)]
 struct Tenure {
@@ -211,6 +232,10 @@ pub(crate) struct Guard {
     attempts: Vec<AttemptRecord>,
     /// Open requests: those of the previous holder until they are taken, then those for the next one.
     handover: Option<String>,
+    contact: Contact,
+    predecessor: Option<Predecessor>,
+    /// The blocks that this process has yet to search for a second signer.
+    watched: Option<Watched>,
     stopping: bool,
 }
 
@@ -228,6 +253,9 @@ impl Guard {
             error: None,
             attempts: Vec::new(),
             handover: None,
+            contact: Contact::Working,
+            predecessor: None,
+            watched: None,
             stopping: false,
         }
     }
@@ -271,16 +299,66 @@ impl Guard {
     ///
     /// # Errors
     /// Why not. After [`NotHeld::NotRecorded`], the next request writes the extrinsic into the lease.
-    pub(crate) fn permit_extrinsic(&mut self, now: Moment, attempt: &AttemptRecord) -> Result<Permit, NotHeld> {
+    fn permit_extrinsic(&mut self, now: Moment, attempt: &AttemptRecord) -> Result<Permit, NotHeld> {
         let permit = self.held(now)?;
-        if !self.attempts.contains(attempt) {
-            self.attempts.drain(..(self.attempts.len() + 1).saturating_sub(ATTEMPTS_MAX));
-            self.attempts.push(attempt.clone());
-        }
+        self.remember(attempt);
         match &self.belief {
             LeaseState::Ours(tenure) if tenure.record.attempts.contains(attempt) => Ok(permit),
             _ => Err(NotHeld::NotRecorded),
         }
+    }
+
+    fn remember(&mut self, attempt: &AttemptRecord) {
+        if !self.attempts.contains(attempt) {
+            self.attempts.drain(..(self.attempts.len() + 1).saturating_sub(ATTEMPTS_MAX));
+            self.attempts.push(attempt.clone());
+        }
+    }
+
+    /// Permission to sign a call, or, with its record, to send it.
+    ///
+    /// # Errors
+    /// As for [`Self::permit_extrinsic`].
+    pub(crate) fn permit_call(
+        &mut self,
+        now: Moment,
+        call: &str,
+        attempt: Option<&AttemptRecord>,
+    ) -> Result<Permit, NotHeld> {
+        if is_weights_call(call) && self.is_cut_off() {
+            if let Some(attempt) = attempt {
+                self.remember(attempt);
+            }
+            return Ok(Permit { epoch: self.epoch_max });
+        }
+        match attempt {
+            Some(attempt) => self.permit_extrinsic(now, attempt),
+            None => self.held(now),
+        }
+    }
+
+    /// Whether this process sets weights without the store.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let is_last_holder = matches!(self.belief, LeaseState::Ours(_)) && !self.stopping;
+        is_last_holder && self.contact == Contact::Lost && self.watched.is_some() && !self.rules.is_strict
+    }
+
+    /// The blocks in which a successor would show. Weights of a predecessor would look the same, and must not stop this process.
+    pub(crate) fn unverified(&self) -> Option<Watched> {
+        let has_rival = self.predecessor.as_ref().is_some_and(|predecessor| !predecessor.is_superseded());
+        if self.is_cut_off() && !has_rival { self.watched } else { None }
+    }
+
+    /// Takes a check of the chain that was made under the lease, and removes what a predecessor explains.
+    pub(crate) fn note_check(&mut self, watched: Watched, check: &mut SubnetCheck) {
+        self.watched = Some(watched);
+        if let Some(predecessor) = &mut self.predecessor {
+            predecessor.explain(check, watched.since);
+        }
+    }
+
+    pub(super) fn predecessor(&mut self) -> Option<&mut Predecessor> {
+        self.predecessor.as_mut()
     }
 
     /// The last extrinsics of this process and of the holders before it.
@@ -384,8 +462,9 @@ impl Guard {
         let write = |holder: Option<String>, duration, epoch, over: Option<&LeaseRecord>| {
             let (attempts, version) = (self.attempts.clone(), String::new());
             let handover = self.handover.clone().filter(|_| holder.is_none());
+            let predecessor = self.predecessor.as_ref().and_then(Predecessor::for_next_holder);
             Request::Write {
-                record: LeaseRecord { holder, duration, epoch, attempts, handover, version, alive: false },
+                record: LeaseRecord { holder, duration, epoch, attempts, handover, predecessor, version, alive: false },
                 over: over.map(|record| record.version.clone()),
             }
         };
@@ -410,6 +489,12 @@ impl Guard {
         self.under_way = false;
         self.error = None;
         match answer {
+            Answer::Written(_) => self.contact = Contact::Working,
+            Answer::Failed(_) => self.contact = Contact::Refused,
+            Answer::Unavailable(_) if self.contact == Contact::Working => self.contact = Contact::Lost,
+            _ => {}
+        }
+        match answer {
             Answer::Found(record) => {
                 self.doubtful = false;
                 self.found(record, now);
@@ -420,7 +505,7 @@ impl Guard {
             }
             Answer::Conflict => self.doubtful = true,
             // A write without an answer may have been done, or may be done yet.
-            Answer::Failed(error) => {
+            Answer::Unavailable(error) | Answer::Failed(error) => {
                 self.error = Some(error);
                 self.doubtful = true;
             }
@@ -438,6 +523,11 @@ impl Guard {
         if !mine && record.epoch > 0 {
             self.attempts.clone_from(&record.attempts);
             self.handover.clone_from(&record.handover);
+            self.watched = None;
+            if !self.rules.is_strict {
+                let mut unreleased = record.holder.iter().chain(&record.predecessor);
+                self.predecessor = unreleased.find_map(|other| Predecessor::new(other, &self.identity));
+            }
         }
         self.belief = match std::mem::replace(&mut self.belief, LeaseState::Unknown) {
             LeaseState::Ours(tenure) if mine && tenure.record.epoch == record.epoch => {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use sidecar_metagraph::extrinsics::{AttemptRecord, ExtrinsicHash};
+use sidecar_metagraph::extrinsics::{AttemptRecord, ExtrinsicHash, SubnetCheck, Watched};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -33,6 +33,9 @@ pub(crate) enum StoreError {
     /// The record is not the one that was to be written over.
     #[error("another process changed the lease")]
     Conflict,
+    /// The store is down or unreachable.
+    #[error("{0}")]
+    Unavailable(String),
     /// Anything else; with the remedy where there is one.
     #[error("{0}")]
     Failed(String),
@@ -99,12 +102,47 @@ impl Lease {
         self.ask(|guard, now| guard.permit_message(now)).await
     }
 
-    /// Permission to send an extrinsic. Waits until the lease contains it.
+    /// Permission to sign a call.
+    ///
+    /// # Errors
+    /// Why not.
+    pub(crate) fn permit_call(&self, call: &str) -> Result<Permit, NotHeld> {
+        self.guard.lock().permit_call(self.clock.now(), call, None)
+    }
+
+    /// Permission to send an extrinsic. Waits for the write that puts it into the lease.
     ///
     /// # Errors
     /// Why not, at the latest after two requests to the store.
     pub(crate) async fn permit_extrinsic(&self, attempt: &AttemptRecord) -> Result<Permit, NotHeld> {
-        self.ask(|guard, now| guard.permit_extrinsic(now, attempt)).await
+        self.ask(|guard, now| guard.permit_call(now, &attempt.call, Some(attempt))).await
+    }
+
+    /// See [`Guard::unverified`].
+    pub(crate) fn unverified(&self) -> Option<Watched> {
+        self.guard.lock().unverified()
+    }
+
+    /// See [`Guard::is_cut_off`].
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.guard.lock().is_cut_off()
+    }
+
+    /// See [`Guard::note_check`].
+    pub(crate) fn note_check(&self, watched: Watched, check: &mut SubnetCheck) {
+        self.guard.lock().note_check(watched, check);
+    }
+
+    /// Cause and fix, if an earlier holder seems to set weights.
+    pub(crate) fn predecessor_report(&self) -> Option<String> {
+        self.guard.lock().predecessor()?.report()
+    }
+
+    /// Ends that report.
+    pub(crate) fn acknowledge_predecessor(&self) {
+        if let Some(predecessor) = self.guard.lock().predecessor() {
+            predecessor.acknowledge();
+        }
     }
 
     /// Asks again after each request to the store, while the lease has to be written first.
@@ -212,7 +250,8 @@ impl Lease {
             Ok(Ok(answer)) => answer,
             Ok(Err(StoreError::Conflict)) => Answer::Conflict,
             Ok(Err(StoreError::Failed(error))) => Answer::Failed(error),
-            Err(_) => Answer::Failed(format!("no answer within {} s", deadline.as_secs())),
+            Ok(Err(StoreError::Unavailable(error))) => Answer::Unavailable(error),
+            Err(_) => Answer::Unavailable(format!("no answer within {} s", deadline.as_secs())),
         };
         debug!(request = ?ticket.request, ?answer, "signing lease");
         let now = self.clock.now();
@@ -235,7 +274,7 @@ impl Lease {
 }
 
 /// A name that no other process has, and that tells people where it runs.
-pub(crate) fn identity() -> String {
+pub(crate) fn identity(machine: Option<&str>) -> String {
     // The image of the sidecar has no `uname`, and other systems have no `/proc`.
     let uname = |_| std::process::Command::new("uname").arg("-n").output().map(|output| output.stdout);
     let host = std::fs::read("/proc/sys/kernel/hostname").or_else(uname).unwrap_or_default();
@@ -244,7 +283,8 @@ pub(crate) fn identity() -> String {
         "" => "sidecar",
         host => host,
     };
-    format!("{host}_{:016x}", rand::random::<u64>())
+    let machine = machine.map(|name| format!("@{name}")).unwrap_or_default();
+    format!("{host}_{:016x}{machine}", rand::random::<u64>())
 }
 
 #[cfg(test)]

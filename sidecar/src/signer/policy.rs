@@ -211,7 +211,7 @@ impl Rates {
             Operation::Other => self.other,
         };
         configured.unwrap_or(match operation {
-            // These calls cost fees: one for each block.
+            // These calls can cost fees: one for each block.
             Operation::Other => Rate { burst: 16, every_s: 12.0 },
             // An Axon signs for each request of a stranger. This is more than a Python server can handle.
             Operation::Message if has_wallet => Rate { burst: 10_000, every_s: 0.0001 },

@@ -10,17 +10,19 @@
 //! 3. After an error that excludes a submission, nothing of the request gets into a block.
 //! 4. After the faults, requests succeed again on every subnet.
 
+mod cut_off;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use sidecar_metagraph::extrinsics::{
     AttemptRecord, CommitmentField, ExtrinsicHash, FailureClass, Gate, GateError, Intent, Line, Probe, Request,
-    SimulatedChain, SimulatedClient, Step, SubmitConfig, SubmitError, Submitter, SubmitterHandle, Wait,
+    SimulatedChain, SimulatedClient, Step, SubmitConfig, SubmitError, Submitter, SubmitterHandle, Wait, Watched,
 };
 use sidecar_metagraph::keys::HotkeyPair;
 use sidecar_util::NetUid;
@@ -50,6 +52,10 @@ enum Mistake {
     NoAdoption,
     /// A request gets a new nonce before its old attempt is dead.
     HastyNonce,
+    /// A holder that is cut off ignores its successor.
+    Stubborn,
+    /// A new holder takes its predecessor for a foreign signer.
+    Timid,
 }
 
 /// A clock that follows tokio's.
@@ -76,11 +82,15 @@ struct ApiServer {
 struct Store {
     server: Arc<ApiServer>,
     line: Line,
+    is_cut_off: Arc<AtomicBool>,
 }
 
 impl Store {
     async fn travel(&self) -> Result<(), StoreError> {
-        self.line.travel().await.map_err(|error| StoreError::Failed(error.to_string()))
+        if self.is_cut_off.load(Ordering::Relaxed) {
+            return std::future::pending().await;
+        }
+        self.line.travel().await.map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 }
 
@@ -116,16 +126,20 @@ struct SimulatedGate {
 
 #[async_trait]
 impl Gate for SimulatedGate {
-    async fn permit(&self, _call: &str, _netuid: NetUid, attempt: Option<&AttemptRecord>) -> Result<(), GateError> {
+    async fn permit(&self, call: &str, _netuid: NetUid, attempt: Option<&AttemptRecord>) -> Result<(), GateError> {
         let permit = match attempt {
             Some(attempt) => self.lease.permit_extrinsic(attempt).await,
-            None => self.lease.held(),
+            None => self.lease.permit_call(call),
         };
         permit.map(drop).map_err(|cause| GateError { reason: cause.to_string(), class: FailureClass::WaitBlocks(1) })
     }
 
     fn recorded(&self) -> Vec<AttemptRecord> {
         if self.mistake == Mistake::NoAdoption { Vec::new() } else { self.lease.attempts() }
+    }
+
+    fn unverified(&self) -> Option<Watched> {
+        if self.mistake == Mistake::Stubborn { None } else { self.lease.unverified() }
     }
 
     fn forget(&self, extrinsic: ExtrinsicHash) {
@@ -200,7 +214,7 @@ impl Machine {
             self.chain.note(&format!("{identity} starts"));
             let lease = Arc::new(Lease::new(Rules::KUBERNETES, identity.clone(), Arc::new(clock)));
             let stop = CancellationToken::new();
-            let store = Store { server: self.server.clone(), line: storing.clone() };
+            let store = Store { server: self.server.clone(), line: storing.clone(), is_cut_off: Arc::default() };
             let (kept, stopped) = (lease.clone(), stop.clone());
             let keeping = tokio::spawn(async move { kept.keep(&store, stopped).await });
             let killer = Arc::new(Killer {
@@ -359,9 +373,7 @@ fn check(ended: &Ended, chain: &SimulatedChain) -> Result<bool, String> {
 
 async fn simulate(seed: u64, mistake: Mistake, kills: Arc<[AtomicU64; 6]>) -> Result<(Totals, Vec<String>), String> {
     let chain = SimulatedChain::new(seed);
-    // Writes that wait for a disk would take most of the time.
-    let memory = PathBuf::from("/dev/shm");
-    let folder = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap();
+    let folder = journals();
     let (mut running, mut subnets) = (JoinSet::new(), JoinSet::new());
     let making = chain.clone();
     running.spawn(async move { making.run(TROUBLE).await });
@@ -419,8 +431,17 @@ fn seeds(default_count: u64) -> std::ops::Range<u64> {
 }
 
 fn play(seed: u64, mistake: Mistake, kills: &Arc<[AtomicU64; 6]>) -> Result<(Totals, Vec<String>), String> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.map_err(|error| error.to_string())?.block_on(simulate(seed, mistake, kills.clone()))
+    paused_runtime().block_on(simulate(seed, mistake, kills.clone()))
+}
+
+fn paused_runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
+}
+
+/// Writes that wait for a disk would take most of the time.
+fn journals() -> tempfile::TempDir {
+    let memory = PathBuf::from("/dev/shm");
+    if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap()
 }
 
 #[test]

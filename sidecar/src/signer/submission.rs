@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use async_trait::async_trait;
 use sidecar_metagraph::extrinsics::{
     AttemptRecord, Authority, AxonInfo, Beacon, CommitmentField, ExtrinsicHash, FailureClass, Gate, GateError, Intent,
-    OpenRequest, Request, Submission, SubmitConfig, SubmitError, Submitter, SubmitterHandle, Wait, Weights,
+    OpenRequest, Request, Submission, SubmitConfig, SubmitError, Submitter, SubmitterHandle, Wait, Watched, Weights,
 };
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::SubmissionState;
@@ -115,6 +115,14 @@ impl Gate for LeaseGate {
         self.0.upgrade().map(|signer| signer.lease.attempts()).unwrap_or_default()
     }
 
+    fn needs_journal(&self) -> bool {
+        false
+    }
+
+    fn unverified(&self) -> Option<Watched> {
+        self.0.upgrade()?.lease.unverified()
+    }
+
     fn forget(&self, extrinsic: ExtrinsicHash) {
         if let Some(signer) = self.0.upgrade() {
             signer.lease.forget(extrinsic);
@@ -151,7 +159,7 @@ impl Signer {
         self.check_chain()?;
         let permit = match attempt {
             Some(attempt) => self.lease.permit_extrinsic(attempt).await,
-            None => self.lease.held(),
+            None => self.lease.permit_call(call),
         };
         Ok(permit.map_err(Refusal::NotHeld)?.epoch)
     }
@@ -170,7 +178,7 @@ impl Signer {
         }
         self.clear()?;
         self.check_chain()?;
-        self.lease.held().map_err(Refusal::NotHeld)?;
+        self.lease.permit_call(request.name()).map_err(Refusal::NotHeld)?;
         self.take(caller, operation)
     }
 

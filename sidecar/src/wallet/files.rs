@@ -5,6 +5,8 @@
 //!
 //! Users can name any directory, so nothing here replaces a hotkey file, or another file that it has not written itself.
 
+use std::env;
+use std::ffi::OsString;
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
@@ -15,7 +17,7 @@ use anyhow::{Context as _, bail};
 use serde_json::json;
 use sidecar_metagraph::QuerierHandle;
 use sidecar_metagraph::keys::public_hotkey;
-use sidecar_util::wallet::WalletMode;
+use sidecar_util::wallet::{WalletMode, WalletStatus};
 use sidecar_util::{AccountId, Coldkey, CryptoType, Hotkey, ValueError};
 use tracing::warn;
 
@@ -24,6 +26,9 @@ use crate::signer::keys::{HotkeyLocation, Keys};
 
 /// Paths and contents of the hook's files.
 pub(crate) const HOOK: &[(&str, &str)] = include!("../../hook/files.rs");
+
+/// Directory next to the hook with the wallet that replaces a missing one. Python cannot import this name.
+pub(crate) const FALLBACK_WALLET: &str = "public-wallet";
 
 /// The program can run as any user.
 const PUBLIC_MODE: u32 = 0o644;
@@ -54,10 +59,11 @@ pub(crate) fn write_configured(
     config: &WalletConfig,
     (place, keys): (&HotkeyLocation, &Keys),
     socket: &Path,
+    status: &WalletStatus,
 ) -> anyhow::Result<()> {
     let (hotkey, crypto) = (keys.hotkey(), keys.hotkey.crypto());
     if let Some(directory) = &config.hook_directory {
-        write_hook(directory, (hotkey, crypto), &std::path::absolute(socket)?).context("--hook-dir")?;
+        write_hook(directory, (hotkey, crypto), &std::path::absolute(socket)?, status).context("--hook-dir")?;
     }
     let Some(directory) = &config.directory else { return Ok(()) };
     let secret = match (config.mode, place) {
@@ -106,13 +112,19 @@ pub(crate) fn write_hook(
     directory: &Path,
     (hotkey, crypto): (Hotkey, CryptoType),
     socket: &Path,
+    status: &WalletStatus,
 ) -> anyhow::Result<()> {
     let wallet = json!({
         "hotkey": hotkey,
         "publicKey": hex::encode_prefixed(hotkey.as_bytes()),
         "scheme": crypto.name(),
         "socket": socket.to_string_lossy(),
+        "strict": status.strict,
+        "relay": status.relay,
     });
+    for name in ["hotkeys/default", "hotkeys/defaultpub.txt"] {
+        write_public(&directory.join(FALLBACK_WALLET).join(name), &key_file(hotkey.0, crypto, None))?;
+    }
     // `uv run` reads this file for interpreters of its own, whose prefix the operator cannot know.
     let variables = format!("PYTHONPATH={}\n", directory.display());
     let wallet = wallet.to_string();
@@ -125,9 +137,15 @@ pub(crate) fn write_hook(
     Ok(())
 }
 
+/// The value of `PYTHONPATH` with which a child process loads the hook from this directory.
+pub(crate) fn python_path(hook: PathBuf) -> Result<OsString, env::JoinPathsError> {
+    let inherited = env::var_os("PYTHONPATH").filter(|paths| !paths.is_empty());
+    env::join_paths([hook].into_iter().chain(inherited.iter().flat_map(env::split_paths)))
+}
+
 /// Keeps `coldkeypub.txt` equal to the hotkey's owner on the chain.
 pub(crate) struct ColdkeyFile {
-    wallet: PathBuf,
+    wallets: Vec<PathBuf>,
     hotkey: Hotkey,
     chain: QuerierHandle,
     written: Option<Coldkey>,
@@ -135,10 +153,10 @@ pub(crate) struct ColdkeyFile {
 
 impl ColdkeyFile {
     /// Waits for the first metagraph, for a limited time, and writes the file. Programs read it when they start.
-    pub(crate) async fn start(wallet: PathBuf, hotkey: Hotkey, chain: QuerierHandle) -> Self {
+    pub(crate) async fn start(wallets: Vec<PathBuf>, hotkey: Hotkey, chain: QuerierHandle) -> Self {
         let mut views = chain.watch();
         let _ = tokio::time::timeout(COLDKEY_WAIT, views.wait_for(|view| view.metagraph.is_some())).await.map(drop);
-        let mut file = Self { wallet, hotkey, chain, written: None };
+        let mut file = Self { wallets, hotkey, chain, written: None };
         file.update();
         if file.written.is_none() {
             warn!("the wallet has no coldkeypub.txt until the chain shows the hotkey on the subnet");
@@ -161,7 +179,7 @@ impl ColdkeyFile {
         let view = self.chain.view();
         let own = view.metagraph.as_ref().and_then(|metagraph| metagraph.by_hotkey(&self.hotkey));
         let Some(coldkey) = own.map(|own| own.coldkey).filter(|coldkey| self.written != Some(*coldkey)) else { return };
-        match write_coldkey(&self.wallet, coldkey) {
+        match self.wallets.iter().try_for_each(|wallet| write_coldkey(wallet, coldkey)) {
             Ok(()) => self.written = Some(coldkey),
             Err(error) => warn!(error = format!("{error:#}"), "cannot write the public coldkey"),
         }

@@ -103,6 +103,26 @@ fn program_elsewhere_stops_only_the_subnet_on_which_it_signs() {
 }
 
 #[test]
+fn weights_continue_while_the_journal_cannot_be_written() {
+    let chain = chain_with(1, "250ms");
+    let directory = tempfile::tempdir().unwrap();
+    let pod = start(&chain, 1, &directory.path().join("lease"));
+    wait_until_watching(&pod);
+    let has_reason =
+        |reason: &str| pod.until(reason, |status| status.signer.as_ref().is_some_and(|signer| signer.reason == reason));
+    let journal = pod.path("data").join("signer/extrinsics");
+    std::fs::remove_dir_all(&journal).unwrap();
+    let sent = set_weights(&pod, "a");
+    assert_eq!(sent.status, 200, "{}", sent.body);
+    assert_eq!(set_weights(&pod, "a").body["extrinsic"], sent.body["extrinsic"]);
+    has_reason("JournalInMemory");
+
+    std::fs::create_dir(&journal).unwrap();
+    has_reason("Held");
+    assert_eq!(std::fs::read_dir(&journal).unwrap().count(), 1);
+}
+
+#[test]
 fn new_sidecar_signs_without_a_new_block_and_its_successor_continues_without_its_disk() {
     // The test makes all blocks.
     let chain = chain_with(1, "3600s");

@@ -8,16 +8,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 use sidecar_metagraph::keys::verify;
-use sidecar_metagraph::{At, ChainConnection, Reads, RequestLimiters};
+use sidecar_metagraph::{At, ChainConfig, ChainConnection, Reads, RequestLimiters};
 use sidecar_util::Endpoint;
 use sidecar_util::http::SignerState;
 use sidecar_util::wallet::{WalletMode, WalletStatus};
 use tokio::runtime::Runtime;
 
 use super::chain::Devchain;
-use super::pair;
 use super::pod::{Answer, Pod, network};
 use super::signer::{set_weights, state};
+use super::{pair, until};
 
 /// Starts a sidecar with key 1, and waits until it responds.
 fn start(chain: &Devchain, flags: &[&str]) -> Pod {
@@ -107,6 +107,29 @@ fn messages_up_to_16_mib_are_signed_without_lease_and_chain() {
     }
     assert_ne!(state(&pod), Some(SignerState::Held));
     assert_refused(&sign(&pod, &[&largest[..], &[7]].concat()), "exceed the maximum");
+}
+
+#[test]
+fn sidecar_without_a_reader_skips_blocks_and_its_first_reader_gets_the_newest_one() {
+    let neuron = json!({"hotkey": pair(1).hotkey(), "coldkey": "//Ferdie", "stake": "5000"});
+    let mut chain = Devchain::with_genesis(
+        &json!({"subnets": [{"netuid": 1, "hyperparameters": {"tempo": 360}, "neurons": [neuron]}]}),
+    );
+    chain.block_time = "3600s";
+    chain.run();
+    chain.make_blocks(3);
+    let mut pod = Pod::new("validator", 1);
+    pod.configure(&network(&chain));
+    pod.run_with(&["--wallet-mode=sidecar"]);
+    let last_read = || pod.get("/v1/status?refresh=false")?.body["chain"]["block"].as_u64();
+    let first = until("a metagraph", last_read);
+    chain.make_blocks(5);
+    // A sidecar that follows each block reads them in half of this time.
+    std::thread::sleep(2 * ChainConfig::MIN_INTERVAL);
+    assert_eq!(last_read(), Some(first));
+    assert_eq!(pod.get_by_socket("/v1/validators").unwrap().body["block"], first + 5);
+    chain.make_blocks(1);
+    until("the next block", || last_read().filter(|block| *block == first + 6));
 }
 
 #[test]

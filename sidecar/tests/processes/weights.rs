@@ -35,7 +35,11 @@ fn start_chain(changes: &Value) -> Devchain {
 }
 
 fn start(network: &NetworkConfig, flags: &[&str]) -> Pod {
-    let mut pod = Pod::new("miner", 1);
+    start_with_key(1, network, flags)
+}
+
+fn start_with_key(key: u8, network: &NetworkConfig, flags: &[&str]) -> Pod {
+    let mut pod = Pod::new("miner", key);
     pod.configure(network);
     pod.run_with(flags);
     pod.until("signing", |status| status.signer.as_ref().is_some_and(|signer| signer.state == SignerState::Held));
@@ -224,4 +228,48 @@ fn chain_that_is_not_declared_local_does_not_choose_the_key() {
     let pod = start(&NetworkConfig { allow_private_addresses: false, ..network(&chain) }, &[]);
     let (commit, _) = result(&pod, 0, commit(&pod, "first", 0).block);
     assert!(commit.problem.is_some_and(|problem| problem.contains("could not decrypt")), "{:?}", commit.state);
+}
+
+/// Commits weights, sends a transaction before their epoch ends, and returns the result of the reveal.
+fn reveal_after(chain: &Devchain, pod: &Pod, key: &str, transaction: &str) -> CommitStatus {
+    // On the public chain too, the round arrives after the first block of the epoch.
+    chain.fault(&json!({"kind": "late_beacon"}));
+    let body = commit(pod, key, 1);
+    chain.transact(&transaction.split(' ').collect::<Vec<_>>());
+    chain.make_blocks(u32::try_from(body.reveal_block.unwrap() - body.block.unwrap()).unwrap());
+    chain.administer("DELETE", "/faults/late_beacon", &json!({}));
+    result(pod, 1, body.block).0
+}
+
+#[test]
+fn dropped_commit_names_the_rule_that_it_broke() {
+    let chain = start_chain(&json!({"tempo": 360}));
+    let pod = start(&network(&chain), &[]);
+    for (rule, value, reason, end, rejected) in [
+        (
+            "weights_version_key --netuid=1",
+            "7",
+            "IncorrectWeightVersionKey",
+            "version key 0 is below 7: update the validator",
+            true,
+        ),
+        ("stake_threshold", "9000000000000", "NotEnoughStakeToSetWeights", "is below 9000: add stake", false),
+    ] {
+        let lost = reveal_after(&chain, &pod, reason, &format!("sudo-set {rule} {value}"));
+        assert_eq!((lost.state, lost.reason.as_deref(), lost.rejected), (RevealState::Lost, Some(reason), rejected));
+        let problem = lost.problem.unwrap();
+        assert!(problem.contains(reason) && problem.ends_with(end), "{problem}");
+        assert_eq!(submission(&pod, reason)["reveal_problem"], problem);
+        chain.transact(&format!("sudo-set {rule} 0").split(' ').collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn commit_needs_its_permit_only_at_the_reveal() {
+    let chain = start_chain(&json!({"tempo": 360}));
+    let pod = start_with_key(2, &network(&chain), &[]);
+    let stake = |key| format!("add-stake --netuid=1 --amount=2000 --hotkey={}", pair(key).hotkey());
+    let lost = reveal_after(&chain, &pod, "without-stake", &stake(1));
+    assert_eq!((lost.reason.as_deref(), lost.rejected), (Some("NeuronNoValidatorPermit"), false), "{lost:?}");
+    assert_eq!(reveal_after(&chain, &pod, "with-stake", &stake(2)).state, RevealState::Revealed);
 }

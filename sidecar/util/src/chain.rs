@@ -8,6 +8,11 @@ use utoipa::ToSchema;
 
 use crate::{Alpha, BlockHash, Coldkey, Hotkey, NetUid, Tao, Uid};
 
+/// Whether the call with this name sets, commits or reveals weights. Runtimes keep adding such calls, so a list would miss them.
+pub fn is_weights_call(name: &str) -> bool {
+    name.contains("weights")
+}
+
 /// A value from the chain, with its block.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AtBlock<T> {

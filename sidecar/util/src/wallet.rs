@@ -30,6 +30,17 @@ pub struct WalletStatus {
     pub last_refusal: Option<WalletRefusal>,
     /// Address of the axon, if the sidecar publishes it instead of the program.
     pub axon: Option<String>,
+    /// Whether the hook leaves missing wallets and `finney` as they are.
+    #[serde(default = "strict_in_earlier_releases")]
+    pub strict: bool,
+    /// The missing wallet that falls back to the hotkey: `WALLET/HOTKEY`, or `WALLET` if only its public coldkey was read.
+    pub fallback: Option<String>,
+    /// URL at which the sidecar relays connections to the chain; null without `--chain-listen`.
+    pub relay: Option<String>,
+}
+
+fn strict_in_earlier_releases() -> bool {
+    true
 }
 
 /// A Python library whose signatures the hook sends to the sidecar.
@@ -112,4 +123,8 @@ pub struct WalletReportRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 1024)]
     pub refusal: Option<String>,
+    /// A wallet that the program reads and that does not exist. The first one becomes `fallback` in the status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_length = 256)]
+    pub missing_wallet: Option<String>,
 }

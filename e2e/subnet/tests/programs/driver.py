@@ -13,26 +13,34 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from typing import Any
 
+import offline  # noqa: F401
+
 LIBRARY = sys.argv[1]
+USES_FIBER = LIBRARY in ("fiber", "substrate-interface")
 URL = os.environ["BT_CHAIN_ENDPOINT"]
 # The libraries do not get BT_WALLET_PATH: the hook must make them use it.
 NAME, HOTKEY = os.environ["BT_WALLET_NAME"], os.environ["BT_WALLET_HOTKEY"]
 
 if LIBRARY == "sdk-11":
     import bittensor
+    from bittensor import Wallet
     from bittensor.sp_core import Keypair
-
-    hotkey = bittensor.Wallet(NAME, HOTKEY).hotkey
-elif LIBRARY in ("fiber", "substrate-interface"):
+elif USES_FIBER:
     from fiber.chain import chain_utils
     from substrateinterface import Keypair
-
-    hotkey = chain_utils.load_hotkey_keypair(NAME, HOTKEY)
 else:
     from bittensor_wallet import Keypair, Wallet
 
-    hotkey = Wallet(name=NAME, hotkey=HOTKEY).hotkey
 
+def load_hotkey(name: str, hotkey: str) -> Any:
+    return chain_utils.load_hotkey_keypair(name, hotkey) if USES_FIBER else Wallet(name=name, hotkey=hotkey).hotkey
+
+
+def load_coldkey(name: str) -> Any:
+    return chain_utils.load_coldkeypub_keypair(name) if USES_FIBER else Wallet(name).coldkeypub
+
+
+hotkey = load_hotkey(NAME, HOTKEY)
 loop = asyncio.new_event_loop()
 
 
@@ -64,9 +72,9 @@ def extrinsic(name: str, arguments: dict[str, Any], keypair: Any = hotkey, url: 
     return done(chain(url).create_signed_extrinsic(call=call, keypair=keypair, era={"period": 64}))
 
 
-def weights(netuid: int = 1, uid: int = 1, url: str = URL) -> Any:
+def weights(netuid: int = 1, uid: int = 1, url: str = URL, keypair: Any = hotkey) -> Any:
     arguments = {"netuid": netuid, "dests": [uid], "weights": [65535], "version_key": 0}
-    return extrinsic("SubtensorModule.set_weights", arguments, url=url)
+    return extrinsic("SubtensorModule.set_weights", arguments, keypair, url)
 
 
 def axon() -> Any:

@@ -26,6 +26,7 @@ _MODULES = {
     "bittensor_wallet",
     "fiber.chain.chain_utils",
     "substrateinterface",
+    "turbobt",
 }
 
 

@@ -25,6 +25,7 @@ from mycelium_hook import encoded, keypairs, sidecar, wallet
 _CALL = "_mycelium_call"
 _SIGNATURE = {"signature": bytes(64)}
 _PLACEHOLDERS = {**_SIGNATURE, "nonce": 0, "era": None}
+_CREATE_PARAMETERS = ("call", "keypair", *_PLACEHOLDERS)
 # Seconds between the checks whether the program's chain node has a block. It can be behind that of the sidecar.
 _BLOCK_PAUSES_S = (0.0, 0.1, 0.4, 1.5, 4.0, 6.0)
 
@@ -101,7 +102,7 @@ class Reports(Receipts):
 def patch_blocking(interface: Any, receipts: Receipts) -> None:
     """Patch the blocking connection class of a library."""
     create, submit = interface.create_signed_extrinsic, interface.submit_extrinsic
-    parameters = _parameters(create)
+    parameters = parameters_of(create, _CREATE_PARAMETERS)
 
     @functools.wraps(create)
     def create_signed_extrinsic(*args: Any, **kwargs: Any) -> Any:
@@ -148,7 +149,7 @@ def patch_asynchronous(interface: Any, receipts: Receipts) -> None:
             with _refuse_if_unreadable(receipts):
                 call = _attach_from_bytes(extrinsic, await receipts.decode_asynchronously(self, extrinsic))
         try:
-            submission = await _submit_in_thread(call, _wait(*args, **kwargs), await self.get_block_hash(0))
+            submission = await submit_in_thread(call, _wait(*args, **kwargs), await self.get_block_hash(0))
         except sidecar.RefusalError as refusal:
             raise receipts.error(refusal) from None
         if _is_settled(submission):
@@ -175,7 +176,7 @@ def patch_bittensor_11(interface: Any, receipts: Reports) -> None:
 
 def _without_signing(create: Any, placeholders: dict[str, Any]) -> Any:
     """Wrap an asynchronous method that creates a signed extrinsic."""
-    parameters = _parameters(create)
+    parameters = parameters_of(create, _CREATE_PARAMETERS)
 
     @functools.wraps(create)
     async def create_for_sidecar(*args: Any, **kwargs: Any) -> Any:
@@ -187,9 +188,10 @@ def _without_signing(create: Any, placeholders: dict[str, Any]) -> Any:
     return create_for_sidecar
 
 
-def _parameters(create: Any) -> inspect.Signature:
+def parameters_of(create: Any, names: tuple[str, ...]) -> inspect.Signature:
+    """Return the signature of a library's method, which must have these parameters."""
     signature = inspect.signature(create)
-    for name in ("call", "keypair", *_PLACEHOLDERS):
+    for name in names:
         if name not in signature.parameters:
             raise TypeError(f"`{create.__name__}` has no parameter `{name}`")
     return signature
@@ -245,7 +247,7 @@ def _wait(wait_for_inclusion: bool = False, wait_for_finalization: bool = False)
     return "inclusion" if wait_for_inclusion else "none"
 
 
-def _submit_in_thread(call: sidecar.Call, wait: str, genesis_hash: str) -> asyncio.Future[dict[str, Any]]:
+def submit_in_thread(call: sidecar.Call, wait: str, genesis_hash: str) -> asyncio.Future[dict[str, Any]]:
     """Submit without blocking the event loop. A thread of its executor would delay the end of the program."""
     future: Future[dict[str, Any]] = Future()
 

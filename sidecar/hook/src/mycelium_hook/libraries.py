@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import functools
 import os
+import sys
 from collections.abc import Callable
 from importlib import import_module, metadata
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from mycelium_hook import HookError, extrinsics, keypairs, locations, reports, rpc, sidecar
+from mycelium_hook import HookError, extrinsics, fallback, finney, keypairs, locations, reports, rpc, sidecar, turbo
 
 
 class Library(NamedTuple):
@@ -49,6 +50,7 @@ def _unsupported(library: Library, version: str, cause: str) -> HookError:
 
 def _bittensor_wallet(module: Any) -> None:
     keypairs.patch(module.Keypair, module.errors.ConfigurationError)
+    fallback.patch_wallet(module.Wallet)
     locations.patch_bittensor_wallet(module)
 
 
@@ -62,6 +64,8 @@ def _substrate_interface(module: Any) -> None:
     receipts = extrinsics.Receipts(module.ExtrinsicReceipt, errors.SubstrateRequestException)
     extrinsics.patch_blocking(module.SubstrateInterface, receipts)
     rpc.patch_substrate_interface(module.SubstrateInterface, receipts.error)
+    # Release 1.8 has moved the connection.
+    finney.patch(sys.modules.get("substrateinterface.transport.websocket", module.base), "create_connection", "url")
 
 
 def _async_substrate_interface(module: Any) -> None:
@@ -72,6 +76,8 @@ def _async_substrate_interface(module: Any) -> None:
     extrinsics.patch_asynchronous(asynchronous.AsyncSubstrateInterface, receipts)
     for interface in (blocking.SubstrateInterface, asynchronous.AsyncSubstrateInterface):
         rpc.patch_async_substrate_interface(interface, receipts.error)
+    finney.patch(blocking, "connect", "uri")
+    finney.patch(asynchronous.Websocket, "__init__", "ws_url")
 
 
 def _bittensor(module: Any) -> None:
@@ -83,7 +89,19 @@ def _bittensor(module: Any) -> None:
     receipts = extrinsics.Reports(transport.InclusionReport, transport.SubstrateRequestException)
     extrinsics.patch_bittensor_11(transport.SubstrateConnection, receipts)
     rpc.patch_bittensor_11(transport.RpcSession, receipts.error)
+    finney.patch(sys.modules[transport.RpcSession.__module__], "_default_connect", "url")
+    fallback.patch_wallet(module.Wallet)
     locations.patch_bittensor_11(module)
+
+
+def _fiber(module: Any) -> None:
+    locations.patch_fiber(module)
+    fallback.patch_fiber(module)
+
+
+def _turbobt(module: Any) -> None:
+    turbo.patch(module)
+    finney.patch(module.substrate.transports.websocket.WebSocketTransport, "__init__", "uri")
 
 
 def _replace_address_lookup(networking: Any) -> None:
@@ -105,6 +123,7 @@ LIBRARIES = {
     "bittensor": Library("bittensor", ("9", "10", "11"), _bittensor),
     "bittensor_core": Library("bittensor-core", ("0",), _bittensor_core),
     "bittensor_wallet": Library("bittensor-wallet", ("3", "4"), _bittensor_wallet),
-    "fiber.chain.chain_utils": Library("fiber", ("1", "2"), locations.patch_fiber),
+    "fiber.chain.chain_utils": Library("fiber", ("1", "2"), _fiber),
     "substrateinterface": Library("substrate-interface", ("1",), _substrate_interface),
+    "turbobt": Library("turbobt", ("0", "1"), _turbobt),
 }

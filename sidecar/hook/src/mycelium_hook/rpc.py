@@ -67,6 +67,18 @@ def patch_bittensor_11(session: Any, error: ErrorFactory) -> None:
     session.request_batch = request_batch
 
 
+def patch_turbobt(substrate: Any, error: ErrorFactory) -> None:
+    """Wrap the method that sends each request."""
+    send = substrate.rpc
+
+    @functools.wraps(send)
+    async def rpc(self: Any, method: str, params: Any) -> Any:
+        _check(method, params, error)
+        return await send(self, method, params)
+
+    substrate.rpc = rpc
+
+
 def _check(method: str, params: Any, error: ErrorFactory) -> None:
     if method not in _SUBMISSIONS or not params:
         return

@@ -9,6 +9,7 @@ from __future__ import annotations
 import binascii
 import json
 import os
+import platform
 import socket
 import time
 import uuid
@@ -22,6 +23,8 @@ from mycelium_hook.connection import Connection
 SIGN_WAIT_S = 5.0
 # Time for which a call waits for a sidecar that is down. Kubernetes restarts a container after at most five minutes.
 CALL_WAIT_S = 330.0
+# Time for which the first use of a missing wallet or of `finney` waits. It covers one restart of the sidecar.
+_SETUP_WAIT_S = 30.0
 # The sidecar responds to a call after at most 25 minutes.
 _CALL_TIMEOUT_S = 26 * 60.0
 _RETRY_S = 0.1
@@ -30,6 +33,8 @@ _TEMPORARY = {"Starting", "Closed"}
 _MESSAGE_BYTES_MAX = 16 << 20
 # Connections of a burst of threads are closed, because the sidecar limits their number.
 _IDLE_MAX = 8
+# The hook needs no metagraph, so its requests must not use the rate limit of the chain endpoint.
+_STATUS = b"/v1/status?refresh=false"
 
 _idle: list[Connection] = []
 # Time before which signatures do not wait. Otherwise a query of 256 miners would wait 256 times.
@@ -92,20 +97,54 @@ def submit(call: Call, wait: str, genesis_hash: str) -> dict[str, Any]:
 
 def published_axon() -> str | None:
     """Return the address of the axon if the sidecar publishes it, or `None` if it does not or is down."""
+    return _wallet_status("axon")
+
+
+def claim_fallback(name: str) -> str | None:
+    """Report a missing wallet. Return the name that falls back to the hotkey, which can be an earlier one."""
+    body = json.dumps({"python": platform.python_version(), "missing_wallet": name}).encode()
     try:
-        axon: str | None = _request(b"/v1/status", None, SIGN_WAIT_S, SIGN_WAIT_S).get("wallet", {}).get("axon")
+        return _request(b"/v1/wallet/report", body, _SETUP_WAIT_S, SIGN_WAIT_S).get("fallback")
+    except RefusalError:
+        # The name is invalid, or the sidecar is from an earlier release.
+        return None
+    except _DownError as error:
+        raise refuse("SidecarDown", f"the missing wallet `{name}` has no fallback: {error}") from None
+
+
+def fallback() -> str | None:
+    """Return the name that falls back to the hotkey, or `None` if there is none yet or the sidecar is down."""
+    return _wallet_status("fallback")
+
+
+def genesis_hash() -> str:
+    """Return the genesis hash of the sidecar's chain."""
+    try:
+        return _wait_for_chain(_SETUP_WAIT_S)
+    except _DownError as error:
+        raise refuse("SidecarDown", f"the chain of the sidecar is unknown: {error}") from None
+
+
+def _wallet_status(field: str) -> str | None:
+    try:
+        value: str | None = _request(_STATUS, None, SIGN_WAIT_S, SIGN_WAIT_S).get("wallet", {}).get(field)
     except _DownError:
         return None
-    return axon
+    return value
+
+
+def _wait_for_chain(wait_s: float) -> str:
+    deadline = time.monotonic() + wait_s
+    while not (own := _request(_STATUS, None, wait_s, SIGN_WAIT_S)["chain"]["genesis_hash"]):
+        if time.monotonic() > deadline:
+            raise refuse("ChainUnavailable", "the sidecar has not reached its chain: check its endpoints and its log")
+        time.sleep(_RETRY_S)
+    return str(own)
 
 
 def _check_chain(genesis_hash: str) -> None:
     """Prevent that a call for a test network reaches the main network."""
-    deadline = time.monotonic() + CALL_WAIT_S
-    while not (own := _request(b"/v1/status", None, CALL_WAIT_S, SIGN_WAIT_S)["chain"]["genesis_hash"]):
-        if time.monotonic() > deadline:
-            raise refuse("ChainUnavailable", "the sidecar has not reached its chain: check its endpoints and its log")
-        time.sleep(_RETRY_S)
+    own = _wait_for_chain(CALL_WAIT_S)
     if own != genesis_hash:
         raise refuse(
             "OtherChain",
@@ -154,7 +193,7 @@ def _exchange(path: bytes, body: bytes | None, timeout_s: float) -> tuple[int, d
 
 def _connect() -> Connection:
     connection = Connection(wallet.SOCKET, SIGN_WAIT_S)
-    status, response = connection.request(b"/v1/status", None, SIGN_WAIT_S)
+    status, response = connection.request(_STATUS, None, SIGN_WAIT_S)
     if status == 200 and response["hotkey"] == wallet.ADDRESS:
         return connection
     connection.close()

@@ -272,6 +272,13 @@ pub(crate) fn verdict(name: &str) -> Verdict {
     rule(name).map_or(Verdict::Stop, |rule| rule.1)
 }
 
+/// Whether a new signature can repair this error. The call of another program keeps its reveal round, so that program
+/// must commit again.
+pub(crate) fn is_repaired_by_signing(name: &str, request: &Request) -> bool {
+    let has_old_round = name == "InvalidRevealRound" && matches!(request, Request::Call { .. });
+    verdict(name) == RetryNow && !has_old_round
+}
+
 pub(crate) fn remedy_of(name: &str) -> &'static str {
     rule(name).map_or(
         "this version does not know the error: search for its name in the chain's source, or upgrade Mycelium",
@@ -280,7 +287,7 @@ pub(crate) fn remedy_of(name: &str) -> &'static str {
 }
 
 /// Names of the numbers in `InvalidTransaction::Custom`, by the chain's table.
-const CUSTOM: &[(u8, &str)] = &[
+pub(super) const CUSTOM: &[(u8, &str)] = &[
     (0, "ColdkeyInSwapSchedule"),
     (1, "StakeAmountTooLow"),
     (2, "NotEnoughBalanceToStake"),

@@ -2,11 +2,11 @@
 //!
 //! Each request has a file, which is replaced as a whole: written beside the old one, synced and renamed. An extrinsic is
 //! recorded before it leaves this process. After a kill at any moment, the journal therefore contains at least everything
-//! that may be on the chain.
+//! that may be on the chain, unless its owner has continued after a failed write ([`Journal::defer`]).
 
 mod legacy;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
@@ -357,6 +357,8 @@ pub(crate) struct Journal {
     /// Holds the lock.
     _lock: File,
     entries: BTreeMap<String, Entry>,
+    /// Keys of the entries that are newer than their files.
+    deferred: BTreeSet<String>,
     /// The write that is in progress, also if its caller was cancelled.
     writing: Option<JoinHandle<std::io::Result<()>>>,
 }
@@ -395,7 +397,7 @@ impl Journal {
                 _ => {}
             }
         }
-        Ok(Self { folder: folder.to_owned(), _lock: lock, entries, writing: None })
+        Ok(Self { folder: folder.to_owned(), _lock: lock, entries, deferred: BTreeSet::new(), writing: None })
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&Entry> {
@@ -425,6 +427,21 @@ impl Journal {
             written.map_err(|source| JournalError::Io { path, source })?;
         }
         self.entries.insert(entry.key.clone(), entry.clone());
+        self.deferred.remove(&entry.key);
+        Ok(())
+    }
+
+    /// Keeps an entry in memory until [`Self::flush`] succeeds.
+    pub(crate) fn defer(&mut self, entry: &Entry) {
+        self.entries.insert(entry.key.clone(), entry.clone());
+        self.deferred.insert(entry.key.clone());
+    }
+
+    /// Writes the deferred entries.
+    pub(crate) async fn flush(&mut self) -> Result<(), JournalError> {
+        while let Some(entry) = self.deferred.first().and_then(|key| self.entries.get(key)).cloned() {
+            self.put(&entry).await?;
+        }
         Ok(())
     }
 
@@ -444,6 +461,7 @@ impl Journal {
             _ => {}
         }
         self.entries.remove(key);
+        self.deferred.remove(key);
         Ok(())
     }
 

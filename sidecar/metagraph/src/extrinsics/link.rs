@@ -33,7 +33,7 @@ use super::failure::{Pause, Refusal};
 use super::journal::{CallResult, ChainEvent, ExtrinsicHash};
 use super::plan::{self, Plan, Planned};
 use super::request::Request;
-use super::second_signer::{self, Watched};
+use super::second_signer::{self, ForeignExtrinsic, SignedInBlock, Watched};
 use super::unsigned::{Signed, Unsigned};
 use crate::ChainError;
 use crate::client::ChainConnection;
@@ -95,6 +95,7 @@ struct Body {
     number: u64,
     parent: H256,
     extrinsics: Vec<H256>,
+    signers: Vec<Option<Hotkey>>,
 }
 
 impl Body {
@@ -175,20 +176,29 @@ impl RpcLink {
         Ok(Block { connection: self.connection.clone(), head, runtimes })
     }
 
-    /// The extrinsics of a final block, unless one of them is known.
-    pub(super) async fn extrinsics_without(
+    /// The extrinsics of an account in a block.
+    pub(super) async fn signed_in(
         &self,
         number: u64,
+        account: Hotkey,
         known: &BTreeSet<ExtrinsicHash>,
-    ) -> Result<Option<Vec<Vec<u8>>>, ChainError> {
+    ) -> Result<SignedInBlock, ChainError> {
         let hash = H256(self.connection.block_hash(number).await?.0);
         // The search for an own extrinsic has left its block in the cache.
-        if self.body(hash).await?.position_of(known).is_some() {
-            return Ok(None);
+        let body = self.body(hash).await?;
+        let is_unknown = |index: &usize| {
+            body.signers[*index] == Some(account)
+                && !known.contains(&ExtrinsicHash(BlockHash(body.extrinsics[*index].0)))
+        };
+        let indices: Vec<usize> = (0..body.extrinsics.len()).filter(is_unknown).collect();
+        let mut unknown = Vec::new();
+        if !indices.is_empty() {
+            let block = self.methods.chain_get_block(Some(hash)).await.map_err(refused("a block"))?;
+            let all = block.ok_or_else(|| no_block(number))?.block.extrinsics;
+            unknown = indices.into_iter().filter_map(|index| Some(all.get(index)?.0.clone())).collect();
         }
-        let block = self.methods.chain_get_block(Some(hash)).await.map_err(refused("a block"))?;
-        let extrinsics = block.ok_or_else(|| no_block(number))?.block.extrinsics;
-        Ok(Some(extrinsics.into_iter().map(|bytes| bytes.0).collect()))
+        let parent = Head { number: number.saturating_sub(1), hash: BlockHash(body.parent.0) };
+        Ok(SignedInBlock { parent, has_known: body.position_of(known).is_some(), unknown })
     }
 
     pub(crate) fn hasher(&self) -> Hasher {
@@ -207,6 +217,7 @@ impl RpcLink {
             number: block.header.number,
             parent: block.header.parent_hash,
             extrinsics: block.extrinsics.iter().map(|bytes| hasher.hash(&bytes.0)).collect(),
+            signers: block.extrinsics.iter().map(|bytes| second_signer::signer(&bytes.0)).collect(),
         });
         let mut bodies = self.bodies.lock();
         bodies.insert(hash, body.clone());
@@ -281,7 +292,7 @@ impl ChainLink for RpcLink {
         signatory: &Signatory,
         watched: Watched,
         known: &BTreeSet<ExtrinsicHash>,
-    ) -> Result<Option<u64>, ChainError> {
+    ) -> Result<Option<ForeignExtrinsic>, ChainError> {
         second_signer::find(self, &self.block(at).await?, signatory, watched, known).await
     }
 
@@ -379,7 +390,7 @@ impl ChainLink for RpcLink {
         };
         let (at, metadata) = (runtime.at(found.block).await?, &runtime.metadata);
         let mut events = Vec::new();
-        let mut result = None;
+        let (mut result, mut failed_item) = (None, None);
         let all = at.events().from_bytes(bytes);
         for event in all.iter() {
             let event = event.map_err(|error| ChainError::Decode { what: operation, source: error.into() })?;
@@ -395,6 +406,10 @@ impl ChainLink for RpcLink {
                         result = Some(failed_call(error, metadata));
                     }
                 }
+                ("SubtensorModule", "BatchWeightItemFailed") => {
+                    // The error follows the netuid.
+                    failed_item = event.field_bytes().get(size_of::<u16>()..).map(|error| failed_call(error, metadata));
+                }
                 ("System", "ExtrinsicFailed") => result = Some(failed_call(event.field_bytes(), metadata)),
                 _ => {}
             }
@@ -405,12 +420,16 @@ impl ChainLink for RpcLink {
                 fields: fields.map_or_else(|error| error.to_string(), |fields| fields.to_string()),
             });
         }
+        // The chain lets a batch of weights succeed even if none of its items does.
+        if !events.iter().any(|event| ["WeightsSet", "WeightsCommitted"].contains(&event.name.as_str())) {
+            result = failed_item.or(result);
+        }
         let missing = || CallResult::Unreadable { why: "the block contains no result of the extrinsic".to_owned() };
         Ok((events, result.unwrap_or_else(missing)))
     }
 }
 
-fn failed_call(bytes: &[u8], metadata: &ArcMetadata) -> CallResult {
+pub(super) fn failed_call(bytes: &[u8], metadata: &ArcMetadata) -> CallResult {
     let failed =
         |pallet: &str, name: String, docs: String| CallResult::Failed { pallet: pallet.to_owned(), name, docs };
     match DispatchError::decode_from(bytes, metadata.clone()) {

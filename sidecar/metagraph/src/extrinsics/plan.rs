@@ -3,7 +3,9 @@
 //! What the chain would reject is rejected here first, with the same names and with the number of blocks to wait. So a
 //! validator that tries every minute sends no extrinsic that must fail.
 
-use sidecar_util::{EpochConsensus, Hotkey, ValueError, ip_to_chain};
+use std::collections::BTreeSet;
+
+use sidecar_util::{Alpha, EpochConsensus, Hotkey, ValueError, ip_to_chain};
 
 use super::authority::{Signatory, missing_grant};
 use super::beacon::{Beacon, BeaconKey};
@@ -67,7 +69,7 @@ pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request
 }
 
 /// The chain checks the call of another program itself, so that the program gets the errors that it knows.
-fn plan_decoded(block: &Block, DecodedCall { name, arguments }: &DecodedCall) -> Result<Call, SubmitError> {
+pub(super) fn plan_decoded(block: &Block, DecodedCall { name, arguments }: &DecodedCall) -> Result<Call, SubmitError> {
     let (.., arguments) = block
         .typed_call((name.pallet, name.call), arguments)
         .map_err(|error| SubmitError::NotOffered { call: name.call, why: error.chain() })?;
@@ -83,7 +85,18 @@ async fn plan_weights(block: &Block, hotkey: &Hotkey, weights: &Weights, beacon:
         Ok(weights) => weights,
         Err(error) => return Ok(Err(error)),
     };
-    if let Err(error) = check_weights(&facts, weights) {
+    weights_call(block, hotkey, weights, &facts, beacon).await
+}
+
+/// The call for weights that name their neurons by uid.
+pub(super) async fn weights_call(
+    block: &Block,
+    hotkey: &Hotkey,
+    weights: &Weights,
+    facts: &WeightsFacts,
+    beacon: Beacon,
+) -> Planned<Call> {
+    if let Err(error) = check_weights(facts, weights) {
         return Ok(Err(error));
     }
     if !facts.commit_reveal {
@@ -141,12 +154,34 @@ fn commit(
     Ok(Call::commit_weights(weights, &commit, reveal, COMMIT_REVEAL_VERSION))
 }
 
-/// The chain's own checks, in its order.
+/// When the chain gets weights.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// In an extrinsic, plain or as a commit. The pool checks the stake.
+    Submit,
+    /// At the reveal of a commit.
+    Reveal(Option<StakeShortfall>),
+}
+
+/// A stake weight below the chain's `StakeThreshold`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct StakeShortfall {
+    pub(super) stake: Alpha,
+    pub(super) threshold: Alpha,
+}
+
+/// Checks weights before they are signed.
 fn check_weights(facts: &WeightsFacts, weights: &Weights) -> Result<(), SubmitError> {
+    check_weights_at(Stage::Submit, facts, weights)
+}
+
+/// The chain's own checks, in its order.
+pub(super) fn check_weights_at(stage: Stage, facts: &WeightsFacts, weights: &Weights) -> Result<(), SubmitError> {
     let reject =
         |name: &str, text: String, limit: Option<Limit>| Err(rejected("set_weights", name, &text, limit, None));
     let uids = &weights.uids;
-    if facts.commit_reveal && facts.commit_reveal_version != COMMIT_REVEAL_VERSION {
+    let is_commit = facts.commit_reveal && stage == Stage::Submit;
+    if is_commit && facts.commit_reveal_version != COMMIT_REVEAL_VERSION {
         let limit = limit(facts.commit_reveal_version, COMMIT_REVEAL_VERSION);
         return reject(
             "IncorrectCommitRevealVersion",
@@ -154,28 +189,42 @@ fn check_weights(facts: &WeightsFacts, weights: &Weights) -> Result<(), SubmitEr
             limit,
         );
     }
+    if uids.len() != weights.values.len() {
+        let text = format!("{} uids have {} weights", uids.len(), weights.values.len());
+        return reject("WeightVecNotEqualSize", text, None);
+    }
     if weights.mecid.is_some_and(|mecid| mecid >= facts.mechanisms) {
         return reject("MechanismDoesNotExist", format!("the subnet has {} mechanisms", facts.mechanisms), None);
     }
     if uids.len() > usize::from(facts.neurons) {
-        let (text, limit) = (format!("the subnet has {} neurons", facts.neurons), limit(facts.neurons, uids.len()));
-        return reject("UidsLengthExceedUidsInSubNet", text, limit);
+        let text = format!("{} uids, but the subnet has {} neurons", uids.len(), facts.neurons);
+        return reject("UidsLengthExceedUidsInSubNet", text, limit(facts.neurons, uids.len()));
+    }
+    if let Stage::Reveal(Some(StakeShortfall { stake, threshold })) = stage {
+        return reject("NotEnoughStakeToSetWeights", format!("stake weight {stake} is below {threshold}"), None);
     }
     if weights.version_key < facts.version_key {
         let text = format!("version key {} is below {}", weights.version_key, facts.version_key);
         return reject("IncorrectWeightVersionKey", text, limit(facts.version_key, weights.version_key));
     }
     let pause = facts.rate_pause();
-    if pause > 0 {
+    // A reveal has no rate limit, unless the subnet has turned commit-reveal off since the commit.
+    if pause > 0 && (is_commit || !facts.commit_reveal) {
         let name = if facts.commit_reveal { "CommittingWeightsTooFast" } else { "SettingWeightsTooFast" };
         let text = format!("last update in block {}, the rate limit is {} blocks", facts.last_update, facts.rate_limit);
         let limit = limit(facts.rate_limit, facts.rate_limit.saturating_sub(pause));
         return Err(rejected("set_weights", name, &text, limit, Some(pause)));
     }
     let only_self = *uids == [facts.uid];
-    let is_exempt = facts.consensus == EpochConsensus::Yuma && (facts.owner || only_self);
+    // A commit needs its permit only at the reveal, and the epoch before that can grant one.
+    let is_exempt = facts.consensus == EpochConsensus::Yuma && (facts.owner || only_self || is_commit);
     if !(facts.permit || is_exempt) {
-        return reject("NeuronNoValidatorPermit", format!("uid {}", facts.uid), limit(1_u8, 0_u8));
+        let text = format!("uid {} has no validator permit", facts.uid);
+        return reject("NeuronNoValidatorPermit", text, limit(1_u8, 0_u8));
+    }
+    let mut seen = BTreeSet::new();
+    if let Some(uid) = uids.iter().find(|uid| !seen.insert(**uid)) {
+        return reject("DuplicateUids", format!("uid {uid} occurs twice"), None);
     }
     if let Some(uid) = uids.iter().find(|uid| **uid >= facts.neurons) {
         let text = format!("uid {uid}, but the subnet has {} neurons", facts.neurons);
@@ -206,12 +255,12 @@ fn rejected(call: &'static str, name: &str, text: &str, limit: Option<Limit>, bl
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use sidecar_util::NetUid;
 
     use super::*;
 
-    fn facts() -> WeightsFacts {
+    pub(crate) fn facts() -> WeightsFacts {
         WeightsFacts {
             block: 1000,
             now_ms: 0,
@@ -233,7 +282,7 @@ mod tests {
         }
     }
 
-    fn weights(uids: &[u16], values: &[u16]) -> Weights {
+    pub(crate) fn weights(uids: &[u16], values: &[u16]) -> Weights {
         let (uids, values) = (uids.to_vec(), values.to_vec());
         Weights { netuid: NetUid(1), mecid: None, uids, hotkeys: Vec::new(), values, version_key: 5 }
     }
@@ -259,6 +308,7 @@ mod tests {
         let none = WeightsFacts { permit: false, ..facts() };
         check(&none, &two(), "NeuronNoValidatorPermit", stop);
         passes(&WeightsFacts { owner: true, ..none.clone() }, &two());
+        passes(&WeightsFacts { commit_reveal: true, ..none.clone() }, &two());
         // Every neuron may set a weight for itself.
         passes(&none, &weights(&[3], &[1]));
         check(&facts(), &weights(&[1, 10], &[1, 1]), "UidVecContainInvalidOne", configuration);

@@ -15,7 +15,8 @@ pub struct AttemptRecord {
     request: String,
     /// Time of the request, in seconds since 1970.
     made_at_s: u64,
-    call: String,
+    /// The chain's name of the call.
+    pub call: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reveal: Option<Reveal>,
     nonce: u64,

@@ -3,14 +3,16 @@
 //! The account's nonce proves nothing, because other subnets use it too. But the chain stores the block of a neuron's last
 //! weights, axon and commitment. So one call shows which blocks matter, and only those are read. An extrinsic in such a block is
 //! foreign if this account has signed it, no journal or lease knows it, and it can concern this subnet.
+//! Each change overwrites the block of the previous one, so the search continues in the state before the change.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
+use sidecar_util::chain::is_weights_call;
 use sidecar_util::{Hotkey, NetUid};
 use subxt::ext::codec::{Compact, Decode as _};
 use subxt::utils::Era;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::authority::Signatory;
 use super::decoded::DecodedCall;
@@ -19,12 +21,19 @@ use super::link::RpcLink;
 use super::request::{MECHANISMS, mechanism_index};
 use crate::ChainError;
 use crate::reads::block::{Block, Name};
+use crate::source::Head;
 
 const PALLET: &str = "SubtensorModule";
 const LAST_UPDATE: Name<'_> = (PALLET, "LastUpdate");
 
 /// First bytes of a signed extrinsic of version 4 whose signer is an account.
 const SIGNED_BY_ACCOUNT: [u8; 2] = [0x84, 0];
+
+/// Changes that one search examines, the newest ones. Each costs up to five calls, and submissions wait for them.
+const CHANGES_MAX: usize = 8;
+
+/// Age of the oldest state that a search for a successor reads. Endpoints are slow to refuse old ones.
+const RECENT_BLOCKS: u64 = 32;
 
 /// The part of the chain in which a second signer is searched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,27 +45,62 @@ pub struct Watched {
     pub since: u64,
     /// Blocks up to this one are checked.
     pub checked: u64,
+    /// Whether the search is for a successor. Only its weights count, and the own weights wait for the result.
+    pub for_successor: bool,
 }
 
-/// The newest block up to `block` in which a second signer has changed the neuron. `known` has the extrinsics of this signer.
+/// An extrinsic of a second signer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ForeignExtrinsic {
+    /// The block that contains it.
+    pub block: u64,
+    /// Whether it sets, commits or reveals weights.
+    pub has_weights: bool,
+}
+
+/// What an account has signed in a block.
+pub(super) struct SignedInBlock {
+    pub(super) parent: Head,
+    /// Whether the block has an extrinsic of this signer.
+    pub(super) has_known: bool,
+    /// The account's other extrinsics.
+    pub(super) unknown: Vec<Vec<u8>>,
+}
+
+/// The newest extrinsic up to `block` with which a second signer has changed the neuron. `known` has the extrinsics of this signer.
 pub(super) async fn find(
     link: &RpcLink,
     block: &Block,
     signatory: &Signatory,
     watched: Watched,
     known: &BTreeSet<ExtrinsicHash>,
-) -> Result<Option<u64>, ChainError> {
-    let changes = last_changes(block, watched.netuid, &signatory.hotkey).await?;
-    for number in changes.into_iter().rev().take_while(|number| *number > watched.checked) {
-        let Some(extrinsics) = link.extrinsics_without(number, known).await? else { continue };
-        let mut births = Vec::new();
-        for bytes in extrinsics.into_iter().filter(|bytes| is_signed_by(bytes, &signatory.account())) {
-            births.extend(birth_on_subnet(block, bytes, number, watched.netuid).await?);
+) -> Result<Option<ForeignExtrinsic>, ChainError> {
+    let mut changes = last_changes(block, watched.netuid, &signatory.hotkey).await?;
+    for _ in 0..CHANGES_MAX {
+        let Some(number) = changes.pop_last().filter(|number| *number > watched.checked) else { break };
+        let SignedInBlock { parent, has_known, unknown } =
+            match link.signed_in(number, signatory.account(), known).await {
+                Err(ChainError::NoBlock { .. }) => break,
+                signed => signed?,
+            };
+        for bytes in unknown {
+            if let Some(foreign) = as_foreign(block, bytes, number, watched, has_known).await? {
+                return Ok(Some(foreign));
+            }
         }
-        if births.iter().any(|birth| *birth >= watched.since) {
-            return Ok(Some(number));
+        if !has_known {
+            warn!(block = number, "an earlier program, another account or the chain has changed this neuron");
         }
-        warn!(block = number, "an earlier program, another account or the chain has changed this neuron");
+        let is_too_old = watched.for_successor && parent.number + RECENT_BLOCKS < block.head.number;
+        if parent.number > watched.checked && !is_too_old {
+            let before = Block { connection: block.connection.clone(), head: parent, runtimes: block.runtimes.clone() };
+            match last_changes(&before, watched.netuid, &signatory.hotkey).await {
+                Ok(earlier) => changes.extend(earlier),
+                Err(error) if error.is_connection_lost() => return Err(error),
+                // Endpoints discard or refuse old states. A second signer will send more.
+                Err(error) => debug!(block = parent.number, error = error.chain(), "cannot read the earlier changes"),
+            }
+        }
     }
     Ok(None)
 }
@@ -87,26 +131,29 @@ async fn last_changes(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Result<
     Ok(changes)
 }
 
-fn is_signed_by(mut extrinsic: &[u8], account: &Hotkey) -> bool {
-    Compact::<u32>::decode(&mut extrinsic).is_ok()
-        && extrinsic.strip_prefix(&SIGNED_BY_ACCOUNT).is_some_and(|rest| rest.starts_with(account.as_bytes()))
+/// The account that has signed an extrinsic.
+pub(super) fn signer(mut extrinsic: &[u8]) -> Option<Hotkey> {
+    Compact::<u32>::decode(&mut extrinsic).ok()?;
+    let account: &[u8; 32] = extrinsic.strip_prefix(&SIGNED_BY_ACCOUNT)?.first_chunk()?;
+    Some(Hotkey::from(*account))
 }
 
-/// The first block of an extrinsic's era, if its call can have changed the subnet. `number` is the block that contains it.
-async fn birth_on_subnet(
+/// An unknown extrinsic counts if it is recent, and its call can have changed the subnet. `number` is the block that contains it.
+async fn as_foreign(
     block: &Block,
     bytes: Vec<u8>,
     number: u64,
-    netuid: NetUid,
-) -> Result<Option<u64>, ChainError> {
+    watched: Watched,
+    has_known: bool,
+) -> Result<Option<ForeignExtrinsic>, ChainError> {
     let at = block.runtimes.calls.at(block.head).await?;
     let decoded = at.extrinsics().from_bytes(vec![bytes]).await;
     // An extrinsic of the runtime before an upgrade may be undecodable. A second signer will send more.
     let Some(Ok(extrinsic)) = decoded.iter().next() else { return Ok(None) };
-    let concerns_subnet = match DecodedCall::of(block, extrinsic.call_data_bytes()) {
-        Ok(call) => call.netuids().contains(&netuid),
-        // These contain other calls, and the neuron has changed in their block.
-        Err(_) => ["Utility", "Proxy"].contains(&extrinsic.pallet_name()),
+    let (concerns_subnet, has_weights) = match DecodedCall::of(block, extrinsic.call_data_bytes()) {
+        Ok(call) => (call.netuids().contains(&watched.netuid), is_weights_call(call.name.call)),
+        // These contain other calls, and nothing else explains the change of the neuron in their block.
+        Err(_) => (!has_known && ["Utility", "Proxy"].contains(&extrinsic.pallet_name()), true),
     };
     let extensions = extrinsic.transaction_extensions();
     let era = extensions.and_then(|all| all.iter().find(|extension| extension.name() == "CheckMortality"));
@@ -114,5 +161,6 @@ async fn birth_on_subnet(
         Some(Era::Mortal { period, phase }) => number - number.saturating_sub(phase) % period,
         _ => number,
     };
-    Ok(concerns_subnet.then_some(birth))
+    let counts = concerns_subnet && birth >= watched.since && (has_weights || !watched.for_successor);
+    Ok(counts.then_some(ForeignExtrinsic { block: number, has_weights }))
 }

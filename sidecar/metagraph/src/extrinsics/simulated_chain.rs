@@ -30,7 +30,7 @@ use super::journal::{CallResult, ChainEvent, ExtrinsicHash};
 use super::link::{Era, Found, SignError, Tips};
 use super::plan::{Plan, Planned};
 use super::request::Request;
-use super::second_signer::Watched;
+use super::second_signer::{ForeignExtrinsic, Watched};
 use super::unsigned::Signed;
 use crate::ChainError;
 use crate::source::Head;
@@ -645,12 +645,28 @@ impl ChainLink for SimulatedLink {
 
     async fn second_signer(
         &self,
-        _: Head,
+        at: Head,
         _: &Signatory,
-        _: Watched,
-        _: &BTreeSet<ExtrinsicHash>,
-    ) -> Result<Option<u64>, ChainError> {
-        Ok(None)
+        watched: Watched,
+        known: &BTreeSet<ExtrinsicHash>,
+    ) -> Result<Option<ForeignExtrinsic>, ChainError> {
+        let search = |state: &mut State| {
+            for block in state.ancestors(index_of(at.hash)).take_while(|block| block.number > watched.checked) {
+                for (id, _) in block.extrinsics.iter().filter(|(_, has_succeeded)| *has_succeeded) {
+                    let Extrinsic { request, birth, .. } = &state.extrinsics[*id];
+                    let is_watched = request.netuid() == watched.netuid && state.blocks[*birth].number >= watched.since;
+                    let has_weights = matches!(request, Request::Weights(_));
+                    if is_watched
+                        && (has_weights || !watched.for_successor)
+                        && !known.contains(&ExtrinsicHash(hash_of(*id)))
+                    {
+                        return Some(ForeignExtrinsic { block: block.number, has_weights });
+                    }
+                }
+            }
+            None
+        };
+        self.call(search).await
     }
 
     async fn plan(&self, _tips: Tips, _signatory: &Signatory, request: &Request, _: Beacon) -> Planned<Plan> {

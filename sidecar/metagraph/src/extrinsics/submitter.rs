@@ -17,6 +17,7 @@
 //! The future of [`SubmitterHandle::submit`] may be dropped at any time.
 
 mod config;
+mod dialer;
 mod gate;
 mod handle;
 mod job;

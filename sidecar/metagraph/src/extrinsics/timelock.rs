@@ -8,11 +8,11 @@ use ark_serialize::{CanonicalDeserialize, CanonicalSerialize};
 use rand_core::{OsRng, RngCore};
 use sha2::{Digest, Sha256};
 use sidecar_util::Hotkey;
-use subxt::ext::codec::Encode;
-use timelock::block_ciphers::AESGCMBlockCipherProvider;
+use subxt::ext::codec::{Decode, Encode};
+use timelock::block_ciphers::{AESGCMBlockCipherProvider, AESOutput, BlockCipherProvider as _};
 use timelock::engines::EngineBLS;
 use timelock::engines::drand::TinyBLS381;
-use timelock::ibe::fullident::Identity;
+use timelock::ibe::fullident::{Ciphertext, IBESecret, Identity};
 use timelock::tlock::{TLECiphertext, tle};
 use zeroize::Zeroizing;
 
@@ -105,6 +105,49 @@ pub(super) fn encrypt(key: &BeaconKey, message: &[u8], round: u64) -> Result<Vec
     Ok(bytes)
 }
 
+/// Opens a ciphertext with the signature of its round.
+///
+/// The decoders of `timelock` allocate whatever a length in the input demands, and any program can commit any bytes.
+pub(super) fn decrypt(mut bytes: &[u8], signature: &[u8]) -> Option<Vec<u8>> {
+    let secret = IBESecret::<TinyBLS381>(CanonicalDeserialize::deserialize_compressed(signature).ok()?);
+    let u = CanonicalDeserialize::deserialize_compressed(&mut bytes).ok()?;
+    let [v, w, body, _cipher_suite] = vectors(bytes)?;
+    let [message, nonce] = vectors(body)?;
+    let key = secret.decrypt(&Ciphertext { u, v: v.try_into().ok()?, w: w.try_into().ok()? }).ok()?;
+    AESGCMBlockCipherProvider::decrypt(AESOutput { ciphertext: message.to_vec(), nonce: nonce.to_vec() }, key).ok()
+}
+
+/// Splits off vectors of bytes, each of which follows its length.
+fn vectors<const N: usize>(mut bytes: &[u8]) -> Option<[&[u8]; N]> {
+    let mut vectors = [&[][..]; N];
+    for vector in &mut vectors {
+        let length = usize::try_from(u64::decode(&mut bytes).ok()?).ok()?;
+        (*vector, bytes) = bytes.split_at_checked(length)?;
+    }
+    Some(vectors)
+}
+
+/// The decrypted content of a commit.
+pub(super) struct Payload {
+    /// `None` in the format of older libraries, which the chain also accepts.
+    pub(super) hotkey: Option<Hotkey>,
+    pub(super) uids: Vec<u16>,
+    pub(super) values: Vec<u16>,
+    pub(super) version_key: u64,
+}
+
+impl Payload {
+    pub(super) fn decode(message: &[u8]) -> Option<Self> {
+        if let Ok((hotkey, uids, values, version_key)) = <(Vec<u8>, _, _, _)>::decode(&mut &*message)
+            && let Some(hotkey) = hotkey.first_chunk::<32>()
+        {
+            return Some(Self { hotkey: Some(Hotkey::from(*hotkey)), uids, values, version_key });
+        }
+        let (uids, values, version_key) = Decode::decode(&mut &*message).ok()?;
+        Some(Self { hotkey: None, uids, values, version_key })
+    }
+}
+
 /// The payload of a timelocked commit of weights, encrypted.
 ///
 /// # Errors
@@ -126,9 +169,6 @@ fn payload(hotkey: &Hotkey, uids: &[u16], values: &[u16], version_key: u64) -> V
 
 #[cfg(test)]
 mod tests {
-    use timelock::ibe::fullident::Ciphertext;
-    use timelock::tlock::tld;
-
     use super::*;
 
     /// What the beacon published for round 1000.
@@ -136,22 +176,8 @@ mod tests {
     const SIGNATURE: &str =
         "b44679b9a59af2ec876b1a6b1ad52ea9b1615fc3982b19576350f93447cb1125e342b73a8dd2bacbe47e4b6b63ed5e39";
 
-    /// Decodes as the chain does, and opens.
-    fn open(mut bytes: &[u8]) -> Result<Vec<u8>, String> {
-        let reader = &mut bytes;
-        let array = |bytes: Vec<u8>| <[u8; 32]>::try_from(bytes).map_err(|_| "no 32 bytes".to_owned());
-        let text = |error: ark_serialize::SerializationError| error.to_string();
-        let u = <TinyBLS381 as EngineBLS>::PublicKeyGroup::deserialize_compressed(&mut *reader).map_err(text)?;
-        let v = array(Vec::deserialize_compressed(&mut *reader).map_err(text)?)?;
-        let w = array(Vec::deserialize_compressed(&mut *reader).map_err(text)?)?;
-        let body = Vec::deserialize_compressed(&mut *reader).map_err(text)?;
-        let cipher_suite = Vec::deserialize_compressed(&mut *reader).map_err(text)?;
-        assert_eq!(reader.len(), 0, "bytes are left over");
-        let ciphertext = TLECiphertext { header: Ciphertext { u, v, w }, body, cipher_suite };
-        let signature = hex::decode(SIGNATURE).map_err(|error| error.to_string())?;
-        let signature = <TinyBLS381 as EngineBLS>::SignatureGroup::deserialize_compressed(signature.as_slice());
-        let signature = signature.map_err(text)?;
-        tld::<TinyBLS381, AESGCMBlockCipherProvider>(ciphertext, signature).map_err(|error| format!("{error:?}"))
+    fn open(bytes: &[u8]) -> Option<Vec<u8>> {
+        decrypt(bytes, &hex::decode(SIGNATURE).unwrap())
     }
 
     /// Made by PyPI bittensor-drand 2.0.0: `encrypt_at_round(b"hello timelock", 1000)`, without the SCALE envelope that
@@ -178,7 +204,7 @@ mod tests {
     #[test]
     fn another_round_does_not_open_it() {
         let other = encrypt_for_round(b"hello timelock", ROUND + 1).unwrap();
-        assert!(open(&other).is_err());
+        assert!(open(&other).is_none());
     }
 
     #[test]

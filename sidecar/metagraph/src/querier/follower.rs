@@ -24,6 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
+use super::demand::Demand;
 use super::{ChainConfig, ChainView, Reply};
 use crate::client::ChainConnection;
 use crate::endpoints::{Endpoints, FailureClass};
@@ -80,6 +81,7 @@ pub(super) struct Follower {
     pub(super) connect: Arc<dyn Connect>,
     pub(super) config: watch::Receiver<ChainConfig>,
     pub(super) requests: mpsc::Receiver<Reply>,
+    pub(super) demand: Demand,
     pub(super) view: watch::Sender<Arc<ChainView>>,
     /// The connection in use, which other reads share.
     pub(super) connection: watch::Sender<Option<ChainConnection>>,
@@ -193,7 +195,7 @@ impl Session {
     }
 
     fn failed(&self, error: &ChainError) -> End {
-        End::Failed { problem: ChainProblem::of(&self.endpoint, error), class: class_of(error) }
+        End::Failed { problem: ChainProblem::of(&self.endpoint, error), class: error.class() }
     }
 
     /// Whether a refresh has failed only because the endpoint has too much work.
@@ -360,8 +362,7 @@ impl Follower {
         index: usize,
         refreshed: &mut bool,
     ) -> Result<std::convert::Infallible, End> {
-        let of =
-            |error: ChainError| End::Failed { problem: ChainProblem::of(endpoint, &error), class: class_of(&error) };
+        let of = |error: ChainError| End::Failed { problem: ChainProblem::of(endpoint, &error), class: error.class() };
         let began = Instant::now();
         let source = self.connect_through_queue(endpoint, index).await.map_err(of)?;
         let found = source.genesis_hash();
@@ -456,12 +457,18 @@ impl Follower {
     }
 
     fn record_finalized(&mut self, session: &mut Session, head: Head, missed: bool, config: &ChainConfig) {
-        if session.finalized.record(head, missed) {
-            let now = session.finalized.at;
-            let due = session.last_refresh.map_or(now, |last| last + config.min_interval).max(session.rest_until);
-            session.refresh_at = Some(session.refresh_at.map_or(due, |at| at.min(due)));
-            self.update_quietly(|view| view.finalized_block = Some(head.number));
+        if !session.finalized.record(head, missed) {
+            return;
         }
+        self.update_quietly(|view| view.finalized_block = Some(head.number));
+        let read = session.refreshing_head.map(|read| read.number).or(self.view.borrow().block).unwrap_or(0);
+        let can_skip = self.demand.can_skip(head.number, read, session.source.block_time(), &self.view.borrow());
+        if can_skip && session.last_refresh.is_some() {
+            return self.update_quietly(|view| view.is_idle = true);
+        }
+        let now = session.finalized.at;
+        let due = session.last_refresh.map_or(now, |last| last + config.min_interval).max(session.rest_until);
+        session.refresh_at = Some(session.refresh_at.map_or(due, |at| at.min(due)));
     }
 
     /// Handles the response to the query of the newest blocks.
@@ -632,7 +639,7 @@ impl Follower {
                 return Ok(());
             }
             Ok(_) => FailureClass::WrongChain,
-            Err(error) => class_of(&error),
+            Err(error) => error.class(),
         };
         self.endpoints.record_probe_failure(index, class, now);
         self.update_endpoint_health();
@@ -690,6 +697,7 @@ impl Follower {
             metagraph,
             registration,
             successor,
+            is_idle: session.finalized.head != Some(head) && session.refresh_at.is_none(),
             refreshed_at: Some(Instant::now()),
             refresh_time: Some(took),
             problem,
@@ -760,19 +768,6 @@ fn was_queued(error: &ChainError, began: Instant) -> bool {
 }
 
 /// The type of a failed call.
-fn class_of(error: &ChainError) -> FailureClass {
-    match error {
-        ChainError::Timeout { .. } => FailureClass::Timeout,
-        ChainError::RateLimited { .. } => FailureClass::RateLimited,
-        ChainError::AccessDenied { .. } => FailureClass::AccessDenied,
-        ChainError::NodeUnavailable { .. } => FailureClass::NodeUnavailable,
-        ChainError::Behind { .. } => FailureClass::Behind,
-        ChainError::Decode { .. } => FailureClass::Undecodable,
-        error if error.is_connection_lost() => FailureClass::Unreachable,
-        _ => FailureClass::Refused,
-    }
-}
-
 fn reject(replies: impl IntoIterator<Item = Reply>, problem: &ChainProblem) {
     for reply in replies {
         // The caller may have left.

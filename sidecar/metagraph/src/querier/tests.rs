@@ -59,6 +59,27 @@ async fn a_new_block_brings_a_new_metagraph() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn idle_querier_reads_few_blocks_except_after_a_use() {
+    let chain = chain();
+    let querier = spawn(&chain);
+    querier.allow_idle();
+    synced(&querier).await;
+    let reads_in = async |blocks| {
+        let before = chain.metagraph_calls();
+        for _ in 0..blocks {
+            chain.advance();
+            tokio::time::sleep(Duration::from_secs(12)).await;
+        }
+        chain.metagraph_calls() - before
+    };
+    assert_eq!((reads_in(45).await, querier.view().block), (3, Some(44)));
+    assert!(querier.view().is_idle && querier.view().is_synced());
+    querier.handle().mark_used();
+    assert_eq!((reads_in(10).await, querier.view().is_idle), (10, false));
+    assert_eq!(reads_in(30).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn fast_blocks_are_read_at_most_once_per_interval() {
     let chain = chain();
     let querier = spawn(&chain);

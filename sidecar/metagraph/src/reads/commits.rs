@@ -11,7 +11,7 @@ use crate::ChainError;
 use crate::source::Head;
 
 const WHAT: &str = "the commits of weights";
-const QUEUE: Name<'_> = (PALLET, "TimelockedWeightCommits");
+pub(crate) const QUEUE: Name<'_> = (PALLET, "TimelockedWeightCommits");
 const REVEALED: Name<'_> = (PALLET, "TimelockedWeightsRevealed");
 
 /// Storage entries of [`EpochClock`], in the order of its fields.
@@ -22,7 +22,7 @@ const CLOCK: [&str; 5] =
 const PERIOD_MAX: u64 = 100;
 
 /// The chain's entry of a queue: hotkey, block, ciphertext and drand round.
-type RawCommit = ([u8; 32], u64, Vec<u8>, u64);
+pub(crate) type RawCommit = ([u8; 32], u64, Vec<u8>, u64);
 
 /// A hotkey in one mechanism of a subnet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,6 +112,19 @@ impl Reads {
     }
 }
 
+/// The commits of one epoch that wait at a block, with their ciphertexts.
+#[cfg(feature = "signing")]
+pub(crate) async fn own_commits(block: &Block, committer: Committer, epoch: u64) -> Result<Vec<RawCommit>, ChainError> {
+    let key = [json!(index_of(committer.netuid, committer.mechanism)?), json!(epoch)];
+    decode_own(block.storage(WHAT, QUEUE, &key).await?.as_ref(), committer)
+}
+
+fn decode_own(queue: Option<&Encoded>, committer: Committer) -> Result<Vec<RawCommit>, ChainError> {
+    let mut queue: Vec<RawCommit> = Encoded::or_default(queue, WHAT)?;
+    queue.retain(|(hotkey, ..)| hotkey == committer.hotkey.as_bytes());
+    Ok(queue)
+}
+
 async fn queue(block: &Block, committer: Committer, epoch: Option<u64>) -> Result<CommitQueue, ChainError> {
     let (subnet, index) = ([json!(committer.netuid)], index_of(committer.netuid, committer.mechanism)?);
     let key = |epoch: u64| [json!(index), json!(epoch)];
@@ -137,8 +150,7 @@ async fn queue(block: &Block, committer: Committer, epoch: Option<u64>) -> Resul
     }
     let mut commits = Vec::new();
     for (epoch, queue) in epochs.zip(queues) {
-        let queue: Vec<RawCommit> = Encoded::or_default(queue.as_ref(), WHAT)?;
-        let own = queue.into_iter().filter(|(hotkey, ..)| hotkey == committer.hotkey.as_bytes());
+        let own = decode_own(queue.as_ref(), committer)?.into_iter();
         commits.extend(own.map(|(_, block, _, round)| QueuedCommit { epoch, block, round }));
     }
     Ok(CommitQueue { block: block.head.number, clock, commits })

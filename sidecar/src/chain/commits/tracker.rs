@@ -4,6 +4,7 @@
 //! Otherwise it has dropped them in silence. The tracker keeps the last block with the commit and the first block without it,
 //! and closes the gap by bisection. So it needs no read for each block, and works if the sidecar skips blocks.
 
+use sidecar_metagraph::extrinsics::DropCause;
 use sidecar_metagraph::{CommitQueue, EpochClock};
 use sidecar_util::http::{CommitStatus, RevealState};
 
@@ -25,6 +26,9 @@ const OVERDUE_BLOCKS: u64 = 10;
 /// Maximum number of remembered commits: more than the public chain's rate limit allows in the 48 hours of the journal.
 const COMMITS_MAX: usize = 256;
 
+/// Reads of the cause of a loss that may fail. After them, the calls go to newer commits.
+const CAUSE_TRIES: u8 = 3;
+
 /// The next read of the chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Read {
@@ -32,6 +36,8 @@ pub(super) enum Read {
     Queue { block: u64, epoch: Option<u64> },
     /// The number of reveals in this block.
     Reveals { block: u64 },
+    /// Why the chain has dropped commits of an epoch in this block.
+    Causes { block: u64, epoch: u64 },
 }
 
 /// What the newest metagraph says.
@@ -53,6 +59,8 @@ struct Commit {
     tempo: u16,
     /// The first known block at which the queue lacks it.
     absent_at: Option<(u64, EpochClock)>,
+    /// Remaining tries to read why the chain has dropped it.
+    cause_tries: u8,
 }
 
 /// See the module.
@@ -71,6 +79,9 @@ pub(super) struct Tracker {
 impl Tracker {
     /// The next read, if one is due.
     pub(super) fn next(&self, latest: Latest) -> Option<Read> {
+        if let Some(commit) = self.commits.iter().rfind(|commit| commit.cause_tries > 0) {
+            return Some(Read::Causes { block: commit.present_at + 1, epoch: commit.epoch });
+        }
         // The chain moves the last update in the block of each commit, whoever has signed it.
         if let Some(block) = latest.last_update.filter(|block| *block > self.scanned && *block <= latest.block) {
             return Some(Read::Queue { block: if block > self.discarded { block } else { latest.block }, epoch: None });
@@ -101,9 +112,11 @@ impl Tracker {
                     reveal_round,
                     state,
                     problem: None,
+                    reason: None,
                     rejected: false,
                 };
-                let commit = Commit { status, epoch: queued.epoch, present_at: 0, tempo: 0, absent_at: None };
+                let commit =
+                    Commit { status, epoch: queued.epoch, present_at: 0, tempo: 0, absent_at: None, cause_tries: 0 };
                 self.commits.insert(place, commit);
             }
         }
@@ -153,11 +166,29 @@ impl Tracker {
         for commit in due {
             match reveals {
                 Some(0) => {
-                    commit.lose(dropped(&commit.status, block));
+                    commit.lose(dropped(&commit.status, block, None));
                     commit.status.rejected = true;
+                    commit.cause_tries = CAUSE_TRIES;
                 }
                 Some(reveals) if reveals >= count => commit.status.state = RevealState::Revealed,
                 _ => commit.status.state = RevealState::Unknown,
+            }
+        }
+    }
+
+    /// Takes the result of [`Read::Causes`]. `None` means that the read has failed.
+    pub(super) fn explain(&mut self, block: u64, causes: Option<&[(u64, DropCause)]>) {
+        for commit in self.commits.iter_mut().filter(|commit| commit.cause_tries > 0 && commit.present_at + 1 == block)
+        {
+            let Some(causes) = causes else {
+                commit.cause_tries -= 1;
+                continue;
+            };
+            commit.cause_tries = 0;
+            if let Some((_, cause)) = causes.iter().find(|(committed_at, _)| *committed_at == commit.status.block) {
+                commit.lose(dropped(&commit.status, block, Some(cause)));
+                commit.status.reason = Some(cause.reason.clone());
+                commit.status.rejected = cause.is_in_content();
             }
         }
     }
@@ -230,12 +261,12 @@ fn expired(commit: &CommitStatus, block: u64) -> String {
     )
 }
 
-fn dropped(commit: &CommitStatus, block: u64) -> String {
-    format!(
-        "the chain dropped the commit of block {} in block {block}, because it could not decrypt the weights or rejected them: \
-         check the validator permit, the stake, the version key and the UIDs, then set weights again",
-        commit.block
-    )
+fn dropped(commit: &CommitStatus, block: u64, cause: Option<&DropCause>) -> String {
+    let loss = format!("the chain dropped the commit of block {} in block {block}", commit.block);
+    match cause {
+        Some(DropCause { reason, message }) => format!("{loss} ({reason}): {message}"),
+        None => format!("{loss}, and the sidecar could not find the cause: see its log, and set weights again"),
+    }
 }
 
 #[cfg(test)]

@@ -255,7 +255,16 @@ fn record(content: Content, ended: bool, own_chain: Option<BlockHash>) -> LeaseR
     let attempts = if is_other_chain { Vec::new() } else { attempts };
     let holder = holder.filter(|_| !ended);
     let duration = if holder.is_none() { RELEASED } else { Duration::ZERO };
-    LeaseRecord { holder, duration, epoch, attempts, handover: None, version: version.to_string(), alive: false }
+    LeaseRecord {
+        holder,
+        duration,
+        epoch,
+        attempts,
+        handover: None,
+        predecessor: None,
+        version: version.to_string(),
+        alive: false,
+    }
 }
 
 #[cfg(test)]
@@ -276,6 +285,7 @@ mod tests {
             epoch: 1,
             attempts: vec![attempt(7)],
             handover: None,
+            predecessor: None,
             version,
             alive: false,
         }

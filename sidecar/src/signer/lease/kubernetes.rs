@@ -23,6 +23,9 @@ const ATTEMPTS: &str = "mycelium.network/attempts";
 /// Annotation with the open requests of the holder that has released the lease.
 const HANDOVER: &str = "mycelium.network/handover";
 
+/// Annotation with an earlier holder that has not released the lease.
+const PREDECESSOR: &str = "mycelium.network/predecessor";
+
 /// Label with the hotkey that the lease is for. The operator sets it.
 const HOTKEY: &str = "mycelium.network/hotkey";
 
@@ -74,7 +77,11 @@ impl KubernetesStore {
             // The causes say what a connection died of.
             error => causes(error),
         };
-        StoreError::Failed(format!("cannot {verb} Lease `{namespace}/{name}` ({text}): {remedy}"))
+        let message = format!("cannot {verb} Lease `{namespace}/{name}` ({text}): {remedy}");
+        match error {
+            kube::Error::Api(status) if matches!(status.code, 401 | 403 | 404) => StoreError::Failed(message),
+            _ => StoreError::Unavailable(message),
+        }
     }
 
     fn record(&self, lease: Lease) -> Result<LeaseRecord, StoreError> {
@@ -109,6 +116,7 @@ impl KubernetesStore {
             duration: duration.map_or(fallback, Duration::from_secs),
             epoch: spec.lease_transitions.and_then(|count| u64::try_from(count).ok()).unwrap_or_default(),
             attempts,
+            predecessor: lease.metadata.annotations.as_ref().and_then(|all| all.get(PREDECESSOR)).cloned(),
             handover: lease.metadata.annotations.and_then(|mut all| all.remove(HANDOVER)),
             version,
             alive: false,
@@ -139,6 +147,8 @@ impl KubernetesStore {
         let attempts = serde_json::to_string(&record.attempts).expect("strings and numbers always serialize");
         let annotations = lease.metadata.annotations.get_or_insert_default();
         annotations.insert(ATTEMPTS.to_owned(), attempts);
+        annotations.remove(PREDECESSOR);
+        annotations.extend(record.predecessor.clone().map(|holder| (PREDECESSOR.to_owned(), holder)));
         annotations.remove(HANDOVER);
         annotations.extend(record.handover.clone().map(|requests| (HANDOVER.to_owned(), requests)));
         lease

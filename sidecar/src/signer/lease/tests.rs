@@ -6,7 +6,8 @@ use http::{Method, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
-use sidecar_util::Hotkey;
+use sidecar_metagraph::extrinsics::ForeignExtrinsic;
+use sidecar_util::{Hotkey, NetUid};
 
 use super::*;
 use crate::signer::guard::ATTEMPTS_MAX;
@@ -140,13 +141,25 @@ struct Sidecar {
 
 impl Sidecar {
     fn start(client: &Client, name: &str) -> Self {
+        Self::start_with(client, name, Rules::KUBERNETES)
+    }
+
+    fn start_with(client: &Client, name: &str, rules: Rules) -> Self {
         let clock = Arc::new(TokioClock(tokio::time::Instant::now()));
-        let lease = Arc::new(Lease::new(Rules::KUBERNETES, name.to_owned(), clock));
+        let lease = Arc::new(Lease::new(rules, name.to_owned(), clock));
         let stop = CancellationToken::new();
         let (kept, stopped) = (lease.clone(), stop.clone());
         let store = KubernetesStore::new(client.clone(), "default", "v1-signer", [1; 32].into());
         let task = tokio::spawn(async move { kept.keep(&store, stopped).await });
         Self { lease, stop, task }
+    }
+
+    /// Passes a check of the chain to the lease, and returns whether it stops the signer.
+    fn check(&self, foreign: Option<ForeignExtrinsic>) -> bool {
+        let mut check =
+            SubnetCheck { block: 20, foreign, own_weights: None, journal_problem: None, missing_grant: None };
+        self.lease.note_check(Watched { netuid: NetUid(1), since: 8, checked: 20, for_successor: false }, &mut check);
+        check.foreign.is_some()
     }
 
     fn reason(&self) -> &'static str {
@@ -243,11 +256,55 @@ async fn a_holder_that_died_is_replaced_after_its_whole_duration_on_our_clock_on
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_the_api_server_messages_are_signed_and_extrinsics_are_not() {
-    for fault in [Fault::Lost, Fault::AnswerLost, Fault::Status(500), Fault::Status(503), Fault::Status(403)] {
+async fn last_holder_sends_only_weights_without_the_api_server_and_none_after_a_refusal() {
+    for (fault, refusal) in [(Fault::Lost, 401), (Fault::AnswerLost, 403), (Fault::Status(500), 403)] {
         let (server, client) = ApiServer::start();
         let sidecar = Sidecar::start(&client, "a");
         sidecar.held().await;
+        sidecar.check(None);
+        *server.down.lock() = Some(fault);
+        sidecar.lease.permit_extrinsic(&attempt(1)).await.unwrap();
+        let other = Sidecar::start(&client, "b");
+        seconds(600).await;
+        sidecar.lease.permit_extrinsic(&attempt(2)).await.unwrap();
+        assert!(sidecar.lease.permit_call("serve_axon").is_err() && other.lease.permit_call("set_weights").is_err());
+        for fault in [Fault::Status(refusal), fault] {
+            *server.down.lock() = Some(fault);
+            seconds(10).await;
+            assert!(sidecar.lease.permit_call("set_weights").is_err(), "{fault:?}");
+        }
+        *server.down.lock() = None;
+        sidecar.held().await;
+        assert_eq!(server.attempts(), [attempt(1), attempt(2)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_weights_of_a_predecessor_that_can_still_run_do_not_stop_later_holders() {
+    for (holder, has_weights, stops) in
+        [("p_1@x", true, false), ("p_1", true, false), ("p_1@x", false, true), ("p_1@y", true, true), ("", true, true)]
+    {
+        let (server, client) = ApiServer::start();
+        server.put(&json!({"holderIdentity": holder, "leaseTransitions": 1}));
+        for name in ["p_2@y", "p_3@y"] {
+            let sidecar = Sidecar::start(&client, name);
+            sidecar.held().await;
+            assert_eq!(sidecar.check(Some(ForeignExtrinsic { block: 19, has_weights })), stops, "{holder} {name}");
+            assert_eq!(sidecar.lease.predecessor_report().is_none(), stops);
+            sidecar.lease.acknowledge_predecessor();
+            assert_eq!(sidecar.lease.predecessor_report(), None);
+            sidecar.stop.cancel();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_the_api_server_a_strict_lease_permits_messages_only() {
+    for fault in [Fault::Lost, Fault::AnswerLost, Fault::Status(500), Fault::Status(503), Fault::Status(403)] {
+        let (server, client) = ApiServer::start();
+        let sidecar = Sidecar::start_with(&client, "a", Rules { is_strict: true, ..Rules::KUBERNETES });
+        sidecar.held().await;
+        sidecar.check(None);
         *server.down.lock() = Some(fault);
         assert_eq!(sidecar.lease.permit_extrinsic(&attempt(1)).await, Err(NotHeld::NotRecorded));
         let restarted = Sidecar::start(&client, "b");

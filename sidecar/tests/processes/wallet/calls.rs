@@ -110,3 +110,21 @@ fn published_axon_has_the_address_of_the_settings_and_the_version_of_the_program
     let shown = status.neuron.unwrap().axon.unwrap();
     assert_eq!((shown.ip.to_string().as_str(), shown.port, shown.protocol), ("10.1.2.3", 30091, 4.into()));
 }
+
+#[test]
+fn batch_of_weights_fails_if_none_of_its_items_succeeds() {
+    let chain = Devchain::start(&[(1, 5000)]);
+    let program = Program::connect(&chain);
+    let pod = start(&chain, &["--wallet-mode=sidecar"]);
+    let result = |key: &str, call: &str, arguments: Value| {
+        let body = submit(&pod, key, &program.encode(&format!("SubtensorModule.{call}"), &arguments)).body;
+        let recorded = pod.get_by_socket(&format!("/v1/submissions/{key}")).unwrap().body;
+        json!([recorded["state"], body["reason"]])
+    };
+    let invalid = json!({"netuids": [1], "weights": [[[77, 1]]], "version_keys": [0]});
+    assert_eq!(result("a", "batch_set_weights", invalid), json!(["failed", "UidVecContainInvalidOne"]));
+    let commit = json!({"netuids": [1], "commit_hashes": [format!("0x{}", "ab".repeat(32))]});
+    assert_eq!(result("b", "batch_commit_weights", commit), json!(["failed", "CommitRevealDisabled"]));
+    let mixed = json!({"netuids": [1, 1], "weights": [[[0, 1]], [[77, 1]]], "version_keys": [0, 0]});
+    assert_eq!(result("c", "batch_set_weights", mixed), json!(["finalized", null]));
+}

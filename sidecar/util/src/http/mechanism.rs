@@ -38,7 +38,9 @@ pub struct CommitStatus {
     pub state: RevealState,
     /// Why the commit is lost, and the fix; null in other states.
     pub problem: Option<String>,
-    /// Whether the commit is lost for its content: the chain had the round, and could not decrypt or apply the weights.
+    /// The check of the reveal that has failed, such as `IncorrectWeightVersionKey`; null if none has, or if it is unknown.
+    pub reason: Option<String>,
+    /// Whether the commit is lost for its content, and not for a late round, or the hotkey's stake, permit or rate limit.
     #[serde(default)]
     pub rejected: bool,
 }

@@ -6,6 +6,7 @@ use sidecar_util::NetUid;
 use crate::extrinsics::failure::FailureClass;
 use crate::extrinsics::journal::ExtrinsicHash;
 use crate::extrinsics::record::AttemptRecord;
+use crate::extrinsics::second_signer::Watched;
 
 /// Reason why nothing may be signed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -23,7 +24,7 @@ pub struct GateError {
 #[async_trait]
 pub trait Gate: Send + Sync {
     /// Whether this process may submit this call for this subnet now. `call` is the chain's name of the call. `attempt` is the
-    /// extrinsic that is about to be sent: after a yes, every later process finds it in [`Self::recorded`].
+    /// extrinsic that is about to be sent: after a yes, [`Self::recorded`] has it.
     async fn permit(&self, call: &str, netuid: NetUid, attempt: Option<&AttemptRecord>) -> Result<(), GateError>;
 
     /// The last extrinsics of this process and of those before it.
@@ -33,6 +34,16 @@ pub trait Gate: Send + Sync {
 
     /// Removes the record of an extrinsic that no pool has.
     fn forget(&self, _extrinsic: ExtrinsicHash) {}
+
+    /// Whether a request fails if the journal cannot be written. A gate with its own records does not need that.
+    fn needs_journal(&self) -> bool {
+        true
+    }
+
+    /// While the gate cannot know whether another process has taken over: the blocks that must have no weights of such a process.
+    fn unverified(&self) -> Option<Watched> {
+        None
+    }
 }
 
 /// Permits everything, for hotkeys that only this process has.

@@ -6,7 +6,7 @@ use crate::extrinsics::failure::SubmitError;
 use crate::extrinsics::journal::{Submission, check_key};
 use crate::extrinsics::open_request::OpenRequest;
 use crate::extrinsics::request::Request;
-use crate::extrinsics::second_signer::Watched;
+use crate::extrinsics::second_signer::{ForeignExtrinsic, Watched};
 
 /// The stage at which a caller gets its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,8 +35,12 @@ pub struct Intent {
 pub struct SubnetCheck {
     /// The final block that was read.
     pub block: u64,
-    /// The newest block in which another process has signed for the subnet with the same account.
-    pub foreign: Option<u64>,
+    /// The newest extrinsic that another process has signed for the subnet with the same account.
+    pub foreign: Option<ForeignExtrinsic>,
+    /// The newest final block with weights of this submitter.
+    pub own_weights: Option<u64>,
+    /// Why a part of the journal is only in memory.
+    pub journal_problem: Option<String>,
     /// Why the account may not set weights for the hotkey, and the call that allows it.
     pub missing_grant: Option<String>,
 }

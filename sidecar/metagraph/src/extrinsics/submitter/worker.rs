@@ -6,19 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
-use sidecar_util::Endpoint;
+use sidecar_util::chain::is_weights_call;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, info, warn};
 
 use super::config::{Step, SubmitConfig};
+use super::dialer::{Dialed, Dialer};
 use super::gate::{Gate, GateError};
 use super::handle::{Answer, Command, Intent, Reply, SubnetCheck, Wait};
 use super::job::{Job, Waiter};
 use crate::extrinsics::authority::Signatory;
-use crate::extrinsics::chain_link::{Connector, Link};
+use crate::extrinsics::chain_link::Link;
 use crate::extrinsics::decide::{Next, Seen, next};
-use crate::extrinsics::failure::{FailureClass, SubmitError, Verdict, verdict};
+use crate::extrinsics::failure::{FailureClass, SubmitError, Verdict, is_repaired_by_signing, verdict};
 use crate::extrinsics::journal::{
     Attempt, AttemptOutcome, CallResult, Entry, ExtrinsicHash, Journal, JournalError, Receipt, State, Submission,
 };
@@ -26,9 +27,9 @@ use crate::extrinsics::link::{Era, Found, RpcLink, SignError, Tips, quiet};
 use crate::extrinsics::open_request::OpenRequest;
 use crate::extrinsics::plan::Plan;
 use crate::extrinsics::record::AttemptRecord;
-use crate::extrinsics::second_signer::Watched;
+use crate::extrinsics::second_signer::{ForeignExtrinsic, Watched};
 use crate::extrinsics::unsigned::Signed;
-use crate::{ChainConnection, ChainError};
+use crate::{ChainConnection, ChainError, Head};
 
 /// Maximum number of requests in the queue. A hotkey makes a few calls per hour.
 pub(super) const QUEUE_MAX: usize = 64;
@@ -48,7 +49,7 @@ const BLOCK_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of steps for one request without a new block: two signatures, and one step without any effect.
 const STEPS_MAX: usize = 3;
 
-/// Pauses between attempts to connect.
+/// Pauses after a failure. An endpoint can have a longer one of its own.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
 
@@ -102,8 +103,7 @@ pub(super) struct Worker {
     checks: Vec<(Watched, Reply<SubnetCheck>)>,
     /// The connection of the reader, if the submitter uses it.
     shared: Option<ChainConnection>,
-    /// Number of the endpoint in use, or of the next one to try.
-    endpoint: usize,
+    dialer: Dialer,
     /// Number of connections until now.
     connections: u64,
     trouble: Option<String>,
@@ -126,6 +126,7 @@ impl Worker {
             info!(open = queue.len(), "continuing submissions of an earlier run");
         }
         Self {
+            dialer: Dialer::new(&config),
             config,
             signatory,
             gate,
@@ -135,7 +136,6 @@ impl Worker {
             current: None,
             checks: Vec::new(),
             shared: None,
-            endpoint: 0,
             connections: 0,
             trouble: None,
         }
@@ -185,7 +185,14 @@ impl Worker {
             }
             let Some(link) = self.connect().await else { return };
             let connected = Instant::now();
-            match self.work(&*link).await {
+            let end = self.work(&*link).await;
+            match &end {
+                // A node that hangs keeps its connection for a long time too.
+                End::Lost(error @ ChainError::Timeout { .. }) => self.dialer.record_end(false, Some(error)),
+                End::Lost(error) => self.dialer.record_end(connected.elapsed() > BACKOFF_MAX, Some(error)),
+                _ => self.dialer.record_end(true, None),
+            }
+            match end {
                 End::Stop => return,
                 End::Idle => debug!("idle connection closed"),
                 End::Moved => debug!("following the reader to another connection"),
@@ -197,9 +204,8 @@ impl Worker {
                         warn!(error = error.chain(), endpoint = %link.endpoint(), "the submitter lost its connection");
                     }
                     self.trouble = Some(error.chain());
-                    self.endpoint = self.endpoint.wrapping_add(1);
-                    // The next connection may be the same one, which then fails without any wait.
-                    if self.rest(backoff).await.is_none() {
+                    // The reader may offer the same connection again, which then fails without any wait.
+                    if self.shared.is_some() && self.rest(backoff).await.is_none() {
                         return;
                     }
                     backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -211,7 +217,6 @@ impl Worker {
 
     /// Connects while there is work. Returns `None` if the task must end.
     async fn connect(&mut self) -> Option<Box<Link>> {
-        let (mut backoff, mut tries, mut wrong_chains) = (BACKOFF_MIN, 0_usize, 0);
         loop {
             let reader = self.config.reader.as_ref().and_then(|reader| reader.connections().borrow().clone());
             self.shared = reader.filter(|connection| self.config.allows(connection));
@@ -219,39 +224,26 @@ impl Worker {
                 self.connections += 1;
                 return Some(Box::new(RpcLink::over(connection.clone())));
             }
-            let count = self.config.endpoints.len();
-            if count == 0 {
-                let why = "no chain endpoint is configured: add at least one ws:// or wss:// address".to_owned();
-                self.reject_all(&SubmitError::Unreachable { why }).await;
-            } else {
-                let endpoint = self.config.endpoints[self.endpoint % count].clone();
-                let found = match self.connect_to(&endpoint).await {
-                    Ok(link) => match self.config.genesis_hash.filter(|expected| *expected != link.genesis_hash()) {
-                        None => {
-                            self.connections += 1;
-                            return Some(link);
-                        }
-                        Some(expected) => {
-                            wrong_chains += 1;
-                            SubmitError::Genesis { expected, found: link.genesis_hash() }
-                        }
-                    },
-                    Err(error) => SubmitError::Unreachable { why: error.chain() },
-                };
-                debug!(%endpoint, error = %found, "the submitter could not connect");
-                self.trouble = Some(found.to_string());
-                self.endpoint = self.endpoint.wrapping_add(1);
-                tries += 1;
-                if tries.is_multiple_of(count) {
-                    // All endpoints have failed once more.
-                    backoff = (backoff * 2).min(BACKOFF_MAX);
-                    if wrong_chains == count {
-                        self.reject_all(&found).await;
-                    }
-                    wrong_chains = 0;
+            let pause = match self.dialer.dial(&self.config).await {
+                Dialed::Connected(link) => {
+                    self.connections += 1;
+                    return Some(link);
                 }
-            }
-            self.rest(backoff).await?;
+                Dialed::Paused(pause) => {
+                    self.trouble.get_or_insert_with(|| "the endpoint's rate limit is exceeded".to_owned());
+                    pause
+                }
+                Dialed::Failed(error) => {
+                    self.trouble = Some(error.to_string());
+                    BACKOFF_MIN
+                }
+                Dialed::Misconfigured(error) => {
+                    self.trouble = Some(error.to_string());
+                    self.reject_all(&error).await;
+                    if self.is_idle() { Duration::ZERO } else { BACKOFF_MAX }
+                }
+            };
+            self.rest(pause).await?;
             while self.is_idle() {
                 let command = self.commands.recv().await?;
                 self.accept(command).ok()?;
@@ -273,14 +265,6 @@ impl Worker {
             self.expire().await;
         }
         Some(())
-    }
-
-    async fn connect_to(&self, endpoint: &Endpoint) -> Result<Box<Link>, ChainError> {
-        if let Some(Connector(connect)) = &self.config.connector {
-            return connect(endpoint.clone()).await;
-        }
-        let connection = ChainConnection::open(endpoint, self.config.limiters.of(endpoint)).await?;
-        Ok(Box::new(RpcLink::over(connection)))
     }
 
     /// Waits until the reader has another connection that the submitter can use.
@@ -516,15 +500,45 @@ impl Worker {
     async fn check_subnets(&mut self, link: &Link) -> Result<(), ChainError> {
         while let Some(&(watched, _)) = self.checks.last() {
             let at = link.announced_tips().await?.finalized;
-            let own = self.journal.entries().flat_map(|entry| &entry.attempts).map(|attempt| attempt.hash);
-            let known: BTreeSet<_> = own.chain(self.gate.recorded().into_iter().map(|record| record.hash)).collect();
-            let foreign = link.second_signer(at, &self.signatory, watched, &known).await?;
+            let foreign = self.second_signer(link, at, watched).await?;
             let missing_grant = link.missing_grant(at, &self.signatory, watched.netuid).await?;
+            let own_weights = self.journal.entries().filter_map(final_weights).max();
+            let journal_problem = self.journal.flush().await.err().map(|error| with_cause(&error));
             if let Some((_, reply)) = self.checks.pop() {
-                let _ = reply.send(Ok(SubnetCheck { block: at.number, foreign, missing_grant }));
+                let _ = reply.send(Ok(SubnetCheck {
+                    block: at.number,
+                    foreign,
+                    own_weights,
+                    journal_problem,
+                    missing_grant,
+                }));
             }
         }
         Ok(())
+    }
+
+    async fn second_signer(
+        &self,
+        link: &Link,
+        at: Head,
+        watched: Watched,
+    ) -> Result<Option<ForeignExtrinsic>, ChainError> {
+        let own = self.journal.entries().flat_map(|entry| &entry.attempts).map(|attempt| attempt.hash);
+        let known: BTreeSet<_> = own.chain(self.gate.recorded().into_iter().map(|record| record.hash)).collect();
+        link.second_signer(at, &self.signatory, watched, &known).await
+    }
+
+    /// Weights of a process that has taken over without the gate's knowledge.
+    async fn successor(&self, link: &Link, at: Head) -> Result<Option<ForeignExtrinsic>, ChainError> {
+        let Some(watched) = self.gate.unverified() else { return Ok(None) };
+        match self.second_signer(link, at, Watched { for_successor: true, ..watched }).await {
+            // Missing weights do harm, and a second set of them does not.
+            Err(error) if !error.is_connection_lost() => {
+                warn!(error = error.chain(), "cannot search for a successor: setting weights anyway");
+                Ok(None)
+            }
+            found => found,
+        }
     }
 
     async fn advance(&mut self, job: &mut Job, link: &Link) -> Result<Turn, End> {
@@ -684,6 +698,12 @@ impl Worker {
         if let Err(error) = self.permitted(job, planned.name, None).await {
             return Ok(self.reject(job, error).await);
         }
+        if let Some(ForeignExtrinsic { block, .. }) = self.successor(link, tips.best).await? {
+            let reason =
+                format!("the lease cannot be renewed, and another process has signed in block {block}: stop this pod");
+            let source = GateError { reason, class: FailureClass::Stop };
+            return Ok(self.reject(job, SubmitError::Gate { call, source }).await);
+        }
         // The last read, because other users of the account can take this nonce until the pool has the extrinsic.
         let nonce = match nonce {
             Some(nonce) => nonce,
@@ -796,7 +816,7 @@ impl Worker {
         })
         .await?;
         let verdict = verdict(&name);
-        if verdict == Verdict::RetryNow {
+        if is_repaired_by_signing(&name, &job.entry.request) {
             // The first retry is immediate. The others wait for the next block.
             job.not_before = if job.signatures < 2 { 0 } else { tips.best.number + 1 };
             return Ok(Turn::Again);
@@ -830,7 +850,7 @@ impl Worker {
         }
         let reason = error.chain_error().unwrap_or(error.reason()).to_owned();
         job.entry.state = State::Failed { reason, detail: error.to_string() };
-        let kept = self.journal.put(&job.entry).await.and_then(|()| self.journal.prune());
+        let kept = self.store(&job.entry).await.and_then(|()| self.journal.prune());
         if let Err(error) = kept {
             // The next start finds an open request of which nothing can be included, and ends it again.
             warn!(%error, "could not record the end of a submission");
@@ -858,15 +878,32 @@ impl Worker {
     async fn record(&mut self, job: &mut Job, change: impl FnOnce(&mut Entry)) -> Result<(), End> {
         let mut entry = job.entry.clone();
         change(&mut entry);
-        self.journal.put(&entry).await.map_err(|error| journal_error(&error))?;
+        self.store(&entry).await.map_err(|error| End::Journal(SubmitError::Journal { why: with_cause(&error) }))?;
         job.entry = entry;
         Ok(())
     }
+
+    async fn store(&mut self, entry: &Entry) -> Result<(), JournalError> {
+        match self.journal.put(entry).await {
+            Err(error) if !self.gate.needs_journal() => {
+                warn!(error = with_cause(&error), "the journal continues in memory");
+                self.journal.defer(entry);
+                Ok(())
+            }
+            stored => stored,
+        }
+    }
 }
 
-fn journal_error(error: &JournalError) -> End {
+fn with_cause(error: &JournalError) -> String {
     let source = std::error::Error::source(error).map(|source| format!(" ({source})")).unwrap_or_default();
-    End::Journal(SubmitError::Journal { why: format!("{error}{source}") })
+    format!("{error}{source}")
+}
+
+/// The final block in which a request has set or committed weights.
+fn final_weights(entry: &Entry) -> Option<u64> {
+    let State::Included { receipt, result: CallResult::Success } = &entry.state else { return None };
+    (receipt.finalized && is_weights_call(entry.request.name())).then_some(receipt.block)
 }
 
 /// The result of a request in a block, if the block is sufficient for the caller.

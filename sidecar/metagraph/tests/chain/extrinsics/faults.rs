@@ -1,4 +1,6 @@
 //! Tests of failures during a submission. Names with a number refer to the issue in which users reported the failure.
+//!
+//! Each test runs twice: directly, and through a gateway.
 
 use std::io::{Read, Write};
 use std::sync::Arc;
@@ -8,22 +10,27 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 use sidecar_metagraph::extrinsics::{
-    AttemptRecord, FailureClass, Gate, GateError, Intent, OpenGate, Probe, Step, SubmitConfig, SubmitError, Submitter,
-    Wait,
+    AttemptRecord, CallName, DecodedCall, FailureClass, Gate, GateError, Intent, OpenGate, Probe, Request, Step,
+    SubmitConfig, SubmitError, Submitter, Wait,
 };
-use sidecar_metagraph::{ChainConfig, Querier};
+use sidecar_metagraph::{ChainConfig, ChainConnection, Querier};
 use sidecar_util::NetUid;
 use sidecar_util::http::SubmissionState;
 use subxt::dynamic::Value;
 
-use super::lab::{Admin, Lab, NETUID, PATIENCE, WATCHED, alice, charlie, commit, intent, set_weights, submit};
+use super::ROUTE;
+use super::lab::{Admin, Lab, NETUID, PATIENCE, Route, WATCHED, alice, charlie, commit, intent, set_weights, submit};
 
 const WEIGHTS_SET: (&str, &str) = ("SubtensorModule", "WeightsSet");
 const COMMITMENT: (&str, &str) = ("Commitments", "Commitment");
 
+fn start(hyperparameters: &Json, args: &[&str]) -> Lab {
+    Lab::start(hyperparameters, args).with_route(ROUTE)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn agent_arena_135_an_outdated_transaction_is_signed_again() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     lab.fault(&json!({ "kind": "pool_error", "code": 1010, "times": 2 }));
     let submitter = lab.submitter();
     submit(&submitter, "a", set_weights(&[1], &[1])).await.unwrap();
@@ -33,7 +40,7 @@ async fn agent_arena_135_an_outdated_transaction_is_signed_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn subtensor_641_a_low_priority_causes_no_second_submission() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     lab.fault(&json!({ "kind": "pool_error", "code": 1014, "times": 1 }));
     let submitter = lab.submitter();
     submit(&submitter, "once", set_weights(&[1], &[1])).await.unwrap();
@@ -51,7 +58,7 @@ async fn subtensor_641_a_low_priority_causes_no_second_submission() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn masa_49_weights_wait_for_the_rate_limit() {
-    let lab = Lab::start(&json!({ "weights_rate_limit": 500 }), &[]);
+    let lab = start(&json!({ "weights_rate_limit": 500 }), &[]);
     let submitter = lab.submitter();
     submit(&submitter, "first", set_weights(&[1], &[1])).await.unwrap();
     let error = submit(&submitter, "too soon", set_weights(&[2], &[1])).await.unwrap_err();
@@ -66,7 +73,7 @@ async fn masa_49_weights_wait_for_the_rate_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bittensor_2444_waiting_for_inclusion_has_a_limit() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     let config = SubmitConfig { patience: Duration::from_secs(2), ..lab.config() };
     let submitter = Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap();
     lab.fault(&json!({ "kind": "stall" }));
@@ -84,7 +91,7 @@ async fn bittensor_2444_waiting_for_inclusion_has_a_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dippy_126_a_timeout_of_the_caller_causes_no_second_submission() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     let submitter = lab.submitter();
     let handle = submitter.handle();
     lab.fault(&json!({ "kind": "stall" }));
@@ -102,15 +109,17 @@ async fn dippy_126_a_timeout_of_the_caller_causes_no_second_submission() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadpoet_69_weights_are_set_although_an_endpoint_times_out() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     // The first endpoint is closed. The first socket of the second one stops responding during the submission.
     let dead = tokio::net::TcpSocket::new_v4().unwrap();
     dead.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let dead_endpoint = format!("ws://{}", dead.local_addr().unwrap());
     lab.fault(&json!({ "kind": "half_open", "after_replies": 12, "times": 1 }));
-    let config = SubmitConfig { endpoints: vec![dead_endpoint.into(), lab.endpoint.as_str().into()], ..lab.config() };
+    let endpoints = vec![dead_endpoint.into(), lab.endpoint.as_str().into()];
+    // A gateway finds the dead socket with pings, which takes 40 seconds however fast the blocks are.
+    let config = SubmitConfig { endpoints, patience: PATIENCE + Duration::from_secs(40), ..lab.config() };
     let submitter = Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap();
-    submit(&submitter, "a", set_weights(&[1], &[1])).await.unwrap();
+    submitter.handle().submit(intent("a", set_weights(&[1], &[1]))).await.unwrap();
     assert!(lab.has_struck("half_open"));
     assert_eq!(lab.count(WEIGHTS_SET.0, WEIGHTS_SET.1).await, 1);
     submitter.shutdown().await;
@@ -118,12 +127,13 @@ async fn leadpoet_69_weights_are_set_although_an_endpoint_times_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_socket_at_any_response_causes_no_second_submission() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     // The first responses belong to the connection, the next ones to the checks, to signing and sending, and the rest to
     // inclusion.
     let cuts: Vec<u32> = (4..=22).collect();
     let mut struck = 0;
     for cut in &cuts {
+        lab.disconnect_all();
         lab.fault(&json!({ "kind": "drop", "after_replies": cut, "times": 1 }));
         let submitter = lab.submitter();
         submit(&submitter, &format!("cut {cut}"), set_weights(&[1], &[1])).await.unwrap();
@@ -139,7 +149,7 @@ async fn a_lost_socket_at_any_response_causes_no_second_submission() {
 async fn a_rate_limited_endpoint_gets_each_submission_once() {
     // Each block that may contain the extrinsic needs a call. With fast blocks, one call per second would not be
     // enough.
-    let lab = Lab::start(&json!({}), &["--block-time", "4s"]);
+    let lab = start(&json!({}), &["--block-time", "4s"]);
     lab.fault(&json!({ "kind": "rate_limit", "per_second": 1 }));
     let submitter = lab.submitter();
     let included = |key: &str| Intent { wait: Wait::Included, ..intent(key, commit("model")) };
@@ -149,7 +159,10 @@ async fn a_rate_limited_endpoint_gets_each_submission_once() {
     lab.fault(&json!({ "kind": "rate_limit", "per_second": 3 }));
     let struck = lab.struck("rate_limit");
     submitter.handle().submit(included("second")).await.unwrap();
-    assert_eq!(lab.struck("rate_limit"), struck, "later calls respect the limit");
+    // A gateway keeps testing the limit, and repeats what is refused.
+    if ROUTE == Route::Direct {
+        assert_eq!(lab.struck("rate_limit"), struck, "later calls respect the limit");
+    }
     lab.lift("rate_limit");
     // The same key does not submit again. This call waits for the final block, which is counted below.
     submit(&submitter, "second", commit("model")).await.unwrap();
@@ -160,7 +173,7 @@ async fn a_rate_limited_endpoint_gets_each_submission_once() {
 /// The extrinsic leaves with the last round trip.
 #[tokio::test(flavor = "multi_thread")]
 async fn submission_at_a_distant_endpoint_needs_few_round_trips() {
-    let lab = Lab::start(&json!({}), &["--block-time", "4s"]);
+    let lab = start(&json!({}), &["--block-time", "4s"]);
     let querier = Querier::spawn(ChainConfig {
         genesis_hash: Some(lab.genesis_hash),
         ..ChainConfig::new(vec![lab.endpoint.as_str().into()], NETUID)
@@ -183,14 +196,17 @@ async fn submission_at_a_distant_endpoint_needs_few_round_trips() {
             lab.blocks(3);
             submit(&submitter, &key, request.clone()).await.unwrap();
         }
-        assert!(times.iter().all(|spent| *spent >= round_trips * delay), "{request:?}: {times:?}");
+        // A gateway answers some of the calls from memory.
+        if ROUTE == Route::Direct {
+            assert!(times.iter().all(|spent| *spent >= round_trips * delay), "{request:?}: {times:?}");
+        }
     }
     submitter.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_submitter_also_respects_retry_after() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     let limited = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("ws://{}", limited.local_addr().unwrap());
     let asked = Arc::new(AtomicU32::new(0));
@@ -218,7 +234,7 @@ async fn the_next_submitter_also_respects_retry_after() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn template_133_commitment_rate_limit() {
-    let lab = Lab::start(&json!({ "tempo": 360 }), &[]);
+    let lab = start(&json!({ "tempo": 360 }), &[]);
     lab.sudo("Commitments", "set_max_space", vec![("new_limit", Value::u128(150))]).await;
     let submitter = lab.submitter();
     // The first commitments of an epoch fit, later ones do not.
@@ -234,7 +250,7 @@ async fn template_133_commitment_rate_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pool_rejections_are_classified_and_do_not_use_up_the_key() {
-    let lab = Lab::start(&json!({ "weights_rate_limit": 100 }), &[]);
+    let lab = start(&json!({ "weights_rate_limit": 100 }), &[]);
     let submitter = lab.submitter();
     let check = async |fault: Json, name: &str, right: fn(FailureClass) -> bool| {
         lab.fault(&fault);
@@ -257,7 +273,7 @@ async fn pool_rejections_are_classified_and_do_not_use_up_the_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_that_failed_in_its_block_is_not_sent_again() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     // Only the block itself shows that this account has no neuron.
     let config = SubmitConfig { journal_dir: lab.directory.path().join("charlie"), ..lab.config() };
     let submitter = Submitter::spawn(config.clone(), charlie(), Arc::new(OpenGate)).unwrap();
@@ -281,7 +297,7 @@ async fn a_call_that_failed_in_its_block_is_not_sent_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reorganisation_neither_loses_nor_repeats_an_extrinsic() {
     // The test makes all blocks, so the one with the extrinsic is still the newest at the reorganisation.
-    let lab = Lab::start(&json!({}), &["--block-time", "3600s", "--finality-lag", "6"]);
+    let lab = start(&json!({}), &["--block-time", "3600s", "--finality-lag", "6"]);
     // The permit must be in a final block.
     lab.blocks(6);
     let submitter = lab.submitter();
@@ -305,7 +321,7 @@ async fn a_reorganisation_neither_loses_nor_repeats_an_extrinsic() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fiber_5_3_10_wait_sent_returns_rejections_and_submits_once() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     lab.fault(&json!({ "kind": "pool_error", "code": 1010, "times": 2 }));
     let submitter = lab.submitter();
     let sent = |key| Intent { wait: Wait::Sent, ..intent(key, set_weights(&[1], &[1])) };
@@ -320,6 +336,56 @@ async fn fiber_5_3_10_wait_sent_returns_rejections_and_submits_once() {
     let error = submitter.handle().submit(sent("b")).await.unwrap_err();
     assert_eq!(error.chain_error(), Some("PriorityTooLow"), "{error}");
     assert_eq!(lab.count(WEIGHTS_SET.0, WEIGHTS_SET.1).await, 1);
+    submitter.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_extrinsic_that_never_reached_the_node_is_sent_again() {
+    let lab = start(&json!({}), &[]);
+    // Without blocks the era cannot end, so only the same bytes can reach the pool.
+    lab.fault(&json!({ "kind": "stall" }));
+    lab.fault(&json!({ "kind": "drop", "methods": ["author_submit"], "times": 1 }));
+    let submitter = lab.submitter();
+    submitter.handle().submit(Intent { wait: Wait::Sent, ..intent("a", set_weights(&[1], &[1])) }).await.unwrap();
+    assert!(lab.has_struck("drop"));
+    lab.has_extrinsic().await;
+    submitter.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn weights_are_set_in_full_blocks() {
+    let lab = start(&json!({}), &[]);
+    lab.fault(&json!({ "kind": "large_header", "transactions": 300 }));
+    let submitter = lab.submitter();
+    submit(&submitter, "a", set_weights(&[1], &[1])).await.unwrap();
+    submitter.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_read_does_not_delay_weights() {
+    let lab = start(&json!({}), &[]);
+    lab.fault(&json!({ "kind": "storage_limit", "per_second": 0, "methods": ["state_getKeys"], "retry_after": 600 }));
+    let config = lab.config();
+    let endpoint = &config.endpoints[0];
+    let reader = ChainConnection::open(endpoint, config.limiters.of(endpoint)).await.unwrap().rpc_client();
+    let error = reader.request::<Json>("state_getKeys", subxt::rpcs::rpc_params!["0x26"]).await.unwrap_err();
+    assert!(error.to_string().contains("Storage work"), "{error}");
+    let submitter = Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap();
+    submit(&submitter, "a", set_weights(&[1], &[1])).await.unwrap();
+    submitter.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_reveal_round_is_signed_again_only_if_it_can_change() {
+    let lab = start(&json!({ "commit_reveal": true }), &[]);
+    let arguments = json!({ "netuid": 1, "commit": "0x00", "reveal_round": 1, "commit_reveal_version": 4 });
+    let call = DecodedCall { name: CallName::find("SubtensorModule.commit_timelocked_weights").unwrap(), arguments };
+    let submitter = lab.submitter();
+    lab.fault(&json!({ "kind": "pool_error", "custom": 15, "times": 2 }));
+    let error = submit(&submitter, "of a program", Request::Call { netuid: NETUID, call }).await.unwrap_err();
+    assert_eq!((error.chain_error(), lab.struck("pool_error")), (Some("InvalidRevealRound"), 1), "{error}");
+    submit(&submitter, "own", set_weights(&[1], &[1])).await.unwrap();
+    assert!(lab.has_struck("pool_error"));
     submitter.shutdown().await;
 }
 
@@ -346,7 +412,7 @@ impl Probe for Meanwhile {
 }
 
 async fn survives(act: impl Fn(&Admin) + Send + Sync + 'static, step: Step, era_blocks: u64) {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     let admin = lab.admin();
     let config = SubmitConfig { probe: Some(Meanwhile::at(step, move || act(&admin))), era_blocks, ..lab.config() };
     let submitter = Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap();
@@ -415,7 +481,7 @@ impl Gate for NoAt {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_denied_request_is_neither_signed_nor_sent() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     for no_from in [0, 1] {
         let config = SubmitConfig { journal_dir: lab.directory.path().join(no_from.to_string()), ..lab.config() };
         let gate = NoAt::new(no_from);
@@ -432,7 +498,7 @@ async fn a_denied_request_is_neither_signed_nor_sent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn weights_that_were_sent_are_not_reported_as_denied() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     let gate = NoAt::new(u32::MAX);
     let submitter = Submitter::spawn(lab.config(), alice(), gate.clone()).unwrap();
     lab.fault(&json!({ "kind": "stall" }));
@@ -452,7 +518,7 @@ async fn weights_that_were_sent_are_not_reported_as_denied() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_extrinsic_that_the_pool_bans_is_signed_again() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     lab.fault(&json!({ "kind": "pool_error", "code": 1012, "times": 1 }));
     let submitter = lab.submitter();
     submit(&submitter, "a", set_weights(&[1], &[1])).await.unwrap();
@@ -463,7 +529,7 @@ async fn an_extrinsic_that_the_pool_bans_is_signed_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_signed_for_a_client_that_has_left() {
-    let lab = Lab::start(&json!({}), &["--block-time", "1s"]);
+    let lab = start(&json!({}), &["--block-time", "1s"]);
     // The pool rejects each extrinsic, and each block leads to a new signature.
     lab.fault(&json!({ "kind": "pool_error", "code": 1010 }));
     let gate = NoAt::new(u32::MAX);
@@ -492,7 +558,7 @@ async fn nothing_is_signed_for_a_client_that_has_left() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn weights_that_come_too_early_do_not_delay_a_commitment() {
-    let lab = Lab::start(&json!({ "weights_rate_limit": 500 }), &[]);
+    let lab = start(&json!({ "weights_rate_limit": 500 }), &[]);
     let submitter = lab.submitter();
     let (first, early, commitment) = tokio::join!(
         submit(&submitter, "first", set_weights(&[1], &[1])),
@@ -508,7 +574,7 @@ async fn weights_that_come_too_early_do_not_delay_a_commitment() {
 
 /// Two nodes of the same chain. The first one responds, but has no new blocks.
 async fn reaches_the_node_with_new_blocks(has_reader: bool) {
-    let (stalled, lab) = (Lab::start(&json!({}), &[]), Lab::start(&json!({}), &[]));
+    let (stalled, lab) = (start(&json!({}), &[]), start(&json!({}), &[]));
     assert_eq!(stalled.genesis_hash, lab.genesis_hash);
     stalled.fault(&json!({ "kind": "stall" }));
     let endpoints = vec![stalled.endpoint.as_str().into(), lab.endpoint.as_str().into()];
@@ -539,7 +605,7 @@ async fn weights_follow_the_reader_to_a_node_with_new_blocks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_endpoint_of_another_chain_does_not_fail_a_submission() {
-    let (other, lab) = (Lab::start(&json!({ "tempo": 11 }), &[]), Lab::start(&json!({}), &[]));
+    let (other, lab) = (start(&json!({ "tempo": 11 }), &[]), start(&json!({}), &[]));
     assert_ne!(other.genesis_hash, lab.genesis_hash);
     let endpoints = vec![other.endpoint.as_str().into(), lab.endpoint.as_str().into()];
     let submitter = Submitter::spawn(SubmitConfig { endpoints, ..lab.config() }, alice(), Arc::new(OpenGate)).unwrap();
@@ -549,7 +615,7 @@ async fn an_endpoint_of_another_chain_does_not_fail_a_submission() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_genesis_is_reported() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     let expected = sidecar_util::BlockHash([1; 32]);
     let config = SubmitConfig { genesis_hash: Some(expected), ..lab.config() };
     let submitter = Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap();
@@ -560,7 +626,7 @@ async fn a_wrong_genesis_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn parallel_intents_are_each_submitted_once() {
-    let lab = Lab::start(&json!({}), &[]);
+    let lab = start(&json!({}), &[]);
     let submitter = lab.submitter();
     let all = (0..12).map(|i| submit(&submitter, if i < 6 { "same" } else { KEYS[i] }, set_weights(&[1], &[1])));
     for answer in futures::future::join_all(all).await {

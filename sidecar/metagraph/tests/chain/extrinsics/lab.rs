@@ -5,8 +5,9 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use sidecar_metagraph::extrinsics::{
     CommitmentField, Intent, OpenGate, Receipt, Request, SubmitConfig, SubmitError, Submitter, Wait, Watched, Weights,
@@ -22,9 +23,11 @@ use subxt::rpcs::rpc_params;
 use subxt::{OnlineClient, PolkadotConfig};
 use subxt_signer::sr25519::dev;
 
+use super::gateway::GatewayThread;
+
 pub(crate) const NETUID: NetUid = NetUid(1);
 
-pub(crate) const WATCHED: Watched = Watched { netuid: NETUID, since: 0, checked: 0 };
+pub(crate) const WATCHED: Watched = Watched { netuid: NETUID, since: 0, checked: 0, for_successor: false };
 
 /// Time limit of all waits. It is long enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
@@ -50,10 +53,21 @@ pub(crate) fn charlie() -> HotkeyPair {
     pair(CHARLIE)
 }
 
+/// How submitters reach the chain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    Direct,
+    Gateway,
+}
+
 /// A chain with 250 ms blocks. The process is killed when the value is dropped.
 pub(crate) struct Lab {
     process: Child,
+    /// The address for submitters.
     pub(crate) endpoint: String,
+    /// The address of the chain itself, at which tests check the results.
+    node: String,
+    gateway: Mutex<Option<GatewayThread>>,
     admin: String,
     pub(crate) genesis_hash: BlockHash,
     pub(crate) directory: tempfile::TempDir,
@@ -66,6 +80,31 @@ impl Lab {
         // The first epoch gives the permits.
         lab.blocks(12);
         lab
+    }
+
+    pub(crate) fn with_route(mut self, route: Route) -> Self {
+        if route == Route::Gateway {
+            let gateway = GatewayThread::start(([127, 0, 0, 1], 0).into(), &self.node);
+            self.endpoint = format!("ws://{}", gateway.address);
+            self.gateway = Mutex::new(Some(gateway));
+            self.wait_for_gateway();
+        }
+        self
+    }
+
+    /// Waits until the gateway has the present blocks of the node.
+    fn wait_for_gateway(&self) {
+        if self.endpoint == self.node {
+            return;
+        }
+        let started = Instant::now();
+        for head in ["chain_getHead", "chain_getFinalizedHead"] {
+            let wanted = block_number(&self.node, head);
+            while block_number(&self.endpoint, head) < wanted {
+                assert!(started.elapsed() < PATIENCE, "the gateway has no block {wanted}");
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        }
     }
 
     fn spawn(hyperparameters: &Json, args: &[&str]) -> Self {
@@ -127,7 +166,9 @@ impl Lab {
         std::thread::spawn(move || lines.for_each(drop));
         Self {
             process,
-            endpoint: endpoint.unwrap(),
+            endpoint: endpoint.clone().unwrap(),
+            node: endpoint.unwrap(),
+            gateway: Mutex::default(),
             admin: admin.unwrap().trim_start_matches("http://").to_owned(),
             genesis_hash: genesis_hash.unwrap().parse().unwrap(),
             directory,
@@ -141,6 +182,7 @@ impl Lab {
     /// Creates blocks immediately.
     pub(crate) fn blocks(&self, blocks: u32) {
         self.admin().post("/blocks", &json!({ "blocks": blocks }));
+        self.wait_for_gateway();
     }
 
     pub(crate) fn fault(&self, fault: &Json) {
@@ -179,20 +221,23 @@ impl Lab {
     }
 
     pub(crate) async fn client(&self) -> OnlineClient<PolkadotConfig> {
-        let source = SubxtConnect.connect(&self.endpoint).await.unwrap();
+        let source = SubxtConnect.connect(&self.node).await.unwrap();
         let backend = LegacyBackend::builder().build(source.connection().unwrap().rpc_client());
         OnlineClient::from_backend_with_config(PolkadotConfig::new(), Arc::new(backend)).await.unwrap()
     }
 
     /// Closes all open sockets. With a limit of one, the chain could choose one that nobody uses any more.
     pub(crate) fn disconnect_all(&self) {
+        let mut gateway = self.gateway.lock();
+        let address = gateway.take().map(GatewayThread::stop);
         self.fault(&json!({ "kind": "drop" }));
         self.lift("drop");
+        *gateway = address.map(|address| GatewayThread::start(address, &self.node));
     }
 
     /// Waits until an extrinsic is in the pool.
     pub(crate) async fn has_extrinsic(&self) {
-        let source = SubxtConnect.connect(&self.endpoint).await.unwrap();
+        let source = SubxtConnect.connect(&self.node).await.unwrap();
         let client = source.connection().unwrap().rpc_client();
         let sent = async {
             while client.request::<Vec<Json>>("author_pendingExtrinsics", rpc_params![]).await.unwrap().is_empty() {
@@ -293,6 +338,17 @@ impl Admin {
         stream.read_to_string(&mut answer).unwrap();
         answer
     }
+}
+
+/// Number of the block whose hash the method `head` returns.
+fn block_number(endpoint: &str, head: &str) -> u64 {
+    let call = |method: &str, params: Json| {
+        let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
+        let answer = Admin(endpoint.trim_start_matches("ws://").to_owned()).send("POST", "/", &request.to_string());
+        serde_json::from_str::<Json>(answer.split_once("\r\n\r\n").unwrap().1).unwrap()["result"].take()
+    };
+    let header = call("chain_getHeader", json!([call(head, json!([]))]));
+    u64::from_str_radix(header["number"].as_str().unwrap().trim_start_matches("0x"), 16).unwrap()
 }
 
 fn program() -> PathBuf {

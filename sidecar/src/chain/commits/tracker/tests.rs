@@ -13,13 +13,15 @@ struct Chain {
     lives: Vec<Life>,
     /// Number of blocks whose state the node keeps.
     history: u64,
+    /// Number of reads of a cause that fail.
+    failures: u8,
     tracker: Tracker,
     reads: usize,
 }
 
 impl Chain {
     fn new(lives: &[Life]) -> Self {
-        Self { lives: lives.to_vec(), history: 256, tracker: Tracker::default(), reads: 0 }
+        Self { lives: lives.to_vec(), history: 256, failures: 0, tracker: Tracker::default(), reads: 0 }
     }
 
     fn queue(&self, block: u64, epoch: Option<u64>) -> CommitQueue {
@@ -43,6 +45,15 @@ impl Chain {
                 match read {
                     Read::Queue { block, .. } if block + self.history <= now => self.tracker.discard(block),
                     Read::Queue { block, epoch } => self.tracker.observe(epoch, &self.queue(block, epoch), latest),
+                    Read::Causes { block, .. } if self.failures > 0 => {
+                        self.failures -= 1;
+                        self.tracker.explain(block, None);
+                    }
+                    Read::Causes { block, .. } => {
+                        let cause = |from: u64| (from, DropCause { reason: from.to_string(), message: String::new() });
+                        let dropped = self.lives.iter().filter(|(_, to, _)| *to == block);
+                        self.tracker.explain(block, Some(&dropped.map(|(from, ..)| cause(*from)).collect::<Vec<_>>()));
+                    }
                     Read::Reveals { block } => {
                         let reveals = self.lives.iter().filter(|(_, to, revealed)| *to == block && *revealed);
                         self.tracker.settle(block, Some(reveals.count()));
@@ -133,4 +144,13 @@ fn restart_finds_what_the_node_still_has_and_guesses_nothing() {
     assert_eq!((chain.follow(400..800), chain.tracker.applied(), chain.reads), (vec![], None, 2));
     // An outage that is longer than the node's history.
     assert_eq!(Chain::new(&[(100, 365, true)]).follow([100, 700]), [Unknown]);
+}
+
+#[test]
+fn each_dropped_commit_gets_its_own_cause_and_stays_lost_without_one() {
+    for (failures, expected) in [(CAUSE_TRIES - 1, [Some("100"), Some("200")]), (CAUSE_TRIES, [None; 2])] {
+        let mut chain = Chain { failures, ..Chain::new(&[(100, 365, false), (200, 365, false)]) };
+        assert_eq!(chain.follow(0..400), [Lost; 2]);
+        assert_eq!(chain.tracker.commits().map(|commit| commit.reason.as_deref()).collect::<Vec<_>>(), expected);
+    }
 }

@@ -20,3 +20,8 @@ def load_hotkey_keypair(wallet_name: str, hotkey_name: str) -> Keypair:
     """Uses only the seed of the file."""
     content = json.loads(get_hotkey_file_path(wallet_name, hotkey_name).read_text())
     return Keypair.create_from_seed(content["secretSeed"])
+
+
+def load_coldkeypub_keypair(wallet_name: str) -> Keypair:
+    """Uses only the address of the file."""
+    return Keypair(json.loads(get_coldkeypub_file_path(wallet_name).read_text())["ss58Address"])

@@ -1,0 +1,217 @@
+//! Gets the chain's verdict on a signed call that no block can include.
+//!
+//! With F as the final block, the era of the extrinsic covers the blocks F-4 to F-1. The node executes it on a copy of the state
+//! of F-3, where it was valid. With a current era, the endpoint could submit the bytes.
+//!
+//! `system_dryRun` is closed on public nodes, and `validate_transaction` runs only the pool's checks. So the extrinsic goes to
+//! `BlockBuilder_apply_extrinsic`.
+
+mod encryption;
+
+use sidecar_util::{EpochConsensus, Hotkey, NetUid, Tao, ValueError};
+use subxt::metadata::ArcMetadata;
+
+pub use self::encryption::Encryption;
+use super::authority::{Signatory, missing_grant};
+use super::beacon::Beacon;
+use super::call::Call;
+use super::chain_link::ChainLink as _;
+use super::decoded::DecodedCall;
+use super::facts::{WeightsFacts, weights_facts};
+use super::failure::{CUSTOM, Pause, SubmitError, Verdict, remedy_of, verdict};
+use super::journal::CallResult;
+use super::link::{Era, RpcLink, SignError, Tips, failed_call};
+use super::plan::{plan_decoded, weights_call};
+use super::request::Weights;
+use crate::client::undecodable;
+use crate::reads::block::{Block, Encoded};
+use crate::source::{ChainSource as _, Head};
+use crate::{ChainConnection, ChainError, SubnetState};
+
+/// The shortest era that the chain knows.
+const ERA_BLOCKS: u64 = 4;
+
+/// Number of weights in a test: the size of most subnets.
+const USUAL_WEIGHTS: u16 = 256;
+
+const WHAT: &str = "the dry run";
+
+/// The variants of Substrate's `InvalidTransaction` before `Custom`, by their names in `failure.rs`.
+const INVALID: [&str; 7] =
+    ["CallFiltered", "Payment", "Future", "Stale", "BadProof", "AncientBirthBlock", "ExhaustsResources"];
+
+/// A recent state of the chain, and an era that was valid in it and has ended.
+pub struct DryRun {
+    link: RpcLink,
+    block: Block,
+    era: Era,
+}
+
+/// Why the chain has given no verdict.
+#[derive(Debug, thiserror::Error)]
+pub enum DryRunError {
+    /// The chain could not be read.
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    /// A submission would not get as far as a signature.
+    #[error(transparent)]
+    Plan(#[from] SubmitError),
+    /// The key has not signed.
+    #[error(transparent)]
+    Key(sidecar_util::SignError),
+}
+
+/// What the chain would have done with an extrinsic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DryRunVerdict {
+    /// The extrinsic succeeds. For a proxy, this says nothing about the inner call.
+    Accepted,
+    /// The signature is valid, and the hotkey has set weights recently.
+    TooFast,
+    /// The block had no room for the extrinsic.
+    BlockFull,
+    /// Any other error.
+    Rejected {
+        /// The chain's name of the error.
+        name: String,
+        /// What the user can do.
+        fix: &'static str,
+    },
+}
+
+/// Equal weights that keep to the rules of a subnet.
+#[derive(Debug, Clone)]
+pub struct TestWeights {
+    /// The weights, with the subnet's lowest version key.
+    pub weights: Weights,
+    hotkey: Hotkey,
+    facts: WeightsFacts,
+}
+
+impl TestWeights {
+    /// Whether the subnet uses commit-reveal.
+    pub fn commit_reveal(&self) -> bool {
+        self.facts.commit_reveal
+    }
+
+    /// Whether the hotkey is that of the subnet's owner, which needs no stake.
+    pub fn is_of_owner(&self) -> bool {
+        self.facts.owner
+    }
+
+    /// Whether the hotkey needs a validator permit.
+    pub fn needs_permit(&self) -> bool {
+        !(self.facts.owner && self.facts.consensus == EpochConsensus::Yuma)
+    }
+}
+
+impl DryRun {
+    /// Chooses state and era. `None` if the chain is too young for an era that has ended.
+    ///
+    /// # Errors
+    /// The node lacks the state, or gives the state of another block.
+    pub async fn open(connection: &ChainConnection) -> Result<Option<Self>, ChainError> {
+        let Some(birth) = connection.finalized_head().await?.number.checked_sub(ERA_BLOCKS) else { return Ok(None) };
+        let anchor = Head { number: birth, hash: connection.block_hash(birth).await? };
+        let head = Head { number: birth + 1, hash: connection.block_hash(birth + 1).await? };
+        let link = RpcLink::over(connection.clone());
+        let block = link.block(head).await?;
+
+        let number = block.storage(WHAT, ("System", "Number"), &[]).await?;
+        let number: u64 = Encoded::or_default(number.as_ref(), WHAT)?;
+        if number != head.number {
+            return Err(undecodable("the state")(format!("block {} has the state of block {number}", head.number)));
+        }
+        Ok(Some(Self { link, block, era: Era { anchor, blocks: ERA_BLOCKS } }))
+    }
+
+    /// The subnet, or `None` if the chain has no such subnet.
+    pub async fn subnet(&self, netuid: NetUid) -> Result<Option<SubnetState>, ChainError> {
+        self.block.subnet(netuid, None).await
+    }
+
+    /// Why the signing key may not set weights for the hotkey.
+    pub async fn missing_grant(&self, signatory: &Signatory, netuid: NetUid) -> Result<Option<String>, ChainError> {
+        missing_grant(&self.block, signatory, (netuid, 0), true).await
+    }
+
+    /// The stake weight that weights need.
+    pub async fn stake_threshold(&self) -> Result<Tao, ChainError> {
+        let what = "the stake threshold";
+        let threshold = self.block.storage(what, ("SubtensorModule", "StakeThreshold"), &[]).await?;
+        Encoded::or_default(threshold.as_ref(), what).map(Tao::from_rao)
+    }
+
+    /// Weights for the first mechanism of a subnet. `None` if the hotkey is not registered.
+    pub async fn test_weights(&self, netuid: NetUid, hotkey: Hotkey) -> Result<Option<TestWeights>, ChainError> {
+        let Some(facts) = weights_facts(&self.block, netuid, 0, &hotkey).await? else { return Ok(None) };
+        let count = facts.min_weights.max(USUAL_WEIGHTS).min(facts.neurons);
+        let uids: Vec<u16> = (0..count).take(facts.weights_max()).collect();
+        let (values, version_key) = (vec![u16::MAX; uids.len()], facts.version_key);
+        let weights = Weights { netuid, mecid: None, uids, hotkeys: Vec::new(), values, version_key };
+        // The plan would stop at these two rules, before the chain has seen a signature.
+        let facts = WeightsFacts { last_update: 0, permit: true, ..facts };
+        Ok(Some(TestWeights { weights, hotkey, facts }))
+    }
+
+    /// Plans and signs weights as a submission does. Returns the name of the call with the verdict.
+    pub async fn weights(
+        &self,
+        signatory: &Signatory,
+        test: &TestWeights,
+        beacon: Beacon,
+    ) -> Result<(&'static str, DryRunVerdict), DryRunError> {
+        let call = self.plan(test, beacon).await?;
+        Ok((call.name, self.apply(signatory, &call).await?))
+    }
+
+    /// Decodes the call of another program.
+    pub fn decode(&self, bytes: &[u8]) -> Result<DecodedCall, ValueError> {
+        DecodedCall::of(&self.block, bytes)
+    }
+
+    /// Signs the call of another program as a submission does.
+    pub async fn call(&self, signatory: &Signatory, call: &DecodedCall) -> Result<DryRunVerdict, DryRunError> {
+        self.apply(signatory, &plan_decoded(&self.block, call)?).await
+    }
+
+    async fn plan(&self, test: &TestWeights, beacon: Beacon) -> Result<Call, DryRunError> {
+        Ok(weights_call(&self.block, &test.hotkey, &test.weights, &test.facts, beacon).await??)
+    }
+
+    async fn apply(&self, signatory: &Signatory, call: &Call) -> Result<DryRunVerdict, DryRunError> {
+        let Block { connection, head, runtimes } = &self.block;
+        let nonce = self.link.nonce(&signatory.account(), *head).await?;
+        let signed = self.link.sign(Tips { best: *head, finalized: *head }, call, signatory, nonce, self.era).await;
+        let signed = signed.map_err(|error| match error {
+            SignError::Chain(error) => DryRunError::Chain(error),
+            SignError::NotOffered(why) => SubmitError::NotOffered { call: call.name, why }.into(),
+            SignError::Key(error) => DryRunError::Key(error),
+        })?;
+        let at = head.hash.to_string();
+        let result = connection.rpc().runtime_call(WHAT, "BlockBuilder_apply_extrinsic", &signed.bytes, &at).await?;
+        let unknown = || undecodable(WHAT)(format!("its result is {}", hex::encode_prefixed(&result)));
+        Ok(verdict_of(&result, &runtimes.calls.metadata).ok_or_else(unknown)?)
+    }
+}
+
+/// Reads a `Result<Result<(), DispatchError>, TransactionValidityError>`.
+fn verdict_of(result: &[u8], metadata: &ArcMetadata) -> Option<DryRunVerdict> {
+    let name = match result {
+        [0, 0] => return Some(DryRunVerdict::Accepted),
+        [0, 1, error @ ..] => {
+            let CallResult::Failed { name, .. } = failed_call(error, metadata) else { return None };
+            name
+        }
+        [1, 0, 7, code] => CUSTOM.iter().find(|(known, _)| known == code)?.1.to_owned(),
+        [1, 0, variant] => (*INVALID.get(usize::from(*variant))?).to_owned(),
+        _ => return None,
+    };
+    Some(match verdict(&name) {
+        Verdict::Wait(Pause::WeightsRate) => DryRunVerdict::TooFast,
+        _ if name == "ExhaustsResources" => DryRunVerdict::BlockFull,
+        // A submission signs again, but the state of a dry run does not change.
+        Verdict::RetryNow => DryRunVerdict::Rejected { name, fix: "try another endpoint, or upgrade Mycelium" },
+        _ => DryRunVerdict::Rejected { fix: remedy_of(&name), name },
+    })
+}

@@ -1,0 +1,86 @@
+//! The submitter's own connections, for the time in which no reader shares one. [`Endpoints`] makes the choice.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::debug;
+
+use super::config::SubmitConfig;
+use crate::endpoints::{BACKOFF, EndpointState, Endpoints, FailureClass};
+use crate::extrinsics::chain_link::{Connector, Link};
+use crate::extrinsics::failure::SubmitError;
+use crate::extrinsics::link::RpcLink;
+use crate::{ChainConnection, ChainError};
+
+/// Result of one attempt to connect.
+pub(super) enum Dialed {
+    Connected(Box<Link>),
+    /// No endpoint may be tried for this time.
+    Paused(Duration),
+    /// Another attempt can succeed.
+    Failed(SubmitError),
+    /// Only other settings can help.
+    Misconfigured(SubmitError),
+}
+
+pub(super) struct Dialer {
+    endpoints: Endpoints,
+    connected: Option<usize>,
+}
+
+impl Dialer {
+    pub(super) fn new(config: &SubmitConfig) -> Self {
+        Self { endpoints: Endpoints::new(&config.endpoints, config.limiters.clone()), connected: None }
+    }
+
+    pub(super) async fn dial(&mut self, config: &SubmitConfig) -> Dialed {
+        let now = Instant::now();
+        let index = match self.endpoints.choose(now) {
+            Some(Ok(index)) => index,
+            // A reader can connect during a long pause.
+            Some(Err(at)) => return Dialed::Paused((at - now).min(BACKOFF.1)),
+            None => {
+                let why = "no chain endpoint is configured: add at least one ws:// or wss:// address".to_owned();
+                return Dialed::Misconfigured(SubmitError::Unreachable { why });
+            }
+        };
+        let (class, error) = match self.open(index, config).await {
+            Ok(link) => {
+                let found = link.genesis_hash();
+                let Some(expected) = config.genesis_hash.filter(|expected| *expected != found) else {
+                    self.connected = Some(index);
+                    return Dialed::Connected(link);
+                };
+                (FailureClass::WrongChain, SubmitError::Genesis { expected, found })
+            }
+            Err(error) => (error.class(), SubmitError::Unreachable { why: error.chain() }),
+        };
+        debug!(endpoint = %self.endpoints.endpoint(index), %error, "the submitter could not connect");
+        self.endpoints.record_failure(index, class, Instant::now());
+        if self.endpoints.health(Instant::now()).iter().all(|one| one.state == EndpointState::WrongChain) {
+            // The next request gets its error without the long pause of these endpoints.
+            self.endpoints.set(&config.endpoints);
+            return Dialed::Misconfigured(error);
+        }
+        Dialed::Failed(error)
+    }
+
+    async fn open(&self, index: usize, config: &SubmitConfig) -> Result<Box<Link>, ChainError> {
+        let endpoint = self.endpoints.endpoint(index);
+        if let Some(Connector(connect)) = &config.connector {
+            return connect(endpoint.clone()).await;
+        }
+        Ok(Box::new(RpcLink::over(ChainConnection::open(endpoint, self.endpoints.limiter(index)).await?)))
+    }
+
+    /// Records the end of a connection. Only one that has worked clears the earlier failures of its endpoint.
+    pub(super) fn record_end(&mut self, has_worked: bool, error: Option<&ChainError>) {
+        let Some(index) = self.connected.take() else { return };
+        if has_worked {
+            self.endpoints.record_success(index);
+        }
+        if let Some(error) = error {
+            self.endpoints.record_failure(index, error.class(), Instant::now());
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The chain stores only the block of the last weights, so own weights can cover those of a second signer.
+
+use std::sync::Arc;
+
+use serde_json::json;
+use sidecar_metagraph::extrinsics::{
+    AttemptRecord, ForeignExtrinsic, Gate, GateError, Intent, OpenGate, SubmitConfig, Submitter, Wait, Watched,
+};
+use sidecar_util::NetUid;
+
+use super::lab::{Lab, WATCHED, alice, commit, intent, set_weights, submit};
+
+fn second_signer(lab: &Lab) -> Submitter {
+    let config = SubmitConfig::new(vec![lab.endpoint.as_str().into()], lab.directory.path().join("other"));
+    Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_signer_is_found_behind_newer_own_weights() {
+    let lab = Lab::start(&json!({}), &[]);
+    let (own, other) = (lab.submitter(), second_signer(&lab));
+    let block = submit(&other, "a", set_weights(&[1], &[1])).await.unwrap().block;
+    for key in ["b", "c"] {
+        submit(&own, key, set_weights(&[2], &[1])).await.unwrap();
+    }
+    assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign, Some(ForeignExtrinsic { block, has_weights: true }));
+    assert_eq!(own.handle().check(Watched { checked: block, ..WATCHED }).await.unwrap().foreign, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_signer_is_found_in_the_block_of_own_weights() {
+    let lab = Lab::start(&json!({}), &["--block-time", "3600s"]);
+    let (own, other) = (lab.submitter(), second_signer(&lab));
+    for signer in [&other, &own] {
+        signer.handle().submit(Intent { wait: Wait::Sent, ..intent("a", set_weights(&[1], &[1])) }).await.unwrap();
+    }
+    lab.blocks(5);
+    let block = submit(&own, "a", set_weights(&[1], &[1])).await.unwrap().block;
+    assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign, Some(ForeignExtrinsic { block, has_weights: true }));
+}
+
+/// The gate of a sidecar without its API server.
+struct CutOff;
+
+#[async_trait::async_trait]
+impl Gate for CutOff {
+    async fn permit(&self, _: &str, _: NetUid, _: Option<&AttemptRecord>) -> Result<(), GateError> {
+        Ok(())
+    }
+
+    fn unverified(&self) -> Option<Watched> {
+        Some(WATCHED)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_weights_of_a_successor_stop_a_signer_that_is_cut_off() {
+    let lab = Lab::start(&json!({}), &[]);
+    let (own, successor) = (Submitter::spawn(lab.config(), alice(), Arc::new(CutOff)).unwrap(), second_signer(&lab));
+    submit(&successor, "a", commit("warming up")).await.unwrap();
+    submit(&own, "a", set_weights(&[1], &[1])).await.unwrap();
+
+    let block = submit(&successor, "b", set_weights(&[2], &[1])).await.unwrap().block;
+    submit(&successor, "c", commit("newer than the weights")).await.unwrap();
+    let error = submit(&own, "b", set_weights(&[1], &[1])).await.unwrap_err();
+    assert!(format!("{error:?}").contains(&format!("has signed in block {block}")), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_search_for_a_successor_stops_no_weights() {
+    let lab = Lab::start(&json!({}), &[]);
+    let own = Submitter::spawn(lab.config(), alice(), Arc::new(CutOff)).unwrap();
+    submit(&own, "a", set_weights(&[1], &[1])).await.unwrap();
+    lab.fault(&json!({ "kind": "rate_limit", "code": -32004, "per_second": 0, "methods": ["chain_getBlockHash"] }));
+    submit(&own, "b", set_weights(&[2], &[1])).await.unwrap();
+    assert!(lab.struck("rate_limit") > 0);
+}

@@ -1,0 +1,99 @@
+//! `doctor`: checks whether Mycelium can set a hotkey's weights, without changing the chain.
+
+use std::io::IsTerminal as _;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use clap::{Args, ValueEnum};
+
+use super::client::{show, show_json};
+use super::output::{table, word};
+use crate::args::{KeyArgs, Kind, NetworkArgs};
+use crate::config::{delegate_key, hotkey_location, network_source};
+use crate::doctor::{Doctor, Outcome, Python, Report};
+use crate::network_file::{NetworkSource, parse_network};
+use crate::signals::stop_token;
+use crate::signer::Policy;
+use crate::signer::keys::Keys;
+
+/// Exit code if a check has failed or could not run.
+const NOT_PASSED: u8 = 2;
+
+/// Arguments of `doctor`.
+#[derive(Debug, Clone, Args)]
+#[command(
+    mut_arg("config", |arg| arg.help("JSON file that describes the Network")),
+    mut_arg("endpoints", |arg| arg.help("Chain endpoint or the name finney, test or local, instead of --config")),
+    mut_arg("allow_private_addresses", |arg| arg.help("The chain is local, and has a drand beacon of its own"))
+)]
+pub(crate) struct DoctorArgs {
+    /// Kind of node. A miner gets no checks of weights
+    #[arg(long, env = "MYCELIUM_KIND", value_enum, default_value = "validator")]
+    kind: Kind,
+    #[command(flatten)]
+    network: NetworkArgs,
+    #[command(flatten)]
+    keys: KeyArgs,
+    /// JSON file with the signer policy. Default: the built-in policy
+    #[arg(long, env = "MYCELIUM_SIGNER_POLICY")]
+    signer_policy: Option<PathBuf>,
+    /// Python of the program, such as `.venv/bin/python`. Its library then sends weights through the hook into the dry run. The
+    /// program is not started
+    #[arg(long)]
+    python: Option<PathBuf>,
+    /// For `kubectl mycelium doctor`, which runs Python in another container: a directory that both containers have
+    #[arg(long, hide = true, conflicts_with = "python")]
+    shared_dir: Option<PathBuf>,
+    /// Maximum number of calls a second to the endpoint
+    #[arg(long, default_value_t = 1.0)]
+    rate: f64,
+    /// Output format
+    #[arg(long, short, value_enum, default_value_t)]
+    output: Format,
+}
+
+#[derive(Debug, Clone, Copy, Default, ValueEnum)]
+enum Format {
+    /// One line for each check
+    #[default]
+    Table,
+    /// JSON without secrets, for bug reports
+    Json,
+}
+
+pub(super) async fn run(args: &DoctorArgs) -> anyhow::Result<ExitCode> {
+    let network = match network_source(&args.network)? {
+        NetworkSource::Flags(network) => *network,
+        NetworkSource::File(path) => {
+            parse_network(&path, std::fs::read(&path)).context("give --endpoint and --netuid, or a network file")?
+        }
+    };
+    let keys = Keys::open(&hotkey_location(&args.keys)?, delegate_key(&args.keys).as_ref());
+    let doctor = Doctor {
+        kind: args.kind.into(),
+        network,
+        signatory: keys.map(|keys| keys.signatory),
+        policy: args.signer_policy.as_deref().map(Policy::read).transpose()?.unwrap_or_default(),
+        python: args.python.clone().map(Python::Child).or_else(|| args.shared_dir.clone().map(Python::OfCaller)),
+        rate: args.rate,
+    };
+    if std::io::stderr().is_terminal() {
+        eprintln!("checking, which can take a minute");
+    }
+    // A signal also ends Python, and removes the temporary files.
+    let report = stop_token()?.run_until_cancelled(Box::pin(doctor.run())).await.context("interrupted")??;
+    match args.output {
+        Format::Table => show(&text(&report))?,
+        Format::Json => show_json(&serde_json::to_value(&report)?)?,
+    }
+    let problems = report.count(Outcome::Failed) + report.count(Outcome::Blocked);
+    Ok(if problems == 0 { ExitCode::SUCCESS } else { NOT_PASSED.into() })
+}
+
+fn text(report: &Report) -> String {
+    let rows = report.checks.iter().map(|line| vec![word(line.check), word(line.result), line.detail.clone()]);
+    let totals = [Outcome::Passed, Outcome::Failed, Outcome::Blocked, Outcome::Skipped]
+        .map(|outcome| format!("{} {}", report.count(outcome), word(outcome)));
+    format!("{}\n{}. Nothing was submitted.\n", table(&["CHECK", "RESULT", "DETAIL"], rows), totals.join(", "))
+}

@@ -1,0 +1,68 @@
+//! `state unpack`: writes a stream of files as it arrives. Unlike `state import`, it leaves a part of them after a failure.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use flate2::read::GzDecoder;
+
+const INCOMPLETE: &str = "the archive is incomplete: repeat the copy";
+
+/// Flags of `state unpack`.
+#[derive(Debug, Args)]
+pub(crate) struct UnpackArgs {
+    /// Directory for the files
+    #[arg(long)]
+    dir: PathBuf,
+}
+
+pub(super) fn run(args: &UnpackArgs) -> anyhow::Result<()> {
+    File::open(&args.dir)
+        .with_context(|| format!("--dir: cannot open `{}`: create or mount it", args.dir.display()))?;
+    unpack(io::stdin().lock(), &args.dir)?;
+    // The directory can have several file systems.
+    rustix::fs::sync();
+    Ok(())
+}
+
+fn unpack(input: impl Read, root: &Path) -> anyhow::Result<()> {
+    let mut archive = tar::Archive::new(GzDecoder::new(input));
+    archive.set_preserve_ownerships(rustix::process::geteuid().is_root());
+    for entry in archive.entries()? {
+        let mut entry = entry.context(INCOMPLETE)?;
+        let (path, kind) = (entry.path()?.into_owned(), entry.header().entry_type());
+        let local = root.join(&path);
+        // The library does not replace a hard link of an earlier attempt.
+        if kind.is_hard_link() && local.canonicalize().is_ok_and(|real| real.starts_with(root) && real == local) {
+            std::fs::remove_file(&local)?;
+        }
+        let written = entry.unpack_in(root);
+        // Only root can change the mode of a mount point.
+        if !(kind.is_dir() && local.is_dir()) {
+            written.with_context(|| {
+                format!("cannot write `/{}` (check the volume's size, and repeat the copy)", path.display())
+            })?;
+        }
+    }
+    io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop).context(INCOMPLETE)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn only_a_whole_archive_succeeds_and_it_can_be_repeated() {
+        let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let script = "mkdir a; echo 7 >a/scores; ln a/scores a/same; tar -cf - a | gzip";
+        let bytes = Command::new("sh").args(["-ec", script]).current_dir(&old).output().unwrap().stdout;
+        let root = new.path().canonicalize().unwrap();
+        assert!((0..bytes.len()).all(|size| unpack(&bytes[..size], &root).is_err()));
+        unpack(&bytes[..], &root).unwrap();
+        assert_eq!(std::fs::read(root.join("a/same")).unwrap(), b"7\n");
+    }
+}

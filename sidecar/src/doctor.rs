@@ -1,0 +1,98 @@
+//! Checks whether a sidecar could set the weights of a hotkey, beside the program that sets them today.
+//!
+//! Nothing here can change the chain:
+//!
+//! - Only a read-only gateway in this process connects to the endpoints. All checks, and the program's library, are its clients.
+//! - Only [`DryRun`] uses the key, and its extrinsics have expired.
+//! - There is no signer, and therefore no lease and no journal.
+
+mod chain;
+mod library;
+mod report;
+mod socket;
+mod validator;
+
+use std::net::Ipv4Addr;
+
+use sidecar_gateway::{Config, Gateway};
+use sidecar_metagraph::CALL_DEADLINE;
+use sidecar_metagraph::extrinsics::{DryRun, Signatory, TestWeights};
+use sidecar_util::config::NetworkConfig;
+use sidecar_util::http::NodeKind;
+use sidecar_util::{BlockHash, Endpoint, Neuron};
+use tokio_util::task::AbortOnDropHandle;
+
+pub(crate) use library::Python;
+use report::{Check, NotPassed};
+pub(crate) use report::{Outcome, Report};
+
+use crate::signer::Policy;
+
+/// Calls that may exceed the rate: those that open a connection. The present validator needs the rest of the endpoint's burst.
+const BURST: u32 = 5;
+
+/// What to check.
+pub(crate) struct Doctor {
+    pub(crate) kind: NodeKind,
+    pub(crate) network: NetworkConfig,
+    /// The key, or why it cannot be read. The chain is checked in both cases.
+    pub(crate) signatory: anyhow::Result<Signatory>,
+    pub(crate) policy: Policy,
+    pub(crate) python: Option<Python>,
+    /// Maximum number of calls a second.
+    pub(crate) rate: f64,
+}
+
+/// A registered hotkey on a chain that can be read.
+struct Subject<'a> {
+    doctor: &'a Doctor,
+    gateway: &'a Endpoint,
+    genesis_hash: BlockHash,
+    dry_run: DryRun,
+    signatory: &'a Signatory,
+    neuron: Neuron,
+    test: TestWeights,
+}
+
+impl Doctor {
+    /// Runs all checks.
+    ///
+    /// # Errors
+    /// The gateway cannot start.
+    pub(crate) async fn run(&self) -> anyhow::Result<Report> {
+        let config = Config {
+            listen: (Ipv4Addr::LOCALHOST, 0).into(),
+            endpoints: self.network.endpoints.clone(),
+            genesis_hash: self.network.genesis_hash,
+            rate: Some(self.rate),
+            burst: BURST,
+            // In a pod, the endpoint is another gateway, which keeps calls in its queue.
+            call_timeout: CALL_DEADLINE,
+            read_only: true,
+            ..Config::DEFAULT
+        };
+        let gateway = Gateway::bind(config).await?;
+        let address = Endpoint::from(format!("ws://{}", gateway.address()));
+        let unanswered_reads = gateway.unanswered_reads();
+        let _gateway = AbortOnDropHandle::new(tokio::spawn(gateway.run()));
+
+        let mut report = Report::new(&self.network);
+        let subject = chain::check(self, &address, &mut report).await;
+        match (self.kind, subject) {
+            (NodeKind::Miner, _) => {
+                for check in Check::OF_VALIDATOR {
+                    report.add(check, Err(NotPassed::skipped("a miner sets no weights")));
+                }
+            }
+            (NodeKind::Validator, Some(subject)) => {
+                report.add(Check::Permit, validator::permit(&subject).await);
+                report.add(Check::Encryption, validator::encryption(&subject).await);
+                report.add(Check::Weights, validator::weights(&subject).await);
+                report.add(Check::Library, library::check(&subject, &unanswered_reads).await);
+                report.add(Check::VersionKey, Err(validator::version_key(&subject)));
+            }
+            (NodeKind::Validator, None) => {}
+        }
+        Ok(report)
+    }
+}

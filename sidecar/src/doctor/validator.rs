@@ -1,0 +1,84 @@
+//! The checks of a validator's weights that need no Python.
+
+use sidecar_metagraph::extrinsics::{Authority, Beacon, DryRunVerdict, Encryption};
+
+use super::Subject;
+use super::report::{Checked, NotPassed};
+
+/// Maximum delay of the chain's beacon: five minutes.
+const ROUNDS_LATE_MAX: u64 = 100;
+
+/// Number of commits that outweigh Mycelium's round if none of them agrees. A single program can be wrong itself.
+const DISAGREEING_COMMITS_MIN: usize = 3;
+
+/// The chain checks the permit of a commit only at its reveal, so the dry run does not cover it.
+pub(super) async fn permit(Subject { dry_run, neuron, test, .. }: &Subject<'_>) -> Checked {
+    if !test.needs_permit() {
+        return Ok("the hotkey of the subnet's owner needs no permit".to_owned());
+    }
+    let (stake, threshold) = (neuron.total_stake, dry_run.stake_threshold().await?);
+    if stake < threshold && !test.is_of_owner() {
+        return Err(NotPassed::failed(format!("the stake weight {stake} is below {threshold}: add stake")));
+    }
+    if !neuron.validator_permit {
+        let fix = "add stake, and wait for the next epoch";
+        return Err(NotPassed::failed(format!("no validator permit with the stake weight {stake}: {fix}")));
+    }
+    Ok(format!("validator permit with the stake weight {stake}"))
+}
+
+pub(super) async fn encryption(subject: &Subject<'_>) -> Checked {
+    let found = subject.dry_run.encryption(&subject.test, beacon(subject)).await?;
+    let Some(Encryption { opens, rounds_late, round, waiting, agreeing }) = found else {
+        return Err(NotPassed::skipped("the subnet does not use commit-reveal"));
+    };
+    if rounds_late > ROUNDS_LATE_MAX {
+        return Err(NotPassed::failed(format!(
+            "the chain's beacon is {rounds_late} rounds late, which delays all reveals: try again later"
+        )));
+    }
+    let rounds = format!("{agreeing} of {waiting} waiting commits agree with round {round}");
+    if agreeing == 0 && waiting >= DISAGREEING_COMMITS_MIN {
+        return Err(NotPassed::failed(format!("{rounds}: upgrade Mycelium, or report this")));
+    }
+    match opens {
+        Some(true) => Ok(format!("the chain's beacon opens a test commit, and {rounds}")),
+        Some(false) => Err(NotPassed::failed(
+            "the chain's beacon cannot open a test commit: upgrade Mycelium, or set --allow-private-addresses for a local chain",
+        )),
+        None => Err(NotPassed::blocked("the chain stores no pulse of its beacon: try again after its first reveal")),
+    }
+}
+
+pub(super) async fn weights(subject: &Subject<'_>) -> Checked {
+    let Subject { doctor, dry_run, signatory, test, .. } = subject;
+    let (call, verdict) = dry_run.weights(signatory, test, beacon(subject)).await?;
+    doctor.policy.call(call, test.weights.netuid, doctor.network.netuid).map_err(NotPassed::failed)?;
+    judge(subject, call, verdict)
+}
+
+/// Turns the chain's verdict on a call into the result of a check.
+pub(super) fn judge(subject: &Subject<'_>, call: &str, verdict: DryRunVerdict) -> Checked {
+    match verdict {
+        DryRunVerdict::Accepted if subject.signatory.authority == Authority::Proxy => Ok(format!(
+            "the chain accepts the proxy's signature of {call}; a dry run hides the result of a proxy's call"
+        )),
+        DryRunVerdict::Accepted => Ok(format!("the chain accepts {call}")),
+        DryRunVerdict::TooFast => {
+            Ok(format!("the chain accepts the signature of {call}, and stops at the rate limit of the last weights"))
+        }
+        DryRunVerdict::BlockFull => Err(NotPassed::blocked("the block of the dry run was full: try again")),
+        DryRunVerdict::Rejected { name, fix } => {
+            Err(NotPassed::failed(format!("the chain rejects {call} with {name}: {fix}")))
+        }
+    }
+}
+
+pub(super) fn version_key(subject: &Subject<'_>) -> NotPassed {
+    let lowest = subject.test.weights.version_key;
+    NotPassed::skipped(format!("not checked, because the program is not started: its key must be at least {lowest}"))
+}
+
+fn beacon(subject: &Subject<'_>) -> Beacon {
+    Beacon::of_chain(subject.doctor.network.allow_private_addresses)
+}

@@ -1,0 +1,52 @@
+//! Gives readers a current metagraph, although a sidecar without readers skips most blocks.
+
+use std::time::Duration;
+
+use http::Uri;
+use tokio::time::timeout;
+
+use crate::subnet::Subnet;
+
+/// Routes that serve the metagraph or decide by it, with those below them.
+const READERS: [&str; 14] = [
+    "axon",
+    "balances",
+    "bonds",
+    "commitments",
+    "hyperparameters",
+    "identities",
+    "metagraph",
+    "nodes",
+    "requests",
+    "status",
+    "submissions",
+    "validators",
+    "watch",
+    "weights",
+];
+
+/// After this time, a reader gets the last metagraph, as it does behind any busy endpoint.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// Operators of earlier releases give up after two seconds.
+const STATUS_WAIT_MAX: Duration = Duration::from_millis(1500);
+
+/// Catches up with the chain before a request that needs it.
+pub(super) async fn catch_up(subnet: &Subnet, uri: &Uri) {
+    let is_reader = uri.path().split('/').nth(2).is_some_and(|route| READERS.contains(&route));
+    if !is_reader || uri.path() == "/v1/requests/sign" || uri.query() == Some("refresh=false") {
+        return;
+    }
+    subnet.chain.mark_used();
+    let view = subnet.chain.view();
+    if view.is_idle && view.is_synced() {
+        let mut registry = subnet.registry.watch(None);
+        let current = async {
+            let Ok(view) = subnet.chain.refresh().await else { return };
+            while subnet.registry.snapshot().block < view.block {
+                registry.next().await;
+            }
+        };
+        let _ = timeout(if uri.path() == "/v1/status" { STATUS_WAIT_MAX } else { WAIT_MAX }, current).await;
+    }
+}

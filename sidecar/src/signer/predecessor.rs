@@ -1,0 +1,102 @@
+//! An earlier holder that has not released the lease. It may be cut off from the API server, and still set weights.
+//!
+//! Such a process stops when it sees weights of its successor. If the successor stopped at unknown weights too, nobody would be
+//! left. So the successor only reports them. The lease passes this on to later holders, until one of them has set weights, and
+//! the process has been silent for two epochs: one that has a predecessor itself does not stop.
+
+use sidecar_metagraph::extrinsics::SubnetCheck;
+
+/// Blocks for which unknown weights are reported: two usual epochs, so the report lasts while a program sets weights.
+const REPORT_BLOCKS: u64 = 720;
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub(super) struct Predecessor {
+    identity: String,
+    /// Block of the unknown weights that are reported.
+    weights: Option<u64>,
+    /// Whether the chain has weights that make it stop.
+    is_superseded: bool,
+    /// Whether [`REPORT_BLOCKS`] have passed since the takeover and since its last weights.
+    is_silent: bool,
+}
+
+impl Predecessor {
+    /// `None` for an earlier process of the own pod on the own machine, which has ended.
+    pub(super) fn new(identity: &str, own: &str) -> Option<Self> {
+        let has_ended = identity == own || (place(own).is_some() && place(own) == place(identity));
+        (!has_ended).then(|| Self {
+            identity: identity.to_owned(),
+            weights: None,
+            is_superseded: false,
+            is_silent: false,
+        })
+    }
+
+    /// Its identity, if the next holder must expect weights of it.
+    pub(super) fn for_next_holder(&self) -> Option<String> {
+        (!self.is_superseded || !self.is_silent).then(|| self.identity.clone())
+    }
+
+    pub(super) fn is_superseded(&self) -> bool {
+        self.is_superseded
+    }
+
+    /// Takes the foreign weights out of a check. This process has held the lease since the block `since`.
+    pub(super) fn explain(&mut self, check: &mut SubnetCheck, since: u64) {
+        if let Some(foreign) = check.foreign.take_if(|foreign| foreign.has_weights) {
+            self.weights = Some(foreign.block);
+        }
+        self.is_superseded = check.own_weights > Some(self.weights.unwrap_or(since));
+        self.is_silent = check.block > self.weights.unwrap_or(since) + REPORT_BLOCKS;
+        self.weights.take_if(|block| check.block > *block + REPORT_BLOCKS);
+    }
+
+    pub(super) fn acknowledge(&mut self) {
+        self.weights = None;
+    }
+
+    /// What the administrator must do.
+    pub(super) fn report(&self) -> Option<String> {
+        let block = self.weights?;
+        let machine = match place(&self.identity) {
+            Some((_, machine)) => format!("the machine `{machine}`"),
+            None => format!("the machine of `{}`", self.identity),
+        };
+        Some(format!(
+            "another process has set weights in block {block}, probably the previous pod: if {machine} is cut off from the \
+             cluster, switch it off; otherwise stop the other program with this hotkey"
+        ))
+    }
+}
+
+/// Pod and machine of an identity of [`super::lease::identity`].
+fn place(identity: &str) -> Option<(&str, &str)> {
+    Some((identity.split_once('_')?.0, identity.split_once('@')?.1))
+}
+
+#[cfg(test)]
+mod tests {
+    use sidecar_metagraph::extrinsics::ForeignExtrinsic;
+
+    use super::*;
+
+    #[test]
+    fn next_holder_expects_a_predecessor_until_it_is_superseded_and_silent() {
+        let mut predecessor = Predecessor::new("pod_1@a", "pod_2@b").unwrap();
+        // The block of a check, its unknown weights, the own weights, and the result.
+        for (block, foreign, own_weights, is_expected) in [
+            (100, None, Some(90), true),
+            (500, Some(490), Some(495), true),
+            (1000, None, Some(900), true),
+            (1300, None, Some(1290), false),
+        ] {
+            let foreign = foreign.map(|block| ForeignExtrinsic { block, has_weights: true });
+            predecessor.explain(
+                &mut SubnetCheck { block, foreign, own_weights, journal_problem: None, missing_grant: None },
+                10,
+            );
+            assert_eq!(predecessor.for_next_holder().is_some(), is_expected, "{block}");
+        }
+    }
+}
