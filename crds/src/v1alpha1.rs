@@ -12,6 +12,7 @@ pub mod problems;
 mod reservation;
 mod revision;
 mod signer;
+pub mod source;
 mod state;
 mod status;
 mod updates;
@@ -38,6 +39,7 @@ pub use signer::{
     DelegateGrant, DelegateSpec, HotkeyScheme, MessageDomain, MessageForm, OtherCall, OtherCallName, RemoteSignerSpec,
     SignedCall, SignerPolicy, SignerRate, SignerRates, SignerSpec, WeightLimits,
 };
+pub use source::{SourceSecretRef, SourceSpec};
 pub use state::StateSpec;
 pub use status::{
     AxonStatus, GroupMemberStatus, LostCommitStatus, NeuronMechanismStatus, NeuronStatus, NodeStatus, PodStatus,

@@ -9,17 +9,21 @@
 //! | [`assess`] | Which [`Phase`] is the pod in, and what has it shown? [`watchdog`] counts the blocks, and [`deadline`] limits them |
 //! | [`plan`] | What follows? All transitions are in one `match` |
 //! | [`release`] | When does the newest release of `spec.updates` become part of the target? |
+//! | [`commit`] | Which commit does `spec.source` stand for? |
 //! | [`download`] | Does the machine have the next images? |
+//! | [`obstacle`] | Is a target that cannot start in the way? |
 //! | [`report`] | What does the status say? |
 //!
 //! Actions follow the stored history only. A transition is stored first, and the next reconcile acts on it, so the operator can stop
 //! between any two requests.
 
 mod assess;
+mod commit;
 pub(crate) mod deadline;
 mod download;
 mod facts;
 pub(crate) mod history;
+mod obstacle;
 mod plan;
 mod release;
 mod report;
@@ -37,7 +41,7 @@ use serde_json::Value;
 pub(crate) use self::assess::{Phase, required_proof};
 pub(crate) use self::download::DownloadStep;
 pub(crate) use self::facts::Facts;
-use self::history::History;
+use self::history::{History, Update};
 pub(crate) use self::plan::{Action, Transition};
 pub(crate) use self::report::Report;
 
@@ -58,7 +62,19 @@ pub(crate) struct Decision {
 }
 
 pub(crate) fn decide(facts: &Facts<'_>, stored: &History) -> Decision {
-    let (history, target) = target::choose(facts, stored);
+    match commit::resolve(facts, stored) {
+        Ok(commit) => decide_with(facts, stored, commit),
+        Err(unresolved) => {
+            let mut decision = decide_with(&Facts { asked: None, ..*facts }, stored, None);
+            decision.report.behind = Some(unresolved);
+            decision.recheck = decision.recheck.into_iter().chain(facts.registry.next_in).min();
+            decision
+        }
+    }
+}
+
+fn decide_with(facts: &Facts<'_>, stored: &History, commit: Option<Update>) -> Decision {
+    let (history, target) = target::choose(facts, stored, commit);
     let assessment = assess::assess(facts, &history, &target);
     let release = release::follow(facts, &history, &target, &assessment);
     let next = plan::transition(facts, &history, &target, &assessment, &release);

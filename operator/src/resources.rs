@@ -17,6 +17,7 @@ pub(crate) mod service;
 pub(crate) mod service_account;
 pub(crate) mod settings;
 pub(crate) mod sidecar;
+pub(crate) mod source;
 pub(crate) mod standby;
 pub(crate) mod variables;
 pub(crate) mod wallet;

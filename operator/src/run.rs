@@ -31,7 +31,7 @@ use crate::probes::axons::Axons;
 use crate::probes::chains::Chains;
 use crate::probes::leases::Leases;
 use crate::probes::ports::{DialFn, Ports, dial};
-use crate::probes::registries::{CheckFn, Registries, oci};
+use crate::probes::registries::{self, CheckFn, Registries};
 use crate::probes::sidecars::{PollFn, Sidecars, poll};
 use crate::resources::pod::DefaultImage;
 use crate::rollout::disruptions::Disruptions;
@@ -58,7 +58,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         connect: Arc::new(SubxtConnect),
         poll: Arc::new(poll),
         dial: Arc::new(dial),
-        check: Arc::new(oci::check),
+        check: Arc::new(registries::check),
     };
     let result = operate(&args, clients, metrics, watches, &stop).await;
     stop.cancel();

@@ -1021,10 +1021,88 @@ spec:
                     - id
                     - identitySecretRef
                     type: object
+                  strictLease:
+                    description: |-
+                      Send no weights while the sidecar cannot write its Lease, so that two pods never set weights at the same time. A change
+                      restarts the pod. Default: weights continue while the API server does not answer.
+                    type: boolean
                 type: object
                 x-kubernetes-validations:
                 - message: "signer.policy and signer.policyRef exclude each other: remove one of them"
                   rule: "!has(self.policy) || !has(self.policyRef)"
+              source:
+                description: |-
+                  Run your program from a git repository, without an image of your own. Applies to the containers in `sidecar.containers`, and
+                  implies `state`. Default: the image has the program.
+
+                  Example: `{repository: "https://git.example/owner/subnet.git"}`
+                nullable: true
+                properties:
+                  initialRequirements:
+                    description: |-
+                      Python packages that an empty virtual environment gets before the installation, at most 1000. They keep their versions unless
+                      a commit needs others. `import` enters those of your old environment.
+
+                      Example: `["numpy==2.0.2"]`
+                    items:
+                      maxLength: 100
+                      pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*==[A-Za-z0-9._+!-]+$
+                      type: string
+                    maxItems: 1000
+                    type: array
+                  install:
+                    description: |-
+                      Shell commands that install a commit into the virtual environment. Default: `uv.lock` or `poetry.lock`, or else
+                      `requirements.txt` and the project itself.
+
+                      Example: `uv pip install -r requirements/validator.txt`
+                    maxLength: 8192
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  packages:
+                    description: |-
+                      Debian packages for the installation and the program, at most 64. The containers must run as root.
+
+                      Example: `[ffmpeg]`
+                    items:
+                      maxLength: 128
+                      pattern: ^[a-z0-9][a-z0-9+.-]*[a-z0-9+]$
+                      type: string
+                    maxItems: 64
+                    type: array
+                  ref:
+                    description: |-
+                      A branch, a tag, or the full hash of a commit. With `updates`, the pod follows it. Otherwise it keeps the commit that the
+                      operator has found first. Default: the default branch.
+                    maxLength: 200
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  repository:
+                    description: >-
+                      URL of the repository, without credentials. It starts with `https://` or
+                      `http://`, or with `git://` if `ref` is a hash.
+                    maxLength: 512
+                    minLength: 1
+                    type: string
+                  secretRef:
+                    description: >-
+                      Secret with the keys `username` and `password` for a private repository.
+                      Neither the installation nor the program gets them.
+                    nullable: true
+                    properties:
+                      name:
+                        description: Name of a Secret in the same namespace.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
+                required:
+                - repository
+                type: object
               state:
                 description: |-
                   Persistent volume for the files of your program, such as its scores. Applies to the containers in
@@ -1064,7 +1142,9 @@ spec:
                     type: string
                   size:
                     default: 1Gi
-                    description: "Size of the volume. The volume can only grow, and only if the storage class supports expansion. Default: `1Gi`."
+                    description: |-
+                      Size of the volume. The volume can only grow, and only if the storage class supports expansion. Default: `1Gi`, which
+                      stands for `30Gi` with `source`.
                     nullable: false
                     x-kubernetes-int-or-string: true
                   storageClassName:
@@ -4457,7 +4537,8 @@ spec:
                 type: object
               updates:
                 description: |-
-                  Update the image of a container from its registry, and go back if the new one does not work. Default: no updates.
+                  Update the image of a container from its registry, or the commit of `source`, and go back if the new one does not work.
+                  Default: no updates.
 
                   Example: `{}`
                 nullable: true
@@ -4498,10 +4579,10 @@ spec:
                     type: array
                   approvedDigest:
                     description: |-
-                      Digest of the image that you approve: `sha256:` and 64 hexadecimal digits. A release of several images has one
-                      digest for all of them, in `status.updates.availableDigest`.
+                      Digest of the image that you approve: `sha256:` and 64 hexadecimal digits, or the hash of a commit. A release of several
+                      images has one digest for all of them, in `status.updates.availableDigest`.
                     nullable: true
-                    pattern: ^sha256:[0-9a-f]{64}$
+                    pattern: ^((sha256:)?[0-9a-f]{64}|[0-9a-f]{40})$
                     type: string
                   container:
                     description: |-
@@ -4639,6 +4720,12 @@ spec:
                       type: string
                     maxItems: 8
                     type: array
+                  strict:
+                    description: |-
+                      Use wallets and networks exactly as your program names them. Otherwise, in the mode `Sidecar`, the first wallet that does
+                      not exist falls back to this hotkey, and `finney` leads to the Network's chain, unless that is the test network.
+                      Default: false.
+                    type: boolean
                 type: object
               watchdog:
                 description: |-
@@ -4833,7 +4920,9 @@ spec:
                       description: "What was new: `First`, `Edit`, `Release`, `EditAndRelease`, `Shared` (the Network or the sidecar), or `Tag` (a tag has moved)."
                       type: string
                     images:
-                      description: Images of the program, the first container first.
+                      description: >-
+                        Images of the program, the first container first. A commit of `source` comes
+                        before them.
                       items:
                         type: string
                       type: array
@@ -4888,6 +4977,12 @@ spec:
                       type: integer
                     message:
                       description: Cause and fix.
+                      type: string
+                    reason:
+                      description: |-
+                        The check of the reveal that has failed, such as `IncorrectWeightVersionKey`. Absent if the commit has expired, or if the cause
+                        is unknown.
+                      nullable: true
                       type: string
                   required:
                   - block
@@ -5259,7 +5354,9 @@ spec:
                       type: string
                     type: array
                   image:
-                    description: Image that the pod runs or gets, with its digest.
+                    description: >-
+                      Image that the pod runs or gets, with its digest. With `source`, this and the
+                      other fields have `URL:REF@COMMIT`.
                     nullable: true
                     type: string
                 type: object
@@ -5267,6 +5364,12 @@ spec:
                 description: Wallet of the program. Absent without `spec.wallet`.
                 nullable: true
                 properties:
+                  fallback:
+                    description: >-
+                      The wallet that your program reads and that does not exist, as `WALLET/HOTKEY`.
+                      It falls back to the node's hotkey.
+                    nullable: true
+                    type: string
                   lastRefusal:
                     description: >-
                       The last message or call of this pod that was not signed. Updated at most once

@@ -53,7 +53,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} does not sign"
-          description: "For 10 minutes, no sidecar has held the signing lease of the hotkey. The node cannot set weights or publish its axon."
+          description: "For 10 minutes, no sidecar has held the signing lease of the hotkey. The node cannot publish its axon, and may set no weights."
           runbook_url: docs/runbooks/MyceliumNotSigning.md
       - alert: MyceliumWalletHookMissing
         expr: >-

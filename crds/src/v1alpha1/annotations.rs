@@ -22,3 +22,5 @@ pub const SPEC_HASH: &str = "mycelium.network/spec-hash";
 pub const SETTINGS_HASH: &str = "mycelium.network/settings-hash";
 /// Of a pod: image of the sidecar as the operator asked for it. An admission webhook may have changed the one in the pod.
 pub const SIDECAR_IMAGE: &str = "mycelium.network/sidecar-image";
+/// Of a pod: its commit of `spec.source`, as `URL:REF@COMMIT`.
+pub const SOURCE: &str = "mycelium.network/source";

@@ -19,6 +19,8 @@ pub const VALIDATOR_PERMIT: &str = "ValidatorPermit";
 pub const WEIGHTS_CURRENT: &str = "WeightsCurrent";
 /// The chain has an axon for the hotkey.
 pub const AXON_PUBLISHED: &str = "AxonPublished";
+/// The spec exposes the port that the program has published on the chain. Only nodes with such an axon have this condition.
+pub const AXON_EXPOSED: &str = "AxonExposed";
 /// The validator is a voter of the Raft group.
 pub const VOTER: &str = "Voter";
 /// The validator writes the snapshots of the store that the Network has scheduled. Absent without a schedule.
@@ -104,7 +106,9 @@ pub mod reason {
     pub const COMMIT_LOST: &str = "CommitLost";
     /// The chain's runtime lacks a storage entry or API that the sidecar needs for weights.
     pub const RUNTIME_UNSUPPORTED: &str = "RuntimeUnsupported";
-    /// `spec.axon.exposure` is `None`.
+    /// The chain names a port that neither `spec.axon` nor a `hostPort` exposes.
+    pub const PORT_CLOSED: &str = "PortClosed";
+    /// `spec.axon.exposure` is `None`, or a validator has published the default port and does not expose it.
     pub const NOT_EXPOSED: &str = "NotExposed";
     /// The chain has no axon for the hotkey.
     pub const AXON_NOT_PUBLISHED: &str = "AxonNotPublished";
@@ -153,6 +157,10 @@ pub mod reason {
     pub const ROLLED_BACK: &str = "RolledBack";
     /// The new pod does not work, and stays, because the last working pod does not work either.
     pub const ROLLBACK_FAILED: &str = "RollbackFailed";
+    /// The pod fetches or installs a commit of `spec.source`.
+    pub const INSTALLING: &str = "Installing";
+    /// The operator cannot find the commit of a new `spec.source`. The last working pod runs in the meantime.
+    pub const SOURCE_UNRESOLVED: &str = "SourceUnresolved";
     /// The pod runs until its Kubernetes node has the next images.
     pub const DOWNLOADING: &str = "Downloading";
     /// The pod stays, because its Kubernetes node cannot pull the next images.
@@ -167,6 +175,10 @@ pub mod reason {
     pub const ROLLOUT_PAUSED: &str = "RolloutPaused";
     /// The hotkey signs for another Validator or Miner, whose sidecar is of an earlier release.
     pub const HOTKEY_SHARED: &str = "HotkeyShared";
+    /// The sidecar signs, but the previous pod seems to set weights too, from a machine that is cut off.
+    pub const PREVIOUS_POD_ACTIVE: &str = "PreviousPodActive";
+    /// The sidecar signs, but cannot write its journal.
+    pub const JOURNAL_IN_MEMORY: &str = "JournalInMemory";
     /// The resource is being deleted.
     pub const DELETING: &str = "Deleting";
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AxonExposure, AxonSpec, FailoverSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides,
-    SignerSpec, StateSpec, StorageSpec, UpdatesSpec, WalletSpec, WatchdogSpec,
+    SignerSpec, SourceSpec, StateSpec, StorageSpec, UpdatesSpec, WalletSpec, WatchdogSpec,
 };
 
 /// Desired state of the Miner.
@@ -85,6 +85,12 @@ pub struct MinerSpec {
     /// Reserved for the sidecar: the container name `sidecar`, volume names that start with `mycelium-`, and the Secret
     /// of the hotkey, unless `wallet.mode` is `Mounted`.
     pub template: PodTemplate,
+    /// Run your program from a git repository, without an image of your own. Applies to the containers in `sidecar.containers`, and
+    /// implies `state`. Default: the image has the program.
+    ///
+    /// Example: `{repository: "https://git.example/owner/subnet.git"}`
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<SourceSpec>,
     /// Give a wallet to a program that uses the Bittensor SDK or Fiber, so that the program runs unmodified. Applies to the
     /// containers in `sidecar.containers`. Default: no wallet, so the program must use the sidecar's API.
     ///
@@ -100,7 +106,8 @@ pub struct MinerSpec {
     /// When a changed pod whose axon does not answer is rolled back. Default: after 75 blocks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogSpec>,
-    /// Update the image of a container from its registry, and go back if the new one does not work. Default: no updates.
+    /// Update the image of a container from its registry, or the commit of `source`, and go back if the new one does not work.
+    /// Default: no updates.
     ///
     /// Example: `{}`
     #[serde(default, skip_serializing_if = "Option::is_none")]

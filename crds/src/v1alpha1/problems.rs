@@ -29,6 +29,8 @@ pub const FEE_UNPAID: &str = "FeeUnpaid";
 pub const NO_OWN_WEIGHTS: &str = "NoOwnWeights";
 /// The chain has passed `neuron.weightsDueBlock`.
 pub const WEIGHTS_LATE: &str = "WeightsLate";
+/// The pod has set weights, but is not ready.
+pub const PROBE_FAILING: &str = "ProbeFailing";
 /// The validators gave the miner no weight in the last epoch.
 pub const NO_INCENTIVE: &str = "NoIncentive";
 
@@ -105,12 +107,15 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
     let not_synced = "the sidecar has no recent block: check the connection from the pod to the chain endpoint";
     let fee_unpaid = "the last submission failed, because its fee cannot be paid: transfer TAO to the paying account";
     let chain_of_new_node = only(c::READY, Failing, &[reason::WAITING_FOR_CHAIN]).and(unmet(c::CHAIN_SYNCED, Failing));
-    let ready = chain_of_new_node.or(unmet(c::READY, Failing));
+    let probe = failing_probe(node);
+    let ready = if probe.is_some() { None } else { chain_of_new_node.or(unmet(c::READY, Failing)) };
     let is_about_weights = |problem: &Problem| problem.is_symptom() || problem.reason == reason::COMMIT_LOST;
     let is_new = node.condition(c::READY).is_some_and(|ready| now.duration_since(ready.last_transition_time.0) < START);
-    let is_passing =
-        |problem: &Problem| is_new && [reason::POD_STARTING, reason::REPLACING].contains(&&*problem.reason);
-    let of_pod = [reason::POD_FAILING, reason::POD_STARTING, reason::REPLACING];
+    let is_passing = |problem: &Problem| {
+        problem.reason == reason::INSTALLING
+            || (is_new && [reason::POD_STARTING, reason::REPLACING].contains(&&*problem.reason))
+    };
+    let of_pod = [reason::POD_FAILING, reason::POD_STARTING, reason::REPLACING, reason::INSTALLING];
     let candidates = [
         ready.clone().filter(|ready| !is_about_weights(ready) && !of_pod.contains(&&*ready.reason)),
         rollback(node),
@@ -123,19 +128,29 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
         sidecar.filter(|sidecar| sidecar.fee_unpaid).map(|_| Problem::new(Failing, FEE_UNPAID, fee_unpaid)),
         only(c::WEIGHTS_CURRENT, Failing, &[reason::COMMIT_LOST, reason::RUNTIME_UNSUPPORTED]),
         unmet(c::SIGNING, Warning),
+        with_status(c::SIGNING, "True", Warning)
+            .filter(|problem| [reason::PREVIOUS_POD_ACTIVE, reason::JOURNAL_IN_MEMORY].contains(&&*problem.reason)),
         // `Signing` shows whether the second signer is still there.
         unmet(c::WALLET_REQUESTS, Warning).filter(|refusal| !refusal.message.starts_with(FOREIGN_SIGNER)),
         only(c::WEIGHTS_CURRENT, Failing, &[reason::WEIGHTS_STALE]),
         only(c::WEIGHTS_CURRENT, Warning, &[reason::WEIGHTS_NEVER_SET]),
         late_weights(node, now),
         no_own_weights(node),
+        probe,
         only(c::AXON_PUBLISHED, Warning, &[reason::AXON_NOT_PUBLISHED]),
+        only(c::AXON_EXPOSED, Warning, &[reason::PORT_CLOSED]),
         if is_validator { None } else { no_incentive(node) },
         with_status(c::INVALID_SPEC, "True", Warning),
         only(
             c::UP_TO_DATE,
             Warning,
-            &[reason::ROLLED_BACK, reason::HELD_BACK, reason::REJECTED, reason::DOWNLOAD_FAILED],
+            &[
+                reason::ROLLED_BACK,
+                reason::HELD_BACK,
+                reason::REJECTED,
+                reason::DOWNLOAD_FAILED,
+                reason::SOURCE_UNRESOLVED,
+            ],
         ),
         unmet(c::IMAGE_CURRENT, Warning)
             .filter(|problem| ![reason::UPDATE_PENDING, reason::UPDATING].contains(&problem.reason.as_str())),
@@ -195,6 +210,19 @@ fn no_own_weights(node: &NodeStatus) -> Option<Problem> {
                    if that lasts longer than the warm-up and a reveal, check the program's log";
     let has_own = node.watchdog.as_ref().is_some_and(|watchdog| watchdog.applied_block.is_some());
     (!has_own).then(|| Problem::new(Health::Warning, NO_OWN_WEIGHTS, message))
+}
+
+/// Kubernetes does not tell a pod that starts from one whose probe fails. Its weights do.
+fn failing_probe(node: &NodeStatus) -> Option<Problem> {
+    let ready = node.condition(c::READY).filter(|ready| ready.reason == reason::POD_STARTING)?;
+    let watchdog = node.watchdog.as_ref()?;
+    let last_weights = node.neuron.as_ref()?.last_weights_time.as_ref()?;
+    if watchdog.applied_block? <= watchdog.started_block? || last_weights.0 <= ready.last_transition_time.0 {
+        return None;
+    }
+    let message =
+        format!("the pod sets weights, but is not ready ({}): if that lasts, check its probes", ready.message);
+    Some(Problem::new(Health::Warning, PROBE_FAILING, message))
 }
 
 fn no_incentive(node: &NodeStatus) -> Option<Problem> {

@@ -24,7 +24,7 @@ pub struct RevisionStatus {
     pub revision: u32,
     /// What was new: `First`, `Edit`, `Release`, `EditAndRelease`, `Shared` (the Network or the sidecar), or `Tag` (a tag has moved).
     pub change: String,
-    /// Images of the program, the first container first.
+    /// Images of the program, the first container first. A commit of `source` comes before them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<String>,
     /// `Trial`, `Proven`, `Replaced` (during its trial), `RollingBack`, `RolledBack` (until its next try), `Final` (rolled back

@@ -32,6 +32,10 @@ pub struct SignerSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 9_007_199_254_740_991_u64))]
     pub accept_foreign_before: Option<u64>,
+    /// Send no weights while the sidecar cannot write its Lease, so that two pods never set weights at the same time. A change
+    /// restarts the pod. Default: weights continue while the API server does not answer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub strict_lease: bool,
     /// Account that submits extrinsics for the hotkey, so that the hotkey can stay outside the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delegate: Option<DelegateSpec>,

@@ -21,7 +21,8 @@ pub struct StateSpec {
     #[serde(default = "StateSpec::default_path")]
     #[schemars(length(min = 1, max = 512))]
     pub path: String,
-    /// Size of the volume. The volume can only grow, and only if the storage class supports expansion. Default: `1Gi`.
+    /// Size of the volume. The volume can only grow, and only if the storage class supports expansion. Default: `1Gi`, which
+    /// stands for `30Gi` with `source`.
     #[schemars(extend("nullable" = false))]
     #[serde(default = "StateSpec::default_size")]
     pub size: Quantity,
@@ -34,6 +35,16 @@ pub struct StateSpec {
 }
 
 impl StateSpec {
+    /// The state of a node with `source`. The API server fills in the default size, so that value counts as not set.
+    pub fn with_source(own: Option<Self>) -> Self {
+        let (path, size) = (Self::default_path(), Self::default_size());
+        let mut state = own.unwrap_or(Self { path, size, storage_class_name: None, checkpoint: None });
+        if state.size == Self::default_size() {
+            state.size = Quantity("30Gi".into());
+        }
+        state
+    }
+
     fn default_path() -> String {
         "~/.bittensor/miners".into()
     }

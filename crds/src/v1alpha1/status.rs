@@ -155,6 +155,10 @@ pub struct LostCommitStatus {
     pub mechanism: u8,
     /// Block that contains the commit.
     pub block: u64,
+    /// The check of the reveal that has failed, such as `IncorrectWeightVersionKey`. Absent if the commit has expired, or if the cause
+    /// is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// Cause and fix.
     pub message: String,
 }

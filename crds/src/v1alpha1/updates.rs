@@ -6,7 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Follow a tag or a range of versions in the registry of a container's image. The operator downloads a new image, replaces the pod
-/// right after it has set weights, and goes back if the new image does not work. It never changes the spec.
+/// right after it has set weights, and goes back if the new image does not work. It never changes the spec. With `source`, it
+/// follows the commits of the repository in the same way.
 ///
 /// Example: `{versions: "^1.4", delaySeconds: 3600}`
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, KubeSchema)]
@@ -48,10 +49,10 @@ pub struct UpdatesSpec {
     /// Update only to the image with `approvedDigest`. The condition `ImageCurrent` names the digest that waits. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_approval: bool,
-    /// Digest of the image that you approve: `sha256:` and 64 hexadecimal digits. A release of several images has one
-    /// digest for all of them, in `status.updates.availableDigest`.
+    /// Digest of the image that you approve: `sha256:` and 64 hexadecimal digits, or the hash of a commit. A release of several
+    /// images has one digest for all of them, in `status.updates.availableDigest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = r"^sha256:[0-9a-f]{64}$"))]
+    #[schemars(regex(pattern = r"^((sha256:)?[0-9a-f]{64}|[0-9a-f]{40})$"))]
     pub approved_digest: Option<String>,
     /// Connect to the registry without TLS, also with the credentials of the pull secret. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -114,7 +115,7 @@ pub enum Day {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpdatesStatus {
-    /// Image that the pod runs or gets, with its digest.
+    /// Image that the pod runs or gets, with its digest. With `source`, this and the other fields have `URL:REF@COMMIT`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// Newest image in the registry, if it is another one. The condition `ImageCurrent` shows what it waits for.

@@ -40,6 +40,11 @@ pub struct WalletSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(length(min = 1, max = 512)))]
     pub python_prefixes: Vec<String>,
+    /// Use wallets and networks exactly as your program names them. Otherwise, in the mode `Sidecar`, the first wallet that does
+    /// not exist falls back to this hotkey, and `finney` leads to the Network's chain, unless that is the test network.
+    /// Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub strict: bool,
 }
 
 impl WalletSpec {
@@ -71,6 +76,9 @@ pub struct WalletStatus {
     /// Python libraries that the hook has found in your program.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub libraries: Vec<WalletLibrary>,
+    /// The wallet that your program reads and that does not exist, as `WALLET/HOTKEY`. It falls back to the node's hotkey.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<String>,
     /// The last message or call of this pod that was not signed. Updated at most once a minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_refusal: Option<WalletRefusal>,

@@ -186,7 +186,7 @@ tests:
           - exp_labels: { severity: critical, network: default, kind: miner, namespace: a, name: m }
             exp_annotations:
               summary: miner a/m does not sign
-              description: For 10 minutes, no sidecar has held the signing lease of the hotkey. The node cannot set weights or publish its axon.
+              description: For 10 minutes, no sidecar has held the signing lease of the hotkey. The node cannot publish its axon, and may set no weights.
               runbook_url: docs/runbooks/MyceliumNotSigning.md
 
   - name: An endpoint that is too slow most of the time fires one alert for all Networks

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::error::{ApiContext as _, Error, is_lasting};
 use crate::model::node::NodeKey;
+use crate::model::revision::{Refusal, Revision};
 use crate::model::{labels, quantity};
 
 /// A result is used for this long. Later the dry run is repeated, because a quota, a policy or a service account can
@@ -55,10 +56,21 @@ impl DryRuns {
         Ok(refusal)
     }
 
+    /// The refusal that a node has got in its last reconcile. Such a node is reconciled once in [`RESULT_TTL`].
+    pub(crate) fn last_refusal(&self, node: &NodeKey) -> Option<Refusal> {
+        let results = self.0.lock();
+        let result = results.get(&key_of(node)).filter(|result| result.at.elapsed() < 2 * RESULT_TTL)?;
+        Some(Refusal { revision: Revision::of(&result.pod), message: result.refusal.clone()? })
+    }
+
     /// Removes the result for a node that is gone.
     pub(crate) fn forget(&self, node: &NodeKey) {
-        self.0.lock().remove(&format!("{}/{}", node.namespace, node.object_name()));
+        self.0.lock().remove(&key_of(node));
     }
+}
+
+fn key_of(node: &NodeKey) -> String {
+    format!("{}/{}", node.namespace, node.object_name())
 }
 
 struct DryRun {

@@ -19,6 +19,7 @@ use crate::model::conditions::whole_seconds;
 use crate::model::node::{Kind, NodeObject};
 use crate::model::revision::Revision;
 use crate::model::{labels, pod_health};
+use crate::probes::chains::ChainState;
 
 /// A pod that has been ready for this long works. One that crashes again and again is ready for moments.
 const PROVEN_AFTER: Duration = Duration::from_mins(1);
@@ -27,6 +28,8 @@ const PROVEN_AFTER: Duration = Duration::from_mins(1);
 const FAILING_MAX: Duration = Duration::from_mins(1);
 const UNSCHEDULABLE_MAX: Duration = Duration::from_mins(5);
 const STARTING_MAX: Duration = Duration::from_mins(15);
+/// The same for the installation of a commit, which can download gigabytes and compile.
+const INSTALLING_MAX: Duration = Duration::from_hours(1);
 /// The same for a sidecar that does not start with its new image, which is small.
 const SIDECAR_MAX: Duration = Duration::from_mins(2);
 /// The kubelet's longest backoff. A program that has crashed without the chain gets its next start this late.
@@ -81,7 +84,7 @@ impl Phase {
         }
     }
 
-    fn is_trial(self) -> bool {
+    pub(super) fn is_trial(self) -> bool {
         matches!(self, Self::OnTrial | Self::RollbackOnTrial)
     }
 
@@ -111,7 +114,8 @@ pub(super) struct Assessment {
 }
 
 pub(super) fn assess(facts: &Facts<'_>, history: &History, target: &Target) -> Assessment {
-    let (phase, required) = (phase(facts, history, target), required_proof(facts.node, facts.neuron, history));
+    let (phase, required) =
+        (phase(facts, history, target), required_proof(facts.node, facts.chain, facts.neuron, history));
     let mut watchdog = watchdog::measure(facts, history);
     let working = history.working.as_ref().filter(|working| facts.live().is_some_and(|pod| working.is_of(pod)));
     watchdog.proof = working.map(|working| working.proof);
@@ -152,8 +156,7 @@ fn phase(facts: &Facts<'_>, history: &History, target: &Target) -> Phase {
         return Phase::Starting;
     }
     if history.is_working(pod) {
-        let has_returned = target.barred_by(history).any(|entry| entry.outcome == Outcome::RollingBack);
-        return if has_returned { Phase::RollbackOnTrial } else { Phase::Working };
+        return if target.is_rollback(history) { Phase::RollbackOnTrial } else { Phase::Working };
     }
     match history.entry_of(pod) {
         Some(entry) if entry.is_barred() => Phase::RollingBack,
@@ -163,10 +166,16 @@ fn phase(facts: &Facts<'_>, history: &History, target: &Target) -> Phase {
 }
 
 /// What a changed pod must show: as much as the last working one, if the node still can.
-pub(crate) fn required_proof(node: &NodeObject, neuron: Option<&Neuron>, history: &History) -> Proof {
+pub(crate) fn required_proof(
+    node: &NodeObject,
+    chain: &ChainState,
+    neuron: Option<&Neuron>,
+    history: &History,
+) -> Proof {
     let proof = history.working.as_ref().map(|working| working.proof).unwrap_or_default();
     let is_possible = match proof {
-        Proof::Weights => neuron.is_some_and(|neuron| neuron.validator_permit),
+        // An operator that has just started does not know the permit.
+        Proof::Weights => chain.metagraph.is_none() || neuron.is_some_and(|neuron| neuron.validator_permit),
         Proof::Axon => node.spec.axon.exposure != AxonExposure::None,
         Proof::Ready => true,
     };
@@ -242,6 +251,10 @@ impl Judge<'_> {
             reason::POD_FAILING if is_rollback && pod_health::cannot_pull(self.pod) => STARTING_MAX * self.factor,
             reason::POD_FAILING => FAILING_MAX,
             reason::POD_UNSCHEDULABLE => UNSCHEDULABLE_MAX * self.factor,
+            reason::INSTALLING => {
+                why = "its installation has not ended in time".into();
+                INSTALLING_MAX * self.factor
+            }
             _ if has_stopped_sidecar(self.pod) => {
                 why = format!(
                     "container `sidecar` does not start with the image {}",
@@ -339,7 +352,10 @@ impl Judge<'_> {
 
     /// Time since which the pod has been ready, or not. Until the kubelet has stopped an old sidecar, the pod is as ready as before.
     fn since(&self) -> Timestamp {
-        pod_health::since(self.pod).max(watchdog::sidecar_changed(self.pod)).unwrap_or(self.facts.now)
+        pod_health::since(self.pod)
+            .max(pod_health::installed(self.pod))
+            .max(watchdog::sidecar_changed(self.pod))
+            .unwrap_or(self.facts.now)
     }
 }
 

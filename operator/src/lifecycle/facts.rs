@@ -9,6 +9,7 @@ use kube::ResourceExt as _;
 use sidecar_util::{Metagraph, Neuron};
 
 use crate::model::node::NodeObject;
+use crate::model::revision::Refusal;
 use crate::probes::chains::ChainState;
 use crate::probes::registries::Checks;
 use crate::probes::sidecars::PollResult;
@@ -32,6 +33,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) needs_settings: bool,
     /// The pod that pulls the next images.
     pub(crate) download: Option<&'a Pod>,
+    /// The result of the last dry run of the next pod.
+    pub(crate) refusal: Option<&'a Refusal>,
     pub(crate) chain: &'a ChainState,
     pub(crate) neuron: Option<&'a Neuron>,
     /// Whether calls wait for the rate limit of the endpoint.
@@ -57,6 +60,11 @@ impl<'a> Facts<'a> {
 
     pub(super) fn block(&self) -> u64 {
         self.metagraph().map_or(0, |metagraph| metagraph.block)
+    }
+
+    /// `watchdog.retries`, with its default.
+    pub(super) fn retries(&self) -> bool {
+        self.node.spec.watchdog.retries.unwrap_or(true)
     }
 
     /// Whether the user has asked for something with this annotation.

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use crds::v1alpha1::Proof;
+use crds::v1alpha1::{Proof, SourceSpec};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 
 use crate::model::images::{self, Images};
-use crate::model::labels;
 use crate::model::revision::{Revision, SharedRevision};
+use crate::model::{feed, labels};
 use crate::resources::pod::program_containers;
 
 /// Closed entries that are kept, and final ones. Only the newest release is tried, so older failures rarely matter.
@@ -46,7 +46,7 @@ pub(crate) struct Working {
     pub(crate) is_refused: bool,
 }
 
-/// An image in place of one in the template. It ends when the template no longer has that image.
+/// An image in place of one in the template, or the commit of `spec.source`. It ends when the spec no longer has `template`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Update {
     pub(crate) template: String,
@@ -126,6 +126,10 @@ impl Change {
 }
 
 impl Update {
+    pub(super) fn is_commit(&self) -> bool {
+        feed::is_source(&self.template)
+    }
+
     /// The updates of a pod. Earlier releases wrote a single one.
     pub(super) fn of(pod: &Pod) -> Vec<Self> {
         let Some(text) = pod.annotations().get(labels::UPDATE) else { return Vec::new() };
@@ -189,7 +193,7 @@ impl Entry {
 }
 
 fn images_of(pod: &Pod) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut all = Vec::from_iter(pod.annotations().get(labels::SOURCE).cloned());
     for container in program_containers(pod) {
         let named = container.image.clone().unwrap_or_default();
         let image = match images::running_digest(pod, &container.name) {
@@ -212,8 +216,19 @@ impl History {
         self.entries.iter().any(|entry| entry.outcome == Outcome::RollingBack)
     }
 
+    /// Whether the newest revision has ended the trial of the one before it.
+    pub(super) fn has_cut_a_trial_short(&self) -> bool {
+        self.entries.iter().rev().nth(1).is_some_and(|entry| entry.outcome == Outcome::Replaced)
+    }
+
     pub(super) fn working_updates(&self) -> Vec<Update> {
         self.working.as_ref().map(|working| Update::of(&working.pod)).unwrap_or_default()
+    }
+
+    /// The newest commit on record for this repository and ref.
+    pub(crate) fn commit_of(&self, source: &SourceSpec) -> Option<Update> {
+        let template = feed::source_template(source);
+        self.updates.iter().cloned().chain(self.working_updates()).find(|update| update.template == template)
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&Entry> {
@@ -278,9 +293,9 @@ impl History {
     }
 
     /// Lets barred revisions run again, at the request of a person. A release waits like a new one.
-    pub(super) fn lift(&mut self, is_meant: impl Fn(Change) -> bool, now: Timestamp) {
+    pub(super) fn lift(&mut self, is_meant: impl Fn(&Entry) -> bool, now: Timestamp) {
         let working = self.working_updates();
-        for entry in self.entries.iter_mut().filter(|entry| entry.is_barred() && is_meant(entry.change)) {
+        for entry in self.entries.iter_mut().filter(|entry| entry.is_barred() && is_meant(entry)) {
             if entry.change.has_release() {
                 entry.close();
                 if entry.updates == self.updates {

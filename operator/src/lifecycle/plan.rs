@@ -11,13 +11,14 @@ use super::facts::Facts;
 use super::history::{Change, History, Outcome, Working};
 use super::release::Following;
 use super::target::{Candidate, Target};
-use super::{requests, timing, watchdog};
+use super::{obstacle, requests, timing, watchdog};
 use crate::cluster::events::EventMessage;
 use crate::model::revision::{Revision, SharedRevision};
 use crate::model::{images, labels, machine, pod_health};
 use crate::resources::download::Pulls;
 use crate::resources::pod::prefer_machine;
 use crate::resources::sidecar::has_settings;
+use crate::resources::source;
 use crate::rollout::decide::DisruptionReason;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -65,6 +66,9 @@ pub(super) fn transition(
     if let Some((history, event)) = requests::apply(facts, history, target) {
         return Transition { history, event };
     }
+    if let Some(history) = obstacle::pause(facts, history, target, assessment) {
+        return Transition { history, event: None };
+    }
     let change = target.change_of(history, pod);
     let is_old_refused = history.working.as_ref().is_some_and(|working| working.is_refused);
     // The newest release may still work without the edit.
@@ -83,6 +87,10 @@ pub(super) fn transition(
             }
         }
         (Phase::RollbackOnTrial, Finding::Works(_)) => start_pauses(&mut next, facts),
+        // Each commit moves the deadline. The cause can be the beacon or the old code, so the newest revision gets its next try.
+        (Phase::RollbackOnTrial, Finding::Nothing) if watchdog::has_expired_commit(facts, &assessment.watchdog) => {
+            start_pauses(&mut next, facts);
+        }
         // → Kept
         (Phase::OnTrial, Finding::Fails(cause)) if is_old_refused && !has_alternative => {
             let cause = format!("{cause}; and the chain refuses the version key of the last working pod");
@@ -95,7 +103,8 @@ pub(super) fn transition(
                 format!("the newest revision returns, because the last working pod does not work either: {cause}");
             event = Some(EventMessage::warning(reason::ROLLBACK_FAILED, text));
             refresh_working(&mut next, facts, pod, assessment, &assessment.finding);
-            let newest = target.barred_by(history).find(|entry| entry.outcome != Outcome::Final);
+            // A revision without a failed trial could not start.
+            let newest = target.barred_by(history).find(|entry| entry.outcome != Outcome::Final && entry.failures > 0);
             if let Some(entry) = next.entries.iter_mut().find(|entry| Some(&**entry) == newest) {
                 entry.set(Outcome::Kept, now);
                 entry.cause = entry.cause.take().map(|own| format!("{own}; and after the rollback: {cause}"));
@@ -228,10 +237,13 @@ fn converge(
 
     let in_place = is != should && !is.needs_new_pod(&should) && !lacks_settings;
     let is_edited = (is.spec_hash != should.spec_hash && !is.spec_hash.is_empty()) || lacks_settings || retries_tag;
+    let is_release = is_edited && chosen.change == Some(Change::Release);
     let reason = if has_failed || chosen.change.is_none() {
         DisruptionReason::Rollback
     } else if entry.is_some_and(|entry| entry.outcome == Outcome::Kept) && assessment.phase != Phase::Kept {
         DisruptionReason::Return
+    } else if is_release {
+        DisruptionReason::Release
     } else if is_edited || (in_place && facts.node.spec.sidecar.image.is_some()) {
         DisruptionReason::Edit
     } else {
@@ -239,7 +251,7 @@ fn converge(
     };
 
     let can_finish = assessment.watchdog.hindrance.is_none() && target.source_of(pod).is_some();
-    if reason == DisruptionReason::Upgrade && assessment.phase == Phase::OnTrial && can_finish {
+    if reason == DisruptionReason::Upgrade && assessment.phase.is_trial() && can_finish {
         return Action::FinishTrial;
     }
     let has_proven_sidecar = history.working.as_ref().is_some_and(|working| working.revision().shared == should.shared);
@@ -253,7 +265,6 @@ fn converge(
         return Action::Download { images, progress };
     }
     // Neither a release nor a rollback takes a shared change past its canary.
-    let is_release = is_edited && chosen.change == Some(Change::Release);
     let cleared = if has_failed || is_release { SharedRevision::default() } else { should.shared };
     Action::Replace { reason, cleared, images }
 }
@@ -270,14 +281,19 @@ fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candid
     let stand_in = of_record.clone().find(|pod| Revision::of(pod).spec_hash == revision.spec_hash);
 
     let mut pod = chosen.pod.clone();
+    // A rollback gets no shared change either, which would be blamed if the old code does not work.
     if let Some(stand_in) = stand_in
-        && (is_held || facts.asked.is_none())
+        && (is_held || facts.asked.is_none() || (target.is_rollback(history) && Revision::of(stand_in) != revision))
     {
         pod = stand_in.clone();
         pod.annotations_mut().insert(labels::RESTORED.into(), "true".into());
     }
     let fallback = of_record.next_back().filter(|working| Revision::of(working) != Revision::of(&pod));
     let has_images = if chosen.change.is_some_and(Change::has_release) { history.machine.as_ref() } else { None };
+    let with_commits = |mut pod: Pod| {
+        source::keep(&mut pod, history.working.iter().chain(&history.previous).map(|working| &*working.pod));
+        Box::new(pod)
+    };
     let pod = prefer_machine(pod, facts.node.preferred_machine.as_ref().or(has_images));
-    Action::Create { pod: Box::new(pod), fallback: fallback.cloned().map(Box::new) }
+    Action::Create { pod: with_commits(pod), fallback: fallback.cloned().map(with_commits) }
 }

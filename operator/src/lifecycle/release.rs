@@ -10,14 +10,14 @@ use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::problems::BLOCK_SECONDS;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use oci_client::Reference;
+use kube::ResourceExt as _;
 
 use super::assess::{Assessment, Phase};
 use super::download::{self, Progress};
 use super::facts::Facts;
 use super::history::{History, Outcome, Update, Waiting};
 use super::target::Target;
-use super::timing;
+use super::{timing, watchdog};
 use crate::model::feed::{self, Feed, FeedProblem, Followed, Release, Selector};
 use crate::model::images::{self, digest};
 use crate::model::revision::Revision;
@@ -124,9 +124,9 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
         Some(same) if timing::digest(&same.updates) == timing::digest(&updates) => Waiting { updates, ..same.clone() },
         _ => Waiting { updates, since: facts.now, ready: None },
     };
-    let new = waiting.updates.iter().filter(|update| !history.updates.contains(update));
+    let new = waiting.updates.iter().filter(|update| !history.updates.contains(update) && !update.is_commit());
     let mut images: Pulls = new.map(|update| (update.image.clone(), "IfNotPresent".into())).collect();
-    let wait = wait(facts, spec, assessment, &waiting, &images);
+    let wait = wait(facts, spec, history, assessment, &waiting, &images);
     let recheck = match wait {
         Some(Wait::Approval) => None,
         Some(Wait::Delay(due)) => facts.until(due),
@@ -202,6 +202,9 @@ fn newest(
 
 /// The digest that a pod has for a followed image. A tag has one only after the kubelet has pulled it.
 fn digest_in<'a>(facts: &Facts<'a>, pod: &'a Pod, followed: &Followed) -> Option<&'a str> {
+    if feed::is_source(&followed.template) {
+        return digest(pod.annotations().get(labels::SOURCE)?);
+    }
     let image = program_containers(pod).find(|container| container.name == followed.container)?.image.as_ref()?;
     let running = facts.pod.filter(|live| Revision::of(live).spec_hash == Revision::of(pod).spec_hash);
     digest(image).or_else(|| images::running_digest(running?, &followed.container))
@@ -210,7 +213,7 @@ fn digest_in<'a>(facts: &Facts<'a>, pod: &'a Pod, followed: &Followed) -> Option
 /// The tag of the pod, if it is in the range and above the newest one. A tag that disappears is no reason to run older code.
 fn higher_tag(feed: &Feed, current: &str, release: &Release) -> Option<String> {
     let Selector::Versions(range) = &feed.selector else { return None };
-    let tag = current.parse::<Reference>().ok()?.tag()?.to_owned();
+    let tag = current.split('@').next()?.rsplit_once(':')?.1.to_owned();
     let version = feed::version(&tag).filter(|version| range.matches(version))?;
     (version > feed::version(&release.tag)?).then_some(tag)
 }
@@ -218,6 +221,7 @@ fn higher_tag(feed: &Feed, current: &str, release: &Release) -> Option<String> {
 fn wait(
     facts: &Facts<'_>,
     spec: &UpdatesSpec,
+    history: &History,
     assessment: &Assessment,
     waiting: &Waiting,
     images: &Pulls,
@@ -260,6 +264,14 @@ fn wait(
         // The first pod is about to become the one to go back to. A pod that starts may pull the newest image by its tag.
         Phase::Starting => Some(Wait::Pod),
         _ if assessment.watchdog.run.is_none() && !pod_health::program_runs(pod) => Some(Wait::Pod),
+        // Commits can come faster than weights, and most of them are no hotfixes.
+        Phase::OnTrial
+            if facts.node.spec.source.is_some()
+                && history.has_cut_a_trial_short()
+                && !watchdog::is_version_key_raised(&assessment.watchdog) =>
+        {
+            Some(Wait::Weights)
+        }
         Phase::Working if timing::awaits_weights(facts, assessment) => Some(Wait::Weights),
         _ => None,
     }

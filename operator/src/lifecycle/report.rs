@@ -2,6 +2,7 @@
 
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::{Proof, RevisionStatus, UpdatesStatus, WatchdogStatus};
+use kube::ResourceExt as _;
 
 use super::assess::{Assessment, Phase};
 use super::download::Progress;
@@ -14,7 +15,7 @@ use super::{deadline, timing};
 use crate::model::conditions::{Verdict, whole_seconds};
 use crate::model::feed::Followed;
 use crate::model::revision::Revision;
-use crate::model::{images, pod_health};
+use crate::model::{images, labels, pod_health};
 use crate::resources::pod::program_containers;
 use crate::rollout::canary::{Health, Standing};
 
@@ -61,10 +62,6 @@ pub(super) fn report(
     }
 }
 
-fn retries(facts: &Facts<'_>) -> bool {
-    facts.node.spec.watchdog.retries != Some(false)
-}
-
 fn revision_status(facts: &Facts<'_>, entry: &Entry) -> RevisionStatus {
     RevisionStatus {
         revision: entry.number,
@@ -73,7 +70,7 @@ fn revision_status(facts: &Facts<'_>, entry: &Entry) -> RevisionStatus {
         result: format!("{:?}", entry.outcome),
         time: entry.time.map(whole_seconds),
         cause: entry.cause.clone(),
-        retry_block: if retries(facts) { entry.retry_block } else { None },
+        retry_block: if facts.retries() { entry.retry_block } else { None },
     }
 }
 
@@ -82,7 +79,7 @@ fn explain(facts: &Facts<'_>, entry: &Entry, fix: &str) -> String {
     let cause = entry.cause.as_deref().unwrap_or_default();
     let next = match entry.retry_block {
         _ if entry.outcome == Outcome::RollingBack => " It returns if the older pod does not work either.".into(),
-        Some(block) if retries(facts) => format!(" Its next try is after block {block}."),
+        Some(block) if facts.retries() => format!(" Its next try is after block {block}."),
         _ => String::new(),
     };
     format!("{cause}: {fix}, or try it again with `kubectl mycelium retry`.{next}")
@@ -191,8 +188,11 @@ fn waits(images: &str, wait: &Wait, digest: &str) -> Verdict {
     Verdict::no(reason, format!("{images} waits {what}"))
 }
 
-/// The image of `updates.container`, with its digest.
+/// The commit, or the image of `updates.container`, with its digest.
 fn main_image(facts: &Facts<'_>, target: &Target) -> Option<String> {
+    if let Some(commit) = target.pod()?.annotations().get(labels::SOURCE) {
+        return Some(commit.clone());
+    }
     let name = Followed::of(&facts.node.spec).ok()?.into_iter().next()?.container;
     let pinned = program_containers(target.pod()?).find(|container| container.name == name)?.image.clone();
     pinned.filter(|image| images::digest(image).is_some()).or_else(|| images::of(facts.pod?).remove(&name))

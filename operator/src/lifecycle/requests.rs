@@ -10,7 +10,6 @@ use super::release::Following;
 use super::target::Target;
 use crate::cluster::events::EventMessage;
 use crate::model::labels;
-use crate::model::revision::Revision;
 
 const UNDONE: &str = "a user has taken it back with `kubectl mycelium undo`";
 
@@ -26,8 +25,11 @@ pub(super) fn apply(facts: &Facts<'_>, history: &History, target: &Target) -> Op
     if entry.is_some_and(Entry::is_barred) {
         return None;
     }
-    let is_meant = |change: Change| {
-        facts.is_requested(labels::RETRY) || (change == Change::Release && facts.is_requested(labels::UPDATE_NOW))
+    let is_meant = |entry: &Entry| {
+        // The request stays on the pod, so a release that cannot start would pause and return without end.
+        let cannot_start = entry.outcome == Outcome::RolledBack && entry.failures == 0;
+        facts.is_requested(labels::RETRY)
+            || (entry.change == Change::Release && !cannot_start && facts.is_requested(labels::UPDATE_NOW))
     };
     let mut next = history.clone();
     next.lift(is_meant, facts.now);
@@ -47,8 +49,7 @@ pub(super) fn answer(facts: &Facts<'_>, history: &History, target: &Target, rele
     if facts.is_requested(labels::RETRY) {
         return Some(json!({ labels::RETRY: null }));
     }
-    let is_target = target.pod().is_some_and(|next| Revision::of(next).spec_hash == Revision::of(pod).spec_hash);
-    if facts.is_requested(labels::UPDATE_NOW) && is_target && !release.is_under_way() {
+    if facts.is_requested(labels::UPDATE_NOW) && target.has_reached(pod) && !release.is_under_way() {
         return Some(json!({ labels::UPDATE_NOW: null }));
     }
     None
@@ -63,8 +64,7 @@ fn undo(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> Res
     if is_proven && target.barred_by(history).any(|entry| Some(entry.number) > proven) {
         return Err("the last change is rolled back already: correct the spec, or run `kubectl mycelium retry`");
     }
-    let is_target = target.pod().is_some_and(|next| Revision::of(next).spec_hash == Revision::of(pod).spec_hash);
-    if facts.asked.is_none() || !(is_target || history.entry_of(pod).is_some_and(Entry::is_barred)) {
+    if facts.asked.is_none() || !(target.has_reached(pod) || history.entry_of(pod).is_some_and(Entry::is_barred)) {
         return Err("the last change has not reached the pod: see the condition UpToDate, or change the spec back");
     }
 

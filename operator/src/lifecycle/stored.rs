@@ -84,8 +84,9 @@ pub(crate) fn read(get: impl Fn(Record) -> Option<Arc<Data>>, now: Timestamp) ->
     for (working, key) in [(&mut history.working, POD), (&mut history.previous, PREVIOUS)] {
         *working = working.take().zip(parse::<Pod>(&data, key)).map(|(rest, pod)| Working { pod: pod.into(), ..rest });
     }
-    let is_retried = |change: Change| if change.has_release() { updates.is_none() } else { !data.contains_key(FAILED) };
-    if !history.entries.iter().any(|entry| entry.is_barred() && is_retried(entry.change)) {
+    let is_retried =
+        |entry: &Entry| if entry.change.has_release() { updates.is_none() } else { !data.contains_key(FAILED) };
+    if !history.entries.iter().any(|entry| entry.is_barred() && is_retried(entry)) {
         return Stored { history, state: StoredState::Current };
     }
     history.lift(is_retried, now);

@@ -12,11 +12,12 @@ use serde_json::json;
 
 use super::facts::Facts;
 use super::history::{Change, Entry, History, Outcome, Update, Working};
-use crate::model::feed::Followed;
+use crate::model::feed::{Followed, source_template};
 use crate::model::images::{self, Images};
 use crate::model::labels;
 use crate::model::revision::Revision;
 use crate::resources::pod::{hash, named, program_containers};
+use crate::resources::source;
 
 pub(super) struct Candidate {
     pub(super) pod: Pod,
@@ -44,14 +45,29 @@ impl Target {
         self.chosen().map(|candidate| &candidate.pod)
     }
 
+    /// Whether a running pod has the chosen template and release.
+    pub(super) fn has_reached(&self, live: &Pod) -> bool {
+        self.pod().is_some_and(|next| Revision::of(next).spec_hash == Revision::of(live).spec_hash)
+    }
+
     /// The candidates that are better than the chosen one.
     pub(super) fn barred(&self) -> &[Candidate] {
         &self.candidates[..self.barred]
     }
 
-    /// Their failures.
+    /// The failures of the better candidates.
     pub(super) fn barred_by<'a>(&'a self, history: &'a History) -> impl Iterator<Item = &'a Entry> {
         self.barred().iter().filter_map(|candidate| history.get(candidate.entry?))
+    }
+
+    /// The candidates after the chosen one.
+    pub(super) fn worse(&self) -> &[Candidate] {
+        self.candidates.get(self.barred + 1..).unwrap_or_default()
+    }
+
+    /// Whether the chosen candidate stands in for one that has just failed.
+    pub(super) fn is_rollback(&self, history: &History) -> bool {
+        self.barred_by(history).any(|entry| entry.outcome == Outcome::RollingBack)
     }
 
     /// The pod from which a running one was made. The cache has only a part of the running pod.
@@ -72,11 +88,15 @@ impl Target {
 }
 
 /// Returns the target, and the history without the updates and failures that the spec has left behind.
-pub(super) fn choose(facts: &Facts<'_>, stored: &History) -> (History, Target) {
+pub(super) fn choose(facts: &Facts<'_>, stored: &History, commit: Option<Update>) -> (History, Target) {
     let mut history = stored.clone();
     let mut candidates = Vec::new();
     if let Some(asked) = facts.asked {
-        history.updates = in_template(facts, asked, [stored.updates.clone(), stored.working_updates()].concat());
+        history.updates = in_template(
+            facts,
+            asked,
+            [Vec::from_iter(commit), stored.updates.clone(), stored.working_updates()].concat(),
+        );
         candidates = changed_pods(facts, asked, &history);
 
         let running = facts.pod.and_then(|pod| stored.entry_of(pod)).map(|entry| entry.number);
@@ -120,9 +140,13 @@ fn applies(entry: &Entry, candidate: &Candidate, asked: &Pod, history: &History)
     is_undone_edit || revision.spec_hash == entry.revision.spec_hash
 }
 
-/// The first update for each image that the template still has.
+/// The first update for each image that the template still has, and for the source.
 fn in_template(facts: &Facts<'_>, asked: &Pod, mut updates: Vec<Update>) -> Vec<Update> {
-    updates.retain(|update| facts.node.spec.updates.is_some() && users(asked, &update.template).next().is_some());
+    let spec = &facts.node.spec;
+    let source = spec.source.as_ref().map(source_template);
+    updates.retain(|Update { template, .. }| {
+        source.as_ref() == Some(template) || (spec.updates.is_some() && users(asked, template).next().is_some())
+    });
     updates.sort_by(|one, other| one.template.cmp(&other.template));
     updates.dedup_by(|one, other| one.template == other.template);
     updates
@@ -142,15 +166,19 @@ fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candid
     };
     let newest = &history.updates;
     let Some(working) = &history.working else { return vec![from_spec(newest, Change::First)] };
-    let proven = in_template(facts, asked, history.working_updates());
+    // A new repository or ref has no proven commit.
+    let (of_working, commit) = (history.working_updates(), newest.iter().find(|update| update.is_commit()));
+    let proven = in_template(facts, asked, of_working.iter().chain(commit).cloned().collect());
     let is_edited = spec_hash(asked, &proven) != working.revision().spec_hash;
     let mut without_release = from_spec(&proven, if is_edited { Change::Edit } else { Change::Shared });
     if *newest == proven {
         return vec![without_release];
     }
 
-    let fits =
-        !is_edited || newest.iter().all(|update| users(asked, &update.template).all(|user| follows(working, user)));
+    let has_source =
+        of_working.iter().find(|own| own.is_commit()).map(|own| &own.template) == commit.map(|new| &new.template);
+    let has_images = newest.iter().all(|update| users(asked, &update.template).all(|user| follows(working, user)));
+    let fits = !is_edited || (has_source && has_images);
     let without_edit = fits.then(|| {
         let hash = spec_hash(if is_edited { &working.pod } else { asked }, newest);
         let pod = with_updates(pod_again(facts, working), asked, newest, hash);
@@ -226,7 +254,10 @@ fn with_updates(mut pod: Pod, asked: &Pod, updates: &[Update], spec_hash: String
     };
     pod.annotations_mut().insert(labels::SPEC_HASH.into(), spec_hash);
     pod.annotations_mut().insert(labels::UPDATE.into(), annotation.to_string());
-    for Update { template, image } in updates {
+    for update @ Update { template, image } in updates {
+        if update.is_commit() {
+            source::pin(&mut pod, image);
+        }
         images::pin(&mut pod, &users(asked, template).map(|user| (user.name.clone(), image.clone())).collect());
     }
     pod

@@ -85,7 +85,7 @@ pub(super) fn is_retry_due(facts: &Facts<'_>, assessment: &Assessment, entry: &E
     let lacks_approval =
         entry.change.has_release() && spec.updates.as_ref().is_some_and(|spec| !is_approved(spec, &entry.updates));
     let can_be_judged = facts.chain.problem.is_none();
-    if spec.watchdog.retries == Some(false) || lacks_approval || !can_be_judged || !is_in_window(facts, facts.now) {
+    if !facts.retries() || lacks_approval || !can_be_judged || !is_in_window(facts, facts.now) {
         return false;
     }
     let wait = if awaits_weights(facts, assessment) { wait_max(facts, assessment) } else { 0 };

@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use crds::v1alpha1::conditions::reason::PREVIOUS_POD_ACTIVE;
 use crds::v1alpha1::{Proof, WalletMode, WatchdogStatus};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
-use sidecar_util::http::SignerState;
+use sidecar_util::http::{CommitStatus, SignerState};
 use sidecar_util::{Metagraph, Neuron};
 
 use super::deadline::{is_own, period};
@@ -34,14 +35,16 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
     let mut status = facts.node.status.watchdog.clone().unwrap_or_default();
     let Some(metagraph) = facts.metagraph() else { return status };
 
+    // Weights between the metagraph and this block are those of the previous pod.
+    let block = facts.chain.finalized_block.unwrap_or(metagraph.block);
     let run = facts.live().map(run);
     if status.run != run {
         let has_started = facts.chain.problem.is_none() && facts.live().is_some_and(|pod| has_started(facts, pod));
-        (status.run, status.started_block) = if has_started { (run, Some(metagraph.block)) } else { (None, None) };
+        (status.run, status.started_block) = if has_started { (run, Some(block)) } else { (None, None) };
         (status.counting_since_block, status.recounted, status.slowed) = (None, false, false);
     }
 
-    // No sidecar signs while the API server is down.
+    // A sidecar may be unable to sign while the API server is down.
     let missed = status.next_check_time.take_if(|check| facts.now >= check.0);
     if missed.is_some_and(|check| facts.now > check.0 + OUTAGE_AFTER) {
         (status.counting_since_block, status.recounted) = (None, true);
@@ -49,7 +52,7 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
     }
     if !matches!(facts.sidecar, PollResult::NotPolled) {
         status.hindrance = hindrance(facts, history).map(str::to_owned);
-        count(&mut status, metagraph);
+        count(&mut status, metagraph, block);
     }
 
     if facts.node.key.kind == Kind::Validator {
@@ -70,7 +73,7 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
     if let Some(key) = facts.registry.version_key
         && status.version_key.replace(key).is_some_and(|before| before < key)
     {
-        status.version_key_block = Some(metagraph.block);
+        status.version_key_block = Some(block);
     }
     status
 }
@@ -97,16 +100,16 @@ fn has_started(facts: &Facts<'_>, pod: &Pod) -> bool {
 }
 
 /// A busy endpoint can fail for moments in each epoch. So of the short hindrances, only the first one starts the count again.
-fn count(status: &mut WatchdogStatus, metagraph: &Metagraph) {
+fn count(status: &mut WatchdogStatus, metagraph: &Metagraph, block: u64) {
     if status.hindrance.is_some() {
-        status.hindered_since_block.get_or_insert(metagraph.block);
+        status.hindered_since_block.get_or_insert(block);
         return;
     }
-    let lasted = status.hindered_since_block.take().map(|since| metagraph.block.saturating_sub(since));
+    let lasted = status.hindered_since_block.take().map(|since| block.saturating_sub(since));
     if status.counting_since_block.is_none() {
-        status.counting_since_block = status.run.as_ref().map(|_| metagraph.block);
+        status.counting_since_block = status.run.as_ref().map(|_| block);
     } else if lasted.is_some_and(|blocks| blocks > period(metagraph) / 8 || !status.recounted) {
-        (status.counting_since_block, status.recounted) = (Some(metagraph.block), true);
+        (status.counting_since_block, status.recounted) = (Some(block), true);
     }
 }
 
@@ -159,7 +162,9 @@ fn hindrance(facts: &Facts<'_>, history: &History) -> Option<&'static str> {
     let submissions = sidecar.submissions.clone().unwrap_or_default();
     let image = Revision::of(pod).shared.sidecar;
     let is_new = history.working.as_ref().is_some_and(|working| working.revision().shared.sidecar != image);
+    let has_rival = sidecar.signer.as_ref().is_some_and(|signer| signer.reason == PREVIOUS_POD_ACTIVE);
     match signer {
+        _ if has_rival => Some("the previous pod still sets weights"),
         Some(SignerState::ForeignSigner) if needs_signer => Some("another process signs with the hotkey"),
         Some(SignerState::Starting | SignerState::Waiting) if needs_signer => Some("the sidecar waits for its Lease"),
         _ if needs_signer && submissions.fee_unpaid => Some("the account cannot pay the fee"),
@@ -191,13 +196,27 @@ pub(super) fn applied_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> Opt
     sidecar.mechanisms.iter().filter_map(|one| one.applied_block).max().filter(|block| is_own(status, Some(*block)))
 }
 
-/// Why the chain has rejected a commit of the running pod. An earlier outage is no excuse, because it does not change a commit.
-pub(super) fn rejected_commit<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Option<&'a str> {
+/// The commits of the running pod that the chain has rejected. An earlier outage is no excuse, because it does not change a commit.
+fn rejected_commits<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Vec<&'a CommitStatus> {
     if status.hindrance.is_some() {
-        return None;
+        return Vec::new();
     }
-    let mut lost = facts.sidecar.body()?.mechanisms.iter().filter_map(|one| one.lost_commit.as_ref());
-    lost.find(|commit| commit.rejected && is_own(status, Some(commit.block)))?.problem.as_deref()
+    let mechanisms = facts.sidecar.body().into_iter().flat_map(|sidecar| &sidecar.mechanisms);
+    let lost = mechanisms.filter_map(|one| one.lost_commit.as_ref());
+    lost.filter(|commit| commit.rejected && is_own(status, Some(commit.block))).collect()
+}
+
+/// Why the chain has rejected a commit of the running pod.
+pub(super) fn rejected_commit<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Option<&'a str> {
+    rejected_commits(facts, status).first()?.problem.as_deref()
+}
+
+/// Whether a commit of the running pod has expired, or is lost for another cause outside its content.
+pub(super) fn has_expired_commit(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
+    let mechanisms = facts.sidecar.body().into_iter().flat_map(|sidecar| &sidecar.mechanisms);
+    mechanisms
+        .filter_map(|one| one.lost_commit.as_ref())
+        .any(|commit| !commit.rejected && is_own(status, Some(commit.block)))
 }
 
 /// Whether the subnet has raised its version key since the last weights that it has applied.
@@ -205,9 +224,14 @@ pub(super) fn is_version_key_raised(status: &WatchdogStatus) -> bool {
     status.version_key_block.is_some() && status.version_key_block >= status.applied_block
 }
 
-/// Whether the chain has refused the version key of the running pod. It drops a commit without naming the cause.
+/// Whether the chain has refused the version key of the running pod.
 pub(super) fn is_version_refused(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
     let refused = facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()?.version_refused_s);
     let created = facts.pod.and_then(pod_health::created).map(|time| time.as_second().unsigned_abs());
-    refused > created || (is_version_key_raised(status) && rejected_commit(facts, status).is_some())
+    let has_old_key = |commit: &CommitStatus| match &commit.reason {
+        Some(reason) => reason == "IncorrectWeightVersionKey",
+        // The sidecar could not read the cause, or is of an earlier release.
+        None => is_version_key_raised(status),
+    };
+    refused > created || rejected_commits(facts, status).into_iter().any(has_old_key)
 }

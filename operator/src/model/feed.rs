@@ -1,12 +1,25 @@
-//! What a node follows in a registry, and what the registry can answer. Pure.
+//! What a node follows in a registry or on a git server, and what these can answer. A commit is a digest. Pure.
 
-use crds::v1alpha1::AdditionalImage;
 use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::{AdditionalImage, SourceSpec};
 use oci_client::Reference;
 use semver::{Version, VersionReq};
 
-use crate::model::images;
 use crate::model::node::NodeSpec;
+use crate::model::{images, labels};
+
+/// The name of the default branch, and of a commit that the user has named by its hash.
+pub(crate) const HEAD: &str = "HEAD";
+/// Starts the template of `spec.source`. No image has such a name.
+const SOURCE_PREFIX: &str = "git+";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Protocol {
+    Https,
+    Http,
+    /// The registry is the start of the URL, with its scheme.
+    Git,
+}
 
 /// Which image of a repository is the newest one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -21,14 +34,14 @@ pub(crate) struct Feed {
     pub(crate) registry: String,
     pub(crate) repository: String,
     pub(crate) selector: Selector,
-    pub(crate) plain_http: bool,
+    pub(crate) protocol: Protocol,
 }
 
 /// An image of `spec.updates`, resolved with the template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Followed {
     pub(crate) container: String,
-    /// The container's image in the template.
+    /// The container's image in the template, or [`source_template`].
     pub(crate) template: String,
     pub(crate) feed: Result<Feed, String>,
 }
@@ -47,9 +60,10 @@ pub(crate) struct FeedProblem {
 }
 
 impl Followed {
-    /// The images that a node follows, that of `updates.container` first. An error names the field and the fix.
+    /// The images that a node follows, its repository or that of `updates.container` first. An error names the field and the fix.
     pub(crate) fn of(spec: &NodeSpec) -> Result<Vec<Self>, String> {
-        let Some(updates) = &spec.updates else { return Ok(Vec::new()) };
+        let mut followed = Vec::from_iter(Self::source(spec));
+        let Some(updates) = &spec.updates else { return Ok(followed) };
         let pod = spec.template.spec.read();
         let container =
             updates.container.clone().or_else(|| spec.programs(&pod).into_iter().next()).unwrap_or_default();
@@ -57,8 +71,8 @@ impl Followed {
         let additional = updates.additional_images.iter().enumerate();
         let additional = additional.map(|(index, image)| (format!("updates.additionalImages[{index}]"), image));
 
-        let mut followed: Vec<Self> = Vec::new();
-        for (field, image) in [("updates".to_owned(), &main)].into_iter().chain(additional) {
+        let main = if spec.source.is_some() { None } else { Some(("updates".to_owned(), &main)) };
+        for (field, image) in main.into_iter().chain(additional) {
             let container = image.container.clone();
             let mut all = pod.containers.iter().chain(pod.init_containers.iter().flatten());
             let template = all.find(|one| one.name == container).and_then(|one| one.image.clone()).ok_or_else(|| {
@@ -75,6 +89,37 @@ impl Followed {
         }
         Ok(followed)
     }
+
+    /// The repository. Without `spec.updates`, it is asked only for the first commit.
+    pub(crate) fn source(spec: &NodeSpec) -> Option<Self> {
+        let source = spec.source.as_ref()?;
+        let selector = match spec.updates.as_ref().and_then(|updates| updates.versions.as_ref()) {
+            Some(range) => versions("updates", range),
+            None => Ok(Selector::Tag(source.git_ref.clone().unwrap_or(HEAD.into()))),
+        };
+        let (scheme, rest) = source.repository.split_once("://").unwrap_or_default();
+        let (host, path) = rest.split_once('/').unwrap_or_default();
+        let (registry, repository) = (format!("{scheme}://{host}"), path.trim_end_matches('/').to_owned());
+        let feed = selector.map(|selector| Feed { registry, repository, selector, protocol: Protocol::Git });
+        Some(Self { container: labels::FETCH.into(), template: source_template(source), feed })
+    }
+}
+
+/// What a commit stands for, as a digest stands for an image of the template.
+pub(crate) fn source_template(source: &SourceSpec) -> String {
+    format!("{SOURCE_PREFIX}{}:{}", source.repository, source.git_ref.as_deref().unwrap_or(HEAD))
+}
+
+pub(crate) fn is_source(template: &str) -> bool {
+    template.starts_with(SOURCE_PREFIX)
+}
+
+fn versions(field: &str, range: &str) -> Result<Selector, String> {
+    range.parse().map(Selector::Versions).map_err(|error| {
+        format!(
+            "{field}.versions: `{range}` is no range of versions: {error}: use a form such as `^1.4` or `>=1.4, <3`"
+        )
+    })
 }
 
 impl Feed {
@@ -83,17 +128,19 @@ impl Feed {
             format!("template: `{template}` is no image name: use the form registry.example/subnet/validator:1.0")
         })?;
         let selector = match (&spec.versions, spec.tag.as_deref().or(image.tag())) {
-            (Some(range), _) => Selector::Versions(range.parse().map_err(|error| {
-                format!("{field}.versions: `{range}` is no range of versions: {error}: use a form such as `^1.4` or `>=1.4, <3`")
-            })?),
+            (Some(range), _) => versions(field, range)?,
             (None, Some(tag)) => Selector::Tag(tag.to_owned()),
-            (None, None) => return Err(format!("{field}: the image `{template}` has no tag to follow: set {field}.tag or {field}.versions")),
+            (None, None) => {
+                return Err(format!(
+                    "{field}: the image `{template}` has no tag to follow: set {field}.tag or {field}.versions"
+                ));
+            }
         };
         Ok(Self {
             registry: image.registry().to_owned(),
             repository: image.repository().to_owned(),
             selector,
-            plain_http,
+            protocol: if plain_http { Protocol::Http } else { Protocol::Https },
         })
     }
 
@@ -117,6 +164,9 @@ impl Feed {
                 format!(
                     "no tag of `{name}` is in the range `{range}`, and the highest is `{highest}`: correct updates.versions"
                 )
+            }
+            None if self.protocol == Protocol::Git => {
+                format!("no tag of `{name}` is a version such as 1.4.2: remove updates.versions to follow a branch")
             }
             None => format!("no tag of `{name}` is a version such as 1.4.2: follow a tag with updates.tag"),
         };

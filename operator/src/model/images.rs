@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 use oci_client::Reference;
 
-use crate::model::labels;
+use crate::model::{labels, pod_health};
 
 /// Images in the form `repository@digest`, by the name of their container.
 pub(crate) type Images = BTreeMap<String, String>;
@@ -55,10 +55,8 @@ pub(crate) fn is_same(one: &str, other: &str) -> bool {
 pub(crate) fn have_moved(known: &Images, pod: &Pod) -> bool {
     containers(pod).any(|(container, status)| {
         let Some(known) = known.get(&container.name) else { return false };
-        let waits_for = status.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
-        let is_missing = matches!(waits_for, Some("ErrImagePull" | "ImagePullBackOff"));
         let is_other = running(container, status).is_some_and(|image| digest(&image) != digest(known));
-        container.image.as_deref().and_then(digest).is_none() && (is_missing || is_other)
+        container.image.as_deref().and_then(digest).is_none() && (pod_health::lacks_image(status) || is_other)
     })
 }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 pub(crate) use crds::v1alpha1::annotations::*;
 
+pub(crate) use crds::v1alpha1::source::{FETCH, INSTALL};
+
 use crate::model::node::NodeKey;
 
 /// Field manager of everything the operator applies.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crds::v1alpha1::{
     AxonSpec, CheckpointSpec, FailoverSpec, KeyRef, Miner, Network, NodeStatus, PodTemplate, ReservationHolder,
-    SecretKeyRef, SidecarOverrides, SignerSpec, StateSpec, StorageSpec, UpdatesSpec, Validator, WalletMode, WalletSpec,
-    WatchdogSpec,
+    SecretKeyRef, SidecarOverrides, SignerSpec, SourceSpec, StateSpec, StorageSpec, UpdatesSpec, Validator, WalletMode,
+    WalletSpec, WatchdogSpec,
 };
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ObjectReference, PodSpec};
@@ -95,6 +95,7 @@ pub(crate) struct NodeSpec {
     pub(crate) signer: SignerSpec,
     pub(crate) coldkey: Option<String>,
     pub(crate) template: PodTemplate,
+    pub(crate) source: Option<SourceSpec>,
     pub(crate) wallet: Option<WalletSpec>,
     pub(crate) state: Option<StateSpec>,
     pub(crate) watchdog: WatchdogSpec,
@@ -269,6 +270,10 @@ pub(crate) trait Node:
     }
 }
 
+fn state_of(state: Option<&StateSpec>, source: Option<&SourceSpec>) -> Option<StateSpec> {
+    if source.is_some() { Some(StateSpec::with_source(state.cloned())) } else { state.cloned() }
+}
+
 impl Node for Validator {
     const KIND: Kind = Kind::Validator;
 
@@ -282,7 +287,8 @@ impl Node for Validator {
             coldkey: spec.coldkey.clone(),
             template: spec.template.clone(),
             wallet: spec.wallet.clone(),
-            state: spec.state.clone(),
+            source: spec.source.clone(),
+            state: state_of(spec.state.as_ref(), spec.source.as_ref()),
             watchdog: spec.watchdog.clone().unwrap_or_default(),
             updates: spec.updates.clone(),
             allow_host_access: spec.allow_host_access,
@@ -319,7 +325,8 @@ impl Node for Miner {
             coldkey: spec.coldkey.clone(),
             template: spec.template.clone(),
             wallet: spec.wallet.clone(),
-            state: spec.state.clone(),
+            source: spec.source.clone(),
+            state: state_of(spec.state.as_ref(), spec.source.as_ref()),
             watchdog: spec.watchdog.clone().unwrap_or_default(),
             updates: spec.updates.clone(),
             allow_host_access: spec.allow_host_access,

@@ -60,15 +60,26 @@ pub(crate) fn is_in_crash_loop(pod: &Pod, now: Timestamp) -> bool {
 /// Whether the kubelet fails to pull an image of the pod.
 pub(crate) fn cannot_pull(pod: &Pod) -> bool {
     let init = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
-    let mut reasons =
-        init.chain(main_containers(pod)).filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_deref());
-    reasons.any(|reason| matches!(reason, "ErrImagePull" | "ImagePullBackOff"))
+    init.chain(main_containers(pod)).any(lacks_image)
+}
+
+pub(crate) fn lacks_image(container: &ContainerStatus) -> bool {
+    let reason = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
+    matches!(reason, Some("ErrImagePull" | "ImagePullBackOff"))
 }
 
 /// Start of the last run of a container that has ended.
 pub(crate) fn last_failed_start(pod: &Pod) -> Option<Timestamp> {
     let ends = main_containers(pod).filter_map(|container| container.last_state.as_ref()?.terminated.as_ref());
     ends.filter_map(|end| Some(end.started_at.as_ref()?.0)).max()
+}
+
+/// End of the installation of `spec.source`.
+pub(crate) fn installed(pod: &Pod) -> Option<Timestamp> {
+    let install =
+        pod.status.as_ref()?.init_container_statuses.iter().flatten().find(|one| one.name == labels::INSTALL)?;
+    let end = install.state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code == 0)?;
+    Some(end.finished_at.as_ref()?.0)
 }
 
 pub(crate) fn created(pod: &Pod) -> Option<Timestamp> {
@@ -98,6 +109,9 @@ pub(crate) fn fault(pod: &Pod) -> Option<(&'static str, String)> {
     if let Some(message) = containers.iter().find_map(|container| failure(container)) {
         return Some((reason::POD_FAILING, message));
     }
+    if let Some(fault) = containers.iter().find_map(|container| installation(pod, container)) {
+        return Some(fault);
+    }
     let waiting = containers.iter().filter(|container| !container.ready);
     let waiting: Vec<String> = waiting.map(|container| format!("`{}`", container.name)).collect();
     let message = if waiting.is_empty() {
@@ -106,6 +120,35 @@ pub(crate) fn fault(pod: &Pod) -> Option<(&'static str, String)> {
         format!("containers that are not ready yet: {}", waiting.join(", "))
     };
     Some((reason::POD_STARTING, message))
+}
+
+/// The state of an init container of `spec.source` that runs, or has failed again. The kubelet shows its backoff only for moments.
+fn installation(pod: &Pod, container: &ContainerStatus) -> Option<(&'static str, String)> {
+    let (name, state) = (&container.name, container.state.as_ref()?);
+    if name != labels::FETCH && name != labels::INSTALL {
+        return None;
+    }
+    let failed = state.terminated.as_ref().filter(|end| end.exit_code != 0);
+    if let Some(end) = failed.filter(|_| container.restart_count > 0) {
+        let cause = last_line(end.message.as_deref().unwrap_or_default());
+        return Some((
+            reason::POD_FAILING,
+            format!("container `{name}`: {}: {cause}", end.reason.as_deref().unwrap_or_default()),
+        ));
+    }
+    if state.running.is_none() && failed.is_none() {
+        return None;
+    }
+    let pod = pod.metadata.name.as_deref().unwrap_or_default();
+    Some((
+        reason::INSTALLING,
+        format!("the pod installs its commit: `kubectl logs {pod} -c {name}` shows the progress"),
+    ))
+}
+
+/// The kubelet may give the end of the log, of which the last line says what happened.
+fn last_line(message: &str) -> &str {
+    message.trim_end().lines().next_back().unwrap_or_default()
 }
 
 /// Message for a container that fails to start, with the end of its output.
@@ -118,7 +161,5 @@ fn failure(container: &ContainerStatus) -> Option<String> {
     }
     let last_words = || container.last_state.as_ref()?.terminated.as_ref()?.message.clone();
     let detail = last_words().or_else(|| waiting.message.clone()).unwrap_or_default();
-    // The kubelet may give the end of the log, of which the last line says what happened.
-    let detail = detail.trim_end().lines().next_back().unwrap_or_default();
-    Some(format!("container `{}`: {why}: {detail}", container.name))
+    Some(format!("container `{}`: {why}: {}", container.name, last_line(&detail)))
 }

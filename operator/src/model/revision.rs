@@ -25,6 +25,13 @@ pub(crate) struct SharedRevision {
     pub(crate) sidecar: String,
 }
 
+/// A revision whose pod the API server does not accept.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    pub(crate) revision: Revision,
+    pub(crate) message: String,
+}
+
 impl Revision {
     pub(crate) fn of(pod: &Pod) -> Self {
         let annotation = |name: &str| pod.annotations().get(name).cloned().unwrap_or_default();

@@ -41,6 +41,10 @@ async fn a_reused_netuid_is_a_problem_until_the_spec_accepts_it() {
     );
 
     chain.replace_subnet(metagraph(&[(2, 1000)]).neurons);
+    // The operator reads every fifteenth block.
+    for _ in 0..15 {
+        chain.advance();
+    }
     let replaced = ("SubnetReplaced".into(), Some(json!(0)));
     assert_eq!(reconcile(&chains, &mut network).await, replaced);
     let chains = start_operator();

@@ -315,7 +315,7 @@ async fn disrupt(
         DisruptionReason::Rollback => "it does not work, and the last working pod returns",
         DisruptionReason::Return => "the rollback has not helped, and the newest revision returns",
         DisruptionReason::Stalled => "it has set no weights for the epochs of watchdog.restartAfterEpochs",
-        DisruptionReason::Edit if node.spec.updates.is_some() => "the spec has changed, or its image is updated",
+        DisruptionReason::Release => "it gets a new release",
         DisruptionReason::Edit => "the spec has changed",
         DisruptionReason::Restart => "a user has asked for a restart",
         DisruptionReason::Upgrade => "the Network's settings have changed",

@@ -19,6 +19,7 @@ use crate::lifecycle::history::History;
 use crate::lifecycle::stored::StoredState;
 use crate::model::node::{Kind, NodeObject};
 use crate::model::replicas::Placement;
+use crate::model::revision::Refusal;
 use crate::node::axon_address;
 use crate::probes::chains::ChainState;
 use crate::probes::registries::Checks;
@@ -83,6 +84,8 @@ pub(crate) struct Observed {
     pub(crate) axon_answers: bool,
     /// The shared changes that the next pod may have. Only known while there is no pod.
     pub(crate) cleared_changes: Option<BTreeSet<String>>,
+    /// The result of the last dry run of the next pod.
+    pub(crate) refusal: Option<Refusal>,
     /// The newest images that `spec.updates` follows.
     pub(crate) registry: Checks,
     pub(crate) sidecar: PollResult,
@@ -176,7 +179,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         network,
         ..Observed::default()
     };
-    Ok(lifecycle::complete(ctx, node, updates::complete(ctx, node, observed)))
+    Ok(updates::complete(ctx, node, lifecycle::complete(ctx, node, observed)))
 }
 
 /// Address of a pod's sidecar while the pod is there to stay.

@@ -13,9 +13,9 @@ use sidecar_util::{Coldkey, Hotkey, check_public_ip};
 
 use crate::model::node::{File, NodeObject, NodeSpec};
 use crate::model::{labels, quantity};
-use crate::resources::mounts;
 use crate::resources::ports::{SidecarPorts, is_in_use};
 use crate::resources::sidecar::{DECRYPTION_MEMORY, VOLUME_PREFIX};
+use crate::resources::{mounts, source};
 
 /// What the API server's schema cannot check.
 pub(crate) fn spec_problem(node: &NodeObject, network: &Network) -> Option<String> {
@@ -52,7 +52,7 @@ pub(crate) fn spec_problem(node: &NodeObject, network: &Network) -> Option<Strin
     }
     let template = &spec.template.spec.read();
     let problem = template_problem(template, spec).or_else(|| host_problem(template, spec));
-    let problem = problem.or_else(|| mounts::problem(spec, template));
+    let problem = problem.or_else(|| source::problem(spec)).or_else(|| mounts::problem(spec, template));
     problem.or_else(|| port_problem(node)).or_else(|| memory_problem(node, network)).or_else(|| {
         let containers = || template.containers.iter().chain(template.init_containers.iter().flatten());
         let unknown = |name: &&String| !containers().any(|container| container.name == **name);

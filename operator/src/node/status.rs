@@ -3,12 +3,9 @@
 //! Values of the chain change with every block, so a status is written when something that people wait for changes
 //! ([`worth_writing`]), and otherwise once a tempo.
 
-use std::net::SocketAddr;
-
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::{
-    AxonExposure, GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, ReservationHolder, SidecarStatus,
-    WalletStatus, problems,
+    GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, ReservationHolder, SidecarStatus, WalletStatus, problems,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -26,6 +23,7 @@ use crate::node::observe::{Observed, Reservation, hotkey, neuron};
 use crate::node::signing_lease::SigningLeases;
 use crate::probes::sidecars::PollResult;
 
+mod axon;
 pub(crate) mod checkpoint;
 mod ready;
 mod replicas;
@@ -144,7 +142,8 @@ fn verdicts(
     verdicts.extend(replicas::verdicts(node, observed));
     let signing = wallet::signing(observed).or_else(|| hotkey_shared(node, observed));
     verdicts.push((c::SIGNING, signing.unwrap_or_else(|| signer_held(observed))));
-    verdicts.push((c::AXON_PUBLISHED, axon_published(node, observed, neuron)));
+    verdicts.push((c::AXON_PUBLISHED, axon::published(node, observed, neuron)));
+    verdicts.extend(axon::exposed(node, observed, neuron).map(|verdict| (c::AXON_EXPOSED, verdict)));
     verdicts.extend(wallet::verdicts(node, observed, wallet, now));
     keep_what_is_not_known_yet(&mut verdicts, node, observed);
     verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, blocked.as_ref())));
@@ -297,36 +296,6 @@ fn permit(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
     })
 }
 
-fn axon_published(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
-    let on_chain = neuron.and_then(|neuron| neuron.axon.as_ref()).map(|axon| SocketAddr::new(axon.ip, axon.port));
-    match (neuron, &observed.axon) {
-        (Some(_), Some(Err(problem))) => return Verdict::no(reason::AXON_NOT_PUBLISHED, problem.clone()),
-        (Some(_), Some(Ok(wanted))) if on_chain != Some(*wanted) => {
-            let message = format!(
-                "the sidecar publishes the axon {wanted} as soon as it can sign: \
-                 `mycelium-sidecar submissions` in the container `sidecar` shows the progress"
-            );
-            return Verdict::no(reason::AXON_NOT_PUBLISHED, message);
-        }
-        _ => {}
-    }
-    match neuron {
-        None => Verdict::unknown("the hotkey is not registered, or the chain has not been read yet"),
-        Some(neuron) if neuron.axon.is_some() => Verdict::yes("the axon is published on the chain"),
-        Some(_) if node.spec.axon.exposure == AxonExposure::None => {
-            Verdict::no(reason::NOT_EXPOSED, "the axon is not exposed: spec.axon.exposure is None")
-        }
-        Some(_) if node.spec.wallet.is_some() => Verdict::no(
-            reason::AXON_NOT_PUBLISHED,
-            "the axon is not published on the chain: your program publishes it with serve_axon, so see its log",
-        ),
-        Some(_) => Verdict::no(
-            reason::AXON_NOT_PUBLISHED,
-            "the axon is not published on the chain: set spec.axon.publish to true",
-        ),
-    }
-}
-
 fn durable(observed: &Observed) -> Verdict {
     let phase = |claim: &Option<PersistentVolumeClaim>| claim.as_ref()?.status.as_ref()?.phase.clone();
     let program = observed.placement.active.program.as_ref().and_then(|volume| volume.claim.clone());
@@ -414,6 +383,9 @@ fn signer_held(observed: &Observed) -> Verdict {
     let Some(signer) = &sidecar.signer else { return Verdict::unknown("the sidecar is starting") };
     let message = signer.detail.clone().unwrap_or_default();
     match signer.state {
+        SignerState::Held if [reason::PREVIOUS_POD_ACTIVE, reason::JOURNAL_IN_MEMORY].contains(&&*signer.reason) => {
+            Verdict { reason: signer.reason.clone(), ..Verdict::yes(message) }
+        }
         // The detail is about a signer policy that is not in force.
         SignerState::Held if !message.is_empty() => Verdict::yes(message),
         SignerState::Held => Verdict::yes("the sidecar holds the signing lease of the hotkey"),
@@ -443,7 +415,10 @@ fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedRe
         }
         (_, _, Some(message)) => Verdict::no(reason::REJECTED, message.clone()),
         (None, Some(BlockedReason::Suspended), _) => Verdict::yes("the node is suspended and has no pod"),
-        (None, None, _) => Verdict::no(reason::POD_STARTING, "the pod is being created"),
+        (None, None, _) => match &outcome.behind {
+            Some((reason::SOURCE_UNRESOLVED, message)) => Verdict::no(reason::SOURCE_UNRESOLVED, message.clone()),
+            _ => Verdict::no(reason::POD_STARTING, "the pod is being created"),
+        },
         (Some(pod), _, _) if pod.metadata.deletion_timestamp.is_some() => {
             Verdict::no(reason::REPLACING, "the old pod is terminating")
         }

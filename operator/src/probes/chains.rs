@@ -30,6 +30,8 @@ pub(crate) struct ChainState {
     pub(crate) spec_version: Option<u32>,
     /// The last one read. It stays while there is a problem, so the status keeps the last known values.
     pub(crate) metagraph: Option<Arc<Metagraph>>,
+    /// The newest final block. The metagraph can be minutes older.
+    pub(crate) finalized_block: Option<u64>,
     pub(crate) problem: Option<Problem>,
     /// Time since the metagraph was read.
     pub(crate) age: Option<Duration>,
@@ -55,6 +57,7 @@ impl From<&ChainView> for ChainState {
             registered_at: view.metagraph.as_ref().and(view.registration).map(|registration| registration.block),
             spec_version: view.spec_version,
             metagraph: view.metagraph.clone(),
+            finalized_block: view.finalized_block,
             age: view.age(),
             refresh_time: view.refresh_time,
             attempted: view.problem != Some(ChainProblem::Connecting),
@@ -87,7 +90,9 @@ impl Source {
             hotkey: None,
             min_interval: REFRESH_INTERVAL,
         };
-        Querier::resume(config, Arc::clone(connect), confirmed_registration(network))
+        let querier = Querier::resume(config, Arc::clone(connect), confirmed_registration(network));
+        querier.allow_idle();
+        querier
     }
 
     fn of(network: &Network) -> Self {

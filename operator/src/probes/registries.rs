@@ -1,10 +1,11 @@
-//! The newest image of each feed that a node follows.
+//! The newest image or commit of each feed that a node follows.
 //!
 //! Registries limit their rate. So nodes with the same feed and the same pull secrets share one check, each failure doubles the time
 //! until the next one, and a registry that reports its limit gets no check of any feed for a while.
 
 mod credentials;
-pub(crate) mod oci;
+mod git;
+mod oci;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use self::credentials::PullSecrets;
 use crate::cluster::triggers::Triggers;
-use crate::model::feed::{Feed, FeedProblem, Release};
+use crate::model::feed::{Feed, FeedProblem, Protocol, Release};
 use crate::model::node::NodeKey;
 use crate::probes::chains::Chains;
 
@@ -37,6 +38,11 @@ pub(crate) type Answer = Result<Release, FeedProblem>;
 
 /// Asks a registry for the newest image.
 pub(crate) type CheckFn = Arc<dyn Fn(Feed, RegistryAuth) -> BoxFuture<'static, Answer> + Send + Sync>;
+
+/// The [`CheckFn`] for real servers.
+pub(crate) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer> {
+    if feed.protocol == Protocol::Git { Box::pin(git::check(feed, auth)) } else { oci::check(feed, auth) }
+}
 
 /// The last answer, and the time until the node should ask again.
 #[derive(Debug, Clone, Default)]
@@ -134,11 +140,15 @@ impl Registries {
         AbortOnDropHandle::new(tokio::spawn(async move {
             let (feed, secrets) = &key;
             let checked = async {
-                check(feed.clone(), credentials::find(&client, secrets.as_ref(), &feed.registry).await?).await
+                let auth = match secrets {
+                    Some(secrets) if feed.protocol == Protocol::Git => credentials::of_git(&client, secrets).await?,
+                    _ => credentials::find(&client, secrets.as_ref(), &feed.registry).await?,
+                };
+                check(feed.clone(), auth).await
             };
-            let answer = timeout(CHECK_MAX, checked)
-                .await
-                .unwrap_or_else(|_| Err(oci::unreachable(feed, "no answer in a minute")));
+            let unreachable = if feed.protocol == Protocol::Git { git::unreachable } else { oci::unreachable };
+            let answer =
+                timeout(CHECK_MAX, checked).await.unwrap_or_else(|_| Err(unreachable(feed, "no answer in a minute")));
 
             let Some(state) = state.upgrade() else { return };
             let State { feeds, limited, .. } = &mut *state.lock();
@@ -241,7 +251,7 @@ mod tests {
                     registry: "registry.example".into(),
                     repository: (*repository).into(),
                     selector,
-                    plain_http: false,
+                    protocol: Protocol::Https,
                 };
                 let key = NodeKey { name: name.into(), ..key() };
                 registries.newest(

@@ -128,10 +128,14 @@ impl Sidecars {
     }
 }
 
-/// Polls over HTTP.
+/// Polls over HTTP, without making the sidecar read each block.
 pub(crate) fn poll(address: SocketAddr) -> BoxFuture<'static, Option<StatusBody>> {
     let address = Address::from(address);
-    Box::pin(async move { Client::new(address, POLL_TIMEOUT).status().await.ok() })
+    Box::pin(async move {
+        let client = Client::new(address, POLL_TIMEOUT);
+        let body = client.get("/v1/status", &[("refresh", "false")]).await.ok()?;
+        client.decode(&body.bytes).ok()
+    })
 }
 
 /// The part of a status that conditions and columns are made of.

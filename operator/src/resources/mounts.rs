@@ -28,7 +28,11 @@ pub(super) const WALLETS: &str = ".bittensor/wallets";
 
 /// The emptyDir of the home directory, and the prefix of those in it.
 const HOME_VOLUME: &str = "mycelium-home";
+const COVER_VOLUME: &str = "mycelium-cover";
 pub(crate) const DATA_VOLUME: &str = "mycelium-data";
+/// The files of `spec.source` on that volume, and the permanent home directory among them.
+pub(super) const SOURCE_SUB_PATH: &str = ".mycelium-state/source";
+pub(super) const SOURCE_HOME: &str = crds::v1alpha1::source::HOME;
 
 /// Prefixes of Python in its official images, in Linux distributions, and in the images of conda and `PyTorch`.
 const PYTHON_PREFIXES: [&str; 3] = ["/usr/local", "/usr", "/opt/conda"];
@@ -48,6 +52,11 @@ impl Mount {
         Self { path: path.into(), volume: volume.into(), field }
     }
 
+    /// Whether it is the emptyDir at `~/.bittensor`.
+    fn is_bittensor(&self) -> bool {
+        self.volume == home_volume(Path::new(BITTENSOR))
+    }
+
     fn is_read_only(&self) -> bool {
         [WALLET_VOLUME, HOOK_VOLUME, SOCKET_VOLUME].contains(&self.volume.as_str())
     }
@@ -58,11 +67,26 @@ pub(super) fn add(node: &NodeObject, spec: &mut PodSpec) {
     let mut volumes: BTreeMap<_, _> = wallet::volumes(&node.spec).map(|volume| (volume.name.clone(), volume)).collect();
     let user = spec.security_context.as_ref().map(|security| (security.run_as_user, security.run_as_non_root));
     let names = node.spec.programs(spec);
+    let claims = claims(spec);
     for container in named(spec, &names) {
+        let own = own_bittensor(&node.spec, container, &claims);
         for wanted in mounts(&node.spec, container) {
-            let added = mount(&wanted.volume, &wanted.path.to_string_lossy(), wanted.is_read_only());
+            if let Some(own) = &own
+                && wanted.is_bittensor()
+            {
+                if wanted.path != Path::new(&own.mount_path) {
+                    let mount_path = wanted.path.to_string_lossy().into();
+                    container.volume_mounts.get_or_insert_default().push(VolumeMount { mount_path, ..own.clone() });
+                }
+                continue;
+            }
+            let mut added = mount(&wanted.volume, &wanted.path.to_string_lossy(), wanted.is_read_only());
+            if node.spec.source.is_some() && wanted.is_bittensor() {
+                (added.name, added.sub_path) =
+                    (DATA_VOLUME.into(), Some(format!("{SOURCE_SUB_PATH}/home/{BITTENSOR}")));
+            }
+            volumes.entry(added.name.clone()).or_insert_with_key(|name| volume(node, name));
             container.volume_mounts.get_or_insert_default().push(added);
-            volumes.entry(wanted.volume).or_insert_with_key(|name| volume(node, name));
         }
         // Without the hook, nothing leads another user than root to the files.
         let has_home = container.volume_mounts.iter().flatten().any(|mount| mount.name == HOME_VOLUME);
@@ -72,6 +96,19 @@ pub(super) fn add(node: &NodeObject, spec: &mut PodSpec) {
         }
     }
     spec.volumes.get_or_insert_default().extend(volumes.into_values());
+}
+
+/// Names of the template's volumes that are claims.
+fn claims(template: &PodSpec) -> Vec<String> {
+    let claims = template.volumes.iter().flatten().filter(|volume| volume.persistent_volume_claim.is_some());
+    claims.map(|volume| volume.name.clone()).collect()
+}
+
+/// A claim that the template mounts at `~/.bittensor`. It replaces the emptyDir, and wallet and state are mounted in it.
+fn own_bittensor(spec: &NodeSpec, container: &Container, claims: &[String]) -> Option<VolumeMount> {
+    let path = home(spec, container).join(BITTENSOR);
+    let mut mounts = container.volume_mounts.iter().flatten();
+    mounts.find(|mount| Path::new(&mount.mount_path) == path && claims.contains(&mount.name)).cloned()
 }
 
 fn volume(node: &NodeObject, name: &str) -> Volume {
@@ -92,20 +129,21 @@ pub(super) fn is_not_root(container: &Container, of_pod: Option<(Option<i64>, Op
     }
 }
 
-fn home_variable(container: &Container) -> Option<&EnvVar> {
+pub(super) fn home_variable(container: &Container) -> Option<&EnvVar> {
     container.env.iter().flatten().rfind(|variable| variable.name == "HOME")
 }
 
 /// The home directory of a container, as far as the template tells.
-fn home(container: &Container) -> &Path {
+fn home<'a>(spec: &NodeSpec, container: &'a Container) -> &'a Path {
+    let default = if spec.source.is_some() { SOURCE_HOME } else { "/root" };
     let value = home_variable(container).and_then(|variable| variable.value.as_deref());
     // The kubelet expands `$(NAME)` in variables, but not in the paths of mounts.
-    Path::new(value.filter(|path| path.starts_with('/') && !path.contains('$') && is_plain(path)).unwrap_or("/root"))
+    Path::new(value.filter(|path| path.starts_with('/') && !path.contains('$') && is_plain(path)).unwrap_or(default))
 }
 
 /// The mounts of one container. Each parent comes before its children.
 fn mounts(spec: &NodeSpec, container: &Container) -> Vec<Mount> {
-    let home = home(container);
+    let home = home(spec, container);
     let mut asked = Vec::new();
     if let Some(wallet) = &spec.wallet {
         asked.push(Mount::new(Path::new("~").join(WALLETS).join(&wallet.name), WALLET_VOLUME, "wallet"));
@@ -132,6 +170,13 @@ fn mounts(spec: &NodeSpec, container: &Container) -> Vec<Mount> {
             }
             all.push(Mount { path: Path::new(HOME_DIR).join(&part.path), ..part });
         }
+    }
+    if spec.source.is_some() {
+        // A program that empties its state directory must not delete its own code.
+        let states = all.iter().filter(|mount| mount.volume == DATA_VOLUME);
+        let covers: Vec<_> =
+            states.map(|state| Mount::new(state.path.join(SOURCE_SUB_PATH), COVER_VOLUME, "source")).collect();
+        all.extend(covers);
     }
     all.extend(hook_mounts(spec));
 
@@ -194,7 +239,10 @@ fn path_problem(spec: &NodeSpec) -> Option<String> {
 }
 
 fn collision(spec: &NodeSpec, template: &PodSpec, container: &Container) -> Option<String> {
-    let ours = mounts(spec, container);
+    let mut ours = mounts(spec, container);
+    if own_bittensor(spec, container, &claims(template)).is_some() {
+        ours.retain(|mount| !mount.is_bittensor());
+    }
     let socket = Mount::new(SOCKET_DIR, SOCKET_VOLUME, "the socket");
     for (index, mount) in ours.iter().enumerate() {
         let (field, path) = (mount.field, mount.path.display());

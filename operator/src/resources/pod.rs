@@ -22,7 +22,7 @@ use super::sidecar::{
     SIDECAR_ID, SOCKET_DIR, SOCKET_VOLUME, mount, own_socket, sidecar, sidecar_image, snapshot_claim, store_tls_secret,
     volumes,
 };
-use super::{checkpoint, mounts, owned_meta, service_account, settings, variables};
+use super::{checkpoint, mounts, owned_meta, service_account, settings, source, variables};
 use crate::model::labels;
 use crate::model::node::{NodeObject, NodeSpec};
 use crate::model::revision::Revision;
@@ -90,6 +90,7 @@ fn asked(node: &NodeObject, context: PodContext<'_>, annotations: &BTreeMap<Stri
         ("delegate", json!(signer.delegate)),
         ("remote", json!(signer.remote)),
         ("policy", json!(policy)),
+        ("strictLease", json!(signer.strict_lease.then_some(true))),
         ("gate", json!(axon.gate.as_ref().map(|gate| (gate, axon.port)))),
         ("env", json!(Some(&sidecar.env).filter(|env| !env.is_empty()))),
         ("caBundle", json!(sidecar.ca_bundle)),
@@ -100,6 +101,7 @@ fn asked(node: &NodeObject, context: PodContext<'_>, annotations: &BTreeMap<Stri
         ("chainPort", json!(sidecar.chain_port)),
         ("wallet", json!(wallet.as_ref().map(|wallet| (wallet, axon.program_port())))),
         ("state", json!(state.as_ref().map(|state| &state.path))),
+        ("source", json!(node.spec.source)),
         ("checkpoint", json!(node.spec.checkpoint())),
     ];
     hash(with_present(asked, later))
@@ -154,6 +156,7 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     add_defaults(node, &mut spec);
     add_spread(node, &mut spec);
     add_tolerations(node, &mut spec);
+    source::add(node, &mut spec);
     add_socket(node, &mut spec);
     mounts::add(node, &mut spec);
     variables::add(node, context.network, &mut spec);
@@ -269,7 +272,7 @@ fn add_pull_secrets(names: &[String], spec: &mut PodSpec) {
     }
 }
 
-/// The containers and init containers that come from the template.
+/// The containers and init containers that have the images of the template.
 pub(crate) fn program_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     let all = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
     all.filter(|container| container.name != labels::SIDECAR && !checkpoint::is_own(container))

@@ -17,6 +17,7 @@ use sidecar_util::access::SIZE_MIB_DEFAULT;
 
 use super::pod::{DefaultImage, PodContext};
 use super::ports::{SidecarPorts, chain_port};
+use super::variables::field_variable;
 use super::{config_map, settings, wallet};
 use crate::model::node::{
     AUTHORITIES_FILE, DELEGATE_FILE, File, HOTKEY_FILE, IDENTITY_FILE, Kind, NodeObject, PASSWORD_FILE, POLICY_FILE,
@@ -287,6 +288,13 @@ fn env(node: &NodeObject, network: &Network) -> Vec<EnvVar> {
     }
     env.extend(store_tls_secret(node, network).map(|_| set("MYCELIUM_STORE_TLS_DIR", STORE_TLS_DIR.into())));
     env.extend(chain_port(&node.spec, network).map(|port| set("MYCELIUM_CHAIN_LISTEN", format!("127.0.0.1:{port}"))));
+    if node.spec.wallet.as_ref().is_some_and(|wallet| wallet.strict) {
+        env.push(set("MYCELIUM_WALLET_STRICT", "true".into()));
+    }
+    if node.spec.signer.strict_lease {
+        env.push(set("MYCELIUM_STRICT_LEASE", "true".into()));
+    }
+    env.push(field_variable("MYCELIUM_MACHINE", "spec.nodeName"));
     let sockets: Vec<_> = node.spec.sidecar.containers.iter().flatten().skip(1).map(|name| own_socket(name)).collect();
     if !sockets.is_empty() {
         env.push(set("MYCELIUM_CONTAINER_SOCKETS", sockets.join(",")));

@@ -22,14 +22,16 @@ use crate::model::node::NodeObject;
 /// The hook gives this address to the SDK, which would ask services on the internet for it.
 const EXTERNAL_IP: &str = "MYCELIUM_EXTERNAL_IP";
 
-/// Variables with the endpoint: two of bittensor 10, two of bittensor 9 and 11, and two of Fiber. A network can be a URL.
-const ENDPOINT: [&str; 6] = [
+/// Variables with the endpoint: two of bittensor 10, two of bittensor 9 and 11, two of Fiber, and the hook's replacement for
+/// `finney` in a pod without a relay. A network can be a URL.
+const ENDPOINT: [&str; 7] = [
     "BT_SUBTENSOR_NETWORK",
     "BT_SUBTENSOR_CHAIN_ENDPOINT",
     "BT_NETWORK",
     "BT_CHAIN_ENDPOINT",
     "SUBTENSOR_NETWORK",
     "SUBTENSOR_ADDRESS",
+    "MYCELIUM_FINNEY_ENDPOINT",
 ];
 
 /// The sources of a node's variables; none without a wallet.
@@ -96,11 +98,31 @@ pub(super) fn add(node: &NodeObject, network: &Network, spec: &mut PodSpec) {
     for container in named(spec, &names) {
         container.env_from.get_or_insert_default().splice(0..0, config_maps.iter().map(source));
         let env = container.env.get_or_insert_default();
+        if has_hook(&node.spec) {
+            add_hook_to_python_path(env);
+        }
         if network.spec.allows_private_addresses() && !env.iter().any(|variable| variable.name == EXTERNAL_IP) {
-            let field_ref = Some(ObjectFieldSelector { field_path: "status.podIP".into(), api_version: None });
-            let value_from = Some(EnvVarSource { field_ref, ..EnvVarSource::default() });
             // The first one, so that the template's variables can refer to it.
-            env.insert(0, EnvVar { name: EXTERNAL_IP.into(), value: None, value_from });
+            env.insert(0, field_variable(EXTERNAL_IP, "status.podIP"));
+        }
+    }
+}
+
+/// A variable with a field of the pod.
+pub(super) fn field_variable(name: &str, path: &str) -> EnvVar {
+    let field_ref = Some(ObjectFieldSelector { field_path: path.into(), api_version: None });
+    EnvVar { name: name.into(), value: None, value_from: Some(EnvVarSource { field_ref, ..EnvVarSource::default() }) }
+}
+
+/// A `PYTHONPATH` reaches interpreters with any prefix, and `uv run` prefers it to `UV_ENV_FILE`. The operator adds no such variable,
+/// because it would replace the image's value, which the operator cannot see.
+fn add_hook_to_python_path(env: &mut [EnvVar]) {
+    for variable in env.iter_mut().filter(|variable| variable.name == "PYTHONPATH" && variable.value_from.is_none()) {
+        let path = variable.value.get_or_insert_default();
+        if path.is_empty() {
+            path.push_str(HOOK_DIR);
+        } else if path.split(':').next() != Some(HOOK_DIR) {
+            *path = format!("{HOOK_DIR}:{path}");
         }
     }
 }

@@ -75,6 +75,8 @@ pub(crate) enum DisruptionReason {
     Hotkey,
     /// The spec of the node itself has changed.
     Edit,
+    /// `spec.updates` has a release, and has chosen this moment for it.
+    Release,
     /// The program moves to other volumes, or a standby follows a change of the active pod.
     Replica,
     /// The user has asked for a restart. To skip the wait, the user deletes the pod.
@@ -356,9 +358,12 @@ impl Round<'_> {
     }
 
     fn weights_due(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
-        let is_idle =
-            matches!(request.reason, DisruptionReason::Rollback | DisruptionReason::Return | DisruptionReason::Stalled);
-        node.weights_due_in.filter(|blocks| !is_idle && *blocks <= self.policy.weights_window)?;
+        use DisruptionReason::{Release, Return, Rollback, Stalled};
+        // A release has had its wait for weights, and the other pods set none.
+        if matches!(request.reason, Release | Rollback | Return | Stalled) {
+            return None;
+        }
+        node.weights_due_in.filter(|blocks| *blocks <= self.policy.weights_window)?;
         let message =
             "the validator has yet to set weights in this epoch, which ends soon: the pod restarts after that";
         Some((reason::WEIGHTS_DUE, message.to_owned()))

@@ -223,7 +223,8 @@ impl Rollout<'_> {
             led: newest.is_some(),
             voters: newest.map_or(0, |group| group.voters.len()),
         };
-        let metagraph = self.stores.network(network).and_then(|network| self.chains.state(&network).metagraph);
+        let chain = self.stores.network(network).map(|network| self.chains.state(&network)).unwrap_or_default();
+        let metagraph = chain.metagraph;
         let view = |(key, node): (&&NodeKey, &&NodeState)| {
             let hotkey = node.report.hotkey;
             let neuron = hotkey.and_then(|hotkey| metagraph.as_ref()?.by_hotkey(&hotkey));
@@ -241,7 +242,7 @@ impl Rollout<'_> {
                 weights_due_in: metagraph
                     .as_ref()
                     .zip(neuron)
-                    .and_then(|(metagraph, neuron)| due_in(metagraph, neuron)),
+                    .and_then(|(metagraph, neuron)| due_in(metagraph, neuron, chain.finalized_block)),
                 failed: node.standing.failed.clone(),
                 canary: None,
             }
@@ -277,10 +278,11 @@ fn has_caught_up(newest: &GroupStatus, own: &GroupStatus) -> bool {
 }
 
 /// Number of blocks until the end of the epoch, for a neuron that sets weights but has not done so in this epoch.
-fn due_in(metagraph: &Metagraph, neuron: &Neuron) -> Option<u64> {
+fn due_in(metagraph: &Metagraph, neuron: &Neuron, finalized_block: Option<u64>) -> Option<u64> {
+    let unread = finalized_block.unwrap_or(0).saturating_sub(metagraph.block);
     let mut mechanisms = metagraph.mechanisms_of(neuron);
     let due = mechanisms.any(|one| one.active && one.has_set_weights && one.last_update < metagraph.last_step);
-    due.then(|| u64::from(metagraph.tempo).saturating_sub(metagraph.blocks_since_last_step))
+    due.then(|| u64::from(metagraph.tempo).saturating_sub(metagraph.blocks_since_last_step + unread))
 }
 
 #[cfg(test)]

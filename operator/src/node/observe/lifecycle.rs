@@ -26,13 +26,14 @@ pub(super) fn complete(ctx: &Context, node: &NodeObject, mut observed: Observed)
     observed.history.retain_pods(|pod| claim::mounted(pod).map(base_name) == Some(&observed.claim_name));
     observed.download =
         ctx.caches.pods.get(&node.key.namespace, &download::name(&node.key)).map(|pod| Box::new(pod.read()));
+    observed.refusal = ctx.dry_runs.last_refusal(&node.key);
 
     if let Some(address) = unproven_axon(node, &observed) {
         let (triggers, key) = (Arc::clone(&ctx.triggers), node.key.clone());
         observed.axon_answers = ctx.ports.answers(address, move || triggers.node(&key));
     }
     if observed.pod.is_none() && observed.history.working.is_some() {
-        let required = required_proof(node, neuron(node, &observed), &observed.history);
+        let required = required_proof(node, &observed.chain, neuron(node, &observed), &observed.history);
         observed.cleared_changes = Some(ctx.disruptions.cleared_changes(&node.key, required, clock::now()));
     }
     observed

@@ -2,30 +2,46 @@
 
 use std::time::Duration;
 
+use crds::v1alpha1::SourceSpec;
 use kube::ResourceExt as _;
 
 use super::Observed;
 use crate::context::Context;
-use crate::model::feed::Followed;
+use crate::model::feed::{Followed, HEAD, Protocol, Release};
 use crate::model::labels;
 use crate::model::node::NodeObject;
-use crate::probes::registries::{Checks, Follower, PullSecrets};
+use crate::probes::registries::{Checked, Checks, Follower, PullSecrets};
+use crate::resources;
 
 /// Default of `updates.intervalSeconds`.
 const INTERVAL: Duration = Duration::from_mins(5);
+/// The first pause after a failed search for the first commit of `spec.source`, for which a pod waits. It doubles.
+const UNRESOLVED_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) fn complete(ctx: &Context, node: &NodeObject, mut observed: Observed) -> Observed {
-    let Some(spec) = &node.spec.updates else { return observed };
-    if node.spec.suspend || node.spec.paused {
-        return observed;
-    }
-    let interval = spec.interval_seconds.map_or(INTERVAL, |seconds| Duration::from_secs(seconds.into()));
+    let source = node.spec.source.as_ref();
+    let is_unresolved = source.is_some_and(|source| observed.history.commit_of(source).is_none());
+    let interval = match &node.spec.updates {
+        _ if node.spec.suspend || node.spec.paused || resources::source::problem(&node.spec).is_some() => {
+            return observed;
+        }
+        Some(spec) => spec.interval_seconds.map_or(INTERVAL, |seconds| Duration::from_secs(seconds.into())),
+        None if is_unresolved => INTERVAL,
+        None => return observed,
+    };
     let request = observed.pod.as_ref().and_then(|pod| pod.annotations().get(labels::UPDATE_NOW));
     let follower = Follower { key: &node.key, network: &node.spec.network, interval, request };
     let mut checks = Checks { version_key: ctx.registries.version_key(&node.spec.network), ..Checks::default() };
     for Followed { container, feed, .. } in Followed::of(&node.spec).unwrap_or_default() {
         let Ok(feed) = feed else { continue };
-        let checked = ctx.registries.newest(&feed, pull_secrets(ctx, node, &observed), &follower);
+        let checked = if feed.protocol != Protocol::Git {
+            ctx.registries.newest(&feed, pull_secrets(ctx, node, &observed), &follower)
+        } else if let Some(digest) = source.and_then(SourceSpec::commit) {
+            Checked { answer: Some(Ok(Release { tag: HEAD.into(), digest })), next_in: None }
+        } else {
+            let interval = if is_unresolved { UNRESOLVED_INTERVAL } else { interval };
+            ctx.registries.newest(&feed, git_secret(node), &Follower { interval, ..follower })
+        };
         checks.next_in = checks.next_in.into_iter().chain(checked.next_in).min();
         if let Some(answer) = checked.answer {
             checks.answers.insert(container, answer);
@@ -33,6 +49,11 @@ pub(super) fn complete(ctx: &Context, node: &NodeObject, mut observed: Observed)
     }
     observed.registry = checks;
     observed
+}
+
+fn git_secret(node: &NodeObject) -> Option<PullSecrets> {
+    let name = node.spec.source.as_ref()?.secret_ref.as_ref()?.name.clone();
+    Some(PullSecrets { namespace: node.key.namespace.clone(), names: vec![name], account: None })
 }
 
 /// `None` if the pod has none, so that the nodes of all namespaces share a check.

@@ -38,6 +38,7 @@ pub(super) fn facts<'a>(node: &'a NodeObject, observed: &'a Observed, now: Times
         needs_settings: settings::config_map(node, ObservedSettings::default()).is_some()
             || observed.axon.as_ref().is_some_and(Result::is_ok),
         download: observed.download.as_deref(),
+        refusal: observed.refusal.as_ref(),
         chain: &observed.chain,
         neuron: neuron(node, observed),
         is_endpoint_slow: of_network

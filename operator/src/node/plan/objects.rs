@@ -11,7 +11,9 @@ use crate::node::signing_lease::SigningLeases;
 use crate::node::step::Step;
 use crate::resources::ports::SidecarPorts;
 use crate::resources::settings::ObservedSettings;
-use crate::resources::{claim, lease, reservation, role, role_binding, service, service_account, settings, variables};
+use crate::resources::{
+    claim, lease, reservation, role, role_binding, service, service_account, settings, source, variables,
+};
 
 /// All that a valid spec asks for besides pods.
 pub(super) fn of_spec(
@@ -41,7 +43,8 @@ pub(super) fn of_spec(
     }
     steps.extend(claims(node, observed, network, hotkey, &observed.placement.active));
     steps.extend(of_standbys(node, observed, network, hotkey));
-    steps.extend(variables::config_maps(node, network).into_iter().map(|map| Step::Variables(Box::new(map))));
+    let of_program = variables::config_maps(node, network).into_iter().chain(source::config_map(node));
+    steps.extend(of_program.map(|map| Step::Variables(Box::new(map))));
     let axon = observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied());
     let settings = settings::config_map(node, ObservedSettings { axon, restart: observed.restart });
     // Settings that were removed from the spec must not stay in force.

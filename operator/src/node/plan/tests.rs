@@ -19,10 +19,12 @@ use crate::probes::sidecars::PollResult;
 use crate::resources::pod::DefaultImage;
 use crate::resources::{claim, lease, reservation, service, variables};
 
+mod obstacles;
 mod programs;
 mod records;
 mod requests;
 mod rollbacks;
+mod source;
 mod trial;
 mod updates;
 mod upgrade;

@@ -42,7 +42,12 @@ pub(super) fn status(node: &NodeObject, observed: &Observed, now: Timestamp) -> 
     let recorded =
         before.last_refusal.filter(|refusal| Some(&refusal.reported_at) >= pod.creation_timestamp().as_ref());
     let Some(wallet) = observed.sidecar.body().and_then(|body| body.wallet.as_ref()) else {
-        return Some(WalletStatus { mode, libraries: before.libraries, last_refusal: recorded });
+        return Some(WalletStatus {
+            mode,
+            libraries: before.libraries,
+            fallback: before.fallback,
+            last_refusal: recorded,
+        });
     };
     let libraries = wallet.libraries.iter().take(LIBRARIES_MAX).map(|library| WalletLibrary {
         name: bounded(&library.name, NAME_BYTES_MAX),
@@ -55,7 +60,8 @@ pub(super) fn status(node: &NodeObject, observed: &Observed, now: Timestamp) -> 
         })
     };
     let last_refusal = refusal(wallet, now).filter(is_due).or(recorded);
-    Some(WalletStatus { mode, libraries: libraries.collect(), last_refusal })
+    let fallback = wallet.fallback.as_ref().map(|name| bounded(name, MESSAGE_BYTES_MAX));
+    Some(WalletStatus { mode, libraries: libraries.collect(), fallback, last_refusal })
 }
 
 fn refusal(wallet: &reported::WalletStatus, now: Timestamp) -> Option<WalletRefusal> {
@@ -114,7 +120,7 @@ fn hook(node: &NodeObject, observed: &Observed, now: Timestamp) -> Verdict {
         "the hook has not loaded, so the program cannot sign: \
          add the output of `python -c 'import sys; print(sys.base_prefix)'` in your container to wallet.pythonPrefixes, \
          or put {HOOK_DIR} first in PYTHONPATH; \
-         if the program uses neither bittensor, Fiber nor substrate-interface, set wallet.mode to Mounted"
+         if the program uses neither bittensor, Fiber, turbobt nor substrate-interface, set wallet.mode to Mounted"
     );
     Verdict::no(reason::HOOK_NOT_LOADED, message)
 }

@@ -67,7 +67,7 @@ pub(super) fn lost_commits(node: &NodeObject, observed: &Observed, neuron: Optio
 fn lost_commit(reported: &MechanismStatus) -> Option<LostCommitStatus> {
     let lost = reported.lost_commit.as_ref()?;
     let message = lost.problem.clone().unwrap_or_default();
-    Some(LostCommitStatus { mechanism: reported.mechanism, block: lost.block, message })
+    Some(LostCommitStatus { mechanism: reported.mechanism, block: lost.block, reason: lost.reason.clone(), message })
 }
 
 pub(super) fn weights_current(node: &NodeObject, observed: &Observed, neuron: Option<&Neuron>) -> Verdict {

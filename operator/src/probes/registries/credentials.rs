@@ -1,4 +1,4 @@
-//! Finds the login for a registry in the pull secrets of a pod, as the kubelet does.
+//! Finds the login for a registry in the pull secrets of a pod, as the kubelet does, and that for a git server.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -43,6 +43,22 @@ pub(super) async fn find(
         }
     }
     Ok(RegistryAuth::Anonymous)
+}
+
+/// The login in `source.secretRef`, which is the only name of `secrets`.
+pub(super) async fn of_git(client: &Client, secrets: &PullSecrets) -> Result<RegistryAuth, FeedProblem> {
+    let Some(name) = secrets.names.first() else { return Ok(RegistryAuth::Anonymous) };
+    let denied = |cause: &str| FeedProblem {
+        reason: reason::REGISTRY_DENIED,
+        message: format!("source.secretRef: the Secret `{name}` {cause}: it needs the keys `username` and `password`"),
+    };
+    let found = Api::<Secret>::namespaced(client.clone(), &secrets.namespace).get_opt(name).await;
+    let secret = found.map_err(|error| denied(&format!("cannot be read: {error}")))?;
+    let data = secret.ok_or_else(|| denied("does not exist"))?.data.unwrap_or_default();
+    let text = |key: &str| Some(str::from_utf8(sidecar_util::without_bom(&data.get(key)?.0)).ok()?.trim().to_owned());
+    let password = text("password").ok_or_else(|| denied("has no password in UTF-8"))?;
+    // A token needs some user name.
+    Ok(RegistryAuth::Basic(text("username").filter(|name| !name.is_empty()).unwrap_or("git".into()), password))
 }
 
 fn login(secret: &Secret, registry: &str) -> Option<RegistryAuth> {

@@ -15,7 +15,7 @@ use oci_http::Url;
 use serde::Deserialize;
 
 use super::Answer;
-use crate::model::feed::{Feed, FeedProblem, Release, Selector};
+use crate::model::feed::{Feed, FeedProblem, Protocol, Release, Selector};
 
 /// Tags per request. A registry can send fewer.
 const PAGE: usize = 1000;
@@ -23,10 +23,10 @@ const PAGE: usize = 1000;
 const PAGES_MAX: usize = 100;
 const NO_REGISTRY: &str = "its response is not that of a registry";
 
-pub(crate) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer> {
+pub(super) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer> {
     Box::pin(async move {
         // A client keeps the first login for a registry, so checks cannot share one.
-        let protocol = if feed.plain_http { ClientProtocol::Http } else { ClientProtocol::Https };
+        let protocol = if feed.protocol == Protocol::Http { ClientProtocol::Http } else { ClientProtocol::Https };
         let client = Client::try_from(ClientConfig { protocol, ..ClientConfig::default() });
         let client = client.map_err(|error| problem(&feed, None, &error))?;
         let tag = match &feed.selector {
@@ -58,7 +58,7 @@ async fn tags(client: &Client, feed: &Feed, auth: &RegistryAuth) -> Result<Vec<S
     let repository = reference(feed, "latest");
     let token = client.auth(&repository, auth, RegistryOperation::Pull).await.map_err(failed)?;
     let http = oci_http::Client::builder().build().map_err(|error| failed(error.into()))?;
-    let scheme = if feed.plain_http { "http" } else { "https" };
+    let scheme = if feed.protocol == Protocol::Http { "http" } else { "https" };
     let first = format!("{scheme}://{}/v2/{}/tags/list?n={PAGE}", repository.resolve_registry(), feed.repository);
     let first = Url::parse(&first).map_err(|_| unreachable(feed, "its name is invalid"))?;
 
@@ -120,12 +120,17 @@ fn problem(feed: &Feed, tag: Option<&str>, error: &OciError) -> FeedProblem {
             _ => 400,
         },
         OciError::RequestError(error) => {
-            let cause = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()).last();
-            return unreachable(feed, &cause.map(ToString::to_string).unwrap_or_default());
+            return unreachable(feed, &root_cause(error));
         }
         _ => return unreachable(feed, NO_REGISTRY),
     };
     refusal(feed, tag, status)
+}
+
+/// The outer errors only repeat the URL.
+pub(super) fn root_cause(error: &oci_http::Error) -> String {
+    let cause = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()).last();
+    cause.map(ToString::to_string).unwrap_or_default()
 }
 
 fn refusal(feed: &Feed, tag: Option<&str>, status: u16) -> FeedProblem {
@@ -210,7 +215,8 @@ mod tests {
         let server = AbortOnDropHandle::new(tokio::spawn(warp::serve(routes).incoming(listener).run()));
         let answer = async |repository: &str, follows: &str| {
             let selector = follows.parse().map_or_else(|_| Selector::Tag(follows.into()), Selector::Versions);
-            let feed = Feed { registry: registry.clone(), repository: repository.into(), selector, plain_http: true };
+            let feed =
+                Feed { registry: registry.clone(), repository: repository.into(), selector, protocol: Protocol::Http };
             let answer = check(feed, RegistryAuth::Anonymous).await;
             answer.map_or_else(|problem| format!("{}: {}", problem.reason, problem.message), |release| release.tag)
         };
@@ -267,7 +273,8 @@ mod tests {
             ("paged", RegistryAuth::Anonymous, Err(reason::REGISTRY_DENIED)),
         ] {
             let selector = Selector::Versions("*".parse().unwrap());
-            let feed = Feed { registry: registry.clone(), repository: repository.into(), selector, plain_http: true };
+            let feed =
+                Feed { registry: registry.clone(), repository: repository.into(), selector, protocol: Protocol::Http };
             let answer = check(feed, auth).await;
             assert_eq!(answer.as_ref().map(|release| &*release.tag).map_err(|problem| problem.reason), expected);
         }

@@ -172,6 +172,7 @@ fn users_wait_for_a_change_of_their_own_node_for_a_minute_at_most() {
     };
     assert_eq!(at_second(DisruptionReason::Edit, 59), ["WeightsDue"; 3]);
     assert_eq!(at_second(DisruptionReason::Edit, 60), ["Go"; 3]);
+    assert_eq!(at_second(DisruptionReason::Release, 0), ["Go", "OneAtATime", "OneAtATime"]);
     assert_eq!(at_second(DisruptionReason::Upgrade, 1000), ["WeightsDue", "WeightsDue", "OneAtATime"]);
     assert_eq!(at_second(DisruptionReason::Restart, 1000), ["WeightsDue"; 3]);
 }
@@ -271,6 +272,7 @@ fn any_why() -> impl Strategy<Value = DisruptionReason> {
         DisruptionReason::Repair,
         DisruptionReason::Hotkey,
         DisruptionReason::Edit,
+        DisruptionReason::Release,
         DisruptionReason::Restart,
         DisruptionReason::Upgrade,
     ])

@@ -125,8 +125,16 @@ impl Kubernetes {
             (accepted.last(), None, dropped.map(|block| block * 12))
         } else {
             let (state, problem) = (RevealState::Lost, Some("the chain dropped the commit".to_owned()));
-            let commit =
-                |block| CommitStatus { block, reveal_block: 0, reveal_round: 0, state, problem, rejected: true };
+            let reason = Some("IncorrectWeightVersionKey".to_owned());
+            let commit = |block| CommitStatus {
+                block,
+                reveal_block: 0,
+                reveal_round: 0,
+                state,
+                problem,
+                reason,
+                rejected: true,
+            };
             (accepted.last().max(refused.last()), dropped.map(commit), None)
         };
         let last = last.copied().unwrap_or(0);
@@ -170,6 +178,7 @@ impl Kubernetes {
             axon_answers: false,
             registry: &Checks { answers, next_in: None, version_key: Some(subnet.version_key(block)) },
             cleared_changes: None,
+            refusal: None,
         };
         decide(&facts, &self.history)
     }

@@ -82,6 +82,26 @@ fn an_empty_wallet_has_the_defaults_of_the_sdk() {
 }
 
 #[test]
+fn a_python_path_of_the_template_starts_with_the_hook() {
+    let hook = "/var/run/mycelium-hook";
+    for (own, rest) in [("/app", ":/app"), ("", ""), (hook, "")] {
+        let node = program(&json!({ "wallet": {} }), &json!({ "env": [{ "name": "PYTHONPATH", "value": own }] }));
+        assert_eq!(variables_of(&node, &observed())["PYTHONPATH"], format!("{hook}{rest}"));
+    }
+}
+
+#[test]
+fn only_a_strict_wallet_changes_spec_and_sidecar() {
+    for strict in [false, true] {
+        let node = with(&json!({ "wallet": { "strict": strict } }));
+        assert_eq!(json!(node.spec.wallet).get("strict").is_some(), strict, "the spec hash covers this value");
+        let pod = running(&node, &observed());
+        let mut env = sidecar_of(&pod).env.iter().flatten();
+        assert_eq!(env.any(|variable| variable.name == "MYCELIUM_WALLET_STRICT"), strict);
+    }
+}
+
+#[test]
 fn only_the_named_containers_get_wallet_and_state() {
     let containers = json!([{ "name": "main", "image": "a" }, { "name": "other", "image": "b" }]);
     let node = with(&json!({ "wallet": {}, "state": {}, "template": { "spec": { "containers": containers } } }));

@@ -75,10 +75,10 @@ fn the_commands_of_328bdb4_still_retry() {
     release.prove_next_pod(140);
     release.records["updates"].take();
 
-    for run in [&mut edit, &mut release] {
+    for (run, reason) in [(&mut edit, "Edit"), (&mut release, "Release")] {
         assert_eq!(run.at(141), "");
         run.load();
-        assert_eq!(run.at(142), "Edit");
+        assert_eq!(run.at(142), reason);
         assert_eq!(run.observed.history_state, StoredState::Current);
     }
 }

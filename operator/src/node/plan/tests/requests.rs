@@ -2,7 +2,8 @@
 
 use crds::v1alpha1::Proof;
 
-use super::trial::{Run, ready_pod};
+use super::trial::{DIGEST, OTHER_DIGEST, Run, ready_pod};
+use super::updates::following;
 use super::*;
 
 impl Run {
@@ -76,4 +77,24 @@ fn a_preferred_machine_replaces_no_pod_and_binds_no_scheduler() {
         json!(preferring)["spec"]["affinity"]["nodeAffinity"],
         json!({ "preferredDuringSchedulingIgnoredDuringExecution": [{ "weight": 100, "preference": preference }] })
     );
+}
+
+#[test]
+fn an_update_brings_no_undone_edit_back_and_can_be_undone_itself() {
+    let mut run = following(json!({}), "1.5.0");
+    run.publish("1.5.0", DIGEST);
+    run.node.spec.sidecar.log = Some("debug".into());
+    run.start_next_pod();
+    run.request(labels::UNDO);
+    run.at(101);
+    run.start_next_pod();
+    run.publish("1.5.0", OTHER_DIGEST);
+    run.request(labels::UPDATE_NOW);
+    run.at(102);
+    let next = |run: &Run| [OTHER_DIGEST, "debug"].map(|text| json!(run.next_pod()).to_string().contains(text));
+    assert_eq!(next(&run), [true, false]);
+    run.prove_next_pod(140);
+    run.request(labels::UNDO);
+    assert!(run.at(141).contains("undo"));
+    assert_eq!(next(&run), [false, false]);
 }

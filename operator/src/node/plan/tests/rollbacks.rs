@@ -1,7 +1,7 @@
 //! Good programs in bad circumstances: a rollback is on trial, and only a person makes a failure final.
 
 use crds::v1alpha1::Proof;
-use sidecar_util::http::SubmissionsStatus;
+use sidecar_util::http::{CommitStatus, RevealState, SubmissionsStatus};
 
 use super::trial::{DIGEST, IDLE, OTHER_DIGEST, Run, pulled, ready_pod};
 use super::updates::following;
@@ -21,6 +21,10 @@ impl Run {
         self.observed.sidecar = PollResult::Status(Arc::new(body));
     }
 
+    fn share_new_sidecar(&mut self) {
+        Arc::make_mut(self.observed.network.as_mut().unwrap()).spec.sidecar.image = Some("example/sidecar:2".into());
+    }
+
     /// Starts the next pod at a block, and lets it crash.
     pub(super) fn crash_next_pod(&mut self, block: u64) {
         self.start_next_pod();
@@ -37,8 +41,8 @@ impl Run {
     }
 
     /// Sets weights in each epoch, and returns the block at which the pod is to be replaced.
-    fn works_until_retry(&mut self, from: u64) -> Option<u64> {
-        (1..40).map(|epoch| from + epoch * 40).find(|block| self.weights_at(*block) == "Edit")
+    pub(super) fn works_until_retry(&mut self, from: u64) -> Option<u64> {
+        (1..40).map(|epoch| from + epoch * 40).find(|block| matches!(&*self.weights_at(*block), "Edit" | "Release"))
     }
 }
 
@@ -98,7 +102,7 @@ fn the_newest_revision_returns_and_stays_if_the_rollback_fails_too() {
 fn no_rollback_goes_to_code_whose_version_key_the_chain_has_refused() {
     let mut run = following(json!({}), "1.5.0");
     run.submissions(SubmissionsStatus { version_refused_s: Some(99_999), ..<_>::default() });
-    assert_eq!(run.at(125), "Edit", "the release waits for no weights");
+    assert_eq!(run.at(125), "Release", "the release waits for no weights");
     run.submissions(SubmissionsStatus::default());
     run.crash_next_pod(126);
     assert_eq!((run.phase(), run.at(127)), (Phase::Kept, String::new()));
@@ -167,7 +171,7 @@ fn a_moved_tag_is_tried_again_with_a_new_pod() {
 fn a_release_passes_a_sidecar_that_has_failed() {
     let mut run = following(json!({}), "1.5.0");
     run.publish("1.5.0", DIGEST);
-    Arc::make_mut(run.observed.network.as_mut().unwrap()).spec.sidecar.image = Some("example/sidecar:2".into());
+    run.share_new_sidecar();
     run.crash_next_pod(101);
     run.prove_next_pod(140);
     run.publish("1.5.0", OTHER_DIGEST);
@@ -200,4 +204,107 @@ fn neither_a_slow_rollback_nor_a_later_outage_brings_a_bad_edit_back() {
     run.prove_next_pod(140);
     run.observed.pod = Some(aged(run.observed.pod.take().unwrap(), 600, false, Some("CrashLoopBackOff")));
     assert_eq!(run.at(300), "");
+}
+
+#[test]
+fn a_new_sidecar_waits_until_a_rollback_has_passed_its_trial() {
+    let mut run = following(json!({}), "1.5.0");
+    run.expect(0, "Updating", "");
+    run.crash_next_pod(101);
+    run.share_new_sidecar();
+    assert_eq!(Revision::of(&run.next_pod().unwrap()).shared.sidecar, IMAGE);
+    run.start_next_pod();
+    assert_eq!((run.at(110), run.phase()), (String::new(), Phase::RollbackOnTrial));
+    assert_eq!(run.weights_at(140), "Upgrade");
+}
+
+#[test]
+fn a_rollback_whose_commits_expire_does_not_keep_the_next_try_away() {
+    let mut run = Run::changed();
+    run.crash_next_pod(100);
+    run.start_next_pod();
+    run.at(110);
+    let lost = CommitStatus {
+        block: 120,
+        reveal_block: 130,
+        reveal_round: 1,
+        state: RevealState::Lost,
+        problem: None,
+        reason: None,
+        rejected: false,
+    };
+    run.report(90, Some(lost));
+    assert_eq!(run.weights_at(140), "", "a late beacon must not bring a bad revision back for good");
+    assert_eq!(run.works_until_retry(140), Some(340));
+}
+
+#[test]
+fn a_version_key_that_is_refused_in_a_rollback_prevents_the_next_rollback() {
+    let mut run = Run::changed();
+    run.crash_next_pod(100);
+    run.start_next_pod();
+    run.submissions(SubmissionsStatus { version_refused_s: Some(99_999), ..<_>::default() });
+    assert!(run.at(110).contains("version key"));
+    run.submissions(SubmissionsStatus::default());
+    run.node.spec.sidecar.log = Some("debug".into());
+    run.crash_next_pod(120);
+    assert_eq!(run.phase(), Phase::Kept);
+}
+
+#[test]
+fn no_rollback_goes_to_a_revision_that_was_only_kept() {
+    let mut run = following(json!({}), "1.5.0");
+    run.expect(0, "Updating", "");
+    run.crash_next_pod(101);
+    run.crash_next_pod(110);
+    run.start_next_pod();
+    assert_eq!(run.phase(), Phase::Kept);
+    run.node.spec.sidecar.log = Some("debug".into());
+    // The edit fails with the release, and alone.
+    run.crash_next_pod(120);
+    run.crash_next_pod(130);
+    assert!(run.next_image().unwrap().ends_with(DIGEST));
+}
+
+#[test]
+fn an_edit_that_cuts_the_sidecar_off_the_chain_is_rolled_back() {
+    let mut run = Run::changed();
+    let mut pod = json!(aged(ready_pod(&run.node), 1000, false, None));
+    pod["status"]["containerStatuses"][0]["state"] = json!({ "running": {} });
+    run.observed.pod = serde_json::from_value(pod).unwrap();
+    let mut body = run.observed.sidecar.body().unwrap().clone();
+    body.chain.synced = false;
+    run.observed.sidecar = PollResult::Status(Arc::new(body));
+    assert_eq!([run.at(100), run.at(174)], ["", ""]);
+    assert!(run.at(175).contains("not ready"));
+}
+
+#[test]
+fn a_sidecar_that_returns_in_place_waits_for_the_backoff_of_the_program() {
+    let result = |seconds: u64| {
+        let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
+        run.share_new_sidecar();
+        run.crash_next_pod(100);
+        let mut pod = aged(run.next_pod().unwrap(), 900, false, Some("CrashLoopBackOff"));
+        pod.annotations_mut()
+            .insert(labels::SIDECAR_CHANGED.into(), (now() - Duration::from_secs(seconds)).to_string());
+        run.observed.pod = Some(pod);
+        run.at(110).contains("after the rollback")
+    };
+    assert_eq!([359, 360].map(result), [false, true]);
+}
+
+#[test]
+fn only_a_commit_that_is_dropped_for_its_version_key_prevents_a_rollback() {
+    let is_refused = |reason: &str| {
+        let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
+        run.at(100);
+        let lost = json!({
+            "block": 120, "reveal_block": 130, "reveal_round": 1, "state": "lost", "problem": "", "reason": reason, "rejected": true,
+        });
+        run.report(90, serde_json::from_value(lost).unwrap());
+        run.at(135);
+        run.observed.history.working.as_ref().unwrap().is_refused
+    };
+    assert_eq!(["IncorrectWeightVersionKey", "DuplicateUids"].map(is_refused), [true, false]);
 }

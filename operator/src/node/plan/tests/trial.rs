@@ -127,7 +127,7 @@ impl Run {
     }
 
     /// Lets the sidecar report the results of commits.
-    fn report(&mut self, applied: u64, lost_commit: Option<CommitStatus>) {
+    pub(super) fn report(&mut self, applied: u64, lost_commit: Option<CommitStatus>) {
         let mechanism = MechanismStatus { applied_block: Some(applied), lost_commit, ..MechanismStatus::default() };
         let body = StatusBody { mechanisms: vec![mechanism], ..sidecar(SignerState::Held) };
         self.observed.sidecar = PollResult::Status(Arc::new(body));
@@ -151,6 +151,17 @@ fn a_pod_that_runs_without_weights_is_rolled_back_and_never_recorded() {
     let mut run = Run::changed();
     assert_eq!([100, 159, 160, 161].map(|block| run.at(block)), ["", "", IDLE, "Rollback"]);
     assert_eq!(run.next_image().unwrap(), "example/validator:1");
+}
+
+#[test]
+fn an_operator_that_has_yet_to_read_the_chain_does_not_take_readiness_for_proof() {
+    let mut run = Run::changed();
+    run.at(100);
+    let chain = std::mem::take(&mut run.observed.chain);
+    assert_eq!(run.phase(), Phase::OnTrial);
+    assert_eq!(run.settle(0).lifecycle.standing.required, Proof::Weights);
+    run.observed.chain = chain;
+    assert_eq!(run.at(160), IDLE);
 }
 
 #[test]
@@ -184,8 +195,15 @@ fn a_pod_whose_commit_the_chain_rejects_is_rolled_back() {
         run.observed.chain.problem = None;
         run.at(151);
         let problem = Some("dropped".into());
-        let lost =
-            CommitStatus { block, reveal_block: 160, reveal_round: 1, state: RevealState::Lost, problem, rejected };
+        let lost = CommitStatus {
+            block,
+            reveal_block: 160,
+            reveal_round: 1,
+            state: RevealState::Lost,
+            problem,
+            reason: None,
+            rejected,
+        };
         run.report(90, Some(lost));
         run.weights_at(166)
     };

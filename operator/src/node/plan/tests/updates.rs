@@ -35,7 +35,7 @@ impl Run {
 
     pub(super) fn start_next_pod(&mut self) {
         let mut pod = aged(self.next_pod().unwrap(), 600, true, None);
-        pod.metadata.creation_timestamp = ready_pod(&self.node).metadata.creation_timestamp;
+        pod.metadata.creation_timestamp = ready_pod(&validator(|_| {})).metadata.creation_timestamp;
         pod.metadata.uid = Some(format!("{}+", self.observed.pod.as_ref().unwrap().uid().unwrap_or_default()));
         self.observed.pod = Some(pod);
     }
@@ -68,7 +68,7 @@ fn an_update_starts_right_after_weights_or_when_they_have_stopped() {
 fn a_good_update_stays_until_the_template_names_another_image() {
     let mut run = following(json!({ "versions": "^1" }), "v1.6.0");
     run.expect(0, "Updating", "");
-    assert_eq!(run.at(101), "Edit");
+    assert_eq!(run.at(101), "Release");
     let updated = format!("docker.io/example/validator:v1.6.0@{OTHER_DIGEST}");
     run.start_next_pod();
     assert_eq!([run.at(102), run.weights_at(140)], ["", "Weights"]);
@@ -117,7 +117,7 @@ fn a_release_waits_for_its_download_however_that_goes() {
         download.status = serde_json::from_value(status).unwrap();
         run.observed.download = Some(download.clone());
         run.expect(9000, reason, words);
-        assert_eq!(run.at(100) == "Edit", reason == "Updating");
+        assert_eq!(run.at(100) == "Release", reason == "Updating");
     }
 }
 
@@ -130,7 +130,7 @@ fn a_release_waits_for_one_interval_at_most_and_not_after_a_raised_version_key_o
         assert_eq!(run.at(115), "");
         run
     };
-    assert_eq!([waiting().at(154), waiting().at(155)], ["", "Edit"]);
+    assert_eq!([waiting().at(154), waiting().at(155)], ["", "Release"]);
 
     let mut run = waiting();
     run.observed.chain.problem =
@@ -140,13 +140,13 @@ fn a_release_waits_for_one_interval_at_most_and_not_after_a_raised_version_key_o
 
     let mut run = waiting();
     run.observed.registry.version_key = Some(2);
-    assert_eq!(run.at(116), "Edit");
+    assert_eq!(run.at(116), "Release");
 
     let mut run = following(json!({ "delaySeconds": 9000, "requireApproval": true }), "1.5.0");
     run.request(labels::UPDATE_NOW);
     run.expect(0, "AwaitingApproval", "");
     run.node.spec.updates.as_mut().unwrap().approved_digest = Some(OTHER_DIGEST.into());
-    assert_eq!(run.at(116), "Edit");
+    assert_eq!(run.at(116), "Release");
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn a_hotfix_ends_the_trial_before_it_and_a_withdrawn_release_ends_its_retries() 
     run.start_next_pod();
     run.at(120);
     run.publish("1.5.0", &OTHER_DIGEST.replace("22", "33"));
-    assert_eq!(run.at(121), "Edit");
+    assert_eq!(run.at(121), "Release");
     run.crash_next_pod(122);
     run.prove_next_pod(160);
     run.publish("1.5.0", DIGEST);

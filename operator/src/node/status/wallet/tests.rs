@@ -160,3 +160,11 @@ fn program_with_a_mounted_key_signs_although_another_subnet_has_the_shared_lease
     assert_eq!(signing(json!([{ "name": "mycelium-wallet" }])), "True");
     assert_eq!(signing(json!([{ "name": "mycelium-wallet" }, { "name": "mycelium-hook" }])), "False");
 }
+
+#[test]
+fn the_status_names_the_wallet_that_falls_back() {
+    let mut world = World::new();
+    world.wallet["fallback"] = json!("cold/hot");
+    world.reconcile(101);
+    assert_eq!(world.status().fallback.as_deref(), Some("cold/hot"));
+}

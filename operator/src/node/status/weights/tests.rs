@@ -33,8 +33,11 @@ fn with_sidecar(fields: Value) -> Observed {
 }
 
 fn with_results(applied_block: Option<u64>, lost_block: Option<u64>) -> Observed {
-    let lost =
-        |block| json!({"block": block, "reveal_block": 80, "reveal_round": 7, "state": "lost", "problem": "dropped"});
+    let lost = |block| {
+        json!({
+            "block": block, "reveal_block": 80, "reveal_round": 7, "state": "lost", "problem": "dropped", "reason": "DuplicateUids",
+        })
+    };
     let second = json!({
         "mechanism": 1, "next_weights_block": 0, "incentive": 0, "applied_block": applied_block, "lost_commit": lost_block.map(lost),
     });
@@ -72,6 +75,7 @@ fn lost_commit_stays_on_record_until_newer_weights_are_applied() {
     assert_eq!(reconcile(&mut node, &with_results(Some(30), Some(70))), lost);
     assert_eq!(reconcile(&mut node, &with_updates(90, 90)), lost, "the pod restarts");
     assert_eq!(reconcile(&mut node, &with_results(None, None)), lost, "the new sidecar has no result yet");
+    assert_eq!(node.status.lost_commits[0].reason.as_deref(), Some("DuplicateUids"));
     assert_eq!(reconcile(&mut node, &with_results(Some(90), None)).0, reason::AS_EXPECTED);
     assert_eq!(node.status.lost_commits, []);
 }

@@ -1,0 +1,99 @@
+//! A program that runs from a git repository.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The work tree of `spec.source` in the program's containers.
+pub const WORK_TREE: &str = "/code/subnet";
+/// Their permanent home directory.
+pub const HOME: &str = "/code/home";
+/// Name of the init container that fetches the commit.
+pub const FETCH: &str = "mycelium-fetch";
+/// Name of the init container that installs it.
+pub const INSTALL: &str = "mycelium-install";
+/// The limit of `source.initialRequirements`.
+pub const MAX_REQUIREMENTS: usize = 1000;
+
+/// Run your program from a git repository. Each commit is installed once, on the volume of `state`. The containers in
+/// `sidecar.containers` run their `command` in the work tree `/code/subnet`, with its virtual environment. They need one image with
+/// git and Python 3.9 or newer, such as `python:3.12`.
+///
+/// Example: `{repository: "https://git.example/owner/subnet.git"}`
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SourceSpec {
+    /// URL of the repository, without credentials. It starts with `https://` or `http://`, or with `git://` if `ref` is a hash.
+    #[schemars(length(min = 1, max = 512))]
+    pub repository: String,
+    /// A branch, a tag, or the full hash of a commit. With `updates`, the pod follows it. Otherwise it keeps the commit that the
+    /// operator has found first. Default: the default branch.
+    #[serde(rename = "ref", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 200))]
+    pub git_ref: Option<String>,
+    /// Shell commands that install a commit into the virtual environment. Default: `uv.lock` or `poetry.lock`, or else
+    /// `requirements.txt` and the project itself.
+    ///
+    /// Example: `uv pip install -r requirements/validator.txt`
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 8192))]
+    pub install: Option<String>,
+    /// Python packages that an empty virtual environment gets before the installation, at most 1000. They keep their versions unless
+    /// a commit needs others. `import` enters those of your old environment.
+    ///
+    /// Example: `["numpy==2.0.2"]`
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = MAX_REQUIREMENTS), inner(length(max = 100), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*==[A-Za-z0-9._+!-]+$")))]
+    pub initial_requirements: Vec<String>,
+    /// Debian packages for the installation and the program, at most 64. The containers must run as root.
+    ///
+    /// Example: `[ffmpeg]`
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(max = 128), regex(pattern = r"^[a-z0-9][a-z0-9+.-]*[a-z0-9+]$")))]
+    pub packages: Vec<String>,
+    /// Secret with the keys `username` and `password` for a private repository. Neither the installation nor the program gets them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_ref: Option<SourceSecretRef>,
+}
+
+/// The Secret with the login for a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SourceSecretRef {
+    /// Name of a Secret in the same namespace.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+}
+
+impl SourceSpec {
+    /// The commit, if `ref` is a full hash.
+    pub fn commit(&self) -> Option<String> {
+        self.git_ref.as_deref().filter(|text| is_commit(text)).map(str::to_lowercase)
+    }
+
+    /// Why the repository or the ref cannot be used. The API server would repeat a URL with a password in its error.
+    pub fn problem(&self) -> Option<String> {
+        const FORM: &str = "use the form https://git.example/owner/subnet.git";
+        let url = &self.repository;
+        if url.contains(['@', '?']) {
+            return Some(format!("source.repository has a login or a query: {FORM}, and source.secretRef for a login"));
+        }
+        let (scheme, rest) = url.split_once("://").unwrap_or_default();
+        let has_path = rest.split_once('/').is_some_and(|(host, path)| !host.is_empty() && !path.is_empty());
+        let is_known = matches!(scheme, "https" | "http") || (scheme == "git" && self.commit().is_some());
+        if !is_known || !has_path || url.contains(|sign: char| sign == '#' || !sign.is_ascii_graphic()) {
+            return Some(format!("source.repository: `{url}` is not supported: {FORM}"));
+        }
+        let name = self.git_ref.as_ref().filter(|name| !is_ref_name(name))?;
+        Some(format!("source.ref: `{name}` is not supported: name a branch or a tag without `@`, or a full hash"))
+    }
+}
+
+/// Whether a text is the full hash of a commit.
+pub fn is_commit(text: &str) -> bool {
+    matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Whether a text can be the name of a branch or tag. The status writes a commit as `URL:NAME@HASH`, so it has no `@`.
+pub fn is_ref_name(text: &str) -> bool {
+    let is_forbidden = |sign: char| sign.is_whitespace() || sign.is_control() || "@:~^?*[\\".contains(sign);
+    (1..=200).contains(&text.len()) && !text.contains(is_forbidden)
+}

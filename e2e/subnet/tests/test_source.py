@@ -1,0 +1,228 @@
+"""The installer of `spec.source` as processes, with a git server and a package index on this machine."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import forge
+from world import ROOT
+
+VERSION = "python -c 'import scoring; print(scoring.VERSION)'"
+
+
+class Node:
+    """The owner's repository, and the volume of a node that runs it."""
+
+    def __init__(self, directory, server):
+        self.directory, self.server = directory, server
+        self.owner, self.root = directory / "subnet.git", directory / "volume"
+        self.tree = self.root / "subnet"
+        self.url = f"http://127.0.0.1:{int(server.stdout.readline())}"
+        self.settings = {"repository": f"{self.url}/subnet.git", "install": None, "packages": []}
+        self.login = {"SOURCE_USERNAME": "\ufeffUSER\r\n", "SOURCE_PASSWORD": "PASSWORD\n"}
+        self.env = {
+            # uv is beside the Python of the tests.
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "HOME": str(self.root / "home"),
+            "PIP_INDEX_URL": f"{self.url}/simple/",
+            "PIP_CONFIG_FILE": os.devnull,
+        }
+        for role in ("AUTHOR", "COMMITTER"):
+            self.env |= {f"GIT_{role}_NAME": "owner", f"GIT_{role}_EMAIL": "owner@git.example"}
+        self.owner.mkdir()
+        (self.root / "home").mkdir(parents=True)
+        forge.publish(directory, "scoring", 1)
+
+    def commit(self, script):
+        """Change the repository with a shell script, and return the commit."""
+        script = f"git init -qb main; {script}; git add -A; git commit -qm next; git rev-parse HEAD"
+        return subprocess.check_output(["/bin/sh", "-ec", script], cwd=self.owner, env=self.env, text=True).strip()
+
+    def step(self, name, *command, **env):
+        settings = {**self.settings, "root": str(self.root), "fetched": str(self.directory / "fetched")}
+        command = [sys.executable, "-IBSu", ROOT / "operator/installer/src", name, json.dumps(settings), *command]
+        cwd = self.tree if name == "run" else self.root
+        result = subprocess.run(command, env=self.env | env, cwd=cwd, capture_output=True, text=True, check=False)
+        assert "PASSWORD" not in result.stdout + result.stderr
+        if result.returncode:
+            print(result.stdout, result.stderr)
+            raise RuntimeError(result.stderr.strip().rpartition("\n")[2])
+        return result.stdout.strip()
+
+    def start(self, commit, *kept, name="main"):
+        """Run the init containers of a new pod."""
+        shutil.rmtree(self.directory / "fetched", ignore_errors=True)
+        release = {"SOURCE_RELEASE": f"{name}@{commit}", "SOURCE_KEPT": " ".join(kept)}
+        self.step("fetch", **release, **self.login)
+        self.step("install", **release)
+        return commit
+
+    def run(self, script):
+        return self.step("run", "sh", "-ec", script)
+
+    def stop_servers(self):
+        self.server.kill()
+        self.server.wait()
+
+
+@pytest.fixture
+def node(tmp_path):
+    with subprocess.Popen([sys.executable, forge.__file__, tmp_path], stdout=subprocess.PIPE) as server:
+        try:
+            yield Node(tmp_path, server)
+        finally:
+            server.kill()
+
+
+def test_dependencies_move_only_with_the_code_and_return_without_servers(node):
+    first = node.start(node.commit("echo scoring >requirements.txt; echo version = 1 >uv.lock"))
+    forge.publish(node.directory, "scoring", 2)
+    second = node.start(node.commit("touch code"), first)
+    assert node.run(VERSION) == "1"
+    for hotfix in "abc":
+        node.start(node.commit(f"echo scoring==2 >requirements.txt; touch {hotfix}"), second, first)
+    assert node.run(VERSION) == "2"
+    assert sorted(one.name[:40] for one in (node.root / "environments").iterdir()) == sorted([first, second])
+
+    with pytest.raises(RuntimeError, match=r"cannot install commit .*no-such-package.*source.install"):
+        node.start(node.commit("echo no-such-package >requirements.txt"), second, first)
+    node.stop_servers()
+    for commit in (second, second, first):
+        node.start(commit, second, first)
+        assert node.run(f"{VERSION}; git rev-parse HEAD; git status --short").split() == ["1", commit]
+
+
+def test_first_environment_has_the_versions_of_the_old_one(node):
+    forge.publish(node.directory, "scoring", 2)
+    node.env["SOURCE_REQUIREMENTS"] = "withdrawn==1 scoring==1"
+    first = node.start(node.commit("echo scoring >requirements.txt"))
+    assert node.run(VERSION) == "1"
+    node.start(node.commit("echo 'scoring>1' >requirements.txt"), first)
+    assert node.run(VERSION) == "2"
+
+
+def test_volume_has_the_layout_of_version_1(node):
+    """A later release must find these files, or each restart needs the servers."""
+    first = node.start(node.commit("touch a"))
+    second = node.start(node.commit("touch b"), first)
+    records = node.root / "subnet/.git/mycelium-v1"
+    assert {one.name for one in (records / "commits").iterdir()} == {first, second}
+    assert json.loads((records / "checkout").read_text()) == [f"{node.url}/subnet.git", "main", second]
+    commit, recipe = (node.root / "subnet/.venv/mycelium-v1").read_text().split("-")
+    assert commit == second
+    assert (node.root / f"environments/{first}-{recipe}/mycelium-v1").read_text() == f"{first}-{recipe}"
+
+
+def test_lock_file_decides_and_uv_run_needs_no_index(node):
+    (node.owner / "pyproject.toml").write_text('[project]\nname = "s"\nversion = "1"\ndependencies = ["scoring"]\n')
+    node.commit("uv lock --quiet --default-index $PIP_INDEX_URL")
+    commit = node.commit("""sed -i 's/"]/", "forgotten"]/' pyproject.toml""")
+    forge.publish(node.directory, "forgotten", 1)
+    forge.publish(node.directory, "scoring", 2)
+    node.start(commit)
+    node.stop_servers()
+    assert node.run(f"pip show forgotten >&2; uv run {VERSION}") == "1"
+
+
+def test_files_of_the_program_survive_an_update_and_a_rollback(node):
+    files = "mkdir d; for f in edited both untracked 'old file' d/x; do echo 1 >\"$f\"; done"
+    first = node.start(node.commit(f"{files}; seq 5 >config; mkdir real; echo 1 >real/x; ln -s real link"))
+    own = ["edited", "untracked", "scores", "both", "added", "cache", "d/own"]
+    node.run(f"for f in {' '.join(own)}; do echo mine >$f; done; sed -i s/1/mine/ config")
+    second = node.commit(
+        "rm -r d old* untracked link; mkdir cache link; sed -i s/5/new/ config;"
+        "for f in both added d cache/x link/x; do echo 2 >$f; done"
+    )
+    for _ in range(2):
+        node.start(second, first)
+        assert node.run("test ! -e old*; cat edited untracked scores").split() == ["mine"] * 3
+        assert node.run("cat both added d cache/x link/x").split() == ["2"] * 5
+        assert node.run("cat config").split() == ["mine", "2", "3", "4", "new"]
+        node.start(first, first)
+        assert node.run(f"cat {' '.join(own)}").split() == ["mine"] * len(own)
+        assert node.run("cat old* d/x link/x config").split() == ["1", "1", "1", "mine", "2", "3", "4", "5"]
+
+
+def test_program_is_stopped_with_sigint(node):
+    node.start(node.commit("touch a"))
+    program = (
+        "import os, time\ntry: os.kill(os.getppid(), 15); time.sleep(60)\nexcept KeyboardInterrupt: print('saved')"
+    )
+    assert node.step("run", "python", "-c", program) == "saved"
+
+
+def test_rollback_repairs_a_checkout_that_has_stopped_half_way(node):
+    first = node.start(node.commit("echo 1 >code"))
+    (node.tree / ".git/hooks/reference-transaction").write_text("#!/bin/sh\n! grep -q HEAD || kill -9 $PPID\n")
+    node.run("chmod +x .git/hooks/reference-transaction")
+    with pytest.raises(RuntimeError, match="update-ref"):
+        node.start(node.commit("echo 2 >code"), first)
+    assert not (node.tree / "code").exists()
+    (node.tree / ".git/hooks/reference-transaction").unlink()
+    node.start(first, first)
+    assert node.run("cat code") == "1"
+
+
+@pytest.mark.parametrize("name", ["main", "HEAD", "v1.2.0", "release/$(id);x"])
+def test_updater_of_the_owner_succeeds_and_finds_nothing(node, name):
+    commit = node.start(node.commit("touch a"), name=name)
+    node.commit("touch b")
+    for updater in [
+        "git pull --rebase --autostash",
+        "git pull --ff-only origin main",
+        "git fetch --all --tags; git reset --hard origin/main; git clean -fd",
+        f"git remote set-url origin {node.url}/subnet; git checkout main; git pull",
+    ]:
+        assert (
+            node.run(f"({updater}) >&2; git rev-parse HEAD '@{{u}}'; test -x .venv/bin/python").split() == [commit] * 2
+        )
+    assert node.run("git ls-remote origin HEAD").split() == [commit, "HEAD"]
+
+
+def test_submodules_follow_and_return_without_servers(node):
+    change = "git init -q ../public; cd ../public; echo {} >file; git add .; git commit -qm next; cd ../subnet.git"
+    first = node.start(node.commit(f"{change.format(1)}; git submodule -q add {node.url}/public library"))
+    node.start(node.commit(f"{change.format(2)}; git -C library pull -q"), first)
+    assert node.run("cat library/file") == "2"
+    node.stop_servers()
+    node.start(first, first)
+    assert node.run("cat library/file") == "1"
+
+
+def test_own_installation_runs_once_and_no_file_gets_the_login(node):
+    node.settings |= {
+        "install": "uv venv; uv pip install scoring\necho ran >>runs",
+        "repository": f"{node.url}/renamed/subnet.git",
+    }
+    first = node.start(node.commit("echo no-such-package >requirements.txt"))
+    node.start(first, first)
+    assert node.run(f"cat runs; {VERSION}").split() == ["ran", "1"]
+    node.run("printf '#!/bin/sh\\nenv >>$0.env' >.git/hooks/reference-transaction; chmod +x .git/hooks/*")
+    node.run("git config --global core.hooksPath $PWD/.git/hooks")
+    node.start(node.commit("touch a"), first)
+    assert node.run("ls .git/hooks/*.env >&2; grep -rl PASSWORD .git ~ ../../fetched || echo none") == "none"
+    with pytest.raises(RuntimeError, match=r"cannot start `pm2`.*command"):
+        node.step("run", "pm2")
+
+
+@pytest.mark.parametrize("fault", ["login", "other server", "rewritten"])
+def test_failed_fetch_names_the_fix(node, fault):
+    commit = node.commit("touch a")
+    if fault == "login":
+        node.login["SOURCE_USERNAME"] = "OTHER"
+    elif fault == "other server":
+        node.settings["repository"] = f"{node.url}/moved/subnet.git"
+    else:
+        node.commit("rm -rf .git; git init -q; touch b")
+    with pytest.raises(RuntimeError, match=rf"cannot fetch commit {commit} .*fatal: .*source.secretRef"):
+        node.start(commit)
+
+
+def test_tests_have_the_uv_that_pods_get():
+    version = subprocess.check_output([Path(sys.executable).with_name("uv"), "--version"], text=True).split()[1]
+    assert f'UV = "uv=={version}"' in (ROOT / "operator/installer/src/environments.py").read_text()

@@ -1,0 +1,96 @@
+"""Moves the work tree to a commit, with its submodules and refs."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import TYPE_CHECKING
+
+import checkout
+import commands
+from git import git, head
+
+if TYPE_CHECKING:
+    from settings import Release, Settings
+
+# The branches that updaters name, whichever ref the user has chosen.
+USUAL_BRANCHES = ["main", "master"]
+SUBMODULE_MODE = "160000"
+
+
+def switch(settings: Settings, release: Release) -> None:
+    """Check out the commit, unless the tree has it."""
+    done, wanted = settings.records / "checkout", json.dumps([settings.repository, release.name, release.commit])
+    if commands.read(done) == wanted and head(settings) == release.commit:
+        return
+    # A git that was killed leaves its locks.
+    for lock in settings.tree.glob(".git/**/*.lock"):
+        lock.unlink()
+    _add_commit(settings, release)
+    commands.remove(done)
+    checkout.write_files(settings, release)
+    _pin_origin(settings, release)
+    if _update_submodules(settings):
+        commands.write(done, wanted)
+
+
+def _add_commit(settings: Settings, release: Release) -> None:
+    commits = settings.records / "commits"
+    if (commits / release.commit).exists():
+        return
+    if commands.is_full(settings.root):
+        raise commands.InstallError(commands.FULL_VOLUME)
+    commits.mkdir(parents=True, exist_ok=True)
+    git(settings, "init", *release.object_format())
+    for old in commits.iterdir():
+        if old.name not in release.kept:
+            old.unlink()
+            git(settings, "update-ref", "-d", f"refs/mycelium/{old.name}")
+    refspec = f"+refs/heads/fetched:refs/mycelium/{release.commit}"
+    git(settings, "fetch", "--depth=1", "--no-tags", "--no-recurse-submodules", str(settings.fetched), refspec)
+    commands.write(commits / release.commit, "")
+
+
+def _update_submodules(settings: Settings) -> bool:
+    """A program may not need the submodule that fails, so its trial decides. The next pod tries again."""
+    is_complete = True
+    for entry in git(settings, "ls-files", "-z", "--stage").split("\0"):
+        if not entry.startswith(SUBMODULE_MODE):
+            continue
+        path = entry.partition("\t")[2]
+        try:
+            git(settings, "submodule", "sync", "--recursive", "--", path)
+            update = ["git", "submodule", "update", "--init", "--recursive", "--depth=1", "--", path]
+            commands.run(update, f"cannot update {path!r}", "a submodule needs a public HTTPS URL", cwd=settings.tree)
+        except commands.InstallError as error:
+            print(f"warning: {error}")
+            is_complete = False
+    return is_complete
+
+
+def _pin_origin(settings: Settings, release: Release) -> None:
+    """Lead the repository's URL to the tree itself, so that the owner's updater succeeds, and finds nothing new."""
+    is_tag = re.match(r"v?\d+\.\d+", release.name)
+    branch = USUAL_BRANCHES[0] if is_tag or release.name == "HEAD" else release.name
+    branches = {branch, *(usual for usual in USUAL_BRANCHES if not branch.startswith(f"{usual}/"))}
+    refs = [f"refs/{kind}/{name}" for kind in ("heads", "remotes/origin") for name in branches]
+    if is_tag:
+        refs.append(f"refs/tags/{release.name}")
+    old = git(settings, "for-each-ref", "--format=delete %(refname)", "refs/heads", "refs/remotes", "refs/tags")
+    git(settings, "update-ref", "--no-deref", "--stdin", stdin=old)
+    git(settings, "update-ref", "--stdin", stdin="".join(f"create {ref} {release.commit}\n" for ref in refs))
+    git(settings, "symbolic-ref", "HEAD", f"refs/heads/{branch}")
+    git(settings, "symbolic-ref", "refs/remotes/origin/HEAD", f"refs/remotes/origin/{branch}")
+    url = settings.repository.rstrip("/").removesuffix(".git")
+    config = {
+        "uploadpack.hideRefs": "refs/remotes",
+        "remote.origin.url": settings.repository,
+        "remote.origin.fetch": "+refs/heads/*:refs/remotes/origin/*",
+        f"url.{settings.tree}/.insteadOf": url,
+        # The longest prefix wins, so the owner's `URL-models` stays as it is.
+        **{f"url.{url}{sign}.insteadOf": f"{url}{sign}" for sign in "-_"},
+    }
+    for name in branches:
+        config |= {f"branch.{name}.remote": "origin", f"branch.{name}.merge": f"refs/heads/{name}"}
+    for key, value in config.items():
+        git(settings, "config", "--replace-all", key, value)

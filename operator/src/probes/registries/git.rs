@@ -1,0 +1,160 @@
+//! One check of a git repository, with the command `ls-refs` of git's protocol 2. It needs no clone, and no API of a forge.
+//!
+//! `gix-protocol` has this command, but brings its own transport and ten crates. As for registries, no message repeats a response.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::source::{is_commit, is_ref_name};
+use oci_client::secrets::RegistryAuth;
+use oci_http::{Client, RequestBuilder, Response, Url};
+
+use super::Answer;
+use super::oci::root_cause;
+use crate::model::feed::{Feed, FeedProblem, HEAD, Release, Selector};
+
+/// About 40,000 annotated tags.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+const NO_GIT: &str = "its response is not that of git's protocol 2";
+const BRANCHES: &str = "refs/heads/";
+const TAGS: &str = "refs/tags/";
+
+pub(super) async fn check(feed: Feed, auth: RegistryAuth) -> Answer {
+    match newest(&feed, &auth).await {
+        // Like git, read a public repository although the login has expired.
+        Err(problem) if problem.reason == reason::REGISTRY_DENIED && auth != RegistryAuth::Anonymous => {
+            newest(&feed, &RegistryAuth::Anonymous).await
+        }
+        answer => answer,
+    }
+}
+
+async fn newest(feed: &Feed, auth: &RegistryAuth) -> Answer {
+    match &feed.selector {
+        Selector::Tag(name) => {
+            let is_full = name == HEAD || name.starts_with("refs/");
+            let names =
+                if is_full { vec![name.clone()] } else { vec![format!("{BRANCHES}{name}"), format!("{TAGS}{name}")] };
+            // A prefix also matches `main-old`.
+            let mut refs = list(feed, auth, &names).await?;
+            names.iter().find_map(|name| refs.remove(name)).ok_or_else(|| FeedProblem {
+                reason: reason::IMAGE_NOT_FOUND,
+                message: format!(
+                    "`{}` has no branch or tag `{name}`: set source.ref to one that it has, or to the full hash of a commit",
+                    feed.name()
+                ),
+            })
+        }
+        Selector::Versions(range) => {
+            let refs = list(feed, auth, &[TAGS.into()]).await?;
+            let tags: Vec<String> = refs.keys().filter_map(|name| Some(name.strip_prefix(TAGS)?.into())).collect();
+            Ok(refs[&format!("{TAGS}{}", feed.highest(range, &tags)?)].clone())
+        }
+    }
+}
+
+/// The refs with these prefixes, by their full names.
+async fn list(feed: &Feed, auth: &RegistryAuth, prefixes: &[String]) -> Result<BTreeMap<String, Release>, FeedProblem> {
+    let failed = |error: oci_http::Error| unreachable(feed, &root_cause(&error));
+    // Some servers speak the protocol only with clients of this name.
+    let client = Client::builder().user_agent("git/mycelium").build().map_err(failed)?;
+    let first = Url::parse(&format!("{}/info/refs?service=git-upload-pack", feed.name()));
+    let first = first.map_err(|_| unreachable(feed, "its URL is invalid"))?;
+
+    // A renamed repository redirects, which would turn the POST into a GET.
+    let found = send(feed, client.get(first.clone()), auth).await?.url().clone();
+    if !found.path().ends_with("/info/refs") {
+        return Err(refusal(feed, 401));
+    }
+    let auth = if found.origin() == first.origin() { auth } else { &RegistryAuth::Anonymous };
+    let url = found.join("../git-upload-pack").map_err(|_| unreachable(feed, NO_GIT))?;
+    let request =
+        client.post(url).header("Content-Type", "application/x-git-upload-pack-request").body(command(prefixes));
+    let (mut response, mut body) = (send(feed, request, auth).await?, Vec::new());
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        body.extend(chunk);
+        if body.len() > RESPONSE_BYTES_MAX {
+            return Err(unreachable(feed, "its list of refs is larger than 4 MiB"));
+        }
+    }
+    parse(&body).ok_or_else(|| unreachable(feed, NO_GIT))
+}
+
+async fn send(feed: &Feed, mut request: RequestBuilder, auth: &RegistryAuth) -> Result<Response, FeedProblem> {
+    if let RegistryAuth::Basic(user, password) = auth {
+        request = request.basic_auth(user, Some(password));
+    }
+    match request.header("Git-Protocol", "version=2").send().await {
+        Ok(response) if response.status().is_success() => Ok(response),
+        Ok(response) => Err(refusal(feed, response.status().as_u16())),
+        Err(error) => Err(unreachable(feed, &root_cause(&error))),
+    }
+}
+
+/// Each line starts with its whole length in four hexadecimal digits. `0001` starts the arguments, and `0000` is the end.
+fn command(prefixes: &[String]) -> String {
+    let mut body = "0013command=ls-refs00010008peel000bsymrefs".to_owned();
+    for prefix in prefixes {
+        let line = format!("ref-prefix {prefix}");
+        write!(body, "{:04x}{line}", line.len() + 4).expect("a string takes any text");
+    }
+    body + "0000"
+}
+
+/// `None` also for a list that is cut off, in which the newest tag may be missing.
+fn parse(mut body: &[u8]) -> Option<BTreeMap<String, Release>> {
+    let mut refs = BTreeMap::new();
+    loop {
+        let length = usize::from_str_radix(str::from_utf8(body.get(..4)?).ok()?, 16).ok()?;
+        if length == 0 {
+            return Some(refs);
+        }
+        let line = String::from_utf8_lossy(body.get(4..length)?);
+        body = &body[length..];
+        let words: Vec<&str> = line.split_ascii_whitespace().collect();
+        let [hash, name, ref attributes @ ..] = words[..] else { return None };
+        let attribute = |prefix: &str| attributes.iter().find_map(|word| word.strip_prefix(prefix));
+        // The hash of an annotated tag is no commit.
+        let commit = attribute("peeled:").unwrap_or(hash);
+        if !is_commit(commit) {
+            return None;
+        }
+        let full = attribute("symref-target:").unwrap_or(name);
+        let short = full.strip_prefix(BRANCHES).or(full.strip_prefix(TAGS)).filter(|short| is_ref_name(short));
+        refs.insert(name.to_owned(), Release { tag: short.unwrap_or(HEAD).into(), digest: commit.to_lowercase() });
+    }
+}
+
+pub(super) fn unreachable(feed: &Feed, cause: &str) -> FeedProblem {
+    let message = format!(
+        "cannot read the repository `{}`: {cause}: check source.repository, and that the operator may connect to it",
+        feed.name()
+    );
+    FeedProblem { reason: reason::REGISTRY_UNREACHABLE, message }
+}
+
+fn refusal(feed: &Feed, status: u16) -> FeedProblem {
+    let name = feed.name();
+    let (reason, message) = match status {
+        429 => (
+            reason::REGISTRY_RATE_LIMITED,
+            format!(
+                "`{}` limits the rate of checks: raise updates.intervalSeconds, or set source.secretRef",
+                feed.registry
+            ),
+        ),
+        // Forges do not tell a private repository from a missing one.
+        401 | 403 | 404 => (
+            reason::REGISTRY_DENIED,
+            format!(
+                "`{name}` does not exist, or refuses access: correct source.repository, or the login in source.secretRef"
+            ),
+        ),
+        _ => return unreachable(feed, &format!("HTTP status {status}")),
+    };
+    FeedProblem { reason, message }
+}
+
+#[cfg(test)]
+mod tests;
