@@ -5,13 +5,16 @@
 mod acknowledge;
 mod approve;
 mod backup;
+mod copy;
 mod first_start;
 mod local_file;
+mod prepare;
 mod relocate;
 mod report;
 mod restart;
 mod restore;
 mod retry;
+mod start;
 mod target;
 mod undo;
 mod update;
@@ -26,6 +29,9 @@ use crate::kubectl::Kubectl;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
+    Prepare(prepare::Args),
+    Copy(copy::Args),
+    Start(start::Args),
     Restart(restart::Args),
     Move(relocate::Args),
     Update(update::Args),
@@ -40,6 +46,9 @@ pub(crate) enum Command {
 
 pub(crate) fn run(kubectl: &Kubectl, command: &Command) -> Result<ExitCode> {
     match command {
+        Command::Prepare(args) => prepare::run(kubectl, args),
+        Command::Copy(args) => copy::run(kubectl, args),
+        Command::Start(args) => start::run(kubectl, args),
         Command::Restart(args) => restart::run(kubectl, args),
         Command::Move(args) => relocate::run(kubectl, args),
         Command::Update(args) => update::run(kubectl, args),

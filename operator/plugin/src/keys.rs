@@ -54,6 +54,11 @@ pub(crate) fn find(name: &str, content: &[u8]) -> Option<Kind> {
     search(name, content, 0)
 }
 
+/// The key in a file, by its path or by the start of its content.
+pub(crate) fn in_file(path: &Path, content: &[u8]) -> Option<Kind> {
+    at_path(path).or_else(|| find(&path.file_name()?.to_string_lossy(), content))
+}
+
 /// The key that a wallet stores at this path.
 pub(crate) fn at_path(path: &Path) -> Option<Kind> {
     if path.ends_with("coldkey") {

@@ -73,10 +73,7 @@ impl Kubectl {
             Some(deadline) => output_until(command, deadline)?,
         };
         let output = output.context("cannot run kubectl: install it, and add its directory to PATH")?;
-        let message = String::from_utf8_lossy(&output.stderr);
-        // `kubectl exec` adds this line to the command's own error.
-        let own = message.split("\ncommand terminated with exit code").next().unwrap_or_default();
-        ensure!(output.status.success(), "{}", own.trim().trim_start_matches("error: "));
+        ensure!(output.status.success(), "{}", own_errors(&output.stderr));
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
@@ -92,6 +89,13 @@ impl Kubectl {
         let pod = format!("pod/{pod}");
         self.run(&[&["exec", &pod, "--container=sidecar", "--", "mycelium-sidecar"], args].concat())
     }
+}
+
+/// The standard error of a command, without the line that `kubectl exec` adds.
+pub(crate) fn own_errors(stderr: &[u8]) -> String {
+    let message = String::from_utf8_lossy(stderr);
+    let own = message.split("\ncommand terminated with exit code").next().unwrap_or_default();
+    own.trim().trim_start_matches("error: ").to_owned()
 }
 
 fn output_until(command: Command, deadline: Instant) -> Result<std::io::Result<Output>> {

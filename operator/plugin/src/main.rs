@@ -3,6 +3,7 @@
 mod actions;
 mod complete;
 mod dashboard;
+mod doctor;
 mod history;
 mod import;
 mod keys;
@@ -38,6 +39,7 @@ enum Command {
     Import(Box<import::Args>),
     Status(status::Args),
     Why(why::Args),
+    Doctor(doctor::Args),
     History(history::Args),
     Dashboard(dashboard::Args),
     #[command(flatten)]
@@ -49,6 +51,7 @@ fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
         Command::Import(args) => import::run(&kubectl, &args),
         Command::Status(args) => status::run(&kubectl, &args),
         Command::Why(args) => why::run(&kubectl, &args),
+        Command::Doctor(args) => doctor::run(&kubectl, &args),
         Command::History(args) => history::run(&kubectl, &args),
         Command::Dashboard(args) => dashboard::run(&kubectl, &args),
         Command::Action(command) => actions::run(&kubectl, &command),

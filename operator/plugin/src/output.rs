@@ -89,7 +89,8 @@ pub(crate) fn seconds_since(time: jiff::Timestamp, now: jiff::Timestamp) -> u64 
 /// The last part of an image's name, with its tag and the start of its digest.
 pub(crate) fn short_image(image: &str) -> String {
     let name = image.rsplit('/').next().unwrap_or(image);
-    name.split_once("@sha256:").map_or_else(|| name.into(), |(name, digest)| format!("{name}@{digest:.7}"))
+    let Some((name, digest)) = name.split_once('@') else { return name.into() };
+    format!("{name}@{:.7}", digest.trim_start_matches("sha256:"))
 }
 
 /// A duration with the precision of kubectl's ages, such as `45s`, `12m` or `3h20m`.

@@ -1,5 +1,7 @@
 //! `status`: all nodes in one table.
 
+mod limit;
+
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -24,14 +26,20 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    let rows = Summary::of_all(&Node::list(kubectl, args.all_namespaces)?, Timestamp::now());
+    let nodes = Node::list(kubectl, args.all_namespaces)?;
+    let rows = Summary::of_all(&nodes, Timestamp::now());
     match args.output {
         Some(format) => format.print(&rows)?,
         None if rows.is_empty() && args.all_namespaces => output::note("No validators or miners found."),
         None if rows.is_empty() => {
             output::note("No validators or miners found in this namespace. -A shows all namespaces.");
         }
-        None => output::print(&table(&rows, args.all_namespaces))?,
+        None => {
+            output::print(&table(&rows, args.all_namespaces))?;
+            if let Some(report) = limit::report(kubectl, &nodes) {
+                report.lines().for_each(output::note);
+            }
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

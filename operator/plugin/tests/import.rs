@@ -6,12 +6,20 @@
 mod bad_input;
 #[path = "import/compose.rs"]
 mod compose;
+#[path = "import/docker.rs"]
+mod docker;
+#[path = "import/git.rs"]
+mod git;
+#[path = "import/jlist.rs"]
+mod jlist;
 #[path = "import/keys.rs"]
 mod keys;
 #[path = "import/pm2.rs"]
 mod pm2;
 #[path = "import/scores.rs"]
 mod scores;
+#[path = "import/services.rs"]
+mod services;
 #[path = "import/variables.rs"]
 mod variables;
 
@@ -170,7 +178,12 @@ impl Imported {
 
     #[track_caller]
     fn warns(&self, place: &str, message: &str) {
-        let start = format!("warning: {place}: ");
+        self.says("warning", place, message);
+    }
+
+    #[track_caller]
+    fn says(&self, level: &str, place: &str, message: &str) {
+        let start = format!("{level}: {place}: ");
         assert!(self.notes.lines().any(|line| line.starts_with(&start) && line.contains(message)), "{}", self.notes);
     }
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use crds::v1alpha1::conditions::SIGNING;
+use crds::v1alpha1::conditions::reason::PREVIOUS_POD_ACTIVE;
 use sidecar_util::http::{SignerState, SignerStatus};
 
 use super::target::Target;
@@ -26,7 +27,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find(kubectl, &args.name)?;
     target.pod()?;
     let before = signer(&target)?;
-    if before.state != SignerState::ForeignSigner {
+    if before.state != SignerState::ForeignSigner && before.reason != PREVIOUS_POD_ACTIVE {
         return target.say("has found no second signer, so nothing has changed");
     }
     output::note(&format!("acknowledging: {}", before.detail.unwrap_or_default()));

@@ -1,10 +1,11 @@
 //! `approve`: lets the image that waits for approval run.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::annotations::SOURCE;
 use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
 use serde_json::json;
 
-use super::target::Target;
+use super::target::{Target, annotation};
 use super::wait::{Progress, Wait};
 use crate::kubectl::Kubectl;
 use crate::output;
@@ -61,7 +62,8 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     output::note(&format!("approved {image}"));
     target.until_ready(&args.wait.timeout, IMAGE_CURRENT, |now, pod| {
         let spec = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
-        let running: Vec<_> = spec.filter_map(|container| container.image.as_deref()?.rsplit('@').next()).collect();
+        let running = spec.filter_map(|container| container.image.as_deref()).chain(annotation(pod, SOURCE));
+        let running: Vec<_> = running.filter_map(|image| image.rsplit('@').next()).collect();
         let has_image = images.iter().all(|image| running.iter().any(|digest| image.ends_with(digest)));
         if let Some(newer) = waiting(now).filter(|newer| !has_image && newer.digest != digest) {
             bail!("a newer image has appeared, and waits for approval: {}", newer.images.join(", "));

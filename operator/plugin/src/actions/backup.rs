@@ -47,6 +47,12 @@ pub(super) struct Transfer {
     pub(super) timeout: Timeout,
 }
 
+impl Transfer {
+    pub(super) fn limit(&self) -> String {
+        format!("--max-mib={}", self.max_mib)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Data {
     /// The files of spec.state, as .tar.gz.
@@ -66,7 +72,7 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, force }: &Args) -> Result<
     let backup = LocalFile::create(&transfer.file, *force)?;
     let result = backup.file().try_clone()?.into();
     match volume {
-        Some(volume) => volume.state(&["export"], None, result)?,
+        Some(volume) => volume.state(&["export", &transfer.limit()], None, result)?,
         None => exec(&target.kubectl, &store_pod(&target)?, &["snapshot", "save"], None, result)?,
     }
     // kubectl can succeed although its stream was cut off.

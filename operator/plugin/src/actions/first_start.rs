@@ -1,9 +1,9 @@
-//! The further steps of `restore state` for a program that waits for its files. [`crate::state_gate`] has the design.
+//! What the commands for a program that waits for its files share. [`crate::state_gate`] has the design.
 
 use std::fs::File;
 use std::io::Read as _;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use crds::v1alpha1::conditions::READY;
 use flate2::read::MultiGzDecoder;
 use serde_json::json;
@@ -11,13 +11,25 @@ use serde_json::json;
 use super::target::{Target, machine};
 use super::wait::{Progress, Timeout};
 use crate::keys::{self, Kind};
+use crate::kubectl::Kubectl;
 use crate::output::shell;
 use crate::state_gate;
 
-pub(super) fn is_waiting(target: &Target) -> Result<bool> {
-    let Some(name) = state_gate::of(&target.node) else { return Ok(false) };
-    let found = target.kubectl.run(&["get", "configmap", &name, "--ignore-not-found", "--output=name"])?;
-    Ok(found.trim().is_empty())
+/// Prefix of the node's annotations that name an unfinished `copy`.
+pub(super) const COPYING: &str = "mycelium.network/copying-";
+/// Annotation of a node for which a `copy` has succeeded.
+pub(super) const COPIED: &str = "mycelium.network/copied";
+
+/// A node of which nothing runs yet.
+pub(super) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
+    let target = Target::find(kubectl, name)?;
+    ensure!(
+        state_gate::is_mounted(&target.node) && state_gate::is_closed(kubectl, &target.node)?,
+        "{} does not wait for its data: this command works between `import --with-data` and `start`. \
+         For a node that has started, use `restore state` or `kubectl cp`",
+        target.node.reference()
+    );
+    Ok(target)
 }
 
 /// The first archive comes from the user's machine, where a wallet can be beside the scores.
@@ -30,8 +42,7 @@ pub(super) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
         let path = entry.path()?.into_owned();
         let mut content = Vec::new();
         entry.take(keys::SEARCHED_BYTES).read_to_end(&mut content)?;
-        let in_content = || keys::find(&path.file_name()?.to_string_lossy(), &content);
-        let Some(kind) = keys::at_path(&path).or_else(in_content) else { continue };
+        let Some(kind) = keys::in_file(&path, &content) else { continue };
         let name = path.to_string_lossy().into_owned();
         let found = format!("`{name}` in the archive seems to have {}: pack the files without it", kind.description());
         if kind == Kind::Coldkey {
@@ -47,6 +58,10 @@ pub(super) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
 /// The user has just applied the node, so its pod may have no machine yet.
 pub(super) fn until_scheduled(target: &Target, timeout: &Timeout) -> Result<Target> {
     target.until(timeout, |now| {
+        // A Secret that was missing may be there by now.
+        if let Err(error) = now.check_managed() {
+            return Ok(Progress::Pending(error.to_string()));
+        }
         if now.pod.as_ref().is_some_and(|pod| !machine(pod).is_empty()) {
             return Ok(Progress::Done(now));
         }

@@ -13,7 +13,7 @@ use super::target::Target;
 use super::volume_pod::{VolumePod, state_volume};
 use super::wait::Progress;
 use crate::kubectl::Kubectl;
-use crate::output;
+use crate::{output, state_gate};
 
 /// Put a backup into the directory of spec.state, or into the store.
 ///
@@ -55,7 +55,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
 
 fn state(target: &Target, args: &Args) -> Result<()> {
     let timeout = &args.transfer.timeout;
-    let is_first = first_start::is_waiting(target)?;
+    let is_first = state_gate::is_closed(&target.kubectl, &target.node)?;
     let mut target = target.clone();
     // A suspended node gets no pod.
     if is_first && target.node.spec["suspend"] != true {
@@ -65,7 +65,8 @@ fn state(target: &Target, args: &Args) -> Result<()> {
     target.check_managed()?;
     let volume = VolumePod::start(&target, args.transfer.max_mib, timeout)?;
     let import = |command: &[&str]| volume.state(&args.command(command), Some(args.open()?.into()), Stdio::null());
-    import(&["import", "--dry-run"])?;
+    let limit = args.transfer.limit();
+    import(&["import", &limit, "--dry-run"])?;
 
     let name = target.node.reference();
     output::note(&format!("suspending {name}. If you interrupt this command, set spec.suspend to false again"));
@@ -77,7 +78,7 @@ fn state(target: &Target, args: &Args) -> Result<()> {
         );
         Ok(if now.pod.is_none() { Progress::Done(()) } else { Progress::Pending("the program has to stop".into()) })
     });
-    let mut imported = stopped.and_then(|()| import(&["import"]));
+    let mut imported = stopped.and_then(|()| import(&["import", &limit]));
     if is_first && imported.is_ok() {
         imported = first_start::allow(&target);
     }

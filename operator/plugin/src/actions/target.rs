@@ -3,7 +3,7 @@
 //! A status can be older than a command's change. So results are read from the pod, and conditions only explain a wait.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use crds::v1alpha1::annotations::{SETTINGS_HASH, SIDECAR_IMAGE, SPEC_HASH};
+use crds::v1alpha1::annotations::{SETTINGS_HASH, SIDECAR_IMAGE, SOURCE, SPEC_HASH};
 use crds::v1alpha1::conditions::{INVALID_SPEC, UP_TO_DATE, reason};
 use crds::v1alpha1::{GROUP, phase};
 use jiff::Timestamp;
@@ -230,10 +230,14 @@ pub(super) fn fingerprint(pod: &Pod) -> String {
     format!("{:?} {}", [SPEC_HASH, SETTINGS_HASH, SIDECAR_IMAGE].map(|name| annotation(pod, name)), images(pod))
 }
 
-/// The images of the program's containers.
+/// The commit, and the images of the program's containers.
 pub(super) fn images(pod: &Pod) -> String {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-    containers.filter_map(|container| container.image.as_deref()).collect::<Vec<_>>().join(", ")
+    annotation(pod, SOURCE)
+        .into_iter()
+        .chain(containers.filter_map(|container| container.image.as_deref()))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 #[cfg(test)]

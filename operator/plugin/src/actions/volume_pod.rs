@@ -16,7 +16,7 @@ use crate::kubectl::Kubectl;
 use crate::output;
 
 const VOLUME: &str = "mycelium-data";
-const DIRECTORY: &str = "/var/lib/mycelium-state";
+pub(super) const DIRECTORY: &str = "/var/lib/mycelium-state";
 /// The pod of a command that was killed stops after this time.
 const LIFETIME_SECONDS: u32 = 3600;
 
@@ -24,29 +24,35 @@ const LIFETIME_SECONDS: u32 = 3600;
 pub(super) struct VolumePod {
     kubectl: Kubectl,
     name: String,
-    max_mib: u32,
 }
 
 impl VolumePod {
     pub(super) fn start(target: &Target, max_mib: u32, timeout: &Timeout) -> Result<Self> {
         let name = format!("mycelium-files-{:08x}", rand::random::<u32>());
-        let mut manifest = manifest(&json!(target.pod()?), max_mib)?;
-        let labels = json!({ "app.kubernetes.io/name": "mycelium", "app.kubernetes.io/component": "files" });
-        manifest["metadata"] = json!({ "name": name, "labels": labels });
-        target.create_owned(manifest)?;
-
-        let started = Self { kubectl: target.kubectl.clone(), name, max_mib };
+        let manifest = manifest(&json!(target.pod()?), max_mib)?;
+        let started = Self::create(target, name, manifest)?;
         timeout.until(|| {
-            let fault = fault(&started.kubectl.get::<Pod>(&["pod", &started.name])?)?;
+            let fault = fault(&started.get()?)?;
             Ok(fault.map_or(Progress::Done(()), |fault| Progress::Pending(format!("pod {}: {fault}", started.name))))
         })?;
         Ok(started)
     }
 
+    pub(super) fn create(target: &Target, name: String, mut manifest: Value) -> Result<Self> {
+        let labels = json!({ "app.kubernetes.io/name": "mycelium", "app.kubernetes.io/component": "files" });
+        manifest["metadata"]["name"] = json!(name);
+        manifest["metadata"]["labels"] = labels;
+        target.create_owned(manifest)?;
+        Ok(Self { kubectl: target.kubectl.clone(), name })
+    }
+
+    pub(super) fn get(&self) -> Result<Pod> {
+        self.kubectl.get(&["pod", &self.name])
+    }
+
     /// Runs a command of `mycelium-sidecar state` on the volume.
     pub(super) fn state(&self, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<()> {
-        let limit = format!("--max-mib={}", self.max_mib);
-        exec(&self.kubectl, &self.name, &[&["state"], args, &["--dir", DIRECTORY, &limit]].concat(), input, result)
+        exec(&self.kubectl, &self.name, &[&["state"], args, &["--dir", DIRECTORY]].concat(), input, result)
     }
 }
 
@@ -58,20 +64,36 @@ impl Drop for VolumePod {
     }
 }
 
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+pub(super) fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
+    items(&pod["spec"]["containers"]).chain(items(&pod["spec"]["initContainers"]))
+}
+
 pub(super) fn state_volume(pod: &Value) -> Option<&Value> {
     pod["spec"]["volumes"].as_array()?.iter().find(|volume| volume["name"] == VOLUME)
 }
 
-/// The pod for the volume of this one. It runs on the same machine, because most volumes can be mounted on only one.
+/// The pod for the volume of this one.
 fn manifest(pod: &Value, max_mib: u32) -> Result<Value> {
-    let spec = &pod["spec"];
-    let all = |list: &'static str| spec[list].as_array().into_iter().flatten();
     let volume = state_volume(pod)
         .context("the pod has no volume of spec.state: add that field, or use `store` for the store")?;
-    let sidecar = all("initContainers").find(|one| one["name"] == "sidecar").context("the pod has no sidecar")?;
+    let mounts = |one: &&Value| items(&one["volumeMounts"]).any(|it| it["name"] == VOLUME);
+    let program = containers(pod).find(mounts).unwrap_or(&Value::Null);
+    // The files are in memory up to three times.
+    let mut made = beside(pod, program, 64 + 4 * max_mib)?;
+    made["spec"]["volumes"] = json!([volume]);
+    made["spec"]["containers"][0]["volumeMounts"] = json!([{ "name": VOLUME, "mountPath": DIRECTORY }]);
+    Ok(made)
+}
+
+/// A pod without volumes, with the user of one container. It runs on the same machine, because most volumes can be mounted on only one.
+pub(super) fn beside(pod: &Value, program: &Value, memory_mib: u32) -> Result<Value> {
+    let spec = &pod["spec"];
+    let sidecar = containers(pod).find(|one| one["name"] == "sidecar").context("the pod has no sidecar")?;
     let machine = spec["nodeName"].as_str().context("the pod has no Kubernetes node yet: try again when it runs")?;
-    let mounts = |one: &&Value| one["volumeMounts"].as_array().into_iter().flatten().any(|it| it["name"] == VOLUME);
-    let program = all("containers").find(mounts).unwrap_or(&Value::Null);
 
     // The files belong to the program's user. If the template names none, only root is sure to read them.
     let of_program = |field: &str| {
@@ -88,16 +110,14 @@ fn manifest(pod: &Value, max_mib: u32) -> Result<Value> {
         security["capabilities"] = json!({ "drop": ["ALL"], "add": ["CHOWN", "DAC_OVERRIDE", "FOWNER"] });
     }
 
-    // The files are in memory up to three times.
-    let limits = json!({ "memory": format!("{}Mi", 64 + 4 * max_mib) });
+    let limits = json!({ "memory": format!("{memory_mib}Mi") });
     let container = json!({
         "name": "sidecar", "image": sidecar["image"], "imagePullPolicy": sidecar["imagePullPolicy"], "args": ["idle"],
         "securityContext": security,
         "resources": { "requests": { "cpu": "10m", "memory": "16Mi" }, "limits": limits },
-        "volumeMounts": [{ "name": VOLUME, "mountPath": DIRECTORY }],
     });
     let spec = json!({
-        "containers": [container], "volumes": [volume], "nodeName": machine,
+        "containers": [container], "nodeName": machine,
         "restartPolicy": "Never", "activeDeadlineSeconds": LIFETIME_SECONDS, "automountServiceAccountToken": false,
         "securityContext": spec["securityContext"], "tolerations": spec["tolerations"], "imagePullSecrets": spec["imagePullSecrets"],
     });

@@ -2,6 +2,7 @@
 
 use super::flags;
 use super::service::Service;
+use super::source::Level;
 use super::text::{Origin, Text};
 
 /// The operator sets this variable. The SDKs accept a URL in place of the name of a network.
@@ -9,13 +10,17 @@ const ENDPOINT: &str = "$(BT_CHAIN_ENDPOINT)";
 /// Variables of the SDKs that the operator would set.
 const VARIABLES: [&str; 4] = ["BT_SUBTENSOR_NETWORK", "BT_NETWORK", "SUBTENSOR_NETWORK", "SUBTENSOR_ADDRESS"];
 
-pub(super) fn redirect(service: &mut Service, is_program: bool) {
+/// The hook leads `finney` there too. That name stays, because programs also use it to turn on their checks.
+pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool) {
+    let judge = |name: &str, value: &str, is_known: bool| {
+        if has_hook && value == "finney" { None } else { judge(name, value, is_known, is_program) }
+    };
     let endpoint = Text::new(ENDPOINT, Origin::Reference);
     for flag in flags::of(service).into_iter().rev() {
         let name = format!("--{}", flag.name);
         let is_known = matches!(flag.name.as_str(), "subtensor.network" | "subtensor.chain.endpoint");
-        let Some((is_replaced, message)) = judge(&name, &flag.value, is_known, is_program) else { continue };
-        service.report.warn(&service.args_place, format!("the chain in the command {message}"));
+        let Some((is_replaced, level, message)) = judge(&name, &flag.value, is_known) else { continue };
+        service.report.add(level, &service.args_place, format!("the chain in the command {message}"));
         if let Some(word) =
             service.entrypoint.iter_mut().chain(&mut service.args).nth(flag.word).filter(|_| is_replaced)
         {
@@ -25,16 +30,17 @@ pub(super) fn redirect(service: &mut Service, is_program: bool) {
     for (name, variable) in &mut service.environment {
         let is_known =
             VARIABLES.contains(&name.as_str()) || name.ends_with("CHAIN_ENDPOINT") && name.starts_with("BT_");
-        let Some((is_replaced, message)) = judge(name, &variable.text.reveal(), is_known, is_program) else { continue };
-        service.report.warn(&variable.place, format!("`{name}` of `{}` {message}", service.name));
+        let Some((is_replaced, level, message)) = judge(name, &variable.text.reveal(), is_known) else { continue };
+        let owner = if is_program { "the program" } else { "the other services" };
+        service.report.add(level, &variable.place, format!("`{name}` of {owner} {message}"));
         if is_replaced {
             variable.text = endpoint.clone();
         }
     }
 }
 
-/// For a setting that names a chain: whether it is replaced, and the warning.
-fn judge(name: &str, value: &str, is_known: bool, is_program: bool) -> Option<(bool, &'static str)> {
+/// For a setting that names a chain: whether it is replaced, and the message.
+fn judge(name: &str, value: &str, is_known: bool, is_program: bool) -> Option<(bool, Level, &'static str)> {
     let name = name.to_lowercase();
     let has = |words: &[&str]| name.split(['_', '.', '-']).any(|word| words.contains(&word));
     let is_url = value.starts_with("ws://") || value.starts_with("wss://");
@@ -50,15 +56,16 @@ fn judge(name: &str, value: &str, is_known: bool, is_program: bool) -> Option<(b
         return None;
     }
     Some(if has(&["archive"]) || value.contains("archive") {
-        (false, "stays, because it names an archive node. These calls do not use the gateway")
+        (false, Level::Harmless, "stays, because it names an archive node. These calls do not use the gateway")
     } else if !is_program || !(is_known || (is_url && (is_ours || is_public))) {
-        (false, "stays, so it does not use the gateway. If it takes a URL, enter ws://127.0.0.1:9944")
+        (false, Level::Warning, "stays, so it does not use the gateway. If it takes a URL, enter ws://127.0.0.1:9944")
     } else if value == "test" || value.contains("test.finney") {
         (
             true,
+            Level::Warning,
             "names the test chain, and is replaced by the chain of the Network: check that this is the test chain too",
         )
     } else {
-        (true, "is replaced by the chain of the Network")
+        (true, Level::Harmless, "is replaced by the chain of the Network")
     })
 }

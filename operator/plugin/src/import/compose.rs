@@ -10,14 +10,14 @@ mod values;
 use anyhow::{Context as _, Result};
 use serde_json::json;
 
-use super::service::{Condition, Service};
+use super::service::{Condition, Life, Service};
 use super::source::{self, MAX_DEPTH};
 use super::text::Text;
 use super::tree::{Node, Value};
 use super::variables::{Environment, Variable};
 use super::{Context, yaml};
 
-const WATCHTOWER_LABEL: &str = "com.centurylinklabs.watchtower.enable";
+const WATCHTOWER_LABEL: &str = "com.centurylinklabs.watchtower.";
 const UNKNOWN: &str = "import does not convert it. Add its counterpart to the pod template if the program needs it";
 
 pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service>> {
@@ -26,7 +26,7 @@ pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service
         match key.as_str() {
             "services" => {
                 for (name, node) in node.entries()? {
-                    let mut service = Service::new(name, &node.place);
+                    let mut service = Service { life: Life::MayEnd, ..Service::new(name, &node.place) };
                     service.host_names.push(name.clone());
                     let mut reader = Reader { context, service, from_files: Environment::new() };
                     reader.definition(root, node, 0)?;
@@ -38,12 +38,12 @@ pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service
                 for (name, definition) in node.entries()? {
                     for (option, node) in definition.entries()? {
                         let reason = "the pod has new volumes, and one network for all its containers";
-                        context.report.left_out(&node.place, &format!("{key}.{name}.{option}"), reason);
+                        context.report.needless(&node.place, &format!("{key}.{name}.{option}"), reason);
                     }
                 }
             }
             "include" => context.report.left_out(&node.place, key, "copy the services that you need into this file"),
-            "name" => context.report.left_out(&node.place, key, "--name sets the name of the node"),
+            "name" => context.report.needless(&node.place, key, "--name sets the name of the node"),
             // Compose ignores these too.
             _ if key == "version" || key.starts_with("x-") => {}
             _ => context.report.left_out(&node.place, key, UNKNOWN),
@@ -116,12 +116,18 @@ impl Reader<'_, '_> {
                 "always" => self.service.container["imagePullPolicy"] = json!("Always"),
                 "never" => self.service.container["imagePullPolicy"] = json!("Never"),
                 "missing" | "if_not_present" => self.service.container["imagePullPolicy"] = json!("IfNotPresent"),
-                _ => self.left_out(node, key, "Kubernetes has no such policy. `spec.updates` installs new images"),
+                _ => self.needless(node, key, "Kubernetes has no such policy. `spec.updates` installs new images"),
             },
-            "restart" if matches!(self.string(node)?.as_str(), "always" | "unless-stopped") => {}
-            "restart" => self.left_out(node, key, "a container always restarts, unless a service waits for its end"),
-            "logging" => self.left_out(node, key, "Kubernetes keeps and rotates the logs"),
-            "init" => self.left_out(node, key, "the hook lets SIGTERM end a Python program that is process 1"),
+            "restart" => {
+                self.service.life = match self.string(node)?.as_str() {
+                    "always" | "unless-stopped" => Life::Restarts,
+                    "no" | "false" => Life::Ends,
+                    _ => Life::MayEnd,
+                };
+            }
+            "logging" => self.needless(node, key, "Kubernetes keeps and rotates the logs"),
+            "platform" => self.needless(node, key, "Kubernetes pulls the image for its machine"),
+            "init" => self.needless(node, key, "the hook lets SIGTERM end a Python program that is process 1"),
             "ulimits" | "sysctls" => self.left_out(node, key, "set it on the Kubernetes nodes"),
             "devices" => self.left_out(node, key, "Kubernetes needs a device plugin. For a GPU, add `gpus: 1`"),
             _ if key == "extends" || key.starts_with("x-") => {}
@@ -220,10 +226,10 @@ impl Reader<'_, '_> {
 
     fn labels(&mut self, node: &Node) -> Result<()> {
         for (name, value, place) in self.pairs(node)? {
-            if name == WATCHTOWER_LABEL {
-                self.service.is_watched = value.map(|value| value.reveal().eq_ignore_ascii_case("true"));
+            if let Some(name) = name.strip_prefix(WATCHTOWER_LABEL) {
+                self.service.watchtower.insert(name.into(), value.unwrap_or_default().reveal());
             } else {
-                self.service.report.left_out(&place, &format!("labels.{name}"), "only tools for Docker read it");
+                self.service.report.needless(&place, &format!("labels.{name}"), "only tools for Docker read it");
             }
         }
         Ok(())

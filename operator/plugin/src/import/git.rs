@@ -1,51 +1,116 @@
-//! Runs a pm2 app from a git revision, as `docs/git.md` describes.
+//! The repository of a pm2 app, from the flags or from the clone in which its file is.
 
-use anyhow::{Result, ensure};
-use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use super::service::{Condition, Mount, Service, Source};
-use super::text::{Origin, Text};
-use super::variables::Variable;
+use anyhow::{Result, bail, ensure};
+use crds::v1alpha1::SourceSpec;
+use crds::v1alpha1::source::is_commit;
+use percent_encoding::percent_decode_str;
+use serde_json::{Value, json};
 
-pub(super) const IMAGE: &str = "python:3.12";
+use super::source::Place;
+use super::{Args, python};
 
-const INSTALL: &str = r#"git init --quiet /code/subnet
-cd /code/subnet
-git fetch --quiet --depth=1 "$REPOSITORY" "$REVISION"
-git checkout --quiet --force FETCH_HEAD
-python3 -m venv --clear /code/venv
-if [ -f requirements.txt ]; then /code/venv/bin/pip install --no-cache-dir --requirement requirements.txt; fi
-if [ -f setup.py ] || grep -qs '^\[project\]\|^\[tool.poetry\]' pyproject.toml; then /code/venv/bin/pip install --no-cache-dir --editable .; fi
-"#;
+pub(super) struct Repository {
+    /// Without `secretRef`.
+    pub(super) source: SourceSpec,
+    /// The content of the Secret, if the URL had a login.
+    pub(super) login: Option<Value>,
+    pub(super) image: String,
+    /// The user's own work tree.
+    pub(super) clone: Option<PathBuf>,
+}
 
 pub(super) fn revision(text: &str) -> Result<String> {
-    let is_hash = matches!(text.len(), 40 | 64) && text.bytes().all(|c| c.is_ascii_hexdigit());
-    ensure!(is_hash, "enter the full hash of a commit: `git rev-parse HEAD` prints it");
+    ensure!(is_commit(text), "enter the full hash of a commit: `git rev-parse HEAD` prints it");
     Ok(text.to_lowercase())
 }
 
-/// Lets the apps run in the checkout, and returns the service that installs it.
-pub(super) fn installer(apps: &mut [Service], repository: &str, revision: &str) -> Service {
-    let place = apps[0].place.clone();
-    let code =
-        || Mount { place: place.clone(), source: Source::Temporary, target: "/code".into(), is_read_only: false };
-    let mut installer = Service::new("install", &place);
-    installer.image.clone_from(&apps[0].image);
-    installer.entrypoint = ["sh", "-euc", INSTALL].map(Text::from).into();
-    installer.container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
-    installer.mounts.push(code());
-    // The URL of a private repository has a token.
-    let repository = Text::new(repository, if repository.contains('@') { Origin::Secret } else { Origin::File });
-    for (name, text) in [("REPOSITORY", repository), ("REVISION", revision.into())] {
-        installer.environment.insert(name.into(), Variable { text, place: place.clone() });
+/// `None` if the app runs from an image.
+pub(super) fn find(args: &Args, start: &Place, directory: &Path) -> Result<Option<Repository>> {
+    let branch = git(directory, &["branch", "--show-current"]);
+    let of_branch = |key: &str| git(directory, &["config", &format!("branch.{}.{key}", branch.as_ref()?)]);
+    let remote = of_branch("remote").unwrap_or("origin".into());
+    let of_clone = git(directory, &["config", &format!("remote.{remote}.url")]);
+
+    let mut git_ref = args.revision.clone().or(args.git_ref.clone());
+    let url = match (&args.git, &of_clone) {
+        (Some(url), _) => url,
+        (None, Some(url)) if args.image.is_empty() || git_ref.is_some() => {
+            let upstream = of_branch("merge").map(|name| name.trim_start_matches("refs/heads/").to_owned());
+            git_ref = git_ref.or(upstream).or_else(|| git(directory, &["rev-parse", "HEAD"]));
+            url
+        }
+        _ if git_ref.is_some() => bail!("{start}: this is no clone, so --ref and --revision need `--git URL`"),
+        _ => return Ok(None),
+    };
+    let (repository, login) = split_login(url);
+    let plain = |url: &str| url.trim_end_matches('/').trim_end_matches(".git").to_owned();
+    let mut clone = None;
+    if of_clone.is_some_and(|own| plain(&split_login(&own).0) == plain(&repository)) {
+        clone = root(directory);
     }
-    for app in apps {
-        let directory = app.container["workingDir"].as_str().unwrap_or_default().trim_start_matches("./");
-        app.container["workingDir"] = json!(format!("/code/subnet/{directory}").trim_end_matches('/'));
-        // Scripts of the app find `python` of the virtual environment too.
-        app.entrypoint.splice(0..0, ["sh", "-c", r#". /code/venv/bin/activate && exec "$@""#, "sh"].map(Text::from));
-        app.mounts.push(code());
-        app.dependencies.insert(installer.name.clone(), (Condition::Completed, place.clone()));
+    let source = SourceSpec {
+        repository,
+        git_ref,
+        install: args.install.clone(),
+        packages: args.package.clone(),
+        ..SourceSpec::default()
+    };
+    if let Some(problem) = source.problem() {
+        bail!("{start}: {problem}. --git and --ref set these fields");
     }
-    installer
+    let image = format!("python:3.{}", python::minor_version(clone.as_deref().unwrap_or(directory)));
+    Ok(Some(Repository { source, login, image, clone }))
+}
+
+impl Repository {
+    /// Takes the versions of Python and its packages from the first of these environments that exists, or from that of the clone.
+    pub(super) fn adopt(&mut self, environments: &[PathBuf]) {
+        let Some(clone) = &self.clone else { return };
+        let usual = [".venv", "venv"].map(|name| clone.join(name));
+        let Some((minor, packages)) = environments.iter().chain(&usual).find_map(|path| python::installed(path)) else {
+            return;
+        };
+        self.image = format!("python:3.{minor}");
+        // `uv run` leaves a lock file with one entry in a project that has only `requirements.txt`.
+        let locks = |name: &str| {
+            git(clone, &["cat-file", "blob", &format!("HEAD:{name}")])
+                .is_some_and(|text| text.matches("[[package]]").count() > 1)
+        };
+        if !locks("uv.lock") && !locks("poetry.lock") {
+            self.source.initial_requirements = packages;
+        }
+    }
+}
+
+/// The top directory of the clone in which a directory is.
+pub(super) fn root(directory: &Path) -> Option<PathBuf> {
+    git(directory, &["rev-parse", "--show-toplevel"]).map(PathBuf::from)
+}
+
+/// `None` without git, outside of a clone, and for an empty answer. These commands run no hook.
+fn git(directory: &Path, args: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(args).current_dir(directory).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?.trim().to_owned();
+    (output.status.success() && !text.is_empty()).then_some(text)
+}
+
+/// Forges serve the repository of an SSH address at the same path over HTTPS.
+fn split_login(url: &str) -> (String, Option<Value>) {
+    let Some((scheme, rest)) = url.split_once("://") else {
+        let address = url.rsplit('@').next().and_then(|address| address.split_once(':'));
+        return (address.map_or(url.into(), |(host, path)| format!("https://{host}/{path}")), None);
+    };
+    let (login, address) = rest.rsplit_once('@').unwrap_or(("", rest));
+    if scheme == "ssh" {
+        let (host, path) = address.split_once('/').unwrap_or_default();
+        return (format!("https://{}/{path}", host.split(':').next().unwrap_or_default()), None);
+    }
+    // A token can stand alone.
+    let parts: [&str; 2] = login.split_once(':').unwrap_or(("git", login)).into();
+    let [username, password] = parts.map(|part| percent_decode_str(part).decode_utf8_lossy());
+    let login = (!login.is_empty()).then(|| json!({ "username": username, "password": password }));
+    (format!("{scheme}://{address}"), login)
 }

@@ -82,9 +82,9 @@ impl<'a> Guard<'a> {
         for mount in &service.mounts {
             fields.push(mount.target.clone());
             match &mount.source {
-                Source::Bind(path) => fields.push(path.display().to_string()),
+                Source::Bind(path) | Source::Machine(path) => fields.push(path.display().to_string()),
                 Source::Volume(name) => fields.push(name.clone()),
-                Source::Memory(_) | Source::Temporary => {}
+                Source::Memory(_) => {}
             }
         }
         if fields.iter().any(|field| self.has_key(field)) {

@@ -34,8 +34,8 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn not_literal(&self) -> Error {
         self.place.error(
-            "this is no literal value, and import never runs JavaScript: write the value itself, or run the file yourself \
-             with `node -p 'JSON.stringify(require(\"./FILE\"))' > pm2.json` and import that",
+            "this is no literal value, and import never runs JavaScript: write the value itself, \
+             or import the output of `pm2 jlist`",
         )
     }
 

@@ -2,12 +2,13 @@
 
 use anyhow::{Result, ensure};
 
-use super::service::{Condition, Service};
+use super::Args;
+use super::service::{Condition, Life, Service};
 
 /// The services that start before the program, each after its own dependencies, with what others wait for.
 ///
 /// The program is no init container, so whatever depends on it starts together with it.
-pub(super) fn init_containers(services: &mut [Service]) -> Result<Vec<(usize, Condition)>> {
+pub(super) fn init_containers(services: &mut [Service], args: &Args) -> Result<Vec<(usize, Condition)>> {
     let names: Vec<_> = services.iter().map(|service| service.name.clone()).collect();
     let index = |name: &String| names.iter().position(|other| other == name);
     let (mut sorted, mut with_program) = (Vec::new(), vec![0]);
@@ -21,17 +22,54 @@ pub(super) fn init_containers(services: &mut [Service]) -> Result<Vec<(usize, Co
     }
 
     let mut awaited = vec![None; services.len()];
-    for service in services {
+    for service in &mut *services {
         for (name, (condition, place)) in &service.dependencies {
             let what = format!("depends_on.{name}");
             match index(name) {
-                None => service.report.left_out(place, &what, "that service is not imported"),
+                None => service.report.needless(place, &what, "that service is not imported"),
                 Some(other) if with_program.contains(&other) => {
-                    service.report.left_out(place, &what, "both start at the same time");
+                    service.report.needless(place, &what, "both start at the same time");
                 }
                 Some(other) => awaited[other] = awaited[other].max(Some(*condition)),
             }
         }
     }
+    for index in 1..services.len() {
+        let (name, is_late) = (&names[index], with_program.contains(&index));
+        let is_job = may_be_job(&services[index], services) && awaited[index] <= Some(Condition::Started);
+        let service = &mut services[index];
+        if args.once.contains(name) {
+            ensure!(
+                !is_late,
+                "{}: `{name}` depends on the program, so it cannot run before it: pass `--skip {name}`",
+                service.place
+            );
+            awaited[index] = Some(Condition::Completed);
+        } else if is_job && !args.keep_running.contains(name) {
+            let message = if service.life == Life::Ends && awaited[index].is_none() && !is_late {
+                awaited[index] = Some(Condition::Completed);
+                format!(
+                    "the program starts when `{name}` has succeeded: if it never ends, pass `--keep-running {name}`"
+                )
+            } else {
+                let flag = if is_late { "--skip" } else { "--once" };
+                format!("the pod restarts `{name}` whenever it ends: if it is meant to end, pass `{flag} {name}`")
+            };
+            service.report.warn(&service.place, message);
+        }
+    }
     Ok(sorted.into_iter().filter_map(|service| Some((service, awaited[service]?))).collect())
+}
+
+/// A server can have `restart: "no"` too, and the program would wait for its end for ever.
+fn may_be_job(service: &Service, all: &[Service]) -> bool {
+    let others = all.iter().filter(|other| other.name != service.name);
+    let is_own = |word: &str| service.host_names.iter().any(|name| name == word);
+    let is_called = others.flat_map(Service::values).any(|value| value.split(['/', ':', '@', '=']).any(is_own));
+    let has_task = service.words().next().is_some() || service.image == all[0].image;
+    matches!(service.life, Life::Ends | Life::MayEnd)
+        && has_task
+        && service.ports.is_empty()
+        && service.health.test.is_empty()
+        && !is_called
 }

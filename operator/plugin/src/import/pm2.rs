@@ -1,16 +1,20 @@
 //! Reads the apps of pm2. A command line is first turned into the form of an ecosystem file.
 
+mod jlist;
+mod paths;
 mod script;
+mod supervisor;
 
 use std::path::Path;
 
 use anyhow::Result;
 use serde_json::json;
 
+pub(super) use self::jlist::Processes;
 pub(super) use self::script::services as of_script;
 use super::Context;
-use super::service::{self, Service};
-use super::source::Place;
+use super::service::{self, Mount, Service, Source};
+use super::source::{Level, Place};
 use super::text::Text;
 use super::tree::{Node, Value};
 use super::variables::{Environment, Variable};
@@ -35,7 +39,7 @@ pub(super) fn apps(root: &Node) -> Option<&[Node]> {
 pub(super) fn services(root: &Node, profiles: &[String], context: &mut Context) -> Result<Vec<Service>> {
     if root.get("apps").is_some() {
         for (key, node) in root.entries()?.iter().filter(|(key, _)| key != "apps") {
-            context.report.left_out(&node.place, key, "import converts only `apps`");
+            context.report.needless(&node.place, key, "import converts only `apps`");
         }
     }
     apps(root).unwrap_or_default().iter().map(|app| of_app(app, profiles, context)).collect()
@@ -69,7 +73,9 @@ fn start(place: &Place, context: &Context) -> Result<Service> {
     let environment: &Environment = &context.variables.known;
     let size = environment.iter().map(|(name, variable)| name.len() + variable.text.0.len()).sum();
     context.variables.charge(size).map_err(|error| place.error(error))?;
-    Ok(Service { environment: environment.clone(), is_on_host_network: true, ..Service::new("", place) })
+    // A container has only 64 MiB of shared memory.
+    let mounts = vec![Mount::new(place, Source::Memory(None), "/dev/shm", false)];
+    Ok(Service { environment: environment.clone(), mounts, is_on_host_network: true, ..Service::new("", place) })
 }
 
 impl App {
@@ -97,7 +103,13 @@ impl App {
                 (key, &*value),
                 ("autorestart", "true") | ("watch", "false") | ("instances", "1") | ("exec_mode", "fork")
             ) => {}
-            _ => service.report.left_out(place, key, reason(key)),
+            _ => {
+                if matches!(key, "cron" | "cron_restart") {
+                    service.cron = Some(value);
+                }
+                let (level, reason) = reason(key);
+                service.report.add(level, place, format!("`{key}` is left out: {reason}"));
+            }
         }
         Ok(())
     }
@@ -112,13 +124,7 @@ impl App {
         let script = self.script.reveal();
         if script.contains(' ') {
             self.interpreter = Some("none".into());
-            let needs_shell = script.contains(|c| "$;&|<>*(`".contains(c))
-                || script.split(' ').next().is_some_and(|word| word.contains('='));
-            words = if needs_shell {
-                vec!["bash".into(), "-c".into(), self.script.clone()]
-            } else {
-                split(&self.script, &place)?
-            };
+            words = command_line(&self.script, &place)?;
         }
         if service.name.is_empty() {
             let stem = Path::new(&self.script.to_string()).file_stem().map(|stem| stem.to_string_lossy().into_owned());
@@ -135,44 +141,24 @@ impl App {
             words.splice(0..0, [interpreter.into()].into_iter().chain(self.interpreter_args));
         }
         words.extend(self.args);
-        relocate(&mut words, self.directory, &mut service, context);
+        paths::relocate(&mut words, self.directory, &mut service, context);
         service.entrypoint = words;
+        if let Some(repository) = &context.repository {
+            supervisor::recognise(&mut service, repository);
+        }
         // As under pm2, Python's output appears at once.
         service.environment.entry("PYTHONUNBUFFERED".into()).or_insert(Variable { text: "1".into(), place });
         Ok(service)
     }
 }
 
-/// Replaces paths of the user's machine by those in the container, or warns about them.
-fn relocate(words: &mut [Text], directory: Option<(String, Place)>, service: &mut Service, context: &Context) {
-    let is_on_machine = |path: &str| ["/home/", "/root/", "/Users/", "~"].iter().any(|home| path.starts_with(home));
-    if let Some(program) = words.first_mut() {
-        let path = program.reveal();
-        if path.rsplit_once('/').is_some_and(|(_, name)| name.starts_with("python")) {
-            service.report.warn(&service.place, "the path of Python is replaced by `python3` of the container");
-            *program = "python3".into();
-        }
+/// The words of a command line, or a shell that runs it.
+pub(super) fn command_line(line: &Text, place: &Place) -> Result<Vec<Text>> {
+    let text = line.reveal();
+    if text.contains(|c| "$;&|<>*(`".contains(c)) || text.split(' ').next().is_some_and(|word| word.contains('=')) {
+        return Ok(vec!["bash".into(), "-c".into(), line.clone()]);
     }
-    if let Some((directory, place)) = directory.filter(|(directory, _)| !matches!(directory.as_str(), "." | "./" | ""))
-    {
-        let prefix = format!("{}/", directory.trim_end_matches('/'));
-        let is_absolute = directory.starts_with(['/', '~']);
-        for word in words.iter_mut().filter(|word| is_absolute && word.reveal().starts_with(&prefix)) {
-            *word = word.slice(prefix.chars().count()..word.0.len());
-        }
-        // A relative directory is one of the repository. An absolute one may exist in the image.
-        let is_kept = if context.args.git.is_some() { !is_absolute } else { is_absolute && !is_on_machine(&prefix) };
-        if is_kept {
-            service.container["workingDir"] = json!(directory);
-        } else {
-            service.report.left_out(&place, "cwd", "the program starts in the directory of its image or repository");
-        }
-    }
-    if words.iter().map(Text::reveal).any(|word| is_on_machine(&word) && !word.contains("wallets")) {
-        service
-            .report
-            .warn(&service.place, "the command has a path in a home directory: check that the container has it");
-    }
+    split(line, place)
 }
 
 fn split(text: &Text, place: &Place) -> Result<Vec<Text>> {
@@ -182,21 +168,25 @@ fn split(text: &Text, place: &Place) -> Result<Vec<Text>> {
     }
 }
 
-fn reason(key: &str) -> &'static str {
+fn reason(key: &str) -> (Level, &'static str) {
     match key {
         "autorestart"
         | "no_autorestart"
         | "min_uptime"
         | "max_restarts"
         | "restart_delay"
-        | "exp_backoff_restart_delay" => "Kubernetes always restarts the program, with a growing delay",
-        "watch" | "ignore_watch" | "update_env" => "code and variables change only with a new pod",
-        "instances" | "exec_mode" => "one process uses the hotkey",
-        "cron_restart" | "cron" => "`watchdog.restartAfterEpochs` restarts a validator that sets no weights",
-        _ if key.starts_with("env_") => "to use the section `env_NAME`, pass `--profile NAME`",
-        _ if key.contains("log") || key.ends_with("_file") || matches!(key, "time" | "output" | "error") => {
-            "Kubernetes keeps and rotates the logs"
+        | "exp_backoff_restart_delay" => {
+            (Level::Harmless, "Kubernetes always restarts the program, with a growing delay")
         }
-        _ => "import does not convert it",
+        "watch" | "ignore_watch" | "update_env" => (Level::Harmless, "code and variables change only with a new pod"),
+        "instances" | "exec_mode" => (Level::Warning, "one process uses the hotkey"),
+        "cron_restart" | "cron" => {
+            (Level::Warning, "`watchdog.restartAfterEpochs` restarts a validator that sets no weights")
+        }
+        _ if key.starts_with("env_") => (Level::Warning, "to use the section `env_NAME`, pass `--profile NAME`"),
+        _ if key.contains("log") || key.ends_with("_file") || matches!(key, "time" | "output" | "error") => {
+            (Level::Harmless, "Kubernetes keeps and rotates the logs")
+        }
+        _ => (Level::Warning, "import does not convert it"),
     }
 }

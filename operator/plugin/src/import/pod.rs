@@ -7,11 +7,11 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::order;
 use super::service::{Condition, Health, Service};
 use super::text::{Text, slug};
 use super::variables::is_name;
 use super::volumes::Volumes;
+use super::{Args, order, ports};
 use crate::state_gate;
 
 /// Annotation of the pod with the content of `/etc/hosts`.
@@ -27,9 +27,15 @@ pub(super) struct Pod {
     pub(super) secrets: Vec<(String, Hidden)>,
 }
 
-/// The first `waiting` services start only after `restore state`.
-pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &str, waiting: usize) -> Result<Pod> {
-    let init = order::init_containers(services)?;
+/// The first `programs` services get the wallet.
+pub(super) fn build(
+    services: &mut [Service],
+    volumes: &mut Volumes,
+    prefix: &str,
+    programs: usize,
+    args: &Args,
+) -> Result<Pod> {
+    let init = order::init_containers(services, args)?;
     let (mut names, mut secrets, mut containers) = (Vec::new(), Vec::new(), BTreeMap::new());
     for (index, service) in services.iter_mut().enumerate() {
         let name = container_name(service, &names)?;
@@ -45,7 +51,7 @@ pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &st
             sources.push(json!({ "secretRef": { "name": secret } }));
             secrets.push((secret, hidden));
         }
-        if index < waiting {
+        if args.wait_for_state && index < programs {
             sources.push(json!({ "configMapRef": { "name": state_gate::name(prefix) } }));
         }
         container["envFrom"] = sources.into();
@@ -56,6 +62,17 @@ pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &st
 
     let mut template = json!({});
     template["spec"]["volumes"] = volumes.of_pod.values().cloned().collect();
+    if let Some(program) = containers.get_mut(&0) {
+        // The kubelet opens no ports of init containers, and all containers share one network.
+        for port in init.iter().flat_map(|(index, _)| &services[*index].ports) {
+            push(&mut program["ports"], ports::entry(port));
+        }
+        if args.with_data {
+            let (volume, mount) = state_gate::volume(prefix);
+            push(&mut template["spec"]["volumes"], volume);
+            push(&mut program["volumeMounts"], mount);
+        }
+    }
     add_hosts(services, prefix, &mut template, containers.values_mut());
     let spec = &mut template["spec"];
     spec["initContainers"] = init.iter().filter_map(|(index, _)| containers.remove(index)).collect();
@@ -64,14 +81,20 @@ pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &st
     for field in services.iter().flat_map(|service| &service.host_namespaces) {
         spec[*field] = json!(true);
     }
+    let has_gpu = |service: &&mut Service| !service.container["resources"]["limits"]["nvidia.com/gpu"].is_null();
+    spec["securityContext"] = json!(args.group.map(|id| json!({ "fsGroup": id })));
+    spec["runtimeClassName"] = json!(args.runtime_class);
+    if let (None, Some(service)) = (&args.runtime_class, services.iter_mut().find(has_gpu)) {
+        service.report.warn(
+            &service.place,
+            "on k3s, a pod with a GPU needs `--runtime-class nvidia`, unless that is the default",
+        );
+    }
     Ok(Pod { template, names, secrets })
 }
 
 fn container_name(service: &Service, taken: &[String]) -> Result<String> {
-    let mut name = slug(&service.name, 50);
-    if matches!(name.as_str(), "" | "sidecar") || name.starts_with("mycelium-") {
-        name = slug(&format!("app-{name}"), 50);
-    }
+    let name = service.container_name();
     ensure!(
         !taken.contains(&name),
         "{}: two containers would have the name `{name}`: rename one service",
@@ -88,11 +111,9 @@ fn container(service: &mut Service, awaited: Option<Condition>) -> Result<(Value
     for (field, words) in [("command", &service.entrypoint), ("args", &service.args)] {
         container[field] = words.iter().map(|word| word.for_kubernetes(|value| hide(&mut hidden, value))).collect();
     }
-    let ports = service
-        .ports
-        .iter()
-        .map(|port| json!({ "containerPort": port.target, "protocol": port.is_udp.then_some("UDP") }));
-    container["ports"] = ports.collect();
+    if awaited.is_none() {
+        container["ports"] = service.ports.iter().map(ports::entry).collect();
+    }
 
     if awaited == Some(Condition::Completed) {
         return Ok((container, hidden));
@@ -165,7 +186,8 @@ fn warn_of_same_ports(services: &mut [Service]) {
                 .ports
                 .iter()
                 .any(|port| service.ports.iter().any(|own| (own.target, own.is_udp) == (port.target, port.is_udp)));
-            has_port || (other.image == service.image && other.words().eq(service.words()))
+            let has_shared = other.is_on_host_network && service.is_on_host_network;
+            !has_shared && (has_port || (other.image == service.image && other.words().eq(service.words())))
         };
         if let Some(other) = earlier.iter().find(collides) {
             let message = format!(

@@ -1,22 +1,17 @@
 //! Decides which service is the program, and which others run beside it.
 
 use anyhow::{Result, bail, ensure};
-use serde_json::{Value, json};
 
-use super::service::Service;
+use super::args::{Lack, Role};
+use super::service::{Life, Mount, Service};
 use super::settings::{self, HOTKEY, WALLET};
 use super::source::Place;
 use super::text::Text;
-use super::{Args, Context, flags, git};
+use super::watchtower::{Followed, Watchtower};
+use super::{Args, Context, flags, pm2};
 
 /// Each service is a container of one pod.
 const MAX_SERVICES: usize = 32;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Role {
-    Validator,
-    Miner,
-}
 
 pub(super) struct Selection {
     /// The first one is the program.
@@ -24,8 +19,9 @@ pub(super) struct Selection {
     /// The number of services at the start of the list that get the wallet.
     pub(super) programs: usize,
     pub(super) role: Role,
-    /// `spec.updates`.
-    pub(super) updates: Option<Value>,
+    pub(super) followed: Followed,
+    /// The services that are left out, and could start the old program again.
+    pub(super) updaters: Vec<Service>,
 }
 
 pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Context) -> Result<Selection> {
@@ -37,7 +33,13 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
     check_names(&others, start, args)?;
     let mut profiles = args.profile.clone();
     let of_variable = context.variables.known.get("COMPOSE_PROFILES").filter(|_| profiles.is_empty());
-    profiles.extend(of_variable.map(|variable| variable.text.reveal()).unwrap_or_default().split(',').map(Into::into));
+    profiles.extend(
+        of_variable
+            .map(|variable| variable.text.reveal())
+            .unwrap_or_default()
+            .split(',')
+            .map(|name| name.trim().into()),
+    );
 
     let chosen =
         if args.service.is_empty() { vec![guess(&others, &profiles, start, args)?] } else { args.service.clone() };
@@ -46,54 +48,127 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
         services.extend(others.extract_if(.., |service| service.name == *name).take(1));
     }
     let programs = services.len();
-    profiles.extend(services.iter().flat_map(|service| service.profiles.clone()));
+    for program in &services {
+        activate(program, &mut others, &mut profiles);
+    }
+    set_command(&mut services[0], context)?;
+    if let Some(repository) = &mut context.repository {
+        repository.adopt(&services[0].pythons);
+    }
     let role = args.role.or_else(|| role(&services[0]));
     let role = role.ok_or_else(|| {
         services[0].place.error("the file does not show what the program is: pass `--role validator` or `--role miner`")
     })?;
 
-    let mut updates = (services[0].is_watched == Some(true)).then(|| json!({}));
+    let (mut watchtowers, mut updaters) = (Vec::new(), Vec::new());
     for service in others {
-        let reason = if args.skip.contains(&service.name) {
-            "--skip names it"
+        let (place, name, report) = (&service.place, &service.name, &mut context.report);
+        if args.skip.contains(name) {
+            report.needless(place, name, "--skip names it");
         } else if !is_active(&service, &profiles) {
-            "its profile is off. --profile turns it on"
-        } else if service.image_is("watchtower") {
-            updates = watchtower(&service, &services[0]);
-            if updates.is_some() {
-                "`spec.updates` replaces it, for the program only"
-            } else {
-                "it does not update the program"
+            report.needless(place, name, "its profile is off. --profile turns it on");
+        } else if service.image_is("watchtower") || service.life == Life::Supervises {
+            report.needless(place, name, "`spec.updates` replaces it");
+            if context.is_compose {
+                watchtowers.push(Watchtower::of(&service));
             }
+            updaters.push(service);
         } else if service.image_is("autoheal") {
-            "it needs Docker. A `livenessProbe` restarts a container that is not healthy"
+            report.left_out(place, name, "it needs Docker. A `livenessProbe` restarts a container that is not healthy");
         } else if service.image_is("subtensor") {
-            "the program uses the chain of its Network"
+            report.left_out(place, name, "the program uses the chain of its Network");
         } else if uses_wallet(&service) || (service.image.is_none() && service.build.is_none()) {
-            "it may be another program. Import it by itself, or name both with --service to share the wallet"
+            ensure!(
+                !services[..programs].iter().any(|program| program.dependencies.contains_key(name)),
+                "{place}: the program depends on `{name}`, which needs a wallet too.\n\
+                 To share the hotkey, pass `--service {} --service {name}`.\n\
+                 If the program works without it, pass `--skip {name}`",
+                chosen.join(" --service ")
+            );
+            let reason =
+                "it may be another program. Import it by itself, or name both with --service to share the wallet";
+            if !context.is_compose && may_restart(&service, &services[0], role) {
+                report.left_out(
+                    place,
+                    name,
+                    "the steps stop it as an updater. If the program needs it, name both with --service",
+                );
+                updaters.push(service);
+            } else {
+                report.left_out(place, name, reason);
+            }
         } else {
             services.push(service);
-            continue;
-        };
-        context.report.left_out(&service.place, &service.name, reason);
-    }
-    if updates.is_some() {
-        // A pull at each restart would bypass the trial of a new image.
-        services[0].container["imagePullPolicy"].take();
+        }
     }
     for (index, service) in services.iter_mut().enumerate() {
         if !service.report.errors.is_empty() {
             return Err(service.report.errors.remove(0));
         }
-        set_image(service, index < programs, args)?;
+        set_image(service, index < programs, context)?;
     }
-    Ok(Selection { services, programs, role, updates })
+    mark_written(services.iter_mut().flat_map(|service| &mut service.mounts).collect());
+    let followed = Followed::find(&watchtowers, &mut services);
+    Ok(Selection { services, programs, role, followed, updaters })
+}
+
+/// Whether an app of pm2 is a helper of the program, and no node of its own. An updater can call pm2 from any other file.
+fn may_restart(app: &Service, program: &Service, of_program: Role) -> bool {
+    !uses_wallet(app)
+        && role(app).is_none_or(|own| own == of_program)
+        && !app.words().take(2).eq(program.words().take(2))
+}
+
+/// A program whose profiles are off ran with its only one, or by its name. Compose then starts just its dependencies.
+fn activate(program: &Service, others: &mut [Service], profiles: &mut Vec<String>) {
+    if is_active(program, profiles) {
+        return;
+    }
+    if let [only] = &program.profiles[..] {
+        profiles.push(only.clone());
+        return;
+    }
+    let mut needed: Vec<String> = program.dependencies.keys().cloned().collect();
+    while let Some(name) = needed.pop() {
+        for other in others.iter_mut().filter(|other| other.name == name && !other.profiles.is_empty()) {
+            other.profiles.clear();
+            needed.extend(other.dependencies.keys().cloned());
+        }
+    }
+}
+
+fn mark_written(mounts: Vec<&mut Mount>) {
+    let written: Vec<_> = mounts.iter().filter(|mount| mount.is_written).map(|mount| mount.source.clone()).collect();
+    for mount in mounts {
+        mount.is_written = written.contains(&mount.source);
+    }
+}
+
+fn set_command(program: &mut Service, context: &Context) -> Result<()> {
+    let args = context.args;
+    if let Some(line) = &args.command {
+        program.args_place = Place::start("--command");
+        (program.entrypoint, program.args) =
+            (pm2::command_line(&line.as_str().into(), &program.args_place)?, Vec::new());
+    } else if program.life == Life::Supervises && args.image.is_empty() && !args.accept.contains(&Lack::NoPm2) {
+        return Err(program.place.error(
+            "this script starts the program with pm2, which the pod does not have.\n\
+             Import the output of `pm2 jlist`, or pass the program's own command with --command. `spec.updates` installs its releases.\n\
+             If the script works without pm2, pass --accept=no-pm2",
+        ));
+    }
+    Ok(())
 }
 
 /// All services that flags and dependencies name must exist.
 fn check_names(services: &[Service], start: &Place, args: &Args) -> Result<()> {
     let of_images = args.image.iter().filter_map(|image| Some(image.split_once('=')?.0));
-    let of_flags = args.service.iter().chain(&args.skip).map(String::as_str).chain(of_images).map(|name| (name, start));
+    let of_flags = [&args.service, &args.skip, &args.once, &args.keep_running]
+        .into_iter()
+        .flatten()
+        .map(String::as_str)
+        .chain(of_images)
+        .map(|name| (name, start));
     let dependencies = services.iter().flat_map(|service| &service.dependencies);
     for (name, place) in of_flags.chain(dependencies.map(|(name, (_, place))| (name.as_str(), place))) {
         let exists = services.iter().any(|service| service.name == name);
@@ -107,7 +182,7 @@ fn names<'a>(services: impl Iterator<Item = &'a Service>) -> String {
 }
 
 fn is_active(service: &Service, profiles: &[String]) -> bool {
-    service.profiles.is_empty() || service.profiles.iter().any(|profile| profiles.contains(profile))
+    service.profiles.is_empty() || profiles.iter().any(|profile| profile == "*" || service.profiles.contains(profile))
 }
 
 /// Variables are no sign, because services often share one `env_file`.
@@ -120,7 +195,8 @@ fn guess(services: &[Service], profiles: &[String], start: &Place, args: &Args) 
     let is_tool = |service: &Service| ["watchtower", "autoheal", "subtensor"].iter().any(|tool| service.image_is(tool));
     let mut candidates: Vec<_> =
         services.iter().filter(|service| !args.skip.contains(&service.name) && !is_tool(service)).collect();
-    let tests: [&dyn Fn(&Service) -> bool; 5] = [
+    let tests: [&dyn Fn(&Service) -> bool; 6] = [
+        &|service| service.life != Life::Supervises,
         &uses_wallet,
         &|service| WALLET.find(service).or_else(|| HOTKEY.find(service)).is_some(),
         &|service| args.role.is_some() && role(service) == args.role,
@@ -158,47 +234,21 @@ fn role(service: &Service) -> Option<Role> {
     })
 }
 
-/// `spec.updates`, if this Watchtower updates the program.
-fn watchtower(watchtower: &Service, program: &Service) -> Option<Value> {
-    let variable = |name: &str| watchtower.environment.get(name).map(|variable| variable.text.reveal());
-    let (mut interval, mut containers) = (variable("WATCHTOWER_POLL_INTERVAL"), Vec::new());
-    let mut needs_label = variable("WATCHTOWER_LABEL_ENABLE").is_some_and(|value| matches!(&*value, "true" | "1"));
-    let mut only_reports = variable("WATCHTOWER_MONITOR_ONLY").is_some_and(|value| matches!(&*value, "true" | "1"));
-    let mut words = watchtower.args.iter().map(Text::reveal);
-    while let Some(word) = words.next() {
-        let (flag, value) = word.split_once('=').map_or((&*word, None), |(flag, value)| (flag, Some(value.to_owned())));
-        match flag {
-            "--interval" | "-i" => interval = value.or_else(|| words.next()),
-            "--label-enable" | "-e" => needs_label = value.is_none_or(|value| value == "true"),
-            "--monitor-only" | "-m" => only_reports = value.is_none_or(|value| value == "true"),
-            "--scope" | "--schedule" | "-s" | "--stop-timeout" | "-t" | "--notification-url" => {
-                value.or_else(|| words.next());
-            }
-            _ if !flag.starts_with('-') => containers.push(word),
-            _ => {}
-        }
-    }
-    // Without `container_name`, Compose calls a container PROJECT-SERVICE-1.
-    let is_program =
-        |name: &String| program.host_names.iter().any(|own| name == own || name.ends_with(&format!("-{own}-1")));
-    let is_named = containers.is_empty() || containers.iter().any(is_program);
-    let interval = interval.and_then(|seconds| seconds.parse::<u32>().ok());
-    (is_named && !only_reports && program.is_watched.unwrap_or(!needs_label))
-        .then(|| interval.map_or(json!({}), |seconds| json!({ "intervalSeconds": seconds.clamp(10, 86400) })))
-}
-
-fn set_image(service: &mut Service, is_program: bool, args: &Args) -> Result<()> {
-    let of_flag = args.image.iter().rev().find_map(|flag| match flag.split_once('=') {
+fn set_image(service: &mut Service, is_program: bool, context: &Context) -> Result<()> {
+    let of_flag = context.args.image.iter().rev().find_map(|flag| match flag.split_once('=') {
         Some((name, image)) => (name == service.name).then_some(image),
         None => is_program.then_some(flag.as_str()),
     });
     if let Some(place) = service.build.as_ref().filter(|_| of_flag.is_none()) {
         service.report.left_out(place, "build", "Kubernetes builds no images. Push this one to a registry");
     }
-    service.image = of_flag.map(Into::into).or(service.image.take()).or(args.git.as_ref().map(|_| git::IMAGE.into()));
+    service.image = of_flag
+        .map(Into::into)
+        .or(service.image.take())
+        .or(context.repository.as_ref().map(|repository| repository.image.clone()));
     let name = &service.name;
     let fix = match (&service.build, is_program) {
-        (None, true) => "pass `--image IMAGE`, or `--git URL --revision HASH` for a pm2 app".into(),
+        (None, true) => "pass `--image IMAGE`, or `--git URL` for a pm2 app".into(),
         _ => format!("build it, push it to a registry, and pass `--image {name}=IMAGE`"),
     };
     let is_valid =

@@ -1,12 +1,13 @@
 //! A service of Compose or an app of pm2, in the terms that both share.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
 use super::source::{Place, Report};
-use super::text::Text;
+use super::text::{Text, slug};
 use super::variables::Environment;
 
 pub(super) struct Service {
@@ -31,8 +32,13 @@ pub(super) struct Service {
     /// Addresses of other host names.
     pub(super) extra_hosts: BTreeMap<String, String>,
     pub(super) profiles: Vec<String>,
-    /// What its label tells Watchtower.
-    pub(super) is_watched: Option<bool>,
+    /// Its labels for Watchtower, without their prefix.
+    pub(super) watchtower: BTreeMap<String, String>,
+    pub(super) life: Life,
+    /// When pm2 restarts it, also after `pm2 stop`.
+    pub(super) cron: Option<String>,
+    /// Directories of the machine that may be its virtual environment, the likeliest first.
+    pub(super) pythons: Vec<PathBuf>,
     pub(super) grace_seconds: Option<u32>,
     /// Fields of its container that need no further conversion.
     pub(super) container: Value,
@@ -61,7 +67,10 @@ impl Service {
             host_names: Vec::new(),
             extra_hosts: BTreeMap::new(),
             profiles: Vec::new(),
-            is_watched: None,
+            watchtower: BTreeMap::new(),
+            life: Life::Restarts,
+            cron: None,
+            pythons: Vec::new(),
             grace_seconds: None,
             container: json!({}),
             host_namespaces: Vec::new(),
@@ -70,8 +79,21 @@ impl Service {
         }
     }
 
+    pub(super) fn container_name(&self) -> String {
+        let name = slug(&self.name, 50);
+        if matches!(name.as_str(), "" | "sidecar") || name.starts_with("mycelium-") {
+            return slug(&format!("app-{name}"), 50);
+        }
+        name
+    }
+
     pub(super) fn words(&self) -> impl Iterator<Item = &Text> {
         self.entrypoint.iter().chain(&self.args)
+    }
+
+    /// The words of its command, and the values of its variables.
+    pub(super) fn values(&self) -> impl Iterator<Item = String> {
+        self.words().chain(self.environment.values().map(|variable| &variable.text)).map(Text::reveal)
     }
 
     /// Whether the name of the image, without its registry and owner, contains this word.
@@ -91,12 +113,31 @@ impl Service {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Life {
+    Restarts,
+    /// It has `restart: "no"`.
+    Ends,
+    /// It has no `restart`, or `on-failure`, as both servers and jobs do.
+    MayEnd,
+    /// Its script starts or restarts other apps of pm2.
+    Supervises,
+}
+
 pub(super) struct Mount {
     pub(super) place: Place,
     pub(super) source: Source,
     /// An absolute path without repeated and final slashes.
     pub(super) target: String,
     pub(super) is_read_only: bool,
+    /// Whether any service of the pod can write the source.
+    pub(super) is_written: bool,
+}
+
+impl Mount {
+    pub(super) fn new(place: &Place, source: Source, target: &str, is_read_only: bool) -> Self {
+        Self { place: place.clone(), source, target: target.into(), is_read_only, is_written: !is_read_only }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -105,17 +146,18 @@ pub(super) enum Source {
     Volume(String),
     /// A path on the user's machine.
     Bind(PathBuf),
+    /// A path that stays on the machine, because its Docker uses it.
+    Machine(PathBuf),
     /// A directory in memory, with its size in bytes.
     Memory(Option<u64>),
-    /// A directory that the containers share, and that ends with the pod.
-    Temporary,
 }
 
 pub(super) struct Port {
     pub(super) place: Place,
     pub(super) target: u16,
-    /// The port at which other machines reach it.
+    /// The port of the machine, and its address unless it has all of them.
     pub(super) published: Option<u16>,
+    pub(super) address: Option<IpAddr>,
     pub(super) is_udp: bool,
 }
 

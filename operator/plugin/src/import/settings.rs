@@ -73,16 +73,17 @@ impl Setting {
 
     /// The name of a wallet or hotkey.
     pub(super) fn name(&self, service: &Service) -> Result<Option<String>> {
-        // A seed has 64 characters.
-        let is_valid = |name: &&str| {
-            name.len() < 64
-                && !name.starts_with(['.', '-'])
-                && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
-        };
         self.parse(service, "a name of letters, digits, `.`, `_` and `-`", |name| {
-            Some(name).filter(is_valid).map(Into::into)
+            is_wallet_name(name).then(|| name.into())
         })
     }
+}
+
+/// A seed has 64 characters.
+pub(super) fn is_wallet_name(name: &str) -> bool {
+    (1..64).contains(&name.len())
+        && !name.starts_with(['.', '-'])
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
 /// A mount of the wallets, or of a part of them.
@@ -100,7 +101,7 @@ impl WalletMount {
         let target = Path::new(&mount.target);
         let source = if let Source::Bind(source) = &mount.source { Some(source.as_path()) } else { None };
         let sides = || [Some(target), source].into_iter().flatten();
-        if sides().any(|side| side.ends_with(".bittensor")) {
+        if is_bittensor_directory(mount) {
             let on_host = source.map(|source| source.join("wallets"));
             return Some(Self { path: target.join("wallets"), on_host, below: Vec::new() });
         }
@@ -111,6 +112,11 @@ impl WalletMount {
         let above = |path: &Path| path.ancestors().nth(below.len()).map(PathBuf::from);
         Some(Self { path: above(target).unwrap_or_default(), on_host: source.and_then(above), below })
     }
+}
+
+/// Whether it is all of `~/.bittensor`, where programs also keep data.
+pub(super) fn is_bittensor_directory(mount: &Mount) -> bool {
+    mount.target.ends_with("/.bittensor") || matches!(&mount.source, Source::Bind(path) if path.ends_with(".bittensor"))
 }
 
 pub(super) fn wallet_mount(service: &Service) -> Option<WalletMount> {

@@ -1,5 +1,6 @@
 //! Reads the input files, and names places in them.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 use std::fs::{self, File};
 use std::io::Read;
@@ -14,7 +15,7 @@ pub(super) const MAX_BYTES: usize = 1 << 20;
 pub(super) const MAX_DEPTH: usize = 32;
 
 /// A line of an input.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     pub(super) file: Rc<Path>,
     pub(super) line: usize,
@@ -50,20 +51,54 @@ impl Display for Place {
     }
 }
 
-/// Warnings, and errors that count only if their service is imported.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Level {
+    /// The program may not work as before.
+    Warning,
+    Notice,
+    /// Shown only on request.
+    Harmless,
+}
+
+/// Messages, and errors that count only if their service is imported.
 #[derive(Default)]
 pub(super) struct Report {
-    pub(super) warnings: Vec<(Place, String)>,
+    pub(super) messages: BTreeSet<(Level, Place, String)>,
     pub(super) errors: Vec<Error>,
 }
 
 impl Report {
+    pub(super) fn add(&mut self, level: Level, place: &Place, message: impl Display) {
+        self.messages.insert((level, place.clone(), message.to_string()));
+    }
+
     pub(super) fn warn(&mut self, place: &Place, message: impl Display) {
-        self.warnings.push((place.clone(), message.to_string()));
+        self.add(Level::Warning, place, message);
     }
 
     pub(super) fn left_out(&mut self, place: &Place, what: &str, reason: &str) {
         self.warn(place, format!("`{what}` is left out: {reason}"));
+    }
+
+    /// Something is left out that the program does not need.
+    pub(super) fn needless(&mut self, place: &Place, what: &str, reason: &str) {
+        self.add(Level::Harmless, place, format!("`{what}` is left out: {reason}"));
+    }
+
+    /// The label and the text of each message.
+    pub(super) fn lines(&self, is_verbose: bool) -> Vec<(&'static str, String)> {
+        let (mut lines, mut hidden) = (Vec::new(), 0);
+        for (level, place, message) in &self.messages {
+            match level {
+                Level::Warning => lines.push(("warning", format!("{place}: {message}"))),
+                Level::Harmless if !is_verbose => hidden += 1,
+                Level::Notice | Level::Harmless => lines.push(("note", format!("{place}: {message}"))),
+            }
+        }
+        if hidden > 0 {
+            lines.push(("note", format!("--verbose lists the harmless changes ({hidden})")));
+        }
+        lines
     }
 }
 

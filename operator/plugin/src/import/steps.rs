@@ -1,84 +1,209 @@
 //! What the user does with the output, in an order that keeps the scores and stops the old program as late as possible.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::service::{Service, Source};
+use crds::v1alpha1::source::WORK_TREE;
+
+use super::selection::Selection;
+use super::service::Service;
+use super::volumes::{Origin, SCORES, Volumes};
+use super::{Args, Context};
 use crate::kubectl::Kubectl;
 use crate::output::shell;
 
 const ARCHIVE: &str = "scores.tar.gz";
+const CACHE: &str = "~/.cache";
 
-/// Where the old program has the files of `spec.state`.
-pub(super) enum OldState {
-    OnMachine(PathBuf),
-    InContainer(String),
+/// The commands for Compose or pm2.
+pub(super) struct OldProgram {
+    /// `docker compose` with the user's files and profiles.
+    compose: String,
+    /// Lists the files that the program has written outside its volumes.
+    diff: Option<String>,
+    stop: Vec<String>,
+    start: Vec<String>,
 }
 
-impl OldState {
-    pub(super) fn new(path: &str, source: Option<&Source>, program: &Service, is_compose: bool) -> Self {
-        if let Some(Source::Bind(directory)) = source {
-            return Self::OnMachine(directory.clone());
+impl OldProgram {
+    pub(super) fn of(selection: &Selection, context: &Context) -> Self {
+        let args = context.args;
+        let services: Vec<&str> = selection.services.iter().map(|service| &*service.name).collect();
+        let all = || selection.updaters.iter().chain(&selection.services);
+        let names = shell(all().map(|service| &*service.name));
+        if !context.is_compose {
+            let (mut stop, mut start) = (Vec::new(), Vec::new());
+            for (name, cron) in all().filter_map(|app| Some((&app.name, app.cron.as_ref()?))) {
+                stop.push(shell(["pm2", "restart", name, "--cron-restart", "0"]));
+                start.push(shell(["pm2", "restart", name, "--cron-restart", cron]));
+            }
+            stop.push(format!("pm2 stop {names} && pm2 save"));
+            start.push(format!("pm2 restart {names} && pm2 save"));
+            return Self { compose: String::new(), diff: None, stop, start };
         }
-        if !is_compose {
-            return Self::OnMachine(path.into());
+        let mut words = vec!["docker compose".to_owned()];
+        if args.input != Path::new("-") {
+            words.push(format!("--file {}", local(&args.input)));
         }
-        let home = program.environment.get("HOME").map_or("/root".into(), |home| home.text.to_string());
-        Self::InContainer(path.strip_prefix('~').map_or(path.into(), |rest| format!("{home}{rest}")))
+        words.extend(args.project_name.iter().map(|name| shell(["--project-name", name])));
+        words.extend(args.env_file.iter().map(|file| format!("--env-file {}", local(file))));
+        words.extend(args.profile.iter().map(|name| shell(["--profile", name])));
+        let compose = words.join(" ");
+        let diff = Some(format!("docker diff \"$({compose} ps --all --quiet {})\"", shell([services[0]])));
+        // With `restart: always`, a stopped container returns when the machine boots.
+        let running = format!("{compose} ps --quiet {}", shell(services));
+        let stop =
+            vec![format!("docker update --restart=unless-stopped $({running})"), format!("{compose} stop {names}")];
+        Self { start: vec![format!("{compose} start {names}")], compose, diff, stop }
     }
 
-    fn pack(&self) -> String {
-        match self {
-            Self::OnMachine(directory) => format!("tar -czf {ARCHIVE} -C {} .", local(directory)),
-            Self::InContainer(path) => format!("docker cp CONTAINER:{}/. - | gzip > {ARCHIVE}", shell([path.as_str()])),
-        }
+    /// A command that prints the directory of a stopped container as a tar archive.
+    fn archive(&self, service: &str, path: &str) -> String {
+        format!("docker cp \"$({} ps --all --quiet {})\":{}/. -", self.compose, shell([service]), shell([path]))
     }
+}
+
+/// All directories to copy, each with its place in the pod.
+pub(super) fn data(volumes: &Volumes, program: &Service, context: &Context) -> Vec<(Origin, String)> {
+    let mut data = volumes.data.clone();
+    if let Some(repository) = &context.repository {
+        data.push((Origin::Machine(repository.clone.clone().unwrap_or("CLONE".into())), WORK_TREE.into()));
+        data.extend(["~/.bittensor", CACHE].map(|path| (Origin::Machine(path.into()), path.into())));
+    } else if matches!(volumes.state, Some((_, None))) && !data.iter().any(|(_, to)| to.ends_with("/.bittensor")) {
+        data.extend(volumes.old_state(program, context.is_compose).map(|origin| (origin, SCORES.into())));
+    }
+    data
 }
 
 pub(super) struct Steps {
     /// `validator/NAME` or `miner/NAME`.
     pub(super) node: String,
-    /// Each Secret with its argument for `--from-file`: the key, and the path.
-    pub(super) secrets: Vec<(String, (&'static str, PathBuf))>,
-    pub(super) state: Option<OldState>,
+    /// The Secret, and the file if import knows it.
+    pub(super) hotkey: (String, Option<PathBuf>),
+    /// Each other Secret with its argument for `--from-file`: the key, and the path.
+    pub(super) files: BTreeMap<String, (&'static str, PathBuf)>,
+    pub(super) ports: Vec<String>,
+    pub(super) data: Vec<(Origin, String)>,
+    pub(super) state: Option<Origin>,
+    pub(super) old: OldProgram,
 }
 
 impl Steps {
-    pub(super) fn lines(&self, kubectl: &Kubectl, waits_for_state: bool) -> Vec<String> {
-        let flags = kubectl.flags();
-        let flags = || flags.iter().map(String::as_str);
+    /// Commands are indented.
+    pub(super) fn lines(&self, kubectl: &Kubectl, args: &Args) -> Vec<String> {
+        let node = &self.node;
         // kubectl finds a plugin only if its name precedes the flags.
-        let plugin = |words: &[&str]| shell(["kubectl", "mycelium"].iter().chain(words).copied().chain(flags()));
-        let mut lines = Vec::new();
-        if !waits_for_state {
-            lines.push(
-                "The program will start without its old files. If it has scores, import it with --wait-for-state."
-                    .into(),
-            );
+        let flags = shell(kubectl.flags().iter().map(String::as_str));
+        let run = |words: &str| format!("kubectl {words} {flags}").trim_end().to_owned();
+        let stop = ("Stop the old program and its updater. Keep its files and the wallet:", self.old.stop.clone());
+
+        let mut lines: Vec<_> = self.ports.iter().map(|port| format!("opens: {port}")).collect();
+        let mut steps = vec![(
+            "While the old program runs, read the output. Create these Secrets, unless they exist:",
+            self.secrets(kubectl),
+        )];
+        if let Some(diff) = self.old.diff.as_ref().filter(|_| args.with_data) {
+            steps.push((
+                "Files outside of volumes will end with each restart. If this lists scores or models, import again with --keep-path DIRECTORY:",
+                vec![diff.clone(), "# If Docker finds no container, import again with the --project-name that `docker compose ls` shows.".into()],
+            ));
         }
-        lines.push("1. While the old program runs, read the output. Create these Secrets, unless they exist:".into());
-        for (secret, (key, path)) in &self.secrets {
-            let kubectl = shell(["kubectl"].into_iter().chain(flags()));
-            lines.push(format!("  {kubectl} create secret generic {secret} --from-file={key}{}", local(path)));
-        }
-        lines.push(
-            "2. Stop the old program and its updater. Keep its files and the wallet, so that you can go back.".into(),
-        );
-        let status = plugin(&["status"]);
         match &self.state {
-            Some(state) if waits_for_state => lines.extend([
-                format!("3. Pack its files: {}", state.pack()),
-                "4. Apply the output. The program does not start yet.".into(),
-                format!("5. Copy the files, and start it: {}", plugin(&["restore", "state", &self.node, ARCHIVE])),
-                format!("6. Check that it works: {status}"),
+            _ if args.with_data => steps.extend([
+                (
+                    "Apply the output, which starts nothing yet. Download and install:",
+                    vec![run(&format!("mycelium prepare {node} --timeout=2h"))],
+                ),
+                stop,
+                ("Copy its data:", self.copies(&run)),
+                (
+                    "Start:",
+                    vec![run(&format!("mycelium start {node}{}", if self.data.is_empty() { " --force" } else { "" }))],
+                ),
             ]),
-            _ => lines.extend(["3. Apply the output.".into(), format!("4. Check that it works: {status}")]),
+            Some(state) if args.wait_for_state => steps.extend([
+                stop,
+                (
+                    "Pack its scores. Other volumes start empty, unless you import with --with-data:",
+                    vec![self.pack(state)],
+                ),
+                (
+                    "Apply the output. Copy the scores, and start:",
+                    vec![run(&format!("mycelium restore state {node} {ARCHIVE}"))],
+                ),
+            ]),
+            _ => {
+                lines.push("The program will start without its old files. If it has scores or other data, import it with --with-data.".into());
+                steps.extend([stop, ("Apply the output.", Vec::new())]);
+            }
         }
+        if node.starts_with("validator/") {
+            let wait = run(&format!("wait {node} --for='jsonpath={{.status.watchdog.appliedBlock}}' --timeout=6h"));
+            steps.push(("Wait for its own weights:", vec![wait]));
+        }
+        steps.push(("Check that it works:", vec![run(&format!("mycelium why {node}"))]));
+        for (number, (title, commands)) in (1..).zip(steps) {
+            lines.push(format!("{number}. {title}"));
+            lines.extend(commands.iter().map(|command| format!("  {command}")));
+        }
+
+        lines.push("To go back:".into());
+        let suspend = run(&format!(r#"patch {node} --type=merge --patch='{{"spec":{{"suspend":true}}}}'"#));
+        let wait = run(&format!("wait pod/{} --for=delete --timeout=10m", node.replace('/', "-")));
+        lines.extend([suspend, wait].iter().chain(&self.old.start).map(|command| format!("  {command}")));
         lines
+    }
+
+    fn secrets(&self, kubectl: &Kubectl) -> Vec<String> {
+        let kubectl = shell(["kubectl"].into_iter().chain(kubectl.flags().iter().map(String::as_str)));
+        let create = |secret: &str, key: &str, path: &Path| {
+            format!("{kubectl} create secret generic {secret} --from-file={key}{}", local(path))
+        };
+        let mut commands = vec![match &self.hotkey {
+            (secret, Some(file)) => create(secret, "hotkey=", file),
+            (secret, None) => format!(
+                "# `{secret}` must have the program's hotkey. Import does not know its file: pass `--wallet WALLET/HOTKEY`, or take it from its volume."
+            ),
+        }];
+        commands.extend(self.files.iter().map(|(secret, (key, path))| create(secret, key, path)));
+        commands
+    }
+
+    fn copies(&self, run: &dyn Fn(&str) -> String) -> Vec<String> {
+        let mut commands = Vec::new();
+        for (origin, to) in &self.data {
+            // The old container did not see the files below another mount.
+            let nested = self.data.iter().filter_map(|(_, other)| other.strip_prefix(to)?.strip_prefix('/'));
+            let excluded = if to == CACHE { vec!["pip", "uv", "pypoetry"] } else { nested.collect() };
+            let rest =
+                shell([to.as_str()].into_iter().chain(excluded.into_iter().flat_map(|path| ["--exclude", path])));
+            // Not every program has these directories.
+            let optional = if to.starts_with('~') { " --optional" } else { "" };
+            let copy = |from: &str| run(&format!("mycelium copy {} {from} {rest}{optional}", self.node));
+            commands.push(match origin {
+                Origin::Machine(path) => copy(&local(path)),
+                Origin::Container { service, path } => format!("{} | {}", self.old.archive(service, path), copy("-")),
+            });
+        }
+        if self.data.iter().any(|(_, to)| to == WORK_TREE) {
+            commands
+                .push("# Copy other files of your home directory in the same way, if the program uses them.".into());
+        }
+        commands
+    }
+
+    fn pack(&self, state: &Origin) -> String {
+        match state {
+            Origin::Machine(directory) => format!("tar -czf {ARCHIVE} -C {} .", local(directory)),
+            Origin::Container { service, path } => format!("{} | gzip > {ARCHIVE}", self.old.archive(service, path)),
+        }
     }
 }
 
 /// A path on the user's machine, for a shell.
 fn local(path: &Path) -> String {
     let (home, path) = path.strip_prefix("~").map_or(("", path), |rest| ("\"$HOME\"/", rest));
-    format!("{home}{}", shell([&*path.to_string_lossy()]))
+    let text = path.to_string_lossy();
+    let start = if text.is_empty() || text.starts_with('-') { "./" } else { "" };
+    format!("{home}{}", shell([&*format!("{start}{text}")]))
 }

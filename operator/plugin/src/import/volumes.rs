@@ -1,28 +1,56 @@
 //! Turns mounts into `spec.state` and the volumes of the pod. It looks at the kinds and names of the user's files, and reads none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
 use super::service::{Mount, Service, Source, quantity};
-use super::settings::WalletMount;
-use super::source::on_disk;
+use super::settings::{self, WalletMount};
+use super::source::{Level, on_disk};
 use super::text::slug;
+use super::{Args, docker};
 
 /// Directories of the machine itself, not of the user's data.
 const SYSTEM: &str = "/var/run /run /proc /sys /dev /etc /boot /usr /lib /var/log \
     /var/lib/docker /var/lib/containerd /var/lib/containers /var/lib/kubelet /var/lib/rancher /var/lib/etcd";
 const CLAIM_VOLUME: &str = "volumes";
+pub(super) const SCORES: &str = "~/.bittensor/miners";
+
+/// `state.path`, with the source that it replaces.
+type State = (String, Option<Source>);
+
+/// Where the old program has a directory.
+#[derive(Clone)]
+pub(super) enum Origin {
+    Machine(PathBuf),
+    Container { service: String, path: String },
+}
+
+impl Origin {
+    fn of(source: &Source, service: &Service, path: &str) -> Self {
+        match source {
+            Source::Bind(path) if !is_foreign(path) => Self::Machine(path.clone()),
+            _ => Self::Container { service: service.name.clone(), path: path.into() },
+        }
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Volumes {
     /// Start of the names of objects.
     prefix: String,
     allow_host_access: bool,
-    /// `state.path`, with the source that it replaces.
-    pub(super) state: Option<(String, Option<Source>)>,
+    with_data: bool,
+    /// Whether writable files go to the claim. `copy` would leave out one with the hotkey.
+    copies_files: bool,
+    /// Each permanent directory, with `CONTAINER:PATH` of its first mount.
+    pub(super) data: Vec<(Origin, String)>,
+    pub(super) state: Option<State>,
+    /// The name of each mount that writes, with its source.
+    writers: Vec<(Source, String)>,
     /// Volumes of the pod, by name.
     pub(super) of_pod: BTreeMap<String, Value>,
     /// Each source with its directory on the claim.
@@ -35,37 +63,45 @@ pub(super) struct Volumes {
 enum Kind {
     Wallet,
     Data,
-    Files { is_directory: bool },
+    /// Data that never becomes the state, because the nodes of earlier imports have another directory on that volume.
+    MoreData,
+    /// A directory in `/var/log`.
+    Log,
+    Files {
+        is_directory: bool,
+    },
     Code,
     System,
     Empty(Value),
 }
 
 impl Volumes {
-    /// Chooses the state: the template's directory of scores, or else the first directory that only the program writes.
-    pub(super) fn new(services: &[Service], prefix: &str, allow_host_access: bool) -> Self {
-        let program = &services[0];
-        let users = |mount: &Mount| {
-            services.iter().flat_map(|service| &service.mounts).filter(|other| other.source == mount.source).count()
-        };
-        let has_scores = program.mounts.iter().any(|mount| mount.target.ends_with("/.bittensor"));
-        let own = program
-            .mounts
-            .iter()
-            .filter(|mount| !mount.is_read_only && users(mount) == 1 && !mount.target.contains(['$', ':']));
-        let own = own.filter(|mount| matches!(kind(mount, program), Kind::Data));
-        let state = own.min_by_key(|mount| {
-            (
-                !mount.target.ends_with("/.bittensor/miners"),
-                mount.target.contains("log") || mount.target.contains("cache"),
-            )
-        });
-        let is_taken = program.mounts.iter().any(|mount| mount.target.ends_with("/.bittensor/miners"));
-        let state = match state {
-            Some(mount) if is_taken || !has_scores => Some((mount.target.clone(), Some(mount.source.clone()))),
-            _ => (!is_taken).then(|| ("~/.bittensor/miners".into(), None)),
-        };
-        Self { prefix: prefix.into(), allow_host_access, state, ..Self::default() }
+    pub(super) fn new(services: &[Service], mut state: Option<State>, prefix: &str, args: &Args) -> Self {
+        // No other directory may take the place of one that stays on the machine: it would find that one's files.
+        if let Some((path, Some(source))) = &state
+            && services[0].mounts.iter().all(|mount| mount.source != *source)
+        {
+            state = (!path.ends_with("/.bittensor/miners")).then(|| (SCORES.into(), None));
+        }
+        let mut writers = Vec::new();
+        for service in services {
+            let written = service.mounts.iter().filter(|mount| !mount.is_read_only);
+            writers.extend(written.map(|mount| (mount.source.clone(), volume_name(&service.container_name(), mount))));
+        }
+        let Args { allow_host_access, with_data, .. } = *args;
+        let copies_files = with_data && args.mount_hotkey.is_none();
+        Self { prefix: prefix.into(), allow_host_access, with_data, copies_files, state, writers, ..Self::default() }
+    }
+
+    /// Where the old program has the files of `spec.state`.
+    pub(super) fn old_state(&self, program: &Service, is_compose: bool) -> Option<Origin> {
+        Some(match self.state.as_ref()? {
+            (path, Some(source)) => Origin::of(source, program, path),
+            (path, None) if is_compose => {
+                Origin::Container { service: program.name.clone(), path: path.replacen('~', &home(program), 1) }
+            }
+            (path, None) => Origin::Machine(path.into()),
+        })
     }
 
     /// The name of the claim for all other data, if there is any.
@@ -80,32 +116,46 @@ impl Volumes {
     }
 
     fn mount(&mut self, mount: &Mount, service: &mut Service, container: &str) -> Option<Value> {
-        let mut name = slug(&format!("{container}{}", mount.target), 50).replace("mycelium-", "");
+        let mut name = volume_name(container, mount);
         if self.of_pod.contains_key(&name) {
             name = format!("{name}-{}", self.of_pod.len());
         }
-        let path = if let Source::Bind(path) = &mount.source { path.clone() } else { PathBuf::new() };
-        let (mut volume, sub_path) = match kind(mount, service) {
+        let path =
+            if let Source::Bind(path) | Source::Machine(path) = &mount.source { path.clone() } else { PathBuf::new() };
+        let kind = match kind(mount, service) {
+            Kind::Files { is_directory: false }
+                if self.copies_files && mount.is_written && on_disk(&path).is_file() =>
+            {
+                Kind::MoreData
+            }
+            Kind::Code if self.with_data => {
+                service.report.warn(&mount.place, "the pod gets a copy of this source code, which no update changes");
+                Kind::MoreData
+            }
+            other => other,
+        };
+        let (mut volume, sub_path) = match kind {
             Kind::Wallet => return None,
             Kind::Code => {
                 service.report.left_out(
                     &mount.place,
                     "volumes",
-                    "this directory has source code. Build it into the image",
+                    "this directory has source code. Build it into the image, or copy it with --with-data",
                 );
                 return None;
             }
             Kind::System if !service.keeps_host_access(self.allow_host_access, &mount.place, "volumes") => return None,
-            Kind::System => (json!({ "hostPath": { "path": path } }), None),
-            Kind::Empty(source) => {
-                if mount.source == Source::Temporary {
-                    name = "code".into();
-                }
-                (json!({ "emptyDir": source }), None)
-            }
+            Kind::System => (host_path(mount, &path), None),
+            Kind::Log if self.allow_host_access => (host_path(mount, &path), None),
+            Kind::Empty(source) => (json!({ "emptyDir": source }), None),
             Kind::Files { is_directory } => {
                 let secret = format!("{}-{name}", self.prefix);
-                service.report.warn(&mount.place, format!("this mount is read-only, and needs the Secret `{secret}`"));
+                let level = if mount.is_read_only && !is_directory { Level::Harmless } else { Level::Warning };
+                service.report.add(
+                    level,
+                    &mount.place,
+                    format!("this mount becomes the Secret `{secret}`, so writes to it fail"),
+                );
                 self.files.insert(secret.clone(), (if is_directory { "" } else { "file=" }, path));
                 // Scripts stay executable.
                 (
@@ -113,10 +163,20 @@ impl Volumes {
                     (!is_directory).then(|| "file".into()),
                 )
             }
-            Kind::Data => {
-                service.report.warn(&mount.place, "this volume starts empty: copy the old files if they are needed");
+            Kind::Data | Kind::MoreData | Kind::Log => {
+                if self.on_claim.iter().all(|(source, _)| *source != mount.source) {
+                    self.data.push((
+                        Origin::of(&mount.source, service, &mount.target),
+                        format!("{container}:{}", mount.target),
+                    ));
+                }
                 if self.state.as_ref().is_some_and(|(_, source)| source.as_ref() == Some(&mount.source)) {
                     return None;
+                }
+                if let Some((_, writer)) =
+                    self.writers.iter().find(|(source, _)| mount.is_read_only && *source == mount.source)
+                {
+                    name.clone_from(writer);
                 }
                 let directory = self.directory(&mount.source, &name);
                 name = CLAIM_VOLUME.into();
@@ -144,6 +204,79 @@ impl Volumes {
     }
 }
 
+/// The template's directory of scores, or else the first directory that only the program writes.
+pub(super) fn choose_state(services: &[Service]) -> Option<State> {
+    let program = &services[0];
+    let users = |mount: &Mount| {
+        services.iter().flat_map(|service| &service.mounts).filter(|other| other.source == mount.source).count()
+    };
+    let has_scores = program.mounts.iter().any(|mount| mount.target.ends_with("/.bittensor"));
+    let own = program
+        .mounts
+        .iter()
+        .filter(|mount| !mount.is_read_only && users(mount) == 1 && !mount.target.contains(['$', ':']));
+    let own = own.filter(|mount| matches!(kind(mount, program), Kind::Data));
+    let state = own.min_by_key(|mount| {
+        (!mount.target.ends_with("/.bittensor/miners"), mount.target.contains("log") || mount.target.contains("cache"))
+    });
+    let is_taken = program.mounts.iter().any(|mount| mount.target.ends_with("/.bittensor/miners"));
+    match state {
+        Some(mount) if is_taken || !has_scores => Some((mount.target.clone(), Some(mount.source.clone()))),
+        _ => (!is_taken).then(|| (SCORES.into(), None)),
+    }
+}
+
+fn volume_name(container: &str, mount: &Mount) -> String {
+    slug(&format!("{container}{}", mount.target), 50).replace("mycelium-", "")
+}
+
+/// The directory of a database has another owner, so only Docker can read it.
+fn is_foreign(path: &Path) -> bool {
+    fs::read_dir(on_disk(path)).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+}
+
+fn home(program: &Service) -> String {
+    program
+        .environment
+        .get("HOME")
+        .filter(|home| !home.text.has_secret())
+        .map_or("/root".into(), |home| home.text.reveal())
+}
+
+/// Under pm2, all files were permanent. Volumes at other paths would hide the files of the app's image.
+pub(super) fn keep_home(app: &mut Service) {
+    let target = format!("{}/.bittensor", home(app).trim_end_matches('/'));
+    app.mounts.push(Mount::new(&app.place, Source::Bind("~/.bittensor".into()), &target, false));
+    app.report.warn(&app.place, "with an image, only `~/.bittensor` is permanent: to keep all files, run it from git");
+}
+
+/// Docker keeps the files of a container when it restarts, and Kubernetes does not. So each of these directories gets a volume.
+pub(super) fn keep_paths(program: &mut Service, state: Option<&State>, paths: &[String]) {
+    let state = state.map(|(path, _)| path.replacen('~', &home(program), 1));
+    // Sorted, so that the order of the flags cannot move data to another directory of the claim.
+    for path in BTreeSet::from_iter(paths) {
+        let mut mounted = program.mounts.iter().map(|mount| &mount.target).chain(&state);
+        let message = if let Some(target) = mounted.find(|target| Path::new(path).starts_with(target)) {
+            format!("--keep-path has no effect on `{path}`, which belongs to the mount `{target}`")
+        } else {
+            let source = Source::Volume(format!("{}{path}", program.name));
+            program.mounts.push(Mount::new(&program.place, source, path, false));
+            format!("`{path}` becomes a volume, so no update changes its files: it must not contain code")
+        };
+        program.report.warn(&program.place, message);
+    }
+}
+
+fn host_path(mount: &Mount, path: &Path) -> Value {
+    let kind = match mount.source {
+        // Without the type, a pod that starts before Docker would leave a directory in the socket's place.
+        _ if docker::is_socket(mount) => Some("Socket"),
+        Source::Machine(_) if path.is_dir() || !path.exists() => Some("DirectoryOrCreate"),
+        _ => None,
+    };
+    json!({ "hostPath": { "path": path, "type": kind } })
+}
+
 /// The file or directory that the user uploads for this mount.
 pub(super) fn uploaded<'a>(mount: &'a Mount, service: &Service) -> Option<&'a Path> {
     match (&mount.source, kind(mount, service)) {
@@ -155,12 +288,16 @@ pub(super) fn uploaded<'a>(mount: &'a Mount, service: &Service) -> Option<&'a Pa
 fn kind(mount: &Mount, service: &Service) -> Kind {
     let path = match &mount.source {
         Source::Memory(size) => return Kind::Empty(json!({ "medium": "Memory", "sizeLimit": size.map(quantity) })),
-        Source::Temporary => return Kind::Empty(json!({})),
+        _ if !mount.is_read_only && settings::is_bittensor_directory(mount) => return Kind::MoreData,
         _ if WalletMount::of(mount, service).is_some() => return Kind::Wallet,
+        Source::Machine(_) => return Kind::System,
         Source::Volume(_) => return Kind::Data,
         Source::Bind(path) => path,
     };
-    if path == Path::new("/") || SYSTEM.split(' ').any(|system| path.starts_with(system)) {
+    if mount.is_written && !path.is_file() && path.parent().is_some_and(|parent| parent.starts_with("/var/log")) {
+        return Kind::Log;
+    }
+    if docker::is_socket(mount) || path == Path::new("/") || SYSTEM.split(' ').any(|system| path.starts_with(system)) {
         return Kind::System;
     }
     let (local, target) = (on_disk(path), Path::new(&mount.target));
@@ -172,7 +309,7 @@ fn kind(mount: &Mount, service: &Service) -> Kind {
         Kind::Code
     } else if is_file {
         Kind::Files { is_directory: false }
-    } else if mount.is_read_only || target.ends_with("docker-entrypoint-initdb.d") {
+    } else if !mount.is_written || target.ends_with("docker-entrypoint-initdb.d") {
         Kind::Files { is_directory: true }
     } else {
         Kind::Data

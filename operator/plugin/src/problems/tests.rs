@@ -66,6 +66,19 @@ fn node_that_has_not_worked_since_its_start_or_a_rollback_says_so_first() {
 }
 
 #[test]
+fn pod_that_sets_weights_without_being_ready_is_only_a_warning() {
+    let first = |applied_block: u64| {
+        let mut status = validator(1, &[(c::READY, "False", reason::POD_STARTING)]).status;
+        status.conditions[0].last_transition_time.0 = NOW - START;
+        status.watchdog = serde_json::from_value(json!({ "startedBlock": 10, "appliedBlock": applied_block })).unwrap();
+        let problem = rank(&status, true, NOW).remove(0);
+        (problem.health, problem.reason)
+    };
+    assert_eq!(first(9), (Health::Failing, reason::POD_STARTING.into()));
+    assert_eq!(first(20), (Health::Warning, "ProbeFailing".into()));
+}
+
+#[test]
 fn cause_comes_before_the_old_weights() {
     let stale = [(c::READY, "False", reason::WEIGHTS_STALE), (c::WEIGHTS_CURRENT, "False", reason::WEIGHTS_STALE)];
     let causes = [

@@ -6,6 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use serde::de::DeserializeOwned;
 use sidecar_util::Hotkey;
+use sidecar_util::chain::is_weights_call;
 use sidecar_util::http::{StatusBody, SubmissionBody, SubmissionState, SubmissionsBody};
 
 use crate::kubectl::Kubectl;
@@ -92,7 +93,7 @@ impl Evidence {
     fn refused_weights(&self) -> Option<Problem> {
         let is_too_early = |reason: &str| reason.ends_with("TooFast") || reason == "RateLimitExceeded";
         let last = self.submissions.iter().rev().find(|one| {
-            one.call.contains("weights")
+            is_weights_call(&one.call)
                 && !matches!(one.state, SubmissionState::Queued | SubmissionState::Sent)
                 && !one.reason.as_deref().is_some_and(is_too_early)
         })?;
@@ -152,9 +153,10 @@ impl Evidence {
 
 fn crash_problem(container: &ContainerStatus, end: &ContainerStateTerminated) -> Problem {
     let ContainerStatus { name, restart_count, .. } = container;
+    let last_line = end.message.as_deref().and_then(|message| message.trim_end().lines().next_back());
     let cause = match end.reason.as_deref() {
         Some("OOMKilled") => "because it ran out of memory: raise its memory limit".to_owned(),
-        _ => format!("after exit code {}: its log shows why", end.exit_code),
+        _ => format!("after exit code {}: {}", end.exit_code, last_line.unwrap_or("its log shows why")),
     };
     let message = format!("container `{name}` has restarted {restart_count} times, the last time {cause}");
     Problem::new(Health::Failing, reason::POD_FAILING, message)

@@ -2,6 +2,7 @@
 
 use crds::v1alpha1::GROUP;
 use crds::v1alpha1::conditions::{self as c, reason};
+use crds::v1alpha1::source::INSTALL;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -11,6 +12,25 @@ use crate::node::Node;
 use crate::output::shell;
 use crate::problems::{self, Problem};
 use crate::state_gate;
+
+/// The chain accepts the weights only from another release of the program.
+const PROGRAM_OUTDATED: &str = "ProgramOutdated";
+
+/// The reason that selects the command. For a lost commit, it depends on the check that the commit has failed.
+fn cause<'a>(node: &'a Node, problem: &'a Problem) -> &'a str {
+    let check = node.status.lost_commits.first().and_then(|lost| lost.reason.as_deref());
+    match (problem.reason.as_str(), check) {
+        ("IncorrectWeightVersionKey" | "CommitRevealEnabled", _) => PROGRAM_OUTDATED,
+        (reason::COMMIT_LOST, Some(check)) => match check {
+            "NotEnoughStakeToSetWeights" | "NeuronNoValidatorPermit" => check,
+            "HotKeyNotRegisteredInSubNet" => reason::NOT_REGISTERED,
+            // The subnet has changed since the commit, so new weights of the same program can pass.
+            "UidsLengthExceedUidsInSubNet" | "UidVecContainInvalidOne" | "SettingWeightsTooFast" => reason::COMMIT_LOST,
+            _ => PROGRAM_OUTDATED,
+        },
+        (other, _) => other,
+    }
+}
 
 /// A line for a shell. Words in capitals are for the user to fill in.
 pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, problem: &Problem) -> String {
@@ -24,11 +44,18 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         with_flags(&evidence.log_args(pod, Timestamp::now()).iter().map(String::as_str).collect::<Vec<_>>())
     };
 
+    let is_starting = problem.reason == reason::POD_STARTING && state_gate::is_mounted(node);
+    if is_starting && state_gate::is_closed(kubectl, node).unwrap_or(false) {
+        return format!(
+            "{} # it waits for its data: then stop the old program, and run `copy` and `start`",
+            with_flags(&["mycelium", "prepare", &name])
+        );
+    }
     // The kubelet names the ConfigMap that is missing.
     if state_gate::of(node).is_some_and(|gate| problem.message.contains(&gate)) {
         return with_flags(&["mycelium", "restore", "state", &name, "ARCHIVE"]);
     }
-    match (problem.reason.as_str(), node.pod()) {
+    match (cause(node, problem), node.pod()) {
         (reason::NOT_REGISTERED, _) => {
             format!("btcli subnet register --netuid {netuid} --wallet-name WALLET --hotkey HOTKEY")
         }
@@ -45,17 +72,17 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         (problems::FEE_UNPAID, _) => {
             format!("btcli wallet transfer --wallet-name WALLET --dest {}", evidence.payer().unwrap_or("ACCOUNT"))
         }
-        (problems::FOREIGN_SIGNER, _) => with_flags(&["mycelium", "acknowledge", &name]),
+        (problems::FOREIGN_SIGNER | reason::PREVIOUS_POD_ACTIVE, _) => with_flags(&["mycelium", "acknowledge", &name]),
         (reason::SUSPENDED, _) => {
             with_flags(&["patch", &name, "--type=merge", "--patch", r#"{"spec":{"suspend":false}}"#])
         }
-        // A new release is the usual cure for both.
-        (reason::AWAITING_APPROVAL | "IncorrectWeightVersionKey" | reason::COMMIT_LOST, _)
+        // A new release is the usual cure.
+        (reason::AWAITING_APPROVAL | PROGRAM_OUTDATED | reason::COMMIT_LOST, _)
             if has(c::IMAGE_CURRENT, reason::AWAITING_APPROVAL) =>
         {
             with_flags(&["mycelium", "approve", &name])
         }
-        ("IncorrectWeightVersionKey" | reason::COMMIT_LOST, _)
+        (PROGRAM_OUTDATED | reason::COMMIT_LOST, _)
             if has(c::IMAGE_CURRENT, reason::UPDATE_PENDING) || has(c::IMAGE_CURRENT, reason::UPDATE_FAILED) =>
         {
             with_flags(&["mycelium", "update", &name])
@@ -63,9 +90,10 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         (reason::ROLLED_BACK | reason::UPDATE_FAILED, _) => with_flags(&["mycelium", "retry", &name]),
         (reason::COMMIT_LOST, _) => with_flags(&["mycelium", "restart", &name]),
         (
-            "IncorrectWeightVersionKey"
+            PROGRAM_OUTDATED
             | reason::HOOK_NOT_LOADED
             | reason::INVALID_FIELD
+            | reason::SOURCE_UNRESOLVED
             | reason::COLDKEY_MISMATCH
             | reason::HOTKEY_SWAPPED
             | reason::HOTKEY_IN_USE
@@ -81,9 +109,11 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
             other_endpoint(kubectl, network)
                 .unwrap_or_else(|| with_flags(&["edit", &format!("network.{GROUP}"), network]))
         }
-        (reason::POD_UNSCHEDULABLE | reason::POD_STARTING | reason::WAITING_FOR_MACHINE, Some(pod)) => {
-            with_flags(&["describe", "pod", pod])
-        }
+        (
+            reason::POD_UNSCHEDULABLE | reason::POD_STARTING | reason::WAITING_FOR_MACHINE | problems::PROBE_FAILING,
+            Some(pod),
+        ) => with_flags(&["describe", "pod", pod]),
+        (reason::INSTALLING, Some(pod)) => with_flags(&["logs", pod, &format!("--container={INSTALL}"), "--follow"]),
         (problems::SIDECAR_NOT_SYNCED, Some(pod)) => with_flags(&["logs", pod, "--container=sidecar"]),
         (
             reason::POD_FAILING | reason::ROLLBACK_FAILED | reason::AXON_NOT_PUBLISHED | problems::NO_INCENTIVE,
@@ -116,4 +146,32 @@ fn other_endpoint(kubectl: &Kubectl, network: &str) -> Option<String> {
     let words =
         ["helm", "upgrade", release, "charts/mycelium", "--namespace", namespace, "--reuse-values", "--set", &value];
     Some(shell(words.into_iter().chain(cluster.iter().map(String::as_str))))
+}
+
+#[cfg(test)]
+mod tests {
+    use crds::v1alpha1::LostCommitStatus;
+
+    use super::*;
+    use crate::problems::Health;
+    use crate::problems::tests::validator;
+
+    #[test]
+    fn command_for_a_lost_commit_follows_its_cause() {
+        let release = [(c::IMAGE_CURRENT, "False", reason::AWAITING_APPROVAL)];
+        for (check, conditions, start) in [
+            (Some("IncorrectWeightVersionKey"), &[][..], "kubectl edit"),
+            (Some("IncorrectWeightVersionKey"), &release, "kubectl mycelium approve"),
+            (Some("UndecryptableCommit"), &[], "kubectl edit"),
+            (Some("NotEnoughStakeToSetWeights"), &release, "btcli stake add"),
+            (Some("UidVecContainInvalidOne"), &[], "kubectl mycelium restart"),
+            (None, &[], "kubectl mycelium restart"),
+        ] {
+            let mut node = validator(1, conditions);
+            node.status.lost_commits = vec![LostCommitStatus { reason: check.map(String::from), ..<_>::default() }];
+            let problem = Problem::new(Health::Failing, reason::COMMIT_LOST, "");
+            let fix = command(&Kubectl::default(), &node, &Evidence::default(), &problem);
+            assert!(fix.starts_with(start), "{check:?}: {fix}");
+        }
+    }
 }

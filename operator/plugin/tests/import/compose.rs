@@ -2,7 +2,11 @@
 
 use serde_json::json;
 
-use crate::{Project, items};
+use crate::{Imported, Project, items};
+
+fn census() -> Imported {
+    Project::sample("census").import(&["compose.yaml", "--accept=no-docker", "--verbose"])
+}
 
 #[test]
 fn typical_file_needs_no_flag() {
@@ -17,7 +21,7 @@ fn typical_file_needs_no_flag() {
     assert_eq!(spec["updates"], json!({ "intervalSeconds": 60 }));
     assert_eq!(
         imported.command("validator").join(" "),
-        "python neurons/validator.py --netuid 7 --wallet.name owner --wallet.hotkey hot --subtensor.network GATEWAY --api-key=hidden-key"
+        "python neurons/validator.py --netuid 7 --wallet.name owner --wallet.hotkey hot --subtensor.network finney --api-key=hidden-key"
     );
     assert_eq!(imported.variable("validator", "REDIS_URL").unwrap(), "redis://:hidden$(HOME)$$@redis:6379/0");
     assert_eq!(imported.variable("validator", "SUBTENSOR_ADDRESS").unwrap(), "GATEWAY");
@@ -48,16 +52,19 @@ fn encodings_and_line_ends_change_nothing() {
         ("pm2", "ecosystem.config.js"),
         ("script", "start.sh"),
     ] {
-        let expected = Project::sample(sample).import(&[file, "--image=subnet"]);
+        let expected = Project::sample(sample).import(&[file, "--image=subnet", "--accept=no-docker"]);
         for change in changes {
-            assert_eq!(Project::changed_sample(sample, change).import(&[file, "--image=subnet"]), expected);
+            assert_eq!(
+                Project::changed_sample(sample, change).import(&[file, "--image=subnet", "--accept=no-docker"]),
+                expected
+            );
         }
     }
 }
 
 #[test]
 fn keys_of_the_census_are_converted() {
-    let imported = Project::sample("census").import(&["compose.yaml"]);
+    let imported = census();
     assert_eq!(imported.names("initContainers"), ["db", "migrate"]);
     assert_eq!(imported.names("containers"), ["validator", "exporter"]);
     let (validator, db) = (imported.container("validator"), imported.container("db"));
@@ -80,20 +87,22 @@ fn keys_of_the_census_are_converted() {
     let hosts = imported.spec()["template"]["metadata"]["annotations"]["etc-hosts"].as_str().unwrap();
     assert!(hosts.ends_with("127.0.0.1 db exporter migrate subnet_db validator\n192.0.2.7 api.internal\n"), "{hosts}");
     let targets: Vec<_> = items(&validator["volumeMounts"]).map(|mount| &mount["mountPath"]).collect();
-    assert_eq!(targets, ["/app/config.toml", "/app/logs", "/shared", "/dev/shm", "/tmp", "/etc/hosts"]);
-    assert_eq!(validator["volumeMounts"][2]["subPath"], imported.container("exporter")["volumeMounts"][0]["subPath"]);
+    assert_eq!(
+        targets,
+        ["/root/.bittensor", "/app/config.toml", "/app/logs", "/shared", "/dev/shm", "/tmp", "/etc/hosts"]
+    );
+    assert_eq!(validator["volumeMounts"][3]["subPath"], imported.container("exporter")["volumeMounts"][0]["subPath"]);
     assert!(imported.notes.contains("--from-file=file=config.toml\n"), "{}", imported.notes);
 }
 
 #[test]
-fn each_key_that_is_left_out_has_a_warning_at_its_line() {
-    let imported = Project::sample("census").import(&["compose.yaml"]);
+fn each_key_that_is_left_out_has_a_message_at_its_line() {
+    let imported = census();
     let lines = [
         (3, "name"),
         (10, "logging"),
         (18, "build"),
         (29, "FROM_SHELL"),
-        (37, "ports"),
         (42, "volumes"),
         (44, "volumes"),
         (55, "labels.org.example.team"),
@@ -107,21 +116,22 @@ fn each_key_that_is_left_out_has_a_warning_at_its_line() {
         (72, "ulimits"),
         (73, "sysctls"),
         (75, "init"),
-        (80, "restart"),
         (98, "network_mode"),
         (100, "depends_on.validator"),
         (102, "grafana"),
         (110, "networks.backend.driver"),
     ];
     for (line, key) in lines {
-        imported.warns(&format!("compose.yaml:{line}"), &format!("`{key}` is left out: "));
+        let level = if [3, 10, 55, 67, 75, 98, 100, 102, 110].contains(&line) { "note" } else { "warning" };
+        imported.says(level, &format!("compose.yaml:{line}"), &format!("`{key}` is left out: "));
     }
+    assert!(!Project::validator("logging: {}").compose().notes.contains("logging"));
     Project::validator("\"new\\e[2Jkey\": 1").compose().warns("compose.yaml:4", "`new\\u{1b}[2Jkey` is left out");
 }
 
 #[test]
 fn no_health_check_ends_a_container() {
-    let imported = Project::sample("census").import(&["compose.yaml"]);
+    let imported = census();
     assert!(!imported.pod().to_string().contains("livenessProbe"));
     assert_eq!(imported.container("db")["startupProbe"]["failureThreshold"], i32::MAX);
     let probe = &imported.container("validator")["readinessProbe"];
@@ -136,7 +146,9 @@ fn no_health_check_ends_a_container() {
 
 #[test]
 fn host_access_needs_its_flag() {
-    for (flags, is_kept) in [(&["compose.yaml"][..], false), (&["compose.yaml", "--allow-host-access"], true)] {
+    for (flags, is_kept) in
+        [(&["compose.yaml", "--accept=no-docker"], false), (&["compose.yaml", "--allow-host-access"], true)]
+    {
         let spec = Project::sample("census").import(flags).spec().to_string();
         for setting in ["allowHostAccess", "hostPID", "hostIPC", "docker.sock", "SYS_PTRACE", "\"privileged\":true"] {
             assert_eq!(spec.contains(setting), is_kept, "{setting}");
@@ -170,7 +182,7 @@ fn role_profile_or_name_chooses_the_program() {
 #[test]
 fn wallet_is_found_in_each_form_of_mount() {
     for (mount, path) in [
-        ("~/.bittensor:/bt", "/bt/wallets"),
+        ("~/.bittensor:/bt:ro", "/bt/wallets"),
         ("./wallets:/keys:ro", "/keys"),
         ("keys:/root/.bittensor/wallets/", "/root/.bittensor/wallets"),
         ("${HOME}/.bittensor/wallets/default:/keys/default", "/keys"),
@@ -194,6 +206,9 @@ fn updates_follow_the_scope_of_watchtower() {
         ("--interval=30 other", "x", json!(null)),
         ("--label-enable", "x", json!(null)),
         ("--monitor-only", "x", json!(null)),
+        ("--log-level debug --scope a", "com.centurylinklabs.watchtower.scope=a", json!({})),
+        ("--scope a", "x", json!(null)),
+        ("-x validator", "x", json!(null)),
         ("--cleanup", "com.centurylinklabs.watchtower.enable=false", json!(null)),
     ] {
         let watchtower = format!("updater: {{ image: containrrr/watchtower, command: {arguments} }}");
@@ -209,11 +224,68 @@ fn only_our_chain_is_redirected() {
         ("CHAIN_ENDPOINT", "ws://subtensor:9944", "GATEWAY", "is replaced"),
         ("RPC", "wss://entrypoint-finney.opentensor.ai:443", "GATEWAY", "is replaced"),
         ("NETWORK", "finney", "finney", "does not use the gateway"),
+        ("BT_NETWORK", "finney", "GATEWAY", "is replaced"),
         ("EVM_CHAIN_URL", "wss://evm.example", "wss://evm.example", "stays"),
         ("SUBTENSOR_ARCHIVE", "wss://old.example", "wss://old.example", "archive node"),
     ] {
-        let imported = Project::validator(&format!("environment: ['{name}={value}']")).compose();
+        let imported = Project::validator(&format!("environment: ['{name}={value}']")).import(&[
+            "compose.yaml",
+            "--netuid=7",
+            "--verbose",
+            "--mount-hotkey",
+        ]);
         assert_eq!(imported.variable("validator", name).unwrap(), expected);
-        imported.warns("compose.yaml:4", warning);
+        imported.says(
+            if ["is replaced", "archive node"].contains(&warning) { "note" } else { "warning" },
+            "compose.yaml:4",
+            warning,
+        );
     }
+    let with_hook = Project::validator("environment: [NETWORK=finney, BT_NETWORK=finney]").compose();
+    assert!(with_hook.variable("validator", "BT_NETWORK").unwrap() == "finney" && !with_hook.notes.contains("warning"));
+}
+
+#[test]
+fn guessed_wallet_gets_no_command_and_keeps_its_names() {
+    let project = Project::validator("environment: [COLD=cold, HOT=hot]");
+    let guessed = project.compose();
+    assert!(!guessed.notes.contains("--from-file") && guessed.notes.contains("--wallet WALLET/HOTKEY"));
+    assert_eq!(
+        [&guessed.node()["metadata"]["name"], &guessed.spec()["hotkeySecretRef"]["name"]],
+        ["sn7", "hotkey-default-default"]
+    );
+    assert!(
+        project
+            .import(&["compose.yaml", "--netuid=7", "--wallet=cold/hot"])
+            .notes
+            .contains("/wallets/cold/hotkeys/hot\n")
+    );
+}
+
+/// The state and the directories `cache` and `bind+validator-models` are those that 328bdb4 chose.
+#[test]
+fn all_data_is_permanent_and_stays_where_earlier_imports_have_it() {
+    for (home, state) in [("/home/app/.bittensor", "~/.bittensor/miners"), ("/bt", "/data")] {
+        let mounts =
+            format!("volumes: ['~/.bittensor:{home}', '/var/log/s:/out', 'cache:/cache', 'data:/data', './m:/models']");
+        let imported = Project::validator(&mounts).compose();
+        assert_eq!(imported.spec()["state"]["path"], state);
+        let directory = |path: &str| {
+            let mut mounts = items(&imported.container("validator")["volumeMounts"]);
+            mounts.find(|mount| mount["mountPath"] == path && mount["name"] == "volumes").unwrap()["subPath"].clone()
+        };
+        assert_eq!(
+            ["/out", "/cache", "/models"].map(directory),
+            ["bind+validator-out", "cache", "bind+validator-models"]
+        );
+        assert!(directory(home).is_string());
+    }
+}
+
+#[test]
+fn gpus_runtime_and_group_reach_the_pod() {
+    let project = Project::validator("gpus: [{ device_ids: ['0,1', '3'] }]");
+    let imported = project.import(&["compose.yaml", "--netuid=7", "--runtime-class=nvidia", "--group=1000"]);
+    assert_eq!(imported.container("validator")["resources"]["limits"]["nvidia.com/gpu"], "3");
+    assert!(imported.pod()["runtimeClassName"] == "nvidia" && imported.pod()["securityContext"]["fsGroup"] == 1000);
 }

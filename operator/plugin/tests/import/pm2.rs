@@ -9,20 +9,23 @@ const LINE: &str = "pm2 start neurons/validator.py --name sn --interpreter pytho
 #[test]
 fn ecosystem_file_gives_the_app_with_the_wallet() {
     let project = Project::sample("pm2");
-    let imported = project.import(&["ecosystem.config.js", "--image=subnet"]);
+    let imported = project.import(&["ecosystem.config.js", "--image=subnet", "-v"]);
+    imported.says("note", "ecosystem.config.js:12", "`min_uptime` is left out");
     assert_eq!(imported.node()["metadata"]["name"], "sn21-owner-hot");
     assert_eq!(imported.names("containers"), ["validator"]);
     assert_eq!(
         imported.command("validator").join("|"),
-        "python3|neurons/validator.py|--netuid|21|--wallet.name|owner|--wallet.hotkey|hot|--subtensor.network|GATEWAY|--note|two words"
+        "python3|neurons/validator.py|--netuid|21|--wallet.name|owner|--wallet.hotkey|hot|--subtensor.network|finney|--note|two words"
     );
     for (name, value) in [("WORKERS", "4"), ("PRICE", "$5"), ("WANDB_API_KEY", "hidden-wandb")] {
         assert_eq!(imported.variable("validator", name).unwrap(), value);
     }
     assert_eq!(imported.container("validator")["resources"]["limits"]["memory"], "4Gi");
-    for (line, key) in [(8, "cwd"), (11, "env_production"), (12, "min_uptime"), (13, "max_restarts"), (16, "updater")] {
+    for (line, key) in [(8, "cwd"), (11, "env_production"), (16, "updater")] {
         imported.warns(&format!("ecosystem.config.js:{line}"), &format!("`{key}` is left out"));
     }
+
+    assert!(imported.notes.contains("pm2 stop updater validator"));
 
     let both = project.import(&["ecosystem.config.js", "--image=subnet", "--service=validator", "--service=updater"]);
     assert_eq!(both.spec()["sidecar"]["containers"], json!(["validator", "updater"]));
@@ -45,7 +48,7 @@ fn all_forms_of_an_app_give_the_same_objects() {
     let expected = project.import(&[LINE, "--image=subnet"]);
     assert_eq!(expected.command("sn"), ["python3", "neurons/validator.py", "--netuid", "7", "--wallet.name", "w"]);
     for file in ["pm2.json", "app.json", "app.config.mjs", "pm2.yml", "command.txt"] {
-        assert_eq!(project.import(&[file, "--image=subnet"]), expected, "{file}");
+        assert_eq!(project.import(&[file, "--image=subnet"]).objects, expected.objects, "{file}");
     }
     for input in [LINE, app] {
         assert_eq!(project.run(&["-", "--image=subnet"], input).0.unwrap()["items"], json!(expected.objects));
@@ -60,9 +63,11 @@ fn script_runs_from_a_git_revision() {
         "--git=https://hidden@git.example/subnet",
         "--revision",
         &revision,
+        "--verbose",
     ]);
-    assert_eq!(imported.variable("install", "REVISION").unwrap(), revision);
-    assert_eq!(imported.names("initContainers"), ["install"]);
+    let source = &imported.spec()["source"];
+    assert_eq!([&source["repository"], &source["ref"]], ["https://git.example/subnet", &revision]);
+    assert!(imported.spec()["updates"].is_null() && imported.spec()["state"]["size"] == "10Gi");
     let miner = imported.container("miner");
     assert_eq!([&miner["image"], &miner["workingDir"]], ["python:3.12", "/code/subnet/app"]);
     assert!(imported.command("miner").join("|").ends_with("|8200|--token|hidden $token|--price|$5"));
@@ -70,7 +75,7 @@ fn script_runs_from_a_git_revision() {
     assert_eq!(imported.pod()["terminationGracePeriodSeconds"], 45);
     imported.warns("start.sh:3", "a command is left out");
     for key in ["no_autorestart", "update_env", "watch"] {
-        imported.warns("start.sh:4", &format!("`{key}` is left out"));
+        imported.says("note", "start.sh:4", &format!("`{key}` is left out"));
     }
 }
 
@@ -89,5 +94,18 @@ fn nothing_is_run() {
     let project = Project::new(&[]);
     project.fails(&["pm2 start miner.py -- --netuid $(cat netuid)"], "command:1", "never runs a command");
     project.fails(&["pm2 start miner.py -- --key $OF_SHELL"], "command:1", "`OF_SHELL` is not set");
-    project.fails(&[LINE], "command:1", "pass `--image IMAGE`, or `--git URL --revision HASH`");
+    project.fails(&[LINE], "command:1", "pass `--image IMAGE`, or `--git URL`");
+}
+
+#[test]
+fn axon_and_the_ports_of_the_flag_are_opened() {
+    let line = format!("{LINE} --axon.port 8099 --redis-port 6379 --api http://localhost:1");
+    let imported = Project::new(&[]).import(&[&line, "--image=subnet", "--port=8099/udp", "--port=127.0.0.1:81:80"]);
+    let opened: Vec<_> =
+        imported.notes.lines().filter_map(|line| line.strip_prefix("opens: ")?.split(',').next()).collect();
+    assert_eq!(opened, ["81/tcp on 127.0.0.1", "8099/tcp on all addresses", "8099/udp on all addresses"]);
+    imported.warns("command:1", "(check --redis.port)");
+    imported.warns("command:1", "`--api` names a local server");
+    let closed = Project::new(&[]).import(&[&line, "--image=subnet", "--close-port=8099"]);
+    assert!(!closed.spec().to_string().to_lowercase().contains("hostport"));
 }

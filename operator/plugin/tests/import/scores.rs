@@ -58,10 +58,15 @@ fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>
 
     let after = |start: &str| imported.notes.lines().find_map(|line| Some(line.split_once(start)?.1)).unwrap();
     assert!(
-        Command::new("sh").args(["-c", after("Pack its files: ")]).current_dir(&project.0).status().unwrap().success()
+        Command::new("sh")
+            .args(["-c", &format!("tar {}", after("  tar "))])
+            .current_dir(&project.0)
+            .status()
+            .unwrap()
+            .success()
     );
     let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-mycelium"));
-    command.args(after("start it: kubectl mycelium ").split(' ')).args(flags).arg("--timeout=1m");
+    command.args(after("  kubectl mycelium ").split(' ')).args(flags).arg("--timeout=1m");
     let output = command.env("KUBECTL_PATH", kubectl).current_dir(&project.0).output().unwrap();
     let notes = String::from_utf8(output.stderr).unwrap();
     assert!(!has_secret(&notes), "{notes}");
@@ -73,13 +78,45 @@ fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>
 fn steps_have_a_safe_order_and_only_the_program_waits() {
     let project = Project::sample("validator");
     let imported = project.import(ARGS);
-    let steps =
-        ["\n  kubectl create secret", "Stop the old", "docker cp CONTAINER:/app/data/.", "Apply", "restore state"];
+    let steps = ["\n  kubectl create secret", "Stop the old", "validator)\":/app/data/.", "Apply", "restore state"];
     assert_order(&imported.notes, &steps);
     let source = &imported.container("validator")["envFrom"][1];
     assert_eq!(source["configMapRef"]["name"], "validator-sn7-owner-hot-state-restored");
     assert!(!imported.container("redis").to_string().contains("configMapRef"));
-    assert_order(&project.compose().notes, &["--wait-for-state", "create secret", "Stop the old", "Apply"]);
+    assert_order(&project.compose().notes, &["--with-data", "create secret", "Stop the old", "Apply"]);
+}
+
+#[test]
+fn steps_with_data_install_first_and_copy_every_volume() {
+    let imported = Project::sample("validator").import(&["compose.yaml", "--with-data"]);
+    let steps = [
+        "create secret",
+        "mycelium prepare",
+        "stop watchtower validator redis",
+        "- validator:/app/data",
+        "- redis:/data",
+        "mycelium start",
+        "appliedBlock",
+        "suspend",
+        "--for=delete",
+        "start watchtower validator redis",
+    ];
+    assert_order(&imported.notes, &steps);
+}
+
+#[test]
+fn each_step_names_the_project_of_the_flag() {
+    let notes = Project::sample("validator").import(&["compose.yaml", "--with-data", "--project-name=inner"]).notes;
+    assert_order(&notes, &["inner stop", "docker cp", "inner start"]);
+    assert_eq!(notes.matches("compose --file").count(), notes.matches("--project-name inner").count());
+}
+
+#[test]
+fn writable_file_is_copied_and_no_copy_overwrites_a_nested_mount() {
+    let project = Project::validator("volumes: ['./a.db:/data/a.db', './data:/data']");
+    let imported = project.write("a.db", "1").import(&["compose.yaml", "--netuid=7", "--with-data"]);
+    assert_order(&imported.notes, &["a.db validator:/data/a.db\n", "data validator:/data --exclude a.db\n"]);
+    assert_eq!(imported.container("validator")["volumeMounts"][0]["name"], "volumes");
 }
 
 #[test]
@@ -99,4 +136,21 @@ fn keys_beside_the_scores_are_not_uploaded() {
         assert!(calls.is_empty() && error.unwrap().contains(file));
     }
     assert_eq!(restore("data/words.txt", PHRASE, &["--not-a-key=./words.txt"]).1, None);
+}
+
+#[test]
+fn directory_of_the_container_is_copied_and_kept_on_request() {
+    let project = Project::validator("volumes: ['./logs:/logs']");
+    let args = ["compose.yaml", "--netuid=7", "--with-data"];
+    let before = project.import(&args);
+    assert_order(&before.notes, &["--keep-path", "docker diff", "Apply"]);
+
+    let paths = ["--keep-path=/app/db/old", "--keep-path=/app/db/", "--keep-path=/logs/today"];
+    let imported = project.import(&[args, paths].concat());
+    let mut mounts = before.container("validator")["volumeMounts"].as_array().unwrap().clone();
+    mounts.insert(0, json!({ "name": "volumes", "mountPath": "/app/db", "subPath": "validator+app+db" }));
+    assert_eq!(imported.container("validator")["volumeMounts"], json!(mounts));
+    assert_eq!(imported.spec()["state"], before.spec()["state"]);
+    assert_order(&imported.notes, &["Stop the old", ":/app/db/. - |", "validator:/app/db", "mycelium start"]);
+    imported.warns("compose.yaml:2", "no effect on `/logs/today`");
 }

@@ -64,6 +64,17 @@ fn shell_variables_are_used_only_on_request() {
 }
 
 #[test]
+fn python_path_is_visible_to_the_operator() {
+    for (file, flag, value) in
+        [("PYTHONPATH=/a", "-v", "/a"), ("", "--python-path", ""), ("", "--python-path=/b", "/b")]
+    {
+        let imported =
+            Project::validator("env_file: .env").write(".env", file).import(&["compose.yaml", "--netuid=7", flag]);
+        assert_eq!(imported.container("validator")["env"][0]["value"], value);
+    }
+}
+
+#[test]
 fn other_values_get_another_secret() {
     let project = Project::validator("env_file: .env");
     let name = |value: &str| project.write(".env", value).compose().container("validator")["envFrom"].clone();

@@ -108,7 +108,7 @@ function revisions({ history, revision }, now) {
     const age = one.time && `, ${duration(secondsSince(one.time, now))} ago`;
     return [
       h("dt", `${one.revision}. ${one.change}: ${one.result}`, age, one.revision === revision && " (running)"),
-      (one.images ?? []).map((image) => h("dd", h("code", { title: image }, image.replace(/@sha256:(.{7}).*/, "@$1")))),
+      (one.images ?? []).map((image) => h("dd", h("code", { title: image }, image.replace(/@(?:sha256:)?(.{7}).*/, "@$1")))),
       one.cause && h("dd", `Failure: ${one.cause}`),
       one.retryBlock && h("dd", `Next try: after block ${one.retryBlock}`),
     ];

@@ -4,14 +4,13 @@ use anyhow::Result;
 use serde_json::json;
 
 use super::{Reader, UNKNOWN};
-use crate::import::service::quantity;
+use crate::import::service::{Mount, Source, quantity};
 use crate::import::tree::Node;
 
 /// Capabilities that the operator accepts only with `allowHostAccess`.
 const HOST_CAPABILITIES: [&str; 8] =
     ["ALL", "BPF", "DAC_READ_SEARCH", "PERFMON", "SYS_ADMIN", "SYS_MODULE", "SYS_PTRACE", "SYS_RAWIO"];
 const GPU: &str = "nvidia.com/gpu";
-const GPU_RUNTIME: &str = "on k3s, a pod with a GPU needs NVIDIA's runtime: add `runtimeClassName: nvidia` to template.spec, unless that is the default";
 
 impl Reader<'_, '_> {
     /// Returns whether the key is one of this module.
@@ -23,7 +22,6 @@ impl Reader<'_, '_> {
             "deploy" => self.deploy(node)?,
             "gpus" => node.items().iter().try_for_each(|request| self.gpus(request))?,
             "runtime" if self.string(node)? == "nvidia" => {
-                self.service.report.warn(&node.place, GPU_RUNTIME);
                 if self.service.container.pointer("/resources/limits").is_none_or(|limits| limits[GPU].is_null()) {
                     self.service.container["resources"]["limits"][GPU] = json!("1");
                 }
@@ -37,6 +35,13 @@ impl Reader<'_, '_> {
                 self.service.container["securityContext"]["privileged"] = json!(is_kept);
             }
             "cap_add" | "cap_drop" => node.items().iter().try_for_each(|item| self.capability(&key[4..], item))?,
+            "ipc" if !self.context.args.allow_host_access && self.string(node)? == "host" => {
+                // PyTorch needs more than the 64 MiB of a container.
+                if self.service.mounts.iter().all(|mount| mount.target != "/dev/shm") {
+                    self.service.mounts.push(Mount::new(&node.place, Source::Memory(None), "/dev/shm", false));
+                }
+                self.needless(node, key, "the container has shared memory of its own");
+            }
             "pid" | "ipc" if self.string(node)? == "host" => {
                 if self.keeps(node, key) {
                     self.service.host_namespaces.push(if key == "pid" { "hostPID" } else { "hostIPC" });
@@ -108,11 +113,11 @@ impl Reader<'_, '_> {
     }
 
     fn gpus(&mut self, node: &Node) -> Result<()> {
-        self.only(node, "devices", &["count", "driver", "capabilities"]);
-        self.service.report.warn(&node.place, GPU_RUNTIME);
+        self.only(node, "devices", &["count", "driver", "capabilities", "device_ids"]);
         let count = if node.is_map() { node.get("count") } else { Some(node) };
         let count = count.map(|count| self.string(count)).transpose()?.and_then(|count| count.parse().ok());
-        let count = count.or(node.get("device_ids").map(|ids| ids.items().len())).unwrap_or_else(|| {
+        let ids = node.get("device_ids").map(|ids| self.strings(ids)).transpose()?;
+        let count = count.or(ids.map(|ids| ids.join(",").split(',').count())).unwrap_or_else(|| {
             self.service
                 .report
                 .warn(&node.place, "Kubernetes cannot give a container all GPUs, so it gets one: set `count`");

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use anyhow::Result;
 
 use super::Reader;
-use crate::import::service::{Condition, Port};
+use crate::import::ports;
+use crate::import::service::Condition;
 use crate::import::tree::Node;
 
 impl Reader<'_, '_> {
@@ -36,11 +37,7 @@ impl Reader<'_, '_> {
             "extra_hosts" => self.extra_hosts(node)?,
             "network_mode" => {
                 self.service.is_on_host_network = self.string(node)? == "host";
-                self.left_out(
-                    node,
-                    key,
-                    "the containers share the pod's network. `localhost` is the pod, not the machine",
-                );
+                self.needless(node, key, "the containers share the pod's network");
             }
             _ => return Ok(false),
         }
@@ -55,21 +52,7 @@ impl Reader<'_, '_> {
         } else {
             self.string(node)?
         };
-        if text.contains('-') {
-            self.left_out(node, "ports", "a pod has no ranges of ports. List the ports that peers need");
-            return Ok(());
-        }
-        let (address, protocol) = text.split_once('/').unwrap_or((&text, ""));
-        let mut parts = address.rsplitn(3, ':');
-        let target = parts.next().and_then(|port| port.parse().ok()).filter(|port| *port > 0);
-        let target = target.ok_or_else(|| node.place.error("the port is invalid: write it like `8091:8091`"))?;
-        let published = parts.next().and_then(|port| port.parse().ok()).filter(|port| *port > 0);
-        let host = parts.next().and_then(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().ok());
-        let published = published.filter(|_| !host.is_some_and(|host| host.is_loopback()));
-        let is_udp = protocol == "udp";
-        self.service.ports.retain(|other| (other.target, other.is_udp) != (target, is_udp));
-        self.service.ports.push(Port { place: node.place.clone(), target, published, is_udp });
-        Ok(())
+        ports::add(&mut self.service, &text, &node.place)
     }
 
     fn extra_hosts(&mut self, node: &Node) -> Result<()> {

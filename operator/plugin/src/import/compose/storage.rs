@@ -74,7 +74,7 @@ impl Reader<'_, '_> {
         }
         let target = target.to_string_lossy().into_owned();
         self.service.mounts.retain(|other| other.target != target);
-        self.service.mounts.push(Mount { place: node.place.clone(), source, target, is_read_only });
+        self.service.mounts.push(Mount::new(&node.place, source, &target, is_read_only));
         Ok(())
     }
 }

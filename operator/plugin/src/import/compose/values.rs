@@ -17,6 +17,10 @@ impl Reader<'_, '_> {
         self.service.report.left_out(&node.place, key, reason);
     }
 
+    pub(super) fn needless(&mut self, node: &Node, key: &str, reason: &str) {
+        self.service.report.needless(&node.place, key, reason);
+    }
+
     /// Reports the keys of a mapping that are not `known`.
     pub(super) fn only(&mut self, node: &Node, parent: &str, known: &[&str]) {
         for (key, node) in node.entries().unwrap_or_default().iter().filter(|(key, _)| !known.contains(&key.as_str())) {

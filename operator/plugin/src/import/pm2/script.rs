@@ -28,7 +28,9 @@ pub(in crate::import) fn services(text: &str, first: &Place, context: &mut Conte
             continue;
         }
         if command.contains('\0') {
-            return Err(place.error("import never runs a command: replace `$(…)` by its result"));
+            return Err(place.error(
+                "import never runs a command: import the output of `pm2 jlist`, or replace `$(…)` by its result",
+            ));
         }
         let expanded = context.variables.expand(&command, Scope::HostPath, &place)?;
         let mut words = expanded.words(false).map_err(|error| place.error(error))?.0.into_iter().peekable();
@@ -124,7 +126,7 @@ fn started(mut words: impl Iterator<Item = Text>, place: &Place, context: &mut C
     let path = place.resolve(&script);
     let text = source::read(&path).with_context(|| place.to_string())?;
     context.variables.charge(text.len()).map_err(|error| place.error(error))?;
-    context.report.warnings.append(&mut service.report.warnings);
+    context.report.messages.append(&mut service.report.messages);
     let mut services = super::services(&document(&text, &Place::start(path))?, &profiles, context)?;
     services
         .retain(|service| only.as_ref().is_none_or(|names| names.split(',').any(|name| name.trim() == service.name)));

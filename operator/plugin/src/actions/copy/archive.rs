@@ -1,0 +1,245 @@
+//! Packs the files that may go to the cluster into a `.tar.gz` stream. At most the start of one file is in memory.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Component, Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use tar::{EntryType, Header};
+
+use crate::keys::{self, Kind};
+use crate::output::{self, shell};
+
+/// Paths are relative to the copied directory.
+pub(super) struct Rules {
+    excluded: BTreeSet<PathBuf>,
+    not_a_key: Vec<PathBuf>,
+    /// Whether the old program ran on the machine itself. Its user and its absolute paths then mean nothing in the pod.
+    is_of_machine: bool,
+}
+
+impl Rules {
+    pub(super) fn new(excluded: &[PathBuf], not_a_key: &[PathBuf], is_of_machine: bool) -> Self {
+        Self {
+            excluded: excluded.iter().map(plain).collect(),
+            not_a_key: not_a_key.iter().map(plain).collect(),
+            is_of_machine,
+        }
+    }
+
+    /// The pod has a commit of its own, which can be newer.
+    pub(super) fn leave_commit(&mut self, clone: &Path) -> Result<()> {
+        let list = |args: &[&str]| -> Result<BTreeSet<PathBuf>> {
+            let output =
+                Command::new("git").args(args).current_dir(clone).output().context("cannot run git: install it")?;
+            ensure!(
+                output.status.success(),
+                "git cannot read the clone: {}",
+                String::from_utf8_lossy(&output.stderr).trim()
+            );
+            Ok(String::from_utf8_lossy(&output.stdout).split_terminator('\0').map(PathBuf::from).collect())
+        };
+        let edited = list(&["diff", "-z", "--name-only", "--ignore-submodules", "--diff-filter=d", "HEAD", "--"])?;
+        for path in &edited {
+            output::note(&output::line(&format!(
+                "note: your version of `{}` replaces that of the commit",
+                path.display()
+            )));
+        }
+        self.excluded.extend(list(&["ls-files", "-z", "--recurse-submodules"])?.difference(&edited).cloned());
+        self.excluded.insert(".git".into());
+        Ok(())
+    }
+
+    fn is_excluded(&self, path: &Path) -> bool {
+        let is_generated = |part: &Path| {
+            ["__pycache__", "lost+found", ".mycelium-state"].iter().any(|name| part.ends_with(name))
+                || (self.is_of_machine && part.extension().is_some_and(|end| end == "egg-info"))
+        };
+        path.ancestors().any(|part| self.excluded.contains(part) || is_generated(part))
+    }
+
+    fn is_overruled(&self, path: &Path) -> bool {
+        self.not_a_key.iter().any(|allowed| path.starts_with(allowed))
+    }
+}
+
+/// The path without `/`, `.` and `..`.
+fn plain(path: impl AsRef<Path>) -> PathBuf {
+    path.as_ref().components().filter(|part| matches!(part, Component::Normal(_))).collect()
+}
+
+fn way_out(path: &Path) -> String {
+    format!(
+        ". If it has none, repeat the copy with `--not-a-key={}`",
+        shell([&*Path::new(".").join(path).to_string_lossy()])
+    )
+}
+
+/// Users save these files in their clone. They have the login of the repository, or the variables of other subnets.
+fn is_of_import(start: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(start);
+    text.contains("\"pm2_env\":") || (text.contains("hotkeySecretRef") && text.contains("stringData"))
+}
+
+pub(super) struct Packer<W: Write> {
+    /// The checksum of gzip shows the receiver that it has everything.
+    archive: tar::Builder<GzEncoder<W>>,
+    from: PathBuf,
+    to: PathBuf,
+    rules: Rules,
+    files: u64,
+    bytes: u64,
+}
+
+impl<W: Write> Packer<W> {
+    pub(super) fn new(output: W, to: &Path, rules: Rules) -> Self {
+        let archive = tar::Builder::new(GzEncoder::new(output, Compression::fast()));
+        Self { archive, from: to.into(), to: plain(to), rules, files: 0, bytes: 0 }
+    }
+
+    /// Returns the numbers of files and bytes.
+    pub(super) fn pack_local(mut self, from: &Path) -> Result<(u64, u64)> {
+        self.from = from.into();
+        let mut waiting = vec![from.to_owned()];
+        while let Some(local) = waiting.pop() {
+            let children = self.add_local(&local, local.strip_prefix(from)?);
+            let fix = "stop the old program, and read the files of other users with sudo or `docker cp`";
+            waiting.extend(children.with_context(|| format!("cannot copy `{}` ({fix})", local.display()))?);
+        }
+        self.finish()
+    }
+
+    /// Returns the content of a directory.
+    fn add_local(&mut self, local: &Path, path: &Path) -> Result<Vec<PathBuf>> {
+        let metadata = fs::symlink_metadata(local)?;
+        let mut header = Header::new_gnu();
+        header.set_metadata(&metadata);
+        if !self.takes(path, metadata.is_dir()) {
+            return Ok(Vec::new());
+        }
+        if metadata.is_symlink() {
+            self.add(path, header, Some(&fs::read_link(local)?), io::empty())?;
+        } else if metadata.is_file() {
+            self.add(path, header, None, File::open(local)?)?;
+            ensure!(fs::metadata(local)?.modified()? == metadata.modified()?, "it has changed during the copy");
+        } else if ["pyvenv.cfg", "conda-meta"].iter().any(|mark| local.join(mark).exists()) {
+            self.leave_out(path, "note", "it is a virtual environment");
+        } else if metadata.is_dir() {
+            self.add(path, header, None, io::empty())?;
+            return fs::read_dir(local)?.map(|entry| Ok(entry?.path())).collect();
+        }
+        Ok(Vec::new())
+    }
+
+    pub(super) fn pack_stream(mut self, input: impl Read) -> Result<(u64, u64)> {
+        const DAMAGED: &str =
+            "standard input is no whole tar archive: check the command before the `|`, and do not compress it";
+        let mut archive = tar::Archive::new(input);
+        for entry in archive.entries()? {
+            // The library's message quotes the input.
+            let entry = entry.ok().context(DAMAGED)?;
+            let (path, link, old) = (plain(entry.path()?), entry.link_name()?.map(PathBuf::from), entry.header());
+            let mut header = Header::new_gnu();
+            header.set_entry_type(match old.entry_type() {
+                EntryType::Regular | EntryType::GNUSparse => EntryType::Regular,
+                kind @ (EntryType::Directory | EntryType::Symlink | EntryType::Link) => kind,
+                _ => continue,
+            });
+            header.set_size(entry.size());
+            header.set_mode(old.mode()?);
+            header.set_mtime(old.mtime()?);
+            header.set_uid(old.uid()?);
+            header.set_gid(old.gid()?);
+            if self.takes(&path, header.entry_type().is_dir()) {
+                self.add(&path, header, link.as_deref(), entry)?;
+            }
+        }
+        // The reader has taken the first of the two empty blocks at the end.
+        ensure!(io::copy(&mut archive.into_inner(), &mut io::sink())? >= 512, DAMAGED);
+        self.finish()
+    }
+
+    /// Decides by the name, because a stream shows the content of a directory only later.
+    fn takes(&mut self, path: &Path, is_directory: bool) -> bool {
+        // The pod has its own links to the repositories of submodules.
+        if self.rules.is_excluded(path) || (self.rules.is_of_machine && path.ends_with(".git") && !is_directory) {
+            return false;
+        }
+        if path.ends_with(".venv") || (is_directory && path.ends_with("venv")) {
+            self.leave_out(path, "note", "it is a virtual environment");
+        } else if [&self.from, &self.to].iter().any(|side| side.join(path).ends_with(".bittensor/wallets")) {
+            self.leave_out(path, "note", "it has your wallets");
+        } else if is_directory && path.ends_with("wallets") && !self.rules.is_overruled(path) {
+            self.leave_out(path, "warning", &format!("it seems to have wallets{}", way_out(path)));
+        }
+        !self.rules.is_excluded(path)
+    }
+
+    fn leave_out(&mut self, path: &Path, level: &str, reason: &str) {
+        let whole: PathBuf = self.from.join(path).components().collect();
+        output::note(&output::line(&format!("{level}: `{}` is left out: {reason}", whole.display())));
+        self.rules.excluded.insert(path.into());
+    }
+
+    fn add(&mut self, path: &Path, mut header: Header, link: Option<&Path>, content: impl Read) -> Result<()> {
+        if self.rules.is_of_machine {
+            header.set_uid(0);
+            header.set_gid(0);
+        }
+        let name = plain(self.to.join(path));
+        match (header.entry_type(), link) {
+            (EntryType::Link, Some(link)) if self.rules.is_excluded(&plain(link)) => {
+                self.leave_out(path, "warning", "it is a hard link to a file that is left out");
+            }
+            (EntryType::Link, Some(link)) => self.archive.append_link(&mut header, name, self.to.join(plain(link)))?,
+            (_, Some(link)) if self.rules.is_of_machine && link.has_root() => {
+                self.leave_out(
+                    path,
+                    "warning",
+                    "it is a link to a path of this machine. If the program needs it, copy it by itself",
+                );
+            }
+            (_, Some(link)) => self.archive.append_link(&mut header, name, link)?,
+            (EntryType::Directory, None) => {
+                header.set_mode(header.mode()? | 0o700);
+                self.archive.append_data(&mut header, name, io::empty())?;
+            }
+            (_, None) => {
+                let (mut start, mut rest) = (Vec::new(), content.take(header.size()?));
+                rest.by_ref().take(keys::SEARCHED_BYTES).read_to_end(&mut start)?;
+                if self.has_no_key(path, &start) {
+                    self.archive.append_data(&mut header, name, start.chain(&mut rest))?;
+                    ensure!(rest.limit() == 0, "`{}` ends early: repeat the copy", path.display());
+                    self.files += 1;
+                    self.bytes += header.size()?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn has_no_key(&mut self, path: &Path, start: &[u8]) -> bool {
+        let (level, reason) = match keys::in_file(&self.from.join(path), start) {
+            Some(kind @ Kind::Coldkey) => ("warning", format!("it seems to have {}", kind.description())),
+            _ if self.rules.is_overruled(path) => return true,
+            Some(kind) => ("warning", format!("it seems to have {}{}", kind.description(), way_out(path))),
+            None if is_of_import(start) => ("note", "it is an input or output of import, with secrets".into()),
+            None => return true,
+        };
+        self.leave_out(path, level, &reason);
+        false
+    }
+
+    fn finish(self) -> Result<(u64, u64)> {
+        self.archive.into_inner()?.finish()?;
+        Ok((self.files, self.bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests;

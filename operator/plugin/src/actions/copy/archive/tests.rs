@@ -1,0 +1,87 @@
+use std::os::unix::fs::symlink;
+
+use flate2::read::GzDecoder;
+use tempfile::TempDir;
+
+use super::*;
+
+/// The public development phrase of Substrate.
+const PHRASE: &str = "bottom drive obey lake curtain smoke basket hold race lonely fit walk";
+
+fn directory(files: &[(&str, &str)]) -> TempDir {
+    let root = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = root.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    root
+}
+
+fn run(root: &TempDir, script: &str) -> Vec<u8> {
+    let output = Command::new("sh").args(["-ec", script]).current_dir(root).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    output.stdout
+}
+
+/// The names of the files and links that arrive.
+fn copied(rules: Rules, pack: impl Fn(Packer<&mut Vec<u8>>) -> Result<(u64, u64)>) -> Vec<String> {
+    let (mut bytes, root) = (Vec::new(), directory(&[]));
+    pack(Packer::new(&mut bytes, Path::new("/to"), rules)).unwrap();
+    tar::Archive::new(GzDecoder::new(&bytes[..])).unpack(&root).unwrap();
+    let names = String::from_utf8(run(&root, "find . ! -type d | LC_ALL=C sort")).unwrap();
+    names.lines().map(|name| name.replace("./to/", "")).collect()
+}
+
+#[test]
+fn keys_wallets_and_environments_stay_behind() {
+    let long = "n".repeat(150);
+    let root = directory(&[
+        ("scores.json", "[1]"),
+        (&long, ""),
+        ("wallets/w/coldkeypub.txt", ""),
+        ("backup/coldkey", "anything"),
+        ("backup/words", PHRASE),
+        (".env", &format!("COLDKEY_MNEMONIC='{PHRASE}'")),
+        ("notes.txt", PHRASE),
+        (".venv/bin/python", ""),
+        ("pip/wheel", ""),
+        ("validator.yaml", "stringData: { password: a }\nhotkeySecretRef: {}"),
+    ]);
+    let stream = run(&root, "ln notes.txt hard; ln scores.json same; ln -s backup/coldkey link; tar -cf - .");
+    let rules = || Rules::new(&["pip".into()], &["./backup".into(), ".env".into()], false);
+    let expected = ["backup/words", "link", &long, "same", "scores.json"];
+    assert_eq!(copied(rules(), |packer| packer.pack_local(root.path())), expected);
+    assert_eq!(copied(rules(), |packer| packer.pack_stream(&stream[..])), expected);
+    assert!(copied(rules(), |packer| packer.pack_local(&root.path().join("backup/coldkey"))).is_empty());
+    assert_eq!(copied(rules(), |packer| packer.pack_local(&root.path().join("scores.json"))), ["./to"]);
+}
+
+#[test]
+fn clone_gives_only_what_its_commit_lacks() {
+    let root = directory(&[
+        ("code.py", ""),
+        ("config", ""),
+        (".gitignore", "*.db\nenv"),
+        ("a/state.db", ""),
+        ("env/pyvenv.cfg", ""),
+    ]);
+    run(
+        &root,
+        "git init -q; git add .; git -c user.name=a -c user.email=a@git.example commit -qm a; echo 1 | tee config new",
+    );
+    symlink("/mnt/models", root.path().join("models")).unwrap();
+    let mut rules = Rules::new(&[], &[], true);
+    rules.leave_commit(root.path()).unwrap();
+    assert_eq!(copied(rules, |packer| packer.pack_local(root.path())), ["a/state.db", "config", "new"]);
+}
+
+#[test]
+fn stream_that_is_cut_off_fails() {
+    let stream = run(&directory(&[("a", &"1".repeat(700)), ("b", "2")]), "tar -b 1 -cf - a b");
+    let pack = |size: usize| {
+        Packer::new(io::sink(), Path::new("/to"), Rules::new(&[], &[], false)).pack_stream(&stream[..size])
+    };
+    assert_eq!(pack(stream.len()).unwrap(), (2, 701));
+    assert!((0..stream.len()).step_by(128).all(|size| pack(size).is_err()));
+}

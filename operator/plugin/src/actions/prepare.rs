@@ -1,0 +1,139 @@
+//! `prepare`: downloads and installs for a pod that waits for its data, in a temporary pod on the same machine.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, bail};
+use crds::v1alpha1::source;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::{Value, json};
+
+use super::first_start;
+use super::target::Target;
+use super::volume_pod::{self, VolumePod, containers, items};
+use super::wait::{Progress, Timeout};
+use crate::kubectl::Kubectl;
+use crate::state_gate;
+
+/// The init containers of `spec.source`.
+const INSTALLATION: [&str; 2] = [source::FETCH, source::INSTALL];
+/// The pod of a command that was killed stops after a week, which no copy takes.
+const LIFETIME_SECONDS: u32 = 7 * 86400;
+/// Mostly for the page cache of a copy.
+const MEMORY_MIB: u32 = 256;
+
+/// Download the images of an imported node, and install its repository, while the old program still runs.
+///
+/// The node must come from `import --with-data`. It stays stopped, uses no hotkey, and opens no port.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  kubectl mycelium prepare val-1 --timeout=2h")]
+pub(crate) struct Args {
+    /// NAME, validator/NAME or miner/NAME.
+    name: String,
+    #[command(flatten)]
+    timeout: Timeout,
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let target = first_start::until_scheduled(&first_start::find_held(kubectl, &args.name)?, &args.timeout)?;
+    let pod = json!(target.pod()?);
+    // A missing Secret should not appear only after the old program has stopped.
+    for secret in
+        items(&pod["spec"]["volumes"]).map(|volume| &volume["secret"]).filter(|secret| secret["optional"] != true)
+    {
+        if let Some(name) = secret["secretName"].as_str() {
+            target.kubectl.run(&["get", "secret", name, "--output=name"])?;
+        }
+    }
+    let images = containers(&pod).filter_map(|container| container["image"].as_str()).collect();
+    start_pod(
+        &target,
+        &images,
+        &json!({ "securityContext": pod["spec"]["containers"][0]["securityContext"] }),
+        &args.timeout,
+    )?;
+    target.say("is prepared: stop the old program, and copy its data")
+}
+
+/// Removes the pod of an earlier command, so that two never write the same files. Returns its name.
+pub(super) fn remove_pod(target: &Target) -> Result<String> {
+    let name = format!("mycelium-files-{}", target.node.metadata.uid.as_deref().unwrap_or_default());
+    target.kubectl.run(&["delete", "pod", &name, "--ignore-not-found"])?;
+    Ok(name)
+}
+
+/// Waits until the commit is installed, the machine has the images, and a sidecar runs with the user and the mounts of `like`.
+pub(super) fn start_pod(
+    target: &Target,
+    images: &BTreeSet<&str>,
+    like: &Value,
+    timeout: &Timeout,
+) -> Result<VolumePod> {
+    let manifest = manifest(&json!(target.pod()?), images, like)?;
+    let started = VolumePod::create(target, remove_pod(target)?, manifest)?;
+    timeout.until(|| progress(started.get()?))?;
+    Ok(started)
+}
+
+fn manifest(pod: &Value, images: &BTreeSet<&str>, like: &Value) -> Result<Value> {
+    let mut made = volume_pod::beside(pod, like, MEMORY_MIB)?;
+    let spec = &mut made["spec"];
+    let mut sidecar = spec["containers"][0].take();
+    let mut all = Vec::new();
+    for (index, image) in images.iter().enumerate() {
+        // No image has this command, so none of its code runs.
+        all.push(json!({
+            "name": format!("download-{index}"), "image": image, "command": ["/mycelium-download-only"],
+            "imagePullPolicy": containers(pod).find(|one| one["image"] == *image).map(|one| &one["imagePullPolicy"]),
+            "securityContext": sidecar["securityContext"], "resources": sidecar["resources"],
+        }));
+    }
+    let mut steps: Vec<_> =
+        containers(pod).filter(|one| INSTALLATION.iter().any(|name| one["name"] == *name)).cloned().collect();
+    for step in &mut steps {
+        // The waiting pod has reserved the program's share of the machine.
+        step["resources"] = json!({ "requests": sidecar["resources"]["requests"] });
+        step["volumeMounts"] =
+            items(&step["volumeMounts"]).filter(|mount| mount["name"] != state_gate::VOLUME).cloned().collect();
+    }
+    sidecar["volumeMounts"] = like["volumeMounts"].clone();
+    all.push(sidecar);
+
+    let used: Vec<_> =
+        all.iter().chain(&steps).flat_map(|one| items(&one["volumeMounts"])).map(|mount| &mount["name"]).collect();
+    spec["volumes"] =
+        items(&pod["spec"]["volumes"]).filter(|volume| used.contains(&&volume["name"])).cloned().collect();
+    spec["containers"] = all.into();
+    spec["initContainers"] = steps.into();
+    spec["activeDeadlineSeconds"] = json!(LIFETIME_SECONDS);
+    for field in ["hostAliases", "dnsConfig", "dnsPolicy"] {
+        spec[field] = pod["spec"][field].clone();
+    }
+    Ok(made)
+}
+
+fn progress(pod: Pod) -> Result<Progress<()>> {
+    let (name, status) = (pod.metadata.name.unwrap_or_default(), pod.status.unwrap_or_default());
+    for step in status.init_container_statuses.into_iter().flatten() {
+        let state = step.state.unwrap_or_default();
+        match state.terminated {
+            Some(ended) if ended.exit_code == 0 => {}
+            Some(ended) => {
+                bail!("`{}` has failed:\n{}", step.name, ended.message.or(ended.reason).unwrap_or_default().trim())
+            }
+            None => {
+                let log = format!("`kubectl logs {name} -c {}` shows the installation", step.name);
+                return Ok(Progress::Pending(state.waiting.and_then(|waiting| waiting.message).unwrap_or(log)));
+            }
+        }
+    }
+    if status.phase.as_deref() == Some("Failed") {
+        bail!("the temporary pod has failed: {}", status.message.or(status.reason).unwrap_or_default());
+    }
+    let starting = || format!("pod {name} downloads its images and mounts its volumes");
+    let Some(containers) = status.container_statuses else { return Ok(Progress::Pending(starting())) };
+    Ok(match containers.into_iter().find_map(|container| container.state?.waiting) {
+        Some(waiting) => Progress::Pending(waiting.message.unwrap_or_else(starting)),
+        None => Progress::Done(()),
+    })
+}

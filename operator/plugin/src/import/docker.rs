@@ -1,0 +1,123 @@
+//! Gives a program that starts containers the Docker of its machine.
+//!
+//! Docker resolves the program's paths on the machine. So a directory stays there if the program knows its path on the machine. All
+//! other data goes to the pod's volumes, as without Docker.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{self, Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+
+use super::Context;
+use super::args::Lack;
+use super::selection::Selection;
+use super::service::{Mount, Service, Source};
+use super::settings::WalletMount;
+use super::source::on_disk;
+
+const SOCKET: &str = "/var/run/docker.sock";
+
+pub(super) fn is_socket(mount: &Mount) -> bool {
+    matches!(&mount.source, Source::Bind(path) | Source::Machine(path) if path.ends_with("docker.sock"))
+}
+
+/// Returns the host name of the machine on which the pod must stay.
+pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Result<Option<String>> {
+    let (args, services) = (context.args, &mut selection.services);
+    if !args.allow_host_access {
+        let mut mounts = services[..selection.programs].iter().flat_map(|service| &service.mounts);
+        return match mounts.find(|mount| is_socket(mount)) {
+            Some(mount) if !args.accept.contains(&Lack::NoDocker) => Err(mount.place.error(
+                "the program uses Docker, which a pod does not have.\n\
+                 To give it the Docker of its machine, pass --allow-host-access. It can then read all keys on that machine.\n\
+                 If it only starts another Compose file, import that file, and stop both.\n\
+                 If it works without Docker, pass --accept=no-docker",
+            )),
+            _ => Ok(args.machine.clone()),
+        };
+    }
+
+    let mut shared = args.host_path.iter().map(|path| absolute(path)).collect::<Result<Vec<_>>>()?;
+    if !context.is_compose {
+        shared.extend([SOCKET, "/tmp"].map(PathBuf::from));
+    }
+    for path in &shared {
+        let is_mounted = |mount: &Mount| Path::new(&mount.target) == path;
+        for program in services[..selection.programs].iter_mut().filter(|one| !one.mounts.iter().any(is_mounted)) {
+            program.mounts.push(Mount::new(
+                &program.place,
+                Source::Machine(path.clone()),
+                &path.to_string_lossy(),
+                false,
+            ));
+        }
+    }
+    for service in services.iter().filter(|service| service.mounts.iter().any(is_socket)) {
+        shared.extend(known_paths(service)?);
+    }
+    if shared.is_empty() {
+        return Ok(args.machine.clone());
+    }
+    for mount in services.iter_mut().flat_map(|service| &mut service.mounts) {
+        if let Source::Bind(path) = &mount.source
+            && shared.contains(&absolute(path)?)
+        {
+            mount.source = Source::Machine(absolute(path)?);
+        }
+    }
+
+    let mounts = services.iter().flat_map(|service| &service.mounts);
+    let paths: BTreeSet<_> =
+        mounts.filter(|mount| matches!(mount.source, Source::Machine(_))).map(|mount| &*mount.target).collect();
+    let paths = Vec::from_iter(paths).join(", ");
+    let machine = args.machine.clone().map_or_else(host_name, Ok)?;
+    for message in [
+        "with Docker, the pod can read all keys on its machine: keep the hotkey on another one, in a remote signer (docs/hotkey.md)".into(),
+        format!(
+            "the pod stays on the machine `{machine}` (--machine), whose files it uses for {paths} (--host-path). \
+             It is in none of Docker's networks, so its containers reach no service by name, and need a route to an opened port"
+        ),
+    ] {
+        context.report.warn(&services[0].place, message);
+    }
+    Ok(Some(machine))
+}
+
+/// The socket, and the directories that have the same path in the container, or whose path is in a variable or an argument.
+fn known_paths(service: &Service) -> Result<Vec<PathBuf>> {
+    let values: Vec<String> = service.values().collect();
+    let words = values.iter().flat_map(|value| value.split([' ', '=', ':', ',']).chain([value.as_str()]));
+    let named: Vec<&Path> = words.map(Path::new).filter(|path| path.has_root() && path.parent().is_some()).collect();
+    let mut known = Vec::new();
+    for mount in service.mounts.iter().filter(|mount| WalletMount::of(mount, service).is_none()) {
+        let Source::Bind(path) = &mount.source else { continue };
+        let path = absolute(path)?;
+        let is_named = named.iter().any(|named| path.starts_with(named) || named.starts_with(&path));
+        if is_socket(mount) || (!path.is_file() && (is_named || path == Path::new(&mount.target))) {
+            known.push(path);
+        }
+    }
+    Ok(known)
+}
+
+/// A `hostPath` must have no `..`.
+fn absolute(path: &Path) -> Result<PathBuf> {
+    let mut plain = PathBuf::new();
+    for part in &path::absolute(Path::new(".").join(on_disk(path)))? {
+        if part == ".." {
+            plain.pop();
+        } else {
+            plain.push(part);
+        }
+    }
+    Ok(plain)
+}
+
+/// The kubelet uses it in lowercase.
+fn host_name() -> Result<String> {
+    let name = fs::read_to_string("/proc/sys/kernel/hostname")
+        .ok()
+        .context("this machine is no Kubernetes node: pass --machine")?;
+    Ok(name.trim().to_lowercase())
+}

@@ -1,0 +1,125 @@
+//! Replaces the paths of the user's machine in an app by those in the container, or warns about them.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::path::{Path, PathBuf};
+
+use crds::v1alpha1::source::{HOME, WORK_TREE};
+use serde_json::json;
+
+use crate::import::Context;
+use crate::import::service::Service;
+use crate::import::settings::WALLET_PATH;
+use crate::import::source::{Level, Place, on_disk};
+use crate::import::text::Text;
+
+/// The image has these directories, or the printed steps copy them.
+const PRESENT: [&str; 8] =
+    [WORK_TREE, "/code/home/.bittensor", "/code/home/.cache", "/bin", "/dev", "/etc", "/tmp", "/usr"];
+
+pub(super) fn relocate(
+    words: &mut [Text],
+    mut directory: Option<(String, Place)>,
+    service: &mut Service,
+    context: &Context,
+) {
+    let is_on_machine = |path: &str| ["/home/", "/root/", "/Users/", "~"].iter().any(|home| path.starts_with(home));
+    if let Some(program) = words.first_mut() {
+        let path = program.reveal();
+        if path.rsplit_once('/').is_some_and(|(_, name)| name.starts_with("python")) {
+            service.pythons.splice(0..0, on_disk(Path::new(&path)).ancestors().nth(2).map(Into::into));
+            service.report.add(
+                Level::Harmless,
+                &service.place,
+                "the path of Python is replaced by `python3` of the container",
+            );
+            *program = "python3".into();
+        }
+    }
+    if let Some(clone) = context.repository.as_ref().and_then(|repository| repository.clone.as_ref()) {
+        let in_clone =
+            |path: &str| Some(on_disk(Path::new(path)).strip_prefix(clone).ok()?.to_string_lossy().into_owned());
+        move_to_pod(words, service, clone);
+        directory = directory.map(|(path, place)| (in_clone(&path).unwrap_or(path), place));
+    }
+    if let Some((directory, place)) = directory.filter(|(directory, _)| !matches!(directory.as_str(), "." | "./" | ""))
+    {
+        let prefix = format!("{}/", directory.trim_end_matches('/'));
+        let is_absolute = directory.starts_with(['/', '~']);
+        for word in words.iter_mut().filter(|word| is_absolute && word.reveal().starts_with(&prefix)) {
+            *word = word.slice(prefix.chars().count()..word.0.len());
+        }
+        // A relative directory is one of the repository. An absolute one may exist in the image.
+        let is_kept = if context.repository.is_some() { !is_absolute } else { is_absolute && !is_on_machine(&prefix) };
+        if is_kept {
+            service.container["workingDir"] = json!(Path::new(WORK_TREE).join(directory.trim_start_matches("./")));
+        } else {
+            service.report.left_out(&place, "cwd", "the program starts in the directory of its image or repository");
+        }
+    }
+    if words.iter().map(Text::reveal).any(|word| word.contains("bin/activate") || word.contains("conda activate")) {
+        service.report.warn(&service.place, "the pod has its own environment: pass --command without `activate`");
+    }
+    if words.iter().map(Text::reveal).any(|word| is_on_machine(&word) && !word.contains("wallets")) {
+        service
+            .report
+            .warn(&service.place, "the command has a path in a home directory: check that the container has it");
+    }
+}
+
+/// Replaces a directory wherever a path starts with it, also inside a flag, a URL or a script.
+fn replace(text: &mut Text, old: &Path, new: &str) {
+    let old: Vec<char> = old.to_string_lossy().chars().collect();
+    let is_part = |sign: Option<&(char, _)>| sign.is_some_and(|(c, _)| c.is_alphanumeric() || "._-".contains(*c));
+    for start in (0..text.0.len()).rev() {
+        let end = start + old.len();
+        let is_there = text.0[start..].iter().map(|(c, _)| c).take(old.len()).eq(&old);
+        // In `mysql://root:password@db`, `/root` is no directory.
+        let is_login = matches!(text.0[..start], [.., (':', _), ('/', _)]);
+        if old.len() > 1 && is_there && !is_login && !is_part(text.0[..start].last()) && !is_part(text.0.get(end)) {
+            text.0.splice(start..end, Text::new(new, text.0[start].1).0);
+        }
+    }
+}
+
+/// Whether a text has a path that this machine has, and the pod does not.
+fn is_left_behind(text: &Text) -> bool {
+    text.reveal().split([' ', '=', ':']).map(Path::new).any(|path| {
+        let exists = path.has_root() && path.parent().is_some() && path.exists();
+        (exists || path.starts_with(HOME)) && !PRESENT.iter().any(|present| path.starts_with(present))
+    })
+}
+
+fn move_to_pod(words: &mut [Text], service: &mut Service, clone: &Path) {
+    let home = if service.environment.contains_key("HOME") { None } else { env::home_dir() };
+    service.entrypoint = words.to_vec();
+    let wallets = WALLET_PATH.find(service);
+    let variables = service.environment.iter_mut().map(|(name, variable)| (name.as_str(), &mut variable.text));
+    let mut left = BTreeSet::new();
+    for (name, text) in words.iter_mut().map(|word| ("the command", word)).chain(variables) {
+        // The wallet is mounted at the path that the program names.
+        let is_wallet = wallets.as_ref().is_some_and(|(path, _)| text.reveal().contains(path));
+        if is_wallet && !text.reveal().contains(' ') {
+            continue;
+        }
+        replace(text, clone, WORK_TREE);
+        if let Some(home) = &home
+            && !is_wallet
+        {
+            if let Ok(below) = clone.strip_prefix(home) {
+                replace(text, &Path::new("~").join(below).components().collect::<PathBuf>(), WORK_TREE);
+            }
+            replace(text, home, HOME);
+        }
+        if is_left_behind(text) {
+            left.insert(name);
+        }
+    }
+    if !left.is_empty() {
+        let names = Vec::from_iter(left).join(", ");
+        let message = format!(
+            "a path in {names} is not copied: only the clone and the home directory `{HOME}` are permanent, so copy it there"
+        );
+        service.report.warn(&service.place, message);
+    }
+}

@@ -1,0 +1,169 @@
+//! Keeps each published port with its number, protocol and address, and finds the axon among them.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use anyhow::Result;
+use serde_json::{Value, json};
+
+use super::args::{Args, Role};
+use super::flags;
+use super::service::{Port, Service};
+use super::settings::AXON_PORT;
+use super::source::Place;
+
+const DEFAULT_AXON_PORT: u16 = 8091;
+/// Each port of a range is an entry in the pod, and several rules in the machine's firewall.
+const MAX_RANGE: usize = 256;
+
+/// Adds the ports of `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`.
+pub(super) fn add(service: &mut Service, text: &str, place: &Place) -> Result<()> {
+    let invalid = || place.error("the port is invalid: write it like `8091:8091` or `127.0.0.1:4001:4001/udp`");
+    let (rest, protocol) = text.split_once('/').unwrap_or((text, ""));
+    let mut parts = rest.rsplitn(3, ':');
+    let targets = parts.next().and_then(range).ok_or_else(invalid)?;
+    let mut published = match parts.next() {
+        None | Some("" | "0") => None,
+        Some(text) => Some(range(text).filter(|range| range.len() >= targets.len()).ok_or_else(invalid)?),
+    };
+    let address = match parts.next() {
+        None | Some("" | "0.0.0.0") => None,
+        Some(text) => Some(text.trim_matches(['[', ']']).parse::<IpAddr>().ok().ok_or_else(invalid)?),
+    };
+    let is_udp = protocol.eq_ignore_ascii_case("udp");
+    if targets.len() > MAX_RANGE || !(is_udp || protocol.is_empty() || protocol.eq_ignore_ascii_case("tcp")) {
+        service.report.left_out(
+            place,
+            "ports",
+            &format!("import opens ranges of up to {MAX_RANGE} ports of TCP or UDP"),
+        );
+        return Ok(());
+    }
+    for target in targets {
+        let published = published.as_mut().and_then(Iterator::next);
+        service.ports.push(Port { place: place.clone(), target, published, address, is_udp });
+    }
+    Ok(())
+}
+
+fn range(text: &str) -> Option<RangeInclusive<u16>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+    (0 < first && first <= last).then_some(first..=last)
+}
+
+/// Applies the flags to the ports of the services, and returns `spec.axon`.
+pub(super) fn open(services: &mut [Service], role: Role, args: &Args) -> Result<Option<Value>> {
+    let program = &mut services[0];
+    for text in &args.port {
+        let number = text.split('/').next().unwrap_or_default();
+        let text = if text.contains(':') { text.clone() } else { format!("{number}:{text}") };
+        add(program, &text, &Place::start("--port"))?;
+    }
+    let (axon, place) = (axon_port(program, role)?, program.place.clone());
+    if let Some(axon) = axon
+        && program.is_on_host_network
+        && !program.ports.iter().any(|port| port.target == axon && !port.is_udp && port.published.is_some())
+    {
+        add(program, &format!("{axon}:{axon}"), &place)?;
+    }
+    for service in &mut *services {
+        tidy(service, args);
+    }
+    warn_of_host_network(services);
+
+    let (program, Some(axon)) = (&mut services[0], axon) else { return Ok(None) };
+    let published: Vec<_> = program.ports.iter().filter(|port| port.target == axon && is_public(port)).collect();
+    if published.is_empty() {
+        program.report.warn(&place, format!("peers cannot reach the axon: to open it, pass `--port {axon}`"));
+    }
+    let exposure = if published.into_iter().any(is_plain) { "HostPort" } else { "ClusterIP" };
+    Ok(Some(json!({ "exposure": exposure, "port": axon })))
+}
+
+fn is_public(port: &Port) -> bool {
+    !port.is_udp && port.published.is_some() && !port.address.is_some_and(|address| address.is_loopback())
+}
+
+/// Whether it is published as `exposure: HostPort` does it.
+fn is_plain(port: &Port) -> bool {
+    !port.is_udp && port.published == Some(port.target) && port.address.is_none()
+}
+
+/// A validator gets no default: most of them serve nothing, and only one pod of a machine can have the port.
+fn axon_port(program: &Service, role: Role) -> Result<Option<u16>> {
+    let named = AXON_PORT.parse(program, "a port", |text| text.parse().ok().filter(|port| *port > 0))?;
+    let public: Vec<_> = program.ports.iter().filter(|port| is_public(port)).map(|port| port.target).collect();
+    Ok(match public[..] {
+        _ if named.is_some() => named,
+        [only] if role == Role::Miner && !program.is_on_host_network => Some(only),
+        _ => (role == Role::Miner || public.contains(&DEFAULT_AXON_PORT)).then_some(DEFAULT_AXON_PORT),
+    })
+}
+
+fn tidy(service: &mut Service, args: &Args) {
+    for port in &mut service.ports {
+        match port.published {
+            None => service.report.warn(&port.place, "Docker chose this port's number, so it stays closed: enter one"),
+            Some(number) if args.close_port.contains(&number) => (port.published, port.address) = (None, None),
+            Some(_) => {}
+        }
+    }
+    // The operator takes the first entry with the axon's number for the axon.
+    let key = |port: &Port| (port.target, !is_plain(port), port.is_udp, port.published, port.address);
+    service.ports.sort_by_key(key);
+    service.ports.dedup_by_key(|port| key(port));
+}
+
+/// A setting can also name the port of a server that the program calls. To open that one would take its connections away.
+fn warn_of_host_network(services: &mut [Service]) {
+    let open: Vec<_> = services.iter().flat_map(|service| &service.ports).map(|port| port.target).collect();
+    let mut named = Vec::new();
+    for service in services.iter_mut().filter(|service| service.is_on_host_network) {
+        let flags = flags::of(service).into_iter().map(|flag| (format!("--{}", flag.name), flag.value));
+        let variables = service.environment.iter().map(|(name, variable)| (name.clone(), variable.text.reveal()));
+        for (name, value) in flags.chain(variables) {
+            if ["//localhost", "//127.0.0.1", "@localhost", "@127.0.0.1"].iter().any(|host| value.contains(host))
+                && !value.starts_with("ws")
+            {
+                service.report.warn(
+                    &service.place,
+                    format!("`{name}` names a local server: unless it runs in the pod, enter its address"),
+                );
+            }
+            let is_port = name.rsplit(['.', '_', '-']).next().is_some_and(|word| word.eq_ignore_ascii_case("port"));
+            if is_port && value.parse().is_ok_and(|port| !open.contains(&port)) && !named.contains(&name) {
+                named.push(name);
+            }
+        }
+    }
+    let Some(service) = services.iter_mut().find(|service| service.is_on_host_network) else { return };
+    if open.is_empty() {
+        named.push(format!("an axon on {DEFAULT_AXON_PORT}"));
+    }
+    let examples = if named.is_empty() { String::new() } else { format!(" (check {})", named.join(", ")) };
+    let message = format!(
+        "`localhost` is now the pod, without servers of the machine such as Redis or Docker: pass `--port NUMBER` for each further port that others call{examples}"
+    );
+    service.report.warn(&service.place, message);
+}
+
+/// An entry of a container's `ports`.
+pub(super) fn entry(port: &Port) -> Value {
+    let (address, protocol) = (port.published.and(port.address), port.is_udp.then_some("UDP"));
+    json!({ "containerPort": port.target, "hostPort": port.published, "hostIP": address, "protocol": protocol })
+}
+
+/// A description of each port that the machine opens.
+pub(super) fn opened(services: &[Service]) -> Vec<String> {
+    let mut all = Vec::new();
+    for service in services {
+        for port in &service.ports {
+            let Some(number) = port.published else { continue };
+            let address = port.address.map_or("all addresses".into(), |address| address.to_string());
+            let protocol = if port.is_udp { "udp" } else { "tcp" };
+            all.push(format!("{number}/{protocol} on {address}, to port {} of `{}`", port.target, service.name));
+        }
+    }
+    all
+}

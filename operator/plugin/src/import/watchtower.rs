@@ -1,0 +1,122 @@
+//! Turns the containers that Watchtower updates into `spec.updates`.
+
+use serde_json::{Value, json};
+
+use super::service::Service;
+use super::text::Text;
+
+/// The limit of `updates.additionalImages`, and the first image.
+const MAX_IMAGES: usize = 9;
+/// Flags that take the next word, besides those that import reads and those of notifications.
+const WITH_VALUE: &str = "--schedule -s --stop-timeout -t --host -H --api-version -a --log-level --log-format -l \
+    --http-api-token --warn-on-head-failure -n";
+
+#[derive(Default)]
+pub(super) struct Watchtower {
+    interval: String,
+    scope: String,
+    /// Names of containers. An empty `only` means all.
+    only: Vec<String>,
+    except: String,
+    needs_label: bool,
+    only_reports: bool,
+}
+
+fn is_true(text: &str) -> bool {
+    matches!(&*text.to_lowercase(), "true" | "t" | "1")
+}
+
+impl Watchtower {
+    pub(super) fn of(service: &Service) -> Self {
+        let variable = |name: &str| {
+            service.environment.get(&format!("WATCHTOWER_{name}")).map(|one| one.text.reveal()).unwrap_or_default()
+        };
+        let mut found = Self {
+            interval: variable("POLL_INTERVAL"),
+            scope: variable("SCOPE"),
+            only: Vec::new(),
+            except: variable("DISABLE_CONTAINERS"),
+            needs_label: is_true(&variable("LABEL_ENABLE")),
+            only_reports: is_true(&variable("MONITOR_ONLY")),
+        };
+        let mut words = service.args.iter().map(Text::reveal).peekable();
+        while let Some(word) = words.next() {
+            let (flag, attached) = word.split_once('=').map_or((&*word, None), |(flag, value)| (flag, Some(value)));
+            let mut value = || {
+                attached.map(Into::into).or_else(|| words.next_if(|next| !next.starts_with('-'))).unwrap_or_default()
+            };
+            match flag {
+                "--interval" | "-i" => found.interval = value(),
+                "--scope" => found.scope = value(),
+                "--disable-containers" | "-x" => found.except = format!("{},{}", found.except, value()),
+                "--label-enable" | "-e" => found.needs_label = attached.is_none_or(is_true),
+                "--monitor-only" | "-m" => found.only_reports = attached.is_none_or(is_true),
+                _ if flag.starts_with("--notification") || WITH_VALUE.split(' ').any(|known| known == flag) => {
+                    value();
+                }
+                _ if !flag.starts_with('-') => found.only.push(word),
+                _ => {}
+            }
+        }
+        found
+    }
+
+    pub(super) fn updates(&self, service: &Service) -> bool {
+        let label = |name: &str| service.watchtower.get(name).map(String::as_str);
+        // Without `container_name`, Compose calls a container PROJECT-SERVICE-1.
+        let is_own =
+            |name: &str| service.host_names.iter().any(|own| name == own || name.ends_with(&format!("-{own}-1")));
+        (self.only.is_empty() || self.only.iter().any(|name| is_own(name)))
+            && !self.except.split([',', ' ']).any(is_own)
+            && (self.scope.is_empty() || self.scope == label("scope").unwrap_or("none"))
+            && label("enable").map_or(!self.needs_label, is_true)
+            && !(self.only_reports || label("monitor-only").is_some_and(is_true))
+            && service.image.as_ref().is_some_and(|image| !image.contains('@'))
+    }
+}
+
+pub(super) struct Followed {
+    /// One service for each image.
+    services: Vec<usize>,
+    interval: Option<u32>,
+}
+
+impl Followed {
+    pub(super) fn find(watchtowers: &[Watchtower], services: &mut [Service]) -> Self {
+        // A label can be meant for the Watchtower of another file.
+        let elsewhere = [Watchtower { needs_label: true, ..Watchtower::default() }];
+        let watchtowers = if watchtowers.is_empty() { &elsewhere } else { watchtowers };
+        let (mut followed, mut images) = (Self { services: Vec::new(), interval: None }, Vec::new());
+        for (index, service) in services.iter_mut().enumerate() {
+            let Some(watchtower) = watchtowers.iter().find(|one| one.updates(service)) else { continue };
+            if images.contains(&service.image) {
+                continue;
+            }
+            if images.len() == MAX_IMAGES {
+                service
+                    .report
+                    .warn(&service.place, format!("this service gets no updates: a pod follows {MAX_IMAGES} images"));
+                continue;
+            }
+            images.push(service.image.clone());
+            followed.services.push(index);
+            followed.interval = followed.interval.or(watchtower.interval.parse().ok());
+        }
+        for service in services.iter_mut().filter(|service| images.contains(&service.image)) {
+            // A pull at each restart would bypass the trial of a new image.
+            service.container["imagePullPolicy"].take();
+        }
+        followed
+    }
+
+    /// `spec.updates` for these names of the containers.
+    pub(super) fn spec(&self, names: &[String]) -> Option<Value> {
+        let (first, others) = self.services.split_first()?;
+        let others: Vec<_> = others.iter().map(|index| json!({ "container": names[*index] })).collect();
+        Some(json!({
+            "container": (*first > 0).then_some(&names[*first]),
+            "additionalImages": others,
+            "intervalSeconds": self.interval.map(|seconds| seconds.clamp(10, 86400)),
+        }))
+    }
+}

@@ -1,0 +1,35 @@
+//! Programs that start containers.
+
+use serde_json::json;
+
+use crate::{Imported, Project, items};
+
+fn host_paths(imported: &Imported) -> Vec<&str> {
+    items(&imported.pod()["volumes"]).filter_map(|volume| volume["hostPath"]["path"].as_str()).collect()
+}
+
+#[test]
+fn program_gets_the_socket_and_the_paths_that_it_knows_on_one_machine() {
+    let project = Project::validator(
+        "environment: [ON_HOST=/srv/s]\n\
+         volumes: ['/var/run/docker.sock:/docker.sock', '/srv/s/jobs:/jobs', '/srv/same:/srv/same', './data:/data', '/srv/s/wallets:/w']",
+    );
+    for flag in ["--allow-host-access", "--accept=no-docker"] {
+        project.fails(&["compose.yaml", "--netuid=7"], "compose.yaml:5", flag);
+    }
+    let imported = project.import(&["compose.yaml", "--netuid=7", "--allow-host-access", "--machine=m"]);
+    assert_eq!(host_paths(&imported), ["/var/run/docker.sock", "/srv/s/jobs", "/srv/same"]);
+    assert_eq!(imported.pod()["nodeSelector"], json!({ "kubernetes.io/hostname": "m" }));
+    // An import of 328bdb4 has `/jobs` on the state's volume, and `/data` on the claim.
+    assert_eq!(imported.container("validator")["volumeMounts"][3]["subPath"], "bind+validator-data");
+    imported.warns("compose.yaml:2", "remote signer");
+}
+
+#[test]
+fn app_of_pm2_gets_docker_by_the_flag_alone() {
+    let args =
+        ["pm2 start validator.py", "--netuid=7", "--image=a", "--allow-host-access", "--host-path=/srv/a/../jobs"];
+    let imported = Project::new(&[]).import(&args);
+    assert_eq!(host_paths(&imported), ["/srv/jobs", "/tmp", "/var/run/docker.sock"]);
+    assert!(imported.spec()["allowHostAccess"] == true && imported.pod()["nodeSelector"].is_object());
+}

@@ -1,0 +1,127 @@
+//! Several services behave as in Compose. `docker compose config` is the oracle.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::{Imported, Project, items};
+
+const FILE: &str = r#"
+services:
+  validator:
+    image: subnet:stable
+    profiles: [plain, secure]
+    command: run --key "${KEY:-a b}" $$HOME
+    environment: ["URL=http://db/${UNSET-x}"]
+    volumes: ["./wallets:/wallets:ro", "./logs:/logs"]
+    ports: ["8099:8099", "80:8099", "127.0.0.1:8091:8091", "[::1]:81:81", "192.0.2.7:7000-7002:8000-8002/udp"]
+    depends_on: [db]
+  db:
+    image: redis
+    profiles: [plain, secure]
+    restart: "no"
+    ports: [{ target: 6379, published: "6380", host_ip: 127.0.0.1 }]
+  download: { image: "subnet:stable", command: download, restart: "no" }
+  enclave: { image: enclave, profiles: [secure], labels: [com.centurylinklabs.watchtower.enable=false] }
+  shipper: { image: "shipper@sha256:00", profiles: [logs], volumes: ["./logs:/in:ro"] }
+  updater: { image: containrrr/watchtower }
+"#;
+
+fn import(project: &Project, flags: &[&str]) -> Imported {
+    project.import(&[&["compose.yaml", "--netuid=7"], flags].concat())
+}
+
+fn oracle(project: &Project, flags: &[&str]) -> Value {
+    let mut compose = Command::new(std::env::var_os("COMPOSE").expect("COMPOSE is not set: run `make test`"));
+    compose.args(flags).args(["--project-name=a", "config", "--format=json"]).env_clear().env("HOME", project.0.path());
+    let output = compose.current_dir(&project.0).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_str::<Value>(&String::from_utf8(output.stdout).unwrap().replace("$$", "$")).unwrap()["services"]
+        .take()
+}
+
+#[test]
+fn services_commands_variables_and_ports_are_those_of_compose() {
+    let project = Project::new(&[("compose.yaml", FILE), (".env", "COMPOSE_PROFILES=plain, logs")]);
+    let cases: [&[&str]; 4] = [&[], &["--profile=plain"], &["--profile=secure", "--profile=logs"], &["--profile=*"]];
+    for flags in cases {
+        let (imported, mut expected) = (import(&project, flags), oracle(&project, flags));
+        let services = expected.as_object_mut().unwrap();
+        services.remove("updater").unwrap();
+        let names = BTreeSet::from_iter([imported.names("containers"), imported.names("initContainers")].concat());
+        assert_eq!(names, services.keys().map(String::as_str).collect(), "{flags:?}");
+
+        for (name, service) in &*services {
+            assert!(items(&service["command"]).eq(&imported.command(name)), "{service}");
+            for (variable, value) in service["environment"].as_object().into_iter().flatten() {
+                assert_eq!(*value, imported.variable(name, variable).unwrap());
+            }
+        }
+        let describe = |port: &Value, fields: [&str; 4]| {
+            fields.map(|field| port[field].to_string().replace('"', "").to_lowercase().replace("tcp", "null"))
+        };
+        let of_compose = services.values().flat_map(|service| items(&service["ports"]));
+        let of_pod = items(&imported.pod()["containers"]).flat_map(|container| items(&container["ports"]));
+        assert_eq!(
+            of_pod
+                .map(|port| describe(port, ["hostIP", "hostPort", "containerPort", "protocol"]))
+                .collect::<BTreeSet<_>>(),
+            of_compose.map(|port| describe(port, ["host_ip", "published", "target", "protocol"])).collect(),
+        );
+        assert_eq!(imported.notes.matches("opens: ").count(), 8);
+        assert_eq!(imported.spec().get("axon"), None, "it would publish 127.0.0.1:8091");
+    }
+}
+
+#[test]
+fn only_a_service_that_nothing_calls_runs_once() {
+    let project = Project::new(&[("compose.yaml", FILE)]);
+    let imported = import(&project, &[]);
+    assert_eq!(
+        (imported.names("initContainers"), imported.names("containers")),
+        (vec!["db", "download"], vec!["validator"])
+    );
+    assert!(
+        imported.container("db")["restartPolicy"] == "Always"
+            && imported.container("download")["restartPolicy"].is_null()
+    );
+    assert_eq!(import(&project, &["--keep-running=download"]).names("initContainers"), ["db"]);
+    assert!(import(&project, &["--once=db"]).container("db")["restartPolicy"].is_null());
+
+    project.write("compose.yaml", FILE.replace("command: download", "depends_on: [validator]"));
+    project.fails(&["compose.yaml", "--netuid=7", "--once=download"], "compose.yaml:", "`--skip download`");
+    import(&project, &[]).warns("compose.yaml:16", "`--skip download`");
+    project.write("compose.yaml", FILE.replace(r#"download, restart: "no""#, "download"));
+    import(&project, &[]).warns("compose.yaml:16", "`--once download`");
+}
+
+#[test]
+fn updates_follow_each_image_that_watchtower_updated() {
+    let project = Project::new(&[("compose.yaml", FILE)]);
+    assert_eq!(
+        import(&project, &["--profile=*"]).spec()["updates"],
+        json!({ "additionalImages": [{ "container": "db" }] })
+    );
+    project.write("compose.yaml", FILE.replace("/watchtower", "/watchtower, command: a-db-1"));
+    assert_eq!(import(&project, &[]).spec()["updates"], json!({ "container": "db" }));
+}
+
+#[test]
+fn reader_shares_the_directory_of_its_writer() {
+    let reversed = FILE.replace("/in:ro", "/in").replace(":/logs", ":/logs:ro");
+    for (file, directory) in [(FILE, "bind+validator-logs"), (&reversed, "bind+shipper-in")] {
+        let imported = import(&Project::new(&[("compose.yaml", file)]), &["--profile=*"]);
+        for name in ["validator", "shipper"] {
+            assert_eq!(imported.container(name)["volumeMounts"][0]["subPath"], directory);
+        }
+    }
+}
+
+#[test]
+fn dependency_with_a_wallet_is_not_dropped() {
+    let project = Project::new(&[("compose.yaml", &FILE.replace("image: redis", "image: a\n    command: --wallet w"))]);
+    for flag in ["`--service validator --service db`", "`--skip db`"] {
+        project.fails(&["compose.yaml", "--service=validator"], "compose.yaml:", flag);
+    }
+}
