@@ -21,6 +21,8 @@ SHELLCHECK := $(TOOLS)/shellcheck/0.11.0/bin/shellcheck
 export HELM := $(TOOLS)/$(subst =,/,$(shell grep helm e2e/programs/packages.txt))/bin/helm
 # The charts must also work with Helm 4, which applies objects on the server.
 export HELM_4 := $(TOOLS)/kubernetes-helm/4.2.0/bin/helm
+# The tests of `import` compare with `docker compose config`.
+export COMPOSE := $(TOOLS)/docker-compose/5.5.1/bin/docker-compose
 GO := $(TOOLS)/$(subst =,/,$(shell grep go-nocgo e2e/programs/packages.txt))/bin/go
 # For the judges and the linter. With the Go of the local cluster, all share one build cache.
 export PATH := $(dir $(GO)):$(PATH)
@@ -163,7 +165,7 @@ generate-etcd: ## Generate the messages of etcd's API from sidecar/etcd/api/prot
 
 # ---- tests -----------------------------------------------------------------------------------------
 
-TESTED := build package $(VENV)/.test $(NEXTEST) $(HELM) $(HELM_4)
+TESTED := build package $(VENV)/.test $(NEXTEST) $(HELM) $(HELM_4) $(COMPOSE)
 
 # Other steps than those of `make test` can need a cluster and Go.
 .PHONY: test
@@ -262,10 +264,11 @@ check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks
 	  $(VENV)/bin/pyright --pythonpath $(VENV)/bin/python $(SNIPPETS)
 	@cd e2e/judges && $(VENV)/bin/mypy --strict *.py
 	@cd e2e/conformance && $(VENV)/bin/mypy --strict --ignore-missing-imports run.py clients/operations.py
-	@cd sidecar/hook && $(VENV)/bin/mypy --strict src
+	@cd operator/installer && $(VENV)/bin/mypy --strict src
+	@cd sidecar/hook && $(VENV)/bin/mypy --strict src probe.py
 	@cd e2e/subnet && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
 	@MYPYPATH=e2e/subnet/tests:e2e/devchain/python $(VENV)/bin/mypy --strict e2e/beacon.py e2e/demo.py
-	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict hook.py fleet.py
+	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict doctor.py hook.py fleet.py faults.py
 
 # In the dev profile, Clippy and rustdoc share the macros and build scripts of the tests.
 .PHONY: lint

@@ -1,4 +1,5 @@
-//! The cost of a failover and of a bad release, on a local cluster with three nodes. The scenarios are those of the test suite, with all their checks.
+//! The cost of a failover, of a bad release and of `spec.source`, on a local cluster with three nodes.
+//! The first two scenarios are those of the test suite, with all their checks.
 
 use std::process::{Command, ExitCode};
 
@@ -8,6 +9,8 @@ use e2e::cluster::machine::Failure;
 use e2e::command;
 use e2e::kubectl::Kubectl;
 
+#[path = "failover/source.rs"]
+mod source;
 #[path = "../tests/suites"]
 #[expect(dead_code, reason = "only some scenarios are measured")]
 mod suites {
@@ -24,6 +27,7 @@ mod suites {
         mod registry;
     }
     pub(crate) mod wallet {
+        pub(crate) mod repository;
         pub(crate) mod subnet;
     }
     pub(crate) mod world;
@@ -63,6 +67,10 @@ fn main() -> ExitCode {
         }),
         Bench::new(&["switchover_s"], || {
             Ok(vec![row("switchover_s", "s", on_new_cluster(|| standbys::drain(false))?, 10.0)])
+        }),
+        Bench::new(&["source_restart_s", "source_update_s"], || {
+            let (restart, update) = on_new_cluster(source::added_seconds)?;
+            Ok(vec![row("source_restart_s", "s", restart, 5.0), row("source_update_s", "s", update, 15.0)])
         }),
         Bench::new(&["bad_release_epochs_missed"], || {
             let worst = on_new_cluster(updates::long::epochs_missed)?.into_iter().max().unwrap_or(u32::MAX);

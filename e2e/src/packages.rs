@@ -96,7 +96,7 @@ pub fn unpacked(program: &str, package: &str) -> Result<PathBuf> {
         command::run(Command::new("sh").args(["-c", script, "-", package]).current_dir(&cache))
             .with_context(|| format!("cannot download the Debian package {package}"))?;
     }
-    find_in(program, [folder.join("usr/bin")].into_iter())
+    find_in(program, [folder.join("usr/bin"), folder.join("usr/sbin")].into_iter())
         .with_context(|| format!("the package {package} does not contain `{program}`"))
 }
 

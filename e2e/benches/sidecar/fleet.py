@@ -31,6 +31,7 @@ BLOCK_S = int(os.environ.get("FLEET_BLOCK_S") or 3)
 # Most subnets have 360. All of them request their weights in the first block, which is the worst case.
 TEMPO, TEMPOS = 100, 2
 SYNC_BLOCKS_MAX = 100
+STATUS = "/v1/status?refresh=false"
 VALIDATOR = Key("validator")
 # Prefix of the storage keys of `SubtensorModule.LastUpdate`.
 LAST_UPDATE = "0x658faa385070e074c85bf6b568cf0555696e262a16e52255a69d8acd79354146"
@@ -52,6 +53,25 @@ for _ in sys.stdin if not seed else [1]:
     print(result, flush=True)
     assert result.success or not seed
 subtensor.close()
+"""
+
+# Calls a block that six real validators made without a limit. Each load is used twice.
+LOADS = (0.8, 0.8, 1.8, 7.0, 8.3, 19.0) * 2
+# Makes these calls beside the program. Each has another key, so the gateway can save none of them.
+READER = """
+import itertools, sys, threading, time
+import bittensor as bt
+def read():
+    substrate = bt.Subtensor(network=sys.argv[1]).substrate
+    for uid in itertools.cycle(range(256)):
+        due = time.monotonic() + {pause}
+        key = "{prefix}" + b"".join(n.to_bytes(2, "little") for n in (int(sys.argv[2]), uid)).hex()
+        try:
+            substrate.rpc_request("state_getStorage", [key])
+        except Exception as error:
+            print(error, flush=True)
+        time.sleep(max(0, due - time.monotonic()))
+threading.Thread(target=read, daemon=True).start()
 """
 
 
@@ -83,16 +103,16 @@ def port_of(chain: Devchain) -> int:
 
 
 @contextlib.contextmanager
-def start_chain(subnets: int, block_time: str) -> Iterator[Devchain]:
+def start_chain(subnets: int, block_time: str, *flags: str, neuron_count: int = NEURONS) -> Iterator[Devchain]:
     """A chain as the public one has it, on which the validator has uid 0 in each subnet."""
-    miners = [{"hotkey": f"//Miner{uid}", "coldkey": "//Bob"} for uid in range(1, NEURONS)]
+    miners = [{"hotkey": f"//Miner{uid}", "coldkey": "//Bob"} for uid in range(1, neuron_count)]
     neurons = [{"hotkey": VALIDATOR.address, "coldkey": "//Alice", "stake": "50000"}, *miners]
     settings = {"tempo": TEMPO, "commit_reveal": True, "weights_rate_limit": TEMPO // 10}
     genesis = {
         "accounts": [{"account": VALIDATOR.address, "balance": "10"}],
         "subnets": [{"netuid": 1 + n, "neurons": neurons, "hyperparameters": settings} for n in range(subnets)],
     }
-    arguments = ["--netuid-type", "newtype", "--history", "4096"]
+    arguments = ["--netuid-type", "newtype", "--history", "4096", *flags]
     with Devchain(genesis=genesis, block_time=block_time, arguments=arguments, timeout=120) as chain:
         chain.make_blocks(TEMPO + 2)
         yield chain
@@ -112,25 +132,26 @@ class Processes(contextlib.ExitStack[Any]):
         self.callback(process.stop)
         return process
 
-    def gateway(self, chain: Devchain) -> tuple[Process, int]:
-        """Start a gateway, and return it with its port."""
+    def gateway(self, chain: Devchain | str) -> tuple[Process, int]:
+        """Start a gateway for a chain or a URL, and return it with its port."""
+        endpoint = chain if isinstance(chain, str) else chain.url
         port = free_port()
-        process = self.start("gateway", SIDECAR, "gateway", f"--listen=127.0.0.1:{port}", f"--endpoint={chain.url}")
+        process = self.start("gateway", SIDECAR, "gateway", f"--listen=127.0.0.1:{port}", f"--endpoint={endpoint}")
         until("the gateway", lambda: request(port, "/readyz") == "ok\n")
         return process, port
 
-    def node(self, netuid: int, endpoints: list[str]) -> tuple[Path, Process | None]:
-        """Start a sidecar, and the SDK's program if the subnet has one. Return the sidecar's socket and the program."""
+    def node(self, netuid: int, endpoints: list[str], code: str | None) -> tuple[Path, Process | None]:
+        """Start a sidecar, and a program with this code. Return the sidecar's socket and the program."""
         at, local = self.directory / str(netuid), f"127.0.0.1:{free_port()}"
         command: list[object] = [SIDECAR, "run", "--kind=validator", "--netuid", netuid, "--probe-interval-s=0"]
         command += ["--endpoint", ",".join(endpoints), "--chain-listen", local, "--allow-private-addresses"]
         command += ["--hotkey-file", self.directory / "hotkey", "--lease-file", self.directory / "lease"]
         command += ["--data-dir", at / "data", "--socket", at / "socket", "--wallet-mode=sidecar"]
         self.start(f"sidecar-{netuid}", *command)
-        if netuid > WITH_SDK:
+        if code is None:
             return at / "socket", None
         wrapper = (SIDECAR, "exec", "--socket", at / "socket", "--wait-s", SYNC_BLOCKS_MAX * BLOCK_S, "--")
-        program = (python("bittensor-10"), "-c", PROGRAM, f"ws://{local}", netuid)
+        program = (python("bittensor-10"), "-c", code, f"ws://{local}", netuid)
         return at / "socket", self.start(f"program-{netuid}", *wrapper, *program)
 
 
@@ -141,11 +162,11 @@ def has_weights(chain: Devchain, netuid: int, first: int) -> bool:
     return int.from_bytes(row[-8 * NEURONS :][:8], "little") > first
 
 
-def limited(directory: Path) -> list[float]:
+def limited(directory: Path, programs: list[str | None]) -> list[float]:
     """Subnets with weights in the worst tempo, blocks until all sidecars sign, and the gateway's peak memory in MB."""
     VALIDATOR.write(directory / "hotkey")
     python("bittensor-10")
-    with start_chain(SUBNETS, f"{BLOCK_S}s") as chain, Processes(directory) as processes:
+    with start_chain(len(programs), f"{BLOCK_S}s") as chain, Processes(directory) as processes:
         chain.inject("rate_limit", per_second=CALLS_PER_BLOCK // BLOCK_S, burst=BURST)
         gateway, port = processes.gateway(chain)
 
@@ -154,10 +175,11 @@ def limited(directory: Path) -> list[float]:
             return int(metric(port, 'mycelium_gateway_block{status="best"}'))
 
         started = block()
-        nodes = [processes.node(1 + n, [f"ws://127.0.0.1:{port}", chain.url]) for n in range(SUBNETS)]
+        endpoints = [f"ws://127.0.0.1:{port}", chain.url]
+        nodes = [processes.node(1 + n, endpoints, code) for n, code in enumerate(programs)]
         waiting = [path for path, _ in nodes]
         while waiting and block() < started + SYNC_BLOCKS_MAX:
-            waiting = [path for path in waiting if '"state":"held"' not in request(path, "/v1/status")]
+            waiting = [path for path in waiting if '"state":"held"' not in request(path, STATUS)]
             time.sleep(BLOCK_S / 4)
         synced = block()
 
@@ -174,8 +196,31 @@ def limited(directory: Path) -> list[float]:
 
         peak = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{gateway.popen.pid}/status").read_text())
         chain.clear_faults()
-        counts = [sum(has_weights(chain, 1 + n, first) for n in range(SUBNETS)) for first in tempos]
+        counts = [sum(has_weights(chain, 1 + n, first) for n in range(len(nodes))) for first in tempos]
         return [min(counts), synced - started, int(peak[0]) * 1024 / 1e6]
+
+
+def light_fleet(directory: Path) -> list[float]:
+    """Most subnets only request weights."""
+    return limited(directory, [PROGRAM if n < WITH_SDK else None for n in range(SUBNETS)])
+
+
+def loaded_fleet(directory: Path) -> list[float]:
+    """Each subnet has a program of the SDK, which reads as much as a real validator."""
+    return limited(directory, [READER.format(pause=BLOCK_S / load, prefix=LAST_UPDATE) + PROGRAM for load in LOADS])
+
+
+def idle_calls(directory: Path) -> list[float]:
+    """Calls a block that the endpoint gets for the gateway and a sidecar whose API nobody reads."""
+    VALIDATOR.write(directory / "hotkey")
+    block_s, blocks = 12, 36
+    with start_chain(1, f"{block_s}s") as chain, Processes(directory) as processes:
+        path, _ = processes.node(1, [f"ws://127.0.0.1:{processes.gateway(chain)[1]}"], None)
+        until("the signer", lambda: '"state":"held"' in request(path, STATUS))
+        time.sleep(2 * block_s)
+        before = metric(port_of(chain), "substrate_rpc_calls_finished")
+        time.sleep(blocks * block_s)
+        return [(metric(port_of(chain), "substrate_rpc_calls_finished") - before) / blocks]
 
 
 def sdk_calls(directory: Path) -> list[float]:
@@ -193,6 +238,11 @@ def sdk_calls(directory: Path) -> list[float]:
 
 
 if __name__ == "__main__":
-    measure = {"fleet_30_limited_weights": limited, "gateway_sdk_calls_ratio": sdk_calls}[sys.argv[1]]
+    measure = {
+        "fleet_30_limited_weights": light_fleet,
+        "fleet_12_loaded_weights": loaded_fleet,
+        "idle_calls_per_block": idle_calls,
+        "gateway_sdk_calls_ratio": sdk_calls,
+    }[sys.argv[1]]
     with tempfile.TemporaryDirectory() as temporary:
         print(json.dumps(measure(Path(temporary))))

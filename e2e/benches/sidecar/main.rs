@@ -7,6 +7,8 @@
 #![expect(clippy::unwrap_used, reason = "a benchmark stops at the first error")]
 
 mod client;
+mod doctor;
+mod faults;
 mod fleet;
 mod gate;
 mod load;
@@ -29,9 +31,13 @@ fn main() -> ExitCode {
         Bench::new(&process::MEMORY, process::memory),
         Bench::new(&process::LARGE_MEMORY, process::large_memory),
         Bench::new(&submission::NAMES, submission::overhead),
+        Bench::new(&faults::NAMES, faults::extra_blocks),
         Bench::new(&fleet::NAMES, fleet::submit_at_once),
+        Bench::new(&fleet::LOADED, fleet::loaded),
+        Bench::new(&fleet::IDLE_CALLS, fleet::idle_calls),
         Bench::new(&fleet::LIMITED, fleet::behind_a_limit),
         Bench::new(&fleet::SDK_CALLS, fleet::sdk_calls),
+        Bench::new(&doctor::NAMES, doctor::behind_a_limit),
         Bench::new(&process::IDLE, process::idle),
         python::ratio(&["py_first_nodes_sdk_ratio"], "bittensor 11.3.0", 1.8),
         python::ratio(&["py_first_nodes_fiber_ratio"], "the libraries of Fiber 2.5", 10.0),

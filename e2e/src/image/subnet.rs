@@ -34,7 +34,7 @@ pub enum SubnetImage {
     /// Python with bittensor 11.
     #[value(name = "bittensor-11")]
     Bittensor11,
-    /// Python with git and venv, like the official image `python`. pip finds bittensor 11 without the internet.
+    /// Python with git and venv, like the official image `python`. pip finds bittensor 11 and uv without the internet.
     Python,
     /// Debian's Redis with a shell, as the database beside a validator.
     Redis,
@@ -89,8 +89,25 @@ impl SubnetImage {
             folder: format!("{PROGRAMS}{folder}"),
             ..Config::default()
         };
-        let layers = vec![bases.base, bases.python, system, libraries, programs.into_layer()?];
+        let mut layers = vec![bases.base, bases.python, system, libraries, programs.into_layer()?];
+        if self == Self::Python {
+            layers.push(self.uv(layout, workspace)?);
+        }
         Ok(Image::new(&format!("mycelium/{}", self.name()), layers, &config)?.with_alias("dev"))
+    }
+
+    /// The wheel that the installer of `spec.source` asks the package index for.
+    fn uv(self, layout: &Layout, workspace: &Workspace) -> Result<Layer> {
+        let pins = fs::read_to_string(workspace.root.join(".ci/requirements.txt"))?;
+        let pin = pins.lines().find(|line| line.starts_with("uv==")).context(".ci/requirements.txt has no uv")?;
+        self.cached(layout, "uv", pin, |scratch| {
+            command::run(
+                Command::new("python3").args(["-m", "pip", "download", "--quiet", pin, "--dest"]).arg(scratch),
+            )?;
+            let mut files = Files::default();
+            files.add_tree(scratch, WHEELS)?;
+            Ok(files)
+        })
     }
 
     fn redis(self, step: &Step, layout: &Layout, base: Layer) -> Result<Image> {

@@ -1,6 +1,7 @@
 //! Weights continue when a machine fails. The tests need a local cluster with three nodes, and run one after the other.
 
 mod day;
+mod diagnosis;
 mod fleet;
 mod machines;
 mod observer;
@@ -26,6 +27,12 @@ fn frozen_machine_loses_its_validators_until_the_user_moves_them_back() -> Resul
 fn commits_continue_behind_a_rate_limit_after_a_freeze() -> Result<()> {
     println!("failover on the public chain's rules: {:.1} s", single::freeze_on_public_chain()?);
     Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn validator_that_is_cut_off_commits_until_its_successor_does() -> Result<()> {
+    single::cut_off()
 }
 
 #[test]
@@ -71,6 +78,12 @@ fn standby_continues_with_all_files_after_a_drain() -> Result<()> {
 #[ignore = "needs a cluster with three nodes"]
 fn program_that_ignores_sigterm_keeps_its_files_in_a_drain() -> Result<()> {
     standbys::drain(true).map(drop)
+}
+
+#[test]
+#[ignore = "needs a cluster with three nodes"]
+fn drain_does_not_silently_replace_the_scores_with_an_outdated_checkpoint() -> Result<()> {
+    standbys::outdated_checkpoint()
 }
 
 #[test]

@@ -12,6 +12,8 @@ const KIND: &str = "kindest/node:";
 
 /// Whether the host of an image is not reserved. A name without a host belongs to Docker Hub.
 fn can_be_claimed(image: &str) -> bool {
+    // `repository:` can also name a git repository.
+    let image = image.split_once("://").map_or(image, |(_, rest)| rest);
     let Some((host, _)) = image.split_once('/') else { return false };
     let host = host.split(':').next().unwrap_or(host);
     let reserved =
@@ -36,6 +38,7 @@ fn names_without_a_reserved_host_are_recognised() {
     for line in ["image: python:3.12", "image: localhost/mycelium/a:dev", "image: registry.example:5000/a"] {
         assert!(!claimable(line), "{line}");
     }
+    assert!(claimable("repository: https://github.com/me/a") && !claimable("repository: https://git.example/a"));
 }
 
 #[test]

@@ -63,6 +63,8 @@ fn long_warm_ups_outages_and_new_flags_keep_no_good_release_away() -> Result<()>
         &|| circumstances::outage(registry, false),
         &|| circumstances::outage(registry, true),
         &|| circumstances::new_flag(registry),
+        &|| circumstances::quota(registry),
+        &|| circumstances::several_images(registry),
     ])
     .map(drop)
 }

@@ -2,7 +2,6 @@
 //! new weights, and the program has its scores.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::cluster::machine::Failure;
@@ -47,9 +46,8 @@ fn move_in(fleet: &Fleet, image: &str) -> Result<()> {
     let plugin = |args: &[&str]| command::run(mycelium(&world, fleet.namespace(), args)?.current_dir(home.path()));
 
     let network = format!("--network={}", fleet.create_network("a")?);
-    let import = ["import", "compose.yaml", "--wait-for-state", "--name=a", "--hotkey-secret=hotkey", &network];
+    let import = ["import", "compose.yaml", "--with-data", "--name=a", "--hotkey-secret=hotkey", &network];
     let manifest = plugin(&import)?;
-    command::run(Command::new("tar").args(["-czf", "scores.tar.gz", "-C", "data", "."]).current_dir(home.path()))?;
     // Docker has these settings of the registry outside the Compose file.
     let pod = json!({ "imagePullSecrets": [{ "name": "login" }] });
     // Five epochs of this chain are so short that the next try of the bad release would fall into the failover.
@@ -67,8 +65,10 @@ fn move_in(fleet: &Fleet, image: &str) -> Result<()> {
         &patch,
     ]);
     world.kubectl.apply(command::run_with_input(&mut edit, manifest.as_bytes())?.as_bytes())?;
-    fleet.say("restoring the scores");
-    plugin(&["restore", "state", "validator/a", "scores.tar.gz"]).map(drop)
+    fleet.say("copying the scores");
+    plugin(&["prepare", "validator/a"])?;
+    plugin(&["copy", "validator/a", "data", "validator:/root/.bittensor/miners"])?;
+    plugin(&["start", "validator/a"]).map(drop)
 }
 
 /// Waits until the chain has revealed a commit of the running pod, and checks its image and the reason of `ImageCurrent`.

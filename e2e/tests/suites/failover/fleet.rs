@@ -28,8 +28,8 @@ const CHAIN_PORT: u16 = 9944;
 /// Port of the chain if a gateway has [`CHAIN_PORT`].
 const LIMITED_PORT: u16 = 9945;
 const MINER_PORT: u16 = 8091;
-/// Blocks in an epoch of [`Chain::Public`].
-pub(super) const PUBLIC_TEMPO: u64 = 10;
+/// Blocks in an epoch of [`Chain::Public`]. With fewer, operator and sidecars would read each block, unlike on the public chain.
+pub(super) const PUBLIC_TEMPO: u64 = 16;
 
 /// Solves the task of `e2e/subnet/v11`. One process stands for the miners of all subnets, which belong to other people.
 const MINER: &str = "
@@ -197,6 +197,11 @@ impl Fleet {
         pod.cloned().with_context(|| format!("there is no pod {name}"))
     }
 
+    /// The newest state of a pod, also after the API server has dropped it.
+    pub(super) fn last_seen(&self, pod: &Pod) -> Pod {
+        self.observer.borrow().pods[&pod.uid].clone()
+    }
+
     /// The pod that runs the program of a validator.
     pub(super) fn active(&self, name: &str) -> Result<Pod> {
         self.pod(&format!("validator-{name}"))
@@ -332,6 +337,6 @@ fn netuid(name: &str) -> Result<u16> {
     subnet.map(|(_, netuid)| *netuid).with_context(|| format!("`{name}` has no subnet"))
 }
 
-fn devchain() -> PathBuf {
+pub(super) fn devchain() -> PathBuf {
     Path::new(CLUSTER).with_file_name("mycelium-devchain")
 }

@@ -41,6 +41,7 @@ pub(super) struct Pod {
     validator: String,
     /// Whether the sidecar may still run.
     is_alive: bool,
+    was_cut_off: bool,
 }
 
 impl Pod {
@@ -50,9 +51,20 @@ impl Pod {
         lines.filter(|(_, line)| line["event"] == "weights" && line["success"] == true).map(|(time, _)| *time)
     }
 
+    /// The time in which no other pod may set weights. A pod that is cut off finds its successor on the chain, so its last weights can
+    /// be under way together with the successor's first ones.
+    fn exclusive_span(&self) -> Option<(Timestamp, Timestamp)> {
+        let mut times: Vec<_> = self.weights().collect();
+        if self.was_cut_off {
+            times.pop();
+        }
+        Some((*times.first()?, *times.last()?))
+    }
+
     /// The status of the sidecar.
     pub(super) fn status(&self) -> Result<Value> {
-        self.get("/v1/status")
+        // A reader that asks for fresh data makes the sidecar read each block.
+        self.get("/v1/status?refresh=false")
     }
 
     /// A response of the sidecar.
@@ -103,6 +115,7 @@ impl Observer {
         for pod in self.pods.values_mut().filter(|pod| pod.is_alive) {
             pod.read_log(machines, namespace);
             let failure = failed.as_ref().filter(|(machine, _)| *machine == pod.machine).map(|(_, failure)| *failure);
+            pod.was_cut_off |= failure == Some(Failure::CutOff);
             let can_answer = failure != Some(Failure::Freeze) && !pod.address.is_empty();
             let answer = can_answer.then(|| pod.holds_lease().ok()).flatten();
             pod.signs = answer == Some(true);
@@ -129,6 +142,7 @@ impl Observer {
             // Both `validator-NAME` and `standby0-NAME` belong to NAME.
             validator: text(&metadata["name"]).split_once('-').unwrap_or_default().1.to_owned(),
             is_alive: true,
+            was_cut_off: pod.was_cut_off,
         };
     }
 
@@ -150,8 +164,7 @@ impl Observer {
             // `one` was asked first, and may have handed over since.
             let both_hold = one.signs && other.signs && one.holds_lease().unwrap_or(false);
             ensure!(!both_hold, "two sidecars hold the Lease: {names}");
-            let span = |pod: &Pod| pod.weights().min().zip(pod.weights().max());
-            if let Some((one, other)) = span(one).zip(span(other)) {
+            if let Some((one, other)) = one.exclusive_span().zip(other.exclusive_span()) {
                 ensure!(one.1 < other.0 || other.1 < one.0, "{names} both set weights: {one:?} and {other:?}");
             }
         }

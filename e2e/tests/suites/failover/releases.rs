@@ -15,9 +15,9 @@ use crate::updates::registry::Registry;
 use crate::world::SYSTEM;
 
 /// Six epochs. A pod is proven when the chain has revealed its commit.
-const EPOCHS: Duration = Duration::from_mins(12);
+const EPOCHS: Duration = Duration::from_secs(6 * 12 * PUBLIC_TEMPO);
 /// Runs the validator of the SDK.
-const WORKS: &str = "import os; os.execvp('python3', ['python3', 'validator.py', '--interval=75'])";
+const WORKS: &str = "import os; os.execvp('python3', ['python3', 'validator.py', '--interval=145'])";
 
 /// Sets `caBundle.name` of the chart.
 fn trust(config_map: &str) -> Result<()> {
@@ -72,7 +72,7 @@ fn follow(fleet: &Fleet, registry: &Registry) -> Result<()> {
         let program = json!({ "name": PROGRAM, "image": format!("{}:1.0.0", repository.name) });
         let pod = json!({ "containers": [program], "imagePullSecrets": [{ "name": "login" }] });
         let updates = json!({ "versions": "^1", "intervalSeconds": 10 });
-        // With epochs of 10 blocks, the next try of one bad release would fall into the checks of another.
+        // With such short epochs, the next try of one bad release would fall into the checks of another.
         let watchdog = json!({ "retries": false });
         fleet.deploy(name, &json!({ "updates": updates, "watchdog": watchdog, "template": { "spec": pod } }))?;
         firsts.push((repository, digest));

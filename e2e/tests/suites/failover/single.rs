@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::cluster::machine::Failure;
+use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::fleet::{Chain, Fleet};
 use super::machines::{Machines, condition, text};
-use super::observer::Pod;
+use super::observer::{PROGRAM, Pod};
 
 const LEFT_BEHIND: &str = "mycelium.network/left-behind";
 /// Time in which a wrong failover would begin, after Kubernetes has noticed a silent machine.
@@ -92,6 +93,39 @@ pub(crate) fn freeze_on_public_chain() -> Result<f64> {
             })?;
         }
         Ok(seconds)
+    })
+}
+
+/// A machine reaches the chain, but not the cluster. The successor of `a` needs a warm-up, and `b` has a strict Lease.
+pub(crate) fn cut_off() -> Result<()> {
+    Fleet::run_on(Machines::three()?, Chain::FastPublic, |fleet| {
+        let args = ["sh", "-c", "sleep 75; exec python3 validator.py --interval=8"];
+        let slow = json!({ "template": { "spec": { "containers": [{ "name": PROGRAM, "image": fleet.image, "args": args }] } } });
+        let [a, b] = start(fleet, &[("a", slow), ("b", json!({ "signer": { "strictLease": true } }))])?;
+        fleet.machines.fail(&a.machine, Failure::CutOff)?;
+        let cut_at = Timestamp::now();
+        fleet.until_moved("a", &a)?;
+        fleet.until("the successor to report the weights of the old pod", || {
+            let validator = fleet.get("validator", "a")?;
+            let signing = condition(&validator, "Signing");
+            ensure!(
+                signing["reason"] == "PreviousPodActive" && text(&signing["message"]).contains(&a.machine),
+                "{signing}"
+            );
+            Ok(())
+        })?;
+        let successor = fleet.until_weights("a")?;
+        fleet.until("the old pod to stop its weights", || {
+            let log = fleet.last_seen(&a).log;
+            let last = log.values().rfind(|line| line["event"] == "weights").context("it has set none")?;
+            ensure!(last["success"] == false, "{last}");
+            Ok(())
+        })?;
+        ensure!(fleet.last_seen(&b).weights().all(|time| time < cut_at), "b has set weights without its Lease");
+
+        fleet.machines.restore()?;
+        ensure!(fleet.until_weights("a")?.uid == successor.uid, "a has another pod after the machine's return");
+        fleet.until_weights("b").map(drop)
     })
 }
 

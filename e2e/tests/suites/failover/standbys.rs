@@ -192,6 +192,39 @@ pub(crate) fn drain(ignores_sigterm: bool) -> Result<f64> {
     })
 }
 
+/// The state outgrows its checkpoints, and then the machine is drained.
+pub(crate) fn outdated_checkpoint() -> Result<()> {
+    Fleet::run(|fleet| {
+        fleet.deploy("a", &json!({ "replicas": 3, "state": { "checkpoint": { "intervalSeconds": 5 } } }))?;
+        let old = fleet.until_weights("a")?;
+        until_standbys(fleet)?;
+        fleet.until("a checkpoint with scores", || {
+            let checkpoint = fleet.get("validator", "a")?["status"]["checkpoint"].take();
+            ensure!(checkpoint["bytes"].as_u64() > Some(0), "{checkpoint}");
+            Ok(())
+        })?;
+        let until_status = |pointer: &str, expected: Value| {
+            fleet.until(&format!("{pointer} to be {expected}"), || {
+                let status = fleet.get("validator", "a")?["status"].take();
+                ensure!(status.pointer(pointer) == Some(&expected), "{status}");
+                Ok(())
+            })
+        };
+        python(fleet, &format!("import os; {NOTE}.write_bytes(os.urandom(20 << 20))"))?;
+        until_status("/checkpoint/outdated", json!(true))?;
+
+        fleet.until_drained(fleet.machines.drain(&old.machine)?)?;
+        until_status("/problems/0/reason", json!("WaitingForMachine"))?;
+        let end_wait = json!({ "spec": { "failover": { "emptyStateAfterSeconds": 30 } } }).to_string();
+        fleet.kubectl(&["patch", "validator", "a", "--type=merge", "--patch", &end_wait])?;
+        fleet.until_moved("a", &old)?;
+        ensure!(fleet.points_at_start("a")? > 0, "the program has started with an empty state");
+        let left = fleet.until_condition("a", "DataLeftBehind", "True")?;
+        ensure!(left["reason"] == "CheckpointOutdated" && text(&left["message"]).contains(&old.machine), "{left}");
+        Ok(())
+    })
+}
+
 pub(crate) fn too_many() -> Result<()> {
     Fleet::run(|fleet| {
         fleet.deploy("a", &json!({ "replicas": 5 }))?;

@@ -1,5 +1,7 @@
 //! `kubectl mycelium import`: the cluster accepts its output, and the imported programs work.
 
+mod long;
+
 use std::fs;
 use std::process::Command;
 
@@ -9,6 +11,7 @@ use e2e::wait::wait_until;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::actions::{fails, succeeds};
 use super::mycelium;
 use crate::wallet::subnet::{PATIENCE, Subnet, image};
 use crate::world::{World, condition_of};
@@ -22,11 +25,11 @@ services:
     image: ${SDK_IMAGE}
     command: >
       python3 redis_validator.py --netuid 7 --wallet.name ${WALLET} --wallet.hotkey validator --interval 3
-      --subtensor.network finney --label '$(NETUID) $$$$' --label ${PASSWORD}
+      --subtensor.network ws://subtensor:9944 --label '$(NETUID) $$$$' --label ${PASSWORD}
     environment:
       REDIS_URL: redis://:${PASSWORD}@${REDIS_HOST}:6379
       LABEL: $(NETUID) $$$$
-    volumes: ["~/.bittensor/wallets:/root/.bittensor/wallets:ro"]
+    volumes: ["~/.bittensor:/root/.bittensor"]
     depends_on:
       redis: { condition: service_healthy }
     stop_grace_period: 5s
@@ -72,26 +75,57 @@ impl User {
         Ok(command)
     }
 
-    /// Imports, runs the commands that the import prints, and applies its output.
+    /// Imports, creates the Secrets with the printed commands, and applies its output.
     fn deploy(&self, name: &str, args: &[&str]) -> Result<()> {
         let mut import = self.plugin(&[args, &["--name", name, "--network", self.subnet.name()]].concat())?;
         let (status, manifest, notes) = command::finish(&mut import, b"")?;
         ensure!(status.success(), "{notes}");
-        for line in notes.lines().filter(|line| line.starts_with("  kubectl ")) {
-            let mut shell = Command::new("/bin/sh");
-            shell.envs(import.get_envs().filter_map(|(name, value)| Some((name, value?))));
-            command::run(shell.args(["-c", line]).env("HOME", self.home.path()))?;
+        for line in notes.lines().filter(|line| line.contains(" create secret ")) {
+            self.shell(line)?;
         }
         self.subnet.world.kubectl.apply(manifest.as_bytes()).map(drop)
     }
 
-    fn deploy_compose(&self, sdk: &str, redis: &str) -> Result<()> {
+    fn shell(&self, line: &str) -> Result<String> {
+        let (plugin, mut shell) = (self.plugin(&[])?, Command::new("/bin/sh"));
+        shell.envs(plugin.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        shell.args(["-ec", &format!("PATH=$PATH:/usr/bin:/bin; {line}")]).current_dir(&self.home);
+        command::run(shell.env("HOME", self.home.path()))
+    }
+
+    /// Fills the volumes of the validator and the state of the miner, and starts both.
+    fn move_data(&self) -> Result<()> {
+        let subnet = &self.subnet;
+        for file in ["miners/old.npz", "own/old.db", "own/coldkey", "wallets/owner/coldkey"] {
+            self.write(&format!(".bittensor/{file}"), "content")?;
+        }
+        succeeds(subnet, &["prepare", "validator"])?;
+        let status = subnet.get(&format!("pod/{POD}"))?["status"].take();
+        ensure!(status["podIP"].is_null(), "the pod has started beside the old program: {status}");
+
+        fails(subnet, &["start", "validator"], "no data was copied")?;
+        let plugin = format!("kubectl mycelium --namespace {}", subnet.name());
+        let of_redis = |filter: &str| {
+            self.shell(&format!("tar -cf - -C .bittensor/own . | {filter} | {plugin} copy validator - redis:/data"))
+        };
+        ensure!(of_redis("head -c 1536").is_err(), "a cut stream was accepted");
+        fails(subnet, &["start", "validator"], "the copy to `redis:/data` is incomplete")?;
+        of_redis("cat")?;
+        fails(subnet, &["copy", "validator", ".", "/opt"], "is on no permanent volume")?;
+        self.shell(&format!(
+            "{plugin} copy validator .bittensor '~/.bittensor'; {plugin} start validator --wait=false"
+        ))?;
+        self.shell(&format!("tar -czf a.tgz -C .bittensor/miners .; {plugin} restore state miner/miner a.tgz"))
+            .map(drop)
+    }
+
+    fn deploy_compose(&self, sdk: &str, redis: &str, flags: &[&str]) -> Result<()> {
         let variables = format!(
             "SDK_IMAGE={sdk}\nREDIS_IMAGE={redis}\nREDIS_HOST=subnet_redis\nWALLET=owner\nPASSWORD='{PASSWORD}'\n"
         );
         self.write("subnet/.env", &variables)?;
         self.write("subnet/compose.yaml", COMPOSE)?;
-        self.deploy("validator", &["subnet/compose.yaml"])
+        self.deploy("validator", &[&["subnet/compose.yaml"], flags].concat())
     }
 }
 
@@ -100,10 +134,11 @@ impl User {
 fn compose_validator_with_redis_sets_weights_for_a_pm2_miner() -> Result<()> {
     let (sdk, redis) = (image("bittensor-10")?, image("redis")?);
     let user = User::new(Subnet::start("import")?)?;
-    user.deploy_compose(&sdk, &redis)?;
+    user.deploy_compose(&sdk, &redis, &["--with-data"])?;
     let line = "pm2 start miner.py --kill-timeout 1000 -- --wallet.name owner --wallet.hotkey miner --axon.port 18191";
-    user.deploy("miner", &[line, "--image", &sdk])?;
+    user.deploy("miner", &[line, "--image", &sdk, "--wait-for-state"])?;
     let subnet = &user.subnet;
+    user.move_data()?;
     subnet.until_weights()?;
 
     let text = "$(NETUID) $$";
@@ -112,6 +147,17 @@ fn compose_validator_with_redis_sets_weights_for_a_pm2_miner() -> Result<()> {
     ensure!(containers.iter().all(|(_, _, restarts)| *restarts == 0), "{containers:?}");
     let scores = subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "get", "scores"])?;
     ensure!(scores.contains(&subnet.hotkey("miner")?), "{scores}");
+
+    let files = "import glob, os; os.chdir('/root/.bittensor'); print(*sorted(glob.glob('*/old*') + glob.glob('**/coldkey', recursive=True)))";
+    for (pod, container, expected) in
+        [(POD, "validator", "miners/old.npz own/old.db"), ("miner-miner", "miner", "miners/old.npz")]
+    {
+        let found = subnet.exec(pod, container, &["python3", "-c", files])?;
+        ensure!(found.trim() == expected, "{pod} has {found}");
+    }
+    subnet.exec(POD, "redis", &["sh", "-c", "test -s /data/old.db && test ! -e /data/coldkey"])?;
+    fails(subnet, &["copy", "validator", ".", "~/.bittensor"], "does not wait for its data")?;
+    subnet.until_condition("miner/miner", "AxonExposed", "True")?;
     Ok(())
 }
 
@@ -123,7 +169,7 @@ fn operator_creates_a_pod_for_each_sample() -> Result<()> {
     let revision = "0".repeat(40);
     let samples: [&[&str]; 6] = [
         &["validator/compose.yaml"],
-        &["census/compose.yaml"],
+        &["census/compose.yaml", "--accept=no-docker"],
         &["census/compose.yaml", "--allow-host-access", "--profile=monitoring", "--env=GRAFANA_PASSWORD=x"],
         &["miner/compose.yaml", "--role=miner"],
         &["pm2/ecosystem.config.js", "--image=registry.example/subnet", "--service=validator", "--service=updater"],
@@ -201,60 +247,4 @@ fn kubectl_reads_each_value_as_it_was_written() -> Result<()> {
         ensure!(variable["value"] == value, "{value:?} became {variable}");
     }
     Ok(())
-}
-
-mod long {
-    use super::*;
-
-    /// Publishes the miner of bittensor 11, which the image `python` can install without the internet.
-    const GIT_SERVER: &str = "
-        git init --quiet /repositories/subnet && cd /repositories/subnet
-        cp -r /opt/subnet/v11 neurons && echo bittensor > requirements.txt && git add .
-        git -c user.name=owner -c user.email=owner@git.example commit --quiet --message=release
-        exec git daemon --export-all --base-path=/repositories";
-
-    #[test]
-    #[ignore = "needs a cluster"]
-    fn second_import_keeps_the_data_of_redis() -> Result<()> {
-        let (sdk, redis) = (image("bittensor-10")?, image("redis")?);
-        let user = User::new(Subnet::start("import-again")?)?;
-        let subnet = &user.subnet;
-        user.deploy_compose(&sdk, &redis)?;
-        subnet.until_logged(POD, &json!({ "event": "started", "scores": {} }))?;
-        subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "set", "mark", "kept"])?;
-
-        // Without the underscore, the pod gets `hostAliases`.
-        subnet.run(&["delete", "secret", "hotkey-owner-validator"])?;
-        user.write(
-            "subnet/compose.yaml",
-            &COMPOSE.replace("subnet_redis", "cache").replace("--interval 3", "--label second"),
-        )?;
-        user.deploy("validator", &["subnet/compose.yaml", "--env=REDIS_HOST=redis"])?;
-        subnet.until_logged(POD, &json!({ "labels": ["second", "$(NETUID) $$", PASSWORD] }))?;
-        subnet.until_logged(POD, &json!({ "event": "started" }))?;
-        let mark = subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "get", "mark"])?;
-        ensure!(mark.trim() == "kept", "{mark}");
-        Ok(())
-    }
-
-    #[test]
-    #[ignore = "needs a cluster"]
-    fn pm2_miner_runs_from_a_git_revision() -> Result<()> {
-        let python = image("python")?;
-        let user = User::new(Subnet::start("import-git")?)?;
-        let subnet = &user.subnet;
-        let mount = json!({ "name": "git", "mountPath": "/repositories" });
-        let server =
-            json!({ "name": "git", "image": python, "command": ["sh", "-euc", GIT_SERVER], "volumeMounts": [mount] });
-        let address = subnet.serve(
-            "git",
-            json!({ "containers": [server], "volumes": [{ "name": "git", "emptyDir": {} }] }),
-            9418,
-        )?;
-        let revision = subnet.exec("git", "git", &["git", "-C", "/repositories/subnet", "rev-parse", "HEAD"])?;
-        let line = "pm2 start miner.py --cwd neurons -- --netuid 7 --wallet.name owner --wallet.hotkey miner --axon.port 18192 --axon.external_ip 127.0.0.2";
-        let repository = format!("--git=git://{address}/subnet");
-        user.deploy("miner", &[line, &repository, "--revision", revision.trim(), "--image", &python])?;
-        subnet.until_logged("miner-miner", &json!({ "event": "commitment", "success": true })).map(drop)
-    }
 }

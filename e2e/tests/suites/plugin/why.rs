@@ -52,7 +52,7 @@ fn fault(subnet: &Subnet, name: &str, reason: &str, fix: &str) -> Result<String>
 #[ignore = "needs a cluster"]
 fn faults_of_weights() -> Result<()> {
     let limits = json!({ "tempo": 20, "weights_rate_limit": 0, "activity_cutoff_factor_milli": 50_000 });
-    let (image, subnet) = (image("bittensor-10")?, Subnet::start_with("why-weights", &limits)?);
+    let (image, subnet) = (image("bittensor-10")?, Subnet::start_with_fees("why-weights", &limits)?);
     subnet.deploy("validator", python(&image, &["-c", PROGRAM]))?;
     until(&subnet, "validator", 0, "works: it set weights")?;
 

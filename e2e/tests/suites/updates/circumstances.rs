@@ -1,6 +1,7 @@
 //! Good releases in bad circumstances. Each of them works under Watchtower, so it must run in the end, without a person.
 
 use anyhow::{Result, ensure};
+use e2e::image::EXAMPLE;
 use e2e::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -40,6 +41,14 @@ fn until_results(follower: &Follower, results: &[&str]) -> Result<()> {
     })
 }
 
+fn until_verdict(follower: &Follower, verdict: &str) -> Result<()> {
+    wait_until(PATIENCE, verdict, || {
+        let why = follower.plugin(&["why", "validator"])?;
+        ensure!(why.contains(verdict), "{why}");
+        Ok(())
+    })
+}
+
 fn never_failed(follower: &Follower) -> Result<()> {
     let history = follower.plugin(&["history", "validator"])?;
     ensure!(history.contains("Proven") && !history.contains("failed"), "{history}");
@@ -67,11 +76,7 @@ pub(super) fn outage(registry: &Registry, migrates: bool) -> Result<()> {
     let digest = follower.repository.release("1.0.0", &program(&new))?;
     until_results(&follower, &["Proven", if migrates { "Kept" } else { "RolledBack" }])?;
     let verdict = if migrates { "is failing (RollbackFailed)" } else { "needs attention (UpdateFailed)" };
-    wait_until(PATIENCE, verdict, || {
-        let why = follower.plugin(&["why", "validator"])?;
-        ensure!(why.contains(verdict), "{why}");
-        Ok(())
-    })?;
+    until_verdict(&follower, verdict)?;
     follower.until_weights_of(&digest)?;
     until_results(&follower, &["Proven", "Proven"])
 }
@@ -84,6 +89,57 @@ pub(super) fn new_flag(registry: &Registry) -> Result<()> {
     until_results(&follower, &["Proven", "RolledBack"])?;
     follower.repository.release("1.0.0", &program("assert 'FLAG' in os.environ"))?;
     until_results(&follower, &["Proven", "Failed", "Proven"])
+}
+
+/// A quota has room neither for an edit nor for the download pod. The edit also removes a label.
+pub(super) fn quota(registry: &Registry) -> Result<()> {
+    let follower = start(registry, "quota", "", |spec| {
+        spec["template"]["metadata"] = json!({ "labels": { "access": "database" } });
+    })?;
+    let subnet = &follower.subnet;
+    subnet.run(&["create", "quota", "full", "--hard=pods=2,requests.ephemeral-storage=1Mi"])?;
+    let resources = json!({ "requests": { "ephemeral-storage": "2Mi" } });
+    let edit = json!([
+        { "op": "add", "path": "/spec/template/spec/containers/0/resources", "value": resources },
+        { "op": "remove", "path": "/spec/template/metadata" },
+    ]);
+    subnet.run(&["patch", VALIDATOR, "--type=json", "--patch", &edit.to_string()])?;
+    until_verdict(&follower, "exceeded quota")?;
+    ensure!(subnet.get(POD)?["metadata"]["labels"]["access"].is_null(), "the label has stayed");
+
+    follower.repository.release("1.0.0", &program("pass"))?;
+    until_results(&follower, &["Proven", "RolledBack", "Failed", "Proven"])?;
+    ensure!(subnet.run(&["get", "events"])?.contains("DownloadRefused"), "no Event names the download");
+    subnet.run(&["delete", "quota", "full"])?;
+    until_results(&follower, &["Proven", "Proven", "Failed", "Proven"])
+}
+
+/// One approval moves the two listed images, and the third one stays.
+pub(super) fn several_images(registry: &Registry) -> Result<()> {
+    let others = registry.repository("others", &format!("localhost/{}:{}", EXAMPLE.0, EXAMPLE.1))?;
+    let release = |tag: &str, version: u8| others.release(tag, &format!("{IDLES} # {tag} {version}"));
+    let database = release("database", 1)?;
+    release("worker", 1)?;
+    let follower = start(registry, "several", "", |spec| {
+        spec["updates"]["additionalImages"] = json!([{ "container": "worker" }]);
+        spec["updates"]["requireApproval"] = json!(true);
+        let containers = &mut spec["template"]["spec"]["containers"];
+        let other = |name: &str| {
+            let mut container = containers[0].clone();
+            (container["name"], container["image"]) = (json!(name), json!(format!("{}:{name}", others.name)));
+            container
+        };
+        *containers = json!([containers[0], other("worker"), other("database")]);
+    })?;
+    release("database", 2)?;
+    let (worker, main) = (release("worker", 2)?, follower.repository.release("1.0.0", &program("pass"))?);
+    until_verdict(&follower, &worker)?;
+    until_verdict(&follower, &main)?;
+    follower.plugin(&["approve", "validator"])?;
+    until_results(&follower, &["Proven", "Proven"])?;
+    let running = follower.subnet.get(POD)?["status"]["containerStatuses"].to_string();
+    ensure!([main, worker, database].iter().all(|digest| running.contains(digest)), "{running}");
+    Ok(())
 }
 
 /// A release cannot be pulled at first, and then sets no weights. Its hotfix fails the probe. Three containers have the image.
@@ -120,6 +176,7 @@ pub(super) fn download_and_hotfix(registry: &Registry) -> Result<Follower> {
     let pod = follower.subnet.get(POD)?;
     ensure!(pod["spec"].to_string().matches(&digest).count() == 3, "{}", pod["spec"]);
     ensure!(pod["status"]["containerStatuses"][0]["ready"] == false, "the probe works");
+    until_verdict(&follower, "needs attention (ProbeFailing)")?;
     never_failed(&follower)?;
     Ok(follower)
 }

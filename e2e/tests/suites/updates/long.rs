@@ -32,7 +32,10 @@ pub(crate) fn epochs_missed() -> Result<Vec<u32>> {
         let before = until_first_commit(&follower)?;
         // The sidecar would not commit weights that the subnet refuses already.
         follower.raise_version_key()?;
-        let (_, after) = follower.until_rolled_back(&digest, "the chain dropped the commit")?;
+        // The next commit can be refused before the sidecar has seen the chain drop this one.
+        let is_refused = follower.until_reason("UpdateFailed")?.contains("the chain refuses its version key");
+        let cause = if is_refused { "version key" } else { "the chain dropped the commit" };
+        let (_, after) = follower.until_rolled_back(&digest, cause)?;
         epochs_between(&follower, (before, after))
     };
     together([&|| missed("crash", CRASHES, "`main`"), &|| missed("idle", IDLES, "no weights"), &rejected])

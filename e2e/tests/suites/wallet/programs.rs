@@ -76,6 +76,19 @@ fn check_sidecar_mode(subnet: &Subnet, version: &str) -> Result<()> {
     Ok(())
 }
 
+/// The checks pass in a pod that signs, and the pod keeps signing.
+fn check_doctor(subnet: &Subnet) -> Result<()> {
+    let args = ["doctor", VALIDATOR, "--python=python3", "--rate=100", "--output=json"];
+    let output = crate::plugin::mycelium(&subnet.world, subnet.name(), &args)?.output()?;
+    ensure!(output.status.success(), "{output:?}");
+    let report: Value = serde_json::from_slice(&output.stdout)?;
+    for name in ["weights", "library"] {
+        let mut checks = report["checks"].as_array().into_iter().flatten();
+        ensure!(checks.any(|line| line["check"] == name && line["result"] == "passed"), "{report}");
+    }
+    subnet.until_condition(VALIDATOR, "Signing", "True").map(drop)
+}
+
 /// The same hostile release finds the secret and moves funds, and the sidecar does not report the program.
 fn check_mounted_mode(subnet: &Subnet) -> Result<()> {
     let report = hostile(subnet)?;
@@ -119,6 +132,7 @@ fn sdk_10_without_key_runs_as_any_user_and_keeps_its_state() -> Result<()> {
         spec["state"] = json!({});
         restrict(&mut spec["template"]["spec"]);
     })?;
+    check_doctor(&subnet)?;
     check_sidecar_mode(&subnet, "10.5.0")?;
 
     subnet.run(&["delete", "pod", POD])?;

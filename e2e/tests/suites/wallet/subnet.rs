@@ -47,6 +47,15 @@ impl Subnet {
     }
 
     pub(crate) fn start_with(test: &str, hyperparameters: &Value) -> Result<Self> {
+        Self::start_chain(test, hyperparameters, false)
+    }
+
+    /// Like [`Self::start_with`], on a chain that takes a fee for weights from the coldkey `//Alice`.
+    pub(crate) fn start_with_fees(test: &str, hyperparameters: &Value) -> Result<Self> {
+        Self::start_chain(test, hyperparameters, true)
+    }
+
+    fn start_chain(test: &str, hyperparameters: &Value, hotkey_fees: bool) -> Result<Self> {
         let world = World { kubectl: Kubectl::of_running_cluster()? };
         let subnet = Self { namespace: world.kubectl.namespace(test)?, world };
         let (mut neurons, mut accounts) = (Vec::new(), Vec::new());
@@ -59,7 +68,8 @@ impl Subnet {
             subnet.apply("v1", "Secret", name, json!({ "stringData": { "hotkey": file.to_string() } }))?;
         }
         accounts.push(json!({ "account": "//Alice", "balance": "1000" }));
-        let genesis = json!({ "accounts": accounts, "subnets": [{ "netuid": 7, "hyperparameters": hyperparameters, "neurons": neurons }] });
+        let subnets = json!([{ "netuid": 7, "hyperparameters": hyperparameters, "neurons": neurons }]);
+        let genesis = json!({ "accounts": accounts, "hotkey_fees": hotkey_fees, "subnets": subnets });
         subnet.apply("v1", "ConfigMap", "genesis", json!({ "data": { "genesis.json": genesis.to_string() } }))?;
 
         let path = "--output=jsonpath={.spec.template.spec.containers[0].image}";

@@ -1,0 +1,106 @@
+//! Imports that are too long for CI.
+
+use super::*;
+
+/// Has its machine's Docker run a container that writes into a directory of the program. `JOBS` is its path on the machine.
+const SANDBOX: &str = "
+import http.client, json, os, socket, time
+def post(path, body):
+    docker = http.client.HTTPConnection('docker')
+    docker.sock = socket.socket(socket.AF_UNIX)
+    docker.sock.connect('/var/run/docker.sock')
+    docker.request('POST', path, body, {'Content-Type': 'application/json'})
+    print(docker.getresponse().read())
+post('/images/create?fromSrc=-&repo=empty', bytes(1024))
+binds = [os.environ['JOBS'] + ':/out', '/usr:/usr:ro', '/lib:/lib:ro', '/lib64:/lib64:ro']
+job = {'Image': 'empty', 'Cmd': ['/usr/bin/cp', '/out/task', '/out/result'], 'HostConfig': {'Binds': binds, 'NetworkMode': 'none'}}
+for path, body in [('create?name=job', json.dumps(job)), ('job/start', ''), ('job/wait', '')]:
+    post('/containers/' + path, body)
+print(json.dumps({'result': open('/jobs/result').read()}), flush=True)
+time.sleep(3600)
+";
+
+/// A Docker daemon with namespaces and files of its own.
+struct Docker(std::process::Child);
+
+impl Drop for Docker {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).ok();
+    }
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn program_starts_a_container_with_a_directory_of_its_machine() -> Result<()> {
+    let (python, dockerd) = (image("python")?, e2e::packages::unpacked("dockerd", "docker.io")?);
+    let user = User::new(Subnet::start("import-docker")?)?;
+    let home = user.home.path().display();
+    let mut start = Command::new("unshare");
+    start.args(["--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec"]).arg(format!(
+            "mount -t tmpfs run /run; echo {{}} >/run/config; exec $0 --config-file=/run/config --host=unix://{home}/docker.sock \
+             --data-root=/run/data --storage-driver=vfs --bridge=none --iptables=false --log-level=error"
+        ));
+    let _docker = Docker(start.arg(dockerd).spawn()?);
+
+    let service = json!({
+        "image": python, "entrypoint": ["python3", "-uc", SANDBOX], "environment": { "JOBS": format!("{home}/jobs") },
+        "volumes": ["./docker.sock:/var/run/docker.sock", "./jobs:/jobs"],
+    });
+    user.write("compose.json", &json!({ "services": { "validator": service } }).to_string())?;
+    user.write("jobs/task", "42")?;
+    let machine = user.subnet.run(&["get", "nodes", "--output=jsonpath={.items[0].metadata.name}"])?;
+    user.deploy(
+        "validator",
+        &["compose.json", "--wallet=owner/validator", "--allow-host-access", "--machine", &machine],
+    )?;
+    user.subnet.until_logged(POD, &json!({ "result": "42" })).map(drop)
+}
+
+/// Publishes the miner of bittensor 11, which the image `python` can install without the internet.
+const GIT_SERVER: &str = "
+        git init --quiet /repositories/subnet && cd /repositories/subnet
+        cp -r /opt/subnet/v11 neurons && echo bittensor > requirements.txt && git add .
+        git -c user.name=owner -c user.email=owner@git.example commit --quiet --message=release
+        exec git daemon --export-all --base-path=/repositories";
+
+#[test]
+#[ignore = "needs a cluster"]
+fn second_import_keeps_the_data_of_redis() -> Result<()> {
+    let (sdk, redis) = (image("bittensor-10")?, image("redis")?);
+    let user = User::new(Subnet::start("import-again")?)?;
+    let subnet = &user.subnet;
+    user.deploy_compose(&sdk, &redis, &[])?;
+    subnet.until_logged(POD, &json!({ "event": "started", "scores": {} }))?;
+    subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "set", "mark", "kept"])?;
+
+    // Without the underscore, the pod gets `hostAliases`.
+    subnet.run(&["delete", "secret", "hotkey-owner-validator"])?;
+    user.write(
+        "subnet/compose.yaml",
+        &COMPOSE.replace("subnet_redis", "cache").replace("--interval 3", "--label second"),
+    )?;
+    user.deploy("validator", &["subnet/compose.yaml", "--env=REDIS_HOST=redis"])?;
+    subnet.until_logged(POD, &json!({ "labels": ["second", "$(NETUID) $$", PASSWORD] }))?;
+    subnet.until_logged(POD, &json!({ "event": "started" }))?;
+    let mark = subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "get", "mark"])?;
+    ensure!(mark.trim() == "kept", "{mark}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn pm2_miner_runs_from_a_git_revision() -> Result<()> {
+    let python = image("python")?;
+    let user = User::new(Subnet::start("import-git")?)?;
+    let subnet = &user.subnet;
+    let mount = json!({ "name": "git", "mountPath": "/repositories" });
+    let server =
+        json!({ "name": "git", "image": python, "command": ["sh", "-euc", GIT_SERVER], "volumeMounts": [mount] });
+    let address =
+        subnet.serve("git", json!({ "containers": [server], "volumes": [{ "name": "git", "emptyDir": {} }] }), 9418)?;
+    let revision = subnet.exec("git", "git", &["git", "-C", "/repositories/subnet", "rev-parse", "HEAD"])?;
+    let line = "pm2 start miner.py --cwd neurons -- --netuid 7 --wallet.name owner --wallet.hotkey miner --axon.port 18192 --axon.external_ip 127.0.0.2";
+    let repository = format!("--git=git://{address}/subnet");
+    user.deploy("miner", &[line, &repository, "--revision", revision.trim(), "--image", &python])?;
+    subnet.until_logged("miner-miner", &json!({ "event": "commitment", "success": true })).map(drop)
+}
