@@ -83,8 +83,9 @@ fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode
         guard.remember(&service.environment);
     }
     let mut selection = selection::select(services, &start, &mut context)?;
+    let flags = selection::flags_of(&selection.services[..selection.programs]);
     for (index, service) in selection.services.iter_mut().enumerate() {
-        guard.check(service, index < selection.programs)?;
+        guard.check(service, index < selection.programs, &flags)?;
     }
     let output = resources::build(&mut selection, kubectl, &mut context)?;
 

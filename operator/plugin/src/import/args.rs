@@ -1,8 +1,9 @@
 //! The flags of `import`.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use super::{git, service, settings, text};
 use crate::output::Format;
@@ -14,8 +15,10 @@ pub(super) enum Role {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[expect(clippy::enum_variant_names, reason = "the names are the values of the flag")]
 pub(super) enum Lack {
     NoDocker,
+    NoDockerNetwork,
     NoPm2,
 }
 
@@ -68,6 +71,9 @@ pub(crate) struct Args {
     /// Image of the program, or of another service.
     #[arg(long, value_name = "[SERVICE=]IMAGE")]
     pub(super) image: Vec<String>,
+    /// Install each new image of this service's tag, as Watchtower would.
+    #[arg(long, value_name = "NAME")]
+    pub(super) follow: Vec<String>,
     /// Repository of a pm2 app. Default without --image: that of the clone in which FILE is.
     #[arg(long, value_name = "URL")]
     pub(super) git: Option<String>,
@@ -150,6 +156,15 @@ pub(crate) struct Args {
     /// Group that can sign and write the volumes. An entry script that changes its user, as with gosu, needs the group of that user.
     #[arg(long, value_name = "GID")]
     pub(super) group: Option<u16>,
+    /// Number of NVIDIA GPUs that the program gets.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..))]
+    pub(super) gpus: Option<u8>,
+    /// Memory limit of the program, in place of the file's. 0 removes the limit.
+    #[arg(long, value_name = "SIZE", value_parser = memory)]
+    pub(super) memory_limit: Option<u64>,
+    /// Give a host name an address in the pod, such as that of your machine for `host.docker.internal`.
+    #[arg(long, value_name = "NAME=ADDRESS", value_parser = host)]
+    pub(super) add_host: Vec<(String, IpAddr)>,
     /// Runtime class of the pod, such as `nvidia`.
     #[arg(long, value_name = "NAME")]
     pub(super) runtime_class: Option<String>,
@@ -182,6 +197,19 @@ fn container_directory(text: &str) -> Result<String> {
 
 fn size(text: &str) -> Result<String> {
     service::bytes(text).filter(|bytes| *bytes >= 1 << 20).map(service::quantity).context("enter a size such as 10Gi")
+}
+
+fn memory(text: &str) -> Result<u64> {
+    service::bytes(text).filter(|bytes| *bytes == 0 || *bytes >= 1 << 20).context("enter a size such as 8Gi, or 0")
+}
+
+fn host(text: &str) -> Result<(String, IpAddr)> {
+    let (name, address) = text.split_once('=').unwrap_or_default();
+    let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    match address.parse() {
+        Ok(address) if is_name => Ok((name.into(), address)),
+        _ => bail!("enter a name and an IP address, such as host.docker.internal=192.0.2.7"),
+    }
 }
 
 fn wallet(text: &str) -> Result<(String, String)> {

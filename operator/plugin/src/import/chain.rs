@@ -2,7 +2,7 @@
 
 use super::flags;
 use super::service::Service;
-use super::source::Level;
+use super::source::{Level, Place};
 use super::text::{Origin, Text};
 
 /// The operator sets this variable. The SDKs accept a URL in place of the name of a network.
@@ -11,7 +11,9 @@ const ENDPOINT: &str = "$(BT_CHAIN_ENDPOINT)";
 const VARIABLES: [&str; 4] = ["BT_SUBTENSOR_NETWORK", "BT_NETWORK", "SUBTENSOR_NETWORK", "SUBTENSOR_ADDRESS"];
 
 /// The hook leads `finney` there too. That name stays, because programs also use it to turn on their checks.
-pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool) {
+///
+/// `of_program` has the places of the program's variables. A database that shares their file does not use the chain.
+pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool, of_program: &[Place]) {
     let judge = |name: &str, value: &str, is_known: bool| {
         if has_hook && value == "finney" { None } else { judge(name, value, is_known, is_program) }
     };
@@ -31,6 +33,7 @@ pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool) 
         let is_known =
             VARIABLES.contains(&name.as_str()) || name.ends_with("CHAIN_ENDPOINT") && name.starts_with("BT_");
         let Some((is_replaced, level, message)) = judge(name, &variable.text.reveal(), is_known) else { continue };
+        let level = if !is_program && of_program.contains(&variable.place) { Level::Harmless } else { level };
         let owner = if is_program { "the program" } else { "the other services" };
         service.report.add(level, &variable.place, format!("`{name}` of {owner} {message}"));
         if is_replaced {

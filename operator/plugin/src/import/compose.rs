@@ -14,7 +14,7 @@ use super::service::{Condition, Life, Service};
 use super::source::{self, MAX_DEPTH};
 use super::text::Text;
 use super::tree::{Node, Value};
-use super::variables::{Environment, Variable};
+use super::variables::{Environment, Scope, Variable};
 use super::{Context, yaml};
 
 const WATCHTOWER_LABEL: &str = "com.centurylinklabs.watchtower.";
@@ -48,6 +48,14 @@ pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service
             _ if key == "version" || key.starts_with("x-") => {}
             _ => context.report.left_out(&node.place, key, UNKNOWN),
         }
+    }
+    let name_in_docker = |network: &String| {
+        let definition = root.get("networks")?.get(network)?;
+        let Some(name) = definition.get("name") else { return definition.get("external").map(|_| network.clone()) };
+        Some(context.variables.expand(name.scalar().ok()?, Scope::Value, &name.place).ok()?.reveal())
+    };
+    for service in &mut services {
+        service.networks = service.networks.iter().filter_map(name_in_docker).collect();
     }
     let overrides = ["yaml", "yml"].map(|extension| root.place.file.with_extension(format!("override.{extension}")));
     for file in overrides.iter().filter(|file| file.exists()) {

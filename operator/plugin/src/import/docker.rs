@@ -9,12 +9,12 @@ use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
-use super::Context;
 use super::args::Lack;
 use super::selection::Selection;
 use super::service::{Mount, Service, Source};
 use super::settings::WalletMount;
 use super::source::on_disk;
+use super::{Context, python};
 
 const SOCKET: &str = "/var/run/docker.sock";
 
@@ -26,6 +26,12 @@ pub(super) fn is_socket(mount: &Mount) -> bool {
 pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Result<Option<String>> {
     let (args, services) = (context.args, &mut selection.services);
     if !args.allow_host_access {
+        let clone = context.repository.as_ref().and_then(|repository| repository.clone.as_ref());
+        if clone.is_some_and(|clone| python::depends_on(clone, "docker")) && !args.accept.contains(&Lack::NoDocker) {
+            let message = "the repository depends on the package `docker`: if the program starts containers, \
+                           pass --allow-host-access. It can then read all keys on its machine";
+            context.report.warn(&services[0].place, message);
+        }
         let mut mounts = services[..selection.programs].iter().flat_map(|service| &service.mounts);
         return match mounts.find(|mount| is_socket(mount)) {
             Some(mount) if !args.accept.contains(&Lack::NoDocker) => Err(mount.place.error(
@@ -38,6 +44,9 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
         };
     }
 
+    if !args.accept.contains(&Lack::NoDockerNetwork) {
+        check_networks(services)?;
+    }
     let mut shared = args.host_path.iter().map(|path| absolute(path)).collect::<Result<Vec<_>>>()?;
     if !context.is_compose {
         shared.extend([SOCKET, "/tmp"].map(PathBuf::from));
@@ -82,6 +91,22 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
         context.report.warn(&services[0].place, message);
     }
     Ok(Some(machine))
+}
+
+/// A service that knows the name of a network starts its containers there, so that they can call the services in it.
+fn check_networks(services: &[Service]) -> Result<()> {
+    for starter in services.iter().filter(|service| service.mounts.iter().any(is_socket)) {
+        for called in services.iter().filter(|service| service.name != starter.name) {
+            let Some(network) = starter.values().find(|value| called.networks.contains(value)) else { continue };
+            let (starter, name) = (&starter.name, &called.name);
+            return Err(called.place.error(format!(
+                "`{starter}` names Docker's network `{network}`, but its containers cannot reach `{name}` in the pod from there.\n\
+                 To leave `{name}` running in Docker, pass `--skip {name}`. The pod then reaches it only at a published port.\n\
+                 If those containers do not call it, pass --accept=no-docker-network"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The socket, and the directories that have the same path in the container, or whose path is in a variable or an argument.

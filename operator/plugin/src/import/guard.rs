@@ -58,7 +58,9 @@ impl<'a> Guard<'a> {
     }
 
     /// Removes the variables that the service must not get, and fails for any other key that the user has not asked for.
-    pub(super) fn check(&self, service: &mut Service, is_program: bool) -> Result<()> {
+    ///
+    /// `programs` has the flags that name the services with the wallet.
+    pub(super) fn check(&self, service: &mut Service, is_program: bool, programs: &str) -> Result<()> {
         self.visible_fields(service)?;
         for mount in &service.mounts {
             let Some(path) = volumes::uploaded(mount, service) else { continue };
@@ -72,7 +74,7 @@ impl<'a> Guard<'a> {
         let command = service.entrypoint.iter_mut().chain(&mut service.args).collect();
         self.command("command", command, &service.args_place, is_program)?;
         self.command("healthcheck", service.health.test.iter_mut().collect(), &service.place, is_program)?;
-        self.variables(service, is_program)
+        self.variables(service, is_program, programs)
     }
 
     /// These fields cannot refer to a Secret.
@@ -97,7 +99,7 @@ impl<'a> Guard<'a> {
         Ok(())
     }
 
-    fn variables(&self, service: &mut Service, is_program: bool) -> Result<()> {
+    fn variables(&self, service: &mut Service, is_program: bool, programs: &str) -> Result<()> {
         for (name, mut variable) in std::mem::take(&mut service.environment) {
             let value = variable.text.reveal();
             if let Some(key) = self.find(&name, keys::find(&name, value.as_bytes()), &value) {
@@ -105,7 +107,12 @@ impl<'a> Guard<'a> {
                     continue;
                 }
                 if let Some(rule) = key.forbidden(is_program) {
-                    let reason = format!("it seems to have {}, {rule}{}", key.kind.description(), key.way_out());
+                    let reason = if self.is_requested(&key) {
+                        let own = &service.name;
+                        format!("`{own}` does not get the hotkey. If it needs it, pass `{programs} --service {own}`")
+                    } else {
+                        format!("it seems to have {}, {rule}{}", key.kind.description(), key.way_out())
+                    };
                     service.report.left_out(&variable.place, &name, &reason);
                     continue;
                 }

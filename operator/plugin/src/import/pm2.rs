@@ -146,6 +146,11 @@ impl App {
         if let Some(repository) = &context.repository {
             supervisor::recognise(&mut service, repository);
         }
+        if service.container.pointer("/resources/limits/memory").is_some() && context.args.memory_limit.is_none() {
+            let message = "`max_memory_restart` becomes a hard limit, also for child processes and the installation: \
+                           if they need more, pass --memory-limit";
+            service.report.warn(&place, message);
+        }
         // As under pm2, Python's output appears at once.
         service.environment.entry("PYTHONUNBUFFERED".into()).or_insert(Variable { text: "1".into(), place });
         Ok(service)

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::service::{Condition, Health, Service};
+use super::service::{Condition, GPU, Health, Service, quantity};
 use super::text::{Text, slug};
 use super::variables::is_name;
 use super::volumes::Volumes;
@@ -35,6 +35,12 @@ pub(super) fn build(
     programs: usize,
     args: &Args,
 ) -> Result<Pod> {
+    set_limits(&mut services[0], args);
+    for (name, address) in &args.add_host {
+        for service in &mut *services {
+            service.extra_hosts.insert(name.clone(), address.to_string());
+        }
+    }
     let init = order::init_containers(services, args)?;
     let (mut names, mut secrets, mut containers) = (Vec::new(), Vec::new(), BTreeMap::new());
     for (index, service) in services.iter_mut().enumerate() {
@@ -81,7 +87,7 @@ pub(super) fn build(
     for field in services.iter().flat_map(|service| &service.host_namespaces) {
         spec[*field] = json!(true);
     }
-    let has_gpu = |service: &&mut Service| !service.container["resources"]["limits"]["nvidia.com/gpu"].is_null();
+    let has_gpu = |service: &&mut Service| !service.container["resources"]["limits"][GPU].is_null();
     spec["securityContext"] = json!(args.group.map(|id| json!({ "fsGroup": id })));
     spec["runtimeClassName"] = json!(args.runtime_class);
     if let (None, Some(service)) = (&args.runtime_class, services.iter_mut().find(has_gpu)) {
@@ -91,6 +97,20 @@ pub(super) fn build(
         );
     }
     Ok(Pod { template, names, secrets })
+}
+
+fn set_limits(program: &mut Service, args: &Args) {
+    if let Some(count) = args.gpus {
+        program.container["resources"]["limits"][GPU] = json!(count.to_string());
+    }
+    if let Some(bytes) = args.memory_limit {
+        let resources = &mut program.container["resources"];
+        resources["limits"]["memory"] = json!((bytes > 0).then(|| quantity(bytes)));
+        // Kubernetes would reserve the whole limit.
+        if resources["requests"]["memory"].is_null() {
+            resources["requests"]["memory"] = json!("0");
+        }
+    }
 }
 
 fn container_name(service: &Service, taken: &[String]) -> Result<String> {

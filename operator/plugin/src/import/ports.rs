@@ -7,7 +7,6 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::args::{Args, Role};
-use super::flags;
 use super::service::{Port, Service};
 use super::settings::AXON_PORT;
 use super::source::Place;
@@ -120,9 +119,7 @@ fn warn_of_host_network(services: &mut [Service]) {
     let open: Vec<_> = services.iter().flat_map(|service| &service.ports).map(|port| port.target).collect();
     let mut named = Vec::new();
     for service in services.iter_mut().filter(|service| service.is_on_host_network) {
-        let flags = flags::of(service).into_iter().map(|flag| (format!("--{}", flag.name), flag.value));
-        let variables = service.environment.iter().map(|(name, variable)| (name.clone(), variable.text.reveal()));
-        for (name, value) in flags.chain(variables) {
+        for (name, value) in service.settings().collect::<Vec<_>>() {
             if ["//localhost", "//127.0.0.1", "@localhost", "@127.0.0.1"].iter().any(|host| value.contains(host))
                 && !value.starts_with("ws")
             {
@@ -131,8 +128,9 @@ fn warn_of_host_network(services: &mut [Service]) {
                     format!("`{name}` names a local server: unless it runs in the pod, enter its address"),
                 );
             }
-            let is_port = name.rsplit(['.', '_', '-']).next().is_some_and(|word| word.eq_ignore_ascii_case("port"));
-            if is_port && value.parse().is_ok_and(|port| !open.contains(&port)) && !named.contains(&name) {
+        }
+        for (name, port) in service.named_ports() {
+            if !open.contains(&port) && !named.contains(&name) {
                 named.push(name);
             }
         }

@@ -51,6 +51,18 @@ pub(super) fn installed(environment: &Path) -> Option<(u32, Vec<String>)> {
     Some((minor, packages))
 }
 
+/// Whether the project lists a package among its dependencies.
+pub(super) fn depends_on(root: &Path, package: &str) -> bool {
+    let is_named = |entry: &str| {
+        let rest = entry.trim().strip_prefix(package);
+        rest.is_some_and(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || "._-".contains(c)))
+    };
+    ["requirements.txt", "pyproject.toml"].iter().any(|file| {
+        let text = source::read(&root.join(file)).unwrap_or_default();
+        text.lines().flat_map(|line| line.split('#').next().unwrap_or_default().split(['"', '\''])).any(is_named)
+    })
+}
+
 /// The text after `KEY =` in a line, without its quotes.
 fn value(text: &str, key: &str) -> Option<String> {
     let rest = text.lines().find_map(|line| line.trim().strip_prefix(key)?.trim_start().strip_prefix('='))?;

@@ -33,9 +33,10 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     };
     let wallet = wallet::find(&mut services[0], args)?;
     let axon = ports::open(services, selection.role, args)?;
+    let of_program: Vec<_> = services[0].environment.values().map(|variable| variable.place.clone()).collect();
     for (index, service) in services.iter_mut().enumerate() {
         let is_program = index < selection.programs;
-        chain::redirect(service, is_program, is_program && args.mount_hotkey.is_none());
+        chain::redirect(service, is_program, is_program && args.mount_hotkey.is_none(), &of_program);
         if is_program {
             wallet::set_home(service);
             wallet::set_python_path(service, args, context.is_compose);
@@ -49,6 +50,9 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         "--keep-path is for Compose: to keep all files of a pm2 app, run it from git"
     );
     volumes::keep_paths(&mut services[0], state.as_ref(), &args.keep_path);
+    if context.is_compose && args.with_data {
+        volumes::keep_scores(&mut services[0], state.as_ref());
+    }
 
     let name = args.name.clone().unwrap_or_else(|| default_name(netuid, &network, &wallet));
     let kind = if selection.role == Role::Validator { "Validator" } else { "Miner" };

@@ -3,12 +3,13 @@
 use anyhow::{Result, bail, ensure};
 
 use super::args::{Lack, Role};
-use super::service::{Life, Mount, Service};
-use super::settings::{self, HOTKEY, WALLET};
+use super::service::{Life, Mount, Service, Source};
+use super::settings::{self, HOTKEY, WALLET, WalletMount};
 use super::source::Place;
 use super::text::Text;
 use super::watchtower::{Followed, Watchtower};
 use super::{Args, Context, flags, pm2};
+use crate::output::shell;
 
 /// Each service is a container of one pod.
 const MAX_SERVICES: usize = 32;
@@ -78,24 +79,22 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
         } else if service.image_is("subtensor") {
             report.left_out(place, name, "the program uses the chain of its Network");
         } else if uses_wallet(&service) || (service.image.is_none() && service.build.is_none()) {
+            let both = format!("`{} --service {name}`", flags_of(&services[..programs]));
             ensure!(
                 !services[..programs].iter().any(|program| program.dependencies.contains_key(name)),
                 "{place}: the program depends on `{name}`, which needs a wallet too.\n\
-                 To share the hotkey, pass `--service {} --service {name}`.\n\
-                 If the program works without it, pass `--skip {name}`",
-                chosen.join(" --service ")
+                 To share the hotkey, pass {both}.\n\
+                 If the program works without it, pass `--skip {name}`"
             );
-            let reason =
-                "it may be another program. Import it by itself, or name both with --service to share the wallet";
             if !context.is_compose && may_restart(&service, &services[0], role) {
-                report.left_out(
-                    place,
-                    name,
-                    "the steps stop it as an updater. If the program needs it, name both with --service",
-                );
+                let reason = format!("the steps stop it as an updater. If the program needs it, pass {both}");
+                report.left_out(place, name, &reason);
                 updaters.push(service);
+            } else if shares_data(&service, &services[0]) {
+                report.left_out(place, name, &format!("it will not see the program's volume. To keep it, pass {both}"));
             } else {
-                report.left_out(place, name, reason);
+                let reason = format!("it may be another program. Import it by itself, or share the wallet with {both}");
+                report.left_out(place, name, &reason);
             }
         } else {
             services.push(service);
@@ -108,13 +107,33 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
         set_image(service, index < programs, context)?;
     }
     mark_written(services.iter_mut().flat_map(|service| &mut service.mounts).collect());
-    let followed = Followed::find(&watchtowers, &mut services);
+    ensure!(
+        context.repository.is_none() || args.follow.is_empty(),
+        "--follow is for images: a repository follows its branch, or that of --ref"
+    );
+    let followed = Followed::find(&watchtowers, &args.follow, &mut services)?;
+    if context.repository.is_none() {
+        followed.mention_program(&mut services[0]);
+    }
     Ok(Selection { services, programs, role, followed, updaters })
+}
+
+/// The flags that choose these services as programs.
+pub(super) fn flags_of(programs: &[Service]) -> String {
+    shell(programs.iter().flat_map(|program| ["--service", &program.name]))
+}
+
+fn shares_data(service: &Service, program: &Service) -> bool {
+    let is_data = |mount: &&Mount| {
+        !mount.is_read_only && !matches!(mount.source, Source::Memory(_)) && WalletMount::of(mount, program).is_none()
+    };
+    program.mounts.iter().filter(is_data).any(|mount| service.mounts.iter().any(|own| own.source == mount.source))
 }
 
 /// Whether an app of pm2 is a helper of the program, and no node of its own. An updater can call pm2 from any other file.
 fn may_restart(app: &Service, program: &Service, of_program: Role) -> bool {
     !uses_wallet(app)
+        && !app.named_ports().iter().any(|(name, _)| name.starts_with("--"))
         && role(app).is_none_or(|own| own == of_program)
         && !app.words().take(2).eq(program.words().take(2))
 }
@@ -163,7 +182,7 @@ fn set_command(program: &mut Service, context: &Context) -> Result<()> {
 /// All services that flags and dependencies name must exist.
 fn check_names(services: &[Service], start: &Place, args: &Args) -> Result<()> {
     let of_images = args.image.iter().filter_map(|image| Some(image.split_once('=')?.0));
-    let of_flags = [&args.service, &args.skip, &args.once, &args.keep_running]
+    let of_flags = [&args.service, &args.skip, &args.once, &args.keep_running, &args.follow]
         .into_iter()
         .flatten()
         .map(String::as_str)

@@ -6,9 +6,12 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use super::flags;
 use super::source::{Place, Report};
 use super::text::{Text, slug};
 use super::variables::Environment;
+
+pub(super) const GPU: &str = "nvidia.com/gpu";
 
 pub(super) struct Service {
     pub(super) name: String,
@@ -31,6 +34,8 @@ pub(super) struct Service {
     pub(super) host_names: Vec<String>,
     /// Addresses of other host names.
     pub(super) extra_hosts: BTreeMap<String, String>,
+    /// The names that Docker gives its networks, if the file sets them.
+    pub(super) networks: Vec<String>,
     pub(super) profiles: Vec<String>,
     /// Its labels for Watchtower, without their prefix.
     pub(super) watchtower: BTreeMap<String, String>,
@@ -66,6 +71,7 @@ impl Service {
             health: Health::default(),
             host_names: Vec::new(),
             extra_hosts: BTreeMap::new(),
+            networks: Vec::new(),
             profiles: Vec::new(),
             watchtower: BTreeMap::new(),
             life: Life::Restarts,
@@ -94,6 +100,20 @@ impl Service {
     /// The words of its command, and the values of its variables.
     pub(super) fn values(&self) -> impl Iterator<Item = String> {
         self.words().chain(self.environment.values().map(|variable| &variable.text)).map(Text::reveal)
+    }
+
+    /// The numbers that its flags and variables with `port` at their end name.
+    pub(super) fn named_ports(&self) -> Vec<(String, u16)> {
+        let is_port =
+            |name: &str| name.rsplit(['.', '_', '-']).next().is_some_and(|word| word.eq_ignore_ascii_case("port"));
+        let ports = self.settings().filter(|(name, _)| is_port(name));
+        ports.filter_map(|(name, value)| Some((name, value.parse().ok()?))).collect()
+    }
+
+    /// Its flags and variables, each with its value.
+    pub(super) fn settings(&self) -> impl Iterator<Item = (String, String)> {
+        let flags = flags::of(self).into_iter().map(|flag| (format!("--{}", flag.name), flag.value));
+        flags.chain(self.environment.iter().map(|(name, variable)| (name.clone(), variable.text.reveal())))
     }
 
     /// Whether the name of the image, without its registry and owner, contains this word.

@@ -178,7 +178,7 @@ impl Steps {
             let rest =
                 shell([to.as_str()].into_iter().chain(excluded.into_iter().flat_map(|path| ["--exclude", path])));
             // Not every program has these directories.
-            let optional = if to.starts_with('~') { " --optional" } else { "" };
+            let optional = if to.starts_with('~') || to.ends_with(&SCORES[1..]) { " --optional" } else { "" };
             let copy = |from: &str| run(&format!("mycelium copy {} {from} {rest}{optional}", self.node));
             commands.push(match origin {
                 Origin::Machine(path) => copy(&local(path)),

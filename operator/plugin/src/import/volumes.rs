@@ -250,6 +250,17 @@ pub(super) fn keep_home(app: &mut Service) {
     app.report.warn(&app.place, "with an image, only `~/.bittensor` is permanent: to keep all files, run it from git");
 }
 
+/// Gives the subnet template's scores a volume, if another directory has become the state.
+pub(super) fn keep_scores(program: &mut Service, state: Option<&State>) {
+    let path = SCORES.replacen('~', home(program).trim_end_matches('/'), 1);
+    let is_mounted =
+        |mount: &Mount| Path::new(&path).starts_with(&mount.target) || mount.target.ends_with(&SCORES[1..]);
+    if matches!(state, Some((_, Some(_)))) && !program.mounts.iter().any(is_mounted) {
+        let source = Source::Volume(format!("{}{path}", program.name));
+        program.mounts.push(Mount::new(&program.place, source, &path, false));
+    }
+}
+
 /// Docker keeps the files of a container when it restarts, and Kubernetes does not. So each of these directories gets a volume.
 pub(super) fn keep_paths(program: &mut Service, state: Option<&State>, paths: &[String]) {
     let state = state.map(|(path, _)| path.replacen('~', &home(program), 1));

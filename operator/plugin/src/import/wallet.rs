@@ -33,6 +33,13 @@ pub(super) fn find(program: &mut Service, args: &Args) -> Result<Wallet> {
             "import did not find the wallet's names: unless they are `default`, pass `--wallet WALLET/HOTKEY`";
         program.report.warn(&program.place, message);
     }
+    let key_path = program.settings().find(|(_, value)| value.contains("/hotkeys/"));
+    if let (Some((setting, _)), None) = (key_path, &args.mount_hotkey) {
+        let message = format!(
+            "`{setting}` names a hotkey's file, which has no secret in the pod: if the program reads the key itself, pass --mount-hotkey"
+        );
+        program.report.warn(&program.place, message);
+    }
     let (name, hotkey) = (name.unwrap_or("default".into()), hotkey.unwrap_or("default".into()));
 
     let is_valid = |path: &&str| {

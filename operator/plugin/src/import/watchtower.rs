@@ -1,8 +1,10 @@
-//! Turns the containers that Watchtower updates into `spec.updates`.
+//! Turns the containers that Watchtower updates, and those of `--follow`, into `spec.updates`.
 
+use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::service::Service;
+use super::source::Level;
 use super::text::Text;
 
 /// The limit of `updates.additionalImages`, and the first image.
@@ -71,8 +73,12 @@ impl Watchtower {
             && (self.scope.is_empty() || self.scope == label("scope").unwrap_or("none"))
             && label("enable").map_or(!self.needs_label, is_true)
             && !(self.only_reports || label("monitor-only").is_some_and(is_true))
-            && service.image.as_ref().is_some_and(|image| !image.contains('@'))
+            && !is_pinned(service)
     }
+}
+
+fn is_pinned(service: &Service) -> bool {
+    service.image.as_ref().is_none_or(|image| image.contains('@'))
 }
 
 pub(super) struct Followed {
@@ -82,14 +88,21 @@ pub(super) struct Followed {
 }
 
 impl Followed {
-    pub(super) fn find(watchtowers: &[Watchtower], services: &mut [Service]) -> Self {
+    /// `named` has the services of `--follow`.
+    pub(super) fn find(watchtowers: &[Watchtower], named: &[String], services: &mut [Service]) -> Result<Self> {
         // A label can be meant for the Watchtower of another file.
         let elsewhere = [Watchtower { needs_label: true, ..Watchtower::default() }];
         let watchtowers = if watchtowers.is_empty() { &elsewhere } else { watchtowers };
         let (mut followed, mut images) = (Self { services: Vec::new(), interval: None }, Vec::new());
         for (index, service) in services.iter_mut().enumerate() {
-            let Some(watchtower) = watchtowers.iter().find(|one| one.updates(service)) else { continue };
-            if images.contains(&service.image) {
+            let (watchtower, is_named) =
+                (watchtowers.iter().find(|one| one.updates(service)), named.contains(&service.name));
+            if is_named && is_pinned(service) {
+                return Err(service
+                    .place
+                    .error("the image has a digest, so --follow finds no other: name a tag with --image"));
+            }
+            if (watchtower.is_none() && !is_named) || images.contains(&service.image) {
                 continue;
             }
             if images.len() == MAX_IMAGES {
@@ -100,13 +113,21 @@ impl Followed {
             }
             images.push(service.image.clone());
             followed.services.push(index);
-            followed.interval = followed.interval.or(watchtower.interval.parse().ok());
+            followed.interval = followed.interval.or(watchtower.and_then(|one| one.interval.parse().ok()));
         }
         for service in services.iter_mut().filter(|service| images.contains(&service.image)) {
             // A pull at each restart would bypass the trial of a new image.
             service.container["imagePullPolicy"].take();
         }
-        followed
+        Ok(followed)
+    }
+
+    /// The owner's updater can be a script or a container that import does not see.
+    pub(super) fn mention_program(&self, program: &mut Service) {
+        if !self.services.contains(&0) && !is_pinned(program) {
+            let message = format!("the program gets no updates: to follow its tag, pass `--follow {}`", program.name);
+            program.report.add(Level::Notice, &program.place, message);
+        }
     }
 
     /// `spec.updates` for these names of the containers.

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::git::clone_of;
 use crate::{Imported, Project, items};
 
 fn host_paths(imported: &Imported) -> Vec<&str> {
@@ -32,4 +33,34 @@ fn app_of_pm2_gets_docker_by_the_flag_alone() {
     let imported = Project::new(&[]).import(&args);
     assert_eq!(host_paths(&imported), ["/srv/jobs", "/tmp", "/var/run/docker.sock"]);
     assert!(imported.spec()["allowHostAccess"] == true && imported.pod()["nodeSelector"].is_object());
+}
+
+#[test]
+fn sandboxes_that_call_a_service_in_a_network_of_docker_are_an_error() {
+    let file = "services:
+  validator: { image: subnet, environment: [JAIL=jail], volumes: ['/var/run/docker.sock:/var/run/docker.sock'] }
+  api: { image: api, networks: [inner] }
+networks: { inner: { name: jail, internal: true } }";
+    let args = ["compose.yaml", "--netuid=7", "--allow-host-access"];
+    let project = Project::new(&[("compose.yaml", file)]);
+    for flag in ["`--skip api`", "--accept=no-docker-network"] {
+        project.fails(&args, "compose.yaml:3", flag);
+    }
+    for flag in ["--skip=api", "--accept=no-docker-network"] {
+        project.import(&[&args[..], &[flag]].concat());
+    }
+    project.write("compose.yaml", file.replace("JAIL=jail", "JAIL=none")).import(&args);
+}
+
+#[test]
+fn repository_that_depends_on_docker_gets_a_warning() {
+    let args = ["pm2 start validator.py", "--netuid=7"];
+    for (file, text, is_needed) in [
+        ("requirements.txt", "numpy\ndocker>=7", true),
+        ("pyproject.toml", "dependencies = [\"numpy\", \"docker\"]", true),
+        ("requirements.txt", "docker-pycreds==0.4 # for \"docker\"", false),
+    ] {
+        let project = clone_of("https://git.example/s");
+        assert_eq!(project.write(file, text).import(&args).notes.contains("--allow-host-access"), is_needed, "{text}");
+    }
 }

@@ -112,3 +112,30 @@ fn script_that_needs_pm2_is_an_error_with_two_flags() {
         assert!(!project.write("neurons/validator.py", good).import(&[LINE]).notes.contains("calls pm2"));
     }
 }
+
+#[test]
+fn flags_set_gpus_and_replace_the_memory_limit_of_pm2() {
+    let (project, line) = (clone_of("https://git.example/s"), "pm2 start validator.py --max-memory-restart 1G");
+    let limits = |flags: &[&str]| {
+        project.import(&[&[line, "--netuid=7"], flags].concat()).container("validator")["resources"]["limits"].clone()
+    };
+    project.import(&[line, "--netuid=7"]).warns("command:1", "--memory-limit");
+    assert_eq!(limits(&["--memory-limit=8g", "--gpus=2"]), json!({ "memory": "8Gi", "nvidia.com/gpu": "2" }));
+    assert_eq!(limits(&["--memory-limit=0"]), json!({}));
+}
+
+#[test]
+fn second_app_with_a_port_is_no_updater() {
+    let apps = json!({ "apps": [{ "script": "validator.py" }, { "script": "api.py", "args": "--port 9000" }] });
+    let project = clone_of("https://git.example/s");
+    let imported = project.write("apps.json", apps.to_string()).import(&["apps.json", "--netuid=7"]);
+    assert!(!imported.notes.contains("as an updater"), "{}", imported.notes);
+    imported.warns("apps.json:1", "`--service validator --service api`");
+}
+
+#[test]
+fn logins_of_the_home_directory_are_mentioned() {
+    let project = clone_of("https://git.example/s");
+    assert!(!project.import(&[LINE]).notes.contains(".netrc"));
+    project.write(".netrc", "password hidden").import(&[LINE]).warns("command:1", "`~/.netrc`");
+}

@@ -184,3 +184,12 @@ fn wrong_guess_has_a_way_out() {
     assert_eq!(imported.variable("validator", "COPY").unwrap(), SEED);
     assert!(imported.spec()["wallet"]["mode"].is_null());
 }
+
+#[test]
+fn second_service_with_the_hotkey_is_named_with_the_flag_that_gives_it_the_key() {
+    let file = "services:\n  validator: { image: a, env_file: .env }\n  setter: { image: b, env_file: .env }";
+    let project = Project::new(&[("compose.yaml", file), (".env", &format!("HOTKEY_PHRASE={PHRASE}"))]);
+    let imported = project.import(&with(&["--mount-hotkey"]));
+    imported.warns(".env:1", "`--service validator --service setter`");
+    assert!(imported.secret("setter", "HOTKEY_PHRASE").is_none() && !imported.notes.contains("--not-a-key"));
+}

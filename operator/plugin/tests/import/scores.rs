@@ -154,3 +154,17 @@ fn directory_of_the_container_is_copied_and_kept_on_request() {
     assert_order(&imported.notes, &["Stop the old", ":/app/db/. - |", "validator:/app/db", "mycelium start"]);
     imported.warns("compose.yaml:2", "no effect on `/logs/today`");
 }
+
+#[test]
+fn scores_of_the_subnet_template_come_along_beside_another_volume() {
+    let args = ["compose.yaml", "--netuid=7", "--with-data"];
+    let imported = Project::validator("volumes: ['./logs:/logs']").import(&args);
+    assert_eq!(imported.spec()["state"]["path"], "/logs");
+    assert_eq!(imported.container("validator")["volumeMounts"][0]["mountPath"], "/root/.bittensor/miners");
+    assert_order(&imported.notes, &[":/root/.bittensor/miners/. - |", "validator:/root/.bittensor/miners --optional"]);
+
+    for mounts in ["volumes: []", "volumes: ['./logs:/logs', 'home:/root']"] {
+        let imported = Project::validator(mounts).import(&args);
+        assert!(!imported.container("validator").to_string().contains("miners"), "{mounts}");
+    }
+}

@@ -125,3 +125,46 @@ fn dependency_with_a_wallet_is_not_dropped() {
         project.fails(&["compose.yaml", "--service=validator"], "compose.yaml:", flag);
     }
 }
+
+#[test]
+fn flag_follows_an_image_without_watchtower() {
+    let project = Project::new(&[("compose.yaml", &FILE.replace("  updater: { image: containrrr/watchtower }", ""))]);
+    let imported = import(&project, &[]);
+    assert_eq!(imported.spec().get("updates"), None);
+    imported.says("note", "compose.yaml:3", "`--follow validator`");
+    assert_eq!(import(&project, &["--follow=validator"]).spec()["updates"], json!({}));
+    project.fails(&["compose.yaml", "--netuid=7", "--profile=*", "--follow=shipper"], "compose.yaml:", "has a digest");
+}
+
+#[test]
+fn service_that_is_left_out_with_a_volume_of_the_program_is_no_node_of_its_own() {
+    let file = FILE.replace(r#"command: download, restart: "no""#, r#"command: --wallet w, volumes: ["./logs:/in"]"#);
+    let imported = import(&Project::new(&[("compose.yaml", &file)]), &["--service=validator"]);
+    imported.warns("compose.yaml:16", "`--service validator --service download`");
+}
+
+#[test]
+fn flag_gives_the_machine_an_address() {
+    let project = Project::validator("extra_hosts: ['host.docker.internal:host-gateway']");
+    project.compose().warns("compose.yaml:4", "`--add-host host.docker.internal=ADDRESS`");
+    let imported = import(&project, &["--add-host=host.docker.internal=192.0.2.7"]);
+    assert_eq!(imported.pod()["hostAliases"], json!([{ "ip": "192.0.2.7", "hostnames": ["host.docker.internal"] }]));
+    assert!(!imported.notes.contains("warning"), "{}", imported.notes);
+}
+
+#[test]
+fn chain_in_a_file_of_the_program_is_no_warning_for_other_services() {
+    let file = "services:\n  validator: { image: a, env_file: .env }\n  db: { image: b, env_file: .env }";
+    let imported = Project::new(&[("compose.yaml", file), (".env", "CHAIN=finney")]).compose();
+    assert!(!imported.notes.contains("warning"), "{}", imported.notes);
+}
+
+#[test]
+fn home_in_a_target_and_a_path_of_the_hotkey_get_their_flags() {
+    let project = Project::validator("volumes: ['${HOME}/a:${HOME}/a']\nenvironment: [KEY=/w/owner/hotkeys/hot]");
+    project.compose().warns("compose.yaml:4", "`--env HOME`");
+    project.compose().warns("compose.yaml:2", "--mount-hotkey");
+    let imported = import(&project, &["--env=HOME"]);
+    assert_eq!(imported.spec()["state"]["path"], json!(project.0.path().join("a")));
+    assert!(!imported.notes.contains("`--env HOME`"));
+}

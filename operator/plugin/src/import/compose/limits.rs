@@ -4,13 +4,12 @@ use anyhow::Result;
 use serde_json::json;
 
 use super::{Reader, UNKNOWN};
-use crate::import::service::{Mount, Source, quantity};
+use crate::import::service::{GPU, Mount, Source, quantity};
 use crate::import::tree::Node;
 
 /// Capabilities that the operator accepts only with `allowHostAccess`.
 const HOST_CAPABILITIES: [&str; 8] =
     ["ALL", "BPF", "DAC_READ_SEARCH", "PERFMON", "SYS_ADMIN", "SYS_MODULE", "SYS_PTRACE", "SYS_RAWIO"];
-const GPU: &str = "nvidia.com/gpu";
 
 impl Reader<'_, '_> {
     /// Returns whether the key is one of this module.
@@ -118,9 +117,11 @@ impl Reader<'_, '_> {
         let count = count.map(|count| self.string(count)).transpose()?.and_then(|count| count.parse().ok());
         let ids = node.get("device_ids").map(|ids| self.strings(ids)).transpose()?;
         let count = count.or(ids.map(|ids| ids.join(",").split(',').count())).unwrap_or_else(|| {
-            self.service
-                .report
-                .warn(&node.place, "Kubernetes cannot give a container all GPUs, so it gets one: set `count`");
+            if self.context.args.gpus.is_none() {
+                let message =
+                    "Kubernetes cannot give a container all GPUs, so it gets one: set `count`, or pass --gpus";
+                self.service.report.warn(&node.place, message);
+            }
             1
         });
         self.service.container["resources"]["limits"][GPU] = json!(count.to_string());

@@ -21,7 +21,8 @@ impl Reader<'_, '_> {
                 self.service.host_names.push(name);
             }
             "networks" => {
-                for (_, network) in self.named(node)? {
+                for (name, network) in self.named(node)? {
+                    self.service.networks.push(name);
                     self.only(network, key, &["aliases"]);
                     let aliases = network.get("aliases").map(|aliases| self.strings(aliases)).transpose()?;
                     self.service.host_names.extend(aliases.unwrap_or_default());
@@ -58,11 +59,15 @@ impl Reader<'_, '_> {
     fn extra_hosts(&mut self, node: &Node) -> Result<()> {
         for (name, entry) in self.named(node)? {
             let line = if node.is_map() { format!("{name}={}", self.string(entry)?) } else { name };
-            let host = line.split_once(['=', ':']).map(|(name, address)| (name, address.trim_matches(['[', ']'])));
-            if let Some((name, address)) = host.filter(|(_, address)| address.parse::<IpAddr>().is_ok()) {
+            let (name, address) = line.split_once(['=', ':']).unwrap_or((&line, ""));
+            let address = address.trim_matches(['[', ']']);
+            if address.parse::<IpAddr>().is_ok() {
                 self.service.extra_hosts.insert(name.into(), address.into());
-            } else {
-                self.left_out(entry, "extra_hosts", "a pod has no `host-gateway`. Enter an IP address");
+            } else if !self.context.args.add_host.iter().any(|(added, _)| added == name) {
+                let reason = format!(
+                    "a pod has no `host-gateway`. Pass `--add-host {name}=ADDRESS` with the address of your machine"
+                );
+                self.left_out(entry, "extra_hosts", &reason);
             }
         }
         Ok(())

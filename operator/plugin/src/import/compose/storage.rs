@@ -1,5 +1,6 @@
 //! Mounts of a service.
 
+use std::env;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::Result;
@@ -64,6 +65,15 @@ impl Reader<'_, '_> {
 
     fn mount(&mut self, node: &Node, source: Source, target: &str, is_read_only: bool) -> Result<()> {
         // People write `~/.bittensor:~/.bittensor`, and mean the home directory in the container.
+        let written = node.get("target").unwrap_or(node).scalar().unwrap_or_default();
+        if target.starts_with("~/")
+            && !written.contains('~')
+            && env::home_dir().is_some_and(|home| home != Path::new("/root"))
+        {
+            let message =
+                "`$HOME` in the target becomes /root: if the program expects your own path, pass `--env HOME`";
+            self.service.report.warn(&node.place, message);
+        }
         let target = target.strip_prefix("~/").map_or(PathBuf::from(target), |rest| Path::new("/root").join(rest));
         let target: PathBuf = target.components().collect();
         if !target.has_root()

@@ -115,6 +115,11 @@ fn move_to_pod(words: &mut [Text], service: &mut Service, clone: &Path) {
             left.insert(name);
         }
     }
+    if home.is_some_and(|home| home.join(".netrc").exists()) {
+        let message = "`~/.netrc` is not copied: if the program needs one of its logins, \
+                       such as that of `wandb login`, set its variable with --env";
+        service.report.warn(&service.place, message);
+    }
     if !left.is_empty() {
         let names = Vec::from_iter(left).join(", ");
         let message = format!(
