@@ -99,7 +99,9 @@ pub(crate) fn freeze_on_public_chain() -> Result<f64> {
 /// A machine reaches the chain, but not the cluster. The successor of `a` needs a warm-up, and `b` has a strict Lease.
 pub(crate) fn cut_off() -> Result<()> {
     Fleet::run_on(Machines::three()?, Chain::FastPublic, |fleet| {
-        let args = ["sh", "-c", "sleep 75; exec python3 validator.py --interval=8"];
+        // The image has no shell.
+        let wait = "import os, time; time.sleep(75); os.execlp('python3', 'python3', 'validator.py', '--interval=8')";
+        let args = ["python3", "-c", wait];
         let slow = json!({ "template": { "spec": { "containers": [{ "name": PROGRAM, "image": fleet.image, "args": args }] } } });
         let [a, b] = start(fleet, &[("a", slow), ("b", json!({ "signer": { "strictLease": true } }))])?;
         fleet.machines.fail(&a.machine, Failure::CutOff)?;
