@@ -40,6 +40,7 @@ use serde_json::json;
 
 pub(crate) use self::args::Args;
 use self::guard::Guard;
+use self::resources::Output;
 use self::service::Service;
 use self::source::{Place, Report};
 use self::text::{Origin, Text};
@@ -68,6 +69,44 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 
 fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode> {
     let (text, start) = input(&args.input)?;
+    let (services, context) = read(&text, &start, args, guard)?;
+    let miners = selection::miners(&services, &context);
+    let (mut report, mut outputs) = (Report::default(), Vec::new());
+    if miners.is_empty() {
+        outputs.push(build(kubectl, services, (context, &start), guard, &mut report)?);
+    }
+    for name in &miners {
+        let others = miners.iter().filter(|other| *other != name);
+        let args =
+            Args { service: vec![name.clone()], skip: others.chain(&args.skip).cloned().collect(), ..args.clone() };
+        let (services, context) = read(&text, &start, &args, guard)?;
+        outputs.push(build(kubectl, services, (context, &start), guard, &mut report)?);
+    }
+    if outputs.len() > 1 && outputs[0].services > 1 {
+        report.warn(
+            &start,
+            "each miner gets its own copy of the other services: to share one, run it elsewhere and pass --skip",
+        );
+    }
+
+    for (level, text) in report.lines(args.verbose) {
+        output::note(&output::line(&format!("{level}: {}", guard.redact(&text))));
+    }
+    let (mut objects, mut steps) = (Vec::new(), Vec::new());
+    for output in outputs {
+        // The miners share their Network.
+        let new: Vec<_> = output.objects.into_iter().filter(|object| !objects.contains(object)).collect();
+        objects.extend(new);
+        steps.push(output.steps);
+    }
+    for line in steps::lines(&steps, kubectl, args) {
+        output::note(&output::line(&line));
+    }
+    args.output.print(&json!({ "apiVersion": "v1", "kind": "List", "items": objects }))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn read<'a>(text: &str, start: &Place, args: &'a Args, guard: &mut Guard) -> Result<(Vec<Service>, Context<'a>)> {
     let mut context = Context {
         args,
         variables: Variables::default(),
@@ -75,31 +114,35 @@ fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode
         is_compose: false,
         repository: None,
     };
-    let services = context.services(&text, &start);
+    let services = context.services(text, start);
     // A script adds variables, and its error may quote them.
     guard.remember(&context.variables.known);
     let services = services?;
     for service in &services {
         guard.remember(&service.environment);
     }
-    let mut selection = selection::select(services, &start, &mut context)?;
+    Ok((services, context))
+}
+
+/// Makes one node, and adds its messages to the report.
+fn build(
+    kubectl: &Kubectl,
+    services: Vec<Service>,
+    (mut context, start): (Context, &Place),
+    guard: &Guard,
+    report: &mut Report,
+) -> Result<Output> {
+    let mut selection = selection::select(services, start, &mut context)?;
     let flags = selection::flags_of(&selection.services[..selection.programs]);
     for (index, service) in selection.services.iter_mut().enumerate() {
         guard.check(service, index < selection.programs, &flags)?;
     }
     let output = resources::build(&mut selection, kubectl, &mut context)?;
-
     for service in selection.services {
         context.report.messages.extend(service.report.messages);
     }
-    for (level, text) in context.report.lines(args.verbose) {
-        output::note(&output::line(&format!("{level}: {}", guard.redact(&text))));
-    }
-    for line in output.steps.lines(kubectl, args) {
-        output::note(&output::line(&line));
-    }
-    args.output.print(&json!({ "apiVersion": "v1", "kind": "List", "items": output.objects }))?;
-    Ok(ExitCode::SUCCESS)
+    report.add_new(context.report);
+    Ok(output)
 }
 
 fn input(path: &Path) -> Result<(String, Place)> {

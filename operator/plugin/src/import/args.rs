@@ -15,7 +15,6 @@ pub(super) enum Role {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-#[expect(clippy::enum_variant_names, reason = "the names are the values of the flag")]
 pub(super) enum Lack {
     NoDocker,
     NoDockerNetwork,
@@ -26,7 +25,7 @@ pub(super) enum Lack {
 ///
 /// Prints the resources, and needs no cluster. Standard error has the warnings, the opened ports and the next
 /// steps. Values of `.env` go into a Secret, so do not commit the output.
-#[derive(clap::Args)]
+#[derive(Clone, clap::Args)]
 #[command(after_help = "Examples:
   # Move a validator with its scores
   kubectl mycelium import compose.yaml --netuid 7 --with-data > validator.yaml
@@ -50,7 +49,8 @@ pub(crate) struct Args {
     /// What the program is, if the file does not show it.
     #[arg(long)]
     pub(super) role: Option<Role>,
-    /// The service or app that is the program. Repeat the flag for others that need the wallet too.
+    /// The service or app that is the program. Repeat the flag for others that need the wallet too. Default for several miners
+    /// with different hotkeys: each becomes a Miner.
     #[arg(long, value_name = "NAME")]
     pub(super) service: Vec<String>,
     /// Leave out a service.

@@ -19,6 +19,8 @@ const API_VERSION: &str = "mycelium.network/v1alpha1";
 pub(super) struct Output {
     pub(super) objects: Vec<Value>,
     pub(super) steps: Steps,
+    /// Number of services in the pod.
+    pub(super) services: usize,
 }
 
 pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut Context) -> Result<Output> {
@@ -42,7 +44,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
             wallet::set_python_path(service, args, context.is_compose);
         }
         if !context.is_compose && context.repository.is_none() {
-            volumes::keep_home(service);
+            volumes::keep_home(service, selection.role);
         }
     }
     ensure!(
@@ -52,6 +54,9 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     volumes::keep_paths(&mut services[0], state.as_ref(), &args.keep_path);
     if context.is_compose && args.with_data {
         volumes::keep_scores(&mut services[0], state.as_ref());
+    }
+    if context.is_compose && selection.role == Role::Miner {
+        volumes::mention_cache(&mut services[0]);
     }
 
     let name = args.name.clone().unwrap_or_else(|| default_name(netuid, &network, &wallet));
@@ -119,7 +124,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         files: volumes.files,
         old,
     };
-    Ok(Output { objects, steps })
+    Ok(Output { objects, steps, services: services.len() })
 }
 
 fn default_name(netuid: Option<u16>, network: &str, wallet: &Wallet) -> String {

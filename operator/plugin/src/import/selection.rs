@@ -1,10 +1,12 @@
 //! Decides which service is the program, and which others run beside it.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, bail, ensure};
 
 use super::args::{Lack, Role};
 use super::service::{Life, Mount, Service, Source};
-use super::settings::{self, HOTKEY, WALLET, WalletMount};
+use super::settings::{self, HOTKEY, NETUID, WALLET, WalletMount};
 use super::source::Place;
 use super::text::Text;
 use super::watchtower::{Followed, Watchtower};
@@ -32,15 +34,7 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
         return Err(start.error(format!("the file has {count} services or apps: import one with 1 to {MAX_SERVICES}")));
     }
     check_names(&others, start, args)?;
-    let mut profiles = args.profile.clone();
-    let of_variable = context.variables.known.get("COMPOSE_PROFILES").filter(|_| profiles.is_empty());
-    profiles.extend(
-        of_variable
-            .map(|variable| variable.text.reveal())
-            .unwrap_or_default()
-            .split(',')
-            .map(|name| name.trim().into()),
-    );
+    let mut profiles = profiles(context);
 
     let chosen =
         if args.service.is_empty() { vec![guess(&others, &profiles, start, args)?] } else { args.service.clone() };
@@ -116,6 +110,33 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
         followed.mention_program(&mut services[0]);
     }
     Ok(Selection { services, programs, role, followed, updaters })
+}
+
+fn profiles(context: &Context) -> Vec<String> {
+    match context.variables.known.get("COMPOSE_PROFILES") {
+        Some(variable) if context.args.profile.is_empty() => {
+            variable.text.reveal().split(',').map(|name| name.trim().into()).collect()
+        }
+        _ => context.args.profile.clone(),
+    }
+}
+
+/// The names of the miners, if the file has several with different hotkeys, and no flag is meant for a single one.
+pub(super) fn miners(services: &[Service], context: &Context) -> Vec<String> {
+    let args = context.args;
+    let is_for_one = !args.service.is_empty()
+        || !args.port.is_empty()
+        || args.wait_for_state
+        || [&args.name, &args.hotkey_secret, &args.command].iter().any(|flag| flag.is_some())
+        || args.wallet.is_some();
+    let candidates = candidates(services, &profiles(context), args);
+    let identity = |service: &Service| [NETUID, WALLET, HOTKEY].map(|setting| Some(setting.find(service)?.0));
+    let identities: BTreeSet<_> = candidates.iter().map(|service| identity(service)).collect();
+    let are_miners = candidates.iter().all(|service| role(service).or(args.role) == Some(Role::Miner));
+    if is_for_one || !are_miners || candidates.len() < 2 || identities.len() < candidates.len() {
+        return Vec::new();
+    }
+    candidates.iter().map(|service| service.name.clone()).collect()
 }
 
 /// The flags that choose these services as programs.
@@ -209,8 +230,8 @@ fn uses_wallet(service: &Service) -> bool {
     settings::wallet_mount(service).is_some() || flags::of(service).iter().any(|flag| flag.name.starts_with("wallet"))
 }
 
-/// The name of the program. Each test narrows the candidates, unless none of them passes it.
-fn guess(services: &[Service], profiles: &[String], start: &Place, args: &Args) -> Result<String> {
+/// The services that can be the program. Each test narrows them, unless none of them passes it.
+fn candidates<'a>(services: &'a [Service], profiles: &[String], args: &Args) -> Vec<&'a Service> {
     let is_tool = |service: &Service| ["watchtower", "autoheal", "subtensor"].iter().any(|tool| service.image_is(tool));
     let mut candidates: Vec<_> =
         services.iter().filter(|service| !args.skip.contains(&service.name) && !is_tool(service)).collect();
@@ -227,6 +248,12 @@ fn guess(services: &[Service], profiles: &[String], start: &Place, args: &Args) 
             candidates.retain(|service| test(service));
         }
     }
+    candidates
+}
+
+/// The name of the program.
+fn guess(services: &[Service], profiles: &[String], start: &Place, args: &Args) -> Result<String> {
+    let candidates = candidates(services, profiles, args);
     match candidates[..] {
         [] => bail!("{start}: no service can be the program: choose one with --service"),
         [program] => Ok(program.name.clone()),

@@ -85,6 +85,12 @@ impl Report {
         self.add(Level::Harmless, place, format!("`{what}` is left out: {reason}"));
     }
 
+    /// Adds the messages of another node, without those that an earlier one has caused at any place.
+    pub(super) fn add_new(&mut self, other: Self) {
+        let known: BTreeSet<String> = self.messages.iter().map(|(.., text)| text.clone()).collect();
+        self.messages.extend(other.messages.into_iter().filter(|(.., text)| !known.contains(text)));
+    }
+
     /// The label and the text of each message.
     pub(super) fn lines(&self, is_verbose: bool) -> Vec<(&'static str, String)> {
         let (mut lines, mut hidden) = (Vec::new(), 0);

@@ -7,13 +7,13 @@ use crds::v1alpha1::source::WORK_TREE;
 
 use super::selection::Selection;
 use super::service::Service;
-use super::volumes::{Origin, SCORES, Volumes};
+use super::volumes::{CACHE, Origin, SCORES, Volumes};
 use super::{Args, Context};
 use crate::kubectl::Kubectl;
 use crate::output::shell;
 
 const ARCHIVE: &str = "scores.tar.gz";
-const CACHE: &str = "~/.cache";
+const GO_BACK: &str = "To go back:";
 
 /// The commands for Compose or pm2.
 pub(super) struct OldProgram {
@@ -88,16 +88,44 @@ pub(super) struct Steps {
     pub(super) old: OldProgram,
 }
 
+/// A title with its commands.
+type Step = (&'static str, Vec<String>);
+
+/// The steps of all nodes together. Commands are indented.
+pub(super) fn lines(nodes: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<String> {
+    let mut lines: Vec<_> = nodes.iter().flat_map(|node| &node.ports).map(|port| format!("opens: {port}")).collect();
+    if !args.with_data && !args.wait_for_state {
+        lines.push(
+            "The program will start without its old files. If it has scores or other data, import it with --with-data."
+                .into(),
+        );
+    } else if nodes.len() > 1 {
+        lines.push("To keep the other miners serving, stop, copy and start one miner at a time.".into());
+    }
+    let mut steps: Vec<Step> = Vec::new();
+    for (title, commands) in nodes.iter().flat_map(|node| node.steps(kubectl, args)) {
+        match steps.iter_mut().find(|(known, _)| *known == title) {
+            Some((_, all)) => {
+                all.extend(commands.into_iter().filter(|command| !all.contains(command)).collect::<Vec<_>>());
+            }
+            None => steps.push((title, commands)),
+        }
+    }
+    for (number, (title, commands)) in (1..).zip(steps) {
+        lines.push(if title == GO_BACK { title.into() } else { format!("{number}. {title}") });
+        lines.extend(commands.iter().map(|command| format!("  {command}")));
+    }
+    lines
+}
+
 impl Steps {
-    /// Commands are indented.
-    pub(super) fn lines(&self, kubectl: &Kubectl, args: &Args) -> Vec<String> {
+    fn steps(&self, kubectl: &Kubectl, args: &Args) -> Vec<Step> {
         let node = &self.node;
         // kubectl finds a plugin only if its name precedes the flags.
         let flags = shell(kubectl.flags().iter().map(String::as_str));
         let run = |words: &str| format!("kubectl {words} {flags}").trim_end().to_owned();
         let stop = ("Stop the old program and its updater. Keep its files and the wallet:", self.old.stop.clone());
 
-        let mut lines: Vec<_> = self.ports.iter().map(|port| format!("opens: {port}")).collect();
         let mut steps = vec![(
             "While the old program runs, read the output. Create these Secrets, unless they exist:",
             self.secrets(kubectl),
@@ -132,26 +160,18 @@ impl Steps {
                     vec![run(&format!("mycelium restore state {node} {ARCHIVE}"))],
                 ),
             ]),
-            _ => {
-                lines.push("The program will start without its old files. If it has scores or other data, import it with --with-data.".into());
-                steps.extend([stop, ("Apply the output.", Vec::new())]);
-            }
+            _ => steps.extend([stop, ("Apply the output.", Vec::new())]),
         }
         if node.starts_with("validator/") {
             let wait = run(&format!("wait {node} --for='jsonpath={{.status.watchdog.appliedBlock}}' --timeout=6h"));
             steps.push(("Wait for its own weights:", vec![wait]));
         }
         steps.push(("Check that it works:", vec![run(&format!("mycelium why {node}"))]));
-        for (number, (title, commands)) in (1..).zip(steps) {
-            lines.push(format!("{number}. {title}"));
-            lines.extend(commands.iter().map(|command| format!("  {command}")));
-        }
 
-        lines.push("To go back:".into());
         let suspend = run(&format!(r#"patch {node} --type=merge --patch='{{"spec":{{"suspend":true}}}}'"#));
         let wait = run(&format!("wait pod/{} --for=delete --timeout=10m", node.replace('/', "-")));
-        lines.extend([suspend, wait].iter().chain(&self.old.start).map(|command| format!("  {command}")));
-        lines
+        steps.push((GO_BACK, [suspend, wait].into_iter().chain(self.old.start.clone()).collect()));
+        steps
     }
 
     fn secrets(&self, kubectl: &Kubectl) -> Vec<String> {
@@ -174,11 +194,13 @@ impl Steps {
         for (origin, to) in &self.data {
             // The old container did not see the files below another mount.
             let nested = self.data.iter().filter_map(|(_, other)| other.strip_prefix(to)?.strip_prefix('/'));
-            let excluded = if to == CACHE { vec!["pip", "uv", "pypoetry"] } else { nested.collect() };
+            let is_cache = matches!(origin, Origin::Machine(path) if path == Path::new(CACHE));
+            let excluded = if is_cache { vec!["pip", "uv", "pypoetry"] } else { nested.collect() };
             let rest =
                 shell([to.as_str()].into_iter().chain(excluded.into_iter().flat_map(|path| ["--exclude", path])));
             // Not every program has these directories.
-            let optional = if to.starts_with('~') || to.ends_with(&SCORES[1..]) { " --optional" } else { "" };
+            let optional =
+                if is_cache || to.starts_with('~') || to.ends_with(&SCORES[1..]) { " --optional" } else { "" };
             let copy = |from: &str| run(&format!("mycelium copy {} {from} {rest}{optional}", self.node));
             commands.push(match origin {
                 Origin::Machine(path) => copy(&local(path)),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use super::args::Role;
 use super::service::{Mount, Service, Source, quantity};
 use super::settings::{self, WalletMount};
 use super::source::{Level, on_disk};
@@ -18,6 +19,7 @@ const SYSTEM: &str = "/var/run /run /proc /sys /dev /etc /boot /usr /lib /var/lo
     /var/lib/docker /var/lib/containerd /var/lib/containers /var/lib/kubelet /var/lib/rancher /var/lib/etcd";
 const CLAIM_VOLUME: &str = "volumes";
 pub(super) const SCORES: &str = "~/.bittensor/miners";
+pub(super) const CACHE: &str = "~/.cache";
 
 /// `state.path`, with the source that it replaces.
 type State = (String, Option<Source>);
@@ -244,10 +246,26 @@ fn home(program: &Service) -> String {
 }
 
 /// Under pm2, all files were permanent. Volumes at other paths would hide the files of the app's image.
-pub(super) fn keep_home(app: &mut Service) {
-    let target = format!("{}/.bittensor", home(app).trim_end_matches('/'));
-    app.mounts.push(Mount::new(&app.place, Source::Bind("~/.bittensor".into()), &target, false));
-    app.report.warn(&app.place, "with an image, only `~/.bittensor` is permanent: to keep all files, run it from git");
+pub(super) fn keep_home(app: &mut Service, role: Role) {
+    // A miner serves nothing while it downloads its models.
+    let kept: &[&str] = if role == Role::Miner { &["~/.bittensor", CACHE] } else { &["~/.bittensor"] };
+    for path in kept {
+        let target = path.replacen('~', home(app).trim_end_matches('/'), 1);
+        app.mounts.push(Mount::new(&app.place, Source::Bind(path.into()), &target, false));
+    }
+    let message =
+        format!("with an image, the pod keeps only `{}`: to keep all files, run it from git", kept.join("` and `"));
+    app.report.warn(&app.place, message);
+}
+
+/// The image can have models in that directory, which a volume would hide. So the user decides.
+pub(super) fn mention_cache(miner: &mut Service) {
+    let path = CACHE.replacen('~', home(miner).trim_end_matches('/'), 1);
+    if !miner.mounts.iter().any(|mount| mount.target.contains("cache") || Path::new(&path).starts_with(&mount.target)) {
+        let message =
+            format!("if the miner downloads models, each restart repeats that: pass `--with-data --keep-path {path}`");
+        miner.report.warn(&miner.place, message);
+    }
 }
 
 /// Gives the subnet template's scores a volume, if another directory has become the state.
