@@ -11,6 +11,8 @@ operator:
   replicas: 2
   # Namespaces whose validators and miners the operator runs. It has no rights in other namespaces. Default: all namespaces.
   namespaces: []
+  # Secret in the release's namespace with the URLs for notifications. It can be created later. Empty turns notifications off.
+  notificationSecret: mycelium-notifications
   # Log filter, such as `info` or `info,operator=debug`.
   log: info
   resources:

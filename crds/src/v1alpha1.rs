@@ -21,7 +21,7 @@ mod wallet;
 mod watchdog;
 
 pub use amount::TaoAmount;
-pub use axon::{AxonExposure, AxonGateSpec, AxonSpec, RequestScheme};
+pub use axon::{AxonExposure, AxonGateSpec, AxonSpec, RequestScheme, RequestsStatus};
 pub use common::{
     KeyRef, NetworkRef, PodTemplate, PodTemplateMeta, PullPolicy, SecretKeyRef, SidecarOverrides, StorageRetention,
     StorageSpec,

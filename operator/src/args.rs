@@ -44,6 +44,14 @@ pub(crate) struct Args {
     #[arg(long, env = "POD_NAME", default_value = "mycelium-operator")]
     pub(crate) identity: String,
 
+    /// Secret in the namespace of the Lease with the keys `url`, for notifications, and `heartbeatUrl`. It can be created later.
+    #[arg(long, env = "MYCELIUM_NOTIFICATION_SECRET")]
+    pub(crate) notification_secret: Option<String>,
+
+    /// Send a test message and a heartbeat, and exit.
+    #[arg(long)]
+    pub(crate) test_notifications: bool,
+
     /// Log filter, such as `info` or `info,operator=debug`.
     #[arg(long, env = "MYCELIUM_LOG", default_value = "info")]
     pub(crate) log: String,

@@ -17,9 +17,9 @@ use crate::cluster::triggers::Triggers;
 use crate::cluster::writes::ObjectWriter;
 use crate::error::Error;
 use crate::model::node::{Kind, NodeKey};
+use crate::probes::axons::Axons;
 use crate::probes::chains::Chains;
 use crate::probes::leases::Leases;
-use crate::probes::ports::Ports;
 use crate::probes::registries::Registries;
 use crate::probes::sidecars::Sidecars;
 use crate::resources::pod::DefaultImage;
@@ -36,7 +36,7 @@ pub(crate) struct Context {
     pub(crate) hotkeys: Hotkeys,
     pub(crate) chains: Arc<Chains>,
     pub(crate) sidecars: Arc<Sidecars>,
-    pub(crate) ports: Ports,
+    pub(crate) axons: Arc<Axons>,
     pub(crate) registries: Registries,
     pub(crate) endpoints: Endpoints,
     pub(crate) triggers: Arc<Triggers>,

@@ -74,6 +74,7 @@ pub(crate) fn metagraph(stakes: &[(u8, u64)]) -> Metagraph {
         last_step: 80,
         blocks_since_last_step: 20,
         other_mechanisms: Vec::new(),
+        market: sidecar_util::Market::default(),
         epoch_consensus: sidecar_util::EpochConsensus::Yuma,
         limits: sidecar_util::SubnetLimits::default(),
         neurons: stakes.iter().enumerate().map(neuron).collect(),
@@ -120,6 +121,7 @@ pub(crate) fn status_body() -> StatusBody {
         snapshots: None,
         wallet: None,
         checkpoint: None,
+        serving: None,
     }
 }
 

@@ -4,7 +4,7 @@
 //! Each module imports only those below it in this list:
 //!
 //! - `run` starts everything, and `dispatch` turns changes into triggers.
-//! - `node` and `network` are the reconciles. They do not depend on what triggered them.
+//! - `node` and `network` are the reconciles. They do not depend on what triggered them. `notify` tells people of their results.
 //! - `context` holds what they share, and `lifecycle` decides which revision the pod of a node runs.
 //! - `rollout` decides about disruptions, and `telemetry` serves health and metrics.
 //! - `probes` reads chains, sidecars, axons and registries.
@@ -26,6 +26,7 @@ mod lifecycle;
 mod model;
 mod network;
 mod node;
+mod notify;
 mod probes;
 mod resources;
 mod rollout;
@@ -45,6 +46,9 @@ mod simulation;
 #[tokio::main]
 pub async fn main() -> ExitCode {
     let args = args::Args::parse();
+    if args.test_notifications {
+        return notify::test(&args).await;
+    }
     telemetry::init(&args);
     match run::run(args).await {
         Ok(()) => ExitCode::SUCCESS,

@@ -7,6 +7,8 @@
 //! | [`history`] | Which revisions have run, and with what result? [`stored`] reads and writes it |
 //! | [`target`] | Which revision should run? The newest one that no failure bars |
 //! | [`assess`] | Which [`Phase`] is the pod in, and what has it shown? [`watchdog`] counts the blocks, and [`deadline`] limits them |
+//! | [`serving`] | What does the verdict of a miner's sidecar show? |
+//! | [`changes`] | Which changes does a miner want, and which has it tried? |
 //! | [`plan`] | What follows? All transitions are in one `match` |
 //! | [`release`] | When does the newest release of `spec.updates` become part of the target? |
 //! | [`commit`] | Which commit does `spec.source` stand for? |
@@ -18,6 +20,7 @@
 //! between any two requests.
 
 mod assess;
+mod changes;
 mod commit;
 pub(crate) mod deadline;
 mod download;
@@ -28,6 +31,7 @@ mod plan;
 mod release;
 mod report;
 mod requests;
+mod serving;
 pub(crate) mod stored;
 mod target;
 mod timing;

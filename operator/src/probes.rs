@@ -4,6 +4,5 @@
 pub(crate) mod axons;
 pub(crate) mod chains;
 pub(crate) mod leases;
-pub(crate) mod ports;
 pub(crate) mod registries;
 pub(crate) mod sidecars;

@@ -5,6 +5,7 @@ pub(crate) mod claim;
 pub(crate) mod config_map;
 pub(crate) mod disruption_budget;
 pub(crate) mod download;
+mod drain;
 pub(crate) mod lease;
 pub(crate) mod mounts;
 pub(crate) mod pod;

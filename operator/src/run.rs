@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use crds::v1alpha1::Network;
+use futures::future::OptionFuture;
 use kube::Client;
 use kube_runtime::events::Reporter;
 use parking_lot::Mutex;
@@ -27,10 +28,9 @@ use crate::dispatch::{self, Dispatcher};
 use crate::model::labels;
 use crate::network;
 use crate::node::{finalize, reconcile};
-use crate::probes::axons::Axons;
+use crate::notify::Notifier;
 use crate::probes::chains::Chains;
 use crate::probes::leases::Leases;
-use crate::probes::ports::{DialFn, Ports, dial};
 use crate::probes::registries::{self, CheckFn, Registries};
 use crate::probes::sidecars::{PollFn, Sidecars, poll};
 use crate::resources::pod::DefaultImage;
@@ -57,7 +57,6 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         watching,
         connect: Arc::new(SubxtConnect),
         poll: Arc::new(poll),
-        dial: Arc::new(dial),
         check: Arc::new(registries::check),
     };
     let result = operate(&args, clients, metrics, watches, &stop).await;
@@ -76,8 +75,6 @@ pub(crate) struct Clients {
     pub(crate) connect: Arc<dyn Connect>,
     /// Requests the status of a sidecar.
     pub(crate) poll: PollFn,
-    /// Connects to the program of a miner.
-    pub(crate) dial: DialFn,
     /// Asks a registry for its newest image.
     pub(crate) check: CheckFn,
 }
@@ -95,7 +92,7 @@ pub(crate) async fn operate(
     // A standby replica fills its caches, too, so that it can take over at once.
     let _dispatcher = Dispatcher::start(&ctx, watching.clone(), watches.clone(), args.namespaces());
     tracing::info!(lease = args.lease_name, identity = args.identity, "waiting for the Lease");
-    lead(Leadership::seek(client, watching, args, watches), &ctx, stop).await
+    lead(Leadership::seek(client, watching, args, watches), &ctx, Notifier::new(args), stop).await
 }
 
 /// The client for requests, and the one for watches.
@@ -128,12 +125,17 @@ fn stop_on_signal() -> anyhow::Result<CancellationToken> {
 }
 
 /// Acquires the Lease, runs the controllers while it is held, and releases it.
-async fn lead(mut leadership: Leadership, ctx: &Arc<Context>, stop: &CancellationToken) -> anyhow::Result<()> {
+async fn lead(
+    mut leadership: Leadership,
+    ctx: &Arc<Context>,
+    notifier: Option<Notifier>,
+    stop: &CancellationToken,
+) -> anyhow::Result<()> {
     if let Some(gained) = stop.run_until_cancelled(leadership.gained()).await {
         gained?;
         tracing::info!("Lease acquired, starting the controllers");
         let leading = stop.child_token();
-        let mut controllers = tokio::spawn(run_controllers(Arc::clone(ctx), leading));
+        let mut controllers = tokio::spawn(run_controllers(Arc::clone(ctx), notifier, leading));
         tokio::select! {
             ended = &mut controllers => ended.context("the controllers panicked")??,
             () = leadership.lost() => {
@@ -148,17 +150,16 @@ async fn lead(mut leadership: Leadership, ctx: &Arc<Context>, stop: &Cancellatio
 }
 
 /// Runs the controllers until `stop`.
-async fn run_controllers(ctx: Arc<Context>, stop: CancellationToken) -> anyhow::Result<()> {
-    let axons = Arc::new(Axons::default());
+async fn run_controllers(ctx: Arc<Context>, notifier: Option<Notifier>, stop: CancellationToken) -> anyhow::Result<()> {
     ctx.metrics.follow(Fleet {
         stores: ctx.stores.clone(),
         chains: Arc::clone(&ctx.chains),
         sidecars: Arc::clone(&ctx.sidecars),
-        axons: Arc::clone(&axons),
+        axons: Arc::clone(&ctx.axons),
     });
     let sidecars = tokio::spawn(Arc::clone(&ctx.sidecars).run(stop.clone()));
-    let (stores, until) = (ctx.stores.clone(), stop.clone());
-    let axons = tokio::spawn(async move { axons.run(stores, until).await });
+    let (shared, until) = (Arc::clone(&ctx), stop.clone());
+    let axons = tokio::spawn(async move { shared.axons.run(&shared.stores, &shared.triggers, until).await });
     let controllers = async {
         // Before the initial lists are complete, a reconcile would take existing objects for missing.
         if stop.run_until_cancelled(ctx.ready()).await.is_some() {
@@ -166,6 +167,7 @@ async fn run_controllers(ctx: Arc<Context>, stop: CancellationToken) -> anyhow::
                 run_networks(&ctx, &stop),
                 run_nodes(&ctx, &ctx.triggers.validators, &stop),
                 run_nodes(&ctx, &ctx.triggers.miners, &stop),
+                OptionFuture::from(notifier.as_ref().map(|notifier| notifier.run(&ctx, &stop))),
             );
         }
     };
@@ -204,7 +206,7 @@ async fn run_nodes<N: StoredNode>(ctx: &Arc<Context>, trigger: &Trigger<Guarded<
 }
 
 fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
-    let Clients { client, connect, poll, dial, check, .. } = clients;
+    let Clients { client, connect, poll, check, .. } = clients;
     let (stores, triggers) = (Stores::default(), Arc::new(Triggers::default()));
     let on_chain_change = dispatch::on_chain_change(stores.clone(), Arc::clone(&triggers));
     let on_sidecar_change = dispatch::on_sidecar_change(stores.clone(), Arc::clone(&triggers));
@@ -212,7 +214,7 @@ fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
     Context {
         chains: Arc::new(Chains::new(connect, on_chain_change)),
         sidecars: Arc::new(Sidecars::new(poll, on_sidecar_change)),
-        ports: Ports::new(dial),
+        axons: Arc::default(),
         registries: Registries::new(client.clone(), check, Arc::clone(&triggers)),
         endpoints: Endpoints::default(),
         recorder: Recorder::new(client.clone(), reporter),

@@ -13,6 +13,7 @@
 mod cluster;
 mod failover;
 mod machines;
+mod miners;
 mod releases;
 mod upgrade;
 mod watchtower;
@@ -185,7 +186,6 @@ impl World {
                 client: self.client(replica, &killed),
                 watching: self.client(replica, &killed),
                 connect: Arc::new(BTreeMap::from(chains.map(|(url, chain)| (url.to_owned(), chain.clone())))),
-                dial: Arc::new(|_| Box::pin(async { false })),
                 check: {
                     let world = Arc::clone(&self);
                     Arc::new(move |_, _| {

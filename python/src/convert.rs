@@ -157,6 +157,7 @@ mod tests {
                 netuid: NetUid(1), block: 1, block_hash: BlockHash::default(), tempo: 1, last_step: 1,
                 blocks_since_last_step: 0, epoch_consensus: sidecar_util::EpochConsensus::Yuma,
                 limits: sidecar_util::SubnetLimits::default(), neurons: vec![neuron], other_mechanisms: Vec::new(),
+                market: sidecar_util::Market::default(),
             };
             let json = serde_json::to_vec(&metagraph).unwrap();
             let again: Metagraph = serde_json::from_slice(&json).unwrap();

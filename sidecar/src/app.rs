@@ -11,6 +11,7 @@ use sidecar_util::http::NodeKind;
 use tokio::sync::watch;
 
 use crate::axon::requests::Requests;
+use crate::axon::serving::Serving;
 use crate::chain::node_status::NodeStatus;
 use crate::chain::reads::{ChainReads, QuerierReads};
 use crate::group::GroupMember;
@@ -38,6 +39,8 @@ pub(crate) struct App {
     pub(crate) signer: OnceLock<Arc<Signer>>,
     /// Set at startup, if the program has a wallet.
     pub(crate) wallet: OnceLock<Arc<Wallet>>,
+    /// Set at startup, if the program is a miner with an axon.
+    pub(crate) serving: OnceLock<Arc<Serving>>,
     /// Kept current by [`crate::chain::node_status::run`].
     pub(crate) node: watch::Sender<NodeStatus>,
     /// Whether a `state save` has reported, and has yet to report its last checkpoint.
@@ -73,6 +76,7 @@ impl App {
             requests: OnceLock::new(),
             signer: OnceLock::new(),
             wallet: OnceLock::new(),
+            serving: OnceLock::new(),
             reads,
             node,
             is_saving: watch::Sender::new(false),

@@ -121,6 +121,13 @@ pub struct RunArgs {
     /// URL of the container that receives verified requests from the axon gate, such as `http://127.0.0.1:8000`
     #[arg(long, env = "MYCELIUM_AXON_UPSTREAM")]
     pub axon_upstream: Option<String>,
+    /// Host and port at which a miner's program listens, such as `127.0.0.1:8091`. The status says whether it does. Default: those
+    /// of --axon-upstream
+    #[arg(long, env = "MYCELIUM_AXON_PROGRAM")]
+    pub axon_program: Option<String>,
+    /// Largest request body that the axon gate accepts, in MiB, 1 to 256. Above the default, the gate can use 16 times as much memory
+    #[arg(long, env = "MYCELIUM_AXON_BODY_MAX_MIB", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub axon_body_max_mib: u16,
     /// Schemes of signed requests that the axon gate accepts, separated by commas. Default: `btauth,plain,encrypted`, and with
     /// --wallet-mode all schemes
     #[arg(long, env = "MYCELIUM_AXON_SCHEMES", value_enum, value_delimiter = ',')]

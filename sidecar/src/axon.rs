@@ -31,6 +31,7 @@ pub(crate) use forward::check_upstream;
 pub(crate) mod probe;
 pub(crate) mod publish;
 pub(crate) mod requests;
+pub(crate) mod serving;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -44,11 +45,16 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
+use crate::net::body::MEMORY_BYTES_MAX;
 use crate::net::budget::Budget;
 use crate::subnet::Subnet;
 use forward::Upstream;
 use gate::Gate;
 use requests::Requests;
+use serving::Serving;
+
+/// The memory for bodies has room for this many of the largest size. One address can use a quarter of it.
+const BODIES_AT_ONCE: usize = 8;
 
 /// Configuration of the axon gate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +65,8 @@ pub struct AxonConfig {
     pub upstream: Option<String>,
     /// Accepted schemes of signed requests.
     pub schemes: Vec<Scheme>,
+    /// Maximum size of a request body.
+    pub body_bytes_max: usize,
 }
 
 /// Arguments of [`run`].
@@ -67,6 +75,7 @@ pub(crate) struct AxonParts {
     pub(crate) listener: TcpListener,
     pub(crate) requests: Arc<Requests>,
     pub(crate) bodies: Arc<Budget>,
+    pub(crate) serving: Option<Arc<Serving>>,
 }
 
 /// Serves the axon gate until `stop`, and finishes open requests.
@@ -74,8 +83,10 @@ pub(crate) async fn run(subnet: Arc<Subnet>, parts: AxonParts, stop: Cancellatio
     let made = tokio::task::spawn_blocking(|| KeyExchange::generate(&mut StdRng::from_os_rng())).await;
     let gate = async {
         let exchange = made.context("cannot create the RSA key")??;
-        let upstream = parts.config.upstream.as_deref().map(Upstream::new).transpose()?;
-        anyhow::Ok(Gate::new(subnet, parts.bodies, parts.requests, exchange, upstream, parts.config.schemes))
+        let upstream = parts.config.upstream.as_deref().map(|url| Upstream::new(url, parts.serving)).transpose()?;
+        let memory = parts.config.body_bytes_max * BODIES_AT_ONCE;
+        let bodies = if memory > MEMORY_BYTES_MAX { Budget::new(memory) } else { parts.bodies };
+        anyhow::Ok(Gate::new(subnet, bodies, parts.requests, exchange, upstream, parts.config.clone()))
     };
     match gate.await {
         Ok(gate) => {

@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::ValueEnum as _;
+use serde::de::DeserializeOwned;
 use sidecar_metagraph::extrinsics::Authority;
 use sidecar_peer::handshake::Scheme;
 use sidecar_peer::handshake::receiver::ReceiverRules;
 use sidecar_util::access::StoreAccess;
-use sidecar_util::config::{NetworkConfig, NodeSettings};
+use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::NodeKind;
 use sidecar_util::wallet::WalletMode;
 use sidecar_util::{CryptoType, Hotkey, NetUid, ValueError};
 
 use crate::args::{self, DelegateGrant, FiberScheme, HotkeyScheme, KeyArgs, NetworkArgs, RequestScheme, RunArgs};
+use crate::axon::serving::ProgramAddress;
 use crate::axon::{AxonConfig, check_upstream};
 use crate::network_file::{NetworkSource, check};
 use crate::signer::keys::{DelegateKey, HotkeyLocation};
@@ -48,6 +50,8 @@ pub struct Config {
     /// `--socket` first, then `--container-sockets`.
     pub sockets: Vec<PathBuf>,
     pub axon: Option<AxonConfig>,
+    /// Only for a miner.
+    pub axon_program: Option<ProgramAddress>,
     pub receiver: ReceiverRules,
     pub probe_interval: Option<Duration>,
     /// `None` uses the file for this hotkey and machine.
@@ -97,6 +101,7 @@ impl TryFrom<&RunArgs> for Config {
             chain_listen: args.chain_listen.as_ref().map(|text| socket_address("--chain-listen", text)).transpose()?,
             sockets: sockets(args)?,
             axon: axon.filter(|_| is_active),
+            axon_program: axon_program(args)?,
             receiver: receiver_rules(args)?,
             probe_interval: (is_active && args.probe_interval_s > 0)
                 .then(|| Duration::from_secs(args.probe_interval_s)),
@@ -226,8 +231,23 @@ fn axon(args: &RunArgs) -> Result<Option<AxonConfig>, ValueError> {
                 listen: socket_address("--axon-listen", listen)?,
                 upstream: upstream.clone(),
                 schemes: schemes.collect(),
+                body_bytes_max: usize::from(args.axon_body_max_mib) << 20,
             }))
         }
+    }
+}
+
+fn axon_program(args: &RunArgs) -> Result<Option<ProgramAddress>, ValueError> {
+    match (args.kind, &args.axon_program, &args.axon_upstream) {
+        (args::Kind::Miner, Some(address), _) => address.parse().map(Some),
+        (args::Kind::Miner, None, Some(upstream)) => {
+            let url = check_upstream(upstream)?;
+            format!("{}:{}", url.host_str().unwrap_or_default(), url.port().unwrap_or(80)).parse().map(Some)
+        }
+        (args::Kind::Validator, Some(address), _) => {
+            Err(ValueError::new("--axon-program", address, "is for miners: remove the flag, or set --kind miner"))
+        }
+        (_, None, _) => Ok(None),
     }
 }
 
@@ -277,9 +297,12 @@ fn lease_location(args: &RunArgs) -> Result<Option<LeaseLocation>, ValueError> {
 ///
 /// # Errors
 /// The file cannot be read, or its content is invalid. The error names the file and the field.
-pub(crate) fn parse_settings(path: &Path, read: std::io::Result<Vec<u8>>) -> anyhow::Result<NodeSettings> {
+pub(crate) fn parse_settings<T: Default + DeserializeOwned>(
+    path: &Path,
+    read: std::io::Result<Vec<u8>>,
+) -> anyhow::Result<T> {
     match read {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(NodeSettings::default()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(T::default()),
         read => read
             .map_err(anyhow::Error::from)
             .and_then(|bytes| Ok(serde_json::from_slice(sidecar_util::without_bom(&bytes))?))

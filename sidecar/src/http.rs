@@ -31,6 +31,7 @@ mod recent;
 mod reject;
 mod requests;
 mod routes;
+mod serving;
 mod sign;
 mod store;
 mod submissions;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use sidecar_metagraph::{ChainConfig, Querier, SubxtConnect};
-use sidecar_util::config::{NetworkConfig, NodeSettings};
+use sidecar_util::config::{AxonCorrection, NetworkConfig, NodeSettings};
 use sidecar_util::http::NodeKind;
 use sidecar_util::{Hotkey, NetUid, Sign};
 use tokio::net::{TcpListener, UnixListener};
@@ -18,6 +20,7 @@ use tracing::{error, info, warn};
 
 use crate::app::App;
 use crate::axon::requests::Requests;
+use crate::axon::serving::Serving;
 use crate::axon::{self, AxonConfig, AxonParts};
 use crate::chain::{ingest, node_status, relay};
 use crate::config::{Config, parse_settings};
@@ -34,6 +37,7 @@ use crate::store::{remote, snapshots};
 use crate::subnet::Subnet;
 use crate::subnet_file::SubnetFile;
 use crate::wallet::Wallet;
+use crate::wallet::axon::ProgramAxon;
 use crate::wallet::files::{self, ColdkeyFile};
 use crate::watched_file::{FileContent, open_optional};
 
@@ -115,8 +119,8 @@ impl Sidecar {
         file_watches.extend(settings_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         file_watches.extend(policy_watch.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
         let relay_address = chain_listener.as_ref().map(TcpListener::local_addr).transpose()?;
-        let coldkey_file = start_wallet(&config, &keys, &app, relay_address, &settings.content).await?;
-        file_watches.extend(coldkey_file.map(|file| tokio::spawn(guarded(&ended_early, file.run()))));
+        let wallet = start_wallet(&config, &keys, &app, relay_address, &settings.content).await?;
+        file_watches.extend(wallet.into_iter().map(|task| tokio::spawn(guarded(&ended_early, task))));
         let subnet = &app.subnet;
         let ingesting = ingest::run(subnet.clone(), app.group.clone(), stop_core.clone());
         let ingesting = tokio::spawn(guarded(&ended_early, ingesting));
@@ -137,6 +141,8 @@ impl Sidecar {
             let stop = stop_core.clone();
             core.push(tokio::spawn(guarded(&ended_early, async move { signer.run(place, stop).await })));
         }
+        let checking = check_program(&config, &app, stop_serving.clone());
+        serving.extend(checking.map(|checking| tokio::spawn(guarded(&ended_early, checking))));
         let api = http::Api::new(app.clone());
         let tcp = http::serve(TcpListenerStream::new(listener), api.clone(), stop_serving.clone());
         serving.push(tokio::spawn(guarded(&ended_early, tcp)));
@@ -145,7 +151,7 @@ impl Sidecar {
             tokio::spawn(guarded(&ended_early, socket))
         }));
         if let Some((config, listener)) = axon_listener {
-            let parts = AxonParts { config, listener, requests: requests.clone(), bodies: app.bodies.clone() };
+            let parts = axon_parts(config, listener, &requests, &app);
             serving.push(tokio::spawn(guarded(&ended_early, axon::run(subnet.clone(), parts, stop_serving.clone()))));
         }
         if let Some(listener) = chain_listener {
@@ -231,6 +237,18 @@ fn start_querier(config: &Config, chain: ChainConfig, subnet_file: &SubnetFile) 
     querier
 }
 
+/// The task that checks the port of a miner's program.
+fn check_program(config: &Config, app: &App, stop: CancellationToken) -> Option<impl Future<Output = ()> + use<>> {
+    let has_gate = config.axon.as_ref().is_some_and(|axon| axon.upstream.is_some());
+    let serving = Serving::new(config.axon_program.clone()?, has_gate);
+    Some(app.serving.get_or_init(|| serving).clone().run(stop))
+}
+
+fn axon_parts(config: AxonConfig, listener: TcpListener, requests: &Arc<Requests>, app: &App) -> AxonParts {
+    let (requests, bodies, serving) = (requests.clone(), app.bodies.clone(), app.serving.get().cloned());
+    AxonParts { config, listener, requests, bodies, serving }
+}
+
 fn signer_parts(
     config: &Config,
     keys: &Keys,
@@ -285,17 +303,22 @@ async fn start_wallet(
     app: &App,
     relay: Option<std::net::SocketAddr>,
     settings: &watch::Receiver<Arc<NodeSettings>>,
-) -> anyhow::Result<Option<ColdkeyFile>> {
-    let Some(wallet) = &config.wallet else { return Ok(None) };
+) -> anyhow::Result<Vec<BoxFuture<'static, ()>>> {
+    let Some(wallet) = &config.wallet else { return Ok(Vec::new()) };
+    let path = config.settings.as_ref().map(|path| path.with_extension(AxonCorrection::EXTENSION));
+    let (correction, correction_watch) = open_optional(path.as_ref(), parse_settings).await?;
+    let mut tasks = Vec::from_iter(correction_watch.map(|file| file.run().boxed()));
+    let axon = ProgramAxon::new(settings.clone(), correction.content);
     // In a pod, the directory of the socket lasts as long as the program.
     let cache = config.sockets[0].with_extension("hook.json");
-    let state = Wallet::new(wallet, relay, cache, settings.clone(), app.subnet.metrics.wallet());
+    let state = Wallet::new(wallet, relay, cache, axon, app.subnet.metrics.wallet());
     let status = app.wallet.get_or_init(|| Arc::new(state)).status();
     files::write_configured(wallet, (&config.hotkey, keys), &config.sockets[0], &status)?;
-    let Some(directory) = &wallet.directory else { return Ok(None) };
+    let Some(directory) = &wallet.directory else { return Ok(tasks) };
     let fallback = wallet.hook_directory.iter().map(|hook| hook.join(files::FALLBACK_WALLET));
     let wallets = fallback.chain([directory.clone()]).collect();
-    Ok(Some(ColdkeyFile::start(wallets, keys.hotkey(), app.subnet.chain.clone()).await))
+    tasks.push(ColdkeyFile::start(wallets, keys.hotkey(), app.subnet.chain.clone()).await.run().boxed());
+    Ok(tasks)
 }
 
 /// Prefers the error of a task over the fact that a task has ended.

@@ -6,26 +6,24 @@
 //! Programs catch errors and continue, for example with the weights of other validators. So each refusal is also logged, counted
 //! and kept for the status.
 
+pub(crate) mod axon;
 pub(crate) mod files;
 mod metrics;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sidecar_metagraph::extrinsics::DecodedCall;
-use sidecar_util::config::NodeSettings;
 use sidecar_util::wallet::{WalletLibrary, WalletMode, WalletRefusal, WalletReportRequest, WalletStatus};
-use sidecar_util::{AxonProtocol, ValueError, check_version, write_durably};
-use tokio::sync::watch;
+use sidecar_util::{ValueError, check_version, write_durably};
 use tokio::time::Instant;
 use tracing::warn;
 
+use axon::ProgramAxon;
 pub(crate) use metrics::WalletMetrics;
 
 /// Limits of a report. The status shows it, and the program is not trusted.
@@ -64,13 +62,6 @@ pub(crate) enum Refused {
     Hook,
 }
 
-/// The parts of an axon that the program chooses while the sidecar owns the address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct AxonSoftware {
-    pub(crate) version: u32,
-    pub(crate) protocol: AxonProtocol,
-}
-
 /// The reports of all processes of the program.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Found {
@@ -94,13 +85,12 @@ pub(crate) struct Wallet {
     pub(crate) mode: WalletMode,
     strict: bool,
     relay: Option<SocketAddr>,
-    settings: watch::Receiver<Arc<NodeSettings>>,
     found: Mutex<Found>,
     /// Cache of `found`. The hook reports when a process starts, and the sidecar can restart without the program.
     /// `None` if a newer release wrote the file.
     cache: Option<PathBuf>,
     refusals: Mutex<Refusals>,
-    axon: Mutex<Option<AxonSoftware>>,
+    pub(crate) axon: ProgramAxon,
     metrics: WalletMetrics,
 }
 
@@ -109,7 +99,7 @@ impl Wallet {
         config: &WalletConfig,
         relay: Option<SocketAddr>,
         cache: PathBuf,
-        settings: watch::Receiver<Arc<NodeSettings>>,
+        axon: ProgramAxon,
         metrics: WalletMetrics,
     ) -> Self {
         let WalletConfig { mode, strict, .. } = *config;
@@ -123,8 +113,8 @@ impl Wallet {
         if mode == WalletMode::Sidecar {
             metrics.hook_loaded(found.python.is_some());
         }
-        let (refusals, axon) = (Mutex::default(), Mutex::default());
-        Self { mode, strict, relay, settings, found: Mutex::new(found), cache, refusals, axon, metrics }
+        let refusals = Mutex::default();
+        Self { mode, strict, relay, found: Mutex::new(found), cache, refusals, axon, metrics }
     }
 
     pub(crate) fn status(&self) -> WalletStatus {
@@ -136,7 +126,7 @@ impl Wallet {
             libraries: libraries.into_iter().map(|(name, version)| WalletLibrary { name, version }).collect(),
             refusals: refusals.count,
             last_refusal: refusals.last.clone(),
-            axon: self.settings.borrow().axon.map(|address| address.to_string()),
+            axon: self.axon.fixed_address().map(|address| address.to_string()),
             strict: self.strict,
             fallback: if self.strict { None } else { fallback },
             relay: self.relay.map(|address| format!("ws://{address}")),
@@ -217,29 +207,6 @@ impl Wallet {
             warn!(?kind, reason, detail, total = refusals.count, "refused a request of the program");
         }
         refusals.last = Some(WalletRefusal { reason: reason.to_owned(), detail, time_s });
-    }
-
-    /// Whether the sidecar publishes the axon instead of this call. The address has one owner: otherwise sidecar and program
-    /// would overwrite each other.
-    ///
-    /// # Errors
-    /// The call has a certificate, which the sidecar does not publish.
-    pub(crate) fn takes_axon(&self, call: &DecodedCall) -> Result<bool, ValueError> {
-        if !call.name.call.starts_with("serve_axon") || self.settings.borrow().axon.is_none() {
-            return Ok(false);
-        }
-        let parts = call.argument("version").zip(call.argument::<u8>("protocol"));
-        let Some((version, protocol)) = parts.filter(|_| call.name.call == "serve_axon") else {
-            let expected = "would replace the axon that the sidecar publishes: set axon.publish to false";
-            return Err(ValueError::new("call", call.name, expected));
-        };
-        *self.axon.lock() = Some(AxonSoftware { version, protocol: protocol.into() });
-        Ok(true)
-    }
-
-    /// Version and protocol of the program's last `serve_axon`.
-    pub(crate) fn axon_software(&self) -> Option<AxonSoftware> {
-        *self.axon.lock()
     }
 }
 

@@ -292,7 +292,7 @@ spec:
                 properties:
                   minersAtOnce:
                     description: |-
-                      Number of miners that restart at the same time. Validators always restart one after the other. Default: 10 percent
+                      Number of miners that a change takes down at the same time. One miner tries each change first. Validators always restart one after the other. Default: 10 percent
                       of the miners, but at least one.
                     format: uint32
                     maximum: 10000.0

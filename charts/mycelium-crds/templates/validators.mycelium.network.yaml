@@ -102,13 +102,22 @@ spec:
                 description: "Port of the axon, and how peers reach the axon. Default: exposure `None` and port 8091."
                 properties:
                   address:
-                    description: >-
-                      IP address that peers connect to, with exposure `Static`, or with a
-                      `LoadBalancer` that reports only a name.
+                    description: |-
+                      IP address that peers connect to: that of a router with NAT, of your own route with `Static`, or of a `LoadBalancer` that reports
+                      only a name. Without `publish`, it replaces the address that a program with `wallet` publishes, except with these two exposures.
                     maxLength: 45
                     minLength: 2
                     nullable: true
                     type: string
+                  drainSeconds:
+                    description: |-
+                      Seconds for which the open requests of a miner can continue before its program gets SIGTERM, 0 to 3600. They are added to the
+                      grace period of the pod. Default: 30.
+                    format: uint32
+                    maximum: 3600.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   exposure:
                     description: |-
                       How peers reach the axon:
@@ -127,6 +136,15 @@ spec:
                     - LoadBalancer
                     - Static
                     type: string
+                  externalPort:
+                    description: |-
+                      Port that peers connect to, if a router forwards it to another one. It is only published, and opens nothing. Default: the node
+                      port, or `port`.
+                    format: int32
+                    maximum: 65535.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                   gate:
                     description: |-
                       Let the sidecar verify the requests of peers. Your container gets verified requests only. Default: the container
@@ -135,6 +153,13 @@ spec:
                       Example: `{}`
                     nullable: true
                     properties:
+                      maxBodyMiB:
+                        description: "Largest request in MiB, 1 to 256. The sidecar's default memory limit grows by 16 times this value. Default: 8."
+                        format: uint32
+                        maximum: 256.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
                       port:
                         default: 9103
                         description: "Port of the pod on which the gate listens. Peers still connect to `axon.port`. Default: 9103."
@@ -221,8 +246,8 @@ spec:
                 x-kubernetes-validations:
                 - message: "axon.address is required with axon.exposure Static: set the IP address that peers connect to"
                   rule: self.exposure != 'Static' || has(self.address)
-                - message: "axon.address is only allowed with axon.exposure Static or LoadBalancer: remove the address, or change the exposure"
-                  rule: self.exposure in ['Static', 'LoadBalancer'] || !has(self.address)
+                - message: "axon.address and axon.externalPort need an axon that peers can reach: remove them, or change axon.exposure"
+                  rule: self.exposure != 'None' || !(has(self.address) || has(self.externalPort))
                 - message: "axon.loadBalancerClass is only allowed with axon.exposure LoadBalancer: remove the class, or change the exposure"
                   rule: self.exposure == 'LoadBalancer' || !has(self.loadBalancerClass)
                 - message: "axon.nodePort is only allowed with axon.exposure NodePort: remove the port, or change the exposure"
@@ -4742,6 +4767,15 @@ spec:
                     minimum: 1.0
                     nullable: true
                     type: integer
+                  restartAfterSeconds:
+                    description: |-
+                      Seconds for which the condition `Serving` is false before the pod restarts, 60 to 86400. Choose more than the program needs to
+                      load. Only for miners. Default: the pod does not restart.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 60.0
+                    nullable: true
+                    type: integer
                   retries:
                     description: |-
                       Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses and trials.
@@ -4763,6 +4797,8 @@ spec:
             - template
             type: object
             x-kubernetes-validations:
+            - message: "watchdog.restartAfterSeconds is for miners: use watchdog.restartAfterEpochs"
+              rule: "!has(self.watchdog) || !has(self.watchdog.restartAfterSeconds)"
             - message: "hotkeySecretRef is required: name the Secret with the hotkey file, or set signer.remote or signer.delegate"
               rule: >-
                 has(self.hotkeySecretRef) || (has(self.signer) && (has(self.signer.remote) ||
@@ -5010,6 +5046,12 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  alphaPerDay:
+                    description: >-
+                      That emission as alpha a day. For a validator, it includes the part of its
+                      delegators.
+                    nullable: true
+                    type: string
                   alphaStake:
                     description: Alpha staked on this subnet.
                     type: string
@@ -5052,6 +5094,12 @@ spec:
                   emission:
                     description: Alpha earned in the last epoch.
                     type: string
+                  immuneUntilBlock:
+                    description: Block at which the immunity of the neuron ends. Absent afterwards.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   incentive:
                     description: Incentive in mechanism 0, from 0 to 1.
                     type: string
@@ -5104,13 +5152,48 @@ spec:
                       - mechanism
                       type: object
                     type: array
+                  newlyRegistered:
+                    description: >-
+                      Whether the hotkey was registered in the last three epochs, so that its first
+                      weights may not be revealed yet.
+                    type: boolean
+                  paidMiners:
+                    description: >-
+                      Number of miners that the last epoch has paid, without those of the subnet's
+                      owner.
+                    format: uint32
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  rank:
+                    description: >-
+                      Place among the paid miners by emission, from 1. Absent if the neuron is not
+                      one of them.
+                    format: uint32
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   registeredAtBlock:
                     description: Block at which the hotkey was registered.
                     format: uint64
                     minimum: 0.0
                     type: integer
+                  replacedAfterRegistrations:
+                    description: >-
+                      Number of registrations that replace other neurons before this one. Absent if
+                      no registration can replace it now.
+                    format: uint32
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   stake:
                     description: Stake weight in alpha, by which the chain ranks the validators.
+                    type: string
+                  taoPerDay:
+                    description: >-
+                      Its value in TAO, at the moving price of the subnet. Absent while the subnet
+                      has no such price.
+                    nullable: true
                     type: string
                   taoStake:
                     description: TAO staked on the root network.
@@ -5293,6 +5376,38 @@ spec:
                   - role
                   type: object
                 type: array
+              requests:
+                description: Requests of validators. Only for a miner with an axon.
+                nullable: true
+                properties:
+                  counted:
+                    description: Whether the sidecar sees the requests. Only the axon gate does.
+                    type: boolean
+                  lastAnswerTime:
+                    description: Time of the last answer to a validator.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  lastRefusalTime:
+                    description: Time at which the program last refused a validator, such as with status 403.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  lastTooLargeTime:
+                    description: Time of the last request above `axon.gate.maxBodyMiB`.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  reachable:
+                    description: >-
+                      Whether the operator can connect to the address on the chain. Absent without
+                      such an address.
+                    nullable: true
+                    type: boolean
+                  refuses:
+                    description: Whether a working pod has refused a validator. Refusals then fail no trial.
+                    type: boolean
+                type: object
               revision:
                 description: Number of the revision in `history` that the pod runs.
                 format: uint32

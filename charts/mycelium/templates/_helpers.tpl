@@ -148,3 +148,8 @@ volumes:
 { env: [], mounts: [], volumes: [] }
 {{- end }}
 {{- end }}
+
+{{- /* An upgrade with --reuse-values lacks the default. */}}
+{{- define "mycelium.notificationSecret" -}}
+{{ dig "notificationSecret" "mycelium-notifications" .Values.operator }}
+{{- end }}

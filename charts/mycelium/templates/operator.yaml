@@ -48,6 +48,8 @@ spec:
             - name: MYCELIUM_CHAIN_ENDPOINTS
               value: {{ . | quote }}
             {{- end }}
+            - name: MYCELIUM_NOTIFICATION_SECRET
+              value: {{ include "mycelium.notificationSecret" . | quote }}
             - name: MYCELIUM_LOG
               value: {{ .Values.operator.log | quote }}
             - name: MYCELIUM_LEASE

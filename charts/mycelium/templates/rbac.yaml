@@ -98,7 +98,7 @@ roleRef:
 subjects: {{- list $subject | toYaml | nindent 2 }}
 {{- end }}
 ---
-# The leader election Lease of the operator's replicas.
+# The leader election Lease of the operator's replicas, the URLs for notifications, and the record of what was sent.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -109,6 +109,16 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, list, watch, create, update]
+  {{- with include "mycelium.notificationSecret" . }}
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [{{ quote . }}]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ $name }}-notifications]
+    verbs: [get, create, patch]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -29,8 +30,8 @@ pub enum AxonExposure {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("self.exposure != 'Static' || has(self.address)")
     .message("axon.address is required with axon.exposure Static: set the IP address that peers connect to"))]
-#[x_kube(validation = Rule::new("self.exposure in ['Static', 'LoadBalancer'] || !has(self.address)")
-    .message("axon.address is only allowed with axon.exposure Static or LoadBalancer: remove the address, or change the exposure"))]
+#[x_kube(validation = Rule::new("self.exposure != 'None' || !(has(self.address) || has(self.externalPort))")
+    .message("axon.address and axon.externalPort need an axon that peers can reach: remove them, or change axon.exposure"))]
 #[x_kube(validation = Rule::new("self.exposure == 'LoadBalancer' || !has(self.loadBalancerClass)")
     .message("axon.loadBalancerClass is only allowed with axon.exposure LoadBalancer: remove the class, or change the exposure"))]
 #[x_kube(validation = Rule::new("self.exposure == 'NodePort' || !has(self.nodePort)")
@@ -56,10 +57,21 @@ pub struct AxonSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub node_port: Option<i32>,
-    /// IP address that peers connect to, with exposure `Static`, or with a `LoadBalancer` that reports only a name.
+    /// IP address that peers connect to: that of a router with NAT, of your own route with `Static`, or of a `LoadBalancer` that reports
+    /// only a name. Without `publish`, it replaces the address that a program with `wallet` publishes, except with these two exposures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 45))]
     pub address: Option<String>,
+    /// Port that peers connect to, if a router forwards it to another one. It is only published, and opens nothing. Default: the node
+    /// port, or `port`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub external_port: Option<i32>,
+    /// Seconds for which the open requests of a miner can continue before its program gets SIGTERM, 0 to 3600. They are added to the
+    /// grace period of the pod. Default: 30.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 3600))]
+    pub drain_seconds: Option<u32>,
     /// Annotations of the axon's Service, such as those that give a load balancer a fixed address. Default: none.
     ///
     /// Example: `{service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing}`
@@ -97,6 +109,8 @@ impl AxonSpec {
             port: Self::DEFAULT_PORT,
             node_port: None,
             address: None,
+            external_port: None,
+            drain_seconds: None,
             service_annotations: BTreeMap::new(),
             load_balancer_class: None,
             gate: None,
@@ -146,6 +160,10 @@ pub struct AxonGateSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 5))]
     pub schemes: Option<Vec<RequestScheme>>,
+    /// Largest request in MiB, 1 to 256. The sidecar's default memory limit grows by 16 times this value. Default: 8.
+    #[serde(default, rename = "maxBodyMiB", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 256))]
+    pub max_body_mib: Option<u32>,
 }
 
 impl AxonGateSpec {
@@ -168,4 +186,28 @@ pub enum RequestScheme {
     Dendrite,
     /// Epistula.
     Epistula,
+}
+
+/// The requests of validators to a miner. The condition `Serving` has the verdict. The times can be two minutes behind.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RequestsStatus {
+    /// Whether the sidecar sees the requests. Only the axon gate does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub counted: bool,
+    /// Time of the last answer to a validator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_answer_time: Option<Time>,
+    /// Time at which the program last refused a validator, such as with status 403.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_refusal_time: Option<Time>,
+    /// Time of the last request above `axon.gate.maxBodyMiB`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_too_large_time: Option<Time>,
+    /// Whether a working pod has refused a validator. Refusals then fail no trial.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refuses: bool,
+    /// Whether the operator can connect to the address on the chain. Absent without such an address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reachable: Option<bool>,
 }

@@ -21,6 +21,8 @@ pub const WEIGHTS_CURRENT: &str = "WeightsCurrent";
 pub const AXON_PUBLISHED: &str = "AxonPublished";
 /// The spec exposes the port that the program has published on the chain. Only nodes with such an axon have this condition.
 pub const AXON_EXPOSED: &str = "AxonExposed";
+/// The miner's program listens, and the requests of validators do not fail. Only miners with an axon have this condition.
+pub const SERVING: &str = "Serving";
 /// The validator is a voter of the Raft group.
 pub const VOTER: &str = "Voter";
 /// The validator writes the snapshots of the store that the Network has scheduled. Absent without a schedule.
@@ -113,6 +115,13 @@ pub mod reason {
     /// The chain has no axon for the hotkey.
     pub const AXON_NOT_PUBLISHED: &str = "AxonNotPublished";
 
+    /// The program has never opened the port of its axon. Many miners need none, so this is no fault.
+    pub const NEVER_LISTENED: &str = "NeverListened";
+    /// The program has closed the port of its axon.
+    pub const NOT_LISTENING: &str = "NotListening";
+    /// The last requests of validators got a server error, or no response.
+    pub const REQUESTS_FAILING: &str = "RequestsFailing";
+
     /// The program has not started, or has just started.
     pub const WAITING_FOR_HOOK: &str = "WaitingForHook";
     /// The program runs without the hook, so it cannot sign.
@@ -149,7 +158,7 @@ pub mod reason {
     pub const WEIGHTS_DUE: &str = "WeightsDue";
     /// The pod is not replaced, because the same change failed on another node.
     pub const HELD_BACK: &str = "HeldBack";
-    /// The pod waits, because one node of the cluster tries a shared change first.
+    /// The pod waits, because another node tries the same change first.
     pub const AWAITING_CANARY: &str = "AwaitingCanary";
     /// A new endpoint does not serve the chain, so the nodes keep their endpoints.
     pub const ENDPOINT_FAILED: &str = "EndpointFailed";

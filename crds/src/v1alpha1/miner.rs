@@ -40,7 +40,7 @@ use super::{
     selectable = ".spec.networkRef.name"
 )]
 #[x_kube(validation = Rule::new("!has(self.watchdog) || !has(self.watchdog.restartAfterEpochs)")
-    .message("watchdog.restartAfterEpochs counts epochs without weights, and a miner sets none: remove it, and give the container a livenessProbe"))]
+    .message("watchdog.restartAfterEpochs counts epochs without weights, and a miner sets none: use watchdog.restartAfterSeconds"))]
 #[x_kube(validation = Rule::new("has(self.hotkeySecretRef) || (has(self.signer) && (has(self.signer.remote) || has(self.signer.delegate)))")
     .message("hotkeySecretRef is required: name the Secret with the hotkey file, or set signer.remote or signer.delegate"))]
 #[x_kube(validation = Rule::new("!has(self.hotkeySecretRef) || !has(self.signer) || !(has(self.signer.remote) || has(self.signer.delegate))")
@@ -103,7 +103,7 @@ pub struct MinerSpec {
     /// Example: `{}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StateSpec>,
-    /// When a changed pod whose axon does not answer is rolled back. Default: after 75 blocks.
+    /// When a pod that does not serve is rolled back or restarted. Default: a changed pod is rolled back after 75 blocks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogSpec>,
     /// Update the image of a container from its registry, or the commit of `source`, and go back if the new one does not work.

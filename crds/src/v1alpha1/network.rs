@@ -471,7 +471,7 @@ pub struct SidecarSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RolloutSpec {
-    /// Number of miners that restart at the same time. Validators always restart one after the other. Default: 10 percent
+    /// Number of miners that a change takes down at the same time. One miner tries each change first. Validators always restart one after the other. Default: 10 percent
     /// of the miners, but at least one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000))]

@@ -4,6 +4,8 @@
 //! old weights instead of their cause. The operator writes the result of [`rank`] to `status.problems`. The plugin calls it only for a
 //! status that no operator of this release keeps up to date.
 
+mod miner;
+
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;
@@ -34,6 +36,15 @@ pub const PROBE_FAILING: &str = "ProbeFailing";
 /// The validators gave the miner no weight in the last epoch.
 pub const NO_INCENTIVE: &str = "NoIncentive";
 
+/// An unpaid miner gets no known request, and the operator cannot connect to its address on the chain.
+pub const AXON_UNREACHABLE: &str = "AxonUnreachable";
+/// The axon gate has recently refused a request for its size.
+pub const REQUESTS_TOO_LARGE: &str = "RequestsTooLarge";
+/// Fewer than [`PRUNING_NEAR`] registrations replace other neurons before this one.
+pub const CLOSE_TO_PRUNING: &str = "CloseToPruning";
+/// The alert `MyceliumCloseToPruning` has the same limit.
+pub const PRUNING_NEAR: u32 = 5;
+
 /// How urgent a node is, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -63,6 +74,16 @@ impl Problem {
     /// A problem with a reason and a message.
     pub fn new(health: Health, reason: &str, message: impl Into<String>) -> Self {
         Self { reason: reason.into(), message: message.into(), health }
+    }
+
+    /// What follows the name of a node with this health, in `why` and in a notification.
+    pub fn sentence(&self, health: Health) -> String {
+        let state = match health {
+            Health::Failing => "is failing",
+            Health::Suspended => "is stopped",
+            Health::Warning | Health::Ok => "needs attention",
+        };
+        format!("{state} ({}): {}", self.reason, self.message)
     }
 
     /// Whether this says only that weights are missing, and not why.
@@ -137,9 +158,11 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
         late_weights(node, now),
         no_own_weights(node),
         probe,
-        only(c::AXON_PUBLISHED, Warning, &[reason::AXON_NOT_PUBLISHED]),
+        only(c::AXON_PUBLISHED, Warning, &[reason::AXON_NOT_PUBLISHED]).filter(|_| miner::needs_axon(node)),
         only(c::AXON_EXPOSED, Warning, &[reason::PORT_CLOSED]),
-        if is_validator { None } else { no_incentive(node) },
+        miner::too_large(node, now),
+        if is_validator { None } else { miner::no_incentive(node, now) },
+        close_to_pruning(node),
         with_status(c::INVALID_SPEC, "True", Warning),
         only(
             c::UP_TO_DATE,
@@ -206,7 +229,7 @@ fn no_own_weights(node: &NodeStatus) -> Option<Problem> {
     node.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
     // An operator of an earlier release writes no phase, and does not record the node's own weights.
     node.phase.as_ref()?;
-    let message = "the chain has applied no weights of this node yet, only those of an earlier program: \
+    let message = "the chain has applied no weights of this node yet, and those of an earlier program do not count: \
                    if that lasts longer than the warm-up and a reveal, check the program's log";
     let has_own = node.watchdog.as_ref().is_some_and(|watchdog| watchdog.applied_block.is_some());
     (!has_own).then(|| Problem::new(Health::Warning, NO_OWN_WEIGHTS, message))
@@ -225,9 +248,12 @@ fn failing_probe(node: &NodeStatus) -> Option<Problem> {
     Some(Problem::new(Health::Warning, PROBE_FAILING, message))
 }
 
-fn no_incentive(node: &NodeStatus) -> Option<Problem> {
-    let neuron = node.neuron.as_ref()?;
-    let is_zero = |amount: &String| amount.chars().all(|digit| matches!(digit, '0' | '.'));
-    let message = "the validators gave this miner no weight in the last epoch: check that their requests reach it";
-    is_zero(&neuron.emission).then(|| Problem::new(Health::Warning, NO_INCENTIVE, message))
+fn close_to_pruning(node: &NodeStatus) -> Option<Problem> {
+    let message = match node.neuron.as_ref()?.replaced_after_registrations? {
+        0 => "the next registration on the subnet takes this hotkey's UID".into(),
+        count @ ..PRUNING_NEAR => format!("{} more registrations on the subnet take this hotkey's UID", count + 1),
+        _ => return None,
+    };
+    let message = format!("{message}: only more emission keeps it, so be ready to register again");
+    Some(Problem::new(Health::Warning, CLOSE_TO_PRUNING, message))
 }

@@ -6,7 +6,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::problems::Problem;
-use super::{CheckpointStatus, ReplicaStatus, RevisionStatus, UpdatesStatus, WalletStatus, WatchdogStatus};
+use super::{
+    CheckpointStatus, ReplicaStatus, RequestsStatus, RevisionStatus, UpdatesStatus, WalletStatus, WatchdogStatus,
+};
 
 /// Observed state of the Validator or Miner. The chain's values are updated even while the pod is stopped.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
@@ -47,6 +49,9 @@ pub struct NodeStatus {
     /// Whether the pod works, and when the operator gives it up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogStatus>,
+    /// Requests of validators. Only for a miner with an axon.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests: Option<RequestsStatus>,
     /// Images that `spec.updates` has found. Absent without that field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updates: Option<UpdatesStatus>,
@@ -103,6 +108,27 @@ pub struct NeuronStatus {
     pub dividends: String,
     /// Alpha earned in the last epoch.
     pub emission: String,
+    /// That emission as alpha a day. For a validator, it includes the part of its delegators.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alpha_per_day: Option<String>,
+    /// Its value in TAO, at the moving price of the subnet. Absent while the subnet has no such price.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tao_per_day: Option<String>,
+    /// Place among the paid miners by emission, from 1. Absent if the neuron is not one of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rank: Option<u32>,
+    /// Number of miners that the last epoch has paid, without those of the subnet's owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paid_miners: Option<u32>,
+    /// Whether the hotkey was registered in the last three epochs, so that its first weights may not be revealed yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub newly_registered: bool,
+    /// Block at which the immunity of the neuron ends. Absent afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub immune_until_block: Option<u64>,
+    /// Number of registrations that replace other neurons before this one. Absent if no registration can replace it now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_after_registrations: Option<u32>,
     /// Block at which the hotkey last set weights, 0 for never. With several mechanisms, the one with the oldest weights counts.
     pub last_weights_block: u64,
     /// Time of `lastWeightsBlock`. If the operator has seen that block late, this assumes 12 seconds for each block since.

@@ -42,6 +42,8 @@ use super::{
     printcolumn(name = "Update", type_ = "string", priority = "1", json_path = ".status.conditions[?(@.type==\"UpToDate\")].message"),
     selectable = ".spec.networkRef.name"
 )]
+#[x_kube(validation = Rule::new("!has(self.watchdog) || !has(self.watchdog.restartAfterSeconds)")
+    .message("watchdog.restartAfterSeconds is for miners: use watchdog.restartAfterEpochs"))]
 #[x_kube(validation = Rule::new("has(self.hotkeySecretRef) || (has(self.signer) && (has(self.signer.remote) || has(self.signer.delegate)))")
     .message("hotkeySecretRef is required: name the Secret with the hotkey file, or set signer.remote or signer.delegate"))]
 #[x_kube(validation = Rule::new("!has(self.hotkeySecretRef) || !has(self.signer) || !(has(self.signer.remote) || has(self.signer.delegate))")

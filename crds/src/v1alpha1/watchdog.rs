@@ -21,6 +21,11 @@ pub struct WatchdogSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub restart_after_epochs: Option<u32>,
+    /// Seconds for which the condition `Serving` is false before the pod restarts, 60 to 86400. Choose more than the program needs to
+    /// load. Only for miners. Default: the pod does not restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 60, max = 86400))]
+    pub restart_after_seconds: Option<u32>,
     /// Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses and trials.
     /// Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -33,7 +38,7 @@ pub enum Proof {
     /// The pod was ready for a minute.
     #[default]
     Ready,
-    /// The program accepted a connection at the port of its axon.
+    /// The miner has answered a validator, or has listened without a failed request.
     Axon,
     /// The validator has set weights.
     Weights,

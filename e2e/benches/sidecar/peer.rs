@@ -145,6 +145,7 @@ async fn verify_cached_us() -> f64 {
         last_step: 0,
         blocks_since_last_step: 0,
         other_mechanisms: Vec::new(),
+        market: sidecar_util::Market::default(),
         epoch_consensus: sidecar_util::EpochConsensus::Yuma,
         limits: sidecar_util::SubnetLimits::default(),
         neurons: (0..).zip(&hotkeys).map(neuron).collect(),

@@ -9,6 +9,7 @@ mod import;
 mod keys;
 mod kubectl;
 mod node;
+mod notify;
 mod output;
 mod problems;
 mod state_gate;
@@ -42,6 +43,7 @@ enum Command {
     Doctor(doctor::Args),
     History(history::Args),
     Dashboard(dashboard::Args),
+    Notify(notify::Args),
     #[command(flatten)]
     Action(actions::Command),
 }
@@ -54,6 +56,7 @@ fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
         Command::Doctor(args) => doctor::run(&kubectl, &args),
         Command::History(args) => history::run(&kubectl, &args),
         Command::Dashboard(args) => dashboard::run(&kubectl, &args),
+        Command::Notify(_) => notify::run(&kubectl),
         Command::Action(command) => actions::run(&kubectl, &command),
     }
 }

@@ -1,7 +1,8 @@
-//! `status`: all nodes in one table.
+//! `status`: all nodes in two tables.
 
 mod limit;
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -13,7 +14,7 @@ use crate::output::{self, Format};
 use crate::problems::Health;
 use crate::summary::Summary;
 
-/// Show all validators and miners in one table, the worst first.
+/// Show all validators and miners with their earnings, the worst first.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  kubectl mycelium status -A\n  kubectl mycelium status -o json")]
 pub(crate) struct Args {
@@ -35,7 +36,14 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
             output::note("No validators or miners found in this namespace. -A shows all namespaces.");
         }
         None => {
-            output::print(&table(&rows, args.all_namespaces))?;
+            let (miners, validators): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.is_miner());
+            let tables = [(["WEIGHTS", "CUTOFF", "VTRUST"], validators), (["ANSWERED", "RANK", "UID-SAFE"], miners)];
+            let tables = tables.iter().filter(|(_, rows)| !rows.is_empty());
+            let tables: Vec<_> = tables.map(|(own, rows)| table(*own, rows, args.all_namespaces)).collect();
+            output::print(&tables.join("\n"))?;
+            if let Some(total) = total(&rows) {
+                output::note(&total);
+            }
             if let Some(report) = limit::report(kubectl, &nodes) {
                 report.lines().for_each(output::note);
             }
@@ -44,11 +52,39 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn table(rows: &[Summary], with_namespace: bool) -> String {
-    let header = ["NAMESPACE", "NAME", "NETUID", "WEIGHTS", "CUTOFF", "VTRUST", "ACTIVE", "PROBLEM", "PHASE", "IMAGE"]
-        .map(String::from);
+/// The alpha of two subnets has different prices, so it has no common sum.
+fn total(rows: &[Summary]) -> Option<String> {
+    let mut alpha = BTreeMap::<u16, f64>::new();
+    for (netuid, amount) in rows.iter().filter_map(|row| row.netuid.zip(row.alpha_per_day)) {
+        *alpha.entry(netuid).or_default() += amount;
+    }
+    let tao = rows.iter().filter_map(|row| row.tao_per_day).reduce(|sum, amount| sum + amount);
+    let mut parts = Vec::from_iter(tao.map(|tao| format!("{tao:.4} TAO")));
+    if let [(netuid, alpha)] = Vec::from_iter(alpha)[..] {
+        parts.push(format!("{alpha:.2} alpha of subnet {netuid}"));
+    }
+    (!parts.is_empty()).then(|| format!("Total a day, at the rate of the last epoch: {}", parts.join(", or ")))
+}
+
+/// `own` has the headings that differ between validators and miners.
+fn table(own: [&str; 3], rows: &[&Summary], with_namespace: bool) -> String {
+    let header = [
+        "NAMESPACE",
+        "NAME",
+        "NETUID",
+        own[0],
+        own[1],
+        own[2],
+        "ACTIVE",
+        "PROBLEM",
+        "PHASE",
+        "IMAGE",
+        "ALPHA/DAY",
+        "TAO/DAY",
+    ]
+    .map(String::from);
     let skipped = usize::from(!with_namespace);
-    let all = std::iter::once(header).chain(rows.iter().map(cells)).map(|row| row[skipped..].to_vec());
+    let all = std::iter::once(header).chain(rows.iter().copied().map(cells)).map(|row| row[skipped..].to_vec());
     let colours = std::iter::once(Health::Ok).chain(rows.iter().map(|row| row.health));
     let paint = |(line, health): (String, Health)| match health {
         Health::Failing => output::paint(&line, 31) + "\n",
@@ -58,7 +94,7 @@ fn table(rows: &[Summary], with_namespace: bool) -> String {
     output::table(&all.collect::<Vec<_>>()).into_iter().zip(colours).map(paint).collect()
 }
 
-fn cells(row: &Summary) -> [String; 10] {
+fn cells(row: &Summary) -> [String; 12] {
     let cutoff = |seconds: i64| match u64::try_from(seconds) {
         Ok(seconds) => format!("in {}", output::duration(seconds)),
         Err(_) => "passed".into(),
@@ -71,17 +107,20 @@ fn cells(row: &Summary) -> [String; 10] {
         Some(seconds) => format!("{} (update waits {})", output::short_image(image), output::duration(seconds)),
         None => output::short_image(image),
     };
+    let rank = row.rank.zip(row.paid_miners).map(|(rank, paid)| format!("{rank}/{paid}"));
     [
         Some(row.namespace.clone()),
         Some(format!("{}/{}", row.kind.to_lowercase(), row.name)),
         row.netuid.map(|netuid| netuid.to_string()),
-        row.weights_age_seconds.map(|seconds| format!("{} ago", output::duration(seconds))),
-        row.cutoff_seconds.map(cutoff),
-        row.vtrust.clone(),
+        row.weights_age_seconds.or(row.answer_age_seconds).map(|seconds| format!("{} ago", output::duration(seconds))),
+        if row.is_miner() { rank } else { row.cutoff_seconds.map(cutoff) },
+        if row.is_miner() { row.uid_safety.clone() } else { row.vtrust.clone() },
         row.machine.as_ref().map(active),
         row.problem.as_ref().map(|problem| problem.reason.clone()),
         row.phase.clone(),
         row.image.as_deref().map(image),
+        row.alpha_per_day.map(|alpha| format!("{alpha:.2}")),
+        row.tao_per_day.map(|tao| format!("{tao:.4}")),
     ]
     .map(|cell| cell.unwrap_or_else(|| "-".into()))
 }

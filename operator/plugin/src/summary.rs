@@ -22,6 +22,19 @@ pub(crate) struct Summary {
     /// Time until the chain ignores the last weights. Negative if it already does.
     pub(crate) cutoff_seconds: Option<i64>,
     pub(crate) vtrust: Option<String>,
+    /// Time since a miner last answered a validator. Only the axon gate knows it.
+    pub(crate) answer_age_seconds: Option<u64>,
+    /// Place among the paid miners, and their number.
+    pub(crate) rank: Option<u32>,
+    pub(crate) paid_miners: Option<u32>,
+    /// Rates of the last epoch.
+    pub(crate) alpha_per_day: Option<f64>,
+    pub(crate) tao_per_day: Option<f64>,
+    /// Time until the immunity ends, as of the last status.
+    pub(crate) immunity_seconds: Option<u64>,
+    pub(crate) replaced_after_registrations: Option<u32>,
+    /// The one of these two that matters, such as `immune 5h20m` or `12 registrations`.
+    pub(crate) uid_safety: Option<String>,
     /// Number of the replica that runs the program. Absent without standbys.
     pub(crate) active_replica: Option<u8>,
     /// Kubernetes node that runs the program.
@@ -45,7 +58,20 @@ impl Summary {
         let problems = problems::of(node, now);
         let running = status.history.iter().find(|entry| Some(entry.revision) == status.revision);
         let waiting = status.updates.as_ref().and_then(|updates| updates.available_since.as_ref());
+        let neuron = status.neuron.as_ref();
+        let answer = status.requests.as_ref().and_then(|requests| requests.last_answer_time.as_ref());
+        let immune_blocks = neuron.and_then(|neuron| neuron.immune_until_block?.checked_sub(neuron.block));
+        let immunity_seconds = immune_blocks.map(|blocks| blocks.saturating_mul(BLOCK_SECONDS));
+        let replaced_after_registrations = neuron.and_then(|neuron| neuron.replaced_after_registrations);
         Self {
+            answer_age_seconds: answer.map(|time| output::seconds_since(time.0, now)),
+            rank: neuron.and_then(|neuron| neuron.rank),
+            paid_miners: neuron.and_then(|neuron| neuron.paid_miners),
+            alpha_per_day: neuron.and_then(|neuron| neuron.alpha_per_day.as_ref()?.parse().ok()),
+            tao_per_day: neuron.and_then(|neuron| neuron.tao_per_day.as_ref()?.parse().ok()),
+            immunity_seconds,
+            replaced_after_registrations,
+            uid_safety: uid_safety(immunity_seconds, replaced_after_registrations),
             phase: status.phase.clone(),
             revision: status.revision,
             image: running.and_then(|entry| entry.images.first().cloned()),
@@ -65,6 +91,10 @@ impl Summary {
         }
     }
 
+    pub(crate) fn is_miner(&self) -> bool {
+        self.kind == "Miner"
+    }
+
     /// The nodes with the worst one first.
     pub(crate) fn of_all(nodes: &[Node], now: Timestamp) -> Vec<Self> {
         let mut rows: Vec<Self> = nodes.iter().map(|node| Self::of(node, now)).collect();
@@ -74,5 +104,15 @@ impl Summary {
             (row.health, urgency, row.netuid, row.namespace.clone(), row.name.clone())
         });
         rows
+    }
+}
+
+fn uid_safety(immunity_seconds: Option<u64>, registrations: Option<u32>) -> Option<String> {
+    // With few other neurons, the chain replaces immune ones too.
+    let is_near = registrations.is_some_and(|count| count < problems::PRUNING_NEAR);
+    match (immunity_seconds, registrations) {
+        (Some(seconds), _) if !is_near => Some(format!("immune {}", output::duration(seconds))),
+        (_, Some(1)) => Some("1 registration".into()),
+        (_, count) => Some(format!("{} registrations", count?)),
     }
 }

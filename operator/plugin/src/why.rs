@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
+use crds::v1alpha1::conditions::{IMAGE_CURRENT, SERVING, reason};
 use crds::v1alpha1::phase;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -92,6 +92,7 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
         node.condition(IMAGE_CURRENT).filter(|it| [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*it.reason));
     let sections = [
         ("Run", answer.fix.iter().cloned().collect()),
+        ("Earnings", figures(node, &answer.summary)),
         ("Last submissions", submissions(&answer.submissions, now)),
         ("Last error of the chain", newest_error.into_iter().collect()),
         ("End of the log", answer.log.clone()),
@@ -110,7 +111,7 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
 }
 
 fn verdict(node: &Node, summary: &Summary) -> String {
-    let Some(Problem { reason, message, .. }) = &summary.problem else {
+    let Some(problem) = &summary.problem else {
         return match (summary.weights_age_seconds, &summary.vtrust, &node.status.neuron) {
             _ if summary.phase.as_deref() == Some(phase::ON_TRIAL) => {
                 "is on trial: its new pod has yet to show that it works".into()
@@ -122,12 +123,34 @@ fn verdict(node: &Node, summary: &Summary) -> String {
             _ => "works".into(),
         };
     };
-    let state = match summary.health {
-        Health::Failing => "is failing",
-        Health::Suspended => "is stopped",
-        Health::Warning | Health::Ok => "needs attention",
-    };
-    format!("{state} ({reason}): {message}")
+    problem.sentence(summary.health)
+}
+
+/// What a miner's owner asks first. A validator has only earnings.
+fn figures(node: &Node, summary: &Summary) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(alpha) = summary.alpha_per_day {
+        let tao = summary.tao_per_day.map(|tao| format!(", or {tao:.4} TAO")).unwrap_or_default();
+        let whose = if summary.is_miner() { "" } else { ", with the part of its delegators" };
+        lines.push(format!("a day, at the rate of the last epoch: {alpha:.2} alpha{tao}{whose}"));
+    }
+    if !summary.is_miner() {
+        return lines;
+    }
+    match (summary.rank, summary.paid_miners) {
+        (Some(rank), Some(paid)) => lines.push(format!("rank: {rank} of {paid} paid miners")),
+        (None, Some(paid)) => lines.push(format!("rank: not among the {paid} paid miners")),
+        (_, None) => {}
+    }
+    lines.extend(summary.immunity_seconds.map(|seconds| format!("immunity left: {}", output::duration(seconds))));
+    lines.extend(
+        summary.replaced_after_registrations.map(|count| format!("registrations before its UID is taken: {count}")),
+    );
+    lines.extend(
+        summary.answer_age_seconds.map(|age| format!("last answer to a validator: {} ago", output::duration(age))),
+    );
+    lines.extend(node.condition(SERVING).map(|serving| format!("axon: {}", serving.message)));
+    lines
 }
 
 fn submissions(submissions: &[SubmissionBody], now: Timestamp) -> Vec<String> {

@@ -116,6 +116,7 @@ fn is_bad(condition: &Condition) -> bool {
         // Most pods that do not match the spec wait for their turn.
         c::UP_TO_DATE => [reason::REJECTED, reason::DOWNLOAD_FAILED].contains(&&*condition.reason),
         c::IMAGE_CURRENT if [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*condition.reason) => false,
+        c::SERVING if condition.reason == reason::POD_STARTING => false,
         c::AXON_EXPOSED => condition.reason == reason::PORT_CLOSED,
         // A pause was asked for; Ready repeats what another condition said first; a learner or an unexposed axon is as the
         // user wanted it. Refusals of the wallet have events of their own.

@@ -14,7 +14,7 @@ use sidecar_util::Neuron;
 use super::facts::Facts;
 use super::history::{History, Outcome};
 use super::target::Target;
-use super::{deadline, watchdog};
+use super::{deadline, serving, watchdog};
 use crate::model::conditions::whole_seconds;
 use crate::model::node::{Kind, NodeObject};
 use crate::model::revision::Revision;
@@ -34,8 +34,6 @@ const INSTALLING_MAX: Duration = Duration::from_hours(1);
 const SIDECAR_MAX: Duration = Duration::from_mins(2);
 /// The kubelet's longest backoff. A program that has crashed without the chain gets its next start this late.
 const BACKOFF_MAX: Duration = Duration::from_mins(5);
-/// Time between two connections to the axon of a miner on trial.
-const AXON_RECHECK: Duration = Duration::from_secs(10);
 /// [`STARTING_MAX`] on the public chain. A miner has this time for its axon, and a sidecar for its first block.
 const STARTING_BLOCKS: u64 = 75;
 /// Time between two checks of a trial, and of another deadline. Each check writes the status, so that an outage shows afterwards.
@@ -101,7 +99,7 @@ pub(super) enum Finding {
     Works(Proof),
     /// It has failed its trial, for this cause.
     Fails(String),
-    /// It is not on trial, and has passed the deadline of `watchdog.restartAfterEpochs`.
+    /// It is not on trial, and the watchdog restarts it.
     Stalls,
 }
 
@@ -208,16 +206,14 @@ impl Judge<'_> {
             [works, self.fault().map(fails), self.no_work().map(fails)]
         } else {
             let fault = if self.phase.is_trial() { self.fault().map(fails) } else { None };
-            [fault, self.late().map(|time| (time, Finding::Stalls)), works]
+            let stalls = self.late().or_else(|| serving::stalls_at(facts));
+            [fault, stalls.map(|time| (time, Finding::Stalls)), works]
         };
 
         let mut waits = Vec::new();
         for (time, finding) in findings.into_iter().flatten() {
             let Some(left) = facts.until(time) else { return (finding, waits.into_iter().min()) };
             waits.push(left);
-        }
-        if self.required == Proof::Axon && self.phase != Phase::Working {
-            waits.push(AXON_RECHECK);
         }
         (Finding::Nothing, waits.into_iter().min())
     }
@@ -236,8 +232,10 @@ impl Judge<'_> {
         if self.has_weights() && !pod_health::is_in_crash_loop(self.pod, self.facts.now) {
             return Some((self.facts.now, Proof::Weights));
         }
-        let proof = if self.facts.axon_answers { Proof::Axon } else { Proof::Ready };
-        pod_health::is_ready(self.pod).then(|| (self.since() + PROVEN_AFTER, proof))
+        let ready = self.since() + PROVEN_AFTER;
+        let axon = serving::works_from(self.facts, self.required, self.awaits_work() || self.phase == Phase::Kept);
+        pod_health::is_ready(self.pod)
+            .then(|| axon.map_or((ready, Proof::Ready), |time| (ready.max(time), Proof::Axon)))
     }
 
     /// Why the pod is not ready, and when that has lasted too long.
@@ -301,8 +299,7 @@ impl Judge<'_> {
         }
         let idle = match facts.node.key.kind {
             Kind::Validator => "it has set no weights in time",
-            Kind::Miner if facts.axon_answers => return None,
-            Kind::Miner => "its axon has not answered in time",
+            Kind::Miner => serving::shortfall(facts)?,
         };
         Some((self.late()?, with_restarts(idle, self.pod)))
     }

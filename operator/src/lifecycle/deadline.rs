@@ -11,6 +11,11 @@ pub(super) fn is_own(status: &WatchdogStatus, block: Option<u64>) -> bool {
     status.started_block.is_some_and(|started| block > Some(started + IN_FLIGHT_BLOCKS))
 }
 
+/// The last start of a pod for which weights in this block are its own.
+pub(super) fn latest_start(block: u64) -> u64 {
+    block.saturating_sub(IN_FLIGHT_BLOCKS + 1)
+}
+
 /// Blocks in which a validator can set weights once: an epoch, unless the rate limit is longer.
 pub(super) fn period(metagraph: &Metagraph) -> u64 {
     u64::from(metagraph.tempo).max(metagraph.limits.weights_rate_limit).max(1)

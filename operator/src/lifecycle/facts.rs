@@ -40,8 +40,6 @@ pub(crate) struct Facts<'a> {
     /// Whether calls wait for the rate limit of the endpoint.
     pub(crate) is_endpoint_slow: bool,
     pub(crate) sidecar: &'a PollResult,
-    /// Whether the program of a miner accepts connections.
-    pub(crate) axon_answers: bool,
     pub(crate) registry: &'a Checks,
     /// The shared changes that the next pod may have. Only known while there is no pod.
     pub(crate) cleared_changes: Option<&'a BTreeSet<String>>,

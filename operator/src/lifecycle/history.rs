@@ -212,10 +212,6 @@ impl History {
         self.working.as_ref().is_some_and(|working| working.is_of(live))
     }
 
-    pub(crate) fn is_rolling_back(&self) -> bool {
-        self.entries.iter().any(|entry| entry.outcome == Outcome::RollingBack)
-    }
-
     /// Whether the newest revision has ended the trial of the one before it.
     pub(super) fn has_cut_a_trial_short(&self) -> bool {
         self.entries.iter().rev().nth(1).is_some_and(|entry| entry.outcome == Outcome::Replaced)

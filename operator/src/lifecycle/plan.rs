@@ -11,7 +11,7 @@ use super::facts::Facts;
 use super::history::{Change, History, Outcome, Working};
 use super::release::Following;
 use super::target::{Candidate, Target};
-use super::{obstacle, requests, timing, watchdog};
+use super::{obstacle, requests, serving, timing, watchdog};
 use crate::cluster::events::EventMessage;
 use crate::model::revision::{Revision, SharedRevision};
 use crate::model::{images, labels, machine, pod_health};
@@ -196,13 +196,15 @@ pub(super) fn action(facts: &Facts<'_>, history: &History, target: &Target, asse
         (None, _) => Action::Keep,
         (Some(_), _) => converge(facts, history, (target, chosen), pod, assessment),
     };
-    // A failed download and a shared change can wait for long, so a restart goes first.
+    // A failed download, a shared change and that of a miner can wait for long, so a restart goes first.
     let replaces_soon = matches!(change, Action::Stop(_) | Action::Download { progress: Progress::Running, .. })
-        || matches!(change, Action::Replace { reason, .. } if reason != DisruptionReason::Upgrade);
+        || matches!(change, Action::Replace { reason, .. } if !reason.can_wait_for_long(facts.node.key.kind));
     if replaces_soon {
         change
     } else if assessment.finding == Finding::Stalls {
         Action::Stop(DisruptionReason::Stalled)
+    } else if serving::has_missed_registration(facts, &assessment.watchdog) {
+        Action::Stop(DisruptionReason::Registered)
     } else if facts.is_requested(labels::RESTART) && facts.asked.is_some() {
         Action::Stop(DisruptionReason::Restart)
     } else {

@@ -11,7 +11,7 @@ use super::history::{Change, Entry, History, Outcome, Update};
 use super::plan::Action;
 use super::release::{Following, ReleaseState, Wait};
 use super::target::Target;
-use super::{deadline, timing};
+use super::{changes, deadline, serving, timing};
 use crate::model::conditions::{Verdict, whole_seconds};
 use crate::model::feed::Followed;
 use crate::model::revision::Revision;
@@ -58,7 +58,7 @@ pub(super) fn report(
         watchdog: Some(assessment.watchdog.clone()).filter(|status| *status != WatchdogStatus::default()),
         behind: behind(facts, history, target, action),
         updates: updates(facts, history, target, release),
-        standing: standing(facts, history, assessment),
+        standing: standing(facts, history, target, assessment),
     }
 }
 
@@ -199,13 +199,18 @@ fn main_image(facts: &Facts<'_>, target: &Target) -> Option<String> {
 }
 
 /// The node as a canary of shared changes.
-fn standing(facts: &Facts<'_>, history: &History, assessment: &Assessment) -> Standing {
+fn standing(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Standing {
     let (status, reads_chain) = (&assessment.watchdog, facts.chain.problem.is_none());
     let sets_weights = status.hindrance.is_none()
         && facts.metagraph().is_some_and(|metagraph| !deadline::has_stopped(metagraph, status));
+    let does_its_job = match assessment.required {
+        Proof::Weights => sets_weights,
+        Proof::Axon => serving::works_from(facts, Proof::Axon, false).is_some(),
+        Proof::Ready => true,
+    };
     let health = if !facts.pod.is_some_and(pod_health::is_ready) {
         Health::Down
-    } else if reads_chain && (assessment.required != Proof::Weights || sets_weights) {
+    } else if reads_chain && does_its_job {
         Health::Works
     } else {
         Health::Idle
@@ -218,5 +223,6 @@ fn standing(facts: &Facts<'_>, history: &History, assessment: &Assessment) -> St
         // Right after its start, the operator has yet to read the chain.
         is_judged: !facts.node.spec.paused && (reads_chain || !facts.chain.attempted),
         health,
+        changes: changes::of(facts, history, target, assessment),
     }
 }

@@ -16,7 +16,7 @@ use crate::model::{images, pod_health};
 /// Requeue delay of a node with a revision that waits for its next try.
 pub(super) const RETRY_RECHECK: Duration = Duration::from_mins(1);
 /// The first pause after a rollback. It doubles with each failure.
-const PAUSE_EPOCHS: u64 = 5;
+pub(super) const PAUSE_EPOCHS: u64 = 5;
 /// Weights are fresh for an eighth of an epoch, and at least for the blocks that the operator may need to see them.
 const FRESH_BLOCKS_MIN: u64 = 10;
 /// This long before the end of the window, nothing waits for weights any more. Two reconciles fall into that time.

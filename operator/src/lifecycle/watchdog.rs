@@ -14,7 +14,7 @@ use serde_json::json;
 use sidecar_util::http::{CommitStatus, SignerState};
 use sidecar_util::{Metagraph, Neuron};
 
-use super::deadline::{is_own, period};
+use super::deadline::{is_own, latest_start, period};
 use super::facts::Facts;
 use super::history::History;
 use crate::model::conditions::whole_seconds;
@@ -56,6 +56,9 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
     }
 
     if facts.node.key.kind == Kind::Validator {
+        if let Some(block) = requested_weights(facts) {
+            status.started_block = status.started_block.map(|started| started.min(latest_start(block)));
+        }
         let newest = facts.neuron.and_then(|neuron| newest_weights(metagraph, neuron));
         // The program does not restart with its sidecar.
         if facts.live().and_then(sidecar_changed).is_none() {
@@ -111,6 +114,13 @@ fn count(status: &mut WatchdogStatus, metagraph: &Metagraph, block: u64) {
     } else if lasted.is_some_and(|blocks| blocks > period(metagraph) / 8 || !status.recounted) {
         (status.counting_since_block, status.recounted) = (Some(block), true);
     }
+}
+
+/// Block of weights that the running program has requested from its sidecar. Some programs do that at once, and then wait for a day.
+fn requested_weights(facts: &Facts<'_>) -> Option<u64> {
+    let (sent, pod) = (facts.sidecar.body()?.submissions.as_ref()?, facts.live()?);
+    let started = pod_health::program_started(pod)?.max(sidecar_changed(pod).unwrap_or_default());
+    if sent.weights_requested_s? > started.as_second().unsigned_abs() { sent.weights_block } else { None }
 }
 
 fn newest_weights(metagraph: &Metagraph, neuron: &Neuron) -> Option<u64> {

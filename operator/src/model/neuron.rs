@@ -5,6 +5,9 @@ use std::net::SocketAddr;
 use crds::v1alpha1::{AxonStatus, NeuronMechanismStatus, NeuronStatus};
 use sidecar_util::{Metagraph, Neuron, NeuronMechanism, Score};
 
+/// Validators find a new neuron, ask it and commit their weights, and the chain reveals them an epoch later.
+const NEW_EPOCHS: u64 = 3;
+
 /// The chain's values as people read them.
 pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronStatus {
     let share = |score: Score| format!("{:.4}", score.as_f64());
@@ -16,6 +19,8 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
         last_weights_block: if values.has_set_weights { values.last_update } else { 0 },
         weights_age_blocks: values.has_set_weights.then(|| age(values)),
     };
+    let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let immune_until = neuron.registered_at.saturating_add(metagraph.limits.immunity_period);
     let oldest = metagraph.oldest_weights(neuron);
     NeuronStatus {
         uid: neuron.uid.0,
@@ -31,6 +36,13 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
         incentive: share(neuron.incentive),
         dividends: share(neuron.dividends),
         emission: neuron.emission.to_string(),
+        alpha_per_day: Some(metagraph.alpha_per_day(neuron).to_string()),
+        tao_per_day: metagraph.tao_per_day(neuron).map(|tao| tao.to_string()),
+        rank: metagraph.rank(neuron).map(count),
+        paid_miners: Some(count(metagraph.paid_miners().count())),
+        newly_registered: metagraph.last_step < neuron.registered_at + (NEW_EPOCHS - 1) * u64::from(metagraph.tempo),
+        immune_until_block: (immune_until > metagraph.block).then_some(immune_until),
+        replaced_after_registrations: metagraph.replaced_after(neuron).map(count),
         last_weights_block: oldest.map_or(0, |oldest| oldest.last_update),
         last_weights_time: None,
         weights_due_block: None,
@@ -48,5 +60,31 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
             served_at_block: Some(axon.block),
         }),
         block: metagraph.block,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sidecar_util::Market;
+
+    use super::*;
+    use crate::fixtures::metagraph;
+
+    #[test]
+    fn rank_leaves_out_validators_and_the_burnt_share_of_the_owner() {
+        let mut chain = metagraph(&[(1, 0), (2, 0), (3, 0), (4, 0), (5, 0)]);
+        for (neuron, emission) in chain.neurons.iter_mut().zip(["9", "8", "2", "0.5", "0"]) {
+            neuron.emission = emission.parse().unwrap();
+        }
+        (chain.neurons[0].coldkey, chain.neurons[1].dividends) = ([7; 32].into(), Score(1));
+        chain.market = Market { price: "0.01".parse().unwrap(), owner: Some([7; 32].into()) };
+        let all: Vec<_> = chain.neurons.iter().map(|neuron| neuron_status(neuron, &chain)).collect();
+        assert_eq!(all.iter().map(|one| one.rank).collect::<Vec<_>>(), [None, None, Some(1), Some(2), None]);
+        // A day has 180 epochs of 40 blocks.
+        let NeuronStatus { alpha_per_day, tao_per_day, paid_miners, .. } = &all[3];
+        assert_eq!(
+            (alpha_per_day.as_deref(), tao_per_day.as_deref(), *paid_miners),
+            (Some("90"), Some("0.9"), Some(2))
+        );
     }
 }

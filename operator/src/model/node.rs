@@ -213,6 +213,11 @@ pub(crate) struct NodeObject {
 }
 
 impl NodeObject {
+    /// Whether this is a miner whose axon peers can reach.
+    pub(crate) fn serves_axon(&self) -> bool {
+        self.key.kind == Kind::Miner && self.spec.axon.exposure != crds::v1alpha1::AxonExposure::None
+    }
+
     /// The hotkey that the status names.
     pub(crate) fn recorded_hotkey(&self) -> Option<Hotkey> {
         self.status.hotkey.as_ref()?.parse().ok()

@@ -68,6 +68,13 @@ pub(crate) fn lacks_image(container: &ContainerStatus) -> bool {
     matches!(reason, Some("ErrImagePull" | "ImagePullBackOff"))
 }
 
+/// Start of the youngest container of the program that runs.
+pub(crate) fn program_started(pod: &Pod) -> Option<Timestamp> {
+    main_containers(pod)
+        .filter_map(|container| Some(container.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0))
+        .max()
+}
+
 /// Start of the last run of a container that has ended.
 pub(crate) fn last_failed_start(pod: &Pod) -> Option<Timestamp> {
     let ends = main_containers(pod).filter_map(|container| container.last_state.as_ref()?.terminated.as_ref());

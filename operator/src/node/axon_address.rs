@@ -1,14 +1,17 @@
-//! The address at which peers reach the axon of a node, for `spec.axon.publish`. Pure.
+//! The address at which peers reach the axon of a node. Pure.
 
 use std::net::{IpAddr, SocketAddr};
 
-use crds::v1alpha1::{AxonExposure, AxonSpec, Network};
+use crds::v1alpha1::{AxonExposure, AxonSpec, Network, WalletMode};
 use k8s_openapi::api::core::v1::{Node as Machine, Pod, Service};
 use sidecar_util::check_public_ip;
+use sidecar_util::config::AxonCorrection;
+
+use crate::model::node::NodeSpec;
 
 /// Whether the address is that of the machine that runs the pod.
 pub(crate) fn is_of_machine(axon: &AxonSpec) -> bool {
-    axon.publish && matches!(axon.exposure, AxonExposure::NodePort | AxonExposure::HostPort)
+    axon.publish && axon.address.is_none() && matches!(axon.exposure, AxonExposure::NodePort | AxonExposure::HostPort)
 }
 
 /// Finds and checks the address.
@@ -27,15 +30,15 @@ pub(crate) fn find(
     let spec = service.and_then(|service| service.spec.as_ref());
     let of_machine =
         || machine_ip(pod, machine, allow_private).ok_or_else(|| waits("the pod has no Kubernetes node yet"));
-    let (ip, port) = match axon.exposure {
+    let ip = match axon.exposure {
         AxonExposure::None => return Err(waits("the axon is not exposed")),
         exposure if exposure == AxonExposure::Static || axon.address.is_some() => {
             let address = axon.address.as_deref().and_then(|address| address.parse().ok());
-            (address.ok_or_else(|| waits("axon.address is not an IP address"))?, axon.port)
+            address.ok_or_else(|| waits("axon.address is not an IP address"))?
         }
         AxonExposure::ClusterIP => {
             let address = spec.and_then(|spec| spec.cluster_ip.as_ref()?.parse().ok());
-            (address.ok_or_else(|| waits("the Service has no address yet"))?, axon.port)
+            address.ok_or_else(|| waits("the Service has no address yet"))?
         }
         AxonExposure::Static | AxonExposure::LoadBalancer => {
             let status = service.and_then(|service| service.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref());
@@ -49,17 +52,48 @@ pub(crate) fn find(
                      give the load balancer a fixed IP address with axon.serviceAnnotations, and enter it in axon.address"
                 ))
             };
-            (address.ok_or_else(only_name)?, axon.port)
+            address.ok_or_else(only_name)?
         }
-        AxonExposure::HostPort => (of_machine()?, axon.port),
-        AxonExposure::NodePort => {
-            let port = spec.and_then(|spec| spec.ports.as_ref()?.first()?.node_port);
-            (of_machine()?, port.ok_or_else(|| waits("the Service has no port yet"))?)
-        }
+        AxonExposure::HostPort | AxonExposure::NodePort => of_machine()?,
     };
     let ip = check_public_ip("axon.publish", ip, allow_private).map_err(|error| error.to_string())?;
-    let port = u16::try_from(port).map_err(|_| waits("the port is not a number from 1 to 65535"))?;
-    Ok(SocketAddr::new(ip, port))
+    Ok(SocketAddr::new(ip, outer_port(axon, service).ok_or_else(|| waits("the Service has no port yet"))?))
+}
+
+/// The port that peers connect to.
+pub(crate) fn outer_port(axon: &AxonSpec, service: Option<&Service>) -> Option<u16> {
+    let port = match (axon.external_port, axon.exposure) {
+        (Some(port), _) => port,
+        (None, AxonExposure::NodePort) => {
+            service.and_then(|service| service.spec.as_ref()?.ports.as_ref()?.first()?.node_port).or(axon.node_port)?
+        }
+        (None, _) => axon.port,
+    };
+    port.try_into().ok()
+}
+
+/// What the sidecar changes in the address that a program publishes itself. The program knows only the port at which it listens.
+pub(crate) fn correction(
+    spec: &NodeSpec,
+    network: Option<&Network>,
+    service: Option<&Service>,
+    pod: Option<&Pod>,
+) -> AxonCorrection {
+    let axon = &spec.axon;
+    let submits = spec.wallet.as_ref().is_some_and(|wallet| wallet.mode == WalletMode::Sidecar);
+    if !submits || axon.publish || axon.exposure == AxonExposure::None {
+        return AxonCorrection::default();
+    }
+    // `Static` requires an address, also from a program that publishes a placeholder on purpose.
+    let is_chosen = !matches!(axon.exposure, AxonExposure::Static | AxonExposure::LoadBalancer);
+    let mut ip = axon.address.as_deref().and_then(|address| address.parse().ok());
+    // With private addresses, the hook gives a program the address of its pod, at which no node port is open.
+    let is_private = network.is_some_and(|network| network.spec.allows_private_addresses());
+    if ip.is_none() && axon.exposure == AxonExposure::NodePort && is_private {
+        ip = machine_ip(pod, None, true);
+    }
+    let ports = u16::try_from(axon.program_port()).ok().zip(outer_port(axon, service));
+    AxonCorrection { ip: if is_chosen { ip } else { None }, ports: ports.filter(|(inner, outer)| inner != outer) }
 }
 
 /// The public address of a machine. In a Network with private addresses, its internal address will do.
@@ -79,7 +113,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::fixtures::network;
+    use crate::fixtures::{network, validator};
 
     #[expect(clippy::unwrap_in_result, reason = "the result is that of the tested function")]
     fn find_for(axon: Value, service: Value, public: bool) -> Result<SocketAddr, String> {
@@ -111,9 +145,39 @@ mod tests {
         let named = json!({ "status": { "loadBalancer": { "ingress": [{ "hostname": "lb.example" }] } } });
         check(json!({ "exposure": "LoadBalancer", "address": "8.8.8.7" }), named, true, "8.8.8.7:8091");
         check(json!({ "exposure": "NodePort" }), service.clone(), true, "8.8.4.4:30500");
+        check(json!({ "exposure": "NodePort", "address": "8.8.8.7" }), service.clone(), true, "8.8.8.7:30500");
+        check(
+            json!({ "exposure": "HostPort", "address": "8.8.8.7", "externalPort": 40123 }),
+            json!({}),
+            true,
+            "8.8.8.7:40123",
+        );
         check(json!({ "exposure": "HostPort" }), json!({}), true, "8.8.4.4:8091");
         check(json!({ "exposure": "HostPort" }), json!({}), false, "10.0.0.5:8091");
         check(json!({ "exposure": "ClusterIP" }), service, false, "10.96.0.9:8091");
+    }
+
+    #[test]
+    fn a_program_gets_only_the_corrections_that_the_spec_asks_for() {
+        let service =
+            serde_json::from_value(json!({ "spec": { "ports": [{ "port": 8091, "nodePort": 30500 }] } })).unwrap();
+        for (axon, expected) in [
+            (json!({ "exposure": "NodePort" }), json!({ "ports": [8091, 30500] })),
+            (json!({ "exposure": "HostPort", "address": "8.8.8.7" }), json!({ "ip": "8.8.8.7" })),
+            (json!({ "exposure": "HostPort" }), json!({})),
+            (json!({ "exposure": "Static", "address": "8.8.8.7" }), json!({})),
+        ] {
+            let node = validator(|value| (value["spec"]["axon"], value["spec"]["wallet"]) = (axon, json!({})));
+            assert_eq!(json!(correction(&node.spec, None, Some(&service), None)), expected);
+        }
+
+        let mut network = network();
+        network.spec.allow_private_addresses = true;
+        let pod = json!({ "status": { "hostIP": "10.0.0.5" } });
+        let axon = json!({ "exposure": "NodePort" });
+        let node = validator(|value| (value["spec"]["axon"], value["spec"]["wallet"]) = (axon, json!({})));
+        let found = correction(&node.spec, Some(&network), Some(&service), Some(&serde_json::from_value(pod).unwrap()));
+        assert_eq!(json!(found), json!({ "ip": "10.0.0.5", "ports": [8091, 30500] }));
     }
 
     #[test]

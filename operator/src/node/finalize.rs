@@ -126,6 +126,7 @@ fn request_deletion<N: Node>(ctx: &Context, key: &NodeKey, node: Option<&N>, pod
         hotkey,
         pod: if ready { PodState::Ready } else { PodState::Down },
         ready_since: pod_health::since(pod).filter(|_| ready),
+        is_idle: false,
         cordoned: machine::name_of(pod).is_some_and(|name| ctx.caches.machine(name).is_cordoned),
         standbys: Vec::new(),
     };

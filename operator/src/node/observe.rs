@@ -80,8 +80,8 @@ pub(crate) struct Observed {
     pub(crate) history_state: StoredState,
     /// The pod that pulls the next images.
     pub(crate) download: Option<Box<Pod>>,
-    /// Whether the program of a miner accepts connections. Only checked until the pod has proven that.
-    pub(crate) axon_answers: bool,
+    /// Whether the address on the chain accepts connections.
+    pub(crate) is_axon_reachable: Option<bool>,
     /// The shared changes that the next pod may have. Only known while there is no pod.
     pub(crate) cleared_changes: Option<BTreeSet<String>>,
     /// The result of the last dry run of the next pod.
@@ -168,6 +168,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         restart: (node.key.kind == Kind::Validator && network.as_deref().is_some_and(Network::shares_group))
             .then(|| ctx.disruptions.awaits_turn(&node.key)),
         axon_service,
+        is_axon_reachable: ctx.axons.is_reachable(&node.key),
         network_problem: ctx.stores.network_problem(&node.spec.network),
         sidecar: ctx.sidecars.last_poll(&node.key),
         config_version: config.as_ref().and_then(|config| config.clone().ok()),

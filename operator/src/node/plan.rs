@@ -95,8 +95,7 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
             .config_version
             .as_deref()
             .or_else(|| observed.pod.as_ref().and_then(config_version_of)),
-        axon: observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied()),
-        restart: observed.restart,
+        settings: objects::observed_settings(node, observed),
     };
     let asked = pod(node, context);
     if observed.pod.as_ref().is_some_and(|live| is_asked_in_earlier_form(live, node, context)) {

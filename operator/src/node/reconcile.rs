@@ -13,7 +13,7 @@ use crate::cluster::events;
 use crate::cluster::stores::{Guarded, StoredNode};
 use crate::context::Context;
 use crate::error::Error;
-use crate::model::node::NodeObject;
+use crate::model::node::{Kind, NodeObject};
 use crate::model::pod_health;
 use crate::model::replicas::Replica;
 use crate::node::apply::{self, Outcome, write_status};
@@ -124,7 +124,8 @@ fn recheck(status: &NodeStatus, now: Timestamp) -> Duration {
 
 /// The state of the node for rollout decisions.
 fn report(node: &NodeObject, observed: &Observed) -> Report {
-    let ready = observed.pod.as_ref().filter(|pod| pod_health::is_ready(pod));
+    let serves = if node.key.kind == Kind::Miner { status::serving::serves(node, observed) } else { Some(true) };
+    let ready = observed.pod.as_ref().filter(|pod| pod_health::is_ready(pod) && serves == Some(true));
     let placement = &observed.placement;
     let is_ready = |replica: &Replica| replica.standby.as_ref().is_some_and(pod_health::is_ready);
     Report {
@@ -136,6 +137,7 @@ fn report(node: &NodeObject, observed: &Observed) -> Report {
             None if blocked_reason(node, observed).is_some() => PodState::Unwanted,
             _ => PodState::Down,
         },
+        is_idle: serves == Some(false),
         cordoned: placement.machines.iter().any(|machine| machine.is_cordoned),
         standbys: placement.standbys.iter().filter(|replica| replica.sidecar.home.is_some()).map(is_ready).collect(),
     }

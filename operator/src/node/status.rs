@@ -27,6 +27,7 @@ mod axon;
 pub(crate) mod checkpoint;
 mod ready;
 mod replicas;
+pub(crate) mod serving;
 mod unregistered;
 mod updates;
 pub(crate) mod wallet;
@@ -57,6 +58,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             None => node.status.neuron.clone(),
         },
         lost_commits: weights::lost_commits(node, observed, neuron),
+        requests: serving::requests(node, observed),
         updates: updates::status(node, outcome),
         watchdog: lifecycle.watchdog.clone(),
         sidecar: match &observed.sidecar {
@@ -144,6 +146,7 @@ fn verdicts(
     verdicts.push((c::SIGNING, signing.unwrap_or_else(|| signer_held(observed))));
     verdicts.push((c::AXON_PUBLISHED, axon::published(node, observed, neuron)));
     verdicts.extend(axon::exposed(node, observed, neuron).map(|verdict| (c::AXON_EXPOSED, verdict)));
+    verdicts.extend(serving::verdict(node, observed).map(|verdict| (c::SERVING, verdict)));
     verdicts.extend(wallet::verdicts(node, observed, wallet, now));
     keep_what_is_not_known_yet(&mut verdicts, node, observed);
     verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, blocked.as_ref())));
@@ -168,7 +171,7 @@ fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], node: &N
     let signs = hotkey_shared(node, observed).is_none();
     for (type_, verdict) in verdicts {
         let chain_unknown = OF_CHAIN.contains(type_) && !observed.chain.attempted;
-        let of_sidecar = [c::VOTER, c::SNAPSHOTS_WRITTEN, c::STATE_COPIED, c::WALLET_HOOK].contains(type_)
+        let of_sidecar = [c::VOTER, c::SNAPSHOTS_WRITTEN, c::STATE_COPIED, c::WALLET_HOOK, c::SERVING].contains(type_)
             || (*type_ == c::SIGNING && signs);
         let sidecar_unknown = of_sidecar && matches!(observed.sidecar, PollResult::NotPolled);
         if chain_unknown || sidecar_unknown {
@@ -478,7 +481,7 @@ pub(crate) fn chain_changed(
 fn without_chain_drift(status: &NodeStatus) -> NodeStatus {
     let mut status = status.clone();
     if let Some(neuron) = &mut status.neuron {
-        // What stays counts at once: uid, owner, permit, activity, axon, and that weights were set.
+        // What stays counts at once: uid, owner, permit, activity, axon, danger to the uid, and that weights were set.
         for mechanism in &mut neuron.mechanisms {
             (mechanism.incentive, mechanism.weights_age_blocks) = (String::new(), None);
         }
@@ -492,6 +495,9 @@ fn without_chain_drift(status: &NodeStatus) -> NodeStatus {
             activity_cutoff_blocks: neuron.activity_cutoff_blocks,
             mechanisms: std::mem::take(&mut neuron.mechanisms),
             axon: neuron.axon.take(),
+            replaced_after_registrations: neuron
+                .replaced_after_registrations
+                .filter(|count| *count < problems::PRUNING_NEAR),
             ..NeuronStatus::default()
         };
     }

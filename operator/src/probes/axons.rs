@@ -12,6 +12,7 @@ use tokio::time::{interval, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::stores::Stores;
+use crate::cluster::triggers::Triggers;
 use crate::model::node::NodeKey;
 
 /// Time between two connections to an axon.
@@ -32,19 +33,22 @@ impl Axons {
     }
 
     /// Connects to all axons in turn until `stop`.
-    pub(crate) async fn run(&self, stores: Stores, stop: CancellationToken) {
+    pub(crate) async fn run(&self, stores: &Stores, triggers: &Triggers, stop: CancellationToken) {
         let rounds = async {
             stores.ready().await;
             let mut rounds = interval(INTERVAL);
             loop {
                 rounds.tick().await;
-                self.connect_to_all(published(&stores)).await;
+                for key in self.connect_to_all(published(stores)).await {
+                    triggers.node(&key);
+                }
             }
         };
         stop.run_until_cancelled(rounds).await;
     }
 
-    async fn connect_to_all(&self, axons: Vec<(NodeKey, SocketAddr, bool)>) {
+    /// Returns the nodes whose result has changed.
+    async fn connect_to_all(&self, axons: Vec<(NodeKey, SocketAddr, bool)>) -> Vec<NodeKey> {
         let connect = async |(key, address, allow_private): (NodeKey, SocketAddr, bool)| {
             // Every neuron chooses its own address, so the address can be one of another machine in this network.
             let allowed = check_public_ip("axon", address.ip(), allow_private).is_ok();
@@ -52,7 +56,9 @@ impl Axons {
             (key, connected)
         };
         let results = futures::stream::iter(axons).map(connect).buffer_unordered(CONCURRENCY).collect().await;
-        *self.0.lock() = results;
+        let mut known = self.0.lock();
+        let before = std::mem::replace(&mut *known, results);
+        known.iter().filter(|(key, result)| before.get(key) != Some(result)).map(|(key, _)| key.clone()).collect()
     }
 }
 

@@ -7,6 +7,8 @@ mod credentials;
 mod git;
 mod oci;
 
+pub(crate) use oci::root_cause;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,10 +9,10 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sidecar_client::{Address, Client};
-use sidecar_util::http::{GroupStatus, StatusBody};
+use sidecar_util::http::{GroupStatus, ServingStatus, StatusBody};
 use tokio_util::sync::CancellationToken;
 
-use crate::model::node::NodeKey;
+use crate::model::node::{NodeKey, NodeObject};
 
 /// A change of role is seen this much later at the most.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -48,6 +48,12 @@ impl PollResult {
             Self::Status(body) => Some(body),
             Self::NotPolled | Self::Unreachable => None,
         }
+    }
+
+    /// The verdict on a miner's axon. A sidecar or a pod of an earlier release has none, and a pod keeps its port when the spec changes.
+    pub(crate) fn serving(&self, node: &NodeObject) -> Option<&ServingStatus> {
+        let verdict = self.body()?.serving.as_ref()?;
+        (node.serves_axon() && i32::from(verdict.port) == node.spec.axon.program_port()).then_some(verdict)
     }
 }
 
@@ -172,6 +178,11 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
         (all.unsupported.clone(), all.fee_unpaid, all.weights_block, all.version_refused_s.map(|time_s| time_s / 60))
     });
     let weights = (results, sent);
+    let serving = body.serving.as_ref().map(|serving| {
+        let all = serving.requests.clone().unwrap_or_default();
+        let times = [all.last_answer_s, all.last_refusal_s, all.last_failure_s, all.last_too_large_s];
+        (serving.detail.clone(), times.map(|time_s| Some(time_s? / 60)))
+    });
     (
         body.version.clone(),
         body.chain.synced,
@@ -181,6 +192,7 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
         snapshots,
         wallet,
         weights,
+        serving,
         body.checkpoint.clone(),
     )
 }

@@ -4,7 +4,6 @@
 //! pod, unless `FORM` was raised.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use crds::v1alpha1::{AxonExposure, Network};
 use k8s_openapi::api::core::v1::{
@@ -22,7 +21,7 @@ use super::sidecar::{
     SIDECAR_ID, SOCKET_DIR, SOCKET_VOLUME, mount, own_socket, sidecar, sidecar_image, snapshot_claim, store_tls_secret,
     volumes,
 };
-use super::{checkpoint, mounts, owned_meta, service_account, settings, source, variables};
+use super::{checkpoint, drain, mounts, owned_meta, service_account, settings, source, variables};
 use crate::model::labels;
 use crate::model::node::{NodeObject, NodeSpec};
 use crate::model::revision::Revision;
@@ -51,10 +50,7 @@ pub(crate) struct PodContext<'a> {
     pub(crate) claim: &'a str,
     /// Hash of the Network's file; `None` while it is not known, as right after a start of the operator.
     pub(crate) config_version: Option<&'a str>,
-    /// Address of the axon that the sidecar publishes.
-    pub(crate) axon: Option<SocketAddr>,
-    /// See `NodeSettings::restart`.
-    pub(crate) restart: Option<bool>,
+    pub(crate) settings: settings::ObservedSettings,
 }
 
 /// Raise this number if running pods must be replaced to get what a new version of the operator adds to them.
@@ -103,6 +99,7 @@ fn asked(node: &NodeObject, context: PodContext<'_>, annotations: &BTreeMap<Stri
         ("state", json!(state.as_ref().map(|state| &state.path))),
         ("source", json!(node.spec.source)),
         ("checkpoint", json!(node.spec.checkpoint())),
+        ("drainSeconds", json!(axon.drain_seconds.filter(|_| node.serves_axon()))),
     ];
     hash(with_present(asked, later))
 }
@@ -161,6 +158,7 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     mounts::add(node, &mut spec);
     variables::add(node, context.network, &mut spec);
     add_axon_port(node, &mut spec);
+    drain::add(node, &mut spec);
     add_pull_secrets(&context.default_image.pull_secrets, &mut spec);
     let of_network = context.network.spec.sidecar.image_pull_secrets.iter().map(|secret| secret.name.clone());
     add_pull_secrets(&of_network.collect::<Vec<_>>(), &mut spec);
@@ -187,9 +185,7 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     if let Some(version) = context.config_version {
         annotations.insert(labels::CONFIG_VERSION.into(), version.to_owned());
     }
-    if let Some(settings) =
-        settings::version(node, settings::ObservedSettings { axon: context.axon, restart: context.restart })
-    {
+    if let Some(settings) = settings::version(node, context.settings) {
         annotations.insert(labels::SETTINGS_VERSION.into(), settings);
     }
     metadata.annotations = Some(annotations);

@@ -8,19 +8,22 @@ use crds::v1alpha1::{MessageForm, SignedCall, SignerPolicy, SignerRate};
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use sidecar_util::config::NodeSettings;
+use sidecar_util::config::{AxonCorrection, NodeSettings};
 
 use super::owned_meta;
 use crate::model::node::{NodeKey, NodeObject, POLICY_FILE};
 
 /// Name of the file with [`NodeSettings`] in the ConfigMap and in the pod.
 pub(crate) const SETTINGS_FILE: &str = "settings.json";
+/// The sidecar looks for its [`AxonCorrection`] beside that file.
+const CORRECTION_FILE: &str = "settings.axon.json";
 
 /// The settings that do not come from the spec. [`NodeSettings`] describes them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ObservedSettings {
     pub(crate) axon: Option<SocketAddr>,
     pub(crate) restart: Option<bool>,
+    pub(crate) correction: AxonCorrection,
 }
 
 /// Name of the ConfigMap. A pod mounts it even if it does not exist yet.
@@ -50,12 +53,21 @@ pub(crate) fn version(node: &NodeObject, observed: ObservedSettings) -> Option<S
     (!data.is_empty()).then(|| hex::encode(&Sha256::digest(json!(data).to_string())[..8]))
 }
 
-fn data(node: &NodeObject, ObservedSettings { axon, restart }: ObservedSettings) -> BTreeMap<String, String> {
+fn data(
+    node: &NodeObject,
+    ObservedSettings { axon, restart, correction }: ObservedSettings,
+) -> BTreeMap<String, String> {
     let signer = &node.spec.signer;
     let settings = NodeSettings { accept_foreign_before: signer.accept_foreign_before, axon, restart };
     let settings = (settings != NodeSettings::default()).then(|| (SETTINGS_FILE, json!(settings)));
     let policy = signer.policy.as_ref().map(|policy| (POLICY_FILE, policy_file(policy)));
-    settings.into_iter().chain(policy).map(|(file, content)| (file.to_owned(), format!("{content:#}"))).collect()
+    let correction = (correction != AxonCorrection::default()).then(|| (CORRECTION_FILE, json!(correction)));
+    settings
+        .into_iter()
+        .chain(policy)
+        .chain(correction)
+        .map(|(file, content)| (file.to_owned(), format!("{content:#}")))
+        .collect()
 }
 
 /// The policy in the format of the sidecar's file. What the spec leaves out has the sidecar's defaults.
@@ -136,7 +148,7 @@ mod tests {
                 },
             });
         });
-        let data = config_map(&node, ObservedSettings { axon: "203.0.113.7:8091".parse().ok(), restart: None })
+        let data = config_map(&node, ObservedSettings { axon: "203.0.113.7:8091".parse().ok(), ..<_>::default() })
             .unwrap()
             .data
             .unwrap();

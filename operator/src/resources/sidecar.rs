@@ -295,6 +295,15 @@ fn env(node: &NodeObject, network: &Network) -> Vec<EnvVar> {
         env.push(set("MYCELIUM_STRICT_LEASE", "true".into()));
     }
     env.push(field_variable("MYCELIUM_MACHINE", "spec.nodeName"));
+    match &node.spec.axon.gate {
+        Some(gate) => env.extend(gate.max_body_mib.map(|size| set("MYCELIUM_AXON_BODY_MAX_MIB", size.to_string()))),
+        // Peers do not reach a program that listens only on 127.0.0.1.
+        None if node.serves_axon() => {
+            env.push(field_variable("MYCELIUM_POD_IP", "status.podIP"));
+            env.push(set("MYCELIUM_AXON_PROGRAM", format!("$(MYCELIUM_POD_IP):{}", node.spec.axon.port)));
+        }
+        None => {}
+    }
     let sockets: Vec<_> = node.spec.sidecar.containers.iter().flatten().skip(1).map(|name| own_socket(name)).collect();
     if !sockets.is_empty() {
         env.push(set("MYCELIUM_CONTAINER_SOCKETS", sockets.join(",")));
@@ -401,7 +410,8 @@ pub(super) fn store_mib(node: &NodeObject, network: &Network) -> u32 {
 fn default_resources(node: &NodeObject, network: &Network) -> ResourceRequirements {
     let decrypts = node.spec.secret.as_ref().is_some_and(|secret| secret.password_key.is_some());
     let size = store_mib(node, network);
-    let mut limit = Quantity(format!("{}Mi", 4 * size));
+    let largest_request = node.spec.axon.gate.as_ref().and_then(|gate| gate.max_body_mib).unwrap_or(0);
+    let mut limit = Quantity(format!("{}Mi", 4 * size + 16 * largest_request));
     let for_decryption = Quantity(DECRYPTION_MEMORY.into());
     if decrypts && quantity::value(&limit) < quantity::value(&for_decryption) {
         limit = for_decryption;

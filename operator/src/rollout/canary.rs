@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use crate::model::node::NodeKey;
 use crate::model::revision::SharedRevision;
 use crate::rollout::decide::{DisruptionReason, DisruptionRequest, Objection};
+use crate::rollout::miners::MinerChanges;
 
 /// A node that does not work now would blame the change. It leaves the first try to the others for this long.
 const UNFIT_WAIT: Duration = Duration::from_mins(5);
@@ -44,6 +45,7 @@ pub(crate) struct Standing {
     /// Whether a trial can end: the operator reads the chain, and the node is not paused.
     pub(crate) is_judged: bool,
     pub(crate) health: Health,
+    pub(crate) changes: MinerChanges,
 }
 
 /// A node, and its last request that was granted, with the time of the decision.
@@ -170,6 +172,7 @@ mod tests {
             required: proof,
             is_judged: true,
             health: Health::Works,
+            changes: MinerChanges::default(),
         }
     }
 

@@ -2,8 +2,8 @@
 //!
 //! All planned disruptions need a decision: edits, changes of the Network, new sidecar images, suspensions and
 //! deletions. Validators restart one at a time, from the least to the most important, and the group keeps
-//! its majority. Other nodes can delay a user's change of a single node for [`Policy::max_delay`] at most. Crashes and
-//! evictions need no decision, but the other nodes wait until they are over.
+//! its majority. Other nodes can delay a user's change of a single validator for [`Policy::max_delay`] at most. Miners that serve
+//! wait for each other until they serve again. Crashes and evictions need no decision, but the other nodes wait until they are over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,6 +31,8 @@ pub(crate) struct Policy {
     pub(crate) max_delay: Duration,
     /// A validator that is down, or behind, delays the others for this long at most.
     pub(crate) stuck: Duration,
+    /// The same for a miner that has served until its change. It may load large models.
+    pub(crate) loading_max: Duration,
     /// Number of blocks before the end of an epoch in which a validator that has yet to set weights is left alone.
     pub(crate) weights_window: u64,
 }
@@ -43,6 +45,8 @@ impl Policy {
         settle: Duration::from_secs(10),
         max_delay: Duration::from_mins(1),
         stuck: Duration::from_mins(5),
+        // A trial gives it 15 minutes.
+        loading_max: Duration::from_mins(20),
         // Four minutes of a live chain: a pod is back by then.
         weights_window: 20,
     };
@@ -69,8 +73,10 @@ pub(crate) enum DisruptionReason {
     Rollback,
     /// The rollback has not helped, and the newest revision returns.
     Return,
-    /// The validator has set no weights for too long.
+    /// The node has set no weights, or has not served, for too long.
     Stalled,
+    /// The hotkey of a miner was registered after the start of its program.
+    Registered,
     /// The node gets another hotkey. In the group, one member leaves and another one joins.
     Hotkey,
     /// The spec of the node itself has changed.
@@ -88,8 +94,17 @@ pub(crate) enum DisruptionReason {
 impl DisruptionReason {
     /// Whether the other nodes can only delay it for [`Policy::max_delay`]: the user has changed this very node, or
     /// the node does not do its job.
-    fn has_max_delay(self) -> bool {
-        !matches!(self, Self::Restart | Self::Upgrade)
+    fn has_max_delay(self, kind: Kind) -> bool {
+        self != Self::Restart && !self.can_wait_for_long(kind)
+    }
+
+    /// Whether it waits for the trial of another node.
+    pub(crate) fn can_wait_for_long(self, kind: Kind) -> bool {
+        self == Self::Upgrade || (kind == Kind::Miner && self.is_own_change())
+    }
+
+    pub(crate) fn is_own_change(self) -> bool {
+        matches!(self, Self::Edit | Self::Release)
     }
 
     /// Whether the node is not meant to come back.
@@ -115,6 +130,7 @@ pub(crate) struct DisruptionRequest {
 /// The pod of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PodState {
+    /// A miner also serves.
     Ready,
     /// Starting, failing, terminating or absent, although the node should have a pod.
     Down,
@@ -139,6 +155,10 @@ pub(crate) struct NodeView {
     pub(crate) pod: PodState,
     /// Time since which `pod` is as it is.
     pub(crate) since: Timestamp,
+    /// Whether it is a miner that is known not to serve.
+    pub(crate) is_idle: bool,
+    /// Whether it is a miner that has served until its last disruption, and is not back yet.
+    pub(crate) is_changing: bool,
     pub(crate) vote: Vote,
     /// Whether the sidecar responds, follows the leader and has the log.
     pub(crate) caught_up: bool,
@@ -223,7 +243,7 @@ impl Round<'_> {
         if node.canary.is_some() {
             return node.canary.clone();
         }
-        if request.reason.has_max_delay() && self.age(request.since) >= self.policy.max_delay {
+        if request.reason.has_max_delay(node.key.kind) && self.age(request.since) >= self.policy.max_delay {
             return None;
         }
         if node.key.kind == Kind::Miner {
@@ -267,12 +287,13 @@ impl Round<'_> {
     }
 
     fn too_many_miners(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
-        if node.pod != PodState::Ready || request.reason.stops_node() {
+        if node.is_idle || request.reason.stops_node() {
             return None;
         }
         let miners = self.others(node).filter(|other| other.pod != PodState::Unwanted).count() + 1;
         let down = |other: &&NodeView| {
-            self.is_going(other) || (other.pod == PodState::Down && self.age(other.since) < self.policy.stuck)
+            let limit = if other.is_changing { self.policy.loading_max } else { self.policy.stuck };
+            self.is_going(other) || (other.pod == PodState::Down && self.age(other.since) < limit)
         };
         let down = self.others(node).filter(down).count();
         let allowed = self.policy.miners_max.unwrap_or(miners * self.policy.miners_at_once / 100).max(1);

@@ -24,6 +24,7 @@ use crate::rollout::canary::{Canaries, Standing};
 use crate::rollout::decide::{
     Decision, DisruptionReason, DisruptionRequest, Evictable, Group, NodeView, PodState, Policy, Vote, budgets, decide,
 };
+use crate::rollout::miners::{Miner, MinerCanaries};
 
 /// A member whose log is behind by fewer entries has caught up: sidecars are polled one after the other.
 const LAG_MAX: u64 = 1000;
@@ -42,6 +43,8 @@ pub(crate) struct Report {
     pub(crate) pod: PodState,
     /// Time since which the pod has been ready. Without it, the time of the first such report counts.
     pub(crate) ready_since: Option<Timestamp>,
+    /// Whether it is a miner that is known not to serve.
+    pub(crate) is_idle: bool,
     /// Whether the machine of one of its pods takes no new pods.
     pub(crate) cordoned: bool,
     /// Whether each standby is ready, without those that have never started.
@@ -59,12 +62,31 @@ struct NodeState {
     standing: Standing,
     /// The last request that was granted, with the time of the decision.
     granted: Option<DisruptionRequest>,
+    /// See [`NodeView::is_changing`].
+    is_changing: bool,
+    /// See [`Miner::excused`].
+    excused: Option<String>,
 }
 
 impl NodeState {
     fn allow(&mut self, now: Timestamp) {
         self.granted = self.request.take().map(|request| DisruptionRequest { since: now, ..request });
-        (self.report.pod, self.since, self.allowed_at) = (PodState::Down, now, Some(now));
+        if self.granted.as_ref().is_some_and(|granted| granted.reason.is_own_change()) {
+            // A pod that still loads the last change is no sign of a broken miner.
+            let is_broken = self.report.is_idle && !self.is_changing;
+            self.excused = self.standing.changes.wanted.as_ref().filter(|_| is_broken).map(|wanted| wanted.id.clone());
+        }
+        // A miner that has been down for long must not delay the others again.
+        if !self.report.is_idle {
+            (self.since, self.is_changing) = (now, true);
+        }
+        (self.report.pod, self.allowed_at) = (PodState::Down, Some(now));
+    }
+
+    /// Its request, if it is a miner that serves and asks for a change of its own.
+    fn miner_request(&self, key: &NodeKey) -> Option<&DisruptionRequest> {
+        let request = self.request.as_ref()?;
+        (key.kind == Kind::Miner && request.reason.is_own_change() && !self.report.is_idle).then_some(request)
     }
 }
 
@@ -91,9 +113,13 @@ impl Disruptions {
             (report.pod, report.hotkey, report.cordoned, report.standbys.clone(), report.network.clone())
         };
         let changed = before.as_ref().is_none_or(|before| seen(&before.report) != seen(&report));
-        let kept = before.map(|before| (before.request, before.awaits_turn, before.standing, before.granted));
-        let (request, awaits_turn, standing, granted) = kept.unwrap_or_default();
-        nodes.insert(key.clone(), NodeState { report, since, request, allowed_at, awaits_turn, standing, granted });
+        let is_changing = report.pod == PodState::Down && before.as_ref().is_some_and(|before| before.is_changing);
+        let kept =
+            before.map(|before| (before.request, before.awaits_turn, before.standing, before.granted, before.excused));
+        let (request, awaits_turn, standing, granted, excused) = kept.unwrap_or_default();
+        let state =
+            NodeState { report, since, request, allowed_at, awaits_turn, standing, granted, is_changing, excused };
+        nodes.insert(key.clone(), state);
         changed
     }
 
@@ -169,9 +195,19 @@ impl Rollout<'_> {
         let network = node.report.network.clone();
         let (group, mut views) = self.views(&nodes, &network);
         let canaries = canaries(&nodes, self.stores.all_keys().iter().all(|key| nodes.contains_key(key)), now);
+        let miners = miner_canaries(&nodes, &network, now);
+        let knows_network = self.stores.keys_of(&network).iter().all(|key| nodes.contains_key(key));
         for view in &mut views {
-            let standing = &nodes[&view.key].standing;
-            view.canary = view.request.as_ref().and_then(|request| canaries.objection(&view.key, standing, request));
+            let node = &nodes[&view.key];
+            view.canary = match node.miner_request(&view.key) {
+                Some(request) if !knows_network && now < request.since + Policy::DEFAULT.max_delay => {
+                    Some((reason::ONE_AT_A_TIME, "the operator has not looked at every miner yet".into()))
+                }
+                Some(_) => miners.objection(&view.key, &node.standing.changes),
+                None => {
+                    view.request.as_ref().and_then(|request| canaries.objection(&view.key, &node.standing, request))
+                }
+            };
         }
         let mut decisions = decide(&Policy::of(self.stores.network(&network).as_deref()), group, &views, now);
         let decision = decisions.remove(key).unwrap_or(Decision::Go);
@@ -234,6 +270,8 @@ impl Rollout<'_> {
                 request: node.request.clone(),
                 pod: node.report.pod,
                 since: node.since,
+                is_idle: node.report.is_idle,
+                is_changing: node.is_changing,
                 vote: newest.zip(hotkey).map_or(Vote::Outside, |(group, hotkey)| vote(group, &hotkey)),
                 caught_up: newest.zip(own).is_some_and(|(newest, own)| has_caught_up(newest, own)),
                 standby_votes: newest.map_or(0, |group| standby_votes(group, &node.report)),
@@ -253,6 +291,18 @@ impl Rollout<'_> {
 
 fn canaries(nodes: &HashMap<NodeKey, NodeState>, is_complete: bool, now: Timestamp) -> Canaries<'_> {
     Canaries::new(nodes.iter().map(|(key, node)| (key, &node.standing, node.granted.as_ref())), is_complete, now)
+}
+
+fn miner_canaries<'a>(nodes: &'a HashMap<NodeKey, NodeState>, network: &str, now: Timestamp) -> MinerCanaries<'a> {
+    let running =
+        nodes.iter().filter(|(_, node)| node.report.network == network && node.report.pod != PodState::Unwanted);
+    MinerCanaries::new(running.map(|(key, node)| Miner {
+        key,
+        changes: &node.standing.changes,
+        is_waiting: node.miner_request(key).is_some(),
+        is_allowed: node.granted.as_ref().is_some_and(|granted| now < granted.since + EFFECT_MAX),
+        excused: node.excused.as_deref(),
+    }))
 }
 
 fn vote(group: &GroupStatus, hotkey: &Hotkey) -> Vote {
@@ -302,6 +352,7 @@ mod tests {
                 hotkey: None,
                 pod,
                 ready_since,
+                is_idle: false,
                 cordoned: false,
                 standbys: Vec::new(),
             };

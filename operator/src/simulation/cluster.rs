@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -12,12 +13,16 @@ use serde_json::{Value, json};
 use sidecar_metagraph::keys::public_hotkey;
 use sidecar_util::config::{GroupConfig, NetworkConfig};
 use sidecar_util::group::{DiskPlan, disk_plan};
-use sidecar_util::http::{CheckpointStatus, GroupRole, GroupStatus, NodeKind, SignerState, SignerStatus, StatusBody};
+use sidecar_util::http::{
+    CheckpointStatus, GroupRole, GroupStatus, NodeKind, ServingState, ServingStatus, SignerState, SignerStatus,
+    StatusBody,
+};
 use sidecar_util::{Hotkey, NetUid};
 use tokio::time::Instant;
 
 use super::machines::{Holder, Machines, NODES as MACHINES};
-use super::{LEASES, ROLES};
+use super::{LEASES, ROLES, miners};
+use crate::clock;
 use crate::fixtures::api_server::{ApiServer, now};
 use crate::fixtures::{GENESIS, status_body};
 use crate::resources::lease;
@@ -48,6 +53,7 @@ struct Pod {
     ready: bool,
     /// Whether the program runs and does nothing.
     hangs: bool,
+    started: Timestamp,
 }
 
 #[derive(Clone, Debug)]
@@ -106,6 +112,8 @@ pub(super) struct Cluster {
     pub(super) chain_stalled: bool,
     /// Image of the sidecar of an earlier release.
     earlier_image: Option<&'static str>,
+    /// Pods of miners whose requests fail, with any image.
+    pub(super) broken_gpus: BTreeSet<String>,
     /// What must never happen, and did.
     pub(super) problem: Option<String>,
 }
@@ -186,6 +194,7 @@ impl Cluster {
                 images: Vec::new(),
                 ready: false,
                 hangs: false,
+                started: clock::now(),
             };
             self.pods.insert(uid.to_owned(), pod);
         }
@@ -231,6 +240,7 @@ impl Cluster {
             Stage::Starting => match sidecar(server, object) {
                 Some(sidecar) => {
                     self.volumes.entry(sidecar.volume.clone()).or_default();
+                    pod.started = clock::now();
                     (pod.sidecar, pod.stage, pod.images, pod.ready) =
                         (Some(sidecar), Stage::Running, images(object), works(object));
                     set_status(server, path, pod);
@@ -346,12 +356,8 @@ impl Cluster {
 
     /// What the sidecar at an address says.
     pub(super) fn poll(&self, ip: IpAddr) -> Option<StatusBody> {
-        let sidecar = self
-            .pods
-            .values()
-            .find(|pod| pod.ip == ip && self.machines.is_connected(&pod.machine))?
-            .sidecar
-            .as_ref()?;
+        let pod = self.pods.values().find(|pod| pod.ip == ip && self.machines.is_connected(&pod.machine))?;
+        let sidecar = pod.sidecar.as_ref()?;
         let (state, reason) =
             if sidecar.has_lease { (SignerState::Held, "Held") } else { (SignerState::Unreachable, "Unreachable") };
         let signer = SignerStatus { state, held_since: None, epoch: None, reason: reason.into(), detail: None };
@@ -361,8 +367,23 @@ impl Cluster {
             signer: Some(signer),
             group: self.group_status(sidecar),
             checkpoint: sidecar.checkpoint.clone(),
+            serving: self.axon(pod),
             ..status_body()
         })
+    }
+
+    fn axon(&self, pod: &Pod) -> Option<ServingStatus> {
+        let is_broken = pod.hangs || self.broken_gpus.contains(&pod.sidecar.as_ref()?.node);
+        miners::verdict(pod.images.last()?.as_str()?, pod.started, is_broken)
+    }
+
+    /// The image and the state of each miner's program that runs, by its pod.
+    pub(super) fn axons(&self) -> BTreeMap<String, (String, ServingState)> {
+        let running = self.pods.values().filter(|pod| pod.stage == Stage::Running);
+        let of = |pod: &Pod| {
+            Some((pod.sidecar.clone()?.node, (pod.images.last()?.as_str()?.to_owned(), self.axon(pod)?.state)))
+        };
+        running.filter_map(of).collect()
     }
 
     fn group_status(&self, sidecar: &Sidecar) -> Option<GroupStatus> {

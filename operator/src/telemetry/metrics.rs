@@ -30,6 +30,7 @@ struct FailureLabels {
 pub(crate) struct Metrics {
     registry: Arc<Registry>,
     fleet: FleetCollector,
+    pub(crate) notification_failures: Counter,
     reconciles: Family<KindLabels, Counter>,
     failures: Family<FailureLabels, Counter>,
     durations: Family<KindLabels, Histogram, fn() -> Histogram>,
@@ -46,7 +47,13 @@ impl Metrics {
         registry.register("reconcile_failures", "Failed reconciles, which the operator retries", failures.clone());
         let durations: Family<KindLabels, Histogram, fn() -> Histogram> = Family::new_with_constructor(histogram);
         registry.register_with_unit("reconcile_duration", "Duration of a reconcile", Unit::Seconds, durations.clone());
-        Self { registry: Arc::new(all), fleet, reconciles, failures, durations }
+        let notification_failures = Counter::default();
+        registry.register(
+            "notification_failures",
+            "Messages and heartbeats that could not be sent",
+            notification_failures.clone(),
+        );
+        Self { registry: Arc::new(all), fleet, notification_failures, reconciles, failures, durations }
     }
 
     /// Exports the values of all nodes from now on.

@@ -1,7 +1,8 @@
 //! Converts the columns of the chain to neurons with checked types.
 
 use sidecar_util::{
-    Alpha, Axon, EpochConsensus, Metagraph, NetUid, Neuron, Score, SubnetLimits, Tao, Uid, ip_from_chain,
+    Alpha, Axon, EpochConsensus, Market, Metagraph, NetUid, Neuron, RAO_PER_TAO, Score, SubnetLimits, Tao, Uid,
+    ip_from_chain,
 };
 
 use crate::queries::{RawAxon, RawMetagraph};
@@ -72,6 +73,7 @@ pub(crate) fn to_metagraph(
         last_step: raw.last_step.ok_or(ConvertError::Missing("last_step"))?,
         blocks_since_last_step: raw.blocks_since_last_step.ok_or(ConvertError::Missing("blocks_since_last_step"))?,
         other_mechanisms: Vec::new(),
+        market: Market { price: to_price(raw.moving_price.unwrap_or(0)), owner: raw.owner_coldkey.map(Into::into) },
         epoch_consensus,
         limits: SubnetLimits {
             activity_cutoff: raw.activity_cutoff.ok_or(ConvertError::Missing("activity_cutoff"))?,
@@ -83,6 +85,10 @@ pub(crate) fn to_metagraph(
         },
         neurons,
     })
+}
+
+fn to_price(bits: i128) -> Tao {
+    Tao::from_rao((bits.saturating_mul(RAO_PER_TAO.into()) >> 32).try_into().unwrap_or(0))
 }
 
 fn column<T>(field: &'static str, values: Option<Vec<T>>, neurons: usize) -> Result<Vec<T>, ConvertError> {
@@ -121,6 +127,10 @@ mod tests {
     struct NetUidStyle461(u16);
     #[derive(Encode, TypeInfo, Clone, Copy)]
     struct AccountId32([u8; 32]);
+    #[derive(Encode, TypeInfo, Clone, Copy)]
+    struct FixedI128 {
+        bits: i128,
+    }
 
     #[derive(Encode, TypeInfo, Clone, Default)]
     struct AxonInfo {
@@ -143,6 +153,8 @@ mod tests {
     > {
         netuid: N,
         name: Option<Vec<Compact<u8>>>,
+        owner_coldkey: Option<AccountId32>,
+        moving_price: Option<FixedI128>,
         block: Option<Compact<u64>>,
         tempo: Option<Compact<u16>>,
         last_step: Option<Compact<u64>>,
@@ -178,6 +190,8 @@ mod tests {
         SelectiveMetagraph {
             netuid,
             name: None,
+            owner_coldkey: Some(AccountId32([3; 32])),
+            moving_price: Some(FixedI128 { bits: 1 << 30 }),
             block: Some(Compact(7)),
             tempo: Some(Compact(360)),
             last_step: Some(Compact(5)),
@@ -237,6 +251,7 @@ mod tests {
             min_non_immune_uids: 0,
         };
         assert_eq!(new.limits, limits);
+        assert_eq!(new.market, Market { price: "0.25".parse().unwrap(), owner: Some([3; 32].into()) });
         let [first, second] = &new.neurons[..] else { panic!("{new:?}") };
         assert_eq!((first.uid, first.hotkey), (Uid(0), [1; 32].into()));
         assert_eq!((first.total_stake, first.alpha_stake), (Tao::from_rao(1_090), Alpha::from_rao(1_000)));

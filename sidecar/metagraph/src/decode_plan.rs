@@ -41,6 +41,8 @@ enum Number {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Wanted {
+    OwnerColdkey,
+    MovingPrice,
     Tempo,
     LastStep,
     BlocksSinceLastStep,
@@ -80,7 +82,10 @@ enum AxonField {
 enum Shape {
     Number(Number),
     Numbers(Number),
+    /// An `i128`.
+    Signed,
     Flags,
+    Account,
     Accounts,
     Axons(Vec<(AxonField, Number)>),
 }
@@ -157,7 +162,9 @@ impl SharesPlan {
     }
 }
 
-const NAMES: [(&str, Wanted); 21] = [
+const NAMES: [(&str, Wanted); 23] = [
+    ("owner_coldkey", Wanted::OwnerColdkey),
+    ("moving_price", Wanted::MovingPrice),
     ("tempo", Wanted::Tempo),
     ("last_step", Wanted::LastStep),
     ("blocks_since_last_step", Wanted::BlocksSinceLastStep),
@@ -199,6 +206,14 @@ fn shape(types: &PortableRegistry, wanted: Wanted, type_id: u32) -> Option<Shape
         | Wanted::ActivityCutoff
         | Wanted::MaxUids
         | Wanted::ImmunityPeriod => Shape::Number(number(types, type_id)?),
+        Wanted::MovingPrice => {
+            let bits = &types.resolve(unwrapped(types, type_id)?)?.type_def;
+            matches!(bits, TypeDef::Primitive(TypeDefPrimitive::I128)).then_some(Shape::Signed)?
+        }
+        Wanted::OwnerColdkey => {
+            account(types, type_id)?;
+            Shape::Account
+        }
         Wanted::Hotkeys | Wanted::Coldkeys => {
             account(types, item()?)?;
             Shape::Accounts
@@ -296,6 +311,8 @@ fn read_into(
     name: &'static str,
 ) -> Result<(), PlanError> {
     match (wanted, shape) {
+        (Wanted::OwnerColdkey, Shape::Account) => raw.owner_coldkey = Some(bytes.account(name)?),
+        (Wanted::MovingPrice, Shape::Signed) => raw.moving_price = Some(bytes.fixed(16, name)?.cast_signed()),
         (Wanted::Tempo, Shape::Number(number)) => raw.tempo = Some(bytes.number(*number, name)?),
         (Wanted::LastStep, Shape::Number(number)) => raw.last_step = Some(bytes.number(*number, name)?),
         (Wanted::BlocksSinceLastStep, Shape::Number(number)) => {
@@ -409,8 +426,12 @@ impl<'a> Bytes<'a> {
         self.list(name, |bytes| bytes.flag(name))
     }
 
+    fn account(&mut self, name: &'static str) -> Result<[u8; 32], PlanError> {
+        self.take(32, name)?.try_into().map_err(|_| PlanError::Short(name))
+    }
+
     fn accounts(&mut self, name: &'static str) -> Result<Vec<[u8; 32]>, PlanError> {
-        self.list(name, |bytes| bytes.take(32, name)?.try_into().map_err(|_| PlanError::Short(name)))
+        self.list(name, |bytes| bytes.account(name))
     }
 
     fn axons(&mut self, fields: &[(AxonField, Number)], name: &'static str) -> Result<Vec<RawAxon>, PlanError> {

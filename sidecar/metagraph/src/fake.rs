@@ -358,6 +358,7 @@ impl ChainSource for FakeConnection {
             last_step: 0,
             blocks_since_last_step: at.number,
             other_mechanisms: Vec::new(),
+            market: sidecar_util::Market::default(),
             epoch_consensus: EpochConsensus::Yuma,
             limits: sidecar_util::SubnetLimits::default(),
             neurons,

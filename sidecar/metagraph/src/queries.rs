@@ -21,11 +21,11 @@ pub(crate) const MECHANISM_COUNT: (&str, &str) = ("SubtensorModule", "MechanismC
 /// Milliseconds of an Aura slot, which is the time between two blocks.
 pub(crate) const SLOT_DURATION: (&str, &str) = ("Aura", "SlotDuration");
 
-/// Indices of the requested fields in the chain's enum `SelectiveMetagraphIndex`: tempo 8, last step 9, blocks since
-/// the last step 10, weights rate limit 27, activity cutoff 28, maximum number of neurons 31, immunity period 36, hotkeys 52, coldkeys 53, axons 55, active 56, permits 57, last update 59, emission 60, dividends
+/// Indices of the requested fields in the chain's enum `SelectiveMetagraphIndex`: owner 6, tempo 8, last step 9, blocks since
+/// the last step 10, moving price 21, weights rate limit 27, activity cutoff 28, maximum number of neurons 31, immunity period 36, hotkeys 52, coldkeys 53, axons 55, active 56, permits 57, last update 59, emission 60, dividends
 /// 61, incentives 62, consensus 63, block at registration 66, alpha 67, TAO 68 and total stake 69.
-pub(crate) const METAGRAPH_FIELDS: [u16; 21] =
-    [8, 9, 10, 27, 28, 31, 36, 52, 53, 55, 56, 57, 59, 60, 61, 62, 63, 66, 67, 68, 69];
+pub(crate) const METAGRAPH_FIELDS: [u16; 23] =
+    [6, 8, 9, 10, 21, 27, 28, 31, 36, 52, 53, 55, 56, 57, 59, 60, 61, 62, 63, 66, 67, 68, 69];
 
 /// A value of [`EPOCH_CONSENSUS`].
 #[derive(Debug, Clone, Copy, DecodeAsType)]
@@ -46,6 +46,9 @@ impl From<RawEpochConsensus> for EpochConsensus {
 /// The chain's `SelectiveMetagraph`, reduced to [`METAGRAPH_FIELDS`]. The chain returns `None` for the other fields.
 #[derive(Debug, Default, Clone, PartialEq, DecodeAsType)]
 pub(crate) struct RawMetagraph {
+    pub(crate) owner_coldkey: Option<[u8; 32]>,
+    /// A fixed-point number with 32 bits after the point.
+    pub(crate) moving_price: Option<i128>,
     pub(crate) tempo: Option<u16>,
     pub(crate) last_step: Option<u64>,
     pub(crate) blocks_since_last_step: Option<u64>,

@@ -65,8 +65,6 @@ pub struct LimitPolicy {
     pub overflow: Rate,
     /// Maximum number of buckets in each table.
     pub keys_max: usize,
-    /// Maximum size of a request body.
-    pub body_bytes_max: u64,
 }
 
 /// Number of refused requests before an address loses connections. A new peer with a wrong clock or key must be able to read the reason,
@@ -89,7 +87,6 @@ impl Default for LimitPolicy {
             overflow: Rate::new(200, 400),
             // A full table needs about 3 MB.
             keys_max: 32 * 1024,
-            body_bytes_max: 8 * 1024 * 1024,
         }
     }
 }
@@ -125,11 +122,6 @@ impl Limits {
             garbage: Buckets::new(policy.garbage, overflow, keys_max),
             known: Buckets::new(KNOWN, KNOWN, keys_max),
         }
-    }
-
-    /// Returns the configuration.
-    pub fn policy(&self) -> &LimitPolicy {
-        &self.policy
     }
 
     /// Counts one request from an address.

@@ -3,6 +3,7 @@
 pub(super) mod order;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -17,6 +18,7 @@ use sidecar_util::ValueError;
 use self::order::Ticket;
 use super::gate::{Body, BrokenOff};
 use super::requests::Verified;
+use super::serving::{Outcome, Serving};
 
 /// Time to connect to the container, which is in the same pod.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
@@ -56,12 +58,13 @@ const HOP_BY_HOP: [HeaderName; 8] = [
 ];
 
 /// Connection to the user's container.
-#[derive(Debug)]
 pub(crate) struct Upstream {
     client: Client,
     /// Opens a connection for each request, because a request on an open connection would overtake one on a new one.
     ordered_client: Client,
     base: Url,
+    /// Gets the result of each request. Only a miner has it.
+    serving: Option<Arc<Serving>>,
 }
 
 /// A body that keeps the ticket of its request until the HTTP client has written it.
@@ -88,7 +91,7 @@ pub(crate) enum UpstreamProblem {
 
 impl Upstream {
     /// Creates a client for a URL such as `http://127.0.0.1:8000`.
-    pub(crate) fn new(base: &str) -> anyhow::Result<Self> {
+    pub(crate) fn new(base: &str, serving: Option<Arc<Serving>>) -> anyhow::Result<Self> {
         let base = check_upstream(base)?;
         let client = |idle_max| {
             Client::builder()
@@ -99,7 +102,11 @@ impl Upstream {
                 .build()
                 .context("cannot create the HTTP client of the axon gate")
         };
-        Ok(Self { client: client(usize::MAX)?, ordered_client: client(0)?, base })
+        Ok(Self { client: client(usize::MAX)?, ordered_client: client(0)?, base, serving })
+    }
+
+    pub(crate) fn serving(&self) -> Option<&Serving> {
+        self.serving.as_deref()
     }
 
     /// Forwards a verified request from an IP address.
@@ -131,17 +138,30 @@ impl Upstream {
             }
         };
         let request = client.request(parts.method.clone(), url).headers(headers).body(body).send();
-        match tokio::time::timeout(ANSWER_DEADLINE, request).await {
+        let mut open = self.serving.as_ref().map(|serving| serving.begin(verified.uid));
+        let response = match tokio::time::timeout(ANSWER_DEADLINE, request).await {
             Err(_) => Err(UpstreamProblem::Timeout),
             Ok(Err(error)) if error.is_timeout() && !error.is_connect() => Err(UpstreamProblem::Timeout),
             Ok(Err(_)) => Err(UpstreamProblem::Unreachable),
-            Ok(Ok(response)) => {
-                let (mut parts, body) = http::Response::<reqwest::Body>::from(response).into_parts();
-                strip_hop_by_hop(&mut parts.headers);
-                strip_own(&mut parts.headers);
-                Ok(http::Response::from_parts(parts, body.map_err(BrokenOff::from).boxed_unsync()))
-            }
+            Ok(Ok(response)) => Ok(response),
+        };
+        if let Some(open) = &mut open {
+            open.set_outcome(match &response {
+                Ok(response) => Outcome::Status(response.status().as_u16()),
+                Err(UpstreamProblem::Timeout) => Outcome::Timeout,
+                Err(_) => Outcome::Unreachable,
+            });
         }
+
+        let (mut parts, body) = http::Response::<reqwest::Body>::from(response?).into_parts();
+        strip_hop_by_hop(&mut parts.headers);
+        strip_own(&mut parts.headers);
+        // The request is open until the server drops the body of its response.
+        let body = body.map_err(move |error| {
+            let _open = &open;
+            BrokenOff::from(error)
+        });
+        Ok(http::Response::from_parts(parts, body.boxed_unsync()))
     }
 }
 

@@ -21,6 +21,7 @@ use sidecar_peer::handshake::{Request, Scheme, SignError, UnixTime, body_hash, b
 use sidecar_peer::limits::network;
 use tracing::debug;
 
+use super::AxonConfig;
 use super::forward::order::{Order, Ticket};
 use super::forward::{Upstream, UpstreamProblem};
 use super::requests::{Requests, Senders, Verified, read_claim};
@@ -50,6 +51,7 @@ pub(crate) struct Gate {
     exchange: Arc<KeyExchange>,
     upstream: Option<Upstream>,
     schemes: Vec<Scheme>,
+    body_bytes_max: u64,
     order: Order,
 }
 
@@ -68,9 +70,19 @@ impl Gate {
         requests: Arc<Requests>,
         exchange: KeyExchange,
         upstream: Option<Upstream>,
-        schemes: Vec<Scheme>,
+        AxonConfig { schemes, body_bytes_max, .. }: AxonConfig,
     ) -> Self {
-        Self { subnet, bodies, requests, exchange: Arc::new(exchange), upstream, schemes, order: Order::default() }
+        let body_bytes_max = body_bytes_max as u64;
+        Self {
+            subnet,
+            bodies,
+            requests,
+            exchange: Arc::new(exchange),
+            upstream,
+            schemes,
+            body_bytes_max,
+            order: Order::default(),
+        }
     }
 
     /// Handles a request from an IP address.
@@ -79,7 +91,8 @@ impl Gate {
         let _timer = self.subnet.metrics.time_axon_request();
         let mut response = match self.serve(&parts, body, ip).await {
             Ok((scheme, response)) => {
-                self.subnet.metrics.axon_request(scheme, "ok");
+                let result = if response.status().is_server_error() { "failed" } else { "ok" };
+                self.subnet.metrics.axon_request(scheme, result);
                 response
             }
             Err(Denied::Refused(scheme, refusal)) => {
@@ -183,15 +196,21 @@ impl Gate {
         let admitted = self.requests.admit(&self.subnet, &claim, Senders::Validators).await.map_err(refuse)?;
 
         let exchanging = parts.method == Method::POST && parts.uri.path() == EXCHANGE_SYMMETRIC_KEY_PATH;
-        let body_bytes_max = self.requests.limits.policy().body_bytes_max;
-        let max_bytes = if exchanging { EXCHANGE_BYTES_MAX } else { body_bytes_max };
+        let max_bytes = if exchanging { EXCHANGE_BYTES_MAX } else { self.body_bytes_max };
         let prove = async |hash| {
             self.requests.prove(&self.subnet, &claim, admitted, request(parts, hash)).await.map_err(refuse)
         };
         // These schemes do not sign the body, so only verified senders can send one.
         let early =
             if matches!(scheme, Scheme::Encrypted | Scheme::Dendrite) { Some(prove(None).await?) } else { None };
-        let body = self.read_body(&claim, parts, body, (max_bytes, ip)).await?;
+        let body = self.read_body(&claim, parts, body, (max_bytes, ip)).await;
+        if let Err(Denied::Refused(_, AuthError::TooLarge { .. })) = &body
+            && let Some(serving) = self.upstream.as_ref().and_then(Upstream::serving)
+            && !exchanging
+        {
+            serving.note_too_large(early.as_ref().map(|verified| verified.uid));
+        }
+        let body = body?;
         let hash = body_hash(&body);
         let verified = match early {
             Some(verified) => verified,

@@ -1,16 +1,17 @@
-//! Publishes the address of the axon that the settings of the node contain.
+//! Keeps the right address of the axon on the chain.
 //!
-//! The operator finds the address and writes it to the settings. The sidecar compares it with the chain after each block, so
-//! the address is also published again after a new registration of the hotkey. A program with a wallet chooses version and
-//! protocol with its `serve_axon`, which is not submitted.
+//! With `axon.publish`, the operator finds the address and writes it to the settings. A program with a wallet then chooses only version
+//! and protocol. Otherwise that program chooses the address, and the sidecar corrects it. The sidecar compares the result with each
+//! metagraph, so it also publishes the address after a new registration, which deletes the axon.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sidecar_metagraph::extrinsics::Wait;
-use sidecar_util::AxonProtocol;
+use sidecar_metagraph::extrinsics::{AxonInfo, Wait};
 use sidecar_util::config::NodeSettings;
+use sidecar_util::wallet::WalletMode;
+use sidecar_util::{AxonProtocol, NetUid};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,7 +20,8 @@ use tracing::{info, warn};
 use crate::net::client::Caller;
 use crate::signer::{Signer, SubmissionRequest};
 use crate::subnet::Subnet;
-use crate::wallet::{AxonSoftware, Wallet};
+use crate::wallet::Wallet;
+use crate::wallet::axon::{AxonSoftware, LastCall, ProgramAxon};
 
 /// Time until the same address is published again. Another process that publishes another address must not cause an extrinsic
 /// with each block. The chain accepts an axon every 50 blocks, which is the same time.
@@ -30,6 +32,8 @@ const RETRY: Duration = Duration::from_secs(30);
 
 /// Version and protocol until the program or the chain has others.
 const NO_SOFTWARE: AxonSoftware = AxonSoftware { version: 0, protocol: AxonProtocol::Tcp };
+
+type Axon = (SocketAddr, AxonSoftware);
 
 /// Publishes the address and its changes until `stop`.
 pub(crate) async fn run(
@@ -51,22 +55,29 @@ async fn follow(
 ) {
     let mut chain = subnet.chain.watch();
     // The last address, and the time from which it can be published again.
-    let mut last: Option<((SocketAddr, AxonSoftware), Instant)> = None;
+    let mut last: Option<(Axon, Instant)> = None;
+    let (mut last_shown, mut registered_at) = (None, None);
     loop {
         let view = chain.borrow_and_update().clone();
-        let wanted = settings.borrow_and_update().axon;
+        let fixed = settings.borrow_and_update().axon;
         let own = view.metagraph.as_ref().and_then(|metagraph| metagraph.by_hotkey(&subnet.hotkey));
-        if let (Some(address), Some(own)) = (wanted, own) {
+        // A new registration has no rate limit, and its immunity is running.
+        if own.map(|own| own.registered_at) != registered_at {
+            (registered_at, last) = (own.map(|own| own.registered_at), None);
+        }
+        if let Some(own) = own {
             let shown = own.axon.as_ref().map(|axon| {
                 (SocketAddr::new(axon.ip, axon.port), AxonSoftware { version: axon.version, protocol: axon.protocol })
             });
-            let of_program = wallet.and_then(Wallet::axon_software);
-            let software = of_program.or(shown.map(|(_, software)| software)).unwrap_or(NO_SOFTWARE);
-            let wanted = (address, software);
-            let is_published = shown == Some(wanted);
-            let is_due = last.is_none_or(|(tried, next)| tried != wanted || Instant::now() >= next);
-            if !is_published && is_due {
-                let pause = if publish(signer, wanted).await { REPEAT } else { RETRY };
+            last_shown = shown.or(last_shown);
+            let program = wallet.filter(|wallet| wallet.mode == WalletMode::Sidecar).map(|wallet| &wallet.axon);
+            if let Some(wanted) = wanted(fixed, program, last_shown)
+                && shown != Some(wanted)
+                && last.is_none_or(|(tried, next)| tried != wanted || Instant::now() >= next)
+            {
+                let netuid = subnet.network.borrow().netuid;
+                let pause =
+                    if publish(signer, wanted, fixed.is_none().then_some(netuid)).await { REPEAT } else { RETRY };
                 last = Some((wanted, Instant::now() + pause));
             }
         }
@@ -79,10 +90,34 @@ async fn follow(
     }
 }
 
-/// Returns whether the chain has the address.
-async fn publish(signer: &Signer, (address, AxonSoftware { version, protocol }): (SocketAddr, AxonSoftware)) -> bool {
+/// The axon that the chain should have. The SDK calls no `serve_axon` if the chain has its address, so that one can stand for the call.
+fn wanted(fixed: Option<SocketAddr>, program: Option<&ProgramAxon>, last_shown: Option<Axon>) -> Option<Axon> {
+    let call = program.map(ProgramAxon::last_call);
+    let (address, software) = match (fixed, call) {
+        (Some(address), Some(LastCall::Replaced(software) | LastCall::Corrected(_, software))) => {
+            return Some((address, software));
+        }
+        (Some(address), _) => return Some((address, last_shown.map_or(NO_SOFTWARE, |(_, software)| software))),
+        (None, Some(LastCall::Corrected(address, software))) => (address, software),
+        (None, Some(LastCall::Passed | LastCall::Replaced(_))) => last_shown?,
+        (None, Some(LastCall::Special) | None) => return None,
+    };
+    Some((program?.correct(address), software))
+}
+
+/// Returns whether the chain has the address. `of_program` has the subnet if the program has chosen the address.
+async fn publish(
+    signer: &Signer,
+    (address, AxonSoftware { version, protocol }): Axon,
+    of_program: Option<NetUid>,
+) -> bool {
     let (ip, port) = (address.ip(), address.port());
-    let wanted = SubmissionRequest::Axon { ip, port, protocol, version };
+    let wanted = match of_program {
+        Some(netuid) => {
+            SubmissionRequest::AxonOfProgram(AxonInfo { netuid, ip, port, protocol, version, allow_private: true })
+        }
+        None => SubmissionRequest::Axon { ip, port, protocol, version },
+    };
     let key = format!("axon-{:032x}", rand::random::<u128>());
     match signer.submit(Caller::default(), &key, wanted, Wait::Finalized).await {
         Ok(submission) => {

@@ -175,8 +175,10 @@ fn summary(submissions: &[Submission]) -> SubmissionsStatus {
     let is_refused =
         |one: &&Submission| one.problem.as_ref().is_some_and(|(reason, _)| reason == "IncorrectWeightVersionKey");
     let last = weights.clone().filter(|one| is_sent(one) || is_refused(one)).max_by_key(|one| one.made_at_s);
+    let newest = weights.filter(is_sent).filter_map(|one| Some((one.block?, one.made_at_s))).max();
     SubmissionsStatus {
-        weights_block: Some(weights.filter(is_sent).filter_map(|one| one.block).max().unwrap_or(0)),
+        weights_block: Some(newest.map_or(0, |(block, _)| block)),
+        weights_requested_s: newest.map(|(_, time_s)| time_s),
         version_refused_s: last.filter(is_refused).map(|one| one.made_at_s),
         open: open.clone().count(),
         open_since_s: open.map(|one| one.made_at_s).min(),
@@ -234,6 +236,7 @@ mod tests {
         assert_eq!(result(&[]), (Some(0), None));
         assert_eq!(result(&[sent(1), refused.clone(), axon]), (Some(10), Some(2)));
         assert_eq!(result(&[refused, sent(4)]), (Some(40), None));
+        assert_eq!(summary(&[sent(4), sent(1)]).weights_requested_s, Some(4));
     }
 
     #[test]

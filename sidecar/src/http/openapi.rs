@@ -9,8 +9,8 @@ use utoipa::OpenApi;
 
 use super::principal::Role;
 use super::{
-    admin, chain, checkpoint, commitments, consensus, nodes, read, reject, requests, routes, sign, store, submissions,
-    wallet, watch,
+    admin, chain, checkpoint, commitments, consensus, nodes, read, reject, requests, routes, serving, sign, store,
+    submissions, wallet, watch,
 };
 
 /// What is described.
@@ -22,6 +22,7 @@ use super::{
         admin::readyz,
         admin::metrics,
         admin::openapi,
+        serving::idle,
         read::status,
         read::metagraph,
         read::validators,

@@ -68,6 +68,7 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         snapshots: node.snapshots.clone(),
         wallet: app.wallet.get().map(|wallet| wallet.status()),
         checkpoint: node.checkpoint.clone(),
+        serving: app.serving.get().map(|serving| serving.status()),
     };
     Ok(Status { body, network_file_error: app.network_error.borrow().clone() })
 }

@@ -17,8 +17,8 @@ use warp::{Filter, Rejection, path};
 use super::parameters::{Segment, query};
 use super::principal::Role::{self, Anonymous, Owner};
 use super::{
-    Call, Exchange, Problem, admin, chain, checkpoint, commitments, consensus, nodes, read, requests, sign, store,
-    submissions, wallet, watch,
+    Call, Exchange, Problem, admin, chain, checkpoint, commitments, consensus, nodes, read, requests, serving, sign,
+    store, submissions, wallet, watch,
 };
 use crate::signer::WALLET_BODY_BYTES_MAX;
 
@@ -73,6 +73,7 @@ fn router() -> Router {
         raw(path!("metrics").and(get("/metrics", Anonymous)).map(admin::metrics)),
         raw(path!("v1" / "openapi.json").and(get("/v1/openapi.json", Anonymous)).map(|_| admin::openapi())),
         json(path!("v1" / "status").and(get("/v1/status", Anonymous)).map(read::status)),
+        json(path!("v1" / "serving" / "idle").and(get("/v1/serving/idle", Anonymous)).and(query()).then(serving::idle)),
         raw(path!("v1" / "metagraph").and(get("/v1/metagraph", Anonymous)).and(query()).then(read::metagraph)),
         raw(path!("v1" / "validators").and(get("/v1/validators", Anonymous)).map(read::validators)),
         json(path!("v1" / "validators" / HotkeySegment / "verify").and(get("/v1/validators/{hotkey}/verify", Anonymous)).then(read::verify)),

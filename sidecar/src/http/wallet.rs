@@ -83,7 +83,8 @@ pub(crate) async fn submit(call: Call) -> Outcome<SubmissionBody> {
 
     let submitted = async {
         let decoded = signer.decode_for_wallet(caller, &bytes, request.name.as_deref()).await?;
-        if wallet.map_or(Ok(false), |wallet| wallet.takes_axon(&decoded)).map_err(Refusal::Policy)? {
+        let netuid = call.app.subnet.network.borrow().netuid;
+        if wallet.map_or(Ok(false), |wallet| wallet.axon.takes(&decoded, netuid)).map_err(Refusal::Policy)? {
             return Ok(unchanged(&key, &decoded));
         }
         signer.submit_for_wallet(caller, &key, &decoded, wait).await.map(|one| body_of(&call, one))

@@ -176,6 +176,7 @@ mod tests {
             last_step: 0,
             blocks_since_last_step: 0,
             other_mechanisms: Vec::new(),
+            market: sidecar_util::Market::default(),
             epoch_consensus: sidecar_util::EpochConsensus::Yuma,
             limits: sidecar_util::SubnetLimits::default(),
             neurons: neurons

@@ -20,9 +20,24 @@ use super::{Caller, Kind, NotHeld, Operation, Policy, Refusal, Signer};
 /// A change of the chain, as a container requests it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum SubmissionRequest {
-    Weights { targets: WeightTargets, values: Vec<f64>, mechanism: Option<u8>, version_key: Option<u64> },
-    Axon { ip: IpAddr, port: u16, protocol: AxonProtocol, version: u32 },
-    Commitment { data: Vec<u8>, reveal_round: Option<u64> },
+    Weights {
+        targets: WeightTargets,
+        values: Vec<f64>,
+        mechanism: Option<u8>,
+        version_key: Option<u64>,
+    },
+    Axon {
+        ip: IpAddr,
+        port: u16,
+        protocol: AxonProtocol,
+        version: u32,
+    },
+    /// An axon whose address a program with a wallet has chosen. It can be a placeholder.
+    AxonOfProgram(AxonInfo),
+    Commitment {
+        data: Vec<u8>,
+        reveal_round: Option<u64>,
+    },
 }
 
 /// The neurons that receive weights.
@@ -195,7 +210,7 @@ impl Signer {
     ) -> Result<Submission, Refusal> {
         let operation = match &wanted {
             SubmissionRequest::Weights { .. } => Operation::Weights,
-            SubmissionRequest::Axon { .. } => Operation::Axon,
+            SubmissionRequest::Axon { .. } | SubmissionRequest::AxonOfProgram(_) => Operation::Axon,
             SubmissionRequest::Commitment { .. } => Operation::Commitment,
         };
         let request = self.request_of(wanted);
@@ -267,6 +282,7 @@ impl Signer {
             SubmissionRequest::Axon { ip, port, protocol, version } => {
                 Request::Axon(AxonInfo { netuid, ip, port, protocol, version, allow_private })
             }
+            SubmissionRequest::AxonOfProgram(axon) => Request::Axon(axon),
             SubmissionRequest::Commitment { data, reveal_round: None } => {
                 Request::Commitment { netuid, fields: vec![CommitmentField::Raw(data)], timelocked: None }
             }

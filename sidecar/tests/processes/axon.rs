@@ -16,7 +16,7 @@ use sidecar_peer::handshake::encrypted::{self, PublicKeyBody};
 use sidecar_peer::handshake::record::PeerRecord;
 use sidecar_peer::handshake::{UnixTime, body_hash};
 use sidecar_util::Hotkey;
-use sidecar_util::http::{EntryState, NodeBody, NodesBody};
+use sidecar_util::http::{EntryState, NodeBody, NodesBody, ServingState};
 
 use super::chain::Devchain;
 use super::pod::{Pod, exchange, network};
@@ -89,9 +89,16 @@ fn serve(mut stream: &TcpStream, seen: &Mutex<Vec<ReceivedRequest>>) {
         let mut body = vec![0; length];
         reader.read_exact(&mut body).unwrap();
         seen.lock().unwrap().push(ReceivedRequest { line: lines[0].clone(), headers, body });
+        if lines[0].contains("/fail") {
+            stream.write_all(b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\n\r\n").unwrap();
+            continue;
+        }
         let head = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nx-mycelium-uid: 9\r\nx-answer: yes\r\n\r\n";
         stream.write_all(head.as_bytes()).unwrap();
         stream.write_all(b"6\r\nhello \r\n").unwrap();
+        if lines[0].contains("/endless") {
+            continue;
+        }
         stream.write_all(b"5\r\nworld\r\n0\r\n\r\n").unwrap();
     }
 }
@@ -312,6 +319,57 @@ fn sdk_headers(subnet: &Subnet, scheme: &str, id: u8, body: &[u8]) -> Vec<(Strin
         ]
     };
     headers.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+#[test]
+fn only_the_requests_of_validators_change_the_verdict_on_serving() {
+    let subnet = Subnet::with_miner_flags(&["--axon-schemes", "dendrite,epistula", "--axon-body-max-mib", "1"]);
+    let serving = || subnet.miner.status().unwrap().serving.unwrap();
+    let ask =
+        |scheme: &str, id: u8, path: &str| subnet.send("POST", path, &sdk_headers(&subnet, scheme, id, b""), b"").0;
+    // The gate refuses the announced size, and reads no body.
+    let announce = |scheme: &str| {
+        let mut stream = TcpStream::connect(&subnet.gate).unwrap();
+        let headers = sdk_headers(&subnet, scheme, 1, b"").into_iter().map(|(name, value)| name + ": " + &value);
+        let headers = headers.collect::<Vec<_>>().join("\r\n");
+        write!(stream, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2000000\r\n{headers}\r\n\r\n").unwrap();
+        assert!(BufReader::new(stream).lines().next().unwrap().unwrap().contains("413"));
+    };
+    until("an open port", || (serving().state == ServingState::Listening).then_some(()));
+    for _ in 0..3 {
+        assert_eq!(
+            [ask("epistula", 3, "/fail"), subnet.send("POST", "/fail", &[], b"").0].map(|code| code / 100),
+            [4, 4]
+        );
+        announce("epistula");
+    }
+    let requests = serving().requests.unwrap();
+    assert!(serving().state == ServingState::Listening && requests.failed == 0 && requests.last_too_large_s.is_some());
+
+    assert_eq!([(); 3].map(|()| ask("dendrite", 1, "/fail")), [500; 3]);
+    assert!(serving().state == ServingState::Failing && serving().detail.contains("status 500"), "{:?}", serving());
+    assert_eq!(subnet.miner.get("/readyz").unwrap().status, 200, "a pod outside its Service would get no request");
+    assert_eq!((ask("dendrite", 1, "/"), serving().state), (200, ServingState::Answering));
+    (0..3).for_each(|_| announce("dendrite"));
+    assert!(serving().detail.contains("maxBodyMiB"), "{:?}", serving());
+}
+
+#[test]
+fn large_request_passes_and_a_streamed_answer_keeps_the_program_busy() {
+    let subnet = Subnet::with_miner_flags(&["--axon-schemes", "dendrite", "--axon-body-max-mib", "32"]);
+    let body = vec![7; 30 << 20];
+    assert_eq!(subnet.send("POST", "/", &sdk_headers(&subnet, "dendrite", 1, b""), &body).0, 200);
+    assert!(subnet.program.last().body == body);
+
+    let is_idle =
+        |seconds: u8| subnet.miner.get(&format!("/v1/serving/idle?timeout_s={seconds}")).unwrap().body["idle"] == true;
+    let mut stream = TcpStream::connect(&subnet.gate).unwrap();
+    let headers = sdk_headers(&subnet, "dendrite", 1, b"").into_iter().map(|(name, value)| name + ": " + &value);
+    write!(stream, "GET /endless HTTP/1.1\r\nHost: a\r\n{}\r\n\r\n", headers.collect::<Vec<_>>().join("\r\n")).unwrap();
+    assert!(BufReader::new(&stream).lines().any(|line| line.unwrap() == "hello "));
+    assert!(!is_idle(1));
+    drop(stream);
+    until("the end of the request", || is_idle(1).then_some(()));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! write the file themselves. The file can change while a sidecar runs. Settings of a single node are flags of the
 //! sidecar. [`NodeSettings`] contains those that change without a restart.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -250,6 +250,33 @@ pub struct NodeSettings {
     /// it has the turn.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<bool>,
+}
+
+/// Corrects the address that a program with a wallet publishes itself. This is a file of its own beside that of [`NodeSettings`],
+/// because earlier sidecars refuse unknown settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AxonCorrection {
+    /// Address that peers connect to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ip: Option<IpAddr>,
+    /// The port at which the program listens, and the one that peers connect to. Any other port is the program's choice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ports: Option<(u16, u16)>,
+}
+
+impl AxonCorrection {
+    /// Replaces the extension of the settings file.
+    pub const EXTENSION: &str = "axon.json";
+
+    /// The address to publish in place of the program's.
+    pub fn apply(self, address: SocketAddr) -> SocketAddr {
+        let port = match self.ports {
+            Some((inner, outer)) if inner == address.port() => outer,
+            _ => address.port(),
+        };
+        SocketAddr::new(self.ip.unwrap_or(address.ip()), port)
+    }
 }
 
 #[cfg(test)]

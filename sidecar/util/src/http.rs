@@ -7,6 +7,7 @@ mod group;
 mod mechanism;
 mod problem;
 mod registry;
+mod serving;
 mod signer;
 mod status;
 mod submission;
@@ -21,6 +22,7 @@ pub use registry::{
     EntryEvent, EntryReason, EntryState, NodeBody, NodeKind, NodesBody, RegistryStatus, ValidatorBody, ValidatorsBody,
     VerifyBody,
 };
+pub use serving::{RequestsStatus, ServingState, ServingStatus};
 pub use signer::{AcknowledgeRequest, SignBody, SignRequest, SignerBody, SignerState, SignerStatus};
 pub use status::{
     ChainStatus, CheckpointStatus, HotkeySwapped, LimitsStatus, SnapshotsStatus, StatusBody, SubmissionsStatus,

@@ -67,6 +67,7 @@ impl Metagraph {
         (usize::from(mechanism) < self.mechanism_count()).then(|| Self {
             neurons,
             other_mechanisms: Vec::new(),
+            market: crate::Market::default(),
             ..*self
         })
     }

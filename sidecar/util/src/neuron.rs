@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Alpha, Axon, BlockHash, Coldkey, Hotkey, MechanismColumns, NetUid, Tao, Uid};
+use crate::{Alpha, Axon, BlockHash, Coldkey, Hotkey, Market, MechanismColumns, NetUid, Tao, Uid};
 
 /// A score from 0 to 1. The chain stores it as an integer from 0 to 65535, and JSON contains the number from 0 to 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -138,6 +138,9 @@ pub struct Metagraph {
     /// Values of the mechanisms 1, 2 and so on. The neurons have those of mechanism 0.
     #[serde(skip)]
     pub other_mechanisms: Vec<MechanismColumns>,
+    /// What the subnet's emission is worth.
+    #[serde(skip)]
+    pub market: Market,
 }
 
 impl Metagraph {
@@ -202,6 +205,7 @@ mod tests {
             limits: SubnetLimits { immunity_period: 100, max_uids: 4, ..SubnetLimits::default() },
             neurons: (0..).zip([(7, 5), (0, 950), (0, 9), (0, 8)]).map(neuron).collect(),
             other_mechanisms: Vec::new(),
+            market: Market::default(),
         };
         let order = |metagraph: &Metagraph| -> Vec<_> {
             metagraph.neurons.iter().map(|neuron| metagraph.replaced_after(neuron)).collect()

@@ -28,7 +28,7 @@ fn status_shows_the_subnets_of_one_hotkey() -> Result<()> {
     for (name, netuid) in [("validator/val-1", "1"), ("validator/val-sn2", "2")] {
         let row = table.lines().find(|line| line.starts_with(name)).with_context(|| table.clone())?;
         let cells: Vec<_> = row.split_whitespace().collect();
-        ensure!(matches!(cells[1..], [found, _, "ago", "in", _, _, _, _, _, _] if found == netuid), "{table}");
+        ensure!(matches!(cells[1..], [found, _, "ago", "in", _, _, _, _, _, _, _, _] if found == netuid), "{table}");
     }
     Ok(())
 }

@@ -143,12 +143,26 @@ impl Evidence {
     /// The end of the log, if the cause of the problem is in the program.
     pub(super) fn log(&mut self, kubectl: &Kubectl, node: &Node, problem: &Problem, now: Timestamp) -> Vec<String> {
         let is_in_program = problem.is_symptom()
-            || [reason::POD_FAILING, reason::HOOK_NOT_LOADED, reason::ROLLBACK_FAILED].contains(&&*problem.reason);
+            || [reason::POD_FAILING, reason::HOOK_NOT_LOADED, reason::ROLLBACK_FAILED].contains(&&*problem.reason)
+            || [reason::NOT_LISTENING, reason::REQUESTS_FAILING].contains(&&*problem.reason);
         let Some(pod) = node.pod().filter(|_| is_in_program) else { return Vec::new() };
         let args = self.log_args(pod, now);
         let args: Vec<&str> = args.iter().map(String::as_str).chain(["--tail=10", "--limit-bytes=8192"]).collect();
-        self.keep("log", kubectl.run(&args)).iter().flat_map(|log| log.lines()).map(String::from).collect()
+        self.keep("log", kubectl.run(&args)).iter().flat_map(|log| log.lines()).map(without_colours).collect()
     }
+}
+
+/// The SDK colours its log also without a terminal. Other escape sequences stay, and are shown as text.
+fn without_colours(line: &str) -> String {
+    let mut parts = line.split("\x1b[");
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';').strip_prefix('m') {
+            Some(text) => plain.push_str(text),
+            None => plain.extend(["\x1b[", part]),
+        }
+    }
+    plain
 }
 
 fn crash_problem(container: &ContainerStatus, end: &ContainerStateTerminated) -> Problem {
@@ -176,6 +190,11 @@ mod tests {
     fn with_weights(results: &[(&str, Option<&str>)]) -> Result<Evidence> {
         let one = |(state, reason): &(&str, Option<&str>)| json!({ "idempotency_key": "", "call": "set_weights", "requested_at": "", "state": state, "reason": reason });
         Ok(Evidence { submissions: serde_json::from_value(results.iter().map(one).collect())?, ..Evidence::default() })
+    }
+
+    #[test]
+    fn log_loses_only_its_colours() {
+        assert_eq!(without_colours("a \x1b[1;34mINFO\x1b[0m \x1b[2Jb"), "a INFO \x1b[2Jb");
     }
 
     #[test]

@@ -98,7 +98,9 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
             | reason::HOTKEY_SWAPPED
             | reason::HOTKEY_IN_USE
             | reason::SIGNATURE_REFUSED
-            | reason::NETWORK_NOT_FOUND,
+            | reason::NETWORK_NOT_FOUND
+            | problems::AXON_UNREACHABLE
+            | problems::REQUESTS_TOO_LARGE,
             _,
         ) => with_flags(&["edit", &name]),
         (problems::NO_STATUS | STATUS_OUTDATED, _) => {
@@ -109,6 +111,8 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
             other_endpoint(kubectl, network)
                 .unwrap_or_else(|| with_flags(&["edit", &format!("network.{GROUP}"), network]))
         }
+        (reason::NOT_LISTENING, _) => with_flags(&["mycelium", "restart", &name]),
+        (cause, Some(pod)) if has(c::SERVING, cause) => log(pod),
         (
             reason::POD_UNSCHEDULABLE | reason::POD_STARTING | reason::WAITING_FOR_MACHINE | problems::PROBE_FAILING,
             Some(pod),

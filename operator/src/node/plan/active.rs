@@ -44,7 +44,6 @@ pub(super) fn facts<'a>(node: &'a NodeObject, observed: &'a Observed, now: Times
         is_endpoint_slow: of_network
             .any(|condition| condition.type_ == c::ENDPOINT_SUFFICIENT && condition.status == "False"),
         sidecar: &observed.sidecar,
-        axon_answers: observed.axon_answers,
         registry: &observed.registry,
         cleared_changes: observed.cleared_changes.as_ref(),
     }

@@ -6,6 +6,7 @@ use sidecar_util::{Hotkey, NetUid};
 use crate::model::genesis::genesis;
 use crate::model::node::NodeObject;
 use crate::model::replicas::Replica;
+use crate::node::axon_address;
 use crate::node::observe::{Observed, Reservation};
 use crate::node::signing_lease::SigningLeases;
 use crate::node::step::Step;
@@ -45,13 +46,25 @@ pub(super) fn of_spec(
     steps.extend(of_standbys(node, observed, network, hotkey));
     let of_program = variables::config_maps(node, network).into_iter().chain(source::config_map(node));
     steps.extend(of_program.map(|map| Step::Variables(Box::new(map))));
-    let axon = observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied());
-    let settings = settings::config_map(node, ObservedSettings { axon, restart: observed.restart });
+    let settings = settings::config_map(node, observed_settings(node, observed));
     // Settings that were removed from the spec must not stay in force.
     let settings = settings.or_else(|| observed.has_settings.then(|| settings::empty(node)));
     steps.extend(settings.map(|settings| Step::Settings(Box::new(settings))));
     steps.extend(release(observed));
     steps
+}
+
+pub(super) fn observed_settings(node: &NodeObject, observed: &Observed) -> ObservedSettings {
+    ObservedSettings {
+        axon: observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied()),
+        restart: observed.restart,
+        correction: axon_address::correction(
+            &node.spec,
+            observed.network.as_deref(),
+            observed.axon_service.as_ref(),
+            observed.pod.as_ref(),
+        ),
+    }
 }
 
 /// What the last working pod needs to return in place of an invalid spec.

@@ -52,7 +52,7 @@ impl World {
         let ctx = Context {
             chains: Arc::new(Chains::new(Arc::new(SubxtConnect), Arc::new(|_, _| {}))),
             sidecars: Arc::new(Sidecars::new(Arc::new(poll), Arc::new(|_| {}))),
-            ports: crate::probes::ports::Ports::new(Arc::new(|_| Box::pin(async { false }))),
+            axons: Arc::default(),
             registries: Registries::new(
                 client.clone(),
                 Arc::new(|_, _| unreachable!("no node has updates")),

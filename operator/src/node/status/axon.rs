@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use crds::v1alpha1::conditions::{AXON_EXPOSED, reason};
 use crds::v1alpha1::{AxonExposure, AxonSpec};
 use k8s_openapi::api::core::v1::{ContainerPort, PodSpec};
+use sidecar_util::http::ServingState;
 use sidecar_util::{Neuron, check_public_ip};
 
 use super::{Kind, NodeObject, Observed, Verdict};
@@ -28,6 +29,11 @@ pub(super) fn published(node: &NodeObject, observed: &Observed, neuron: Option<&
         Some(_) if node.spec.axon.exposure == AxonExposure::None => {
             Verdict::no(reason::NOT_EXPOSED, "the axon is not exposed: spec.axon.exposure is None")
         }
+        Some(_) if observed.sidecar.serving(node).is_some_and(|serving| serving.state == ServingState::Starting) => {
+            let message = "the program has neither published an axon nor opened its port: \
+                           if the subnet needs none, set spec.axon.exposure to None";
+            Verdict::no(reason::AXON_NOT_PUBLISHED, message)
+        }
         Some(_) if node.spec.wallet.is_some() => Verdict::no(
             reason::AXON_NOT_PUBLISHED,
             "the axon is not published on the chain: your program publishes it with serve_axon, so see its log",
@@ -49,7 +55,8 @@ pub(super) fn exposed(node: &NodeObject, observed: &Observed, neuron: Option<&Ne
     }
     let on_chain = neuron?.axon.as_ref()?;
     let port = i32::from(on_chain.port);
-    if is_exposed(&node.spec.axon, &node.spec.template.spec.read(), on_chain.ip, port) {
+    let is_forwarded = node.spec.axon.external_port == Some(port);
+    if is_forwarded || is_exposed(&node.spec.axon, &node.spec.template.spec.read(), on_chain.ip, port) {
         return Some(Verdict::yes(format!("the chain names port {port}, and the spec exposes it")));
     }
     // Validators from the subnet template publish the default port, and serve nothing.

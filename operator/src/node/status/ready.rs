@@ -57,6 +57,11 @@ pub(super) fn ready(
         return copy(replacing);
     }
     if pod.holds()
+        && let Some(serving) = by_type.get(c::SERVING).filter(|serving| serving.status == "False")
+    {
+        return copy(serving);
+    }
+    if pod.holds()
         && let Some(signing) = by_type.get(c::SIGNING)
         && signing.status == "False"
         && (signing.reason == FOREIGN_SIGNER || unsigned_for(node, now) >= UNSIGNED_MAX)

@@ -128,7 +128,7 @@ fn problem(feed: &Feed, tag: Option<&str>, error: &OciError) -> FeedProblem {
 }
 
 /// The outer errors only repeat the URL.
-pub(super) fn root_cause(error: &oci_http::Error) -> String {
+pub(crate) fn root_cause(error: &oci_http::Error) -> String {
     let cause = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()).last();
     cause.map(ToString::to_string).unwrap_or_default()
 }

@@ -19,6 +19,8 @@ fn validator(number: u64, vote: Vote) -> NodeView {
         request: None,
         pod: PodState::Ready,
         since: at(-1000),
+        is_idle: false,
+        is_changing: false,
         vote,
         caught_up: true,
         standby_votes: 0,

@@ -175,7 +175,6 @@ impl Kubernetes {
             neuron: metagraph.neurons.first(),
             is_endpoint_slow: subnet.habits.has_slow_endpoint,
             sidecar: &PollResult::Status(Arc::new(sidecar)),
-            axon_answers: false,
             registry: &Checks { answers, next_in: None, version_key: Some(subnet.version_key(block)) },
             cleared_changes: None,
             refusal: None,

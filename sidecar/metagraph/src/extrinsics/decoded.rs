@@ -166,7 +166,8 @@ impl DecodedCall {
         axon.unwrap_or(Request::Call { netuid, call: self })
     }
 
-    fn axon(&self, netuid: NetUid) -> Option<AxonInfo> {
+    /// The arguments of a `serve_axon` without a certificate and placeholders.
+    pub fn axon(&self, netuid: NetUid) -> Option<AxonInfo> {
         let placeholders = [self.argument("placeholder1")?, self.argument::<u8>("placeholder2")?];
         if self.name.call != "serve_axon" || placeholders != [0, 0] {
             return None;

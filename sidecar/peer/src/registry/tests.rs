@@ -58,6 +58,7 @@ fn metagraph(block: u64, neurons: &[(u8, u64)]) -> Metagraph {
         last_step: 0,
         blocks_since_last_step: 0,
         other_mechanisms: Vec::new(),
+        market: sidecar_util::Market::default(),
         epoch_consensus,
         limits: sidecar_util::SubnetLimits::default(),
         neurons,

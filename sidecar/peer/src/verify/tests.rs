@@ -47,6 +47,7 @@ fn metagraph(block: u64, neurons: Vec<Neuron>) -> Arc<Metagraph> {
         limits: sidecar_util::SubnetLimits::default(),
         neurons,
         other_mechanisms: Vec::new(),
+        market: sidecar_util::Market::default(),
     })
 }
 

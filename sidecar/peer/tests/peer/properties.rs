@@ -53,6 +53,7 @@ fn metagraph(block: u64, neurons: &BTreeMap<u8, (u64, bool)>) -> Metagraph {
         last_step: 0,
         blocks_since_last_step: 0,
         other_mechanisms: Vec::new(),
+        market: sidecar_util::Market::default(),
         epoch_consensus: sidecar_util::EpochConsensus::Yuma,
         limits: sidecar_util::SubnetLimits::default(),
         neurons: neurons.collect(),

@@ -112,6 +112,23 @@ fn published_axon_has_the_address_of_the_settings_and_the_version_of_the_program
 }
 
 #[test]
+fn only_the_port_at_which_the_program_listens_is_corrected() {
+    for (inner, published, state) in [(8091, 30091, "unchanged"), (8000, 8091, "finalized")] {
+        let chain = Devchain::start(&[(1, 5000)]);
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("settings.axon.json"), json!({"ports": [inner, 30091]}).to_string()).unwrap();
+        let settings = format!("--settings={}", folder.path().join("settings.json").display());
+        let (program, pod) = (Program::connect(&chain), start(&chain, &["--wallet-mode=sidecar", &settings]));
+
+        let answer = submit(&pod, "a", &program.encode("SubtensorModule.serve_axon", &axon(0xc000_0201, 7)));
+        assert_eq!(answer.body["state"], state, "{}", answer.text);
+        let status = pod.until("the axon", |status| status.neuron.as_ref().is_some_and(|own| own.axon.is_some()));
+        let shown = status.neuron.unwrap().axon.unwrap();
+        assert_eq!((shown.ip.to_string().as_str(), shown.port, shown.version), ("192.0.2.1", published, 7));
+    }
+}
+
+#[test]
 fn batch_of_weights_fails_if_none_of_its_items_succeeds() {
     let chain = Devchain::start(&[(1, 5000)]);
     let program = Program::connect(&chain);

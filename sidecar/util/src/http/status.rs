@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{GroupStatus, MechanismStatus, NodeKind, RegistryStatus, SignerStatus};
+use super::{GroupStatus, MechanismStatus, NodeKind, RegistryStatus, ServingStatus, SignerStatus};
 use crate::wallet::WalletStatus;
 use crate::{BlockHash, EpochConsensus, Hotkey, NetUid, Neuron, Tao};
 
@@ -52,6 +52,9 @@ pub struct StatusBody {
     /// Checkpoints of the program's directory; absent until `state save` has reported to this sidecar.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointStatus>,
+    /// Whether the program serves validators; absent for a validator, and without `--axon-program` or `--axon-upstream`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serving: Option<ServingStatus>,
 }
 
 /// Connection of a sidecar to the chain.
@@ -121,6 +124,9 @@ pub struct SubmissionsStatus {
     /// Newest block with weights or a commit that this sidecar has sent in the last 48 hours, or 0; null for an earlier release.
     #[serde(default)]
     pub weights_block: Option<u64>,
+    /// Time at which the program has requested these weights, in seconds since 1970; absent without weights.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weights_requested_s: Option<u64>,
     /// Time of the last weights that were refused for their version key, in seconds since 1970; null if newer ones succeeded.
     #[serde(default)]
     pub version_refused_s: Option<u64>,

@@ -1,19 +1,30 @@
-// The table of all nodes, in the order of the server: the worst first.
+// The tables of validators and miners, in the order of the server: the worst first.
 
 import { STATES, badge, duration, h, table } from "./dom.js";
 
 export const pathOf = (row) => `${row.namespace}/${row.kind.toLowerCase()}/${row.name}`;
 
+const amount = (value, digits) => value?.toLocaleString("en", { minimumFractionDigits: digits, maximumFractionDigits: digits });
+const ago = (seconds) => (seconds == null ? null : `${duration(seconds)} ago`);
+
 /** The figures of a row, by their headings. */
 export function figures(row) {
-  const cutoff = row.cutoffSeconds < 0 ? "passed" : `in ${duration(row.cutoffSeconds)}`;
   return {
     Subnet: row.netuid,
-    Weights: row.weightsAgeSeconds == null ? null : `${duration(row.weightsAgeSeconds)} ago`,
-    Cutoff: row.cutoffSeconds == null ? null : cutoff,
-    Vtrust: row.vtrust,
+    ...(row.kind === "Miner" ? ofMiner(row) : ofValidator(row)),
+    "Alpha a day": amount(row.alphaPerDay, 2),
+    "TAO a day": amount(row.taoPerDay, 4),
     Active: row.machine && (row.activeReplica == null ? row.machine : `${row.activeReplica}@${row.machine}`),
   };
+}
+
+function ofValidator(row) {
+  const cutoff = row.cutoffSeconds < 0 ? "passed" : `in ${duration(row.cutoffSeconds)}`;
+  return { Weights: ago(row.weightsAgeSeconds), Cutoff: row.cutoffSeconds == null ? null : cutoff, Vtrust: row.vtrust };
+}
+
+function ofMiner(row) {
+  return { Answered: ago(row.answerAgeSeconds), Rank: row.rank && `${row.rank} of ${row.paidMiners}`, "UID safe": row.uidSafety };
 }
 
 export function fleetView({ fleet: { data: rows }, namespace }, query) {
@@ -37,18 +48,27 @@ export function fleetView({ fleet: { data: rows }, namespace }, query) {
     const attributes = { href, "data-key": state, "aria-current": state === health && "true" };
     return (number > 0 || state === health) && h("a", attributes, state ? badge(state) : "All", h("b", number));
   };
-  const heads = ["Status", "Name", ...Object.keys(figures(rows[0])), "Problem"];
+  const card = (kind) => {
+    const own = shown.filter((row) => row.kind === kind);
+    const heads = ["Status", kind, ...Object.keys(figures(own[0])), "Problem"];
+    return h("div.card", { "data-key": kind }, table(heads, own.map((row) => line(row, !namespace))));
+  };
+  // The kind of the worst node comes first.
+  const kinds = [...new Set(shown.map((row) => row.kind))];
+  const paid = rows.filter((row) => row.taoPerDay != null);
+  const total = amount(paid.reduce((sum, row) => sum + row.taoPerDay, 0), 4);
   return h(
     "div.fleet",
     { "data-key": "fleet" },
     h("h1", { tabindex: -1 }, count(rows.length, "node"), subnets > 0 && ` on ${count(subnets, "subnet")}`),
+    paid.length > 0 && h("p.muted", `${total} TAO a day, at the rate of the last epoch`),
     h(
       "div.toolbar",
       h("nav", { "aria-label": "Status" }, [null, ...Object.keys(STATES)].map(chip)),
       h("input", { id: "filter", type: "search", value: filter, "aria-label": "Filter", placeholder: "Filter by name, subnet or problem" }),
     ),
     shown.length
-      ? h("div.card", table(heads, shown.map((row) => line(row, !namespace))))
+      ? kinds.map(card)
       : h("p.card.empty", "No node matches. ", h("a", { href: "#/" }, "Show all nodes")),
   );
 }

@@ -24,8 +24,8 @@ export function nodeView({ fleet, now }, path, node, width) {
     return h("div", back, h("div.card.empty", h("h1", { tabindex: -1 }, `There is no ${path}`), h("p", text)));
   }
   const { hotkey, neuron } = node?.status ?? {};
-  const { Subnet, Active, ...ofValidator } = figures(row);
-  const ofKind = row.kind === "Validator" ? ofValidator : { Incentive: neuron?.incentive };
+  const { Subnet, Active, ...ofKind } = figures(row);
+  if (row.kind === "Miner") ofKind.Incentive = neuron?.incentive;
   const stake = neuron && `${Number(neuron.stake).toLocaleString("en", { maximumFractionDigits: 0 })} α`;
   // With spaces, a long name wraps between its words.
   const Phase = row.phase?.replace(/\B[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);

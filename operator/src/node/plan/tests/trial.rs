@@ -2,7 +2,9 @@
 
 use crds::v1alpha1::{Proof, WatchdogStatus};
 use sidecar_util::Metagraph;
-use sidecar_util::http::{CommitStatus, MechanismStatus, RevealState, SignerStatus};
+use sidecar_util::http::{
+    CommitStatus, MechanismStatus, RevealState, ServingState, ServingStatus, SignerStatus, SubmissionsStatus,
+};
 
 use sidecar_util::http::SignerState;
 
@@ -318,15 +320,36 @@ fn a_sidecar_that_does_not_start_with_its_new_image_is_given_up_early() {
 }
 
 #[test]
+fn weights_right_after_the_start_count_if_the_program_has_requested_them() {
+    for (seconds_after_start, result) in [(-1, ""), (9, "Weights")] {
+        let mut run = Run::changed();
+        let container =
+            &mut run.observed.pod.as_mut().unwrap().status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0];
+        container.state = serde_json::from_value(json!({ "running": { "startedAt": now() } })).unwrap();
+        run.at(100);
+        let requested = (now().as_second() + seconds_after_start).unsigned_abs();
+        let sent =
+            SubmissionsStatus { weights_block: Some(102), weights_requested_s: Some(requested), ..<_>::default() };
+        run.observed.sidecar =
+            PollResult::Status(Arc::new(StatusBody { submissions: Some(sent), ..sidecar(SignerState::Held) }));
+        assert_eq!(run.weights_at(102), result);
+    }
+}
+
+#[test]
 fn a_miner_that_answered_must_answer_again() {
-    let run = |answers: bool| {
+    let run = |state: Option<ServingState>| {
         let mut run = Run::new("example/validator:2", Proof::Axon, &json!({}));
         run.node = miner();
-        (run.observed.pod, run.observed.axon_answers) = (Some(ready_pod(&run.node)), answers);
+        let serving =
+            state.map(|state| ServingStatus { state, detail: String::new(), since_s: 0, port: 8091, requests: None });
+        run.observed.sidecar = PollResult::Status(Arc::new(StatusBody { serving, ..status_body() }));
+        run.observed.pod = Some(ready_pod(&run.node));
         [100, 174, 175].map(|block| run.at(block))
     };
-    assert_eq!(run(true), ["Axon", "", ""]);
-    assert_eq!(run(false), ["", "", "its axon has not answered in time"]);
+    assert_eq!(run(Some(ServingState::Listening)), ["Axon", "", ""]);
+    assert_eq!(run(None), ["Axon", "", ""], "the sidecar of an earlier release has no verdict");
+    assert_eq!(run(Some(ServingState::Starting)), ["", "", "its axon has not answered in time"]);
 }
 
 #[test]

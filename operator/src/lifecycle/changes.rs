@@ -1,0 +1,97 @@
+//! The edits and releases of a miner, in a form that other miners recognise.
+//!
+//! Miners differ in hotkey, ports and names, so their revisions differ too. Two changes are the same if they add the same values to
+//! their pods. All of this follows from the history, so it survives a restart of the operator.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crds::v1alpha1::problems::BLOCK_SECONDS;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use super::assess::{Assessment, Phase};
+use super::facts::Facts;
+use super::history::{History, Outcome};
+use super::target::{Candidate, Target};
+use super::{deadline, timing};
+use crate::model::labels;
+use crate::model::node::Kind;
+use crate::resources::pod::hash;
+use crate::rollout::miners::{MinerChanges, Wanted};
+
+pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> MinerChanges {
+    let Some(working) = history.working.as_ref().filter(|_| facts.node.key.kind == Kind::Miner) else {
+        return MinerChanges::default();
+    };
+    let name = facts.node.key.object_name();
+    let id_of = |candidate: &Candidate| {
+        let is_own = candidate.change.is_some_and(|change| change.has_edit() || change.has_release());
+        is_own.then(|| id(&working.pod, &candidate.pod, &name))
+    };
+    let mut changes = MinerChanges {
+        wanted: None,
+        failed: target.barred().iter().filter_map(id_of).collect(),
+        proven: history.previous.as_ref().map(|previous| id(&previous.pod, &working.pod, &name)),
+        is_urgent: facts.is_requested(labels::UPDATE_NOW),
+        is_hindered: assessment.watchdog.hindrance.is_some(),
+    };
+    let Some((chosen, id)) = target.chosen().and_then(|chosen| Some((chosen, id_of(chosen)?))) else { return changes };
+    match chosen.entry.and_then(|number| history.get(number)) {
+        // The old pod has failed too, so the machine may be to blame. Then another miner gets its try after one pause.
+        Some(entry) if entry.outcome == Outcome::Kept => {
+            let blocks = timing::PAUSE_EPOCHS * facts.metagraph().map_or(0, deadline::period);
+            if entry.time.is_some_and(|time| facts.now < time + Duration::from_secs(blocks * BLOCK_SECONDS)) {
+                changes.failed.push(id);
+            }
+        }
+        entry => {
+            let has_it = facts.pod.is_some_and(|pod| target.has_reached(pod));
+            let is_on_trial = has_it || matches!(assessment.phase, Phase::Stopping | Phase::Absent);
+            changes.wanted = Some(Wanted { id, failures: entry.map_or(0, |entry| entry.failures), is_on_trial });
+        }
+    }
+    changes
+}
+
+/// The old values do not count, because the miners may come from different ones.
+fn id(before: &Pod, after: &Pod, name: &str) -> String {
+    let (before, after) = (values(before, name), values(after, name));
+    let added = &after - &before;
+    hash(if added.is_empty() { json!({ "removed": &before - &after }) } else { json!(added) })
+}
+
+/// Each field of a pod and of its containers with its value, and each item of a list. The name of the node is left out.
+fn values(pod: &Pod, name: &str) -> BTreeSet<String> {
+    let mut spec = pod.spec.clone().unwrap_or_default();
+    let init = spec.init_containers.take().into_iter().flatten().filter(|container| container.name != labels::SIDECAR);
+    let mut objects: Vec<Value> =
+        std::mem::take(&mut spec.containers).into_iter().chain(init).map(|one| json!(one)).collect();
+    objects.extend([json!(spec), json!({ "commit": pod.annotations().get(labels::SOURCE) })]);
+
+    let mut all = BTreeSet::new();
+    for (field, value) in objects.iter().filter_map(Value::as_object).flatten() {
+        let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        all.extend(items.iter().map(|item| format!("{field}={item}").replace(name, "")));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn same_edit_of_different_miners_has_one_id() {
+        let pod = |name: &str, image: &str, flags: &[&str]| {
+            let args = [&["--wallet.hotkey", &name[6..]], flags].concat();
+            let from = json!([{ "secretRef": { "name": format!("{name}-{}", flags.len()) } }]);
+            let container = json!({ "name": &name[6..], "image": image, "args": args, "envFrom": from });
+            serde_json::from_value::<Pod>(json!({ "spec": { "containers": [container] } })).unwrap()
+        };
+        let edit = |name: &str, old: &str, flag: &str| id(&pod(name, old, &[]), &pod(name, "new", &[flag]), name);
+        assert_eq!(edit("miner-a", "old", "--fast"), edit("miner-b", "older", "--fast"));
+        assert_ne!(edit("miner-a", "old", "--fast"), edit("miner-b", "old", "--slow"));
+    }
+}

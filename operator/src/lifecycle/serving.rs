@@ -1,0 +1,77 @@
+//! What the verdict of a miner's sidecar means for its trial and its watchdog.
+//!
+//! A subnet may ask rarely, so silence passes a trial. A program may fail while it warms up, so only a failure after the deadline ends one.
+
+use std::time::Duration;
+
+use crds::v1alpha1::{Proof, WatchdogStatus};
+use jiff::Timestamp;
+use sidecar_util::http::{ServingState, ServingStatus};
+
+use super::facts::Facts;
+use crate::model::node::Kind;
+
+/// A pod on trial waits this long for its first request.
+const REQUEST_WAIT: Duration = Duration::from_mins(10);
+/// After a failure, the next request decides. The sidecar forgets the failure after the same time.
+const FAILURE_WAIT: Duration = Duration::from_mins(30);
+/// The operator sees a failure within this time.
+const FAILURE_FRESH: Duration = Duration::from_mins(2);
+
+fn time(seconds: u64) -> Timestamp {
+    Timestamp::from_second(seconds.try_into().unwrap_or(0)).unwrap_or_default()
+}
+
+/// The last request without an answer. A refusal is one, if earlier pods have answered and never refused.
+fn last_failure(facts: &Facts<'_>, serving: &ServingStatus) -> Option<Timestamp> {
+    let requests = serving.requests.as_ref()?;
+    let habits = facts.node.status.requests.as_ref();
+    let answers_all = habits.is_some_and(|habits| habits.last_answer_time.is_some() && !habits.refuses);
+    let refusal = if answers_all { requests.last_refusal_s } else { None };
+    requests.last_failure_s.max(refusal).map(time)
+}
+
+/// The time from which the axon counts as working. `is_trial` lets it wait for a request.
+pub(super) fn works_from(facts: &Facts<'_>, required: Proof, is_trial: bool) -> Option<Timestamp> {
+    let Some(serving) = facts.sidecar.serving(facts.node) else {
+        // A rollback can bring back a pod whose sidecar has no verdict.
+        return (required == Proof::Axon && facts.sidecar.body().is_some()).then_some(Timestamp::UNIX_EPOCH);
+    };
+    match serving.state {
+        ServingState::Listening if is_trial && serving.requests.is_some() => {
+            let after_failure = last_failure(facts, serving).map(|failure| failure + FAILURE_WAIT);
+            after_failure.max(Some(time(serving.since_s) + REQUEST_WAIT))
+        }
+        ServingState::Listening | ServingState::Answering => Some(Timestamp::UNIX_EPOCH),
+        ServingState::Starting | ServingState::NotListening | ServingState::Failing => None,
+    }
+}
+
+/// Why a pod fails its trial, if its deadline has passed.
+pub(super) fn shortfall(facts: &Facts<'_>) -> Option<&'static str> {
+    let serving = facts.sidecar.serving(facts.node)?;
+    match serving.state {
+        ServingState::Answering => None,
+        ServingState::Starting | ServingState::NotListening => Some("its axon has not answered in time"),
+        ServingState::Listening | ServingState::Failing => {
+            let is_fresh = facts.now < last_failure(facts, serving)? + FAILURE_FRESH;
+            is_fresh.then_some("it does not answer the requests of validators")
+        }
+    }
+}
+
+/// The time of the restart of `watchdog.restartAfterSeconds`.
+pub(super) fn stalls_at(facts: &Facts<'_>) -> Option<Timestamp> {
+    let wait = Duration::from_secs(facts.node.spec.watchdog.restart_after_seconds?.into());
+    let serving = facts.sidecar.serving(facts.node)?;
+    matches!(serving.state, ServingState::NotListening | ServingState::Failing).then(|| time(serving.since_s) + wait)
+}
+
+/// Whether the hotkey of an unmodified miner was registered after its start. The subnet template ends its loop when it loses its UID,
+/// but not its process.
+pub(super) fn has_missed_registration(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
+    let blocks = facts.neuron.map(|neuron| neuron.registered_at).zip(status.started_block);
+    facts.node.key.kind == Kind::Miner
+        && facts.node.spec.wallet.is_some()
+        && blocks.is_some_and(|(registered, started)| registered > started)
+}

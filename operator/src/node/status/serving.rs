@@ -1,0 +1,82 @@
+//! The condition `Serving` and `status.requests`, from the verdict of a miner's sidecar. Pure.
+
+use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::{Proof, RequestsStatus};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use sidecar_util::http::ServingState;
+
+use super::{NodeObject, Observed, Verdict};
+use crate::model::pod_health;
+
+/// A busy miner must not cause a write of its status with each request.
+const TIME_STEP_S: i64 = 120;
+
+/// `None` without an axon.
+pub(crate) fn verdict(node: &NodeObject, observed: &Observed) -> Option<Verdict> {
+    if !node.serves_axon() {
+        return None;
+    }
+    let Some(serving) = observed.sidecar.serving(node) else {
+        let has_status = observed.sidecar.body().is_some();
+        return Some(if has_status { Verdict::unknown("the next pod checks the axon") } else { super::silent() });
+    };
+    let detail = &serving.detail;
+    Some(match serving.state {
+        ServingState::Listening | ServingState::Answering => Verdict::yes(detail),
+        ServingState::NotListening => {
+            Verdict::no(reason::NOT_LISTENING, format!("{detail}: check its log, and restart it"))
+        }
+        ServingState::Failing => Verdict::no(reason::REQUESTS_FAILING, detail),
+        ServingState::Starting if is_expected(node, observed) => {
+            Verdict::no(reason::POD_STARTING, format!("{detail} yet"))
+        }
+        ServingState::Starting => Verdict { reason: reason::NEVER_LISTENED.into(), ..Verdict::unknown(detail) },
+    })
+}
+
+/// The default of `spec.axon` and `import` both expose a port that the program may never use.
+fn is_expected(node: &NodeObject, observed: &Observed) -> bool {
+    node.spec.axon.gate.is_some()
+        || observed.history.working.as_ref().is_some_and(|working| working.proof == Proof::Axon)
+}
+
+/// Whether a miner serves, as far as it is meant to. `None` while its sidecar does not respond.
+pub(crate) fn serves(node: &NodeObject, observed: &Observed) -> Option<bool> {
+    if !observed.pod.as_ref().is_some_and(pod_health::is_ready) {
+        return Some(false);
+    }
+    match verdict(node, observed) {
+        Some(_) if observed.sidecar.body().is_none() && is_expected(node, observed) => None,
+        verdict => Some(verdict.is_none_or(|verdict| verdict.status != "False")),
+    }
+}
+
+/// The times outlive the pod, so that a trial knows the habits of the last one.
+pub(super) fn requests(node: &NodeObject, observed: &Observed) -> Option<RequestsStatus> {
+    if !node.serves_axon() {
+        return None;
+    }
+    let mut status = node.status.requests.clone().unwrap_or_default();
+    status.counted = node.spec.axon.gate.is_some();
+    status.reachable = observed.is_axon_reachable.or(status.reachable);
+    if let Some(seen) = observed.sidecar.serving(node).and_then(|serving| serving.requests.as_ref()) {
+        advance(&mut status.last_answer_time, seen.last_answer_s);
+        advance(&mut status.last_refusal_time, seen.last_refusal_s);
+        status.refuses |= seen.refused > 0 && observed.pod.as_ref().is_some_and(|pod| observed.history.is_working(pod));
+        // A higher limit comes with a new pod.
+        if seen.last_too_large_s.is_none() {
+            status.last_too_large_time = None;
+        }
+        advance(&mut status.last_too_large_time, seen.last_too_large_s);
+    }
+    Some(status)
+}
+
+fn advance(known: &mut Option<Time>, seen_s: Option<u64>) {
+    if let Some(seen) = seen_s.and_then(|seconds| Timestamp::from_second(seconds.try_into().ok()?).ok())
+        && known.as_ref().is_none_or(|known| seen.as_second() >= known.0.as_second() + TIME_STEP_S)
+    {
+        *known = Some(Time(seen));
+    }
+}

@@ -1,0 +1,224 @@
+//! Tells people of problems, updates and rollbacks, and sends a heartbeat.
+//!
+//! The task reads the statuses that the reconciles have written, so a slow receiver delays none of them. It has no queue: [`news`]
+//! compares the statuses with what was sent, which a ConfigMap keeps across restarts. The URLs are secrets, and appear in no message.
+
+mod news;
+mod receiver;
+
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use crds::v1alpha1::conditions::CHAIN_SYNCED;
+use k8s_openapi::api::core::v1::{ConfigMap, ObjectReference, Secret};
+use kube::api::{Api, Patch};
+use kube::{Client, Resource as _};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use self::news::{News, Sent};
+use self::receiver::Failure;
+use crate::args::Args;
+use crate::clock;
+use crate::cluster::events::{self, EventMessage};
+use crate::cluster::writes;
+use crate::context::Context;
+use crate::error::chain;
+use crate::model::labels;
+
+/// Time between two looks at the statuses. It keeps the messages below the rate limits of all receivers.
+const NEWS_INTERVAL: Duration = Duration::from_secs(15);
+/// Time between two heartbeats, and two reads of the Secret.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_mins(1);
+/// The pause after a failure doubles up to this time.
+const BACKOFF_MAX: Duration = Duration::from_mins(10);
+/// After this many failed messages in a row, the heartbeat stops, because its service is the only way left to reach a person.
+const FAILURES_MAX: u32 = 5;
+
+const URL: &str = "url";
+const HEARTBEAT_URL: &str = "heartbeatUrl";
+const SENT_FILE: &str = "sent.v1.json";
+
+/// The content of the Secret. It has no `Debug`.
+#[derive(Clone, Default)]
+struct Urls {
+    messages: Option<String>,
+    heartbeat: Option<String>,
+}
+
+pub(crate) struct Notifier {
+    namespace: String,
+    secret: String,
+    /// Name of the ConfigMap.
+    record: String,
+    urls: Mutex<Urls>,
+    /// Failed messages in a row.
+    failures: Mutex<u32>,
+}
+
+impl Notifier {
+    /// `None` without the name of a Secret.
+    pub(crate) fn new(args: &Args) -> Option<Self> {
+        let secret = args.notification_secret.clone().filter(|name| !name.is_empty())?;
+        let (namespace, record) = (args.lease_namespace.clone(), format!("{}-notifications", args.lease_name));
+        Some(Self { namespace, secret, record, urls: Mutex::default(), failures: Mutex::default() })
+    }
+
+    /// Runs until `stop`. A message that is on its way is finished and recorded.
+    pub(crate) async fn run(&self, ctx: &Context, stop: &CancellationToken) {
+        tokio::join!(stop.run_until_cancelled(self.beat(ctx)), self.tell(ctx, stop));
+    }
+
+    async fn read_urls(&self, client: &Client) -> kube::Result<Urls> {
+        let secret = Api::<Secret>::namespaced(client.clone(), &self.namespace).get_opt(&self.secret).await?;
+        let data = secret.and_then(|secret| secret.data).unwrap_or_default();
+        // A file ends with a line break, and can start with a byte order mark.
+        let text =
+            |key: &str| Some(String::from_utf8_lossy(sidecar_util::without_bom(&data.get(key)?.0)).trim().to_owned());
+        let [messages, heartbeat] = [URL, HEARTBEAT_URL].map(|key| text(key).filter(|url| !url.is_empty()));
+        Ok(Urls { messages, heartbeat })
+    }
+
+    async fn beat(&self, ctx: &Context) {
+        loop {
+            match self.read_urls(&ctx.client).await {
+                Ok(urls) => {
+                    let mut known = self.urls.lock();
+                    if known.messages != urls.messages {
+                        *self.failures.lock() = 0;
+                    }
+                    *known = urls;
+                }
+                // Without the API server, the operator is blind.
+                Err(error) => {
+                    self.urls.lock().heartbeat = None;
+                    tracing::warn!(
+                        error = chain(&error),
+                        secret = self.secret,
+                        "cannot read the Secret for notifications"
+                    );
+                }
+            }
+            let url = self.urls.lock().heartbeat.clone();
+            let can_tell = *self.failures.lock() < FAILURES_MAX;
+            if let Some(url) = url
+                && can_tell
+                && reads_chain(ctx)
+                && let Err(failure) = receiver::beat(&url).await
+            {
+                self.report(ctx, HEARTBEAT_URL, &failure).await;
+            }
+            sleep(HEARTBEAT_INTERVAL).await;
+        }
+    }
+
+    async fn tell(&self, ctx: &Context, stop: &CancellationToken) {
+        let (mut state, mut pause) = (None, NEWS_INTERVAL);
+        while stop.run_until_cancelled(sleep(pause)).await.is_some() {
+            pause = NEWS_INTERVAL;
+            let Some(url) = self.urls.lock().messages.clone() else { continue };
+            if state.is_none() {
+                state = self.load(&ctx.client).await.map(|sent| (News::new(sent.clone()), sent));
+            }
+            let Some((news, stored)) = &mut state else { continue };
+
+            let mut topics = Vec::new();
+            ctx.stores.visit_nodes(|key, _, status| topics.extend(news::topics(key, status, clock::now())));
+            if let Some(message) = news.next(&topics, clock::now()) {
+                match receiver::send(&url, &message.text).await {
+                    Ok(()) => {
+                        *self.failures.lock() = 0;
+                        news.confirm(message);
+                    }
+                    Err(failure) => {
+                        pause = self.count_failure().max(failure.retry_after.unwrap_or_default());
+                        self.report(ctx, URL, &failure).await;
+                    }
+                }
+            }
+            if news.sent() != stored && self.store(&ctx.client, news.sent()).await {
+                stored.clone_from(news.sent());
+            }
+        }
+    }
+
+    /// Returns the backoff.
+    fn count_failure(&self) -> Duration {
+        let mut failures = self.failures.lock();
+        *failures = failures.saturating_add(1);
+        NEWS_INTERVAL.saturating_mul(2_u32.saturating_pow(*failures)).min(BACKOFF_MAX)
+    }
+
+    /// `None` if the API server fails. A damaged record costs one repeated message, and must not cost all others.
+    async fn load(&self, client: &Client) -> Option<Sent> {
+        let found = Api::<ConfigMap>::namespaced(client.clone(), &self.namespace).get_opt(&self.record).await;
+        let found =
+            found.inspect_err(|error| tracing::warn!(error = chain(error), "cannot read what was sent")).ok()?;
+        Some(found.and_then(|record| serde_json::from_str(record.data?.get(SENT_FILE)?).ok()).unwrap_or_default())
+    }
+
+    async fn store(&self, client: &Client, sent: &Sent) -> bool {
+        let data = json!({ SENT_FILE: json!(sent).to_string() });
+        let record =
+            json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": self.record }, "data": data });
+        let api = Api::<ConfigMap>::namespaced(client.clone(), &self.namespace);
+        let stored = api.patch(&self.record, &writes::params(labels::FIELD_MANAGER), &Patch::Apply(record)).await;
+        stored.inspect_err(|error| tracing::warn!(error = chain(error), "cannot record what was sent")).is_ok()
+    }
+
+    async fn report(&self, ctx: &Context, key: &str, failure: &Failure) {
+        tracing::warn!(key, cause = failure.cause, "cannot send a notification");
+        ctx.metrics.notification_failures.inc();
+        let secret = ObjectReference {
+            name: Some(self.secret.clone()),
+            namespace: Some(self.namespace.clone()),
+            ..Secret::default().object_ref(&())
+        };
+        let event = EventMessage::warning("NotificationFailed", format!("`{key}`: {}", failure.cause));
+        events::publish(&ctx.recorder, &secret, &[event]).await;
+    }
+}
+
+/// Whether the operator reads the chain of any Network. Each node reports a single Network that fails.
+fn reads_chain(ctx: &Context) -> bool {
+    let networks = ctx.stores.all_networks();
+    let mut conditions = networks.iter().flat_map(|network| &network.status).flat_map(|status| &status.conditions);
+    networks.is_empty() || conditions.any(|condition| condition.type_ == CHAIN_SYNCED && condition.status == "True")
+}
+
+/// `--test-notifications`.
+pub(crate) async fn test(args: &Args) -> ExitCode {
+    match send_test(args).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            writeln!(io::stderr(), "{error:#}").ok();
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn send_test(args: &Args) -> anyhow::Result<()> {
+    let notifier =
+        Notifier::new(args).context("notifications are off: set operator.notificationSecret in the chart")?;
+    let Notifier { namespace, secret, .. } = &notifier;
+    let urls = notifier.read_urls(&Client::try_default().await?).await?;
+    ensure!(
+        urls.messages.is_some() || urls.heartbeat.is_some(),
+        "the Secret {namespace}/{secret} is missing, or has neither `{URL}` nor `{HEARTBEAT_URL}`: \
+         run `kubectl create secret generic {secret} -n {namespace} --from-file={URL}=FILE`"
+    );
+    if let Some(url) = &urls.messages {
+        let text = "Mycelium works. Problems, updates and rollbacks of your nodes will appear here.";
+        receiver::send(url, text).await.with_context(|| format!("`{URL}` of the Secret {namespace}/{secret}"))?;
+        writeln!(io::stdout(), "sent a test message")?;
+    }
+    if let Some(url) = &urls.heartbeat {
+        receiver::beat(url).await.with_context(|| format!("`{HEARTBEAT_URL}` of the Secret {namespace}/{secret}"))?;
+        writeln!(io::stdout(), "sent a heartbeat")?;
+    }
+    Ok(())
+}

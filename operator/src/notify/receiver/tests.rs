@@ -1,0 +1,107 @@
+//! Each server follows the documented format, limits and errors of its service.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+use warp::Filter as _;
+use warp::http::Response as Reply;
+
+use super::*;
+
+const HOSTILE: &str = "@everyone <!channel> <@U1> *bold* ``` [a](https://a.example) & @all";
+
+/// Status and body for a request. `limited` in the path stands for a client above the rate.
+fn answer(path: &str, body: &Value) -> (u16, Value) {
+    let fits = |field: &str, limit: usize| {
+        body[field].as_str().is_some_and(|text| (1..=limit).contains(&text.encode_utf16().count()))
+    };
+    match path {
+        "/api/webhooks/1/limited" => {
+            (429, json!({ "message": "You are being rate limited.", "retry_after": 64.5, "global": false }))
+        }
+        "/botlimited/sendMessage" => {
+            (429, json!({ "ok": false, "error_code": 429, "parameters": { "retry_after": 35 } }))
+        }
+        "/services/T/B/limited" => (429, json!("rate_limited")),
+        "/api/webhooks/1/hidden" if fits("content", 2000) => (204, Value::Null),
+        "/bothidden/sendMessage" if fits("text", 4096) && body["chat_id"] == "-100" => (200, json!({ "ok": true })),
+        "/services/T/B/hidden" if fits("text", 40_000) => (200, json!("ok")),
+        _ => (404, json!(format!("{path} is unknown"))),
+    }
+}
+
+/// Returns its URL, and the last body.
+async fn server() -> (String, Arc<Mutex<Value>>) {
+    let (listener, last) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(Mutex::default()));
+    let (url, seen) = (format!("http://{}", listener.local_addr().unwrap()), Arc::clone(&last));
+    let route =
+        warp::post().and(warp::path::full()).and(warp::body::json()).map(move |path: warp::path::FullPath, body| {
+            let (status, text) = answer(path.as_str(), &body);
+            *seen.lock() = body;
+            let header = if path.as_str().starts_with("/services") { "retry-after" } else { "x-other" };
+            Reply::builder().status(status).header(header, "30").body(text.to_string()).unwrap()
+        });
+    tokio::spawn(warp::serve(route).incoming(listener).run());
+    (url, last)
+}
+
+#[tokio::test]
+async fn long_and_hostile_text_stays_text_in_each_service() {
+    let (url, last) = server().await;
+    let sent = async |path: &str| {
+        send(&format!("{url}{path}"), &format!("{HOSTILE}{}", "😀".repeat(3000))).await.unwrap();
+        last.lock().clone()
+    };
+    for path in ["/api/webhooks/1/hidden", "/api/webhooks/1/hidden/slack"] {
+        let discord = sent(path).await;
+        let content = discord["content"].as_str().unwrap();
+        assert!(
+            content.starts_with("```\n@everyone") && content.ends_with("\n```") && content.matches('`').count() == 6
+        );
+        assert_eq!(discord["allowed_mentions"], json!({ "parse": [] }));
+    }
+    let telegram = sent("/bothidden/sendMessage?chat_id=-100").await;
+    assert_eq!(telegram["entities"][0]["length"], telegram["text"].as_str().unwrap().encode_utf16().count());
+    let slack = sent("/services/T/B/hidden").await;
+    let text = slack["text"].as_str().unwrap();
+    assert!(
+        slack["mrkdwn"] == false && !text.contains(['<', '>']) && !text.contains("@all") && text.contains("&amp; "),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn each_service_names_its_pause() {
+    let (url, _) = server().await;
+    for (path, seconds) in [
+        ("/api/webhooks/1/limited", 64.5),
+        ("/botlimited/sendMessage?chat_id=1", 35.0),
+        ("/services/T/B/limited", 30.0),
+    ] {
+        let failure = send(&format!("{url}{path}"), "a").await.unwrap_err();
+        assert_eq!(failure.retry_after, Some(Duration::from_secs_f64(seconds)), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn no_failure_shows_the_url() {
+    let (url, _) = server().await;
+    let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    for (url, part) in [
+        (format!("{url}/hidden"), "status 404"),
+        (format!("{url}/bothidden/sendMessage"), "chat_id=NUMBER"),
+        (format!("http://hidden@{closed}/hidden"), "cannot reach"),
+        ("hidden".into(), "no URL"),
+    ] {
+        let failure = format!("{:?}", send(&url, "a").await.unwrap_err());
+        assert!(failure.contains(part) && !failure.contains("hidden"), "{failure}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_receiver_ends_with_a_timeout() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let failure = beat(&format!("http://{}", silent.local_addr().unwrap())).await.unwrap_err();
+    assert!(failure.cause.contains("not responded in 8 s"), "{failure}");
+}

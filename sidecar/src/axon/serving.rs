@@ -1,0 +1,201 @@
+//! Decides whether a miner's program serves validators. The operator's conditions, trials and rollouts use this verdict.
+//!
+//! The sidecar connects to the program's port. With the gate, it also knows the result of each verified request, so strangers have no
+//! influence. The verdict never changes the readiness of the pod: a pod outside its Service would get no request that clears a failure.
+
+mod record;
+
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sidecar_peer::handshake::UnixTime;
+use sidecar_util::http::ServingStatus;
+use sidecar_util::{Uid, ValueError};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::record::Outcome;
+use self::record::Record;
+
+/// Time between two connections to an open port. Some servers log each of them.
+const OPEN_INTERVAL: Duration = Duration::from_secs(15);
+/// The same for a closed port, where the program notices nothing. The next miner of a rollout waits for this check.
+const CLOSED_INTERVAL: Duration = Duration::from_secs(2);
+/// Time between two looks at the connections of a pod that stops.
+const IDLE_INTERVAL: Duration = Duration::from_millis(200);
+/// The program is in the same pod.
+const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
+/// A validator that leaves sooner has not waited for the response. The SDK's default timeout is 12 seconds.
+const ABANDONED_AFTER: Duration = Duration::from_secs(5);
+
+/// Host and port at which the program listens.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProgramAddress {
+    host: String,
+    port: u16,
+}
+
+impl FromStr for ProgramAddress {
+    type Err = ValueError;
+
+    /// An IPv6 address needs no brackets, because Kubernetes provides that of a pod without them.
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        let (host, port) = text.rsplit_once(':').unwrap_or_default();
+        let host = host.trim_matches(['[', ']']).to_owned();
+        match port.parse() {
+            Ok(port @ 1..) if !host.is_empty() && !host.contains('/') => Ok(Self { host, port }),
+            _ => Err(ValueError::new("--axon-program", text, "is not a host and a port, such as 127.0.0.1:8091")),
+        }
+    }
+}
+
+/// What the sidecar knows about the program's axon.
+pub(crate) struct Serving {
+    address: ProgramAddress,
+    has_gate: bool,
+    record: Mutex<Record>,
+    /// Number of requests of the gate that have not ended.
+    open: watch::Sender<usize>,
+}
+
+impl Serving {
+    pub(crate) fn new(address: ProgramAddress, has_gate: bool) -> Arc<Self> {
+        Arc::new(Self { address, has_gate, record: Mutex::new(Record::new(now_s())), open: watch::Sender::new(0) })
+    }
+
+    pub(crate) fn status(&self) -> ServingStatus {
+        let record = self.record.lock();
+        let (state, since_s, detail) = record.verdict(self.address.port, now_s());
+        let requests = self.has_gate.then(|| record.requests.clone());
+        ServingStatus { state, detail, since_s, port: self.address.port, requests }
+    }
+
+    /// Starts a verified request.
+    pub(crate) fn begin(self: &Arc<Self>, validator: Uid) -> OpenRequest {
+        self.open.send_modify(|open| *open += 1);
+        OpenRequest { serving: self.clone(), validator, started: Instant::now(), has_outcome: false }
+    }
+
+    /// Counts a request above the limit of the gate. Most schemes sign the body, so their sender is not known.
+    pub(crate) fn note_too_large(&self, validator: Option<Uid>) {
+        let mut record = self.record.lock();
+        record.requests.last_too_large_s = Some(now_s());
+        if let Some(validator) = validator {
+            record.note_request(validator, Outcome::TooLarge, now_s());
+        }
+    }
+
+    /// Waits until the program has no open request. Without the gate, each connection to its port can be one.
+    pub(crate) async fn until_idle(&self) {
+        if self.has_gate {
+            let _ = self.open.subscribe().wait_for(|open| *open == 0).await;
+            return;
+        }
+        while has_connection(self.address.port).await {
+            sleep(IDLE_INTERVAL).await;
+        }
+    }
+
+    /// Checks the port until `stop`.
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let checks = async {
+            loop {
+                let connect = TcpStream::connect((self.address.host.as_str(), self.address.port));
+                let is_open = matches!(timeout(CONNECT_DEADLINE, connect).await, Ok(Ok(_)));
+                self.record.lock().note_port(is_open, now_s());
+                sleep(if is_open { OPEN_INTERVAL } else { CLOSED_INTERVAL }).await;
+            }
+        };
+        stop.run_until_cancelled(checks).await;
+    }
+}
+
+/// A request that the program has. The HTTP server drops it when the validator closes its connection.
+pub(crate) struct OpenRequest {
+    serving: Arc<Serving>,
+    validator: Uid,
+    started: Instant,
+    has_outcome: bool,
+}
+
+impl OpenRequest {
+    pub(crate) fn set_outcome(&mut self, outcome: Outcome) {
+        self.has_outcome = true;
+        self.serving.record.lock().note_request(self.validator, outcome, now_s());
+    }
+}
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        if !self.has_outcome && self.started.elapsed() >= ABANDONED_AFTER {
+            self.set_outcome(Outcome::Timeout);
+        }
+        self.serving.open.send_modify(|open| *open -= 1);
+    }
+}
+
+/// Whether Linux lists an established connection to a port of this network namespace.
+async fn has_connection(port: u16) -> bool {
+    const ESTABLISHED: &str = "01";
+    let port = format!(":{port:04X}");
+    for file in ["/proc/net/tcp", "/proc/net/tcp6"] {
+        for line in tokio::fs::read_to_string(file).await.unwrap_or_default().lines() {
+            if let [_, local, _, ESTABLISHED] = line.split_whitespace().take(4).collect::<Vec<_>>()[..]
+                && local.ends_with(&port)
+            {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+fn now_s() -> u64 {
+    UnixTime::now().millis() / 1000
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_has_a_host_and_a_port() {
+        for (text, host) in [("10.0.0.1:80", "10.0.0.1"), ("fd00::1:80", "fd00::1"), ("[::1]:80", "::1"), ("a:80", "a")]
+        {
+            assert_eq!(text.parse::<ProgramAddress>().unwrap(), ProgramAddress { host: host.into(), port: 80 });
+        }
+        for text in ["", "8091", ":8091", "a:0", "a:65536", "http://a:80"] {
+            let error = text.parse::<ProgramAddress>().unwrap_err().to_string();
+            assert!(error.starts_with(&format!("--axon-program: `{text}` is not a host and a port")), "{error}");
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn program_without_the_gate_is_idle_when_its_connections_have_ended() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let client = TcpStream::connect(address).await.unwrap();
+        let _accepted = listener.accept().await.unwrap();
+        assert!(has_connection(address.port()).await);
+        drop(client);
+        let serving = Serving::new(address.to_string().parse().unwrap(), false);
+        timeout(Duration::from_mins(1), serving.until_idle()).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn request_fails_if_its_validator_has_waited_in_vain() {
+        let serving = Serving::new("127.0.0.1:1".parse().unwrap(), true);
+        serving.record.lock().note_port(true, now_s());
+        for (seconds, failed) in [(4, 0), (5, 1)] {
+            let request = serving.begin(Uid(0));
+            sleep(Duration::from_secs(seconds)).await;
+            drop(request);
+            assert_eq!(serving.status().requests.unwrap().failed, failed);
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The checks of the port and the results of requests, and the verdict that follows from them. Pure. Times are seconds since 1970.
+
+use std::collections::HashSet;
+
+use sidecar_util::Uid;
+use sidecar_util::http::{RequestsStatus, ServingState};
+
+/// A server that restarts itself is back within this time.
+const CLOSED_MAX_S: u64 = 30;
+/// This many failures without an answer between them are a fault.
+const FAILURES_MIN: u64 = 3;
+/// Failures expire this long after the last one, because the next request may be hours away.
+const FAILURE_TTL_S: u64 = 30 * 60;
+
+/// The result of a verified request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The program has responded with this status.
+    Status(u16),
+    /// The connection to the program has failed.
+    Unreachable,
+    /// The validator or the gate has stopped waiting.
+    Timeout,
+    /// The body is above the limit of the gate.
+    TooLarge,
+}
+
+/// Each state has the time of its start.
+#[derive(Debug, Clone, Copy)]
+enum Port {
+    NeverOpen(u64),
+    Open(u64),
+    Closed(u64),
+}
+
+/// The failures since the last answer.
+#[derive(Debug, Clone, Copy)]
+struct Failures {
+    count: u64,
+    first_s: u64,
+    last_s: u64,
+    last: Outcome,
+}
+
+#[derive(Debug)]
+pub(super) struct Record {
+    port: Port,
+    failures: Option<Failures>,
+    /// The validators that have got an answer.
+    served: HashSet<Uid>,
+    pub(super) requests: RequestsStatus,
+}
+
+impl Record {
+    pub(super) fn new(now_s: u64) -> Self {
+        Self {
+            port: Port::NeverOpen(now_s),
+            failures: None,
+            served: HashSet::new(),
+            requests: RequestsStatus::default(),
+        }
+    }
+
+    pub(super) fn note_port(&mut self, is_open: bool, now_s: u64) {
+        match (self.port, is_open) {
+            // The failures were those of an earlier server.
+            (Port::NeverOpen(_) | Port::Closed(_), true) => (self.port, self.failures) = (Port::Open(now_s), None),
+            (Port::Open(_), false) => self.port = Port::Closed(now_s),
+            _ => {}
+        }
+    }
+
+    pub(super) fn note_request(&mut self, validator: Uid, outcome: Outcome, now_s: u64) {
+        if let Outcome::Status(_) = outcome {
+            self.note_port(true, now_s);
+        }
+        // Some blacklists refuse with a server error.
+        let serves_only_others = !self.served.is_empty() && !self.served.contains(&validator);
+        let requests = &mut self.requests;
+        match outcome {
+            Outcome::Status(..400) => {
+                (requests.answered, requests.last_answer_s) = (requests.answered + 1, Some(now_s));
+                self.served.insert(validator);
+                self.failures = None;
+            }
+            Outcome::Status(status) if status < 500 || serves_only_others => {
+                (requests.refused, requests.last_refusal_s) = (requests.refused + 1, Some(now_s));
+            }
+            // The program still loads.
+            Outcome::Unreachable if matches!(self.port, Port::NeverOpen(_)) => {}
+            _ => {
+                (requests.failed, requests.last_failure_s) = (requests.failed + 1, Some(now_s));
+                let (count, first_s) =
+                    self.current_failures(now_s).map_or((1, now_s), |row| (row.count + 1, row.first_s));
+                self.failures = Some(Failures { count, first_s, last_s: now_s, last: outcome });
+            }
+        }
+    }
+
+    fn current_failures(&self, now_s: u64) -> Option<Failures> {
+        self.failures.filter(|failures| now_s < failures.last_s + FAILURE_TTL_S)
+    }
+
+    /// The state, its start, and a sentence. The sentence has no counts, so that the status of a Miner changes rarely.
+    pub(super) fn verdict(&self, port: u16, now_s: u64) -> (ServingState, u64, String) {
+        let failures = self.current_failures(now_s).filter(|failures| failures.count >= FAILURES_MIN);
+        match (self.port, failures) {
+            (Port::NeverOpen(since), _) => {
+                (ServingState::Starting, since, format!("the program has not opened port {port}"))
+            }
+            (Port::Closed(since), _) if now_s >= since + CLOSED_MAX_S => {
+                let detail = format!("validators cannot connect, because the program no longer listens on port {port}");
+                (ServingState::NotListening, since, detail)
+            }
+            (_, Some(Failures { first_s, last, .. })) => {
+                let cause = match last {
+                    Outcome::Status(status) => format!("the program responds with status {status}"),
+                    Outcome::Unreachable => format!("the program refuses or closes their connections to port {port}"),
+                    Outcome::Timeout => "the program does not respond in time".into(),
+                    Outcome::TooLarge => "they are too large for the gate: raise axon.gate.maxBodyMiB".into(),
+                };
+                (ServingState::Failing, first_s, format!("the requests of validators fail, because {cause}"))
+            }
+            (Port::Open(since) | Port::Closed(since), None) if self.requests.answered > 0 => {
+                (ServingState::Answering, since, "the program answers validators".into())
+            }
+            (Port::Open(since) | Port::Closed(since), None) => {
+                (ServingState::Listening, since, format!("the program listens on port {port}"))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ServingState::*;
+
+    use super::*;
+
+    const OK: Outcome = Outcome::Status(200);
+    const ERROR: Outcome = Outcome::Status(500);
+
+    fn state(record: &Record, now_s: u64) -> ServingState {
+        record.verdict(8091, now_s).0
+    }
+
+    /// A program that listens, after the requests of these validators at the time 0.
+    fn after(requests: &[(u16, Outcome)]) -> Record {
+        let mut record = Record::new(0);
+        record.note_port(true, 0);
+        for (validator, outcome) in requests {
+            record.note_request(Uid(*validator), *outcome, 0);
+        }
+        record
+    }
+
+    #[test]
+    fn port_that_stays_closed_is_a_fault_once_it_has_been_open() {
+        let mut record = Record::new(0);
+        record.note_port(false, 0);
+        (0..5).for_each(|_| record.note_request(Uid(0), Outcome::Unreachable, 0));
+        assert_eq!((state(&record, 9000), record.requests.failed), (Starting, 0));
+        record.note_port(true, 10);
+        record.note_port(false, 20);
+        assert_eq!([49, 50].map(|time| state(&record, time)), [Listening, NotListening]);
+        record.note_request(Uid(0), OK, 60);
+        assert_eq!(state(&record, 60), Answering, "a full backlog can fail the check of a server that works");
+    }
+
+    #[test]
+    fn three_failures_are_a_fault_until_an_answer_a_restart_or_their_expiry() {
+        let failures = [(0, OK), (0, ERROR), (0, Outcome::Unreachable), (0, Outcome::Timeout)];
+        assert_eq!(state(&after(&failures[..3]), 0), Answering);
+        let mut record = after(&failures);
+        assert_eq!([1799, 1800].map(|time| state(&record, time)), [Failing, Answering]);
+        record.note_request(Uid(0), ERROR, 1800);
+        assert_eq!(state(&record, 1800), Answering, "expired failures do not count again");
+
+        assert_eq!(state(&after(&[&failures[..], &[(7, OK)]].concat()), 0), Answering);
+        let mut record = after(&failures);
+        record.note_port(false, 1);
+        record.note_port(true, 2);
+        assert_eq!(state(&record, 2), Answering);
+    }
+
+    #[test]
+    fn refusals_on_purpose_are_no_fault() {
+        assert_eq!(state(&after(&[(0, Outcome::Status(403)); 9]), 0), Listening);
+        let blacklist = after(&[(0, OK), (1, ERROR), (1, ERROR), (1, ERROR)]);
+        assert_eq!((state(&blacklist, 0), blacklist.requests.refused), (Answering, 3));
+        assert_eq!(state(&after(&[(1, ERROR); 3]), 0), Failing, "it has answered nobody");
+    }
+}

@@ -1,0 +1,91 @@
+//! The `serve_axon` calls of a program.
+//!
+//! The address on the chain has one owner, or sidecar and program would overwrite each other. So the sidecar takes a call whose address
+//! it replaces or corrects, and `axon::publish` submits the result. Any other call goes to the chain as it is.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use sidecar_metagraph::extrinsics::DecodedCall;
+use sidecar_util::config::{AxonCorrection, NodeSettings};
+use sidecar_util::{AxonProtocol, NetUid, ValueError};
+use tokio::sync::watch;
+
+/// The parts of an axon that describe the program.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct AxonSoftware {
+    pub(crate) version: u32,
+    pub(crate) protocol: AxonProtocol,
+}
+
+/// What has become of the program's last call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LastCall {
+    /// There was none, or it went to the chain.
+    Passed,
+    /// It went to the chain with a certificate or placeholders, which the sidecar cannot repeat.
+    Special,
+    /// The settings have the address.
+    Replaced(AxonSoftware),
+    /// Its address needs the correction.
+    Corrected(SocketAddr, AxonSoftware),
+}
+
+/// The program's part of the published axon.
+pub(crate) struct ProgramAxon {
+    settings: watch::Receiver<Arc<NodeSettings>>,
+    correction: watch::Receiver<Arc<AxonCorrection>>,
+    last: Mutex<LastCall>,
+}
+
+impl ProgramAxon {
+    pub(crate) fn new(
+        settings: watch::Receiver<Arc<NodeSettings>>,
+        correction: watch::Receiver<Arc<AxonCorrection>>,
+    ) -> Self {
+        Self { settings, correction, last: Mutex::new(LastCall::Passed) }
+    }
+
+    /// The address that the sidecar publishes, whatever the program says.
+    pub(crate) fn fixed_address(&self) -> Option<SocketAddr> {
+        self.settings.borrow().axon
+    }
+
+    pub(crate) fn correct(&self, address: SocketAddr) -> SocketAddr {
+        self.correction.borrow().apply(address)
+    }
+
+    pub(crate) fn last_call(&self) -> LastCall {
+        *self.last.lock()
+    }
+
+    /// Whether the sidecar publishes the axon instead of this call.
+    ///
+    /// # Errors
+    /// The call has a certificate, and the settings have an address.
+    pub(crate) fn takes(&self, call: &DecodedCall, netuid: NetUid) -> Result<bool, ValueError> {
+        if !call.name.call.starts_with("serve_axon") {
+            return Ok(false);
+        }
+        let last = if self.fixed_address().is_some() {
+            let parts = call.argument("version").zip(call.argument::<u8>("protocol"));
+            let Some((version, protocol)) = parts.filter(|_| call.name.call == "serve_axon") else {
+                let expected = "would replace the axon that the sidecar publishes: set axon.publish to false";
+                return Err(ValueError::new("call", call.name, expected));
+            };
+            LastCall::Replaced(AxonSoftware { version, protocol: protocol.into() })
+        } else if let Some(axon) = call.axon(netuid) {
+            let address = SocketAddr::new(axon.ip, axon.port);
+            if self.correct(address) == address {
+                LastCall::Passed
+            } else {
+                LastCall::Corrected(address, AxonSoftware { version: axon.version, protocol: axon.protocol })
+            }
+        } else {
+            LastCall::Special
+        };
+        *self.last.lock() = last;
+        Ok(matches!(last, LastCall::Replaced(_) | LastCall::Corrected(..)))
+    }
+}

@@ -1,0 +1,54 @@
+//! Whether a miner's program serves validators.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// What happens to the requests of validators.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ServingState {
+    /// The program has not opened its port since the sidecar started.
+    Starting,
+    /// The port is open, and no answer is known.
+    Listening,
+    /// The port is open, and the program has answered a validator.
+    Answering,
+    /// The program has closed its port.
+    NotListening,
+    /// The last requests of validators have failed.
+    Failing,
+}
+
+/// The verdict on a miner's program.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ServingStatus {
+    /// The verdict.
+    pub state: ServingState,
+    /// The verdict as a sentence.
+    pub detail: String,
+    /// Time at which the port was opened, or at which the problem began, in seconds since 1970.
+    pub since_s: u64,
+    /// Port of the program.
+    pub port: u16,
+    /// Requests of validators since the sidecar started; null without the axon gate.
+    pub requests: Option<RequestsStatus>,
+}
+
+/// Results of verified requests. Times are in seconds since 1970, and null if there was no such request.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct RequestsStatus {
+    /// Number of responses with a status below 400.
+    pub answered: u64,
+    /// Number of requests that the program has refused on purpose, such as with status 403.
+    pub refused: u64,
+    /// Number of requests that got a server error, or no response.
+    pub failed: u64,
+    /// Time of the last answer.
+    pub last_answer_s: Option<u64>,
+    /// Time of the last refusal.
+    pub last_refusal_s: Option<u64>,
+    /// Time of the last failure.
+    pub last_failure_s: Option<u64>,
+    /// Time of the last request above the size limit of the gate. It names a validator, but may not be verified.
+    pub last_too_large_s: Option<u64>,
+}
