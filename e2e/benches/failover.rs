@@ -1,4 +1,4 @@
-//! The cost of a failover, of a bad release and of `spec.source`, on a local cluster with three nodes.
+//! The cost of a failover, of a bad release, of `spec.source` and of a miner's faults, on a local cluster with three nodes.
 //! The first two scenarios are those of the test suite, with all their checks.
 
 use std::process::{Command, ExitCode};
@@ -21,6 +21,11 @@ mod suites {
         pub(crate) mod single;
         pub(crate) mod standbys;
     }
+    pub(crate) mod miners {
+        pub(crate) mod fleet;
+        mod program;
+        pub(crate) mod serving;
+    }
     pub(crate) mod updates {
         mod follower;
         pub(crate) mod long;
@@ -35,7 +40,7 @@ mod suites {
 
 use suites::failover::fleet::{CHECKOUT, CLUSTER};
 use suites::failover::{single, standbys};
-use suites::{updates, wallet, world};
+use suites::{miners, updates, wallet, world};
 
 fn cluster(words: &[&str]) -> Result<()> {
     command::run(Command::new(CLUSTER).args(words).current_dir(CHECKOUT)).map(drop)
@@ -71,6 +76,14 @@ fn main() -> ExitCode {
         Bench::new(&["source_restart_s", "source_update_s"], || {
             let (restart, update) = on_new_cluster(source::added_seconds)?;
             Ok(vec![row("source_restart_s", "s", restart, 5.0), row("source_update_s", "s", update, 15.0)])
+        }),
+        Bench::new(&["miner_dead_why_s", "miner_dead_message_s"], || {
+            let (why, message) = on_new_cluster(miners::serving::dead_server)?;
+            Ok(vec![row("miner_dead_why_s", "s", why, 120.0), row("miner_dead_message_s", "s", message, 300.0)])
+        }),
+        Bench::new(&["miners_down_at_once"], || {
+            let down = u32::try_from(on_new_cluster(miners::fleet::most_down)?)?;
+            Ok(vec![row("miners_down_at_once", "", down.into(), 1.0)])
         }),
         Bench::new(&["bad_release_epochs_missed"], || {
             let worst = on_new_cluster(updates::long::epochs_missed)?.into_iter().max().unwrap_or(u32::MAX);

@@ -1,4 +1,4 @@
-//! Throughput of verified clients at the axon gate, while 1,000 connections of unknown clients send garbage.
+//! The time that the axon gate adds to a request, and its throughput while 1,000 connections of unknown clients send garbage.
 //!
 //! In production, clients and attackers are other machines. The sidecar therefore has one core of its own, and clients and
 //! attackers use the others.
@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use async_trait::async_trait;
 use e2e::bench::chain::{Chain, genesis};
-use e2e::bench::{Good, Measured};
+use e2e::bench::{Good, Measured, median};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use sidecar_peer::handshake::btauth::{self, NonceClock};
-use sidecar_peer::handshake::{Request, Sign, SignError, UnixTime};
+use sidecar_peer::handshake::{Request, Sign, SignError, UnixTime, body_hash};
 use sidecar_util::Hotkey;
 use sp_core::Pair as _;
 use sp_core::sr25519::Pair;
@@ -28,6 +28,9 @@ use crate::process::{Sidecar, free_address, program};
 
 /// Results of [`under_attack`].
 pub(crate) const NAMES: [&str; 1] = ["gate_under_attack_ratio"];
+
+/// Results of [`added_time`].
+pub(crate) const ADDED: [&str; 1] = ["gate_added_ms"];
 
 /// Number of verified clients. Each has its own hotkey and address, because the gate limits the rate of both.
 const CLIENTS: u8 = 60;
@@ -68,18 +71,30 @@ pub(crate) fn under_attack() -> anyhow::Result<Vec<Measured>> {
     Ok(vec![Measured { name, unit: "", ours: ratio, baseline: None, bar }])
 }
 
-#[expect(clippy::print_stdout, reason = "the absolute numbers explain the ratio")]
-fn measure() -> anyhow::Result<f64> {
+/// Measures the median time of a request of 1 KB through the gate, less that of the same request to the program.
+pub(crate) fn added_time() -> anyhow::Result<Vec<Measured>> {
+    let measure = || with_gate(async |clients, program| clients.added_ms(program).await);
+    let ms = std::thread::spawn(measure).join().map_err(|_| anyhow::anyhow!("the measurement has panicked"))??;
+    Ok(vec![Measured { name: ADDED[0], unit: "ms", ours: ms, baseline: None, bar: Some((Good::Below, 1.0)) }])
+}
+
+/// Starts a chain, a program and its gate. `measure` gets the address of the program.
+fn with_gate(measure: impl AsyncFnOnce(Clients, SocketAddr) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
     let folder = tempfile::tempdir()?;
     let chain = Chain::start(&program("MYCELIUM_DEVCHAIN")?, &genesis(folder.path(), 1024, 360)?, "12s")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let upstream = runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
-    let (gate, target) = (free_address()?, format!("--axon-upstream=http://{}", upstream.local_addr()?));
+    let (gate, address) = (free_address()?, upstream.local_addr()?);
     runtime.spawn(serve(upstream));
-    let _sidecar = on_one_core(|| Sidecar::start_with(&chain, &[&format!("--axon-listen={gate}"), &target]))?;
-    let gate: SocketAddr = gate.parse()?;
-    let clients = Clients::new(gate)?;
-    runtime.block_on(async {
+    let flags = [format!("--axon-listen={gate}"), format!("--axon-upstream=http://{address}")];
+    let _sidecar = on_one_core(|| Sidecar::start_with(&chain, &[&flags[0], &flags[1]]))?;
+    runtime.block_on(measure(Clients::new(gate.parse()?)?, address))
+}
+
+#[expect(clippy::print_stdout, reason = "the absolute numbers explain the ratio")]
+fn measure() -> anyhow::Result<f64> {
+    with_gate(async |clients, _| {
+        let gate = clients.gate;
         // The first requests fill the caches.
         clients.round(Duration::from_secs(1)).await?;
         let mut before = clients.round(ROUND).await?;
@@ -115,7 +130,8 @@ async fn serve(listener: TcpListener) {
         tokio::spawn(async move {
             let mut request = Vec::new();
             while stream.read_buf(&mut request).await.is_ok_and(|length| length > 0) {
-                if request.ends_with(b"\r\n\r\n") {
+                let end: &[u8] = if request.starts_with(b"POST") { b"x." } else { b"\r\n\r\n" };
+                if request.ends_with(end) {
                     request.clear();
                     let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await;
                 }
@@ -163,20 +179,50 @@ impl Clients {
         let mut stream = connect(self.gate, Ipv4Addr::new(127, 0, 4, id)).await?;
         let (mut answers, mut buffer) = (0, Vec::with_capacity(4096));
         while Instant::now() < end {
-            let request = Request { method: "GET", target: "/v1/models", body_hash: None };
-            let headers = btauth::headers(key, &self.receiver, request, self.nonces.next(UnixTime::now())).await?;
-            let headers: Vec<String> = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-            let head = format!("GET /v1/models HTTP/1.1\r\nHost: gate\r\n{}\r\n", headers.concat());
-            stream.write_all(head.as_bytes()).await?;
-            buffer.clear();
-            while !is_whole(&buffer)? {
-                ensure!(stream.read_buf(&mut buffer).await? > 0, "the gate closed the connection");
-            }
-            ensure!(buffer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&buffer));
+            exchange(&mut stream, &self.request(key, "GET", "").await?, &mut buffer).await?;
             answers += 1;
         }
         Ok(answers)
     }
+
+    /// The clients take turns, so each stays below the rate limit of the gate.
+    async fn added_ms(&self, program: SocketAddr) -> anyhow::Result<f64> {
+        let body = "x".repeat(1023) + ".";
+        let (mut times, mut buffer) = ([Vec::new(), Vec::new()], Vec::new());
+        for (key, id) in self.keys.iter().zip(1..) {
+            let source = Ipv4Addr::new(127, 0, 4, id);
+            let mut streams = [connect(self.gate, source).await?, connect(program, source).await?];
+            for _ in 0..20 {
+                let request = self.request(key, "POST", &body).await?;
+                for (stream, times) in streams.iter_mut().zip(&mut times) {
+                    let started = Instant::now();
+                    exchange(stream, &request, &mut buffer).await?;
+                    times.push(started.elapsed().as_secs_f64() * 1000.0);
+                }
+            }
+        }
+        let [gated, direct] = times.map(median);
+        Ok(gated - direct)
+    }
+
+    async fn request(&self, key: &Key, method: &str, body: &str) -> anyhow::Result<String> {
+        let hash = body_hash(body.as_bytes());
+        let request = Request { method, target: "/v1/models", body_hash: Some(&hash) };
+        let headers = btauth::headers(key, &self.receiver, request, self.nonces.next(UnixTime::now())).await?;
+        let headers: Vec<String> = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let (headers, length) = (headers.concat(), body.len());
+        Ok(format!("{method} /v1/models HTTP/1.1\r\nHost: gate\r\ncontent-length: {length}\r\n{headers}\r\n{body}"))
+    }
+}
+
+async fn exchange(stream: &mut TcpStream, request: &str, buffer: &mut Vec<u8>) -> anyhow::Result<()> {
+    stream.write_all(request.as_bytes()).await?;
+    buffer.clear();
+    while !is_whole(buffer)? {
+        ensure!(stream.read_buf(buffer).await? > 0, "the gate closed the connection");
+    }
+    ensure!(buffer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(buffer));
+    Ok(())
 }
 
 /// An unknown client.

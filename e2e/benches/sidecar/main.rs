@@ -27,6 +27,7 @@ fn main() -> ExitCode {
         Bench::new(&client::LARGE, client::large_metagraph),
         Bench::new(&peer::NAMES, peer::verification),
         Bench::new(&load::NAMES, load::verify),
+        Bench::new(&gate::ADDED, gate::added_time),
         Bench::new(&gate::NAMES, gate::under_attack),
         Bench::new(&process::MEMORY, process::memory),
         Bench::new(&process::LARGE_MEMORY, process::large_memory),

@@ -15,6 +15,7 @@ mod image_names;
 mod install;
 mod isolated;
 mod local_cluster;
+mod miners;
 mod monitoring;
 mod plugin;
 mod python;

@@ -1,5 +1,7 @@
 //! Access to the quickstart for the tests.
 
+use std::path::Path;
+use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -154,4 +156,13 @@ pub(crate) fn condition_of(object: &Value, type_: &str) -> Result<(String, Strin
     let Some(condition) = found else { bail!("there is no condition {type_} yet") };
     let text = |field: &str| condition[field].as_str().unwrap_or_default().to_owned();
     Ok((text("status"), text("reason"), text("message")))
+}
+
+/// `kubectl mycelium ARGS` in a namespace. `make build` puts the plugin beside the other programs.
+pub(crate) fn mycelium(world: &World, namespace: &str, args: &[&str]) -> Result<Command> {
+    let mut command = world.kubectl.command(&[&["mycelium", "--namespace", namespace], args].concat());
+    let programs = [Path::new(env!("CARGO_BIN_EXE_mycelium-cluster")), Path::new(command.get_program())];
+    let path = std::env::join_paths(programs.iter().filter_map(|program| program.parent()))?;
+    command.env("PATH", path);
+    Ok(command)
 }

@@ -47,19 +47,24 @@ impl Subnet {
     }
 
     pub(crate) fn start_with(test: &str, hyperparameters: &Value) -> Result<Self> {
-        Self::start_chain(test, hyperparameters, false)
+        Self::start_chain(test, hyperparameters, false, &[])
     }
 
     /// Like [`Self::start_with`], on a chain that takes a fee for weights from the coldkey `//Alice`.
     pub(crate) fn start_with_fees(test: &str, hyperparameters: &Value) -> Result<Self> {
-        Self::start_chain(test, hyperparameters, true)
+        Self::start_chain(test, hyperparameters, true, &[])
     }
 
-    fn start_chain(test: &str, hyperparameters: &Value, hotkey_fees: bool) -> Result<Self> {
+    /// Like [`Self::start_with`], with further miners, whose names start with `miner`.
+    pub(crate) fn start_with_miners(test: &str, hyperparameters: &Value, miners: &[&str]) -> Result<Self> {
+        Self::start_chain(test, hyperparameters, false, miners)
+    }
+
+    fn start_chain(test: &str, hyperparameters: &Value, hotkey_fees: bool, miners: &[&str]) -> Result<Self> {
         let world = World { kubectl: Kubectl::of_running_cluster()? };
         let subnet = Self { namespace: world.kubectl.namespace(test)?, world };
         let (mut neurons, mut accounts) = (Vec::new(), Vec::new());
-        for (name, stake) in NEURONS {
+        for (name, stake) in NEURONS.into_iter().chain(miners.iter().map(|name| (*name, "0"))) {
             let hotkey = subnet.hotkey(name)?;
             neurons.push(json!({ "hotkey": hotkey, "coldkey": "//Alice", "stake": stake }));
             // The chain would accept a transfer from the hotkey.
@@ -130,7 +135,7 @@ impl Subnet {
         spec["networkRef"] = json!({ "name": self.name() });
         spec["hotkeySecretRef"] = json!({ "name": name });
         spec["template"]["spec"]["terminationGracePeriodSeconds"] = json!(1);
-        let kind = if name == "miner" { "Miner" } else { "Validator" };
+        let kind = if name.starts_with("miner") { "Miner" } else { "Validator" };
         self.apply("mycelium.network/v1alpha1", kind, name, json!({ "spec": spec }))
     }
 

@@ -1,0 +1,42 @@
+"""The miner, with a fault that the variable FAULT selects. Its server ends when the file /tmp/stop appears."""
+
+import argparse
+import asyncio
+import os
+import threading
+import time
+from pathlib import Path
+
+from miner import Miner
+from protocol import Square, configure, log
+
+SLOW_S = 9
+
+
+class FaultyMiner(Miner):
+    """`slow` needs most of a validator's timeout, and `errors` fails each request."""
+
+    async def forward(self, synapse: Square) -> Square:
+        """Solve a task, if the fault allows it."""
+        log("asked")
+        fault = os.environ.get("FAULT")
+        if fault == "errors":
+            message = "the model is not loaded"
+            raise RuntimeError(message)
+        if fault == "slow":
+            await asyncio.sleep(SLOW_S)
+        return await super().forward(synapse)
+
+    def end_server(self) -> None:
+        """End the server on request. The process lives on."""
+        while not Path("/tmp/stop").exists():  # noqa: S108 - the container has only this program
+            time.sleep(0.2)
+        self.axon.stop()
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.set_defaults(commitment="square/1")
+    miner = FaultyMiner(configure(parser))
+    threading.Thread(target=miner.end_server, daemon=True).start()
+    miner.run()
