@@ -22,9 +22,9 @@ mod suites {
         pub(crate) mod standbys;
     }
     pub(crate) mod miners {
+        pub(crate) mod dead_server;
         pub(crate) mod fleet;
         mod program;
-        pub(crate) mod serving;
     }
     pub(crate) mod updates {
         mod follower;
@@ -78,7 +78,7 @@ fn main() -> ExitCode {
             Ok(vec![row("source_restart_s", "s", restart, 5.0), row("source_update_s", "s", update, 15.0)])
         }),
         Bench::new(&["miner_dead_why_s", "miner_dead_message_s"], || {
-            let (why, message) = on_new_cluster(miners::serving::dead_server)?;
+            let (why, message) = on_new_cluster(miners::dead_server::seconds)?;
             Ok(vec![row("miner_dead_why_s", "s", why, 120.0), row("miner_dead_message_s", "s", message, 300.0)])
         }),
         Bench::new(&["miners_down_at_once"], || {

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 use crate::wallet::subnet::{PATIENCE, Subnet};
 use crate::world::mycelium;
 
+pub(super) const POD: &str = "miner-miner";
+
 /// A miner behind the gate, on a port that Kubernetes chooses. It publishes its axon itself.
 pub(super) fn miner(image: &str, fault: &str) -> Value {
     let env = json!([{ "name": "FAULT", "value": fault }]);
@@ -17,13 +19,6 @@ pub(super) fn miner(image: &str, fault: &str) -> Value {
 pub(super) fn validator(image: &str) -> Value {
     let container = json!({ "name": "validator", "image": image, "args": ["python3", "validator.py", "--interval=3"] });
     json!({ "wallet": {}, "template": { "spec": { "containers": [container] } } })
-}
-
-/// The lines of a program's log with this event.
-pub(super) fn events(subnet: &Subnet, pod: &str, event: &str) -> Result<Vec<Value>> {
-    let log = subnet.run(&["logs", pod])?;
-    let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    Ok(lines.filter(|line| line["event"] == event).collect())
 }
 
 /// The output of the plugin. Its exit code says whether the nodes work.
@@ -38,6 +33,17 @@ pub(super) fn until_working(subnet: &Subnet, name: &str) -> Result<()> {
     wait_until(PATIENCE, &format!("{name} to work"), || {
         let status = subnet.get(&format!("miner/{name}"))?["status"].take();
         ensure!(status["phase"] == "Working", "{status}");
+        Ok(())
+    })
+}
+
+pub(super) fn pod_uid(subnet: &Subnet) -> Result<Value> {
+    Ok(subnet.get(&format!("pod/{POD}"))?["metadata"]["uid"].take())
+}
+
+pub(super) fn until_new_pod(subnet: &Subnet, old: &Value) -> Result<()> {
+    wait_until(PATIENCE, "a new pod", || {
+        ensure!(pod_uid(subnet)? != *old, "the old pod runs");
         Ok(())
     })
 }
