@@ -82,10 +82,15 @@ impl ObjectWriter<'_> {
 
     /// Releases an expired signing Lease as its holder would, so that the next sidecar need not wait for it again. Returns false if
     /// the Lease has changed: then its holder lives.
+    ///
+    /// A holder that is cut off still sets weights. The next sidecar must know of it, or would stop at them.
     pub(crate) async fn release_lease(&self, namespace: &str, name: &str, version: &str) -> Result<bool, Error> {
         let api: Api<Lease> = Api::namespaced(self.client.clone(), namespace);
+        let lease = api.get_opt(name).await.during(|| format!("read Lease {namespace}/{name}"))?;
+        let holder = lease.and_then(|lease| lease.spec?.holder_identity).filter(|holder| !holder.is_empty());
+        let Some(holder) = holder else { return Ok(false) };
         let patch = json!({
-            "metadata": { "resourceVersion": version },
+            "metadata": { "resourceVersion": version, "annotations": { labels::PREDECESSOR: holder } },
             "spec": { "holderIdentity": "", "leaseDurationSeconds": 1 },
         });
         let released = api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await;

@@ -53,6 +53,8 @@ pub(crate) const UPDATE: &str = "mycelium.network/update";
 pub(crate) const AXON_PORT: &str = "mycelium.network/axon-port";
 /// Annotation: name of the signing Lease that the pod may hold.
 pub(crate) const LEASE: &str = "mycelium.network/lease";
+/// Annotation of a signing Lease with an earlier holder that has not released it. The sidecar reads and writes it too.
+pub(crate) const PREDECESSOR: &str = "mycelium.network/predecessor";
 /// Annotation: hash of the Network's configuration file. Changing it makes the kubelet bring the pod's copy up to date at once
 /// instead of within a minute.
 pub(crate) const CONFIG_VERSION: &str = "mycelium.network/config-version";

@@ -219,6 +219,22 @@ fn volumes_return_if_no_other_machine_has_used_new_ones() {
 }
 
 #[test]
+fn released_lease_names_the_holder_that_is_cut_off() {
+    play(0, async |world| {
+        world.start_fleet([Setup::Plain, Setup::Plain]).await;
+        let name = world.pod("v1")["metadata"]["annotations"][labels::LEASE].clone();
+        let lease =
+            || world.server.all("/leases/").into_iter().find(|lease| lease["metadata"]["name"] == name).unwrap();
+        let holder = lease()["spec"]["holderIdentity"].take();
+        world.strike(&world.works_on("v1").unwrap(), Some(Failure::CutOff));
+        sleep(Duration::from_mins(4)).await;
+        assert_ne!(lease()["spec"]["holderIdentity"], holder);
+        assert_eq!(lease()["metadata"]["annotations"][labels::PREDECESSOR], holder);
+        Ok(())
+    });
+}
+
+#[test]
 fn pods_stay_if_all_machines_fail() {
     play(0, async |world| {
         world.start_fleet([Setup::Plain, Setup::Standbys]).await;
