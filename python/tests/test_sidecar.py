@@ -105,7 +105,7 @@ def test_client_covers_the_whole_api() -> None:
     # `mycelium-sidecar state` is the client of the routes for checkpoints.
     paths = {path for path in paths if not path.startswith("/v1/checkpoint")}
     # `watch` is in the native module. The others are for Kubernetes, Prometheus and the generators of other clients.
-    assert paths == {"/v1/watch", "/healthz", "/readyz", "/metrics", "/v1/openapi.json"}
+    assert paths == {"/v1/watch", "/healthz", "/readyz", "/metrics", "/v1/openapi.json", "/v1/serving/idle"}
 
 
 def test_metagraph_follows_the_chain(sidecar: Sidecar) -> None:
