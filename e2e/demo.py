@@ -14,7 +14,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from world import MINER_IP, Node, World, free_port, python, until
+from world import MINER_IP, Node, World, free_port, python, received_signals, until
 
 from mycelium_devchain import DevchainError
 
@@ -111,22 +111,25 @@ def main() -> int:
         signal.signal(number, signal.default_int_handler)
     directory = Path(tempfile.mkdtemp(prefix="mycelium-demo-"))
     world = None
+    status, end = 130, "Interrupted. All processes have stopped"
     try:
         stage("Installing the Bittensor SDK, with the beacon key of the development chain")
         python(SDK)
+        # From here on, a signal only ends a wait. An exception during the start or the stop of a process would lose it.
+        for number in STOP_SIGNALS:
+            signal.signal(number, lambda received, _: received_signals.append(received))
         stage("Starting a chain with two commit-reveal subnets, and the gateway")
         world = World(directory, tempo=TEMPO, commit_reveal=True)
         run(world)
         status, end = 0, "Done. All processes have stopped. Next: `make up` runs the same programs on Kubernetes"
     except KeyboardInterrupt:
-        status, end = 130, "Interrupted. All processes have stopped"
+        pass
     except (AssertionError, DemoError, DevchainError, OSError, subprocess.SubprocessError) as error:
-        print(f"error: {error}\nThe logs are in {directory}", file=sys.stderr)
-        return 1
+        # Ctrl-C also ends the chain, which can cause an error before the next wait.
+        if not received_signals:
+            print(f"error: {error}\nThe logs are in {directory}", file=sys.stderr)
+            return 1
     finally:
-        # A second Ctrl-C would leave processes behind.
-        for number in STOP_SIGNALS:
-            signal.signal(number, signal.SIG_IGN)
         if world:
             world.close()
     shutil.rmtree(directory)

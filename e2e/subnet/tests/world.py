@@ -72,10 +72,16 @@ class Key:
         return path
 
 
+# A signal handler that adds to this list ends the next wait.
+received_signals: list[int] = []
+
+
 def until(what: str, probe: Callable[[], T | None]) -> T:
     """Repeat `probe` until its result is true."""
     deadline = time.monotonic() + DEADLINE_S
     while not (result := probe()):
+        if received_signals:
+            raise KeyboardInterrupt
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited {DEADLINE_S} s for {what}")
         time.sleep(0.1)
@@ -272,6 +278,7 @@ class Node:
         for directory in (self.home, self.wallets, self.hook):
             flags += ["--directory", directory]
         program = self.run(python(environment), SUBNET / "hostile.py", *flags)
+        until("hostile.py", lambda: program.popen.poll() is not None)
         assert program.finish() == 0, "hostile.py has failed"
         (line,) = (line for line in program.log.read_text().splitlines() if line.startswith('{"hotkey"'))
         return json.loads(line)
