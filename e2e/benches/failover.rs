@@ -1,4 +1,4 @@
-//! The cost of a failover, of a bad release, of `spec.source` and of a miner's faults, on a local cluster with three nodes.
+//! The cost of a failover, of a bad release, of `spec.source`, of a miner's faults and of an idle node, on a local cluster with three nodes.
 //! The first two scenarios are those of the test suite, with all their checks.
 
 use std::process::{Command, ExitCode};
@@ -9,6 +9,8 @@ use e2e::cluster::machine::Failure;
 use e2e::command;
 use e2e::kubectl::Kubectl;
 
+#[path = "failover/idle.rs"]
+mod idle;
 #[path = "failover/source.rs"]
 mod source;
 #[path = "../tests/suites"]
@@ -84,6 +86,9 @@ fn main() -> ExitCode {
         Bench::new(&["miners_down_at_once"], || {
             let down = u32::try_from(on_new_cluster(miners::fleet::most_down)?)?;
             Ok(vec![row("miners_down_at_once", "", down.into(), 1.0)])
+        }),
+        Bench::new(&["idle_calls_per_block"], || {
+            Ok(vec![row("idle_calls_per_block", "calls", on_new_cluster(idle::calls_per_block)?, 0.6)])
         }),
         Bench::new(&["bad_release_epochs_missed"], || {
             let worst = on_new_cluster(updates::long::epochs_missed)?.into_iter().max().unwrap_or(u32::MAX);

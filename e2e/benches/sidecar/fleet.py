@@ -210,19 +210,6 @@ def loaded_fleet(directory: Path) -> list[float]:
     return limited(directory, [READER.format(pause=BLOCK_S / load, prefix=LAST_UPDATE) + PROGRAM for load in LOADS])
 
 
-def idle_calls(directory: Path) -> list[float]:
-    """Calls a block that the endpoint gets for the gateway and a sidecar whose API nobody reads."""
-    VALIDATOR.write(directory / "hotkey")
-    block_s, blocks = 12, 36
-    with start_chain(1, f"{block_s}s") as chain, Processes(directory) as processes:
-        path, _ = processes.node(1, [f"ws://127.0.0.1:{processes.gateway(chain)[1]}"], None)
-        until("the signer", lambda: '"state":"held"' in request(path, STATUS))
-        time.sleep(2 * block_s)
-        before = metric(port_of(chain), "substrate_rpc_calls_finished")
-        time.sleep(blocks * block_s)
-        return [(metric(port_of(chain), "substrate_rpc_calls_finished") - before) / blocks]
-
-
 def sdk_calls(directory: Path) -> list[float]:
     """Calls that the chain gets for connect, metagraph and weights: through a new gateway, and without one."""
 
@@ -241,7 +228,6 @@ if __name__ == "__main__":
     measure = {
         "fleet_30_limited_weights": light_fleet,
         "fleet_12_loaded_weights": loaded_fleet,
-        "idle_calls_per_block": idle_calls,
         "gateway_sdk_calls_ratio": sdk_calls,
     }[sys.argv[1]]
     with tempfile.TemporaryDirectory() as temporary:

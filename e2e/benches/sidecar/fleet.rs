@@ -21,9 +21,6 @@ pub(crate) const LIMITED: [&str; 3] = ["fleet_30_limited_weights", "fleet_30_lim
 /// Results of [`loaded`].
 pub(crate) const LOADED: [&str; 1] = ["fleet_12_loaded_weights"];
 
-/// Results of [`idle_calls`].
-pub(crate) const IDLE_CALLS: [&str; 1] = ["idle_calls_per_block"];
-
 /// Results of [`sdk_calls`].
 pub(crate) const SDK_CALLS: [&str; 1] = ["gateway_sdk_calls_ratio"];
 
@@ -84,13 +81,6 @@ pub(crate) fn loaded() -> anyhow::Result<Vec<Measured>> {
     let [name] = LOADED;
     let [ours, ..]: [f64; 3] = python::run("fleet.py", name)?.as_slice().try_into()?;
     Ok(vec![Measured { name, unit: "subnets", ours, baseline: None, bar: None }])
-}
-
-/// Calls a block for a subnet whose program does not use the sidecar's API.
-pub(crate) fn idle_calls() -> anyhow::Result<Vec<Measured>> {
-    let [name] = IDLE_CALLS;
-    let [ours]: [f64; 1] = python::run("fleet.py", name)?.as_slice().try_into()?;
-    Ok(vec![Measured { name, unit: "calls", ours, baseline: None, bar: Some((Good::Below, 0.6)) }])
 }
 
 /// Calls that the endpoint gets from a program of SDK 10.5 through a new gateway, divided by those without it.

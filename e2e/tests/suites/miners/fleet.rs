@@ -8,7 +8,7 @@ use e2e::wait::{holds_for, wait_until};
 use serde_json::{Value, json};
 
 use super::program::{miner, plugin, until_working, validator};
-use crate::wallet::subnet::{Subnet, image};
+use crate::wallet::subnet::{Chain, Subnet, image};
 use crate::world::condition_of;
 
 const MINERS: [&str; 10] =
@@ -75,7 +75,8 @@ fn is_ready(pod: &Value) -> bool {
 /// The most miners that are down at once during a good and a bad change.
 pub(crate) fn most_down() -> Result<usize> {
     let image = image("bittensor-10")?;
-    let subnet = Subnet::start_with_miners("ten-miners", &json!({ "tempo": 200 }), &MINERS[1..])?;
+    let chain = Chain { miners: &MINERS[1..], ..Chain::default() };
+    let subnet = Subnet::start_chain("ten-miners", &json!({ "tempo": 200 }), &chain)?;
     let mut fleet = Fleet { subnet, image, most_down: 0, reached: BTreeSet::new() };
     fleet.apply("none")?;
     fleet.subnet.deploy("validator", validator(&fleet.image))?;

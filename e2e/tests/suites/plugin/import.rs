@@ -55,7 +55,7 @@ struct User {
 impl User {
     fn new(subnet: Subnet) -> Result<Self> {
         let user = Self { subnet, home: tempfile::tempdir()? };
-        for name in ["validator", "miner"] {
+        for name in ["validator", "miner", "miner1"] {
             let seed = format!("0x{}", hex::encode(user.subnet.seed(name)?));
             let file = json!({ "secretSeed": seed, "ss58Address": user.subnet.hotkey(name)? });
             user.write(&format!(".bittensor/wallets/owner/hotkeys/{name}"), &file.to_string())?;
@@ -77,13 +77,19 @@ impl User {
 
     /// Imports, creates the Secrets with the printed commands, and applies its output.
     fn deploy(&self, name: &str, args: &[&str]) -> Result<()> {
-        let mut import = self.plugin(&[args, &["--name", name, "--network", self.subnet.name()]].concat())?;
+        self.deploy_all(&[args, &["--name", name]].concat()).map(drop)
+    }
+
+    /// Like [`Self::deploy`], with the names of the file. Returns the notes.
+    fn deploy_all(&self, args: &[&str]) -> Result<String> {
+        let mut import = self.plugin(&[args, &["--network", self.subnet.name()]].concat())?;
         let (status, manifest, notes) = command::finish(&mut import, b"")?;
         ensure!(status.success(), "{notes}");
         for line in notes.lines().filter(|line| line.contains(" create secret ")) {
             self.shell(line)?;
         }
-        self.subnet.world.kubectl.apply(manifest.as_bytes()).map(drop)
+        self.subnet.world.kubectl.apply(manifest.as_bytes())?;
+        Ok(notes)
     }
 
     fn shell(&self, line: &str) -> Result<String> {

@@ -8,7 +8,7 @@ use e2e::wait::wait_until;
 use serde_json::{Value, json};
 
 use super::mycelium;
-use crate::wallet::subnet::{PATIENCE, Subnet, image};
+use crate::wallet::subnet::{Chain, PATIENCE, Subnet, image};
 
 /// A validator that uses only the SDK, and sets weights again and again.
 const PROGRAM: &str = "
@@ -52,7 +52,8 @@ fn fault(subnet: &Subnet, name: &str, reason: &str, fix: &str) -> Result<String>
 #[ignore = "needs a cluster"]
 fn faults_of_weights() -> Result<()> {
     let limits = json!({ "tempo": 20, "weights_rate_limit": 0, "activity_cutoff_factor_milli": 50_000 });
-    let (image, subnet) = (image("bittensor-10")?, Subnet::start_with_fees("why-weights", &limits)?);
+    let chain = Chain { hotkey_fees: true, ..Chain::default() };
+    let (image, subnet) = (image("bittensor-10")?, Subnet::start_chain("why-weights", &limits, &chain)?);
     subnet.deploy("validator", python(&image, &["-c", PROGRAM]))?;
     until(&subnet, "validator", 0, "works: it set weights")?;
 

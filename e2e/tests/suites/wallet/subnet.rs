@@ -34,6 +34,17 @@ pub(crate) fn restrict(pod: &mut Value) {
     });
 }
 
+/// How the chain of a test differs from the usual one.
+#[derive(Default)]
+pub(crate) struct Chain<'a> {
+    /// Whether it takes a fee for weights from the coldkey `//Alice`.
+    pub(crate) hotkey_fees: bool,
+    /// Further miners, whose names start with `miner`.
+    pub(crate) miners: &'a [&'a str],
+    /// Seconds a block of a chain that is behind a gateway, and allows 12 calls a block as the public endpoints do.
+    pub(crate) limited_block_s: Option<u32>,
+}
+
 /// A subnet that is removed at the end of the test.
 pub(crate) struct Subnet {
     pub(crate) world: World,
@@ -47,24 +58,14 @@ impl Subnet {
     }
 
     pub(crate) fn start_with(test: &str, hyperparameters: &Value) -> Result<Self> {
-        Self::start_chain(test, hyperparameters, false, &[])
+        Self::start_chain(test, hyperparameters, &Chain::default())
     }
 
-    /// Like [`Self::start_with`], on a chain that takes a fee for weights from the coldkey `//Alice`.
-    pub(crate) fn start_with_fees(test: &str, hyperparameters: &Value) -> Result<Self> {
-        Self::start_chain(test, hyperparameters, true, &[])
-    }
-
-    /// Like [`Self::start_with`], with further miners, whose names start with `miner`.
-    pub(crate) fn start_with_miners(test: &str, hyperparameters: &Value, miners: &[&str]) -> Result<Self> {
-        Self::start_chain(test, hyperparameters, false, miners)
-    }
-
-    fn start_chain(test: &str, hyperparameters: &Value, hotkey_fees: bool, miners: &[&str]) -> Result<Self> {
+    pub(crate) fn start_chain(test: &str, hyperparameters: &Value, chain: &Chain<'_>) -> Result<Self> {
         let world = World { kubectl: Kubectl::of_running_cluster()? };
         let subnet = Self { namespace: world.kubectl.namespace(test)?, world };
         let (mut neurons, mut accounts) = (Vec::new(), Vec::new());
-        for (name, stake) in NEURONS.into_iter().chain(miners.iter().map(|name| (*name, "0"))) {
+        for (name, stake) in NEURONS.into_iter().chain(chain.miners.iter().map(|name| (*name, "0"))) {
             let hotkey = subnet.hotkey(name)?;
             neurons.push(json!({ "hotkey": hotkey, "coldkey": "//Alice", "stake": stake }));
             // The chain would accept a transfer from the hotkey.
@@ -74,20 +75,31 @@ impl Subnet {
         }
         accounts.push(json!({ "account": "//Alice", "balance": "1000" }));
         let subnets = json!([{ "netuid": 7, "hyperparameters": hyperparameters, "neurons": neurons }]);
-        let genesis = json!({ "accounts": accounts, "hotkey_fees": hotkey_fees, "subnets": subnets });
+        let genesis = json!({ "accounts": accounts, "hotkey_fees": chain.hotkey_fees, "subnets": subnets });
         subnet.apply("v1", "ConfigMap", "genesis", json!({ "data": { "genesis.json": genesis.to_string() } }))?;
 
-        let path = "--output=jsonpath={.spec.template.spec.containers[0].image}";
-        let image = subnet.world.run(&["--namespace", SYSTEM, "get", "deployment/mycelium-devchain", path])?;
-        let chain = json!({
+        let image = |deployment: &str| {
+            let path = "--output=jsonpath={.spec.template.spec.containers[0].image}";
+            subnet.world.run(&["--namespace", SYSTEM, "get", "deployment", deployment, path])
+        };
+        let flags = match chain.limited_block_s {
+            Some(seconds) => format!("--block-time={seconds}s --fault=rate_limit:per_second={},burst=20", 12 / seconds),
+            None => "--block-time=500ms".to_owned(),
+        };
+        let flags = format!("--listen=0.0.0.0:9944 --netuid-type=newtype --genesis=/etc/chain/genesis.json {flags}");
+        let pod = json!({
             "containers": [{
-                "name": "chain", "image": image,
-                "args": ["--listen=0.0.0.0:9944", "--block-time=500ms", "--netuid-type=newtype", "--genesis=/etc/chain/genesis.json"],
+                "name": "chain", "image": image("mycelium-devchain")?, "args": flags.split(' ').collect::<Vec<_>>(),
                 "volumeMounts": [{ "name": "genesis", "mountPath": "/etc/chain" }],
             }],
             "volumes": [{ "name": "genesis", "configMap": { "name": "genesis" } }],
         });
-        let address = subnet.serve("chain", chain, 9944)?;
+        let mut address = subnet.serve("chain", pod, 9944)?;
+        if chain.limited_block_s.is_some() {
+            let args = json!(["gateway", "--listen=0.0.0.0:9944", format!("--endpoint=ws://{address}")]);
+            let gateway = json!({ "name": "gateway", "image": image("mycelium-gateway")?, "args": args });
+            address = subnet.serve("gateway", json!({ "containers": [gateway] }), 9944)?;
+        }
         let chain = json!({ "endpoints": [format!("ws://{address}")] });
         let spec = json!({ "netuid": 7, "chain": chain, "allowPrivateAddresses": true });
         subnet.apply("mycelium.network/v1alpha1", "Network", subnet.name(), json!({ "spec": spec }))?;

@@ -1,6 +1,7 @@
 //! Imports that are too long for CI.
 
 use super::*;
+use crate::wallet::subnet::Chain;
 
 /// Has its machine's Docker run a container that writes into a directory of the program. `JOBS` is its path on the machine.
 const SANDBOX: &str = "
@@ -103,4 +104,58 @@ fn pm2_miner_runs_from_a_git_revision() -> Result<()> {
     let repository = format!("--git=git://{address}/subnet");
     user.deploy("miner", &[line, &repository, "--revision", revision.trim(), "--image", &python])?;
     subnet.until_logged("miner-miner", &json!({ "event": "commitment", "success": true })).map(drop)
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn miners_of_one_file_keep_their_models_through_a_change_behind_a_rate_limit() -> Result<()> {
+    const MINERS: [&str; 2] = ["miner", "miner1"];
+    let sdk = image("bittensor-10")?;
+    let chain = Chain { miners: &MINERS[1..], limited_block_s: Some(2), ..Chain::default() };
+    let rules = json!({ "tempo": 20, "weights_rate_limit": 1, "commit_reveal": true });
+    let user = User::new(Subnet::start_chain("import-miners", &rules, &chain)?)?;
+    let subnet = &user.subnet;
+    let app = |(port, name): (u16, &str)| {
+        let args = format!("--netuid 7 --wallet.name owner --wallet.hotkey {name} --axon.port {port}");
+        json!({ "name": name, "script": "miner.py", "args": args, "kill_timeout": 1000 })
+    };
+    user.write("apps.json", &json!({ "apps": (18193..).zip(MINERS).map(app).collect::<Value>() }).to_string())?;
+    user.write(".cache/old-model", "copied ")?;
+    let notes = user.deploy_all(&["apps.json", "--image", &sdk, "--with-data"])?;
+    for line in notes.lines().filter(|line| line.trim_start().starts_with("kubectl mycelium ")) {
+        user.shell(line)?;
+    }
+    let program = json!({ "name": "validator", "image": sdk, "args": ["python3", "validator.py"] });
+    subnet.deploy("validator", json!({ "wallet": {}, "template": { "spec": { "containers": [program] } } }))?;
+
+    let names = subnet.run(&["get", "miners", "--output=jsonpath={.items[*].metadata.name}"])?;
+    let names: Vec<_> = names.split(' ').collect();
+    ensure!(names.len() == MINERS.len(), "{notes}");
+    let python = |name: &str, code: &str| {
+        let code = format!("import os; os.chdir('/root/.cache'); {code}");
+        subnet.run(&["exec", &format!("miner-{name}"), "--", "python3", "-c", &code])
+    };
+    let until_working = |name: &str| {
+        subnet.until_logged(&format!("miner-{name}"), &json!({ "event": "answered" }))?;
+        wait_until(PATIENCE, &format!("{name} to work"), || {
+            let status = subnet.get(&format!("miner/{name}"))?["status"].take();
+            ensure!(status["phase"] == "Working", "{status}");
+            Ok(())
+        })
+    };
+    for name in &names {
+        until_working(name)?;
+        python(name, "open('new-model', 'w').write('downloaded')")?;
+    }
+    subnet.until_logged(POD, &json!({ "event": "weights", "success": true }))?;
+
+    let again = ["apps.json", "--image", &sdk, "--with-data", "--env=RELEASE=2", "--network", subnet.name()];
+    subnet.world.kubectl.apply(command::run(&mut user.plugin(&again)?)?.as_bytes())?;
+    for name in &names {
+        wait_until(PATIENCE, &format!("the new pod of {name}"), || python(name, "os.environ['RELEASE']"))?;
+        until_working(name)?;
+        let found = python(name, "print(open('old-model').read(), open('new-model').read(), os.environ['RELEASE'])")?;
+        ensure!(found.split_whitespace().eq(["copied", "downloaded", "2"]), "{name} has {found}");
+    }
+    Ok(())
 }
