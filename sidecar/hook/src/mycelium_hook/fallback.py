@@ -38,7 +38,9 @@ def patch_fiber(module: Any) -> None:
     """Wrap the functions of `fiber.chain.chain_utils` that load keys. An absolute name replaces Fiber's directory."""
     if wallet.IS_STRICT:
         return
-    load_hotkey, load_coldkey = module.load_hotkey_keypair, module.load_coldkeypub_keypair
+    # A subnet's own copy of Fiber can lack some of these functions.
+    load_hotkey: Any = getattr(module, "load_hotkey_keypair", None)
+    load_coldkey: Any = getattr(module, "load_coldkeypub_keypair", None)
 
     def load_hotkey_keypair(wallet_name: str, hotkey_name: str) -> Any:
         path = module.get_hotkey_file_path(wallet_name, hotkey_name)
@@ -52,8 +54,10 @@ def patch_fiber(module: Any) -> None:
             return load_coldkey(str(wallet.PUBLIC_WALLET))
         return load_coldkey(wallet_name)
 
-    module.load_hotkey_keypair = load_hotkey_keypair
-    module.load_coldkeypub_keypair = load_coldkeypub_keypair
+    if load_hotkey and hasattr(module, "get_hotkey_file_path"):
+        module.load_hotkey_keypair = load_hotkey_keypair
+    if load_coldkey and hasattr(module, "get_coldkeypub_file_path"):
+        module.load_coldkeypub_keypair = load_coldkeypub_keypair
 
 
 def _read_with_fallback(read: Any, key: str, public: Any) -> Any:
