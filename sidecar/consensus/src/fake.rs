@@ -25,6 +25,13 @@ pub fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Command {
     Operation::Put(put).into()
 }
 
+/// Lets each flush of a member take this time on the clock of [`FakeNetwork::with_paused_clock`].
+pub fn set_flush_time(member: &Consensus, time: Duration) {
+    if let Some(disk) = member.simulated_disk() {
+        disk.set_flush_time(time);
+    }
+}
+
 /// A hotkey for tests.
 pub struct FakeKey(SigningKey);
 
@@ -84,6 +91,7 @@ impl FakeNetwork {
                     std::thread::sleep(Duration::from_micros(100));
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
+                members.iter().filter_map(Consensus::simulated_disk).for_each(|disk| disk.tick());
             }
         });
         network

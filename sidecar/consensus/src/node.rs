@@ -39,6 +39,7 @@ use crate::rpc::transport::PeerTransport;
 use crate::rpc::wire::{PeerReply, PeerRequest};
 use crate::state::replica::Replica;
 use crate::storage::folder;
+use crate::storage::log::SimulatedDisk;
 use crate::storage::log_store::LogStore;
 use crate::storage::purge::PurgeTask;
 use crate::storage::state_machine::Raft;
@@ -97,6 +98,7 @@ impl Consensus {
             timing,
             hand_over_reason: Mutex::new(ElectionReason::LeaderStopped),
             confirmed: Confirmed::default(),
+            performance: <_>::default(),
         });
         let raft = Raft::new(
             node_id,
@@ -184,7 +186,12 @@ impl Consensus {
     /// Handles a request of another member. `from` is the hotkey of the sender, if the transport has verified one. The
     /// hotkey prevents a member from sending messages in the name of another member.
     pub async fn handle(&self, request: PeerRequest, from: Option<Hotkey>) -> PeerReply {
-        self.inner.handle(request, from).await.map_or_else(PeerReply::from, PeerReply::from)
+        let wants_flushes = request.faults.is_some();
+        let mut reply = self.inner.handle(request, from).await.map_or_else(PeerReply::from, PeerReply::from);
+        if wants_flushes {
+            reply.flushes = self.inner.link().ok().map(|link| link.disk.log.flushes());
+        }
+        reply
     }
 
     /// The group from the view of this member. Cheap, and never waits.
@@ -209,7 +216,13 @@ impl Consensus {
 
     /// Number of flushes of the log since the start, and the time that they took together. `None` during the shutdown.
     pub fn flushes(&self) -> Option<(u64, Duration)> {
-        Some(self.inner.link().ok()?.disk.log.flushes())
+        let flushes = self.inner.link().ok()?.disk.log.flushes();
+        Some((flushes.count, Duration::from_micros(flushes.time_us)))
+    }
+
+    /// The simulated disk of a test. `None` during the shutdown.
+    pub(crate) fn simulated_disk(&self) -> Option<Arc<SimulatedDisk>> {
+        Some(self.inner.link().ok()?.disk.log.simulated_disk())
     }
 
     /// Whether the log is being written.

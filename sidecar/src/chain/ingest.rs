@@ -67,12 +67,14 @@ fn take_in(subnet: &Subnet, metagraph: &Arc<Metagraph>, network: &NetworkConfig,
         if let Some(change) = subnet.registry.heard_from(&subnet.hotkey, None) {
             subnet.announce(&change);
         }
+        let inactive = metagraph.neurons.iter().filter(|neuron| !neuron.active || !neuron.validator_permit);
         // The charter can have members that the file does not name.
         group.observe_stakes(StakeObservation {
             block: metagraph.block,
             tempo: metagraph.tempo,
             tiers: network.tiers.clone(),
             stakes: metagraph.neurons.iter().map(|neuron| (neuron.hotkey, neuron.total_stake)).collect(),
+            inactive: inactive.map(|neuron| neuron.hotkey).collect(),
         });
     }
 }

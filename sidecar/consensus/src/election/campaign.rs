@@ -7,7 +7,7 @@
 //! later.
 //!
 //! This task never campaigns before the end of a lease, and never grants or rejects votes. It depends only on openraft
-//! and on the replicated election weights. If this task hangs, [`crate::election::watchdog`] takes over.
+//! and on the ranking. If this task hangs, [`crate::election::watchdog`] takes over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use crate::election::ranking::{campaign_order, rank};
+use crate::election::ranking::{Ranking, rank};
 use crate::rpc::network::Link;
 use crate::state::replica::Replica;
 use crate::storage::state_machine::Raft;
@@ -129,16 +129,13 @@ impl Campaigner {
         // A stopped openraft ends the loop at the next sample.
         let _ = self.raft.trigger().elect(true).await;
         // After the turn of the last rank there is probably no quorum, so retry less often.
-        if idle < self.timing.watchdog_timeout(campaign_order(&membership, None).len()) {
-            RETRY
-        } else {
-            self.timing.slot
-        }
+        if idle < self.timing.watchdog_timeout(membership.voter_ids().count()) { RETRY } else { self.timing.slot }
     }
 
     /// Time without a message of the leader after which this voter campaigns.
     fn due(&self, sample: &Sample, membership: &Membership, pings: &Pings) -> Duration {
-        let order = campaign_order(membership, self.replica.live().state.weights());
+        let faults = &self.link.faults();
+        let order = Ranking { weights: self.replica.live().state.weights(), faults }.campaign_order(membership);
         let silent_leader = Some(sample.vote.leader_id.node_id).filter(|_| sample.vote.committed);
         let silent_after = self.timing.silent_after();
         let rank = rank(&order, self.me, |id| Some(id) == silent_leader || pings.is_silent(id, silent_after));

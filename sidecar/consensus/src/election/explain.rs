@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sidecar_store::WeightTable;
 use sidecar_util::consensus::{MemberHealth, RankedMember};
 use sidecar_util::http::{GroupRole, WeightBody};
 use sidecar_util::{Hotkey, MemberId};
 
-use crate::election::ranking::place;
+use crate::election::ranking::Ranking;
 use crate::rpc::progress::Progress;
 use crate::types::timing::Timing;
 use crate::types::type_config::{Membership, NodeId, PeerNode};
@@ -18,7 +17,7 @@ use crate::types::type_config::{Membership, NodeId, PeerNode};
 /// Everything that the explanations depend on.
 pub(crate) struct Standings<'a> {
     pub(crate) membership: &'a Membership,
-    pub(crate) weights: Option<&'a WeightTable>,
+    pub(crate) ranking: Ranking<'a>,
     pub(crate) leader: Option<NodeId>,
     /// What the leader observes of the other members. Empty if the leader has not replied.
     pub(crate) progress: &'a BTreeMap<NodeId, Progress>,
@@ -39,7 +38,10 @@ impl Standings<'_> {
                 _ => GroupRole::Learner,
             },
             health: self.health(id),
-            reason: self.reason(id),
+            reason: match self.ranking.faults(id).describe() {
+                Some(faults) => format!("{}; last in its tier, because {faults}", self.reason(id)),
+                None => self.reason(id),
+            },
         };
         self.ranked().into_iter().map(member).collect()
     }
@@ -51,9 +53,8 @@ impl Standings<'_> {
 
     /// All members, highest rank first.
     fn ranked(&self) -> Vec<(NodeId, &PeerNode)> {
-        let mut ranked: Vec<_> = self.membership.nodes().map(|(id, node)| (*id, node)).collect();
-        ranked.sort_by_key(|(id, node)| (place(&node.hotkey, self.weights), *id));
-        ranked
+        let ids = self.ranking.sort(self.membership.nodes().map(|(id, node)| (*id, node.hotkey)));
+        ids.into_iter().filter_map(|id| Some((id, self.membership.get_node(&id)?))).collect()
     }
 
     fn voters(&self) -> BTreeSet<NodeId> {
@@ -72,7 +73,7 @@ impl Standings<'_> {
     }
 
     fn weight(&self, hotkey: &Hotkey) -> WeightBody {
-        let weight = self.weights.and_then(|table| table.entries.get(hotkey));
+        let weight = self.ranking.weights.and_then(|table| table.entries.get(hotkey));
         WeightBody {
             hotkey: *hotkey,
             tier: weight.and_then(|weight| weight.tier.clone()),
@@ -125,8 +126,12 @@ impl Standings<'_> {
     }
 
     fn reason_of_leader(&self, leader: NodeId) -> String {
-        let higher = self.campaigners().find(|id| self.band(*id) > self.band(leader));
+        let grade = |id: NodeId| self.hotkey(id).map(|hotkey| self.ranking.grade(id, &hotkey));
+        let higher = self.campaigners().find(|id| grade(*id) < grade(leader));
         let Some((higher, hotkey)) = higher.and_then(|id| Some((id, self.hotkey(id)?))) else {
+            if self.campaigners().any(|id| self.band(id) > self.band(leader)) {
+                return "the voters with a higher band perform worse".into();
+            }
             return "no voter has a higher band".into();
         };
         match self.health(higher) {
@@ -134,7 +139,8 @@ impl Standings<'_> {
                 "until {hotkey} has been ready for {} seconds, at most once per epoch",
                 self.timing.settled_after.as_secs()
             ),
-            _ => format!("until {hotkey} is ready, which has a higher band"),
+            _ if self.band(higher) > self.band(leader) => format!("until {hotkey} is ready, which has a higher band"),
+            _ => format!("until {hotkey} is ready, which performs better"),
         }
     }
 }
@@ -163,7 +169,7 @@ mod tests {
         let weights = next(None, &Observation { epoch: 1, block: 7, tiers: Vec::new(), stakes });
         let standings = Standings {
             membership: &Membership::new(vec![voters.iter().copied().collect()], nodes).unwrap(),
-            weights: weights.as_ref(),
+            ranking: Ranking { weights: weights.as_ref(), faults: &BTreeMap::new() },
             leader: Some(leader),
             progress: &others.iter().copied().collect(),
             voters_wanted: 3,

@@ -1,17 +1,18 @@
 //! The order in which voters campaign.
 //!
-//! All voters compute their ranks from the same replicated table. A voter with an older table only campaigns one slot
-//! too early or too late. A voter without a weight comes last but is never excluded, because it may be the only one
-//! with the newest log.
+//! All voters compute their ranks from the same replicated table, and from the faults that the leader has sent. A voter with older
+//! data only campaigns one slot too early or too late. A voter without a weight comes last but is never excluded, because it may be
+//! the only one with the newest log.
 
 use std::cmp::Reverse;
 
 use sidecar_store::WeightTable;
 use sidecar_util::{Hotkey, Tao};
 
+use crate::types::performance::{FaultTable, Faults};
 use crate::types::type_config::{Membership, NodeId};
 
-/// Sort key of the campaign order. The smallest key campaigns first.
+/// Sort key of the right to vote. The smallest key is the best.
 pub(crate) type Place = (Reverse<u32>, Reverse<Tao>, Hotkey);
 
 /// Sorts by band, then stake, then hotkey.
@@ -21,12 +22,39 @@ pub(crate) fn place(hotkey: &Hotkey, weights: Option<&WeightTable>) -> Place {
     (Reverse(band), Reverse(stake), *hotkey)
 }
 
-/// The voters of a membership, highest rank first.
-pub(crate) fn campaign_order(membership: &Membership, weights: Option<&WeightTable>) -> Vec<NodeId> {
-    let placed = membership.voter_ids().filter_map(|id| Some((place(&membership.get_node(&id)?.hotkey, weights), id)));
-    let mut order: Vec<_> = placed.collect();
-    order.sort();
-    order.into_iter().map(|(_, id)| id).collect()
+/// What makes a member clearly better as a leader: tier, faults and band. The smallest key is the best.
+pub(crate) type Grade = (Reverse<u32>, Faults, Reverse<u32>);
+
+/// The order of leadership.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Ranking<'a> {
+    pub(crate) weights: Option<&'a WeightTable>,
+    pub(crate) faults: &'a FaultTable,
+}
+
+impl Ranking<'_> {
+    pub(crate) fn faults(self, id: NodeId) -> Faults {
+        self.faults.get(&id).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn grade(self, id: NodeId, hotkey: &Hotkey) -> Grade {
+        let weight = self.weights.and_then(|table| table.entries.get(hotkey));
+        let (tier, band) = weight.map_or((0, 0), |weight| (weight.class.tier_weight, weight.band));
+        (Reverse(tier), self.faults(id), Reverse(band))
+    }
+
+    /// Sorts members by grade and then by place, highest rank first.
+    pub(crate) fn sort(self, members: impl Iterator<Item = (NodeId, Hotkey)>) -> Vec<NodeId> {
+        let mut order: Vec<_> =
+            members.map(|(id, hotkey)| (self.grade(id, &hotkey), place(&hotkey, self.weights), id)).collect();
+        order.sort();
+        order.into_iter().map(|(.., id)| id).collect()
+    }
+
+    /// The voters of a membership, highest rank first.
+    pub(crate) fn campaign_order(self, membership: &Membership) -> Vec<NodeId> {
+        self.sort(membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?.hotkey))))
+    }
 }
 
 /// Number of voters that campaign before this voter. Silent voters do not count.
@@ -39,6 +67,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use sidecar_store::weights::{Observation, next};
+    use sidecar_util::config::Tier;
 
     use super::*;
     use crate::types::type_config::PeerNode;
@@ -62,8 +91,21 @@ mod tests {
     fn voters_without_a_weight_campaign_last() {
         let membership = membership(&[(10, 1), (20, 2), (30, 3), (40, 4)]);
         let table = weights(&[(1, 100), (2, 1000), (3, 1001)]);
-        assert_eq!(campaign_order(&membership, Some(&table)), [30, 20, 10, 40]);
-        assert_eq!(campaign_order(&membership, None), [10, 20, 30, 40]);
+        let faults = &FaultTable::new();
+        assert_eq!(Ranking { weights: Some(&table), faults }.campaign_order(&membership), [30, 20, 10, 40]);
+        assert_eq!(Ranking { weights: None, faults }.campaign_order(&membership), [10, 20, 30, 40]);
+    }
+
+    #[test]
+    fn voter_with_a_fault_campaigns_last_in_its_tier() {
+        let membership = membership(&[(10, 1), (20, 2), (30, 3), (40, 4)]);
+        let stakes = (1..=4).map(|seed| (hotkey(seed), Tao::from_rao(1 << (10 * seed)))).collect();
+        let tiers = vec![Tier { name: "gold".into(), minimum_stake: Tao::from_rao(1 << 20), weight: 1 }];
+        let table = next(None, &Observation { epoch: 1, block: 1, tiers, stakes });
+        let (slow, inactive) =
+            (Faults { has_slow_disk: true, is_inactive: false }, Faults { has_slow_disk: false, is_inactive: true });
+        let faults = &[(40, slow), (30, inactive)].into();
+        assert_eq!(Ranking { weights: table.as_ref(), faults }.campaign_order(&membership), [20, 30, 40, 10]);
     }
 
     #[test]

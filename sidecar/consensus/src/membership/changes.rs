@@ -13,8 +13,8 @@
 //! - The leader never removes itself. It first hands over to the highest-ranked voter that has the log.
 //! - A learner replaces the lowest-ranked voter if its band is higher. This happens at most once per epoch, and only
 //!   while all voters are online. Bands change slowly (see [`sidecar_store::weights`]).
-//! - The leader hands over to the highest-ranked voter if that voter has a higher band and has had the log for a while. This
-//!   happens at most once per epoch.
+//! - The leader hands over to the highest-ranked voter if that voter has a better grade and has had the log for a while. This
+//!   happens at most once per epoch. Faults count only for the leadership, and never for a vote.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,8 @@ use sidecar_store::WeightTable;
 use sidecar_util::MemberId;
 use sidecar_util::config::Member;
 
-use crate::election::ranking::place;
+use crate::election::ranking::{Ranking, place};
+use crate::types::performance::FaultTable;
 use crate::types::type_config::{LogId, NodeId, PeerNode};
 
 /// The view of the leader, on which the decision depends.
@@ -56,6 +57,8 @@ pub(crate) struct View {
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     /// The replicated election weights.
     pub(crate) weights: Option<WeightTable>,
+    /// The members that perform badly.
+    pub(crate) faults: FaultTable,
     /// Epoch in which this leader last replaced a voter by a higher-ranked learner.
     pub(crate) exchanged_in: Option<u64>,
     /// Epoch in which this member last handed over leadership.
@@ -226,14 +229,15 @@ impl View {
         let epoch = self.weights.as_ref()?.epoch;
         let online = |id: &NodeId| *id == self.me || (self.peer(*id).alive && self.may_vote(*id));
         let online = self.voters.iter().copied().filter(online);
-        let highest = *self.by_rank(online).first()?;
-        let is_due = self.handed_over_in != Some(epoch) && self.band(highest) > self.band(self.me);
+        let highest = *self.as_leaders(online).first()?;
+        let grade = |id: NodeId| Some(self.ranking().grade(id, &self.nodes.get(&id)?.hotkey));
+        let is_due = self.handed_over_in != Some(epoch) && grade(highest)? < grade(self.me)?;
         (is_due && self.peer(highest).settled).then_some(MembershipChange::HandOver(highest))
     }
 
     /// The leader must not vote any more. Another voter must lead before this one can be removed.
     fn leave(&self) -> Option<MembershipChange> {
-        let successors = self.by_rank(self.voters.iter().copied().filter(|id| *id != self.me));
+        let successors = self.as_leaders(self.voters.iter().copied().filter(|id| *id != self.me));
         if let Some(successor) = successors.into_iter().find(|id| self.is_ready(*id) && self.may_vote(*id)) {
             return Some(MembershipChange::HandOver(successor));
         }
@@ -311,6 +315,15 @@ impl View {
             ids.filter_map(|id| Some((place(&self.nodes.get(&id)?.hotkey, self.weights.as_ref()), id))).collect();
         placed.sort();
         placed.into_iter().map(|(_, id)| id).collect()
+    }
+
+    fn ranking(&self) -> Ranking<'_> {
+        Ranking { weights: self.weights.as_ref(), faults: &self.faults }
+    }
+
+    /// Like [`Self::by_rank`], but with the performance.
+    fn as_leaders(&self, ids: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
+        self.ranking().sort(ids.filter_map(|id| Some((id, self.nodes.get(&id)?.hotkey))))
     }
 
     fn band(&self, id: NodeId) -> u32 {
@@ -392,6 +405,7 @@ mod tests {
             replying: BTreeMap::new(),
             peers: everyone().filter(|seed| *seed != 1).map(|seed| (u64::from(seed), READY)).collect(),
             weights: None,
+            faults: FaultTable::new(),
             exchanged_in: None,
             handed_over_in: None,
         }
@@ -409,6 +423,20 @@ mod tests {
     #[test]
     fn complete_group_needs_no_change() {
         assert_eq!(view(&[1, 2, 3], &[]).next_change(), None);
+    }
+
+    #[test]
+    fn faults_change_the_leader_and_no_vote() {
+        let slow = crate::types::performance::Faults { has_slow_disk: true, is_inactive: false };
+        let mut view = view(&[1, 2, 3], &[4]);
+        weigh(&mut view, &[(1, 1 << 30), (2, 1 << 20), (3, 1 << 10), (4, 1)]);
+        view.peers.values_mut().for_each(|peer| *peer = SETTLED);
+        view.faults = [(2, slow)].into();
+        assert_eq!(view.next_change(), None);
+        view.faults.insert(1, slow);
+        assert_eq!(view.next_change(), Some(MembershipChange::HandOver(3)));
+        view.faults.insert(3, slow);
+        assert_eq!(view.next_change(), None);
     }
 
     #[test]

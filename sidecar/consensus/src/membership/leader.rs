@@ -1,4 +1,4 @@
-//! The tasks of the leader: it replicates roles and election weights, and changes the membership.
+//! The tasks of the leader: it replicates roles and election weights, judges performance, and changes the membership.
 //!
 //! This task runs on every member and does nothing until the member leads. It has no state that the next leader needs.
 
@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::election::hand_over::hand_over;
+use crate::election::performance::{DiskJudge, PERIOD};
 use crate::membership::changes::{MembershipChange, Peer, Phase, View};
 use crate::rpc::guard::Transfers;
 use crate::rpc::network::Link;
@@ -32,6 +33,7 @@ use crate::rpc::wire::Hello;
 use crate::state::replica::Replica;
 use crate::state::rules::{ParsedCharter, Rules};
 use crate::storage::state_machine::Raft;
+use crate::types::performance::{FaultTable, Faults};
 use crate::types::timing::Timing;
 use crate::types::type_config::{NodeId, PeerNode, TypeConfig};
 
@@ -49,6 +51,8 @@ pub struct StakeObservation {
     pub tiers: Vec<Tier>,
     /// Total stake per hotkey. Hotkeys outside the group are ignored, and missing members have no stake.
     pub stakes: Vec<(Hotkey, Tao)>,
+    /// Hotkeys whose weights do not count on the chain.
+    pub inactive: BTreeSet<Hotkey>,
 }
 
 /// Replicates roles and election weights, and changes the membership while this member leads.
@@ -66,6 +70,8 @@ pub(crate) struct LeaderTask {
     /// again and again.
     pub(crate) handed_over_in: Option<u64>,
     pub(crate) history: History,
+    /// The judge of the disks while this member leads, with the start of its period.
+    pub(crate) disks: Option<(DiskJudge, Instant)>,
     pub(crate) transfers: Arc<Transfers>,
     pub(crate) won: Arc<Mutex<ElectionsWon>>,
 }
@@ -118,6 +124,7 @@ impl LeaderTask {
             self.access.mark_unchanged();
             let leads = server.borrow_and_update().state == ServerState::Leader;
             let is_done = if leads {
+                self.judge_performance();
                 // A caller that has lost its rights must not wait for the others.
                 self.replicate_access().await
                     & self.upgrade().await
@@ -128,6 +135,7 @@ impl LeaderTask {
             } else {
                 self.exchanged_in = None;
                 self.history = History::default();
+                self.disks = None;
                 true
             };
             let pause = if is_done { Duration::MAX } else { self.timing.membership_interval() };
@@ -139,6 +147,39 @@ impl LeaderTask {
                 Ok(()) = charters.changed() => {}
                 () = tokio::time::sleep(pause) => {}
             }
+        }
+    }
+
+    /// Updates the faults that the heartbeats send to all members.
+    fn judge_performance(&mut self) {
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.membership().clone();
+        let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+        let mut reported = self.link.performance.flushes.lock().clone();
+        reported.insert(*self.raft.node_id(), Some(self.link.disk.log.flushes()));
+        reported.retain(|id, _| membership.get_node(id).is_some());
+
+        let before = self.link.faults();
+        let mut slow = before.iter().filter(|(_, faults)| faults.has_slow_disk).map(|(id, _)| *id).collect();
+        let (judge, started) = self.disks.get_or_insert_with(|| (DiskJudge::default(), Instant::now()));
+        if started.elapsed() >= PERIOD {
+            *started = Instant::now();
+            let flushes = reported.iter().filter_map(|(id, flushes)| Some((*id, (*flushes)?)));
+            slow = judge.judge(flushes.collect(), &voters, slow);
+        }
+        let seen = self.stakes.borrow().clone();
+        let judged = membership.nodes().map(|(id, node)| {
+            let was_inactive = before.get(id).is_some_and(|faults| faults.is_inactive);
+            let is_inactive = seen.as_ref().map_or(was_inactive, |seen| seen.inactive.contains(&node.hotkey));
+            (*id, Faults { has_slow_disk: slow.contains(id), is_inactive })
+        });
+        let mut faults: FaultTable = judged.filter(|(_, faults)| *faults != Faults::default()).collect();
+        // A leader of an earlier release would hand the leadership back to a member with a fault.
+        if voters.iter().any(|id| reported.get(id) == Some(&None)) {
+            faults.clear();
+        }
+        if faults != before {
+            tracing::info!(?faults, "the performance of the members has changed");
+            *self.link.performance.faults.lock() = faults;
         }
     }
 
@@ -380,6 +421,7 @@ impl LeaderTask {
             peers: nodes.keys().map(|id| (*id, peer(id))).collect(),
             nodes,
             weights: applied.state.weights().cloned(),
+            faults: self.link.faults(),
             exchanged_in: self.exchanged_in,
             handed_over_in: self.handed_over_in,
         })

@@ -23,7 +23,7 @@ use crate::client::requests::Reads;
 use crate::election::campaign::{Campaigner, Contact};
 use crate::election::hand_over::{HAND_OVER_LEASES, hand_over, successor};
 use crate::election::heartbeat::Heartbeat;
-use crate::election::ranking::campaign_order;
+use crate::election::ranking::Ranking;
 use crate::election::watchdog::Watchdog;
 use crate::membership::bootstrap::BootstrapTask;
 use crate::membership::leader::{ElectionsWon, History, LeaderTask, StakeObservation};
@@ -37,6 +37,7 @@ use crate::state::proposals::Proposals;
 use crate::state::replica::Replica;
 use crate::storage::disk::Disk;
 use crate::storage::state_machine::Raft;
+use crate::types::performance::FaultTable;
 use crate::types::proposal::Proposal;
 use crate::types::timing::Timing;
 use crate::types::type_config::{LeaderId, Membership, NodeId};
@@ -90,6 +91,7 @@ impl Inner {
             exchanged_in: None,
             handed_over_in: None,
             history: History::default(),
+            disks: None,
             transfers: self.transfers.clone(),
             won: self.won.clone(),
         }
@@ -147,6 +149,10 @@ impl Inner {
         self.link.lock().clone().ok_or_else(|| PeerRefusal::Stopped("shut down".into()))
     }
 
+    pub(super) fn faults(&self) -> FaultTable {
+        self.link().map(|link| link.faults()).unwrap_or_default()
+    }
+
     pub(super) fn term(&self) -> u64 {
         self.raft.server_metrics().borrow_watched().vote.leader_id.term
     }
@@ -154,7 +160,8 @@ impl Inner {
     pub(super) async fn shutdown(&self) {
         self.stop.cancel();
         if self.role() == GroupRole::Leader {
-            let order = campaign_order(&self.membership(), self.replica.live().state.weights());
+            let (membership, faults) = (self.membership(), &self.faults());
+            let order = Ranking { weights: self.replica.live().state.weights(), faults }.campaign_order(&membership);
             if let Some(successor) = successor(&order, self.node_id, &self.raft, self.timing) {
                 let limit = self.timing.lease * HAND_OVER_LEASES;
                 if let Ok(link) = self.link() {

@@ -13,6 +13,7 @@ use crate::rpc::wire::{
     Details, Hello, Lane, PeerRefusal, PeerRequest, ReplyBody, RequestBody, SNAPSHOT_BYTES_MAX, SnapshotChunk,
 };
 use crate::storage::snapshot::Snapshot;
+use crate::types::type_config::AppendResponse;
 
 impl Inner {
     pub(super) async fn handle(&self, request: PeerRequest, from: Option<Hotkey>) -> Result<ReplyBody, PeerRefusal> {
@@ -55,7 +56,13 @@ impl Inner {
             RequestBody::Ping => Ok(ReplyBody::Pong),
             RequestBody::Append(append) => {
                 guard::check_entries(&append, &link.disk.log)?;
-                self.raft.append_entries(append).await.map(ReplyBody::Append).map_err(|error| stopped(&error))
+                let response = self.raft.append_entries(append).await.map_err(|error| stopped(&error))?;
+                if let Some(faults) = request.faults
+                    && !matches!(response, AppendResponse::HigherVote(_))
+                {
+                    *link.performance.faults.lock() = faults;
+                }
+                Ok(ReplyBody::Append(response))
             }
             RequestBody::Vote(vote) => {
                 guard::check_term(&vote, self.term())?;
@@ -71,6 +78,9 @@ impl Inner {
             RequestBody::TransferLeader(transfer, reason) => {
                 let followed = self.raft.server_metrics().borrow_watched().vote;
                 self.transfers.announce(&transfer, reason, &followed)?;
+                if let Some(faults) = request.faults {
+                    *link.performance.faults.lock() = faults;
+                }
                 let handled = self.raft.handle_transfer_leader(transfer).await;
                 handled.map(ReplyBody::TransferLeader).map_err(|error| stopped(&error))
             }

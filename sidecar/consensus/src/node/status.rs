@@ -13,6 +13,7 @@ use sidecar_util::{Hotkey, MemberId};
 use tokio::time::Instant;
 
 use crate::election::explain::Standings;
+use crate::election::ranking::Ranking;
 use crate::membership::restarts::Voter;
 use crate::node::inner::Inner;
 use crate::rpc::progress::Progress;
@@ -72,14 +73,22 @@ impl Inner {
             .directory
             .charter()
             .is_some_and(|charter| charter.terms.members.iter().any(|member| member.trust == Trust::Voter));
+        let (nodes, faults) = (self.membership(), &self.faults());
         let weights = self.replica.live().state.weights().map_or_else(Vec::new, |table| {
+            // A hotkey with replicas has the rank of its best one. No node has the id 0.
+            let ranking = Ranking { weights: Some(table), faults };
+            let mut order = table.campaign_order();
+            order.sort_by_key(|(hotkey, _)| {
+                let replicas = nodes.nodes().filter(|(_, node)| node.hotkey == **hotkey);
+                replicas.map(|(id, _)| ranking.grade(*id, hotkey)).min().unwrap_or_else(|| ranking.grade(0, hotkey))
+            });
             let body = |(hotkey, weight): (&Hotkey, &sidecar_store::Weight)| WeightBody {
                 hotkey: *hotkey,
                 tier: weight.tier.clone(),
                 band: weight.band,
                 stake: weight.stake,
             };
-            table.campaign_order().into_iter().map(body).collect()
+            order.into_iter().map(body).collect()
         });
         let last_log = self.raft.data_metrics().borrow_watched().last_log;
         let metrics = self.raft.metrics();
@@ -138,10 +147,11 @@ impl Inner {
         let charter = self.directory.charter();
         let charter = charter.as_deref().and_then(|charter| Some((charter.rules.as_ref().ok()?, charter)));
         let barred = charter.map(|(rules, charter)| rules.barred(charter, self.access.borrow().as_deref()));
+        let faults = self.faults();
         let live = self.replica.live();
         let standings = Standings {
             membership: &self.membership(),
-            weights: live.state.weights(),
+            ranking: Ranking { weights: live.state.weights(), faults: &faults },
             leader,
             progress: &progress.into_iter().collect(),
             voters_wanted: charter.map_or(self.group.borrow().voters, |(rules, _)| rules.voters).into(),

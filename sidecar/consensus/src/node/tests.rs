@@ -131,6 +131,7 @@ async fn request_vote(voter: &Inner, from: &Inner, vote: VoteRequest) -> VoteRes
         from: me.node_id,
         to: voter.node_id,
         body: RequestBody::Vote(vote),
+        faults: None,
     };
     match voter.handle(request, Some(me.hotkey)).await {
         Ok(ReplyBody::Vote(response)) => response,
@@ -180,6 +181,7 @@ async fn entries_of_a_member_that_was_not_elected_replace_no_committed_ones() {
         from: me.node_id,
         to: victim.node_id,
         body: RequestBody::Append(append),
+        faults: None,
     };
     let reply = victim.handle(request, Some(me.hotkey)).await;
     assert!(matches!(reply, Err(PeerRefusal::ReplacesCommitted)), "{reply:?}");
@@ -273,7 +275,14 @@ async fn member_with_a_disk_error_stops_and_reports_the_cause() {
     let (_, broken) = &group.members[&one];
     let cause = tokio::time::timeout(Duration::from_mins(1), broken.stopped()).await.unwrap();
     assert!(cause.contains("no space left on device"), "{cause}");
-    let request = PeerRequest { cluster_id: "test".into(), incarnation: 0, from: 1, to: 0, body: RequestBody::Hello };
+    let request = PeerRequest {
+        cluster_id: "test".into(),
+        incarnation: 0,
+        from: 1,
+        to: 0,
+        body: RequestBody::Hello,
+        faults: None,
+    };
     let reply = broken.inner.handle(request, None).await;
     assert!(matches!(reply, Err(PeerRefusal::Stopped(_))), "{reply:?}");
     assert_eq!(group.status(other).leader, Some(hotkey(leader)), "the other members continue");

@@ -244,7 +244,7 @@ mod tests {
     }
 
     fn request(from: NodeId, body: RequestBody) -> PeerRequest {
-        PeerRequest { cluster_id: "a".into(), incarnation: 7, from, to: 1, body }
+        PeerRequest { cluster_id: "a".into(), incarnation: 7, from, to: 1, body, faults: None }
     }
 
     fn vote(node_id: NodeId) -> RequestBody {

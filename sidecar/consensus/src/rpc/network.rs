@@ -22,6 +22,7 @@ use crate::rpc::wire::{CHUNK_BYTES, Hello, PeerRequest, ReplyBody, RequestBody, 
 use crate::storage::disk::Disk;
 use crate::storage::snapshot::{Snapshot, StoredSnapshot};
 use crate::storage::state_machine::Raft;
+use crate::types::performance::{FaultTable, Performance};
 use crate::types::timing::Timing;
 use crate::types::type_config::{
     AppendRequest, AppendResponse, NodeId, PeerNode, SnapshotResponse, TransferRequest, TransferResponse, TypeConfig,
@@ -44,6 +45,7 @@ pub(crate) struct Link {
     /// Reason of the next hand-over. openraft's requests cannot contain it.
     pub(crate) hand_over_reason: Mutex<ElectionReason>,
     pub(crate) confirmed: Confirmed,
+    pub(crate) performance: Performance,
 }
 
 impl Link {
@@ -57,18 +59,25 @@ impl Link {
         timeout: Duration,
     ) -> Result<ReplyBody, TransportError> {
         let identity = self.disk.identity();
+        let is_heartbeat = matches!(&body, RequestBody::Append(append) if append.entries.is_empty());
+        // A hand-over can follow a verdict before the next heartbeat.
+        let faults = (is_heartbeat || matches!(body, RequestBody::TransferLeader(..))).then(|| self.faults());
         let request = PeerRequest {
             cluster_id: identity.cluster_id,
             incarnation: identity.incarnation,
             from: identity.node_id,
             to,
             body,
+            faults,
         };
         let kind = request.kind();
         // The transport has the same timeout. This one protects the group against a faulty transport.
         let reply = tokio::time::timeout(timeout, self.transport.call(peer, request, timeout))
             .await
             .map_err(|_| TransportError::Timeout { address: peer.address.clone(), timeout })??;
+        if is_heartbeat && matches!(reply.body, ReplyBody::Append(_)) {
+            self.performance.flushes.lock().insert(to, reply.flushes);
+        }
         match reply.body {
             ReplyBody::Refused(refusal) => {
                 tracing::debug!(peer = %peer.hotkey, kind, %refusal, "a member refused a request");
@@ -76,6 +85,11 @@ impl Link {
             }
             body => Ok(body),
         }
+    }
+
+    /// The members with faults, as the last leader has judged them.
+    pub(crate) fn faults(&self) -> FaultTable {
+        self.performance.faults.lock().clone()
     }
 
     /// Calls a node of the current membership.

@@ -17,6 +17,7 @@ use sidecar_util::{Hotkey, MemberId, NetUid};
 
 use crate::rpc::progress::Progress;
 use crate::storage::segment::SEGMENT_BYTES;
+use crate::types::performance::{FaultTable, Flushes};
 use crate::types::proposal::Proposal;
 use crate::types::type_config::{
     AppendRequest, AppendResponse, LeaderId, NodeId, SnapshotMeta, SnapshotResponse, TransferRequest, TransferResponse,
@@ -57,6 +58,9 @@ pub struct PeerRequest {
     /// Node of the receiver, 0 if the sender does not know the node.
     pub(crate) to: NodeId,
     pub(crate) body: RequestBody,
+    /// The verdicts of the leader, in a heartbeat or a hand-over. Earlier releases do not send this, and ignore it.
+    #[serde(deserialize_with = "or_default")]
+    pub(crate) faults: Option<FaultTable>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -107,6 +111,9 @@ pub(crate) struct SnapshotChunk {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PeerReply {
     pub(crate) body: ReplyBody,
+    /// The counters of the member, if the request has faults. Earlier releases do not send this, and ignore it.
+    #[serde(deserialize_with = "or_default")]
+    pub(crate) flushes: Option<Flushes>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -274,13 +281,13 @@ impl PeerReply {
 
 impl From<ReplyBody> for PeerReply {
     fn from(body: ReplyBody) -> Self {
-        Self { body }
+        Self { body, flushes: None }
     }
 }
 
 impl From<PeerRefusal> for PeerReply {
     fn from(refusal: PeerRefusal) -> Self {
-        Self { body: ReplyBody::Refused(refusal) }
+        ReplyBody::Refused(refusal).into()
     }
 }
 
@@ -333,7 +340,7 @@ mod tests {
     use sidecar_store::Command;
 
     fn request(body: RequestBody) -> PeerRequest {
-        PeerRequest { cluster_id: "a".into(), incarnation: 7, from: 1, to: 2, body }
+        PeerRequest { cluster_id: "a".into(), incarnation: 7, from: 1, to: 2, body, faults: None }
     }
 
     fn append(entries: Vec<Entry>) -> RequestBody {
@@ -387,6 +394,20 @@ mod tests {
         let bytes = postcard::to_stdvec(&new).unwrap();
         assert!(bytes.starts_with(&old));
         assert_eq!(postcard::from_bytes::<Hello>(&bytes).unwrap(), new);
+    }
+
+    #[test]
+    fn messages_of_328bdb4_have_no_performance() {
+        let (heartbeat, pong) = (append(Vec::new()), ReplyBody::Pong);
+        let (old_request, old_reply) = (encode(&("a", 7_u64, 1_u64, 2_u64, &heartbeat)), encode(&pong));
+        assert_eq!(PeerRequest::decode(&old_request).unwrap().faults, None);
+        assert_eq!(PeerReply::decode(&old_reply).unwrap().flushes, None);
+
+        let new_request = PeerRequest { faults: Some([(1, <_>::default())].into()), ..request(heartbeat) }.encode();
+        let new_reply = PeerReply { body: pong, flushes: Some(Flushes::default()) }.encode();
+        assert!(new_request.starts_with(&old_request) && new_reply.starts_with(&old_reply));
+        assert!(decode::<(String, u64, u64, u64, RequestBody)>(&new_request).is_ok());
+        assert!(decode::<ReplyBody>(&new_reply).is_ok());
     }
 
     #[test]

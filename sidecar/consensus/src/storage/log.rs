@@ -22,6 +22,7 @@
 //! own metrics. `okaywal` and `commitlog` are not maintained.
 
 mod recovery;
+mod simulated;
 mod writer;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -39,10 +40,12 @@ use openraft::type_config::TypeConfigExt as _;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, watch};
 
+pub(crate) use self::simulated::SimulatedDisk;
 use crate::storage::segment::{SEGMENT_BYTES, Segment, Span};
 use crate::storage::space::free_space;
 use crate::types::error::ConsensusError;
 use crate::types::format;
+use crate::types::performance::Flushes;
 use crate::types::type_config::{Entry, LogId, TypeConfig, Vote};
 
 /// Size of new entries after which a snapshot replaces the log, in bytes. The volume also has the journal of the signer.
@@ -72,6 +75,7 @@ struct Shared {
     /// Number of flushes, and their time in microseconds.
     flushes: AtomicU64,
     flush_us: AtomicU64,
+    simulated: Arc<SimulatedDisk>,
     #[cfg(test)]
     hangs: std::sync::atomic::AtomicBool,
 }
@@ -177,10 +181,14 @@ impl Log {
     }
 
     /// Number of flushes since the start, and the time that they took together.
-    pub(crate) fn flushes(&self) -> (u64, Duration) {
+    pub(crate) fn flushes(&self) -> Flushes {
         let [count, time_us] =
             [&self.shared.flushes, &self.shared.flush_us].map(|counter| counter.load(Ordering::Relaxed));
-        (count, Duration::from_micros(time_us))
+        Flushes { count, time_us }
+    }
+
+    pub(crate) fn simulated_disk(&self) -> Arc<SimulatedDisk> {
+        self.shared.simulated.clone()
     }
 
     /// Waits until a snapshot should replace the log.
@@ -288,7 +296,7 @@ impl Log {
             return false;
         }
         let state = self.shared.state.lock();
-        state.is_writing || state.work.is_urgent()
+        (state.is_writing || state.work.is_urgent()) && !self.shared.simulated.waits_for_clock()
     }
 
     /// Simulates a disk that does not finish a flush.
@@ -308,6 +316,7 @@ impl Drop for Log {
     /// Waits until everything is on disk. The log can be opened again afterwards.
     fn drop(&mut self) {
         self.shared.state.lock().is_closed = true;
+        self.shared.simulated.set_flush_time(Duration::ZERO);
         self.shared.wake.notify_one();
         if let Some(writer) = self.writer.take() {
             // If the writer panicked, openraft has received an error.

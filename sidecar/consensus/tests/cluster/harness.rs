@@ -41,6 +41,8 @@ pub(crate) struct Cluster {
     block: u64,
     /// For members that start next.
     pub(crate) reserve_bytes: u64,
+    /// Members whose weights do not count in the next metagraph.
+    pub(crate) inactive: Vec<u8>,
 }
 
 impl Cluster {
@@ -59,7 +61,7 @@ impl Cluster {
         };
         let network = FakeNetwork::with_paused_clock();
         let (group, disks, running) = (watch::Sender::new(group), BTreeMap::new(), BTreeMap::new());
-        Self { network, group, disks, running, block: 0, reserve_bytes: 0 }
+        Self { network, group, disks, running, block: 0, reserve_bytes: 0, inactive: Vec::new() }
     }
 
     /// Starts all members and waits until the group has all its voters.
@@ -157,8 +159,13 @@ impl Cluster {
         let stake = |(seed, tao): &(u8, u64)| (hotkey(*seed), Tao::from_rao(tao * RAO_PER_TAO));
         let stakes: Vec<_> = stakes.iter().map(stake).collect();
         for consensus in self.running.values() {
-            let observation =
-                StakeObservation { block: self.block, tempo: 100, tiers: Vec::new(), stakes: stakes.clone() };
+            let observation = StakeObservation {
+                block: self.block,
+                tempo: 100,
+                tiers: Vec::new(),
+                stakes: stakes.clone(),
+                inactive: self.inactive.iter().copied().map(hotkey).collect(),
+            };
             consensus.observe_stakes(observation);
         }
     }

@@ -9,5 +9,6 @@ mod elections;
 mod forming;
 mod harness;
 mod owners;
+mod performance;
 mod recovery;
 mod schedules;

@@ -137,7 +137,13 @@ impl Lab {
                 ..Observation::default()
             });
             let stakes = neurons.iter().map(|neuron| (neuron.hotkey, neuron.stake)).collect();
-            consensus.observe_stakes(StakeObservation { block: self.block, tempo: 100, tiers: Vec::new(), stakes });
+            consensus.observe_stakes(StakeObservation {
+                block: self.block,
+                tempo: 100,
+                tiers: Vec::new(),
+                stakes,
+                inactive: [].into(),
+            });
         }
     }
 

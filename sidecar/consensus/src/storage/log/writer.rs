@@ -134,7 +134,8 @@ impl Writer {
         }
         let start = Instant::now();
         self.segment.sync()?;
-        let time_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let time = self.shared.simulated.flush().unwrap_or_else(|| start.elapsed());
+        let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         self.shared.flushes.fetch_add(1, Ordering::Relaxed);
         self.shared.flush_us.fetch_add(time_us, Ordering::Relaxed);
         self.synced.write(self.segment.number, self.end)

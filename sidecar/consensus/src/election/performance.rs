@@ -1,0 +1,136 @@
+//! How well the members perform. A member with a fault campaigns last in its tier.
+//!
+//! The leader judges. Each reply to a heartbeat has the flush counters of its member, and each heartbeat has the faults of all
+//! members. So the followers know the order when the leader fails, and the next leader continues with the same verdicts.
+//!
+//! Nothing of this is in the log, because it decides neither safety nor membership, and members of earlier releases could not apply it.
+//! A member that lies about its disk only chooses between its usual rank and a lower one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::types::performance::Flushes;
+use crate::types::type_config::NodeId;
+
+/// Time over which flushes are averaged. A period without a flush says nothing.
+pub(crate) const PERIOD: Duration = Duration::from_secs(10);
+/// A faster disk is never slow. Clients hardly notice the difference.
+const FLUSH_FLOOR: Duration = Duration::from_millis(50);
+/// A slow disk needs this many times as long as the median of the other voters.
+const SLOW_FACTOR: u32 = 4;
+/// Consecutive periods after which a disk counts as slow: two minutes. A backup or a download on the same disk often takes one.
+const PERIODS_TO_FALL: u32 = 12;
+/// Consecutive periods after which it is fast again: ten minutes, so that the leadership does not move back and forth.
+const PERIODS_TO_RISE: u32 = 60;
+
+/// Finds slow disks.
+#[derive(Debug, Default)]
+pub(crate) struct DiskJudge {
+    /// The counters at the start of the period.
+    earlier: BTreeMap<NodeId, Flushes>,
+    /// Consecutive periods in which a disk has contradicted its verdict.
+    contradictions: BTreeMap<NodeId, u32>,
+}
+
+impl DiskJudge {
+    /// Ends a period. `slow` has the members whose disks count as slow before it, and the result those after it.
+    pub(crate) fn judge(
+        &mut self,
+        flushes: BTreeMap<NodeId, Flushes>,
+        voters: &BTreeSet<NodeId>,
+        mut slow: BTreeSet<NodeId>,
+    ) -> BTreeSet<NodeId> {
+        let mean = |(id, now): (&NodeId, &Flushes)| Some((*id, now.mean_since(*self.earlier.get(id)?)?));
+        let means: BTreeMap<NodeId, Duration> = flushes.iter().filter_map(mean).collect();
+        self.contradictions.retain(|id, _| flushes.contains_key(id));
+        self.earlier = flushes;
+        for (id, mean) in &means {
+            let others = means.iter().filter(|(other, _)| *other != id && voters.contains(other));
+            let mut others: Vec<Duration> = others.map(|(_, mean)| *mean).collect();
+            others.sort();
+            // Of two, the slower one. A member is then slow only if a majority is faster.
+            let Some(median) = others.get(others.len() / 2) else { continue };
+            let is_slow = *mean > FLUSH_FLOOR && *mean > median.saturating_mul(SLOW_FACTOR);
+            let contradictions = self.contradictions.entry(*id).or_default();
+            *contradictions = if is_slow == slow.contains(id) { 0 } else { *contradictions + 1 };
+            if is_slow && *contradictions >= PERIODS_TO_FALL {
+                slow.insert(*id);
+                *contradictions = 0;
+            } else if *contradictions >= PERIODS_TO_RISE {
+                slow.remove(id);
+                *contradictions = 0;
+            }
+        }
+        slow
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    /// Three voters.
+    #[derive(Default)]
+    struct Group {
+        judge: DiskJudge,
+        flushes: BTreeMap<NodeId, Flushes>,
+        slow: BTreeSet<NodeId>,
+    }
+
+    impl Group {
+        /// Lets periods pass in which each member has ten flushes of this time, or none for 0. Returns the slow members.
+        fn pass(&mut self, periods: u32, flush_ms: [u64; 3]) -> Vec<NodeId> {
+            for _ in 0..periods {
+                for (id, ms) in (1..).zip(flush_ms) {
+                    let flushes = self.flushes.entry(id).or_default();
+                    flushes.count += if ms == 0 { 0 } else { 10 };
+                    flushes.time_us += 10_000 * ms;
+                }
+                self.slow = self.judge.judge(self.flushes.clone(), &[1, 2, 3].into(), std::mem::take(&mut self.slow));
+            }
+            self.slow.iter().copied().collect()
+        }
+    }
+
+    #[test]
+    fn disk_is_slow_after_two_minutes_and_fast_after_ten() {
+        let mut group = Group::default();
+        assert!(group.pass(12, [200, 5, 5]).is_empty());
+        assert_eq!(group.pass(1, [200, 5, 5]), [1]);
+        assert_eq!(group.pass(500, [0, 0, 0]), [1], "an idle group keeps its verdicts");
+        assert_eq!(group.pass(59, [5, 5, 5]), [1]);
+        assert!(group.pass(1, [5, 5, 5]).is_empty());
+    }
+
+    #[test]
+    fn slow_disk_is_above_the_floor_and_far_behind_the_others() {
+        for flush_ms in [[45, 1, 1], [200, 60, 60], [200, 200, 200], [200, 200, 5], [200, 0, 0]] {
+            assert!(Group::default().pass(100, flush_ms).is_empty(), "{flush_ms:?}");
+        }
+    }
+
+    /// Only a verdict changes the ranking, so the leader stays.
+    #[test]
+    fn day_of_ordinary_noise_changes_no_verdict() {
+        for seed in 0..20 {
+            let (mut random, mut group) = (StdRng::seed_from_u64(seed), Group::default());
+            let mut periods = 0;
+            while periods < 24 * 360 {
+                let usual: [u64; 3] = [random.random_range(1..40), random.random_range(1..10), 1];
+                // Up to 90 seconds of other work on one disk, or an hour of it on storage that all members share.
+                let (length, mut busy) = (random.random_range(1..=9), usual);
+                busy[random.random_range(0..3)] = random.random_range(100..2000);
+                let shared = [(); 3].map(|()| random.random_range(100..300));
+                let (length, busy) = if random.random_ratio(1, 50) { (360, shared) } else { (length, busy) };
+                let calm = random.random_range(1..60);
+                for flush_ms in std::iter::repeat_n(busy, length).chain(std::iter::repeat_n(usual, calm)) {
+                    assert!(group.pass(1, flush_ms).is_empty(), "seed {seed}");
+                    periods += 1;
+                }
+            }
+        }
+    }
+}

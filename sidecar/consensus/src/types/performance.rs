@@ -1,0 +1,56 @@
+//! What members tell each other about their performance. [`crate::election::performance`] judges it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::types::type_config::NodeId;
+
+/// What is wrong with a member. The greater value is worse: a slow leader delays every write.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Faults {
+    pub(crate) has_slow_disk: bool,
+    /// Whether the chain does not count its weights.
+    pub(crate) is_inactive: bool,
+}
+
+impl Faults {
+    /// The faults in words.
+    pub(crate) fn describe(self) -> Option<&'static str> {
+        match (self.has_slow_disk, self.is_inactive) {
+            (true, true) => Some("its disk is slow, and its weights do not count on the chain"),
+            (true, false) => Some("its disk is slow"),
+            (false, true) => Some("its weights do not count on the chain"),
+            (false, false) => None,
+        }
+    }
+}
+
+/// The members that have a fault.
+pub(crate) type FaultTable = BTreeMap<NodeId, Faults>;
+
+/// The flushes of a member's log since its start.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Flushes {
+    pub(crate) count: u64,
+    pub(crate) time_us: u64,
+}
+
+impl Flushes {
+    /// Mean time of the flushes after `earlier`. `None` without any, and after a restart.
+    pub(crate) fn mean_since(self, earlier: Self) -> Option<Duration> {
+        let time_us = self.time_us.checked_sub(earlier.time_us)?;
+        time_us.checked_div(self.count.checked_sub(earlier.count)?).map(Duration::from_micros)
+    }
+}
+
+/// What the heartbeats have brought to this member.
+#[derive(Debug, Default)]
+pub(crate) struct Performance {
+    /// The verdicts of the last leader.
+    pub(crate) faults: Mutex<FaultTable>,
+    /// The last replies to this leader. A member of an earlier release reports no flushes.
+    pub(crate) flushes: Mutex<BTreeMap<NodeId, Option<Flushes>>>,
+}
