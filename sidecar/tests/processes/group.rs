@@ -2,10 +2,14 @@
 
 use serde_json::json;
 use sidecar_util::config::{GroupConfig, NetworkConfig};
-use sidecar_util::http::{EntryReason, EntryState, GroupRole, GroupStatus, StatusBody, ValidatorsBody, VerifyBody};
+use sidecar_util::consensus::ConsensusBody;
+use sidecar_util::http::{
+    EntryReason, EntryState, GroupRole, GroupStatus, SignerState, StatusBody, ValidatorsBody, VerifyBody,
+};
 
 use super::chain::Devchain;
 use super::pod::{Pod, network_of_group};
+use super::signer::{set_weights, state};
 use super::until;
 
 /// Keys and stakes, in the expected order of leadership.
@@ -64,6 +68,29 @@ fn live_validator_with_the_most_stake_leads_and_a_restarted_one_catches_up() {
 
     pods[1].kill();
     wait_for_leader(&pods, &[0, 2], 0);
+}
+
+#[test]
+fn only_validator_whose_weights_count_gets_the_leadership() {
+    let neuron = |(id, stake): (u8, u64)| json!({"hotkey": Pod::new("validator", id).hotkey, "coldkey": "//Ferdie", "stake": stake.to_string()});
+    let rules =
+        json!({"tempo": 10, "weights_rate_limit": 0, "commit_reveal": false, "activity_cutoff_factor_milli": 50_000});
+    let subnet = json!({"netuid": 1, "hyperparameters": rules, "neurons": STAKES.map(neuron)});
+    let mut chain = Devchain::with_genesis(&json!({ "subnets": [subnet] }));
+    chain.run();
+    chain.make_blocks(520);
+    let pods = start(&chain);
+    // With the same fault, all have their usual ranks.
+    wait_for_leader(&pods, &[0, 1, 2], 0);
+
+    until("the signer", || (state(&pods[2]) == Some(SignerState::Held)).then_some(()));
+    assert_eq!(set_weights(&pods[2], "a").status, 200);
+    let reason = until("the smallest validator as the leader", || {
+        let body: ConsensusBody = serde_json::from_value(pods[0].get_by_socket("/v1/consensus")?.body).unwrap();
+        let second = body.members.into_iter().nth(1)?;
+        (body.leader == Some(pods[2].hotkey) && second.weight.hotkey == pods[0].hotkey).then_some(second.reason)
+    });
+    assert!(reason.ends_with("last in its tier, because its weights do not count on the chain"), "{reason}");
 }
 
 #[test]
