@@ -176,6 +176,23 @@ def test_watches_survive_a_restart(
         assert received == expected
 
 
+def test_quiet_watch_survives_compactions_and_a_restart(tmp_path: Path) -> None:
+    with ValidatorStore(tmp_path) as server:
+        store = Store(server.address, timeout=DEADLINE_S)
+        wait_for_store(store)
+        first = store.put("large", b"")
+        jobs = store.watch(prefix="jobs/")
+        for _ in range(40):
+            store.put("large", os.urandom(1_000_000))
+        with pytest.raises(StoreError, match="has changes since revision"):
+            next(store.watch(prefix="jobs/", after=first))
+        server.stop()
+        server.start()
+        wait_for_store(store)
+        revision = store.put("jobs/1", "new")
+        assert next(jobs).revision == revision
+
+
 def test_watches_notice_that_a_store_has_lost_its_keys(tmp_path: Path) -> None:
     with store_in_memory(tmp_path) as server:
         store = Store(server.address)

@@ -233,6 +233,29 @@ async fn quiet_watcher_is_told_its_progress_every_ten_minutes() {
     assert!(started.elapsed() > Duration::from_mins(9));
 }
 
+#[tokio::test(start_paused = true)]
+async fn watcher_can_resume_after_a_compaction_of_other_keys() {
+    let client = Client::new(settings());
+    let mut watch = client.watch().await;
+    watch
+        .create_with(WatchCreateRequest { progress_notify: true, key: b"a".into(), ..WatchCreateRequest::default() })
+        .await;
+    client.put("a", "").await.unwrap();
+    assert_eq!(revisions(&watch.next().await.events), [2]);
+    for value in ["1", "2", "3"] {
+        client.put("b", value).await.unwrap();
+    }
+    let started = tokio::time::Instant::now();
+    client.compact(5).await;
+    let progress = revision(&watch.next().await);
+    assert!(started.elapsed() < Duration::from_mins(1));
+
+    client.put("a", "job").await.unwrap();
+    let mut resumed = client.watch().await;
+    resumed.create(progress + 1).await;
+    assert_eq!(revisions(&resumed.next().await.events), [6]);
+}
+
 #[tokio::test]
 async fn watch_of_compacted_history_ends_with_the_revision_to_start_from() {
     let client = Client::new(settings());

@@ -230,7 +230,7 @@ impl Replica {
     }
 
     fn change(&self, Live { state, watchers, held, .. }: &mut Live, command: Command) -> Reply {
-        let before = state.keyspace().revision();
+        let (before, compacted) = (state.keyspace().revision(), state.keyspace().compacted());
         let lease = |command: &keyspace::Command| match command {
             keyspace::Command::GrantLease { id, ttl_s } => Some((*id, Some(*ttl_s))),
             keyspace::Command::RevokeLease { id } => Some((*id, None)),
@@ -250,7 +250,7 @@ impl Replica {
             self.wake_after_snapshot(state, watchers, before + 1);
             return reply;
         }
-        if changes_rights {
+        if changes_rights || state.keyspace().compacted() != compacted {
             watchers.wake_streams();
         }
         for (lease, reply) in leases.into_iter().zip(reply.keys()) {

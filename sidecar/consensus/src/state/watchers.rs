@@ -137,7 +137,7 @@ impl Watchers {
         }
     }
 
-    /// Wakes all streams, because the rights of the callers may have changed. Each stream then judges its watchers again.
+    /// Wakes all streams, because the rights of the callers or the start of the history may have changed.
     pub(crate) fn wake_streams(&self) {
         for watcher in self.of_keys.values().flatten().chain(&self.of_ranges) {
             watcher.stream.notify_one();

@@ -3,6 +3,8 @@
 //! The revision in the head of a response is a promise: a client resumes after it. A response therefore never contains a revision
 //! with events that were not sent before.
 //!
+//! A watcher with `progress_notify` also gets the current revision after each compaction, so it never resumes at a revision that is gone.
+//!
 //! A stream first measures a response, and then takes it from the history in small parts. So a client that does not read needs almost
 //! no memory, however large its events are. If the history is gone in the middle of a response, the whole stream fails.
 
@@ -80,6 +82,7 @@ impl Watch for Api {
             watchers: BTreeMap::new(),
             ids: WatchIds::default(),
             lost_until: 0,
+            compacted: self.0.read(Keyspace::compacted),
             changed: Arc::default(),
             progress: None,
             leader_checks: needs_leader.then(|| interval_at(Instant::now() + LEADER_INTERVAL, LEADER_INTERVAL)),
@@ -106,7 +109,9 @@ struct WatchStream {
     ids: WatchIds,
     /// End of the skipped revisions against which all watchers were checked.
     lost_until: i64,
-    /// Wakes the stream after a change of a watched key.
+    /// Revision of the last compaction after which the watchers were told their progress.
+    compacted: i64,
+    /// Wakes the stream after a change of a watched key, and after a compaction.
     changed: Arc<Notify>,
     /// Set when a watcher wants notifications of its progress.
     progress: Option<Interval>,
@@ -136,7 +141,7 @@ impl WatchStream {
                     Ok(None) => { is_open = false; Ok(()) }
                     Err(error) => Err(self.fail(&error).await),
                 },
-                () = self.changed.notified() => self.deliver().await.map(drop),
+                () = self.changed.notified() => self.follow_change().await,
                 () = tick(&mut self.progress) => self.report_progress().await,
                 () = tick(&mut self.leader_checks) => match self.member.check_leader() {
                     Ok(()) => Ok(()),
@@ -367,6 +372,18 @@ impl WatchStream {
             }
             batch
         })
+    }
+
+    async fn follow_change(&mut self) -> Result<(), Disconnected> {
+        if self.progress.is_some() {
+            let compacted = self.member.read(Keyspace::compacted);
+            if std::mem::replace(&mut self.compacted, compacted) != compacted {
+                // The last event of a watcher can be older than the compaction too.
+                self.watchers.values_mut().for_each(|watched| watched.is_quiet = true);
+                return self.report_progress().await;
+            }
+        }
+        self.deliver().await.map(drop)
     }
 
     async fn report_progress(&mut self) -> Result<(), Disconnected> {
