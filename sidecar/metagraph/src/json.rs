@@ -19,13 +19,19 @@ use subxt::ext::scale_value::scale::decode_as_type;
 use subxt::ext::scale_value::{Composite, Primitive, ValueDef};
 
 use crate::error::Cause;
+use crate::nesting;
 
 type Type = scale_info::Type<PortableForm>;
 
 /// Decodes a value of this type.
 pub(crate) fn decode(mut bytes: &[u8], type_id: u32, types: &PortableRegistry) -> Result<Json, Cause> {
-    let value = decode_as_type(&mut bytes, type_id, types)?;
-    if bytes.is_empty() { Ok(to_json(&value, types)) } else { Err("the value is longer than its type".into()) }
+    let value = take(&mut bytes, type_id, types)?;
+    if bytes.is_empty() { Ok(value) } else { Err("the value is longer than its type".into()) }
+}
+
+/// Decodes the value at the start of `bytes`.
+fn take(bytes: &mut &[u8], type_id: u32, types: &PortableRegistry) -> Result<Json, Cause> {
+    nesting::with_stack(bytes.len(), || Ok(to_json(&decode_as_type(bytes, type_id, types)?, types)))
 }
 
 /// Decodes the fields of an event: an object if the fields have names, otherwise a list.
@@ -36,7 +42,7 @@ pub(crate) fn decode_fields(
 ) -> Result<Json, Cause> {
     let mut values = Vec::with_capacity(fields.len());
     for field in fields {
-        values.push((field.name.clone(), to_json(&decode_as_type(&mut bytes, field.ty.id, types)?, types)));
+        values.push((field.name.clone(), take(&mut bytes, field.ty.id, types)?));
     }
     let named: Option<Map<String, Json>> =
         values.iter().map(|(name, value)| Some((name.clone()?, value.clone()))).collect();

@@ -12,6 +12,7 @@ mod convert;
 mod decode_plan;
 mod error;
 mod json;
+mod nesting;
 mod querier;
 mod queries;
 mod reads;

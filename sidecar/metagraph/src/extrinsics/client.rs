@@ -19,6 +19,7 @@ use super::submitter::Wait;
 use super::unsigned::Unsigned;
 use crate::client::undecodable;
 use crate::keys::HotkeyPair;
+use crate::nesting;
 use crate::{ChainConnection, ChainError};
 
 /// Maximum time until an extrinsic is in a block. The default era of 64 blocks takes 13 minutes on the public chain.
@@ -90,7 +91,8 @@ impl ExtrinsicClient {
         let (nonce, tips) = futures::try_join!(next_nonce, self.0.tips())?;
         let block = self.0.block(tips.best).await?;
         let at = block.runtimes.calls.at(block.head).await?;
-        let call = at.tx().from_call_data_bytes(call).map_err(undecodable("the call"))?;
+        let call =
+            nesting::with_stack(call.len(), || at.tx().from_call_data_bytes(call).map_err(undecodable("the call")))?;
         let era_blocks = era_blocks.clamp(*ERA_BLOCKS.start(), *ERA_BLOCKS.end()).next_power_of_two();
         Unsigned::new(&block, call, nonce, Era::new(tips, era_blocks)).await
     }

@@ -37,6 +37,7 @@ use super::second_signer::{self, ForeignExtrinsic, SignedInBlock, Watched};
 use super::unsigned::{Signed, Unsigned};
 use crate::ChainError;
 use crate::client::ChainConnection;
+use crate::nesting;
 use crate::reads::block::Block;
 use crate::rpc::{CALL_DEADLINE, refused};
 use crate::runtime::{Hasher, Runtime, RuntimeConfig, RuntimesOfBlock};
@@ -392,7 +393,7 @@ impl ChainLink for RpcLink {
         let mut events = Vec::new();
         let (mut result, mut failed_item) = (None, None);
         let all = at.events().from_bytes(bytes);
-        for event in all.iter() {
+        for event in nesting::collect(all.iter()) {
             let event = event.map_err(|error| ChainError::Decode { what: operation, source: error.into() })?;
             if event.phase() != Phase::ApplyExtrinsic(u32::try_from(found.index).unwrap_or(u32::MAX)) {
                 continue;
@@ -413,11 +414,14 @@ impl ChainLink for RpcLink {
                 ("System", "ExtrinsicFailed") => result = Some(failed_call(event.field_bytes(), metadata)),
                 _ => {}
             }
-            let fields = event.decode_fields_unchecked_as::<Composite<()>>();
+            let fields = nesting::with_stack(event.field_bytes().len(), || {
+                let fields = event.decode_fields_unchecked_as::<Composite<()>>();
+                fields.map_or_else(|error| error.to_string(), |fields| fields.to_string())
+            });
             events.push(ChainEvent {
                 pallet: event.pallet_name().to_owned(),
                 name: event.event_name().to_owned(),
-                fields: fields.map_or_else(|error| error.to_string(), |fields| fields.to_string()),
+                fields,
             });
         }
         // The chain lets a batch of weights succeed even if none of its items does.

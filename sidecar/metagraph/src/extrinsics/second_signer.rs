@@ -19,9 +19,9 @@ use super::decoded::DecodedCall;
 use super::journal::ExtrinsicHash;
 use super::link::RpcLink;
 use super::request::{MECHANISMS, mechanism_index};
-use crate::ChainError;
 use crate::reads::block::{Block, Name};
 use crate::source::Head;
+use crate::{ChainError, nesting};
 
 const PALLET: &str = "SubtensorModule";
 const LAST_UPDATE: Name<'_> = (PALLET, "LastUpdate");
@@ -149,7 +149,7 @@ async fn as_foreign(
     let at = block.runtimes.calls.at(block.head).await?;
     let decoded = at.extrinsics().from_bytes(vec![bytes]).await;
     // An extrinsic of the runtime before an upgrade may be undecodable. A second signer will send more.
-    let Some(Ok(extrinsic)) = decoded.iter().next() else { return Ok(None) };
+    let Some(Ok(extrinsic)) = nesting::collect(decoded.iter()).pop() else { return Ok(None) };
     let (concerns_subnet, has_weights) = match DecodedCall::of(block, extrinsic.call_data_bytes()) {
         Ok(call) => (call.netuids().contains(&watched.netuid), is_weights_call(call.name.call)),
         // These contain other calls, and nothing else explains the change of the neuron in their block.

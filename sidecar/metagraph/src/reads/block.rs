@@ -13,6 +13,7 @@ use subxt::metadata::{ArcMetadata, StorageEntryMetadata};
 
 use super::At;
 use crate::client::{ChainConnection, undecodable};
+use crate::nesting;
 use crate::rpc::refused;
 use crate::runtime::{Runtime, RuntimesOfBlock};
 use crate::source::{ChainSource as _, Head};
@@ -147,13 +148,16 @@ impl Block {
 
     /// Encodes a call. `arguments` is an object with the names of the runtime.
     pub(crate) fn encode_call(&self, name: Name<'_>, arguments: &Json) -> Result<Vec<u8>, ChainError> {
-        let (pallet, call, arguments) = self.typed_call(name, arguments)?;
-        let types = self.runtimes.calls.metadata.types();
-        let mut bytes = vec![pallet, call.index];
-        for (field, value) in call.fields.iter().zip(arguments.into_values()) {
-            encode_as_type(&value, field.ty.id, types, &mut bytes).map_err(undecodable("the arguments of a call"))?;
-        }
-        Ok(bytes)
+        nesting::with_stack(usize::MAX, || {
+            let (pallet, call, arguments) = self.typed_call(name, arguments)?;
+            let types = self.runtimes.calls.metadata.types();
+            let mut bytes = vec![pallet, call.index];
+            for (field, value) in call.fields.iter().zip(arguments.into_values()) {
+                encode_as_type(&value, field.ty.id, types, &mut bytes)
+                    .map_err(undecodable("the arguments of a call"))?;
+            }
+            Ok(bytes)
+        })
     }
 
     /// Finds a call in the metadata, and converts the arguments to its types. The number is the index of its pallet.

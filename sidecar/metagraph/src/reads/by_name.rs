@@ -14,6 +14,7 @@ use subxt::utils::MultiAddress;
 use super::block::{Block, Encoded, unsupported};
 use super::{At, Reads};
 use crate::client::undecodable;
+use crate::nesting;
 use crate::rpc::refused;
 use crate::{ChainError, json};
 
@@ -115,7 +116,7 @@ impl Reads {
                 error => undecodable(WHAT)(error),
             })?;
             let mut all = Vec::new();
-            for event in events.iter() {
+            for event in nesting::collect(events.iter()) {
                 let event = event.map_err(undecodable(WHAT))?;
                 let pallet = metadata.pallet_by_event_index(event.pallet_index());
                 let variant = pallet.and_then(|pallet| pallet.event_variant_by_index(event.event_index()));
@@ -149,7 +150,7 @@ impl Reads {
                 error => undecodable(WHAT)(error),
             })?;
             let mut all = Vec::new();
-            for extrinsic in extrinsics.iter().flatten() {
+            for extrinsic in nesting::collect(extrinsics.iter().flatten()) {
                 let signer =
                     extrinsic.address_bytes().map(|mut bytes| MultiAddress::<[u8; 32], ()>::decode(&mut bytes));
                 let mut arguments = serde_json::Map::new();

@@ -7,6 +7,8 @@ use sidecar_metagraph::extrinsics::{
     AttemptRecord, ForeignExtrinsic, Gate, GateError, Intent, OpenGate, SubmitConfig, Submitter, Wait, Watched,
 };
 use sidecar_util::NetUid;
+use subxt::dynamic::Value;
+use subxt_signer::sr25519::dev;
 
 use super::lab::{Lab, WATCHED, alice, commit, intent, set_weights, submit};
 
@@ -37,6 +39,30 @@ async fn second_signer_is_found_in_the_block_of_own_weights() {
     lab.blocks(5);
     let block = submit(&own, "a", set_weights(&[1], &[1])).await.unwrap().block;
     assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign, Some(ForeignExtrinsic { block, has_weights: true }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_signer_is_found_in_deeply_nested_calls() {
+    let lab = Lab::start(&json!({}), &[]);
+    let (own, client) = (lab.submitter(), lab.client().await);
+    let mut transactions = client.tx().await.unwrap();
+    let one = || Value::unnamed_composite([Value::u128(1)]);
+    let mut call = Value::unnamed_variant("set_weights", [Value::u128(1), one(), one(), Value::u128(0)]);
+    let mut pallet = "SubtensorModule";
+    for _ in 0..250 {
+        call = Value::unnamed_variant("batch", [Value::unnamed_composite([Value::unnamed_variant(pallet, [call])])]);
+        pallet = "Utility";
+    }
+    let batch = subxt::tx::dynamic(pallet, "batch", (vec![Value::unnamed_variant(pallet, [call])],));
+    // The encoder of this test is recursive too.
+    let runtime = tokio::runtime::Handle::current();
+    let send = move || {
+        let signed = runtime.block_on(transactions.create_signed(&batch, &dev::alice(), <_>::default())).unwrap();
+        let sent = runtime.block_on(signed.submit_and_watch()).unwrap();
+        runtime.block_on(sent.wait_for_finalized()).unwrap();
+    };
+    std::thread::Builder::new().stack_size(256 << 20).spawn(send).unwrap().join().unwrap();
+    assert!(own.handle().check(WATCHED).await.unwrap().foreign.unwrap().has_weights);
 }
 
 /// The gate of a sidecar without its API server.
