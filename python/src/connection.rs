@@ -13,7 +13,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sidecar_metagraph::{
-    ChainConnection, ChainError, ChainSource as _, Connect as _, Head, Reads, RequestLimiters, SubxtConnect,
+    ChainConnection, ChainError, ChainSource as _, Connect as _, Head, Reads, RequestLimiter, RequestLimiters,
+    SubxtConnect,
 };
 use sidecar_transport::endpoints::{Endpoints, FailureClass};
 use sidecar_util::{BlockHash, Endpoint};
@@ -63,10 +64,6 @@ struct Held {
 }
 
 impl Held {
-    fn shared(endpoints: &[Endpoint], limiters: &RequestLimiters) -> Arc<AsyncMutex<Self>> {
-        Arc::new(AsyncMutex::new(Self { endpoints: Endpoints::new(endpoints, limiters.clone()), ..Self::default() }))
-    }
-
     /// The endpoint to try. It counts as failed until it answers, because a timeout cancels the attempt.
     fn next_endpoint(&mut self) -> Endpoint {
         if self.untried.is_empty() {
@@ -105,39 +102,67 @@ impl Held {
 pub(crate) struct Connection {
     endpoints: Vec<Endpoint>,
     timeout: Duration,
+    opened: Mutex<Opened>,
+    /// The last warning about a node that is behind, while that lasts.
+    behind: Mutex<Option<String>>,
+}
+
+/// The part of a connection that belongs to one process.
+#[derive(Clone)]
+struct Opened {
+    process: u32,
     limiters: RequestLimiters,
-    /// Id of the process that opened the connection, and the connection. The inner lock is held while connecting, so
-    /// that all threads wait for the same connection.
-    held: Mutex<(u32, Arc<AsyncMutex<Held>>)>,
+    /// The lock is held while connecting, so that all threads wait for the same connection.
+    held: Arc<AsyncMutex<Held>>,
+}
+
+impl Opened {
+    fn new(endpoints: &[Endpoint], limiters: RequestLimiters) -> Self {
+        let held = Held { endpoints: Endpoints::new(endpoints, limiters.clone()), ..Held::default() };
+        Self { process: std::process::id(), limiters, held: Arc::new(AsyncMutex::new(held)) }
+    }
 }
 
 impl Connection {
     /// `timeout` is the time limit of a call with all its attempts.
     pub(crate) fn new(endpoints: Vec<Endpoint>, timeout: Duration) -> Self {
-        let limiters = RequestLimiters::default();
-        let held = Mutex::new((std::process::id(), Held::shared(&endpoints, &limiters)));
-        Self { endpoints, timeout, limiters, held }
+        let opened = Mutex::new(Opened::new(&endpoints, RequestLimiters::default()));
+        Self { endpoints, timeout, opened, behind: Mutex::default() }
     }
 
     pub(crate) fn endpoints(&self) -> &[Endpoint] {
         &self.endpoints
     }
 
+    /// The problem of the node that the log already has.
+    pub(crate) fn reported_problem(&self) -> Option<String> {
+        self.behind.lock().clone()
+    }
+
     /// Closes the connection after the calls in progress. The next call reconnects.
     pub(crate) fn close(&self) {
-        let closed = std::mem::replace(&mut self.held.lock().1, Held::shared(&self.endpoints, &self.limiters));
+        let next = Opened::new(&self.endpoints, self.opened().limiters);
+        let closed = std::mem::replace(&mut *self.opened.lock(), next);
         drop(closed);
     }
 
-    fn held(&self) -> Arc<AsyncMutex<Held>> {
-        let process = std::process::id();
-        let mut held = self.held.lock();
-        if held.0 != process {
-            let parents = std::mem::replace(&mut *held, (process, Held::shared(&self.endpoints, &self.limiters)));
+    fn opened(&self) -> Opened {
+        let mut opened = self.opened.lock();
+        if opened.process != std::process::id() {
+            // The queues of the parent's limiters have calls that never end in this process.
+            let parents = std::mem::replace(&mut *opened, Opened::new(&self.endpoints, RequestLimiters::default()));
             // Closing it here would close the connection of the parent.
             std::mem::forget(parents);
         }
-        held.1.clone()
+        opened.clone()
+    }
+
+    fn held(&self) -> Arc<AsyncMutex<Held>> {
+        self.opened().held
+    }
+
+    fn limiter(&self, endpoint: &Endpoint) -> Arc<RequestLimiter> {
+        self.opened().limiters.of(endpoint.clone())
     }
 
     /// Runs `call` on the open connection, or on a new one. After a lost connection or a rejection by a rate limit, this
@@ -168,6 +193,7 @@ impl Connection {
                     let _ = timeout_at(started + time_limit / 2, check).await;
                     reads = used.insert(self.open().await?).clone();
                 }
+                self.warn_if_behind(&reads).await.map_err(ConnectionFailure::Answer)?;
                 let answer = call(&reads, arguments).await.map_err(ConnectionFailure::Answer)?;
                 Ok((answer, reads))
             });
@@ -186,11 +212,30 @@ impl Connection {
         }
     }
 
+    /// Warns once if the node is behind. Its data is still better than none, and the submitter signs nothing for it.
+    async fn warn_if_behind(&self, reads: &Reads) -> Result<(), ChainError> {
+        let connection = reads.connection().await?;
+        if connection.check_current().await.is_err() {
+            // The check knows only the last best block that this connection has read.
+            connection.head().await?;
+        }
+        match connection.check_current().await {
+            Ok(()) => *self.behind.lock() = None,
+            Err(error @ ChainError::Behind { .. }) => {
+                if self.behind.lock().replace(error.chain()).is_none() {
+                    log_warning(error.chain());
+                }
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
     /// Whether an attempt has failed because of the rate limit of the only endpoint. A new connection would only cost
     /// more requests. `None` is an attempt that took too long.
     fn waits_for_limiter(&self, error: Option<&ChainError>) -> bool {
         let [endpoint] = &self.endpoints[..] else { return false };
-        let is_limited = || self.limiters.of(endpoint.clone()).limited_until().is_some();
+        let is_limited = || self.limiter(endpoint).limited_until().is_some();
         error.map_or_else(is_limited, ChainError::is_rate_limited)
     }
 
@@ -222,7 +267,7 @@ impl Connection {
                     return Ok(known);
                 }
                 let endpoint = &held.next_endpoint();
-                let probe = SubxtConnect.probe(endpoint.url(), self.limiters.of(endpoint.clone())).await?;
+                let probe = SubxtConnect.probe(endpoint.url(), self.limiter(endpoint)).await?;
                 held.record_success();
                 Ok(*held.genesis_hash.insert(probe.genesis_hash))
             });
@@ -241,7 +286,11 @@ impl Connection {
             return Ok(reads.clone());
         }
         let endpoint = &held.next_endpoint();
-        let connection = ChainConnection::open(endpoint, self.limiters.of(endpoint.clone()));
+        let connection = async {
+            let connection = ChainConnection::open(endpoint, self.limiter(endpoint)).await?;
+            // The first best block shows whether the node is behind.
+            connection.head().await.map(|_| connection)
+        };
         let connection = connection.await.map_err(|error| match error {
             ChainError::Rpc { .. } | ChainError::Decode { .. } => {
                 ConnectionFailure::NoNode { endpoint: endpoint.clone(), cause: error.chain() }
@@ -271,7 +320,7 @@ impl Connection {
         held.checked = Some(Instant::now());
 
         let others = self.endpoints.iter().enumerate().filter(|(number, _)| *number != held.endpoint);
-        let others = others.map(|(number, endpoint)| (number, endpoint.clone(), self.limiters.of(endpoint.clone())));
+        let others = others.map(|(number, endpoint)| (number, endpoint.clone(), self.limiter(endpoint)));
         let check = timeout(self.timeout, leave_if_stalled(shared.clone(), reads.clone(), others.collect()));
         // Calls find and report a connection that fails.
         Some(tokio::spawn(check.map(drop)))

@@ -5,7 +5,7 @@
 //! that it keeps open. `extrinsic` has extrinsics that a keypair of Python signs, and `submission` submits weights with a
 //! journal. `keys` has keys with their secrets. `sidecar` sends requests to the sidecar of the pod, and `store` to the store.
 //! `convert` converts neurons to Python values. `errors` creates exceptions. `runtime` runs futures while other Python
-//! threads continue, and `exit` lets the process end while they wait.
+//! threads continue. `exit` lets the process end while they wait, and `fork` lets it fork.
 
 mod auth;
 mod chain;
@@ -14,6 +14,7 @@ mod convert;
 mod errors;
 mod exit;
 mod extrinsic;
+mod fork;
 mod keys;
 mod runtime;
 mod sidecar;
@@ -48,6 +49,7 @@ mod _native {
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         crate::exit::register(module.py())?;
+        crate::runtime::register(module.py())?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }

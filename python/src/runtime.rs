@@ -9,10 +9,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
+use pyo3::types::IntoPyDict as _;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::AbortHandle;
 
 use crate::exit;
+use crate::fork::Threads;
 
 /// Interval between checks for Ctrl-C.
 const SIGNAL_CHECK: Duration = Duration::from_millis(100);
@@ -20,35 +22,64 @@ const SIGNAL_CHECK: Duration = Duration::from_millis(100);
 /// Number of threads. One keeps the connections alive while the other decodes a large response.
 const THREADS: usize = 2;
 
-/// Stack size of the threads. Everyone can put 256 nested calls into a block, and their decoding is recursive. The default
-/// of 2 MiB is too small for that. Only the used part takes memory.
-const STACK_BYTES: usize = 16 << 20;
+/// The runtime of one process, with its threads.
+struct Pool {
+    process: u32,
+    runtime: Runtime,
+    threads: Arc<Threads>,
+}
 
-/// Time after which an idle thread for log messages and signatures ends. These are rare, and a new thread is cheap.
-const IDLE_THREAD_TIME: Duration = Duration::from_secs(1);
-
-/// Process id and runtime. A forked child has no copies of the parent's threads, so it creates its own runtime. It
-/// leaks the parent's runtime, because joining missing threads would never return.
-static RUNTIME: Mutex<Option<(u32, &'static Runtime)>> = Mutex::new(None);
+/// A forked child has no copies of the parent's threads, so it creates its own runtime. It leaks the parent's runtime,
+/// because joining missing threads would never return.
+static POOL: Mutex<Option<&'static Pool>> = Mutex::new(None);
 
 pub(crate) fn runtime() -> PyResult<&'static Runtime> {
     let process = std::process::id();
-    let mut slot = RUNTIME.lock();
-    match *slot {
-        Some((owner, runtime)) if owner == process => Ok(runtime),
-        _ => {
-            let runtime = Builder::new_multi_thread()
-                .worker_threads(THREADS)
-                .thread_stack_size(STACK_BYTES)
-                .thread_keep_alive(IDLE_THREAD_TIME)
-                .thread_name("mycelium")
-                .enable_all()
-                .build()?;
-            let runtime = &*Box::leak(Box::new(runtime));
-            *slot = Some((process, runtime));
-            Ok(runtime)
-        }
+    let mut slot = POOL.lock();
+    if let Some(pool) = slot.filter(|pool| pool.process == process) {
+        return Ok(&pool.runtime);
     }
+    let (mut builder, threads) = (Builder::new_multi_thread(), Arc::<Threads>::default());
+    threads.follow(&mut builder);
+    let runtime = builder.worker_threads(THREADS).enable_all().build()?;
+    let pool = &*Box::leak(Box::new(Pool { process, runtime, threads }));
+    *slot = Some(pool);
+    Ok(&pool.runtime)
+}
+
+fn existing_pool() -> Option<&'static Pool> {
+    POOL.lock().filter(|pool| pool.process == std::process::id())
+}
+
+#[pyfunction]
+fn halt_threads(py: Python<'_>) {
+    if let Some(pool) = existing_pool() {
+        // A thread that logs or signs needs the GIL to end.
+        exit::detach(py, || pool.threads.halt(&pool.runtime));
+    }
+}
+
+#[pyfunction]
+fn resume_threads() {
+    if let Some(pool) = existing_pool() {
+        pool.threads.resume();
+    }
+}
+
+/// Otherwise, a parent and all its children would generate the same keys and nonces.
+#[pyfunction]
+fn reseed() -> PyResult<()> {
+    rand::rng().reseed().map_err(|error| PyRuntimeError::new_err(format!("cannot read random bytes: {error}")))
+}
+
+/// Registers the functions for forks.
+pub(crate) fn register(py: Python<'_>) -> PyResult<()> {
+    let hooks = [
+        ("before", wrap_pyfunction!(halt_threads, py)?),
+        ("after_in_parent", wrap_pyfunction!(resume_threads, py)?),
+        ("after_in_child", wrap_pyfunction!(reseed, py)?),
+    ];
+    py.import("os")?.call_method("register_at_fork", (), Some(&hooks.into_py_dict(py)?)).map(drop)
 }
 
 thread_local! {

@@ -2,6 +2,7 @@
 
 mod turn;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use pyo3::prelude::*;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -23,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::chain::ChainClient;
 use crate::errors::ArgumentError;
 use crate::exit;
-use crate::runtime::wait;
+use crate::runtime::{log_warning, wait};
 pub(crate) use turn::{Turn, wait_for_empty_pool};
 
 /// Pause between attempts to lock a file that another caller has.
@@ -94,8 +96,11 @@ impl Sign for Keypair {
     }
 }
 
-/// Reports the steps of a submission. It never ends the submission.
-struct Progress(Sender<&'static str>);
+/// Reports the steps of a submission, and each cause of a delay once. It never ends the submission.
+struct Progress {
+    steps: Sender<&'static str>,
+    logged: Mutex<BTreeSet<String>>,
+}
 
 impl Probe for Progress {
     fn kill_after(&self, step: Step) -> bool {
@@ -108,8 +113,14 @@ impl Probe for Progress {
             Step::Finalized => "finalized",
         };
         // The receiver is gone if the call was cancelled.
-        let _ = self.0.send(name);
+        let _ = self.steps.send(name);
         false
+    }
+
+    fn report_trouble(&self, trouble: &str) {
+        if self.logged.lock().insert(trouble.to_owned()) {
+            log_warning(format!("the weights wait for the chain: {trouble}"));
+        }
     }
 }
 
@@ -152,7 +163,8 @@ pub(crate) fn submit_weights(
             exit::attach(report);
         }
     });
-    config.probe = Some(Arc::new(Progress(sender)));
+    let logged = Mutex::new(client.connection.reported_problem().into_iter().collect());
+    config.probe = Some(Arc::new(Progress { steps: sender, logged }));
     let answer = wait(py, submit(request, key, config, Arc::new(OpenGate)))?;
     // `progress` may make another call with the same key.
     turn.release();

@@ -90,4 +90,7 @@ pub enum Step {
 pub trait Probe: Send + Sync {
     /// Whether to end right after this step.
     fn kill_after(&self, step: Step) -> bool;
+
+    /// Called each time that the submitter cannot use the chain, with the cause.
+    fn report_trouble(&self, _trouble: &str) {}
 }

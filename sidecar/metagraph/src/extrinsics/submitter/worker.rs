@@ -203,7 +203,7 @@ impl Worker {
                     if backoff == BACKOFF_MIN {
                         warn!(error = error.chain(), endpoint = %link.endpoint(), "the submitter lost its connection");
                     }
-                    self.trouble = Some(error.chain());
+                    self.set_trouble(error.chain());
                     // The reader may offer the same connection again, which then fails without any wait.
                     if self.shared.is_some() && self.rest(backoff).await.is_none() {
                         return;
@@ -213,6 +213,13 @@ impl Worker {
                 End::Journal(error) => warn!(%error, "cannot write the journal"),
             }
         }
+    }
+
+    fn set_trouble(&mut self, trouble: String) {
+        if let Some(probe) = &self.config.probe {
+            probe.report_trouble(&trouble);
+        }
+        self.trouble = Some(trouble);
     }
 
     /// Connects while there is work. Returns `None` if the task must end.
@@ -234,7 +241,7 @@ impl Worker {
                     pause
                 }
                 Dialed::Failed(error) => {
-                    self.trouble = Some(error.to_string());
+                    self.set_trouble(error.to_string());
                     BACKOFF_MIN
                 }
                 Dialed::Misconfigured(error) => {

@@ -1,0 +1,28 @@
+"""Forked children of a process that has used the package. `make test-long` sets `TEST_FORKS`."""
+
+import multiprocessing
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from mycelium import Keypair
+from processes import DEADLINE_S
+
+FORKS = int(os.environ.get("TEST_FORKS", "60"))
+
+
+def test_children_that_set_weights_neither_crash_nor_hang(tmp_path: Path) -> None:
+    command = [sys.executable, str(Path(__file__).with_name("forks.py")), str(FORKS)]
+    variables = os.environ | {"HOME": str(tmp_path)}
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+    assert done.stdout.split() == ["0"] * FORKS, done.stderr
+
+
+def test_children_generate_different_secrets() -> None:
+    Keypair.generate_mnemonic()
+    phrases = set()
+    for _ in range(2):
+        with multiprocessing.get_context("fork").Pool(1) as pool:
+            phrases.add(pool.apply_async(Keypair.generate_mnemonic).get(DEADLINE_S))
+    assert len(phrases | {Keypair.generate_mnemonic()}) == 3
