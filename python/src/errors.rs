@@ -60,9 +60,13 @@ pub(crate) fn of_call(py: Python<'_>, failure: CallFailure, endpoints: &[Endpoin
         return error::<ExtrinsicError>(py, text, |data| data.set_item("name", name));
     }
     if let Some(ChainFailure::StateDiscarded { operation, detail }) = failure {
-        return ChainError::new_err(format!(
+        let text = format!(
             "the node no longer has the state for {operation} ({detail}): connect to an archive node, or read a newer block"
-        ));
+        );
+        return error::<ChainError>(py, text, |data| data.set_item("reason", "StateDiscarded"));
+    }
+    if let Some(ChainFailure::NoBlock { .. }) = failure {
+        return error::<ChainError>(py, text, |data| data.set_item("reason", "NoBlock"));
     }
     if !is_lost {
         return ChainError::new_err(text);

@@ -8,6 +8,7 @@ from mycelium import Keypair
 from mycelium.chain import metagraph
 from mycelium.chain.fetch_nodes import get_neurons
 from mycelium.chain.interface import SubstrateInterface, get_substrate
+from mycelium.errors import ChainError
 from mycelium_devchain import Devchain
 
 TEMPO = 60
@@ -60,3 +61,12 @@ def test_slow_loop_leaves_out_pruned_blocks(substrate: SubstrateInterface, old_c
         blocks.append(next(metagraphs).block)
     assert first + 1 < blocks[0] <= last - HISTORY + 1
     assert blocks == list(range(blocks[0], last + 1))
+
+
+def test_error_about_a_block_has_its_reason(substrate: SubstrateInterface) -> None:
+    first = substrate.get_block_hash(1)
+    with pytest.raises(ChainError) as pruned:
+        substrate.query("System", "Number", block_hash=first)
+    with pytest.raises(ChainError) as missing:
+        substrate.query("System", "Number", block_hash="0x" + "11" * 32)
+    assert (pruned.value.reason, missing.value.reason) == ("StateDiscarded", "NoBlock")

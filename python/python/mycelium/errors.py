@@ -39,6 +39,9 @@ class MissingExtraError(MyceliumError, ModuleNotFoundError):
 class ChainError(MyceliumError):
     """The chain rejected a call, or its response is invalid."""
 
+    reason: str | None = None
+    """`StateDiscarded` if the node has pruned the state of the block, and `NoBlock` if it does not have the block."""
+
 
 class ChainConnectionError(ChainError, ConnectionError):
     """No endpoint of the chain works, or all of them limit the rate. A retry may succeed."""

@@ -9,7 +9,7 @@ from functools import partial
 
 from mycelium import _arguments
 from mycelium.connection import HasUrl, SubstrateInterface, own_connection
-from mycelium.connection._following import PRUNED, read_each
+from mycelium.connection._following import read_each
 from mycelium.errors import ArgumentError, ChainConnectionError, ChainError, MyceliumError, SubnetNotFoundError
 from mycelium.models import Metagraph, Neuron
 
@@ -137,7 +137,7 @@ def _unless_pruned(substrate: SubstrateInterface, netuid: int, block_hash: str) 
     try:
         return read_metagraph(substrate, netuid, block_hash)
     except ChainError as error:
-        if not str(error).startswith(PRUNED):
+        if error.reason != "StateDiscarded":
             raise
         return None
 

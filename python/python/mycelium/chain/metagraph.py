@@ -14,7 +14,7 @@ from mycelium._conversions import NeuronTable
 from mycelium.chain.fetch_nodes import get_nodes_for_netuid
 from mycelium.chain.models import Node
 from mycelium.connection import HasUrl, SubstrateInterface, own_connection
-from mycelium.connection._following import PRUNED, read_each
+from mycelium.connection._following import read_each
 from mycelium.errors import ArgumentError, ChainError, MyceliumError, SubnetNotFoundError
 from mycelium.metagraph import (
     Performance,
@@ -43,6 +43,9 @@ __all__ = [
 ]
 
 logger = logging.getLogger("mycelium.metagraph")
+
+# Start of the message of an error with the reason `StateDiscarded`.
+PRUNED = "the node no longer has the state"
 
 # Seconds between two synchronisations.
 _INTERVAL = 300.0

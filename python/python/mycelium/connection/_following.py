@@ -17,11 +17,8 @@ _Value = TypeVar("_Value")
 # Seconds between attempts. A call fails at once if all endpoints refuse it.
 _PAUSE = 2.0
 
-# Start of the error for a block whose state the node has discarded. This failure has no class of its own.
-PRUNED = "the node no longer has the state"
-
-# Errors about one block. A fallback may not have it yet.
-_MISSING_BLOCK = (PRUNED, "the chain has no block")
+# Reasons of errors about one block. A fallback may not have it yet.
+_MISSING_BLOCK = ("StateDiscarded", "NoBlock")
 
 
 def read_each(blocks: "Iterable[Block]", read: Callable[[str], _Value]) -> "Iterator[tuple[Block, _Value]]":
@@ -35,7 +32,7 @@ def read_each(blocks: "Iterable[Block]", read: Callable[[str], _Value]) -> "Iter
                 time.sleep(_PAUSE)
                 continue
             except ChainError as error:
-                if not str(error).startswith(_MISSING_BLOCK):
+                if error.reason not in _MISSING_BLOCK:
                     raise
                 logger.warning("block %s is skipped: %s", block.number, error)
             else:
