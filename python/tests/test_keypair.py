@@ -297,6 +297,7 @@ def test_public_key_can_be_the_address() -> None:
 def test_message_with_0x_is_signed_as_its_bytes() -> None:
     alice = Keypair.create_from_uri("//Alice")
     assert signatures.verify_signature("0xabcd", "0x" + alice.sign(b"\xab\xcd").hex(), ALICE)
-    assert not signatures.verify_signature("0xabcd", "0x" + alice.sign(b"0xabcd").hex(), ALICE)
+    assert signatures.verify_signature("0xabcd", "0x" + alice.sign(b"0xabcd").hex(), ALICE)
+    assert not signatures.verify_signature("0xabcd", "0x" + alice.sign(b"abcd").hex(), ALICE)
     for message, signed in (("0xabcd", b"\xab\xcd"), ("0x is no hex", b"0x is no hex")):
         assert alice.verify(signed, signatures.sign_message(alice, message) or "")

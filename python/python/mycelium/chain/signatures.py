@@ -23,11 +23,15 @@ def get_hash(body: bytes) -> str:
 
 
 def verify_signature(message: str | None, signature: str, signer_ss58_address: str) -> bool:
-    """Whether the account has signed the text with an sr25519 key. Malformed signatures and addresses are not valid."""
+    """Whether the account has signed the text with an sr25519 key. Malformed signatures and addresses are not valid.
+
+    A message with `0x` can be signed as text, or as the bytes of its hex digits.
+    """
     if message is None:
         return False
     try:
-        return Keypair(ss58_address=signer_ss58_address).verify(_message_bytes(message), signature)
+        signer = Keypair(ss58_address=signer_ss58_address)
+        return any(signer.verify(signed, signature) for signed in {_message_bytes(message), message.encode()})
     except ArgumentError:
         return False
 
