@@ -110,6 +110,7 @@ impl Sidecar {
         let requests = app.requests.get_or_init(|| requests).clone();
         let place = config.lease.clone().unwrap_or_else(|| LeaseLocation::of_machine(&keys.hotkey()));
         let signer = Signer::new(signer_parts(&config, &keys, &app, policy, &settings.content), &place)?;
+        signer.check_lease_file(config.lease.as_ref())?;
         app.signer.get_or_init(|| signer.clone());
 
         let [stop_serving, stop_group, stop_core] = std::array::from_fn(|_| CancellationToken::new());

@@ -282,6 +282,16 @@ impl Signer {
         Ok(signer)
     }
 
+    /// Fails if the user has named a file for the lease that this signer needs, and it could never get it.
+    pub(crate) fn check_lease_file(&self, named: Option<&LeaseLocation>) -> anyhow::Result<()> {
+        match named {
+            Some(LeaseLocation::File(path)) if !self.is_mounted() => {
+                FileStore::check_directory(path, self.network.borrow().netuid)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Instead of [`Self::run`], for a standby: requests no lease, and opens no journal.
     pub(crate) fn stand_by(&self) {
         self.lease.stand_by();

@@ -323,7 +323,9 @@ fn program_with_a_mounted_key_needs_no_lease() {
     let chain = Devchain::start(&STAKES);
     let mut replicas = Replicas::new(&chain, 1);
     let pod = &mut replicas.pods[0];
-    pod.flags = vec![format!("--lease-file={}", pod.path("hotkey/lease").display())];
+    // A directory cannot be locked as a lease.
+    fs::create_dir(pod.path("unusable")).unwrap();
+    pod.flags = vec![format!("--lease-file={}", pod.path("unusable").display())];
     pod.run();
     fs::write(restore(pod).join("scores"), "mounted").unwrap();
     let _saver = save_often(pod);

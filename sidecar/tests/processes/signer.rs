@@ -424,6 +424,18 @@ fn key_is_never_exposed_and_only_the_socket_can_sign() {
 }
 
 #[test]
+fn lease_file_that_cannot_be_created_prevents_the_start() {
+    let chain = Devchain::new(&[(1, 5000)]);
+    let mut pod = Pod::new("miner", 1);
+    pod.configure(&network(&chain));
+    pod.flags = vec![format!("--lease-file={}", pod.path("hotkey/lease").display())];
+    let output = pod.command().args(["--log", "error"]).output().unwrap();
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("hotkey/lease") && stderr.contains("set another file with --lease-file"), "{stderr}");
+}
+
+#[test]
 fn invalid_policy_prevents_the_start() {
     let chain = Devchain::new(&[(1, 5000)]);
     let pod = Pod::new("miner", 1);

@@ -73,6 +73,22 @@ impl FileStore {
         Self { shared_path: path, subnet: Box::new(subnet), locks: Arc::default() }
     }
 
+    /// Fails if the lease of a subnet does not exist and cannot be created. A full disk is no such failure, because it can end.
+    pub(crate) fn check_directory(shared_path: &Path, netuid: NetUid) -> anyhow::Result<()> {
+        let path = shared_path.with_added_extension(netuid.to_string());
+        if path.exists() {
+            return Ok(());
+        }
+        // An empty lease would count as released.
+        let probe = path.with_added_extension("probe");
+        match path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| File::create(&probe)) {
+            Ok(_) => drop(std::fs::remove_file(probe)),
+            Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {}
+            Err(error) => return Err(failed(&path, "cannot be created", &error).into()),
+        }
+        Ok(())
+    }
+
     /// Locks and files block, if briefly; on a network's file system perhaps not so briefly.
     async fn blocking<T: Send + 'static>(
         &self,
