@@ -1,0 +1,23 @@
+"""A plugin for pytest: the tests of 328bdb4 that today's programs fail on purpose, each with its reason.
+
+Each of them must fail, so that the list stays true. A change that can break a program needs a new name, not an entry.
+"""
+
+import pytest
+
+ACCEPTED = {
+    "test_keypair.py::test_message_with_0x_is_signed_as_its_bytes": (
+        "`verify_signature` also accepts the signature of the text, so that f280815 can still be the sender"
+    ),
+    "test_hostile.py::test_hostile_release_gets_nothing": (
+        "the hook refuses a transfer with a forged signature itself, so the error is the sidecar's and not the chain's"
+    ),
+}
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Mark the accepted differences. A name without parameters stands for all of its cases."""
+    for item in items:
+        test = item.nodeid.removeprefix("tests/")
+        if reason := ACCEPTED.get(test) or ACCEPTED.get(test.partition("[")[0]):
+            item.add_marker(pytest.mark.xfail(reason=reason, strict=True))
