@@ -36,6 +36,8 @@ fn until(subnet: &Subnet, name: &str, code: i32, verdict: &str) -> Result<String
         let (status, text, error) = command::finish(&mut mycelium(&subnet.world, subnet.name(), &["why", name])?, &[])?;
         let first = text.lines().next().unwrap_or_default();
         ensure!(status.code() == Some(code) && first.contains(verdict), "{status}\n{text}{error}");
+        // After a few seconds, `why` answers without the details that a busy machine has not delivered.
+        ensure!(!text.contains("no answer in time"), "{text}");
         Ok(text)
     })
 }
