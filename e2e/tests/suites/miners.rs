@@ -2,5 +2,5 @@
 
 mod dead_server;
 mod fleet;
-mod program;
+pub(crate) mod program;
 mod serving;

@@ -28,7 +28,7 @@ pub(super) fn plugin(subnet: &Subnet, args: &[&str]) -> Result<String> {
 }
 
 /// Waits until the pod of a miner has answered the validator, and has passed its trial.
-pub(super) fn until_working(subnet: &Subnet, name: &str) -> Result<()> {
+pub(crate) fn until_working(subnet: &Subnet, name: &str) -> Result<()> {
     subnet.until_logged(&format!("miner-{name}"), &json!({ "event": "answered" }))?;
     wait_until(PATIENCE, &format!("{name} to work"), || {
         let status = subnet.get(&format!("miner/{name}"))?["status"].take();

@@ -1,6 +1,7 @@
 //! Imports that are too long for CI.
 
 use super::*;
+use crate::miners::program::until_working;
 use crate::wallet::subnet::Chain;
 
 /// Has its machine's Docker run a container that writes into a directory of the program. `JOBS` is its path on the machine.
@@ -135,16 +136,8 @@ fn miners_of_one_file_keep_their_models_through_a_change_behind_a_rate_limit() -
         let code = format!("import os; os.chdir('/root/.cache'); {code}");
         subnet.run(&["exec", &format!("miner-{name}"), "--", "python3", "-c", &code])
     };
-    let until_working = |name: &str| {
-        subnet.until_logged(&format!("miner-{name}"), &json!({ "event": "answered" }))?;
-        wait_until(PATIENCE, &format!("{name} to work"), || {
-            let status = subnet.get(&format!("miner/{name}"))?["status"].take();
-            ensure!(status["phase"] == "Working", "{status}");
-            Ok(())
-        })
-    };
     for name in &names {
-        until_working(name)?;
+        until_working(subnet, name)?;
         python(name, "open('new-model', 'w').write('downloaded')")?;
     }
     subnet.until_logged(POD, &json!({ "event": "weights", "success": true }))?;
@@ -153,7 +146,7 @@ fn miners_of_one_file_keep_their_models_through_a_change_behind_a_rate_limit() -
     subnet.world.kubectl.apply(command::run(&mut user.plugin(&again)?)?.as_bytes())?;
     for name in &names {
         wait_until(PATIENCE, &format!("the new pod of {name}"), || python(name, "os.environ['RELEASE']"))?;
-        until_working(name)?;
+        until_working(subnet, name)?;
         let found = python(name, "print(open('old-model').read(), open('new-model').read(), os.environ['RELEASE'])")?;
         ensure!(found.split_whitespace().eq(["copied", "downloaded", "2"]), "{name} has {found}");
     }
