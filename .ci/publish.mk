@@ -1,4 +1,4 @@
-# The targets that only the workflows in .github need. docs/release.md describes a release.
+# The targets that only the workflows in .github need. docs/contributing/release.md describes a release.
 
 ACTIONLINT := $(TOOLS)/actionlint/1.7.12/bin/actionlint
 # conda-forge has crane only for amd64, so that processor publishes first.

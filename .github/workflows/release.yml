@@ -1,4 +1,4 @@
-# A tag publishes a release. A run by hand only tests and builds. docs/release.md describes both.
+# A tag publishes a release. A run by hand only tests and builds. docs/contributing/release.md describes both.
 # No job that builds something for users restores a cache.
 name: Release
 

@@ -1,6 +1,6 @@
 """Fiber's functions, called as 15 public subnets call them.
 
-Each test is a row of the table in `docs/fiber-table.md`. `UPDATE_GOLDEN=1` writes the table.
+Each test is a row of the table in `docs/reference/fiber.md`. `UPDATE_GOLDEN=1` writes the table.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ from peers import MINER, VALIDATOR, node
 from peers import client as http_client
 from processes import ALICE, ALICE_SEED, BOB, SidecarProcess, network_config, until, write_wallet
 
-TABLE = Path(__file__).parents[2] / "docs/fiber-table.md"
+TABLE = Path(__file__).parents[2] / "docs/reference/fiber.md"
 
 logger = get_logger(__name__)
 _Test = TypeVar("_Test", bound=Callable[..., None])
@@ -70,7 +70,7 @@ def users(repositories: int, *names: str) -> Callable[[_Test], _Test]:
 
 
 def test_table_in_the_documentation_is_current() -> None:
-    lines = ["# Tested names of Fiber", "", "The tests call each name [as public subnets do](from-fiber.md)."]
+    lines = ["# Tested names of Fiber", "", "The tests call each name [as public subnets do](../from-fiber.md)."]
     lines += ["The number counts the repositories that use the first name of its row.", ""]
     lines += ["| name in `fiber` | repositories | calls that work |", "|---|---|---|"]
     lines += [f"| {names} | {count} | {calls} |" for count, names, calls in sorted(_rows, key=lambda row: -row[0])]
