@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make install`: builds the images with the Dockerfile, pushes them, and installs or upgrades both charts in the current cluster.
-# docs/install.md describes the variables. The script must also run with the bash 3.2 of macOS.
+# docs/reference/install.md describes the variables. The script must also run with the bash 3.2 of macOS.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 
@@ -11,19 +11,20 @@ TIMEOUT=5m
 say() { printf '%s\n' "$*" >&2; }
 fail() { say "error: $*" && exit 1; }
 have() { command -v "$1" >/dev/null; }
+as_root() { if [ "$EUID" = 0 ]; then "$@"; else sudo "$@"; fi; }
 
 check_registry() {
   local example='such as REGISTRY=registry.example/me'
   local format='^([A-Za-z0-9-]+(\.[A-Za-z0-9-]+)*)(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$'
   registry=${REGISTRY:-}
   registry=${registry%/}
-  [ -n "$registry" ] || fail "REGISTRY is not set: name a registry that you can push to and the cluster can pull from, $example"
+  [ -n "$registry" ] || fail "REGISTRY is not set: name a registry that you can push to and the cluster can pull from, $example, or REGISTRY=k3s for k3s on this machine"
   [[ $registry =~ $format ]] || fail "REGISTRY \`$registry\` must be a host and a lowercase path, without a scheme or a tag, $example"
   prefix=$registry
   case ${registry%%/*} in
     *.* | *:* | localhost) ;;
     *)
-      [ "$registry" = kind ] || fail "REGISTRY \`$registry\` has no host: add it, $example, or docker.io/USER for Docker Hub"
+      [[ $registry == kind || $registry == k3s ]] || fail "REGISTRY \`$registry\` has no host: add it, $example, or docker.io/USER for Docker Hub"
       prefix=localhost/mycelium
       ;;
   esac
@@ -85,6 +86,16 @@ check_cluster() {
   esac
 }
 
+# Without a registry, only the machine that builds the images has them.
+check_k3s() {
+  local nodes own uids='--output=jsonpath={.items[*].metadata.uid}'
+  k3s=$(command -v k3s) || fail 'REGISTRY=k3s needs k3s on this machine: run the command on the server, or name a registry'
+  nodes=$(kube get nodes "$uids")
+  [[ $nodes != *' '* ]] || fail "REGISTRY=k3s gives the images to one machine, but \`$context\` has several: name a registry"
+  own=$(as_root env -u KUBECONFIG "$k3s" kubectl get nodes "$uids") || fail 'k3s does not respond: check it with systemctl status k3s'
+  [ "$nodes" = "$own" ] || fail "the cluster \`$context\` is not the k3s of this machine: choose that cluster, or name a registry"
+}
+
 # owner OBJECT: name and namespace of the Helm release that has created it, or nothing
 owner() {
   local annotation='.metadata.annotations.meta\.helm\.sh/release'
@@ -132,6 +143,15 @@ check_values() {
   [[ $manifest != *"$prefix/devchain:"* ]] || parts+=(devchain)
 }
 
+# load_into_k3s IMAGE FILE: the kubelet deletes unused images when the disk fills, and nothing could pull these again.
+# k3s protects the images whose archives are in its directory. It reads new ones only after a delay.
+load_into_k3s() {
+  local archive=$scratch/$2
+  if [ "$builder" = buildah ]; then buildah push "$1" "docker-archive:$archive:$1"; else "$builder" save --output "$archive" "$1"; fi &&
+    as_root "$k3s" ctr --namespace k8s.io images import "$archive" &&
+    as_root install -D -m 644 "$archive" "${K3S_DATA_DIR:-/var/lib/rancher/k3s}/agent/images/$2"
+}
+
 # publish PART: the tag comes from the content, so exactly the changed images replace pods, also in a checkout with local changes.
 publish() {
   local name=$prefix/$1 flags id
@@ -143,6 +163,9 @@ publish() {
   "$builder" tag "$name:build" "$name:$id"
   if [ "$registry" = kind ]; then
     kind load docker-image --name "${context#kind-}" "$name:$id" >&2
+  elif [ "$registry" = k3s ]; then
+    load_into_k3s "$name:$id" "mycelium-$1-$id.tar" >&2 ||
+      fail "cannot give $name:$id to k3s: see the output above, and repeat the command, which keeps the build"
   else
     "$builder" push "$name:$id" >&2 ||
       fail "cannot push $name:$id: run \`$builder login ${registry%%/*}\` and repeat the command, which keeps the build. The cluster was not changed"
@@ -153,6 +176,7 @@ publish() {
 check_registry
 check_tools
 check_cluster
+[ "$registry" != k3s ] || check_k3s
 find_releases
 check_values
 server=$(kube config view --minify --output='jsonpath={.clusters[0].cluster.server}')
@@ -173,5 +197,5 @@ helm "${upgrade[@]}" "$crds_release" "$root/charts/mycelium-crds" --kube-context
 say "Waiting up to $TIMEOUT for the pods in $namespace"
 if ! chart "${upgrade[@]}" --description "$(git -C "$root" describe --always --dirty 2>/dev/null || echo checkout)"; then
   kube get pods --namespace "$namespace" >&2
-  fail "the release $release is not ready. If a gateway runs but is not ready, check gateway.endpoints. If pods cannot pull their image, see docs/install.md"
+  fail "the release $release is not ready. If a gateway runs but is not ready, check gateway.endpoints. If pods cannot pull their image, see docs/reference/install.md"
 fi

@@ -1,7 +1,7 @@
 #!/bin/sh
 # The steps of the Dockerfile that run in the image of Rust. Results go to /out.
 #
-# Usage: compile prepare|operator|sidecar|devchain|wheel
+# Usage: compile prepare|operator|sidecar|devchain|plugin|wheel
 # Environment: TARGETARCH (amd64 or arm64), PROFILE.
 set -eu
 
@@ -48,7 +48,9 @@ if [ "$1" = wheel ]; then
   /venv/bin/pip install --quiet --constraint python/requirements-build.txt maturin
   PATH=/venv/bin:$PATH maturin build --locked --profile "$PROFILE" --manifest-path python/Cargo.toml --compatibility linux --out /out
 else
+  program=mycelium-$1
+  [ "$1" != plugin ] || program=kubectl-mycelium
   # With the whole workspace, a dependency has the same features for each program, and is compiled once.
-  cargo build --locked --profile "$PROFILE" --workspace --bin "mycelium-$1"
-  cp "$CARGO_TARGET_DIR/$target/$(echo "$PROFILE" | sed 's/^dev$/debug/')/mycelium-$1" /out/
+  cargo build --locked --profile "$PROFILE" --workspace --bin "$program"
+  cp "$CARGO_TARGET_DIR/$target/$(echo "$PROFILE" | sed 's/^dev$/debug/')/$program" /out/
 fi

@@ -149,3 +149,29 @@ fn kind_needs_no_registry() {
     machine.record("kind", "");
     assert_refused(&machine, &["REGISTRY=kind", ENDPOINTS], "the context is `production`");
 }
+
+#[test]
+fn k3s_gets_the_images_only_if_it_is_the_whole_cluster() {
+    let server = |nodes: &str| {
+        let machine = laptop(&format!("*metadata.uid*) printf '{nodes}';;"));
+        machine.link("env");
+        machine.record("sudo", r#"exec "$@""#);
+        machine.record("install", "");
+        machine.record("k3s", "[ $1 != kubectl ] || printf own");
+        machine
+    };
+    let variables = ["REGISTRY=k3s", ENDPOINTS];
+    let machine = server("own");
+    let (ok, text) = install(&machine, &variables);
+    assert!(ok && calls_with(&machine, " push ").is_empty(), "{text}");
+    for part in ["docker save --output", "ctr --namespace k8s.io images import", "/var/lib/rancher/k3s/agent/images/"] {
+        assert!(
+            calls_with(&machine, part).iter().any(|call| call.contains("mycelium-sidecar-0123456789ab.tar")),
+            "{part}"
+        );
+    }
+
+    assert_refused(&server("own other"), &variables, "has several: name a registry");
+    assert_refused(&server("other"), &variables, "is not the k3s of this machine");
+    assert_refused(&laptop(""), &variables, "needs k3s on this machine");
+}
