@@ -17,6 +17,7 @@ mod isolated;
 mod local_cluster;
 mod miners;
 mod monitoring;
+mod page;
 mod plugin;
 mod python;
 mod repair;
