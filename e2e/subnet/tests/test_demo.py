@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -63,6 +64,12 @@ def test_demo_shows_the_wallet_and_revealed_weights(directory):
         revealed = text.index(f"{subnet}: revealed, the chain has the weights {{1: 65535}}")
         assert text.index(f"{subnet}: encrypted weights") < revealed
     assert not list(demo.directory.iterdir())
+
+    shown = (ROOT / "docs/demo.md").read_text().partition("$ make demo\n")[2].partition("```")[0]
+    # The two subnets can report in either order.
+    expected, found = (sorted(re.sub(r"\b\d+", "#", lines).splitlines()) for lines in (shown, text))
+    for line, printed in zip(expected, found, strict=True):
+        assert printed.startswith(line[:-3]) if line.endswith("...") else printed == line
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

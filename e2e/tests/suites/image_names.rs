@@ -7,8 +7,8 @@ use e2e::command;
 
 const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// Official images of Docker Hub have no `/`. This one belongs to the Kubernetes project.
-const KIND: &str = "kindest/node:";
+/// Official images of Docker Hub have no `/`. These belong to the Kubernetes project and to the makers of the chain.
+const KNOWN: [&str; 3] = ["docker.io/library/", "kindest/node:", "ghcr.io/raofoundation/subtensor:"];
 
 /// Whether the host of an image is not reserved. A name without a host belongs to Docker Hub.
 fn can_be_claimed(image: &str) -> bool {
@@ -18,7 +18,7 @@ fn can_be_claimed(image: &str) -> bool {
     let host = host.split(':').next().unwrap_or(host);
     let reserved =
         host == "localhost" || [".example", ".example.com", ".invalid"].iter().any(|end| host.ends_with(end));
-    !(reserved || image.starts_with(KIND) || image.starts_with("docker.io/library/"))
+    !(reserved || KNOWN.iter().any(|start| image.starts_with(start)))
 }
 
 /// The names that follow `image:`, `repository:` and `--image=` in YAML, JSON and commands.

@@ -1,4 +1,4 @@
-//! What README.md asks its reader for: an empty cluster, the registry `registry.example`, a chain node `my-node.example`, a
+//! What the manual asks its reader for: an empty cluster, the registry `registry.example`, a chain node `my-node.example`, a
 //! registered hotkey in a wallet, and the image of a subnet. All of them run in the network namespace of the cluster, so no packet
 //! leaves the machine.
 
@@ -22,23 +22,27 @@ use e2e::{
 
 pub(crate) const PATIENCE: Duration = Duration::from_mins(3);
 
-/// The image that the reader of README.md replaces.
+/// The image that the reader of docs/subnets.md replaces.
 const SUBNET_IMAGE: &str = "registry.example/my-subnet/validator:1.0";
 
-/// The credentials in docs/install.md, `USER` and `PASSWORD`, as docker-registry stores them.
+/// The credentials in docs/reference/install.md, `USER` and `PASSWORD`, as docker-registry stores them.
 const LOGIN: &str = "USER:$2a$05$QdNJJipZ5Dmu1n0L2RQAYuKoyKQoSSWSzxOvFFZ5AI9aBiQifeFNe\n";
 
 /// An empty cluster, with a registry and a chain beside it.
 pub(crate) struct World {
-    layout: Layout,
+    pub(crate) layout: Layout,
     pub(crate) checkout: PathBuf,
-    gateway: Ipv4Addr,
+    pub(crate) gateway: Ipv4Addr,
     authority: PathBuf,
     serving: Pair,
 }
 
 impl World {
     pub(crate) fn new() -> Result<Self> {
+        Self::with_machines(1)
+    }
+
+    pub(crate) fn with_machines(count: u8) -> Result<Self> {
         let checkout = fs::canonicalize(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))?;
         let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?;
         ensure!(
@@ -47,7 +51,9 @@ impl World {
             layout.name()
         );
         let mut cluster = Command::new(env!("CARGO_BIN_EXE_mycelium-cluster"));
-        command::run(cluster.arg("start").env("CLUSTER", "local").current_dir(&checkout))?;
+        command::run(
+            cluster.args(["start", &format!("--nodes={count}")]).env("CLUSTER", "local").current_dir(&checkout),
+        )?;
         let gateway = State::load(&layout)?.context("the cluster has no state")?.addresses()?.gateway();
 
         let pki = Pki::new(layout.cluster().join("release"));
@@ -57,7 +63,7 @@ impl World {
         let serving = pki.issue(&authority, &subject)?;
         let world = Self { layout, checkout, gateway, authority: authority.certificate(), serving };
 
-        let names = format!("{gateway} registry.example my-node.example\n127.0.0.1 localhost\n");
+        let names = format!("{gateway} registry.example my-node.example git.example\n127.0.0.1 localhost\n");
         fs::write(world.layout.hosts(), names)?;
         let settings = world.layout.registries().join("registry.example");
         fs::create_dir_all(&settings)?;
@@ -70,7 +76,7 @@ impl World {
     }
 
     /// Starts a process in the network of the cluster. `mycelium-cluster down` ends it.
-    fn serve(&self, daemon: &Daemon, port: u16) -> Result<()> {
+    pub(crate) fn serve(&self, daemon: &Daemon, port: u16) -> Result<()> {
         let registry = Registry::new(&self.layout);
         registry.stop(&daemon.name, Duration::from_secs(5));
         registry.start(daemon)?;
@@ -79,7 +85,7 @@ impl World {
         registry.wait_healthy(&daemon.name, PATIENCE, connect)
     }
 
-    fn daemon(&self, name: &str, program: PathBuf) -> Daemon {
+    pub(crate) fn daemon(&self, name: &str, program: PathBuf) -> Daemon {
         Daemon::new(name, program, &self.layout.cluster().join("network"))
     }
 
@@ -104,17 +110,16 @@ impl World {
         self.serve(&self.daemon("registry", program).arg("serve").arg(file), 443)
     }
 
-    fn serve_chain(&self) -> Result<()> {
-        let genesis = self.checkout.join("e2e/quickstart.genesis.json");
+    pub(crate) fn serve_chain(&self, genesis: &Path) -> Result<()> {
         let program = program("mycelium-devchain")?;
         let chain = self.daemon("chain", program).flag("listen", format!("{}:9944", self.gateway));
         // The weights of the genesis count for 555 blocks, and the validator must become Ready in that time.
         self.serve(&chain.flag("block-time", "500ms").flag("genesis", genesis), 9944)
     }
 
-    /// Runs a script in a shell that resolves the names of this test and trusts its registry. Returns what it printed.
-    pub(crate) fn shell(&self, script: &str, home: Option<&Path>) -> Result<String, String> {
-        let target = program("mycelium-cluster").map_err(|error| format!("{error:#}"))?;
+    /// A shell for this script that resolves the names of this test and trusts its registry.
+    pub(crate) fn bash(&self, script: &str, home: Option<&Path>) -> Command {
+        let target = Path::new(env!("CARGO_BIN_EXE_mycelium-cluster"));
         let mut shell = Command::new("unshare");
         shell
             .args([
@@ -129,14 +134,20 @@ impl World {
             .arg(script)
             .current_dir(&self.checkout)
             .env("KUBECONFIG", self.layout.kubeconfig())
-            .env("CARGO_TARGET_DIR", target.ancestors().nth(2).unwrap_or(&target))
+            .env("CARGO_TARGET_DIR", target.ancestors().nth(2).unwrap_or(target))
             .env("SSL_CERT_FILE", &self.authority)
             .env("CURL_CA_BUNDLE", &self.authority)
             .env("PATH", format!("{}:{}", self.layout.bin().display(), std::env::var("PATH").unwrap_or_default()));
         if let Some(home) = home {
             shell.env("HOME", home);
         }
-        let (status, output, errors) = command::finish(&mut shell, &[]).map_err(|error| format!("{error:#}"))?;
+        shell
+    }
+
+    /// Runs a script in [`Self::bash`], and returns what it printed.
+    pub(crate) fn shell(&self, script: &str, home: Option<&Path>) -> Result<String, String> {
+        let (status, output, errors) =
+            command::finish(&mut self.bash(script, home), &[]).map_err(|error| format!("{error:#}"))?;
         let text = format!("{output}{errors}");
         if status.success() { Ok(text) } else { Err(text) }
     }
@@ -151,22 +162,22 @@ impl World {
         Ok(blocks)
     }
 
-    /// Starts the chain, and runs the commands that install Mycelium and then those of the README's first validator.
+    /// Starts the chain, and runs the commands that install Mycelium and then those of the first validator in docs/subnets.md.
     pub(crate) fn first_validator(&self, install: &str, home: &Path) -> Result<()> {
         let run = |script: &str, home| self.shell(script, home).map_err(anyhow::Error::msg);
-        let hotkeys = home.join(".bittensor/wallets/my-wallet/hotkeys");
+        let hotkeys = home.join(".bittensor/wallets/owner/hotkeys");
         fs::create_dir_all(&hotkeys)?;
         let quickstart = fs::read_to_string(self.checkout.join("e2e/quickstart.yaml"))?;
         let hotkey =
             quickstart.lines().find(|line| line.contains("\"ss58Address\"")).context("no hotkey in the quickstart")?;
-        fs::write(hotkeys.join("my-hotkey"), hotkey.trim())?;
+        fs::write(hotkeys.join("hot"), hotkey.trim())?;
 
         let subnet = run(&format!("{} subnet-image bittensor-11", env!("CARGO_BIN_EXE_mycelium-cluster")), None)?;
         let subnet = subnet.lines().next_back().context("the image of the subnet has no name")?;
-        self.serve_chain()?;
+        self.serve_chain(&self.checkout.join("e2e/quickstart.genesis.json"))?;
         run(install, Some(home))?;
-        let commands = self.blocks("README.md", "validator")?.concat();
-        let output = run(&commands.replace(SUBNET_IMAGE, subnet), Some(home))?;
+        let commands = self.blocks("docs/subnets.md", "validator")?.concat();
+        let output = run(&commands.replace(SUBNET_IMAGE, subnet).replace("--timeout=6h", "--timeout=5m"), Some(home))?;
         let row = output.lines().find(|line| line.starts_with("my-validator")).context("no validator in the table")?;
         ensure!(row.split_whitespace().nth(1) == Some("True"), "{output}");
         run("kubectl wait --for=condition=WalletHook validator/my-validator --timeout=3m", None).map(drop)

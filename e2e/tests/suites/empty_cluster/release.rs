@@ -1,5 +1,5 @@
-//! A release as its users see it: `mycelium-cluster release` publishes to a registry, and the commands of docs/install.md and
-//! README.md install it on an empty cluster. The test starts a cluster and removes it again.
+//! A release as its users see it: `mycelium-cluster release` publishes to a registry, and the commands of the manual
+//! install it on an empty cluster. The test starts a cluster and removes it again.
 
 use std::{fs, path::Path};
 
@@ -50,7 +50,7 @@ fn readme_installs_a_ready_validator_from_the_registry() -> Result<()> {
     ensure!(digests(&published).len() == 6 && digests(&published) == digests(&repeated), "{published}\n{repeated}");
 
     let home = tempfile::tempdir()?;
-    let install = world.blocks("docs/install.md", "release")?.concat();
+    let install = world.blocks("docs/reference/install.md", "release")?.concat();
     world.first_validator(&install, home.path())?;
 
     // A private registry refuses what it does not know, and a new version arrives with the Secret.

@@ -47,7 +47,7 @@ fn gather(machines: &Machines, world: &World) -> Result<String> {
     Ok(machine)
 }
 
-#[expect(clippy::print_stdout, reason = "docs/release.md shows these times")]
+#[expect(clippy::print_stdout, reason = "the times explain a failure")]
 fn freeze(machines: &Machines, namespace: &str) -> Result<()> {
     let world = World { kubectl: machines.kubectl.clone() };
     let machine = gather(machines, &world)?;
