@@ -41,7 +41,7 @@ help: ## List all targets
 
 # make passes the variables of its command line to the script.
 .PHONY: install
-install: ## Build and push the images, and install or upgrade Mycelium in the current cluster (REGISTRY=registry.example/me, SET=, VALUES=)
+install: ## Build and push the images, and install or upgrade Mycelium in the current cluster (REGISTRY=registry.example/me|k3s|kind, SET=, VALUES=)
 	@charts/install.sh
 
 # ---- without a cluster -------------------------------------------------------------------------
@@ -78,7 +78,7 @@ kubeconfig: ## Print the path of the cluster's kubeconfig
 
 .PHONY: preflight preflight-build preflight-tests
 preflight:
-	@[ "$$(uname -s)" = Linux ] || { echo 'error: `make up` needs Linux: use `make install` with kind, as docs/install.md shows, or try `make demo`' >&2; exit 1; }
+	@[ "$$(uname -s)" = Linux ] || { echo 'error: `make up` needs Linux: use `make install` with kind, as docs/reference/install.md shows, or try `make demo`' >&2; exit 1; }
 	@CLUSTER=$(CHOSEN_CLUSTER) e2e/preflight.sh
 preflight-build:
 	@e2e/preflight.sh build
@@ -233,9 +233,18 @@ e2e: preflight-tests $(TESTED) ## Run the tests that need a cluster
 
 # ---- measurements ------------------------------------------------------------------------------------
 
+REPORT := $(CURDIR)/target/bench/report.json
+
 .PHONY: bench
-bench: ## Measure speed, memory and sizes (ONLY=prefix|store, RSS_MINUTES=60, KILLS=100); writes target/bench/report.json
+bench: ## Measure the optimised programs, and write the tables of docs/benchmarks.md. ONLY=prefix,prefix measures others, and leaves the page alone
+ifeq ($(ONLY),)
+	@rm -f $(REPORT)
+	@# A missed target is written too. The page has no row for 10,000 nodes.
+	@status=0; NODES_MAX=2000 $(MAKE) --no-print-directory measure PROFILE=release ONLY="$$(e2e/benches/page.py names)" || status=$$?; \
+	e2e/benches/page.py write $(REPORT) && exit $$status
+else
 	@$(MAKE) --no-print-directory measure PROFILE=release
+endif
 
 .PHONY: measure
 measure: build package $(GO) $(VENV)/.test
@@ -243,7 +252,7 @@ measure: build package $(GO) $(VENV)/.test
 	@# The failover is measured on the cluster of the tests, next to that of `make up`.
 	@MYCELIUM_CLUSTER_NAME=mycelium-test MYCELIUM_NETWORK=$(or $(TEST_NETWORK),10.46.0.0/15) \
 		cargo bench --quiet --profile $(PROFILE) --workspace --bench build --bench devchain --bench failover --bench operator --bench sidecar --bench store --bench updates --no-fail-fast -- --only '$(ONLY)' \
-		--report $(CURDIR)/target/bench/report.json
+		--report $(REPORT)
 
 # ---- checks ------------------------------------------------------------------------------------------
 
@@ -257,6 +266,7 @@ check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks
 	@$(VENV)/bin/python .ci/charts $(HELM)
 	@.ci/lint $(SHELLCHECK)
 	@$(VENV)/bin/mypy --strict .ci/test
+	@$(VENV)/bin/mypy --strict e2e/benches/page.py
 	@cd e2e/compatibility && MYPYPATH=../devchain/python:../../python/python $(VENV)/bin/mypy --strict --follow-imports=silent .
 	@cd python && $(VENV)/bin/mypy
 	@cd python && $(VENV)/bin/pyright --pythonpath $(VENV)/bin/python

@@ -1,6 +1,7 @@
 //! The cost of a failover, of a bad release, of `spec.source`, of a miner's faults and of an idle node, on a local cluster with three nodes.
 //! The first two scenarios are those of the test suite, with all their checks.
 
+use std::cell::Cell;
 use std::process::{Command, ExitCode};
 
 use anyhow::Result;
@@ -48,51 +49,66 @@ fn cluster(words: &[&str]) -> Result<()> {
     command::run(Command::new(CLUSTER).args(words).current_dir(CHECKOUT)).map(drop)
 }
 
-/// Measures on a new cluster, so that all programs have the profile of this one.
-fn on_new_cluster<T>(measure: impl FnOnce() -> Result<T>) -> Result<T> {
-    anyhow::ensure!(
-        Kubectl::of_running_cluster().is_err(),
-        "the measurement starts its own cluster: remove the one that runs, or set MYCELIUM_CLUSTER_NAME"
-    );
-    let measured = cluster(&["up", "--cluster=local", "--nodes=3"])
-        .and_then(|()| cluster(&["kubectl", "delete", "validators,miners", "--all", "--namespace=quickstart"]))
-        .and_then(|()| measure());
-    let removed = cluster(&["down"]);
-    measured.and_then(|measured| removed.map(|()| measured))
+/// A new cluster, so that all programs have the profile of this one. The first measurement starts it.
+#[derive(Default)]
+struct Cluster {
+    is_ours: Cell<bool>,
+    is_ready: Cell<bool>,
 }
 
-fn main() -> ExitCode {
+impl Cluster {
+    fn measure<T>(&self, measure: impl FnOnce() -> Result<T>) -> Result<T> {
+        if !self.is_ready.get() {
+            anyhow::ensure!(
+                self.is_ours.get() || Kubectl::of_running_cluster().is_err(),
+                "the measurement starts its own cluster: remove the one that runs, or set MYCELIUM_CLUSTER_NAME"
+            );
+            self.is_ours.set(true);
+            cluster(&["up", "--cluster=local", "--nodes=3"])?;
+            cluster(&["kubectl", "delete", "validators,miners", "--all", "--namespace=quickstart"])?;
+            self.is_ready.set(true);
+        }
+        measure()
+    }
+}
+
+fn main() -> Result<ExitCode> {
     let row = |name, unit, ours, bar| Measured { name, unit, ours, baseline: None, bar: Some((Good::Below, bar)) };
-    bench::run(vec![
+    let shared = Cluster::default();
+    let status = bench::run(vec![
         Bench::new(&["failover_default_s"], || {
-            let seconds = on_new_cluster(|| single::leave_and_return(Failure::Freeze))?;
+            let seconds = shared.measure(|| single::leave_and_return(Failure::Freeze))?;
             Ok(vec![row("failover_default_s", "s", seconds, 120.0)])
         }),
         Bench::new(&["failover_standby_s", "standby_rss_mb"], || {
-            let (seconds, megabytes) = on_new_cluster(standbys::freeze)?;
+            let (seconds, megabytes) = shared.measure(standbys::freeze)?;
             Ok(vec![row("failover_standby_s", "s", seconds, 45.0), row("standby_rss_mb", "MB", megabytes, 60.0)])
         }),
         Bench::new(&["switchover_s"], || {
-            Ok(vec![row("switchover_s", "s", on_new_cluster(|| standbys::drain(false))?, 10.0)])
+            Ok(vec![row("switchover_s", "s", shared.measure(|| standbys::drain(false))?, 10.0)])
         }),
         Bench::new(&["source_restart_s", "source_update_s"], || {
-            let (restart, update) = on_new_cluster(source::added_seconds)?;
+            let (restart, update) = shared.measure(source::added_seconds)?;
             Ok(vec![row("source_restart_s", "s", restart, 5.0), row("source_update_s", "s", update, 15.0)])
         }),
         Bench::new(&["miner_dead_why_s", "miner_dead_message_s"], || {
-            let (why, message) = on_new_cluster(miners::dead_server::seconds)?;
+            let (why, message) = shared.measure(miners::dead_server::seconds)?;
             Ok(vec![row("miner_dead_why_s", "s", why, 120.0), row("miner_dead_message_s", "s", message, 300.0)])
         }),
         Bench::new(&["miners_down_at_once"], || {
-            let down = u32::try_from(on_new_cluster(miners::fleet::most_down)?)?;
+            let down = u32::try_from(shared.measure(miners::fleet::most_down)?)?;
             Ok(vec![row("miners_down_at_once", "", down.into(), 1.0)])
         }),
         Bench::new(&["idle_calls_per_block"], || {
-            Ok(vec![row("idle_calls_per_block", "calls", on_new_cluster(idle::calls_per_block)?, 0.6)])
+            Ok(vec![row("idle_calls_per_block", "calls", shared.measure(idle::calls_per_block)?, 0.6)])
         }),
         Bench::new(&["bad_release_epochs_missed"], || {
-            let worst = on_new_cluster(updates::long::epochs_missed)?.into_iter().max().unwrap_or(u32::MAX);
+            let worst = shared.measure(updates::long::epochs_missed)?.into_iter().max().unwrap_or(u32::MAX);
             Ok(vec![row("bad_release_epochs_missed", "", worst.into(), 1.0)])
         }),
-    ])
+    ]);
+    if shared.is_ours.get() {
+        cluster(&["down"])?;
+    }
+    Ok(status)
 }

@@ -20,9 +20,9 @@ struct Args {
     /// JSON file to merge the results into. Can be repeated.
     #[arg(long)]
     report: Vec<PathBuf>,
-    /// Run only measurements with a result whose name starts with this prefix, or those of the program with this name.
-    #[arg(long, default_value = "")]
-    only: String,
+    /// Run only measurements with a result whose name starts with one of these prefixes, or those of the program with this name.
+    #[arg(long, default_value = "", value_delimiter = ',')]
+    only: Vec<String>,
     /// Passed by `cargo bench`.
     #[arg(long, hide = true)]
     bench: bool,
@@ -94,6 +94,7 @@ impl Measured {
             "baseline_name": self.baseline.as_ref().map(|baseline| baseline.name),
             "ratio": self.ratio().map(rounded),
             "bar": self.bar.map(|(_, bar)| bar),
+            "bar_is_maximum": self.has_maximum(),
             "pass": self.passes(),
         })
     }
@@ -135,14 +136,13 @@ impl<'a> Bench<'a> {
 /// Runs the selected measurements, prints the results and writes the report.
 #[expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 pub fn run(benches: Vec<Bench<'_>>) -> ExitCode {
-    let mut args = Args::parse();
-    if own_name().is_some_and(|name| name == args.only) {
-        args.only.clear();
-    }
+    let args = Args::parse();
+    let runs_all = own_name().is_some_and(|name| args.only.contains(&name));
+    let is_selected = |name: &&str| runs_all || args.only.iter().any(|prefix| name.starts_with(prefix));
     let mut results: Vec<Measured> = Vec::new();
     let mut failed = false;
     for bench in benches {
-        if !bench.names.iter().any(|name| name.starts_with(&args.only)) {
+        if !bench.names.iter().any(is_selected) {
             continue;
         }
         match (bench.run)() {
@@ -238,8 +238,8 @@ mod tests {
         merge(&path, &[measured(4.0, Some(8.0), Some((Good::Above, 2.0)))]).unwrap();
         let report: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
         let expected = json!([
-            {"name": "a_ms", "unit": "ms", "ours": 4.0, "baseline": 8.0, "baseline_name": "other 1.0", "ratio": 2.0, "bar": 2.0, "pass": true},
-            {"name": "b_ms", "unit": "ms", "ours": 2.0, "baseline": null, "baseline_name": null, "ratio": null, "bar": null, "pass": true},
+            {"name": "a_ms", "unit": "ms", "ours": 4.0, "baseline": 8.0, "baseline_name": "other 1.0", "ratio": 2.0, "bar": 2.0, "bar_is_maximum": false, "pass": true},
+            {"name": "b_ms", "unit": "ms", "ours": 2.0, "baseline": null, "baseline_name": null, "ratio": null, "bar": null, "bar_is_maximum": false, "pass": true},
         ]);
         assert_eq!(report, expected);
     }

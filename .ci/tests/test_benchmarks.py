@@ -1,0 +1,33 @@
+"""`make bench` writes each row of the manual's tables from one report."""
+
+import runpy
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+PAGE = runpy.run_path(str(ROOT / "e2e/benches/page.py"))
+ALONE = {"unit": "s", "ours": 93.4, "baseline": None, "bar": 120.0, "bar_is_maximum": True, "pass": True}
+COMPARED = {"unit": "ms", "ours": 0.314, "baseline": 0.21, "baseline_name": "etcd", "bar": 1.15}
+
+
+def test_rows_show_figure_other_side_and_missed_target():
+    page = "| a <!-- a --> | | | |\n| b <!-- b --> | 1 | 2 | 3 |\n| short <!-- a --> | 5 s |\n| text | 7 |\n"
+    results = {"a": ALONE, "b": COMPARED | {"bar_is_maximum": False, "pass": False}}
+    assert PAGE["filled"](page, results).splitlines() == [
+        "| a <!-- a --> | 93 s |  | at most 120 s |",
+        "| b <!-- b --> | 0.31 ms | 0.21 ms (etcd) | **missed:** at least 1.15 times as fast |",
+        "| short <!-- a --> | 93 s |",
+        "| text | 7 |",
+    ]
+
+
+def test_no_figure_of_an_earlier_run_stays():
+    page = PAGE["filled"]("<!-- run -->\nMeasured in 1999.\n\n| a <!-- a --> | 5 s |\n", {})
+    assert "1999" not in page
+    assert page.endswith("| a <!-- a --> | **the measurement failed** |\n")
+
+
+def test_each_row_has_a_measurement():
+    sources = "".join(file.read_text() for file in (ROOT / "e2e").glob("**/benches/**/*.rs"))
+    names = [row["name"] for page in PAGE["PAGES"] for row in PAGE["ROW"].finditer(page.read_text())]
+    assert names
+    assert [name for name in names if f'"{name}"' not in sources] == []

@@ -1,0 +1,97 @@
+#!/usr/bin/env python3
+"""Connects `make bench` to the tables of the manual: `page.py names`, or `page.py write REPORT`.
+
+A row whose first cell ends with `<!-- NAME -->` shows the result with that name. Its other cells are Mycelium's
+figure and, as far as the table has columns for them, the other side and the target.
+"""
+
+import json
+import os
+import platform
+import re
+import sys
+from datetime import datetime, timezone
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parents[2]
+PAGES = [ROOT / "docs/benchmarks.md", ROOT / "README.md"]
+ROW = re.compile(r"^(?P<label>\|[^|\n]*<!-- (?P<name>\w+) --> )\|(?P<cells>.*)$", re.MULTILINE)
+RUN = re.compile(r"(?<=<!-- run -->\n).*")
+UNITS = {"1/s": "a second", "us": "µs"}
+
+
+def with_unit(number: str, unit: str) -> str:
+    """A number with the unit as a reader writes it."""
+    if number == "1" and unit in ("blocks", "epochs", "subnets"):
+        unit = unit.removesuffix("s")
+    return f"{number} {UNITS.get(unit, unit)}".strip()
+
+
+def figure(value: float, unit: str) -> str:
+    """A whole number, or two significant digits below 10."""
+    return with_unit(f"{value:,.0f}" if abs(value) >= 10 else f"{value:.2g}", unit)
+
+
+def target(result: dict[str, Any]) -> str:
+    """The limit of a result, and whether it was missed."""
+    if result["bar"] is None:
+        return ""
+    bound = "at most" if result["bar_is_maximum"] else "at least"
+    limit = f"{round(result['bar'], 2):,g}"
+    if result["baseline"] is None:
+        text = f"{bound} {with_unit(limit, result['unit'])}"
+    else:
+        text = f"{bound} {limit} times as {'much' if result['bar_is_maximum'] else 'fast'}"
+    return text if result["pass"] else f"**missed:** {text}"
+
+
+def cells(result: dict[str, Any] | None) -> list[str]:
+    """Mycelium's figure, the other side and the target."""
+    if result is None:
+        return ["**the measurement failed**", "", ""]
+    other = ""
+    if result["baseline"] is not None:
+        other = f"{figure(result['baseline'], result['unit'])} ({result['baseline_name']})"
+    return [figure(result["ours"], result["unit"]), other, target(result)]
+
+
+def machine() -> str:
+    """Date and hardware of this run."""
+    models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [platform.machine()]
+    gibibytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    system = platform.freedesktop_os_release()["PRETTY_NAME"]
+    today = datetime.now(timezone.utc).date()
+    return f"Measured on {today}, with {os.cpu_count()} cores ({models[0]}), {gibibytes:.0f} GiB and {system}."
+
+
+def filled(page: str, results: dict[str, dict[str, Any]]) -> str:
+    """The page with the figures of one run, and none of an earlier one."""
+
+    def row(found: re.Match[str]) -> str:
+        shown = cells(results.get(found["name"]))[: found["cells"].count("|")]
+        return found["label"] + "".join(f"| {cell} " for cell in shown) + "|"
+
+    return RUN.sub(lambda _: machine(), ROW.sub(row, page))
+
+
+def main() -> None:
+    """Print the names of all rows, or write their figures."""
+    names = {found["name"] for page in PAGES for found in ROW.finditer(page.read_text())}
+    match sys.argv[1:]:
+        case ["names"]:
+            print(",".join(sorted(names)))
+        case ["write", report] if Path(report).exists():
+            results = {result["name"]: result for result in json.loads(Path(report).read_text())}
+            for page in PAGES:
+                page.write_text(filled(page.read_text(), results))
+            if missing := sorted(names - set(results)):
+                sys.exit(f"error: {report} lacks {', '.join(missing)}: the output above has the causes")
+        case ["write", report]:
+            sys.exit(f"error: {report} does not exist, so the pages are unchanged: run `make bench`")
+        case _:
+            sys.exit("usage: page.py names | page.py write REPORT")
+
+
+if __name__ == "__main__":
+    main()
