@@ -1,8 +1,8 @@
 //! Weights continue when a machine fails. The tests need a local cluster with three nodes, and run one after the other.
 
-mod day;
+pub(crate) mod day;
 mod diagnosis;
-mod fleet;
+pub(crate) mod fleet;
 mod machines;
 mod observer;
 mod plugin;

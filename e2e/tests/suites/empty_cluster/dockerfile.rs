@@ -3,6 +3,8 @@
 //! The base images are stand-ins (`dockerfile/stand-ins.sh`), and the build starts from the compiled code of `make build`.
 //! So the tests do not cover the images of Docker Hub, an empty cache, or another processor.
 
+mod first_pages;
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -54,6 +56,15 @@ impl Builder {
 
     fn run(&self, script: &str) -> Result<String> {
         bash(&format!("{}{script}", self.prelude))
+    }
+
+    /// Builds the stage that installs packages. The shell of the reader resolves no package registry.
+    fn with_tools() -> Result<Self> {
+        let builder = Self::new()?;
+        builder.run(
+            "buildah build --layers --platform=linux/$(dpkg --print-architecture) $BUILD_FLAGS --target tools .",
+        )?;
+        Ok(builder)
     }
 
     /// Builds an image, and runs its entrypoint with these arguments.
@@ -113,7 +124,7 @@ fn make_install_runs_the_first_validator_and_upgrades_it() -> Result<()> {
     }
     let world = World::new()?;
     let home = tempfile::tempdir()?;
-    let install = format!("{}{}", builder.prelude, world.blocks("README.md", "install")?.concat());
+    let install = format!("{}{}", builder.prelude, world.blocks("docs/reference/install.md", "install")?.concat());
     let error = world.shell(&install, Some(home.path())).err().context("there is no registry yet")?;
     ensure!(error.contains("error: cannot push registry.example/me/operator:"), "{error}");
 
@@ -141,11 +152,22 @@ fn make_install_runs_the_first_validator_and_upgrades_it() -> Result<()> {
     ensure!(values.contains("ws://my-node.example:9944") && values.contains("replicas: 1"), "{values}");
     ensure!(pod()?["metadata"]["uid"] == before["metadata"]["uid"], "the upgrade has replaced the validator's pod");
 
-    run(&world.blocks("docs/install.md", "uninstall")?.concat())?;
+    run(&world.blocks("docs/upgrade.md", "uninstall")?.concat())?;
     let left = run("kubectl get crds,clusterroles,namespaces --output=name; helm list --all-namespaces")?;
     // The roles `mycelium:…` belong to the local cluster.
     ensure!(!left.replace("/mycelium:", "").contains("mycelium"), "{left}");
     let claims = run("kubectl get pvc --all-namespaces --selector mycelium.network/node --output=name")?;
     ensure!(claims.contains("/state-validator-my-validator"), "the validator's volume is not among {claims}");
     Ok(())
+}
+
+#[test]
+#[ignore = "starts a cluster"]
+fn day_of_a_validator_passes_on_the_images() -> Result<()> {
+    let builder = Builder::with_tools()?;
+    let world = World::with_machines(3)?;
+    world.serve_registry(false)?;
+    let install = format!("{}make install REGISTRY=registry.example/me SET=devchain.enabled=true", builder.prelude);
+    world.shell(&install, None).map_err(anyhow::Error::msg)?;
+    crate::failover::day::run()
 }

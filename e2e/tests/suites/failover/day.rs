@@ -34,7 +34,7 @@ const CRASHES: &str = "raise SystemExit('this release is broken')";
 /// Points from the time under Compose. The program cannot earn as many during the test.
 const POINTS: u64 = 1000;
 
-/// The steps of `docs/import.md`, for a validator with scores.
+/// The steps of `docs/compose.md`, for a validator with scores.
 fn move_in(fleet: &Fleet, image: &str) -> Result<()> {
     let home = tempfile::tempdir()?;
     let scores = home.path().join("data/owner/hot/netuid7/validator");
@@ -87,6 +87,11 @@ fn until_revealed(fleet: &Fleet, digest: &str, reason: &str) -> Result<()> {
 #[test]
 #[ignore = "needs a cluster with three nodes"]
 fn imported_validator_survives_a_bad_release_and_a_frozen_machine() -> Result<()> {
+    run()
+}
+
+/// Runs on the images that the cluster has.
+pub(crate) fn run() -> Result<()> {
     Fleet::run_on(Machines::three()?, Chain::FastPublic, |fleet| {
         let registry = Registry::start(false)?;
         registry.create_login(&fleet.machines.kubectl, fleet.namespace())?;

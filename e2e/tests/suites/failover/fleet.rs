@@ -32,7 +32,7 @@ const MINER_PORT: u16 = 8091;
 pub(super) const PUBLIC_TEMPO: u64 = 16;
 
 /// Solves the task of `e2e/subnet/v11`. One process stands for the miners of all subnets, which belong to other people.
-const MINER: &str = "
+pub(crate) const MINER: &str = "
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 class Miner(BaseHTTPRequestHandler):
