@@ -8,7 +8,7 @@ use super::*;
 use crate::lifecycle::stored::StoredState;
 
 const RELEASED: &str = include_str!("../../../../../e2e/compatibility/328bdb4/operator.json");
-const HISTORY_V1: &str = include_str!("../../../../../e2e/compatibility/history.v1.json");
+const HISTORY_V1: &str = include_str!("../../../../../e2e/compatibility/b397633/history.v1.json");
 
 /// A node as the operator of 328bdb4 has left it.
 fn upgraded(case: &str) -> Run {
