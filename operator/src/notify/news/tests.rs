@@ -1,7 +1,13 @@
+use clap::Parser as _;
 use serde_json::json;
 
 use super::*;
+use crate::args::Args;
+use crate::fixtures::api_server::ApiServer;
 use crate::fixtures::key;
+use crate::notify::Notifier;
+
+const SENT_V1: &str = include_str!("../../../../e2e/compatibility/b397633/sent.v1.json");
 
 fn failing(reason: &str) -> NodeStatus {
     NodeStatus { problems: vec![Problem::new(Health::Failing, reason, "a\nb")], ..NodeStatus::default() }
@@ -49,17 +55,33 @@ fn short_problem_is_no_news_but_one_that_changes_its_reason_is() {
     assert_eq!(play(&mut News::new(Sent::new()), 1, 0..3000, changing).len(), 1);
 }
 
-#[test]
-fn stored_record_keeps_a_restart_from_repeating_a_message() {
+/// What an operator reads from the `ConfigMap` of b397633.
+async fn load_released() -> Sent {
+    let (server, client) = ApiServer::start();
+    let record = json!({ "metadata": { "name": "lease-notifications" }, "data": { "sent.v1.json": SENT_V1 } });
+    server.put("/api/v1/namespaces/system/configmaps/lease-notifications", record);
+    let args = Args::parse_from([
+        "mycelium-operator",
+        "--sidecar-image=example/sidecar:1",
+        "--lease-namespace=system",
+        "--lease-name=lease",
+        "--notification-secret=urls",
+    ]);
+    let notifier = Notifier::new(&args).unwrap();
+    notifier.load(&client).await.unwrap()
+}
+
+#[tokio::test]
+async fn stored_record_keeps_a_restart_from_repeating_a_message() {
     let entry = json!({ "revision": 2, "change": "Release", "result": "RolledBack", "time": Timestamp::UNIX_EPOCH, "cause": "it ends" });
     let status =
         |_, _| NodeStatus { history: vec![serde_json::from_value(entry.clone()).unwrap()], ..failing("PodFailing") };
     let mut news = News::new(Sent::new());
     assert!(play(&mut news, 1, 0..300, status)[0].1.contains("was rolled back from revision 2"));
-    let stored =
-        r#"{"validator default/v00 change":"2 RolledBack","validator default/v00 problem":"PodFailing Failing"}"#;
-    assert_eq!(json!(news.sent()).to_string(), stored);
-    assert_eq!(play(&mut News::new(serde_json::from_str(stored).unwrap()), 1, 300..9000, status), []);
+    assert_eq!(json!(news.sent()).to_string(), SENT_V1.trim_end());
+    let stored = load_released().await;
+    assert_eq!(&stored, news.sent());
+    assert_eq!(play(&mut News::new(stored), 1, 300..9000, status), []);
     assert!(!play(&mut News::new(Sent::new()), 1, 9000..9300, status)[0].1.contains("rolled back"), "that is history");
 
     play(&mut news, 0, 300..301, status);

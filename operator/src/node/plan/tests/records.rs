@@ -86,7 +86,14 @@ fn the_commands_of_328bdb4_still_retry() {
 #[test]
 fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
     let sample: Value = serde_json::from_str(HISTORY_V1).unwrap();
-    assert_eq!(json!(serde_json::from_str::<History>(HISTORY_V1).unwrap()), sample);
+    let mut released = Run::changed();
+    let pod = json!(released.observed.pod).to_string();
+    // The sample has no pods. Without `failed` and the second ConfigMap, its rollbacks would be retried.
+    let last_good = json!({ "history.v1.json": HISTORY_V1, "pod.json": pod, "previous.json": pod, "failed": "" });
+    released.records = json!({ "last-good": last_good, "updates": {} });
+    released.load();
+    assert_eq!(released.observed.history_state, StoredState::Current);
+    assert_eq!(json!(released.observed.history), sample);
 
     let mut run = upgraded("edit on trial");
     run.records["last-good"]["history.v2.json"] = json!("{}");
