@@ -32,6 +32,9 @@ const LOG_BYTES_MAX: u64 = 32 << 20;
 /// Interval between health checks of a starting process.
 const POLL: Duration = Duration::from_millis(100);
 
+/// Time for a process to finish an `exec` on a busy machine.
+const EXEC_MAX: Duration = Duration::from_secs(2);
+
 /// Desired configuration of a process.
 #[derive(Clone, Debug)]
 pub struct Daemon {
@@ -45,8 +48,8 @@ pub struct Daemon {
     pub env: Vec<(String, String)>,
     /// Files that the process reads only when it starts.
     pub inputs: Vec<PathBuf>,
-    /// Network namespace of the process.
-    pub netns: PathBuf,
+    /// Network namespace of the process. `None` is the caller's, which needs no root.
+    pub netns: Option<PathBuf>,
 }
 
 /// Finds, starts and stops the processes of a cluster.
@@ -83,7 +86,7 @@ impl Daemon {
     /// A process without arguments.
     pub fn new(name: impl Into<String>, program: PathBuf, netns: &Path) -> Self {
         let env = Vec::new();
-        Self { name: name.into(), program, args: Vec::new(), env, inputs: Vec::new(), netns: netns.to_owned() }
+        Self { name: name.into(), program, args: Vec::new(), env, inputs: Vec::new(), netns: Some(netns.to_owned()) }
     }
 
     /// Adds an argument.
@@ -129,7 +132,9 @@ impl Daemon {
             word(&fs::read(input).with_context(|| format!("{}: cannot read `{}`", self.name, input.display()))?);
         }
         // Every namespace has its own inode, so a process in a lost namespace counts as outdated.
-        word(&fs::metadata(&self.netns).map_or(0, |netns| netns.ino()).to_be_bytes());
+        if let Some(netns) = &self.netns {
+            word(&fs::metadata(netns).map_or(0, |netns| netns.ino()).to_be_bytes());
+        }
         Ok(hex::encode(hash.finalize()))
     }
 }
@@ -163,10 +168,11 @@ impl Registry {
         let errors = log.try_clone().context("cannot duplicate the log handle")?;
         // bash, setsid and nsenter replace themselves with the program, so the child's id is the program's id.
         let mut command = Command::new("bash");
+        command.args(["-c", CLOSE_FILES, "bash", "setsid"]);
+        if let Some(netns) = &daemon.netns {
+            command.arg("nsenter").arg(format!("--net={}", netns.display())).arg("--");
+        }
         command
-            .args(["-c", CLOSE_FILES, "bash", "setsid", "nsenter"])
-            .arg(format!("--net={}", daemon.netns.display()))
-            .arg("--")
             .arg(&daemon.program)
             .args(&daemon.args)
             .env_clear()
@@ -230,10 +236,7 @@ impl Registry {
         all_pids()
             .into_iter()
             .filter(|pid| u32::try_from(*pid) != Ok(own))
-            .filter(|pid| {
-                let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-                environment.split(|byte| *byte == 0).any(|variable| variable == mark.as_bytes())
-            })
+            .filter(|pid| environment(*pid).split(|byte| *byte == 0).any(|variable| variable == mark.as_bytes()))
             .collect()
     }
 
@@ -278,6 +281,22 @@ impl Record {
 struct Stat {
     start_ticks: u64,
     dead: bool,
+    /// Size of the environment. `None` during an `exec`.
+    environment_bytes: Option<u64>,
+}
+
+/// The variables of a process, each with a zero byte at its end. Empty if the process is gone, or belongs to another user.
+fn environment(pid: i32) -> Vec<u8> {
+    // During an `exec`, the kernel shows none or a part of them, and reports no error.
+    let begun = Instant::now();
+    loop {
+        let Ok(variables) = fs::read(format!("/proc/{pid}/environ")) else { return Vec::new() };
+        let is_whole = stat(pid).is_none_or(|stat| stat.environment_bytes == Some(variables.len() as u64));
+        if is_whole || begun.elapsed() > EXEC_MAX {
+            return variables;
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
 }
 
 fn stat(pid: i32) -> Option<Stat> {
@@ -286,10 +305,15 @@ fn stat(pid: i32) -> Option<Stat> {
 
 fn parse_stat(text: &str) -> Option<Stat> {
     // The second field is the process name in parentheses. The name may contain spaces and parentheses.
-    let mut fields = text.rsplit_once(')')?.1.split_whitespace();
-    let state = fields.next()?;
-    let start_ticks = fields.nth(18)?.parse().ok()?;
-    Some(Stat { start_ticks, dead: matches!(state, "Z" | "X") })
+    let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
+    let dead = matches!(*fields.first()?, "Z" | "X");
+    // The fields are numbered as in proc_pid_stat(5).
+    let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
+    let (memory_bytes, code_address) = (field(23)?, field(26)?);
+    // An `exec` sets the address of the code after it has copied the environment. Kernel threads have no memory.
+    let is_in_exec = memory_bytes > 0 && code_address == 0;
+    let environment_bytes = if is_in_exec { None } else { Some(field(51)?.saturating_sub(field(50)?)) };
+    Some(Stat { start_ticks: field(22)?, dead, environment_bytes })
 }
 
 /// Id of the current boot. Processes of an earlier boot no longer exist.
@@ -351,16 +375,15 @@ mod tests {
     }
 
     fn shell(name: &str, script: &str) -> Daemon {
-        // nsenter needs root, even for the current namespace. Tests that start processes therefore do nothing without
-        // root.
-        Daemon::new(name, PathBuf::from("/bin/sh"), Path::new("/proc/self/ns/net")).arg("-c").arg(script)
+        Daemon { netns: None, ..Daemon::new(name, PathBuf::from("/bin/sh"), Path::new("")) }.arg("-c").arg(script)
     }
 
     #[test]
     fn parentheses_in_a_process_name_are_parsed() {
-        let text = "12 (a) b (c)) S 1 12 12 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 777 1 2";
+        let text = "12 (a) b (c)) S 1 12 12 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 777 4096 2 0 64 96 \
+                    0 0 0 0 0 0 0 0 0 0 17 0 0 0 0 0 0 0 0 0 0 0 500 530 0";
         let stat = parse_stat(text).unwrap();
-        assert_eq!((stat.start_ticks, stat.dead), (777, false));
+        assert_eq!((stat.start_ticks, stat.dead, stat.environment_bytes), (777, false, Some(30)));
         assert!(parse_stat(&text.replace(") S", ") Z")).unwrap().dead);
         assert!(parse_stat("no brackets").is_none());
     }
@@ -396,9 +419,6 @@ mod tests {
 
     #[test]
     fn lock_of_the_caller_is_free_after_the_caller_ends() {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
         let folder = tempfile::tempdir().unwrap();
         let registry = registry(folder.path());
         let path = folder.path().join("lock");
@@ -416,9 +436,6 @@ mod tests {
 
     #[test]
     fn started_process_is_found_and_stopped() {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
         let folder = tempfile::tempdir().unwrap();
         let registry = registry(folder.path());
         let daemon = shell("sleeper", "echo ready; exec sleep 600");
@@ -441,10 +458,20 @@ mod tests {
     }
 
     #[test]
+    fn marked_process_is_found_during_an_exec() {
+        let folder = tempfile::tempdir().unwrap();
+        let registry = registry(folder.path());
+        // The shell replaces itself again and again, while the directory exists.
+        let script = format!(r#"[ -d '{}' ] && exec sh -c "$0" "$0""#, folder.path().display());
+        registry.start(&shell("restless", &script).arg(&script)).unwrap();
+        let pid = registry.pid("restless").unwrap();
+        let missed = (0..200).filter(|_| !registry.marked().contains(&pid)).count();
+        registry.stop("restless", Duration::from_secs(5));
+        assert_eq!(missed, 0);
+    }
+
+    #[test]
     fn startup_failure_contains_the_log() {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
         let folder = tempfile::tempdir().unwrap();
         let registry = registry(folder.path());
         registry.start(&shell("fails", "echo address already in use >&2; exit 1")).unwrap();
