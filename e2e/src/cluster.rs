@@ -182,7 +182,7 @@ impl Cluster {
         progress.step("pause image", |step| {
             let imported = image::import(step, &self.runtimes(), &[pause])?;
             if imported == 0 {
-                step.unchanged("imported");
+                step.unchanged("already imported");
             } else {
                 step.changed("imported");
             }
@@ -279,7 +279,7 @@ impl Cluster {
 
     fn start_network(&self, step: &Step) -> Result<()> {
         match self.site.network.ensure(self.state.nodes)? {
-            Ensured::Unchanged => step.unchanged(self.site.addresses.to_string()),
+            Ensured::Unchanged => step.unchanged(format!("already has {}", self.site.addresses)),
             Ensured::Repaired => step.changed("repaired"),
             Ensured::Created => step.changed(format!("created {}", self.site.addresses)),
         }
@@ -317,7 +317,7 @@ impl Cluster {
             self.registry.wait_healthy(&member.daemon.name, START_DEADLINE, || self.probe(&member.health))?;
         }
         if started.is_empty() {
-            step.unchanged("running");
+            step.unchanged("already running");
         } else if started.len() == members.len() {
             step.changed("started");
         } else {
@@ -363,7 +363,7 @@ impl Cluster {
         if self.kubectl().apply_changes(&manifest)? {
             step.changed("applied");
         } else {
-            step.unchanged("present");
+            step.unchanged("already applied");
         }
         Ok(())
     }
@@ -498,10 +498,10 @@ mod tests {
         assert_eq!(http_get(&answering("HTTP/1.0 200 OK\r\n\r\nok"), "/healthz"), Ok(()));
         let error = http_get(&answering("HTTP/1.1 503 Service Unavailable\r\n\r\n"), "/healthz").unwrap_err();
         assert!(error.contains("503"), "{error}");
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let closed = listener.local_addr().unwrap().to_string();
-        drop(listener);
-        assert!(http_get(&closed, "/").is_err());
+        // The system gives the port of a bound socket to no other test.
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        assert!(http_get(&closed.local_addr().unwrap().to_string(), "/").is_err());
     }
 
     #[test]

@@ -82,7 +82,7 @@ impl Deployment {
             if self.kubectl.apply_changes(manifest.as_bytes())? {
                 step.changed("applied");
             } else {
-                step.unchanged("present");
+                step.unchanged("already applied");
             }
             Ok(())
         })?;
@@ -124,7 +124,7 @@ impl Deployment {
         step.say("comparing");
         self.forget_unfinished(chart)?;
         if self.is_current(chart)? {
-            step.unchanged("installed");
+            step.unchanged("already installed");
             return Ok(());
         }
         step.say("installing");

@@ -47,7 +47,7 @@ pub fn missing() -> Vec<&'static str> {
 pub fn ensure(step: &Step) -> Result<()> {
     let packages = missing();
     if packages.is_empty() {
-        step.unchanged("installed");
+        step.unchanged("already installed");
     } else {
         install(&packages, |line| step.say(line))?;
         step.changed(format!("installed {}", packages.join(", ")));

@@ -36,7 +36,7 @@ pub struct Finished {
 /// Result of a step, with a short description.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The step changed nothing.
+    /// The step changed nothing: it found its result, or only waited for it.
     Unchanged(String),
     /// The step created, started or repaired something.
     Changed(String),
@@ -112,7 +112,7 @@ impl Progress {
         let outcome = step.state().outcome.take().unwrap_or_else(|| Outcome::Changed("done".to_owned()));
         match &result {
             Ok(_) => {
-                self.print(&line(self.started.elapsed(), name, took, &describe(&outcome)));
+                self.print(&line(self.started.elapsed(), name, took, describe(&outcome)));
                 locked(&self.steps).push(Finished { name: name.to_owned(), took, outcome });
             }
             Err(_) => self.print(&line(self.started.elapsed(), name, took, "failed")),
@@ -176,10 +176,9 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn describe(outcome: &Outcome) -> String {
+fn describe(outcome: &Outcome) -> &str {
     match outcome {
-        Outcome::Unchanged(text) => format!("unchanged: {text}"),
-        Outcome::Changed(text) => text.clone(),
+        Outcome::Unchanged(text) | Outcome::Changed(text) => text,
     }
 }
 
@@ -220,7 +219,7 @@ mod tests {
         let progress = Progress::new();
         progress
             .step("one", |step| {
-                step.unchanged("running");
+                step.unchanged("already running");
                 Ok(())
             })
             .unwrap();
@@ -234,7 +233,14 @@ mod tests {
         progress.step("four", |_| anyhow::Result::<()>::Err(anyhow::anyhow!("no"))).unwrap_err();
         let names: Vec<_> = progress.changes().into_iter().map(|step| step.name).collect();
         assert_eq!(names, ["two", "three"]);
-        assert!(progress.summary().contains("unchanged: running"), "{}", progress.summary());
+        assert!(progress.summary().contains(" already running\n"), "{}", progress.summary());
+    }
+
+    #[test]
+    fn build_of_another_program_is_shown_as_done() {
+        let summary = Progress::after("build", Duration::from_secs(90)).summary();
+        let words: Vec<&str> = summary.lines().nth(1).unwrap().split_whitespace().collect();
+        assert_eq!(words, ["1", "m", "30", "s", "build", "done"]);
     }
 
     #[test]

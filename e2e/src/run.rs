@@ -231,7 +231,7 @@ impl Session {
     fn import(&self, cluster: &Cluster, images: &[Image]) -> Result<()> {
         self.progress.step("images on nodes", |step| {
             match image::import(step, &cluster.runtimes(), images)? {
-                0 => step.unchanged("imported"),
+                0 => step.unchanged("already imported"),
                 imported => step.changed(format!("imported {imported}")),
             }
             Ok(())

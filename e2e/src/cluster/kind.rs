@@ -67,7 +67,7 @@ impl KindCluster {
             kubectl
                 .run(&["get", "--raw", "/readyz"])
                 .context("the kind cluster does not respond: run `make down`, then `make up`")?;
-            step.unchanged("running");
+            step.unchanged("already running");
             return Ok(());
         }
         let path = self.root.join("kind-config.yaml");
