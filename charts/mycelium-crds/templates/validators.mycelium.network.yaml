@@ -5294,6 +5294,12 @@ spec:
                 description: Pod of the node.
                 nullable: true
                 properties:
+                  image:
+                    description: |-
+                      Image of the program, or its repository and commit with `source`. Unlike `history`, it also covers a first pod that has not
+                      worked yet.
+                    nullable: true
+                    type: string
                   name:
                     description: Name of the pod.
                     type: string

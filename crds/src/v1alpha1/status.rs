@@ -249,6 +249,10 @@ pub struct PodStatus {
     /// Kubernetes node that runs the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
+    /// Image of the program, or its repository and commit with `source`. Unlike `history`, it also covers a first pod that has not
+    /// worked yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
     /// Reason why the pod does not match the spec, such as `OneAtATime`. The condition `UpToDate` explains the reason.
     /// Absent if the pod matches the spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -57,6 +57,8 @@ impl Summary {
         let cutoff_seconds = || Some(seconds(validator?.activity_cutoff_blocks?)? - seconds(age?.1)?);
         let problems = problems::of(node, now);
         let running = status.history.iter().find(|entry| Some(entry.revision) == status.revision);
+        // The first pod has no revision until it works.
+        let recorded_image = running.and_then(|entry| entry.images.first().cloned());
         let waiting = status.updates.as_ref().and_then(|updates| updates.available_since.as_ref());
         let neuron = status.neuron.as_ref();
         let answer = status.requests.as_ref().and_then(|requests| requests.last_answer_time.as_ref());
@@ -74,7 +76,7 @@ impl Summary {
             uid_safety: uid_safety(immunity_seconds, replaced_after_registrations),
             phase: status.phase.clone(),
             revision: status.revision,
-            image: running.and_then(|entry| entry.images.first().cloned()),
+            image: recorded_image.or_else(|| status.pod.as_ref()?.image.clone()),
             update_waiting_seconds: waiting.map(|since| output::seconds_since(since.0, now)),
             namespace: node.namespace().into(),
             kind: node.kind.clone(),

@@ -192,7 +192,8 @@ impl Entry {
     }
 }
 
-fn images_of(pod: &Pod) -> Vec<String> {
+/// The commit of `spec.source`, and then the images of the program, as people see them.
+pub(crate) fn images_of(pod: &Pod) -> Vec<String> {
     let mut all = Vec::from_iter(pod.annotations().get(labels::SOURCE).cloned());
     for container in program_containers(pod) {
         let named = container.image.clone().unwrap_or_default();

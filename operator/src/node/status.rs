@@ -14,6 +14,7 @@ use kube::ResourceExt as _;
 use sidecar_util::http::{GroupRole, SignerState, StatusBody};
 use sidecar_util::{EpochConsensus, Metagraph, Neuron, Tao};
 
+use crate::lifecycle::history::images_of;
 use crate::model::conditions::{Verdict, conditions};
 use crate::model::neuron::neuron_status;
 use crate::model::node::{Kind, NodeObject};
@@ -73,6 +74,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             name: pod.name_any(),
             phase: pod.status.as_ref().and_then(|status| status.phase.clone()),
             node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+            image: images_of(pod).into_iter().next(),
             pending: up_to_date.filter(|verdict| verdict.status == "False").map(|verdict| verdict.reason),
         }),
         replicas: replicas::replicas(observed),

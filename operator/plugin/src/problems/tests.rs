@@ -41,6 +41,13 @@ fn weights_become_late_without_a_new_status() {
 }
 
 #[test]
+fn first_pod_has_an_image_before_it_has_a_revision() {
+    let mut node = validator(1, &[]);
+    node.status.pod.as_mut().unwrap().image = Some("registry.example/subnet:1".into());
+    assert_eq!(Summary::of(&node, NOW).image.as_deref(), Some("registry.example/subnet:1"));
+}
+
+#[test]
 fn verdict_of_the_operator_holds_until_the_weights_are_due() {
     let mut node = validator(720, &[]);
     node.status.phase = Some("Working".into());

@@ -40,6 +40,14 @@ fn a_running_registered_staked_validator_is_ready() {
 }
 
 #[test]
+fn a_pod_that_has_not_worked_yet_shows_its_image() {
+    let spec = json!({ "containers": [{ "name": "main", "image": "registry.example/subnet:1" }] });
+    let pod = Pod { spec: serde_json::from_value(spec).unwrap(), ..ready_pod() };
+    let status = status_of(&validator(|_| {}), &Observed { pod: Some(pod), ..observed() });
+    assert_eq!((status.revision, status.pod.unwrap().image.as_deref()), (None, Some("registry.example/subnet:1")));
+}
+
+#[test]
 fn the_time_of_the_last_weights_changes_only_with_new_weights() {
     let (mut node, mut observed) = (validator(|_| {}), observed());
     let mut time_at = |second: i64, block: u64, weights: u64| {
