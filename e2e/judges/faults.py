@@ -43,13 +43,10 @@ def frozen(*processes: subprocess.Popen[bytes]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def volume() -> Iterator[Path | None]:
+def volume() -> Iterator[Path]:
     """A small volume. Only root can create one."""
     with tempfile.TemporaryDirectory(prefix="judges-") as folder:
-        mount = ["mount", "-t", "tmpfs", "-o", "size=400m", "judges", folder]
-        if subprocess.run(mount, capture_output=True, check=False).returncode:  # noqa: S603
-            yield None
-            return
+        run(["mount", "-t", "tmpfs", "-o", "size=400m", "judges", folder], "mount a volume, which needs root")
         try:
             yield Path(folder)
         finally:

@@ -138,8 +138,7 @@ def group(session: Session) -> None:
                 lose_leader(session, "3 etcds", running, fault)
     for count in () if session.is_short else (3, 5):
         with volume() as disk:
-            if disk:
-                full_disk(session, count, disk)
+            full_disk(session, count, disk)
 
 
 def lose_leader(session: Session, name: str, running: Running, fault: str, links: Links | None = None) -> None:

@@ -23,7 +23,7 @@
     update         updates three validators one after the other, and checks the history. `MYCELIUM_SIDECAR_BEFORE` is
                    the path of the older sidecar. Without it, this judge does not run.
 
-`run.py --only NAME…` runs some of the judges. With `--short`, they do only what fits into CI, also with unoptimised
+`run.py --only NAME…` runs some of the judges. With `--short`, they run their short forms, also with unoptimised
 programs. `TEST_SEED` is the seed of the traffic and of the planted faults. The programs are compiled once, in
 `$MYCELIUM_HOME/judges`.
 """
@@ -62,7 +62,7 @@ def main() -> int:
     judges |= {"clusters": clusters}
     parser = argparse.ArgumentParser(description="Judge the store with etcd's own programs.")
     parser.add_argument("--only", nargs="+", choices=judges, default=default, help="run some of the judges")
-    parser.add_argument("--short", action="store_true", help="do only what fits into CI")
+    parser.add_argument("--short", action="store_true", help="run the short forms")
     arguments = parser.parse_args()
     if not os.access(SIDECAR, os.X_OK):
         print(f"no sidecar at `{SIDECAR}`: run `make build`, or set MYCELIUM_SIDECAR")
@@ -78,7 +78,7 @@ def main() -> int:
             print(f"{name}: {time.monotonic() - started:.0f} s", flush=True)
     for failure in session.failures:
         print(f"FAILED with TEST_SEED={session.seed}: {failure}")
-    print(f"{session.passed} passed, {len(session.failures)} failed, 0 not possible")
+    print(f"{session.passed} passed, {len(session.failures)} failed")
     return 1 if session.failures else 0
 
 

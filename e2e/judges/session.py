@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 class Session:
     """Settings and results of all judges."""
 
-    # Whether judges do only what fits into CI.
+    # Whether judges run their short forms.
     is_short: bool
     seed: int
     passed: int = 0

@@ -46,8 +46,8 @@ os.kill(1, signal.SIGTERM) if os.getpid() == 1 else None
 print("survived")
 """
     unshare = ["unshare", "--map-root-user", "--pid", "--fork"]
-    if os.getuid() != 0 and subprocess.run([*unshare, "true"], check=False).returncode:
-        pytest.skip("this system allows namespaces only to root")
+    if not shutil.which("unshare") or subprocess.run([*unshare, "true"], check=False).returncode:
+        pytest.skip("this user cannot create namespaces with `unshare`")
     command = [*unshare, str(python("bittensor-10")), "-B", "-c", code]
     variables = {"PATH": os.environ["PATH"], "PYTHONPATH": str(HOOK / "src")}
     ended = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::cluster::daemon;
+use e2e::layout::Layout;
 use e2e::wait::wait_until;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -58,12 +59,9 @@ impl Schedule<'_> {
                 "the operator is killed".into()
             }
             2 => {
-                let processes = daemon::all_pids().into_iter();
-                let is_server = |pid: &i32| {
-                    std::fs::read_to_string(format!("/proc/{pid}/comm"))
-                        .is_ok_and(|name| name.trim() == "kube-apiserver")
-                };
-                let pid = processes.filter(is_server).min().context("no kube-apiserver runs")?;
+                // Another cluster can run on this machine.
+                let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(Into::into))?;
+                let pid = daemon::Registry::new(&layout).pid("kube-apiserver").context("no kube-apiserver runs")?;
                 let pause = Duration::from_millis(self.rng.random_range(500..4000));
                 daemon::signal(pid, Signal::STOP);
                 sleep(pause);

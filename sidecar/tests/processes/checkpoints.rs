@@ -196,7 +196,8 @@ fn database_of_a_busy_writer_is_consistent() {
         let database = directory(pod).join("scores.db");
         let mut writer =
             Container(bank().arg("write").arg(database).args(settings).stdout(Stdio::piped()).spawn().unwrap());
-        BufReader::new(writer.0.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+        let printed = BufReader::new(writer.0.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+        assert!(printed > 0, "the writer has ended: it needs a Python with sqlite3");
         let saver = Container(saving(pod, &["--interval-s=1", "--max-mib=64"]).spawn().unwrap());
         let transactions = || {
             let copy = restored(pod);

@@ -390,7 +390,10 @@ fn key_is_never_exposed_and_only_the_socket_can_sign() {
     let mut shown = Vec::new();
     for name in ["environ", "cmdline", "status", "maps"] {
         match std::fs::read(format!("/proc/{}/{name}", pod.pid().unwrap())) {
-            Ok(content) => shown.push(content),
+            Ok(content) => {
+                assert!(name != "environ" || rustix::process::geteuid().is_root(), "the user can read the environment");
+                shown.push(content);
+            }
             // The sidecar hides some of these from all users but root.
             Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied, "{name}"),
         }

@@ -170,6 +170,7 @@ async fn log_has_one_line_per_block() {
         let blocks: Vec<String> = lines.filter(|line| line.contains("took_ms")).take(3).collect();
         child.kill().unwrap();
         child.wait().unwrap();
+        assert_eq!(blocks.len(), 3, "the chain has ended early");
         for (number, line) in (1..).zip(&blocks) {
             if format == "json" {
                 let object: Value = serde_json::from_str(line).unwrap();

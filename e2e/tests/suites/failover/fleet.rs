@@ -71,6 +71,8 @@ impl Fleet {
 
     /// Runs a scenario on a new chain. An error contains the state of the cluster. `MYCELIUM_KEEP` keeps the resources.
     pub(super) fn run_on<T>(machines: Machines, chain: Chain, scenario: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
+        // The observer takes a failed request for a sidecar that does not sign.
+        e2e::packages::find("curl").context("`curl` is not installed: run `make test-packages`")?;
         let image = command::run(Command::new(CLUSTER).args(["subnet-image", "bittensor-11"]).current_dir(CHECKOUT))?;
         let fleet = Self {
             namespace: machines.kubectl.namespace("failover")?,

@@ -94,10 +94,6 @@ async fn weight_delegate_sets_weights_until_the_hotkey_revokes_it() {
     let submitter = start(&lab, acting_for(&alice(), charlie(), Authority::WeightDelegate));
     let set = async |key: &str| submit(&submitter, key, set_weights(&[1], &[1])).await;
     let error = set("a").await.unwrap_err().to_string();
-    if error.contains("the chain's runtime has no weight delegates") {
-        // Profiles before spec version 494.
-        return;
-    }
     let call = format!("SubtensorModule.set_mech_weight_delegate(netuid: 1, mecid: 0, delegate: {delegate})");
     assert!(error.contains(&call), "{error}");
     let scope = GrantScope::Weights { netuid: NETUID, mecid: 0 };
