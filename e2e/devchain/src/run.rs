@@ -61,9 +61,10 @@ pub async fn run(args: RunArgs) -> anyhow::Result<()> {
         Some(address) => Some(admin::serve(Arc::clone(&node), address).await?),
         None => None,
     };
+    // Callers take the greeting for the end of the start, and may send a signal at once.
+    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     greet(&node, &server, peer.as_ref(), admin.as_ref(), &args).context("cannot write to standard output")?;
 
-    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut input_end = pin!(input_end(args.stop_on_eof));
     let mut check = tokio::time::interval(AUTHOR_CHECK);
     loop {

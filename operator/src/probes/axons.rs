@@ -79,15 +79,19 @@ fn published(stores: &Stores) -> Vec<(NodeKey, SocketAddr, bool)> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
     use crate::fixtures::key;
 
     #[tokio::test]
     async fn an_axon_is_reachable_while_it_accepts_connections_at_an_allowed_address() {
-        let (axons, listener) = (Axons::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
-        let address = listener.local_addr().unwrap();
+        // No other test gets the port after the listener is closed.
+        let reserved = TcpSocket::new_v4().unwrap();
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = reserved.local_addr().unwrap();
+        let (axons, listener) = (Axons::default(), TcpListener::bind(address).await.unwrap());
         assert_eq!(axons.is_reachable(&key()), None);
         axons.connect_to_all(vec![(key(), address, true)]).await;
         assert_eq!(axons.is_reachable(&key()), Some(true));

@@ -431,9 +431,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_port_is_reported_with_its_endpoint() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let endpoint = Endpoint::from(format!("ws://{}", listener.local_addr().unwrap()));
-        drop(listener);
+        // The system gives the port of a bound socket to no other test.
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let endpoint = Endpoint::from(format!("ws://{}", closed.local_addr().unwrap()));
         let error = Rpc::connect(&endpoint, Arc::default()).await.err().unwrap();
         assert!(error.is_connection_lost());
         assert!(error.chain().contains(endpoint.url()) && error.chain().contains("refused"), "{}", error.chain());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use warp::Filter as _;
 use warp::http::Response as Reply;
 
@@ -87,7 +87,10 @@ async fn each_service_names_its_pause() {
 #[tokio::test]
 async fn no_failure_shows_the_url() {
     let (url, _) = server().await;
-    let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    // The system gives the port of a bound socket to no other test.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let closed = socket.local_addr().unwrap();
     for (url, part) in [
         (format!("{url}/hidden"), "status 404"),
         (format!("{url}/bothidden/sendMessage"), "chat_id=NUMBER"),

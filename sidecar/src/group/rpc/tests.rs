@@ -13,7 +13,7 @@ use sidecar_metagraph::keys::HotkeyPair;
 use sidecar_util::Hotkey;
 use sidecar_util::config::Member;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::Handle;
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
@@ -114,7 +114,11 @@ async fn frames_over_the_size_limit_are_rejected_before_sending() {
 
 #[tokio::test]
 async fn client_reconnects_to_a_restarted_member() {
-    let server = Running::start(2, "127.0.0.1:0").await;
+    // No other test gets the port while the member is stopped.
+    let reserved = TcpSocket::new_v4().unwrap();
+    reserved.set_reuseaddr(true).unwrap();
+    reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let server = Running::start(2, &reserved.local_addr().unwrap().to_string()).await;
     let client = PeerClient::new(tls(1));
     echo(&client, &server.member, b"one").await.unwrap();
     let member = server.stop().await;
