@@ -50,9 +50,12 @@ fn examples_use_existing_fields_only() {
     let examples: Vec<_> =
         examples.filter(|path| path.extension().is_some_and(|extension| extension == "yaml")).collect();
     assert!(examples.len() >= 6, "{examples:?}");
-    for path in examples {
-        let (name, text) =
-            (path.file_name().unwrap().to_string_lossy().into_owned(), fs::read_to_string(&path).unwrap());
+    let mut manifests: Vec<_> =
+        examples.iter().map(|path| (path.display().to_string(), fs::read_to_string(path).unwrap())).collect();
+    let readme = fs::read_to_string(workspace("README.md")).unwrap();
+    let (manifest, _) = readme.split_once("```yaml\n").unwrap().1.split_once("```").unwrap();
+    manifests.push(("README.md".into(), manifest.into()));
+    for (name, text) in manifests {
         let written: Value = serde_saphyr::from_str(&text).unwrap();
         let object = match written["kind"].as_str() {
             Some("Network") => read::<Network>(&name, &text),
