@@ -1,4 +1,4 @@
-# Everything that can be done with this repository. `make help` lists it, and CI calls the same targets.
+# Everything that can be done with this repository. `make help` lists the main targets, and CI calls the same targets.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -34,7 +34,7 @@ export MYCELIUM_PLUGIN := $(BIN)/kubectl-mycelium
 export MYCELIUM_SIDECAR := $(BIN)/mycelium-sidecar
 
 .PHONY: help
-help: ## List all targets
+help: ## List the main targets
 	@awk 'BEGIN { FS = ":.*## " } /^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # ---- your cluster ------------------------------------------------------------------------------
@@ -83,7 +83,8 @@ preflight:
 preflight-build:
 	@e2e/preflight.sh build
 preflight-tests:
-	@CLUSTER=$(or $(CLUSTER),local) e2e/preflight.sh tests
+	@e2e/preflight.sh build
+	@CLUSTER=$(or $(CLUSTER),local) .ci/test --preflight $(or $(ONLY),$(TESTS))
 
 # ---- building ------------------------------------------------------------------------------------
 
@@ -165,71 +166,80 @@ generate-etcd: ## Generate the messages of etcd's API from sidecar/etcd/api/prot
 
 # ---- tests -----------------------------------------------------------------------------------------
 
-TESTED := build package $(VENV)/.test $(NEXTEST) $(HELM) $(HELM_4) $(COMPOSE)
+# `ONLY` names parts or steps. `.ci/test --list` shows them, and when each has last run.
+TESTED := preflight-tests build package $(VENV)/.test $(NEXTEST) $(HELM) $(HELM_4) $(COMPOSE)
 
-# Other steps than those of `make test` can need a cluster and Go.
-.PHONY: test
-test: $(if $(filter-out rust python subnet,$(ONLY)),preflight-tests $(GO),preflight-build) $(TESTED) ## Test all crates, the Python package and the hook, without root (ONLY=steps of .ci/test, TEST_SEED=0)
-	@.ci/test $(or $(ONLY),quick)
+.PHONY: test test-all test-long
+test: TESTS := quick
+test: $(TESTED) $(if $(ONLY),$(GO)) ## Test all crates, the Python package and the hook in short forms, without root (TEST_SEED=0)
+	@.ci/test $(or $(ONLY),$(TESTS))
 
-.PHONY: test-all
-test-all: preflight-tests $(GO) $(TESTED) ## Run all tests of CI, as root. They start a cluster of their own (ONLY=rest leaves out those of `make test`)
-	@.ci/test $(or $(ONLY),all)
+test-all: TESTS := all
+test-all: $(TESTED) $(GO) ## Also test other clients, and Kubernetes as root. A part takes at most 15 minutes (ONLY=parts in CONTRIBUTING.md)
+	@.ci/test $(or $(ONLY),$(TESTS))
 
-.PHONY: unit
-unit: $(GO) $(TESTED) ## Run the tests that need no cluster (ONLY=steps of .ci/test)
-	@.ci/test $(or $(ONLY),unit)
+test-long: TESTS := long
+test-long: $(TESTED) $(GO) ## Run all tests, with a new seed. A part takes at most 90 minutes (ONLY=parts in CONTRIBUTING.md)
+	@.ci/test --new-seed $(or $(ONLY),$(TESTS))
 
-.PHONY: test-long
-test-long: preflight-tests $(GO) $(TESTED) ## Run all tests, also those that are too long for CI, with a new seed (takes hours)
-	@.ci/test long
+# The steps of `.ci/test` call most of the following targets. Contributors call them to select single cases.
+
+# The tests that need no cluster, and those that need one.
+.PHONY: unit e2e
+unit: TESTS := unit
+e2e: TESTS := e2e
+unit e2e: $(TESTED) $(GO)
+	@.ci/test $(or $(ONLY),$(TESTS))
 
 # The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
 SIMULATE := cargo test --quiet --profile $(PROFILE) --workspace --lib -- --exact --nocapture
 
+# Simulate one hotkey on several subnets, the whole operator, and groups under faults (SEEDS=1000, SEED=n repeats one).
 .PHONY: simulate
-simulate: ## Simulate one hotkey on several subnets, the whole operator, and groups under faults (SEEDS=1000, SEED=n repeats one)
+simulate:
 	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) signer::simulation::schedules_of_submissions_include_each_request_once_or_report_that_it_failed
 	@SEEDS=$(or $(SEEDS),1000) $(SIMULATE) simulation::fleets_converge_to_the_same_state_whatever_happens
 	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::failover::every_subnet_continues_when_machines_fail
 	@SEEDS=$(or $(SEEDS),300) $(SIMULATE) simulation::watchtower::the_newest_release_runs_in_the_end_if_it_works_under_watchtower
 	@SEEDS=$(or $(SEEDS),100) cargo test --quiet --profile $(PROFILE) --workspace --test cluster -- --nocapture schedules::
 
+# Let random events happen on the running local cluster, and check that weights continue with one signer (SEEDS=20, SEED=n repeats one).
 .PHONY: seeds
-seeds: ## Let random events happen on the running local cluster, and check that weights continue with one signer (SEEDS=20, SEED=n repeats one)
+seeds:
 	@SEEDS=$(or $(SEEDS),20) cargo test --quiet --profile $(PROFILE) --workspace --test suites -- --ignored --nocapture --test-threads=1 schedules
 
+# Run unmodified clients against the development chain (ONLY=part of a name, GATEWAY=1).
 .PHONY: conformance
-conformance: build ## Run unmodified clients against the development chain (ONLY=part of a name, GATEWAY=1)
+conformance: build
 	@$(BUILD) --bin conformance-subxt
 	@e2e/conformance/run.py $(if $(ONLY),--only "$(ONLY)") $(if $(GATEWAY),--gateway)
 
+# Run the tests of Fiber against the Python package (FIBER_DIR=checkout of Fiber).
 .PHONY: fiber-tests
-fiber-tests: package ## Run the tests of Fiber against the Python package (FIBER_DIR=checkout of Fiber)
+fiber-tests: package
 	@.ci/fiber-tests '$(FIBER_DIR)'
 
 # Versions of Python, as packages of conda-forge.
 PYTHONS := $(addprefix python/,3.10 3.11 3.12 3.13 3.14) python-freethreading/3.14
 
+# Run the tests of the Python package on Python 3.10 to 3.14 (PYTHONS=python/3.10, QUICK=1).
 .PHONY: python-versions
-python-versions: build package $(PYTHONS:%=$(TOOLS)/%/bin/python) ## Run the tests of the Python package on Python 3.10 to 3.14 (PYTHONS=python/3.10, QUICK=1)
+python-versions: build package $(PYTHONS:%=$(TOOLS)/%/bin/python)
 	@$(if $(findstring freethreading,$(PYTHONS)),$(MATURIN) python/Cargo.toml --profile $(PROFILE) --compatibility linux --out $(BIN)/wheels --interpreter $(FREE_THREADED),true)
-	@QUICK=$(QUICK) .ci/test pythons $(PYTHONS:%=$(TOOLS)/%/bin/python)
+	@QUICK=$(QUICK) .ci/test --pythons $(PYTHONS:%=$(TOOLS)/%/bin/python)
 
 UV := $(TOOLS)/uv/0.12.21/bin/uv
 PM2 := $(MYCELIUM_HOME)/pm2/node_modules/.bin/pm2
 
+# Run programs without a key: all library versions, Python 3.9 and 3.14, uv and pm2 (ONLY=part of a name).
 .PHONY: subnets
-subnets: build $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS)/python/3.14/bin/python ## Run programs without a key: all library versions, Python 3.9 and 3.14, uv and pm2 (ONLY=part of a name)
+subnets: build $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS)/python/3.14/bin/python
 	@cd e2e/subnet && PYTHONPATH=$(CURDIR)/e2e/devchain/python UV=$(UV) PM2=$(PM2) $(VENV)/bin/python -m pytest -q -n 2 -k '$(ONLY)'
 
+# Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|clients|outages|update, BEFORE=older sidecar for update).
 .PHONY: judge
-judge: build $(GO) ## Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|clients|outages|update, BEFORE=older sidecar for update)
+judge: build $(GO)
 	@MYCELIUM_SIDECAR_BEFORE=$(BEFORE) e2e/judges/run.py $(if $(ONLY),--only $(ONLY))
-
-.PHONY: e2e
-e2e: preflight-tests $(TESTED) ## Run the tests that need a cluster
-	@.ci/test e2e
 
 # ---- measurements ------------------------------------------------------------------------------------
 
@@ -265,7 +275,7 @@ check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks
 	@$(DENY) --log-level error check bans licenses sources
 	@$(VENV)/bin/python .ci/charts $(HELM)
 	@.ci/lint $(SHELLCHECK)
-	@$(VENV)/bin/mypy --strict .ci/test
+	@$(VENV)/bin/mypy --strict .ci/test .ci/runner
 	@$(VENV)/bin/mypy --strict e2e/benches/page.py
 	@cd e2e/compatibility && MYPYPATH=../devchain/python:../../python/python $(VENV)/bin/mypy --strict --follow-imports=silent .
 	@cd python && $(VENV)/bin/mypy

@@ -30,18 +30,20 @@ runner: ## Prepare a new machine with rustup for builds: Debian as root, or macO
 	@rustup show active-toolchain || rustup toolchain install
 
 # Programs that only tests start, and those of the local cluster.
-TEST_PACKAGES := buildah chromium curl redis-server catatonit containerd containernetworking-plugins iproute2 iptables python3 runc
+TEST_PACKAGES := buildah chromium curl procps redis-server catatonit containerd containernetworking-plugins iproute2 iptables python3 runc
 
+# Install the Debian packages that `make test-all` needs, as root.
 .PHONY: test-packages
-test-packages: ## Install the Debian packages that `make test-all` needs, as root
+test-packages:
 	@# A program can also come from another package, as Docker's containerd does. Debian's package would remove that one.
 	@missing=$$(for package in $(TEST_PACKAGES); do \
 	  command -v $${package/#python3//usr/bin/python3} >/dev/null || dpkg-query --status $$package 2>&1 | grep 'ok installed' >/dev/null || echo $$package; \
 	done); [ -z "$$missing" ] || { $(APT_INSTALL) $$missing; }
 
+# Prepare a new Debian machine for checks and tests too, and print the folders that PATH needs.
 .PHONY: test-runner
-test-runner: runner test-packages ## Prepare a new Debian machine for checks and tests too, and print the folders that PATH needs
-	@$(APT_INSTALL) kmod procps
+test-runner: runner test-packages
+	@$(APT_INSTALL) kmod
 	@$(MAKE) --no-print-directory $(RUNNER_TOOLS)
 	@printf '%s\n' $(dir $(RUNNER_TOOLS)) | tee -a "$${GITHUB_PATH:-/dev/null}"
 

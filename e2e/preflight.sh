@@ -1,7 +1,7 @@
 #!/bin/sh
 # Checks whether this machine meets the requirements of `make up`. Reports all missing requirements at once, each with a fix. Changes nothing.
 #
-# With the argument `build`, it checks only what `make demo` and `make test` need.
+# With the argument `build`, it checks only what `make demo` needs, and with `quick` also what `make test` needs.
 #
 # With the argument `tests`, it also requires root, the packages that `make up` installs and those that only tests use,
 # because tests install nothing.
@@ -49,7 +49,7 @@ case $kind in
     ;;
   *) miss "invalid value CLUSTER=$kind" 'choose CLUSTER=local (processes on this machine) or CLUSTER=kind (Docker)' ;;
 esac
-[ "${1:-}" != build ] || kind=none
+case ${1:-} in build | quick) kind=none ;; esac
 
 # ---- build -----------------------------------------------------------------------------------------
 rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$root/Cargo.toml" | head -n 1)
@@ -110,9 +110,14 @@ elif [ "$kind" = local ]; then
 fi
 
 # ---- programs that only tests start ------------------------------------------------------------------
+if [ "${1:-}" = quick ] || [ "${1:-}" = tests ]; then
+  have git || miss 'git is not installed' 'apt-get install git'
+  # The shell has a `kill` of its own.
+  env kill -0 $$ 2>/dev/null || miss 'the program kill is not installed' 'apt-get install procps'
+fi
 if [ "${1:-}" = tests ]; then
   packages=
-  for package in buildah chromium redis-server; do
+  for package in buildah chromium curl redis-server; do
     installed "$package" || packages="$packages $package"
   done
   [ -z "$packages" ] || miss "packages for the tests are not installed:$packages" 'run make test-packages as root'

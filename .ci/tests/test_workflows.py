@@ -1,12 +1,11 @@
 """The workflows only call targets of the Makefile, so that all their steps also run on a developer's machine."""
 
 import re
-import runpy
-import subprocess
 
 import pytest
 import yaml
 from commands import ROOT
+from runner import parts
 
 WORKFLOWS = {file.name: yaml.safe_load(file.read_text()) for file in ROOT.glob(".github/workflows/*")}
 ACTIONS = [yaml.safe_load(file.read_text())["runs"] for file in ROOT.glob(".github/actions/*/action.y*ml")]
@@ -19,7 +18,8 @@ RELEASE = WORKFLOWS["release.yml"]["jobs"]
 def test_step_only_calls_targets_of_make(line):
     # This also excludes expressions, whose values would become shell code.
     assert re.fullmatch(r"make( [\w./=-]+)+", line)
-    listed = re.findall(r"(?m)^  (\S+)", subprocess.check_output(["make", "help"], cwd=ROOT, text=True))
+    makefiles = (ROOT / "Makefile").read_text() + (ROOT / ".ci/publish.mk").read_text()
+    listed = " ".join(re.findall(r"(?m)^\.PHONY: (.*)", makefiles)).split()
     targets = {word for word in line.split()[1:] if "=" not in word and not word.startswith("--")}
     assert targets
     assert targets <= set(listed)
@@ -35,9 +35,13 @@ def test_jobs_have_a_timeout_and_only_read_by_default():
     assert all("timeout-minutes" in job for job in JOBS if "steps" in job)
 
 
-def test_long_workflow_runs_all_parts_of_the_long_tests():
-    parts = WORKFLOWS["long.yml"]["jobs"]["test"]["strategy"]["matrix"]["part"]
-    assert parts == list(runpy.run_path(str(ROOT / ".ci/test"))["LONG"])
+@pytest.mark.parametrize(
+    ("workflow", "target", "names"), [("checks.yml", "test-all", parts.ALL), ("long.yml", "test-long", parts.PARTS)]
+)
+def test_workflow_runs_each_part_as_a_job(workflow, target, names):
+    job = WORKFLOWS[workflow]["jobs"]["test"]
+    assert job["strategy"]["matrix"]["part"] == list(names)
+    assert {"run": f"make {target}", "env": {"ONLY": "${{ matrix.part }}"}} in job["steps"]
 
 
 def earlier(job):

@@ -25,16 +25,21 @@ jobs:
       - uses: ./.github/actions/prepare-tests
         with:
           build: verify
-      - run: make verify
+      - run: make check lint
 
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        # The parts of `make test-all`.
+        part: [quick, ci, slow, clients, store, docs, operator, plugin, machines, release, images]
     runs-on: ${{ vars.TEST_RUNNER || 'ubuntu-24.04' }}
     # The local cluster needs Debian and root. It creates namespaces, cgroups and mounts, and somebody must reap its processes.
     container:
       image: rust:1-bookworm
       options: --privileged --cgroupns=host --init
       volumes: ["/lib/modules:/lib/modules:ro"]
-    timeout-minutes: 180
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
         with:
@@ -43,10 +48,11 @@ jobs:
         with:
           build: test
       - run: make test-all
-      - run: make python-versions PYTHONS=python/3.10 QUICK=1
+        env:
+          ONLY: ${{ matrix.part }}
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
-          name: test-logs-${{ github.run_attempt }}
+          name: ${{ matrix.part }}-logs-${{ github.run_attempt }}
           path: target/test-logs
           retention-days: 14

@@ -16,15 +16,38 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The parts of `make test-long`.
-        part: [long-unit, long-cluster, long-packages]
+        # The parts of `make test-long`. Those of `make test-all` get a new seed here.
+        part:
+          - quick
+          - ci
+          - slow
+          - clients
+          - store
+          - docs
+          - operator
+          - plugin
+          - machines
+          - release
+          - images
+          - fuzz
+          - simulate
+          - store-long
+          - clients-long
+          - python-long
+          - wheels
+          - packages
+          - upgrade
+          - cluster-long
+          - failover-long
+          - failover-releases
+          - dockerfile-long
     runs-on: ${{ vars.TEST_RUNNER || 'ubuntu-24.04' }}
     # As in checks.yml.
     container:
       image: rust:1-bookworm
       options: --privileged --cgroupns=host --init
       volumes: ["/lib/modules:/lib/modules:ro"]
-    timeout-minutes: 360
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v6
         with:
@@ -34,7 +57,7 @@ jobs:
       - uses: ./.github/actions/prepare-tests
         with:
           build: test
-      - run: make test-all
+      - run: make test-long
         env:
           ONLY: ${{ matrix.part }}
       - uses: actions/upload-artifact@v7

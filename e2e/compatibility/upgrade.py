@@ -1,6 +1,6 @@
 """Upgrades a group and a running cluster from the release f280815, in which a hotkey could sign on one subnet only.
 
-`make test ONLY=upgrade` runs these tests. They compile the release from the history of the repository.
+`make test-long ONLY=upgrade` runs these tests. They compile the release from the history of the repository.
 """
 
 import json

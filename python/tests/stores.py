@@ -34,7 +34,7 @@ def etcd(folder: Path, scheme: str = "http", *options: str) -> StoreServer:
     home = Path(os.environ.get("MYCELIUM_HOME", Path.home() / ".cache/mycelium"))
     found = [[str(path), "etcd"] for path in home.glob("judges/go-*/judges")]
     if not found:
-        pytest.skip("no etcd: `make judge` compiles one")
+        pytest.skip("no etcd: `make test-all ONLY=store` compiles one")
     address, peer = (f"{scheme}://127.0.0.1:{free_port()}" for scheme in (scheme, "http"))
     command = [*found[0], *options, "--name", "store", "--data-dir", str(folder / "etcd"), "--log-level", "error"]
     command += ["--listen-client-urls", address, "--advertise-client-urls", address, "--listen-peer-urls", peer]

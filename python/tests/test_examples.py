@@ -133,6 +133,7 @@ def test_weights_are_the_mean_of_the_recent_scores_of_all_validators(subnet: Sub
         until("the mean scores as weights", lambda: subnet.has_weights({1: 65535, 2: 65535}))
 
 
+@pytest.mark.slow
 def test_validator_continues_after_outages(subnet: Subnet) -> None:
     def has_set_weights(line: str) -> bool:
         return "weights {1: 1.0, 2: 0.5}" in line

@@ -148,6 +148,7 @@ def memory_mb() -> float:
 
 
 @pytest.mark.parametrize("commit_reveal", [False, True], ids=["plain", "commit-reveal"])
+@pytest.mark.slow
 def test_weights_arrive_in_each_tempo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, commit_reveal: bool) -> None:
     monkeypatch.setenv("MYCELIUM_LOCAL_CHAIN", "1")
     monkeypatch.setenv("MYCELIUM_STATE_DIR", str(tmp_path / "records"))

@@ -29,8 +29,10 @@ from processes import ALICE, BOB, DEADLINE_S, assert_interruptible, program, unt
 from snippets import STORE, blocks
 from stores import StoreServer, ValidatorStore, etcd, store_in_memory, wait_for_store
 
+ETCD = pytest.param(etcd, marks=pytest.mark.etcd)
 
-@pytest.fixture(scope="module", params=[store_in_memory, etcd])
+
+@pytest.fixture(scope="module", params=[store_in_memory, ETCD])
 def address(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The address of a store."""
     with request.param(tmp_path_factory.mktemp("store")) as server:
@@ -144,7 +146,7 @@ def test_unread_changes_of_a_watch_delay_no_other_call(store: Store) -> None:
     assert all(len(next(watch).value or b"") == 1_000_000 for watch in watches)
 
 
-@pytest.mark.parametrize("create", [etcd, ValidatorStore])
+@pytest.mark.parametrize("create", [ETCD, ValidatorStore])
 def test_watches_survive_a_restart(
     create: Callable[[Path], StoreServer | ValidatorStore], tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -251,6 +253,7 @@ def _certificates(folder: Path) -> None:
     (folder / "key.pem").write_bytes(store.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
 
 
+@pytest.mark.etcd
 def test_certificates_protect_the_connection_to_etcd(tmp_path: Path) -> None:
     _certificates(tmp_path)
     ca_file, cert_file, key_file = (tmp_path / name for name in ("ca.pem", "cert.pem", "key.pem"))
@@ -260,7 +263,8 @@ def test_certificates_protect_the_connection_to_etcd(tmp_path: Path) -> None:
         store.put("a", "1")
         assert next(store.watch("a", after=0)).value == b"1"
         with pytest.raises(StoreConnectionError, match="invalid peer certificate: UnknownIssuer"):
-            Store(server.address, timeout=0.5).get("a")
+            # The call ends with the last error, so the time must cover a handshake on a busy machine.
+            Store(server.address, timeout=5).get("a")
         with pytest.raises(StoreConnectionError):
             Store(server.address, ca_file=ca_file, timeout=0.5).get("a")
     with pytest.raises(ArgumentError, match="and PEM files with certificates"):

@@ -130,6 +130,7 @@ def test_signature_has_expired_also_if_the_final_block_is_the_newest(doctor: Doc
             assert len(instant.signed()) == 1
 
 
+@pytest.mark.slow
 def test_endpoint_of_another_chain_blocks_all_checks(doctor: Doctor) -> None:
     network = {"network": "n", "endpoints": [doctor.network[1]], "netuid": 1, "genesis_hash": "0x" + "11" * 32}
     network |= {"minimum_stake": "0", "verification_ttl_s": 60, "tiers": []}
@@ -148,6 +149,7 @@ def test_endpoint_needs_state_and_finality(doctor: Doctor, fault: str, fields: d
     assert re.match(f"failed: .*{cause}", doctor()["endpoint"])
 
 
+@pytest.mark.slow
 def test_fallback_that_hangs_does_not_fail_the_endpoint(doctor: Doctor) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         doctor.network[1] += f",ws://127.0.0.1:{silent.getsockname()[1]}"
@@ -211,6 +213,7 @@ def test_weights_need_policy_signature_and_dry_run(doctor: Doctor) -> None:
     assert re.match("blocked: .*the dry run", doctor()["weights"])
 
 
+@pytest.mark.slow
 def test_encryption_needs_a_current_beacon_with_our_key(make_doctor: MakeDoctor) -> None:
     doctor = make_doctor(commit_reveal=True, tempo=200)
     assert re.match("blocked: .*no pulse", doctor(LOCAL)["encryption"])

@@ -14,6 +14,7 @@ from world import BLOCK_TIME, TESTS, Key, Node, World, python, until
 long = pytest.mark.long
 
 
+@pytest.mark.slow
 def test_signature_waits_for_the_sidecar_with_a_limit(validator: Node) -> None:
     program = validator.driver("bittensor-10", "blocking")
     assert program("signs('before')") is True

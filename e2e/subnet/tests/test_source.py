@@ -169,6 +169,7 @@ def test_rollback_repairs_a_checkout_that_has_stopped_half_way(node):
 
 
 @pytest.mark.parametrize("name", ["main", "HEAD", "v1.2.0", "release/$(id);x"])
+@pytest.mark.slow
 def test_updater_of_the_owner_succeeds_and_finds_nothing(node, name):
     commit = node.start(node.commit("touch a"), name=name)
     node.commit("touch b")
@@ -184,6 +185,7 @@ def test_updater_of_the_owner_succeeds_and_finds_nothing(node, name):
     assert node.run("git ls-remote origin HEAD").split() == [commit, "HEAD"]
 
 
+@pytest.mark.slow
 def test_submodules_follow_and_return_without_servers(node):
     change = "git init -q ../public; cd ../public; echo {} >file; git add .; git commit -qm next; cd ../subnet.git"
     first = node.start(node.commit(f"{change.format(1)}; git submodule -q add {node.url}/public library"))
@@ -206,8 +208,8 @@ def test_own_installation_runs_once_and_no_file_gets_the_login(node):
     node.run("git config --global core.hooksPath $PWD/.git/hooks")
     node.start(node.commit("touch a"), first)
     assert node.run("ls .git/hooks/*.env >&2; grep -rl PASSWORD .git ~ ../../fetched || echo none") == "none"
-    with pytest.raises(RuntimeError, match=r"cannot start `pm2`.*command"):
-        node.step("run", "pm2")
+    with pytest.raises(RuntimeError, match=r"cannot start `no-such-program`.*command"):
+        node.step("run", "no-such-program")
 
 
 @pytest.mark.parametrize("fault", ["login", "other server", "rewritten"])

@@ -1,7 +1,7 @@
 //! End-to-end tests of Mycelium. Most use `kubectl`, as a user does, on the cluster that `make up` started.
 //!
 //! Tests that change the quickstart take turns, and each restores it. Tests with a chain of their own run beside them, and those that
-//! stop the operator or the API server run alone. `.ci/test` has the order.
+//! stop the operator or the API server run alone. `.ci/runner/cluster.py` has the order, and the part of each test.
 
 mod alerts;
 mod chain;

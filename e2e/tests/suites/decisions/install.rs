@@ -25,7 +25,7 @@ fn laptop(answers: &str) -> Machine {
     }
     machine.record("docker", BUILDER);
     machine.record("kubectl", &format!("case \"$*\" in {answers} {KUBECTL} esac"));
-    let helm = std::env::var("HELM").expect("`make unit` sets HELM");
+    let helm = std::env::var("HELM").expect("`make test` sets HELM");
     let folder = machine.folder.path().display();
     machine.record(
         "helm",

@@ -1,4 +1,4 @@
-//! buildah builds the Dockerfile, and `make install` brings its images to an empty cluster. Too long for CI.
+//! buildah builds the Dockerfile, and `make install` brings its images to an empty cluster.
 //!
 //! The base images are stand-ins (`dockerfile/stand-ins.sh`), and the build starts from the compiled code of `make build`.
 //! So the tests do not cover the images of Docker Hub, an empty cache, or another processor.

@@ -27,7 +27,8 @@ fn image_flags() -> Result<String> {
 
 /// Runs the Helm whose path is in a variable.
 fn helm(variable: &str, words: &str) -> Result<String> {
-    let program = std::env::var_os(variable).with_context(|| format!("{variable} is not set: run `make e2e`"))?;
+    let program = std::env::var_os(variable)
+        .with_context(|| format!("{variable} is not set: run `make test-all ONLY=release`"))?;
     let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(Into::into))?;
     let mut helm = Command::new(program);
     helm.args(words.split_whitespace()).arg("--namespace=bittensor");
@@ -75,7 +76,10 @@ fn install_and_upgrade(first: &str, later: &[&str]) -> Result<()> {
 #[test]
 #[ignore = "starts a cluster"]
 fn helm_3_and_4_upgrade_a_network_with_status_and_finalizers() -> Result<()> {
-    ensure!(Kubectl::of_running_cluster().is_err(), "this test needs an empty cluster: run `make e2e`");
+    ensure!(
+        Kubectl::of_running_cluster().is_err(),
+        "this test needs an empty cluster: run `make test-all ONLY=release`"
+    );
     let result = cluster(&["start", "--cluster=local"])
         .and_then(|_| install_and_upgrade("HELM_4", &["HELM_4", "HELM"]).context("installed with Helm 4"))
         .and_then(|()| install_and_upgrade("HELM", &["HELM", "HELM_4"]).context("installed with Helm 3"));

@@ -47,7 +47,7 @@ impl World {
         let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?;
         ensure!(
             !layout.cluster().exists() && !layout.kind_kubeconfig().exists(),
-            "the cluster `{}` exists, and this test needs an empty one: run `make e2e`, which uses a cluster of its own",
+            "the cluster `{}` exists, and this test needs an empty one: run `make test-all`, which uses a cluster of its own",
             layout.name()
         );
         let mut cluster = Command::new(env!("CARGO_BIN_EXE_mycelium-cluster"));

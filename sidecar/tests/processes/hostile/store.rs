@@ -218,16 +218,16 @@ struct Volume {
 }
 
 impl Volume {
-    /// `None` if this user may not create namespaces.
-    fn mount(folder: &Path) -> Option<Self> {
+    /// Needs the right to create namespaces. Without it, `make test` counts the test as skipped.
+    fn mount(folder: &Path) -> Self {
         std::fs::create_dir(folder).unwrap();
         let script = r#"mount -t tmpfs -o size=300m volume "$0" && echo && exec cat"#;
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--mount", "sh", "-c", script]).arg(folder);
-        let mut namespace = KillOnDrop(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?);
-        namespace.0.stdout.take()?.read_exact(&mut [0]).ok()?;
+        let mut namespace = KillOnDrop(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+        namespace.0.stdout.take().unwrap().read_exact(&mut [0]).expect("this user may mount a tmpfs in a namespace");
         let path = format!("/proc/{}/root{}", namespace.0.id(), folder.display()).into();
-        Some(Self { path, _namespace: namespace })
+        Self { path, _namespace: namespace }
     }
 }
 
@@ -235,9 +235,7 @@ impl Volume {
 async fn store_leaves_space_on_the_volume_for_the_journal_of_the_signer() {
     let chain = Devchain::start(&[(1, 50_000)]);
     let mut pod = Pod::new("validator", 1);
-    let Some(volume) = Volume::mount(&pod.path("volume")) else {
-        return eprintln!("skipped: `unshare --map-root-user --mount` cannot mount a tmpfs");
-    };
+    let volume = Volume::mount(&pod.path("volume"));
     std::os::unix::fs::symlink(&volume.path, pod.path("data")).unwrap();
     std::fs::write(volume.path.join("other-program"), vec![1; 80 << 20]).unwrap();
     let mut network = network_of_group(&chain, std::slice::from_ref(&pod));

@@ -1,0 +1,108 @@
+"""All steps, and the parts that they belong to. CONTRIBUTING.md says which part guards which directory."""
+
+from collections.abc import Callable
+from functools import partial
+
+from runner import cluster, python, rust
+from runner.step import Step
+
+SHORT_JUDGES = ["etcdctl", "history", "scans", "tokens", "group", "planted", "roles", "clients", "outages"]
+SHORT_JUDGES += ["upkeep", "replicas", "owners", "joining"]
+
+STEPS: dict[str, Callable[[Step], object]] = {
+    "rust": rust.quick,
+    "rust-weights": rust.slow,
+    "rust-slow": rust.slow,
+    "fuzz": rust.fuzz,
+    "doc-tests": rust.examples,
+    "python": partial(python.package, marks="not slow and not etcd"),
+    "python-slow": partial(python.package, marks="slow and not etcd"),
+    "python-etcd": python.package_with_etcd,
+    "compatibility": python.compatibility,
+    "subnet": partial(python.subnet, marks="not slow"),
+    "subnet-slow": partial(python.subnet, marks="slow"),
+    "sdk": python.sdk,
+    "schemathesis": python.schemathesis,
+    "soak": python.soak,
+    "behaviour": python.behaviour,
+    "wheels": python.wheels,
+    "runner": lambda step: step.pytest(".ci/tests"),
+    "book": lambda step: step.check("docs"),
+    "judges": lambda step: step.run("e2e/judges/run.py", "--short", "--only", *SHORT_JUDGES),
+    "judges-all": lambda step: step.make("judge"),
+    "two-clusters": lambda step: step.run("e2e/judges/run.py", "--short", "--only", "clusters"),
+    "conformance": lambda step: step.make("conformance"),
+    "conformance-gateway": lambda step: step.make("conformance", "GATEWAY=1"),
+    "oldest-python": lambda step: step.make("python-versions", "PYTHONS=python/3.10", "QUICK=1"),
+    "python-versions": lambda step: step.make("python-versions"),
+    "simulate": lambda step: step.make("simulate"),
+    "subnets": lambda step: step.make("subnets"),
+    "newest": lambda step: step.pytest("e2e/subnet", "tests/newest.py"),
+    "upgrade": lambda step: step.pytest("e2e/compatibility", "upgrade.py"),
+    "installs": lambda step: step.pytest(".ci/tests", "installs.py"),
+    "publish": lambda step: step.make("test-publish"),
+    **dict.fromkeys(cluster.STEPS, cluster.run),
+}
+# These need root, and the packages of `make test-packages`.
+PRIVILEGED = {*cluster.STEPS, "judges-all", "two-clusters", "upgrade", "installs", "publish"}
+
+# The parts of `make test-all`. `.ci/run` runs the first two, and has a fixed budget: a test that enters them pushes
+# another one out.
+ALL = {
+    "quick": ["rust", "python", "compatibility", "subnet"],
+    "ci": ["runner", "rust-weights", "day"],
+    "slow": ["rust-slow", "python-slow", "subnet-slow"],
+    "clients": ["sdk", "schemathesis", "conformance", "oldest-python"],
+    "store": ["judges", "python-etcd"],
+    "docs": ["doc-tests", "book"],
+    "operator": ["operator"],
+    "plugin": ["plugin"],
+    "machines": ["machines"],
+    "release": ["release"],
+    "images": ["images"],
+}
+# The parts that `make test-long` adds.
+LONG = {
+    "fuzz": ["fuzz"],
+    "simulate": ["simulate"],
+    "store-long": ["judges-all", "two-clusters"],
+    "clients-long": ["conformance-gateway", "subnets", "newest", "behaviour"],
+    "python-long": ["soak", "python-versions"],
+    "wheels": ["wheels"],
+    "packages": ["installs", "publish"],
+    "upgrade": ["upgrade"],
+    "cluster-long": ["cluster-long"],
+    "failover-long": ["failover-long"],
+    "failover-releases": ["failover-releases"],
+    "dockerfile-long": ["dockerfile-long"],
+}
+PARTS = ALL | LONG
+# The time that a part may take on two cores, once the programs and tests are compiled.
+MINUTES_MAX = dict.fromkeys(ALL, 15) | dict.fromkeys(LONG, 90) | {"quick": 8}
+
+# Further names for `ONLY`, which stand for several parts or steps.
+GROUPS = {
+    "all": [*ALL],
+    "long": [*PARTS],
+    "rest": [name for name in ALL if name != "quick"],
+    "unit": ["quick", "runner", "rust-weights", "slow", "sdk", "schemathesis", "store", "doc-tests"],
+    "e2e": ["release", "cluster-all", "failover"],
+    "cluster": ["day", "operator", "plugin"],
+    "cluster-all": ["cluster", "machines", "cluster-long"],
+    "failover": ["day", "machines", "failover-long", "failover-releases"],
+    "dockerfile": ["images", "dockerfile-long"],
+    "long-unit": ["unit", "conformance", "fuzz", "conformance-gateway", "simulate", "judges-all"],
+    "long-cluster": ["e2e", "upgrade", "two-clusters", "publish", "dockerfile"],
+    "long-packages": ["subnets", "newest", "behaviour", "python-long", "wheels", "installs"],
+}
+
+
+def steps_of(names: list[str]) -> list[str]:
+    """The steps that the names of groups, parts and steps stand for, each once."""
+    steps = []
+    for name in names:
+        if name in GROUPS:
+            steps += steps_of(GROUPS[name])
+        else:
+            steps += PARTS.get(name, [name])
+    return list(dict.fromkeys(steps))
