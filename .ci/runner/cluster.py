@@ -44,7 +44,7 @@ STEPS = {
     "day": [
         # The tour shows a new cluster, and other suites register more miners.
         Batch(["tour::"]),
-        Batch(["isolated::lease::", "wallet::git::", "wallet::programs::sdk_10_without_key"], threads=4),
+        Batch(["isolated::lease::", "wallet::programs::sdk_10_without_key"], threads=3),
         Batch(["updates::good_release"]),
         Batch(["failover::day::"], on=On.MACHINES),
     ],
@@ -57,7 +57,7 @@ STEPS = {
         Batch(
             [
                 *["plugin::", "chain::", "fields::", "group::", "signing::"],
-                *["wallet::programs::sdk_11_mounted", "miners::serving::open_request"],
+                *["wallet::git::", "wallet::programs::sdk_11_mounted", "miners::serving::open_request"],
             ],
             threads=3,
         ),

@@ -46,11 +46,13 @@ STEPS: dict[str, Callable[[Step], object]] = {
 # These need root, and the packages of `make test-packages`.
 PRIVILEGED = {*cluster.STEPS, "judges-all", "two-clusters", "upgrade", "installs", "publish"}
 
-# The parts of `make test-all`. `.ci/run` runs the first two, and has a fixed budget: a test that enters them pushes
+# The parts of `make test-all`. `.ci/run` runs the first four, and has a fixed budget: a test that enters them pushes
 # another one out.
 ALL = {
     "quick": ["rust", "python", "compatibility", "subnet"],
-    "ci": ["runner", "rust-weights", "day"],
+    "runner": ["runner"],
+    "weights": ["rust-weights"],
+    "day": ["day"],
     "slow": ["rust-slow", "python-slow", "subnet-slow"],
     "clients": ["sdk", "schemathesis", "conformance", "oldest-python"],
     "store": ["judges", "python-etcd"],
@@ -78,14 +80,14 @@ LONG = {
 }
 PARTS = ALL | LONG
 # The time that a part may take on two cores, once the programs and tests are compiled.
-MINUTES_MAX = dict.fromkeys(ALL, 15) | dict.fromkeys(LONG, 90) | {"quick": 8}
+MINUTES_MAX = dict.fromkeys(ALL, 15) | dict.fromkeys(LONG, 90)
 
 # Further names for `ONLY`, which stand for several parts or steps.
 GROUPS = {
     "all": [*ALL],
     "long": [*PARTS],
     "rest": [name for name in ALL if name != "quick"],
-    "unit": ["quick", "runner", "rust-weights", "slow", "sdk", "schemathesis", "store", "doc-tests"],
+    "unit": ["quick", "runner", "weights", "slow", "sdk", "schemathesis", "store", "doc-tests"],
     "e2e": ["release", "cluster-all", "failover"],
     "cluster": ["day", "operator", "plugin"],
     "cluster-all": ["cluster", "machines", "cluster-long"],

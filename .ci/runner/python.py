@@ -39,7 +39,8 @@ def compile_etcd() -> None:
 def package(step: Step, *, marks: str) -> None:
     """The tests of the Python package that have these markers."""
     install(PYTHON, BIN / "wheels", "mycelium-bittensor")
-    step.pytest("python", "-n", "4", "-m", f"not wheel and {marks}", "tests")
+    # The slow tests are neighbours, and would otherwise end up with one worker.
+    step.pytest("python", "-n", "4", "--dist=worksteal", "-m", f"not wheel and {marks}", "tests")
 
 
 def package_with_etcd(step: Step) -> None:
@@ -56,7 +57,7 @@ def compatibility(step: Step) -> None:
 
 def subnet(step: Step, *, marks: str) -> None:
     """The tests of the hook and the installer that have these markers."""
-    step.pytest("e2e/subnet", "-n", "3", "-m", f"not long and {marks}")
+    step.pytest("e2e/subnet", "-n", "3", "--dist=worksteal", "-m", f"not long and {marks}")
 
 
 def soak(step: Step) -> None:

@@ -19,7 +19,9 @@ jobs:
         # The parts of `make test-long`. Those of `make test-all` get a new seed here.
         part:
           - quick
-          - ci
+          - runner
+          - weights
+          - day
           - slow
           - clients
           - store
