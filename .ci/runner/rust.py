@@ -91,6 +91,7 @@ def fuzz(step: Step) -> None:
     run(step, "all()", "--profile=long", FUZZ_SECONDS="60", PROPTEST_CASES="2000")
 
 
-def examples(step: Step) -> None:
-    """The examples in doc comments."""
+def docs(step: Step) -> None:
+    """The book, the documentation of the code, and any examples in doc comments."""
+    step.check("docs")
     step.run("cargo", "test", "--quiet", "--profile", PROFILE, "--workspace", "--doc", "--no-fail-fast")

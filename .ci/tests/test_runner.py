@@ -40,8 +40,9 @@ def run(tmp_path):
 
 
 def test_passing_tests_and_doc_tests_are_counted(run):
-    code, output = run("rust doc-tests", "//! ```\n//! assert_eq!(1, 1);\n//! ```\n" + GOOD)
-    assert (code, output.splitlines()[-1]) == (0, "tests: 2 passed, 0 failed, 0 skipped")
+    code, output = run("rust docs", "//! ```\n//! assert_eq!(1, 1);\n//! ```\n" + GOOD)
+    # `make docs` counts as the third test.
+    assert (code, output.splitlines()[-1]) == (0, "tests: 3 passed, 0 failed, 0 skipped")
 
 
 def test_test_that_fails_once_fails_the_run(run):
@@ -52,9 +53,9 @@ def test_test_that_fails_once_fails_the_run(run):
 
 
 def test_failed_doc_test_fails_the_run(run):
-    code, output = run("rust,doc-tests", "//! ```\n//! assert_eq!(1, 2);\n//! ```\n" + GOOD)
+    code, output = run("rust,docs", "//! ```\n//! assert_eq!(1, 2);\n//! ```\n" + GOOD)
     assert code == 1
-    assert "tests: 1 passed, 1 failed" in output
+    assert "tests: 2 passed, 1 failed" in output
 
 
 def test_step_without_tests_fails_the_run(run):
