@@ -72,7 +72,8 @@ def publish(directory: Path, name: str, version: int) -> None:
     """Add a package to the index. Its one module has the constant `VERSION`."""
     info = f"{name}-{version}.dist-info"
     files = {
-        f"{name}.py": f"VERSION = {version}\n",
+        # Python keeps its bytecode while the size and the second of a file stay, and a test installs twice in a second.
+        f"{name}.py": f"VERSION = {version}\n" + "\n" * version,
         f"{info}/METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n",
         f"{info}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
     }
