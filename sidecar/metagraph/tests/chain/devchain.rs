@@ -187,7 +187,7 @@ async fn unmodified_subxt_works_with_the_chain() {
         .tx()
         .await
         .unwrap()
-        .sign_and_submit_then_watch_default(&transfer, &dev::alice())
+        .sign_and_submit_then_watch(&transfer, &dev::alice(), crate::immortal())
         .await
         .unwrap()
         .wait_for_finalized_success()

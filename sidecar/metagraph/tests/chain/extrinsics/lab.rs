@@ -287,7 +287,8 @@ impl Lab {
         let transfer = dynamic::tx("Balances", "transfer_keep_alive", (to, Value::u128(1_000_000_000)));
         let client = self.client().await;
         let mut transactions = client.tx().await.unwrap();
-        let sent = transactions.sign_and_submit_then_watch_default(&transfer, &dev::charlie()).await.unwrap();
+        let sent =
+            transactions.sign_and_submit_then_watch(&transfer, &dev::charlie(), crate::immortal()).await.unwrap();
         sent.wait_for_finalized_success().await.unwrap();
     }
 
@@ -298,7 +299,7 @@ impl Lab {
         let call = subxt::tx::dynamic("Sudo", "sudo", Composite::named([("call", inner)]));
         let client = self.client().await;
         let mut transactions = client.tx().await.unwrap();
-        let sent = transactions.sign_and_submit_then_watch_default(&call, &dev::ferdie()).await.unwrap();
+        let sent = transactions.sign_and_submit_then_watch(&call, &dev::ferdie(), crate::immortal()).await.unwrap();
         sent.wait_for_finalized_success().await.unwrap();
     }
 }

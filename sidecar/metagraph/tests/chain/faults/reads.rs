@@ -91,7 +91,7 @@ async fn published_data_can_be_read() {
         ["Ferdie", "https://ferdie.example", "", "", "ferdie", "one of six", ""].map(Value::from_bytes).to_vec(),
     );
     for (call, signer) in [(commit, dev::alice()), (identity, dev::ferdie())] {
-        let submitted = client.tx().await.unwrap().sign_and_submit_then_watch_default(&call, &signer).await;
+        let submitted = client.tx().await.unwrap().sign_and_submit_then_watch(&call, &signer, crate::immortal()).await;
         submitted.unwrap().wait_for_finalized_success().await.unwrap();
     }
     let querier = Querier::spawn(chain.config());
