@@ -1,6 +1,7 @@
 """Calls under the faults of public endpoints. Each one ends before its deadline, with a result or an error."""
 
 import itertools
+import re
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
@@ -98,6 +99,7 @@ def test_iterators_outlive_outages_also_at_their_start(tmp_path: Path, caplog: p
         blocks, values = substrate.follow_blocks(), substrate.follow_value("System", "Number")
         numbers: list[int] = []
         changes: list[int] = []
+        skipped: list[int] = []
         for _ in range(2):
             chain.stop()
             caplog.clear()
@@ -107,8 +109,10 @@ def test_iterators_outlive_outages_also_at_their_start(tmp_path: Path, caplog: p
             chain.make_blocks(3)
             numbers += [block.number for block in next_blocks.result(DEADLINE_S)]
             changes += [int(value) for _, value in next_values.result(DEADLINE_S)]
+            # The chain starts again without its old states, so an iterator that was behind must name what it has missed.
+            skipped += map(int, re.findall(r"block (\d+) is skipped: the node no longer has the state", caplog.text))
     assert numbers == list(range(numbers[0], numbers[0] + 12))
-    assert changes == list(range(changes[0], changes[0] + 12))
+    assert changes == [number for number in range(changes[0], changes[-1] + 1) if number not in skipped]
 
 
 def test_metagraphs_and_headers_outlive_an_outage_during_their_read(caplog: pytest.LogCaptureFixture) -> None:
