@@ -96,8 +96,8 @@ pub struct RunArgs {
     #[arg(long, env = "DEVCHAIN_FINALITY_LAG", default_value_t = 2)]
     pub finality_lag: u32,
     /// Fault to inject, such as `slow:delay_ms=500` or `stall:at_block=20`. Repeat the flag for more faults. Kinds:
-    /// `drop`, `half_open`, `rate_limit`, `storage_limit`, `slow`, `truncate`, `pool_error`, `stall`, `finality_stall`,
-    /// `prune`, `upgrade`, `reorg`, `late_beacon`, `large_header`.
+    /// `drop`, `half_open`, `rate_limit`, `storage_limit`, `reject`, `slow`, `truncate`, `pool_error`, `stall`,
+    /// `finality_stall`, `prune`, `upgrade`, `reorg`, `late_beacon`, `large_header`.
     #[arg(long = "fault", value_name = "KIND[:FIELD=VALUE,...]", env = "DEVCHAIN_FAULTS", value_delimiter = ' ')]
     pub faults: Vec<Fault>,
     /// Loopback address of the admin endpoint, which controls faults, blocks, reorgs, upgrades and snapshots of a

@@ -14,14 +14,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use jsonrpsee::types::{ErrorCode, ErrorObjectOwned};
 use parking_lot::Mutex;
 use serde::Serialize;
 
 pub(crate) use limit::{Refusal, Work};
 pub(crate) use socket::{FaultyStream, SocketState};
 pub use spec::{
-    AtBlock, Fault, FaultError, FaultKind, FinalityStall, LargeHeader, LateBeacon, PoolFault, Prune, RateLimit, Reorg,
-    ReplyFault, Slow, SocketFault,
+    AtBlock, Fault, FaultError, FaultKind, FinalityStall, LargeHeader, LateBeacon, PoolFault, Prune, RateLimit, Reject,
+    Reorg, ReplyFault, Slow, SocketFault,
 };
 
 use crate::node::PoolError;
@@ -188,7 +189,27 @@ impl Faults {
             return None;
         }
         self.count(&mut inner, kind);
-        Some(Refusal { code, per_second: limit.per_second, retry_after: limit.retry_after })
+        Some(Refusal {
+            code,
+            per_second: limit.per_second,
+            per_window: limit.per_window,
+            retry_after: limit.retry_after,
+        })
+    }
+
+    /// The error of the fault `reject` for the calls of a request, each with its method and its parameters.
+    pub(crate) fn rejection(&self, calls: &[(&str, Option<&str>)]) -> Option<ErrorObjectOwned> {
+        let mut inner = self.inner.lock();
+        let Fault::Reject(reject) = &inner.active.get(&FaultKind::Reject)?.fault else { return None };
+        let is_rejected = |(method, params): &(&str, Option<&str>)| {
+            concerns(&reject.methods, &[method]) && params.unwrap_or_default().contains(&reject.containing)
+        };
+        if !calls.iter().any(is_rejected) {
+            return None;
+        }
+        let error = ErrorCode::from(reject.code).into();
+        self.count(&mut inner, FaultKind::Reject);
+        Some(error)
     }
 
     /// Whether a kind of fault is enabled.

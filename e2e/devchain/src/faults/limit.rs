@@ -1,5 +1,6 @@
 //! Rate limits: the budget of a client, and the forms in which real endpoints refuse requests.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use jsonrpsee::types::ErrorObjectOwned;
@@ -19,6 +20,12 @@ pub(super) const PROVIDER_LIMIT: i32 = -32029;
 /// Error code of a node with `--rpc-rate-limit`.
 pub(super) const NODE_LIMIT: i32 = -32999;
 
+/// WebSocket close code of an endpoint that hangs up instead of answering with an error.
+pub(super) const POLICY_VIOLATION: i32 = 1008;
+
+/// Default length of a rolling window.
+const WINDOW_S: u32 = 60;
+
 /// Work that a limit may count.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Work {
@@ -34,7 +41,7 @@ impl Work {
     /// Cost of the work for a limit with this error code.
     pub(super) fn cost(self, code: i32) -> u32 {
         let cost = match self {
-            Self::Http => usize::from(code != NODE_LIMIT),
+            Self::Http => usize::from(code != NODE_LIMIT && code != POLICY_VIOLATION),
             Self::Message { calls, .. } if code == NODE_LIMIT => calls,
             Self::Message { is_websocket, .. } => usize::from(is_websocket),
             Self::Keys(keys) => keys,
@@ -48,11 +55,15 @@ pub(super) struct Budget {
     /// Time of the last refill.
     since: Instant,
     used: f64,
+    /// Time and cost of the work in the rolling window.
+    window: VecDeque<(Instant, u32)>,
+    /// End of the pause after the window was full.
+    paused_until: Instant,
 }
 
 impl Budget {
     pub(super) fn new(now: Instant) -> Self {
-        Self { since: now, used: 0.0 }
+        Self { since: now, used: 0.0, window: VecDeque::new(), paused_until: now }
     }
 
     /// Whether the client has used nothing for a minute.
@@ -62,9 +73,13 @@ impl Budget {
 
     /// Pays for work if enough is left. Refused work costs nothing.
     pub(super) fn spend(&mut self, limit: &RateLimit, cost: u32, now: Instant) -> bool {
+        if let Some(allowed) = limit.per_window {
+            return cost == 0 || self.spend_in_window(limit, allowed, cost, now);
+        }
         let passed = now.duration_since(self.since).as_secs_f64();
         if limit.burst.is_some() {
-            *self = Self { since: now, used: (self.used - passed * f64::from(limit.per_second)).max(0.0) };
+            self.since = now;
+            self.used = (self.used - passed * f64::from(limit.per_second)).max(0.0);
         } else if passed >= 1.0 {
             *self = Self::new(now);
         }
@@ -75,6 +90,22 @@ impl Budget {
         }
         fits
     }
+
+    fn spend_in_window(&mut self, limit: &RateLimit, allowed: u32, cost: u32, now: Instant) -> bool {
+        self.since = now;
+        if now < self.paused_until {
+            return false;
+        }
+        let length = Duration::from_secs(limit.window_s.unwrap_or(WINDOW_S).into());
+        self.window.retain(|(at, _)| now.duration_since(*at) < length);
+        let used = self.window.iter().map(|(_, cost)| *cost).fold(cost, u32::saturating_add);
+        if used > allowed {
+            self.paused_until = now + Duration::from_secs(limit.retry_after.unwrap_or(0).into());
+            return false;
+        }
+        self.window.push_back((now, cost));
+        true
+    }
 }
 
 /// A request that exceeds a limit.
@@ -82,6 +113,7 @@ impl Budget {
 pub(crate) struct Refusal {
     pub(super) code: i32,
     pub(super) per_second: u32,
+    pub(super) per_window: Option<u32>,
     pub(super) retry_after: Option<u32>,
 }
 
@@ -91,12 +123,20 @@ impl Refusal {
         self.retry_after.unwrap_or(1)
     }
 
+    /// Whether a WebSocket is closed, and gets no error.
+    pub(crate) fn closes(self) -> bool {
+        self.code == POLICY_VIOLATION
+    }
+
     /// The text of the error. Clients recognise those of the codes -32004 and -32999.
     pub(crate) fn message(self) -> String {
         match self.code {
             TOO_MUCH_STORAGE_WORK => "Storage work rate limit exceeded".into(),
             NODE_LIMIT => "RPC rate limit exceeded".into(),
-            _ => format!("Too many requests: the limit is {} per second", self.per_second),
+            _ => match self.per_window {
+                Some(allowed) => format!("Too many requests: the limit is {allowed} per window"),
+                None => format!("Too many requests: the limit is {} per second", self.per_second),
+            },
         }
     }
 
@@ -129,5 +169,13 @@ mod tests {
     fn burst_is_refilled_at_the_rate() {
         let limit = RateLimit { per_second: 48, burst: Some(20), ..RateLimit::default() };
         assert_eq!(passed(&limit, [0, 250, 500, 9000]), [20, 12, 12, 20]);
+    }
+
+    #[test]
+    fn window_rolls_and_its_pause_refuses_all() {
+        let mut limit = RateLimit { per_window: Some(7), window_s: Some(2), ..RateLimit::default() };
+        assert_eq!(passed(&limit, [0, 1999, 2000, 3000]), [7, 0, 7, 0]);
+        limit.retry_after = Some(5);
+        assert_eq!(passed(&limit, [0, 2000, 4999, 5000]), [7, 0, 0, 7]);
     }
 }

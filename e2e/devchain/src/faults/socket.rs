@@ -8,10 +8,12 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
 use futures::task::AtomicWaker;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::Faults;
+use super::limit::POLICY_VIOLATION;
 
 const ALIVE: u8 = 0;
 const FROZEN: u8 = 1;
@@ -29,6 +31,8 @@ pub(crate) struct SocketState {
     state: AtomicU8,
     /// Number of bytes to send before the socket closes.
     cut: AtomicU64,
+    /// The close frame that replaces the next message.
+    close_frame: Mutex<Option<Vec<u8>>>,
     replies: AtomicU32,
     /// Task that reads from the socket. It must wake up when a fault closes an idle socket.
     reader: AtomicWaker,
@@ -42,6 +46,7 @@ impl SocketState {
             peer,
             state: AtomicU8::new(ALIVE),
             cut: AtomicU64::new(UNCUT),
+            close_frame: Mutex::default(),
             replies: AtomicU32::new(0),
             reader: AtomicWaker::new(),
             faults,
@@ -77,6 +82,13 @@ impl SocketState {
         self.reader.wake();
     }
 
+    /// Closes a WebSocket with code 1008 instead of sending its next message. The reason has at most 123 bytes.
+    pub(crate) fn close_for_policy(&self, reason: &str) {
+        let payload = [&POLICY_VIOLATION.to_be_bytes()[2..], reason.as_bytes()].concat();
+        let length = u8::try_from(payload.len()).expect("the reason is short");
+        *self.close_frame.lock() = Some([&[0x88, length], &payload[..]].concat());
+    }
+
     /// Closes the socket after `bytes` more bytes.
     pub(crate) fn cut_after(&self, bytes: u64) {
         self.cut.store(bytes, Ordering::Release);
@@ -96,11 +108,13 @@ impl Drop for SocketState {
 pub(crate) struct FaultyStream {
     stream: TcpStream,
     connection: Arc<SocketState>,
+    /// Whether bytes were written since the last flush. The server flushes after each message.
+    is_within_message: bool,
 }
 
 impl FaultyStream {
     pub(crate) fn new(stream: TcpStream, connection: Arc<SocketState>) -> Self {
-        Self { stream, connection }
+        Self { stream, connection, is_within_message: false }
     }
 
     fn is_closed(&self) -> bool {
@@ -138,6 +152,15 @@ impl AsyncWrite for FaultyStream {
             FROZEN => return Poll::Ready(Ok(buf.len())),
             _ => {}
         }
+        let close_frame = if self.is_within_message { None } else { self.connection.close_frame.lock().clone() };
+        if let Some(frame) = close_frame {
+            ready!(Pin::new(&mut self.stream).poll_write(cx, &frame))?;
+            ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
+            // Closing with unread requests would reset the connection, and the client could miss the frame.
+            self.connection.freeze();
+            return Poll::Ready(Ok(buf.len()));
+        }
+        self.is_within_message = true;
         let left = self.connection.cut.load(Ordering::Acquire);
         if left == UNCUT {
             return Pin::new(&mut self.stream).poll_write(cx, buf);
@@ -157,6 +180,7 @@ impl AsyncWrite for FaultyStream {
         if self.is_closed() {
             return Poll::Ready(Err(closed()));
         }
+        self.is_within_message = false;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 

@@ -2,11 +2,12 @@
 
 use std::str::FromStr;
 
+use jsonrpsee::types::error::METHOD_NOT_FOUND_CODE;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Number, Value};
 use sp_runtime::transaction_validity::InvalidTransaction;
 
-use super::limit::{NODE_LIMIT, PROVIDER_LIMIT, TOO_MANY_REQUESTS, TOO_MUCH_STORAGE_WORK};
+use super::limit::{NODE_LIMIT, POLICY_VIOLATION, PROVIDER_LIMIT, TOO_MANY_REQUESTS, TOO_MUCH_STORAGE_WORK};
 use crate::node::PoolError;
 
 /// Maximum delay of a response. No client waits longer.
@@ -36,6 +37,8 @@ pub enum Fault {
     RateLimit(RateLimit),
     /// Answers clients that read too many storage keys with a JSON-RPC error.
     StorageLimit(RateLimit),
+    /// Answers calls with an error, as a proxy does that does not offer them.
+    Reject(Reject),
     /// Delays responses.
     Slow(Slow),
     /// Cuts responses in the middle and closes the socket. Responses that open a subscription are not affected.
@@ -68,6 +71,7 @@ pub enum FaultKind {
     HalfOpen,
     RateLimit,
     StorageLimit,
+    Reject,
     Slow,
     Truncate,
     PoolError,
@@ -102,11 +106,19 @@ pub struct RateLimit {
     /// Size of a token bucket that `per_second` refills. Default: each second has its own count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub burst: Option<u32>,
+    /// Allowed requests or keys in each rolling window. It replaces `per_second`. Default: no window.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub per_window: Option<u32>,
+    /// Length of that window. Default: 60.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window_s: Option<u32>,
     /// Error code: -32005 or -32004 as public endpoints send them, -32029 as some providers do, or -32999 as a node does.
+    /// With 1008, a WebSocket is closed with that code.
     /// Default: -32005 for requests, and -32004 for keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<i32>,
-    /// Pause that a refusal demands, in seconds. Default: 1, and none in an error with code -32005.
+    /// Pause that a refusal demands, in seconds. Default: 1, and none in an error with code -32005. With a window, all
+    /// requests are refused during the pause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after: Option<u32>,
     /// Names of the limited methods, or prefixes of names. Default: all methods.
@@ -118,7 +130,37 @@ pub struct RateLimit {
 
 impl Default for RateLimit {
     fn default() -> Self {
-        Self { per_second: 1, burst: None, code: None, retry_after: None, methods: Vec::new(), times: None }
+        Self {
+            per_second: 1,
+            burst: None,
+            per_window: None,
+            window_s: None,
+            code: None,
+            retry_after: None,
+            methods: Vec::new(),
+            times: None,
+        }
+    }
+}
+
+/// Fields of `reject`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Reject {
+    /// Error code. The default says that the method does not exist.
+    pub code: i32,
+    /// Names of methods, or prefixes of names. Default: all methods.
+    pub methods: Vec<String>,
+    /// Text that the parameters must contain, such as a storage key. Default: all calls.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub containing: String,
+    /// Number of rejected requests after which the fault ends. Default: unlimited.
+    pub times: Option<u32>,
+}
+
+impl Default for Reject {
+    fn default() -> Self {
+        Self { code: METHOD_NOT_FOUND_CODE, methods: Vec::new(), containing: String::new(), times: None }
     }
 }
 
@@ -272,6 +314,7 @@ impl Fault {
             Self::HalfOpen(_) => FaultKind::HalfOpen,
             Self::RateLimit(_) => FaultKind::RateLimit,
             Self::StorageLimit(_) => FaultKind::StorageLimit,
+            Self::Reject(_) => FaultKind::Reject,
             Self::Slow(_) => FaultKind::Slow,
             Self::Truncate(_) => FaultKind::Truncate,
             Self::PoolError(_) => FaultKind::PoolError,
@@ -290,6 +333,7 @@ impl Fault {
         match self {
             Self::Drop(fault) | Self::HalfOpen(fault) => fault.times,
             Self::RateLimit(fault) | Self::StorageLimit(fault) => fault.times,
+            Self::Reject(fault) => fault.times,
             Self::Slow(fault) => fault.times,
             Self::Truncate(fault) => fault.times,
             Self::PoolError(fault) => fault.times,
@@ -324,9 +368,17 @@ impl Fault {
             Self::RateLimit(limit) | Self::StorageLimit(limit) => {
                 let kind = self.kind().name();
                 ensure(limit.burst != Some(0), kind, "burst", 0, "at least 1")?;
+                if let Some(burst) = limit.burst {
+                    ensure(limit.per_window.is_none(), kind, "burst", burst.into(), "absent if `per_window` is set")?;
+                }
+                if let Some(seconds) = limit.window_s {
+                    ensure(seconds > 0, kind, "window_s", 0, "at least 1")?;
+                    let rule = "absent unless `per_window` is set";
+                    ensure(limit.per_window.is_some(), kind, "window_s", seconds.into(), rule)?;
+                }
                 let code = limit.code.unwrap_or(TOO_MANY_REQUESTS);
-                let known = matches!(code, TOO_MANY_REQUESTS | TOO_MUCH_STORAGE_WORK | PROVIDER_LIMIT | NODE_LIMIT);
-                ensure(known, kind, "code", code.into(), "-32005, -32004, -32029 or -32999")?;
+                let known = [TOO_MANY_REQUESTS, TOO_MUCH_STORAGE_WORK, PROVIDER_LIMIT, NODE_LIMIT, POLICY_VIOLATION];
+                ensure(known.contains(&code), kind, "code", code.into(), "-32005, -32004, -32029, -32999 or 1008")?;
                 let pause = limit.retry_after.unwrap_or_default();
                 let fits = limit.retry_after.is_none() || code != NODE_LIMIT;
                 ensure(fits, kind, "retry_after", pause.into(), "absent if `code` is -32999")
@@ -351,6 +403,7 @@ impl FaultKind {
             Self::HalfOpen => "half_open",
             Self::RateLimit => "rate_limit",
             Self::StorageLimit => "storage_limit",
+            Self::Reject => "reject",
             Self::Slow => "slow",
             Self::Truncate => "truncate",
             Self::PoolError => "pool_error",
@@ -428,7 +481,12 @@ mod tests {
         check("pool_error:code=1011", "invalid value 1011 for `pool_error.code`: must be 1010, 1012 or 1014");
         check("pool_error:code=1014,custom=6", "pool_error.custom");
         check("reorg:blocks=3,every=3", "reorg.every");
-        check("rate_limit:code=-1", "invalid value -1 for `rate_limit.code`: must be -32005, -32004, -32029 or -32999");
+        check(
+            "rate_limit:code=-1",
+            "invalid value -1 for `rate_limit.code`: must be -32005, -32004, -32029, -32999 or",
+        );
+        check("rate_limit:per_window=100,burst=5", "`rate_limit.burst`: must be absent if `per_window` is set");
+        check("rate_limit:window_s=5", "`rate_limit.window_s`: must be absent unless `per_window` is set");
         check("storage_limit:burst=0", "invalid value 0 for `storage_limit.burst`: must be at least 1");
         check("rate_limit:code=-32999,retry_after=5", "invalid value 5 for `rate_limit.retry_after`");
         check("prune:keep=0", "prune.keep");

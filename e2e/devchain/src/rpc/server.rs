@@ -186,7 +186,13 @@ impl Watch {
     async fn decide(&self, calls: &[(&str, Option<&str>)]) -> Decision {
         let methods: Vec<&str> = calls.iter().map(|(method, _)| *method).collect();
         if let Some(refusal) = self.refusal(calls, &methods) {
+            if refusal.closes() && self.is_websocket {
+                self.connection.close_for_policy(&refusal.message());
+            }
             return Decision::Reject(refusal.error());
+        }
+        if let Some(error) = self.shared.node.faults().rejection(calls) {
+            return Decision::Reject(error);
         }
         match self.shared.node.faults().request(&self.connection, &methods) {
             FaultAction::Reply { delay, truncate } => {
