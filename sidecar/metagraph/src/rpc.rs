@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
@@ -25,6 +25,7 @@ use sidecar_transport::websocket::{self, Failure, WsClient};
 use sidecar_util::Endpoint;
 use subxt::rpcs::RpcClientT;
 use subxt::rpcs::client::{RawRpcFuture, RawRpcSubscription};
+use tokio::time::Instant;
 
 use crate::ChainError;
 use crate::error::Cause;
@@ -33,8 +34,8 @@ use crate::request_limiter::RequestLimiter;
 /// Time limit of the WebSocket handshake. A distant public endpoint needs about one second.
 pub const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Time limit of one call. A healthy node answers in well under a second, but a gateway keeps calls in its queue for up to
-/// 40 seconds. A client that gives up earlier wastes the budget, and joins the queue again. Pings find a dead connection sooner.
+/// Time limit of one call. A healthy node answers in well under a second, but a gateway keeps calls in its queue, and
+/// submissions for up to 40 seconds. Pings find a dead connection sooner.
 pub const CALL_DEADLINE: Duration = Duration::from_secs(45);
 
 /// Longest wait for the limiter. After a longer pause, another endpoint is the better choice.
@@ -70,6 +71,26 @@ struct Inner {
     limiter: Arc<RequestLimiter>,
     endpoint: Endpoint,
     calls: AtomicU64,
+    /// Whether the limiter knows that the rate limit has closed this connection.
+    is_close_counted: AtomicBool,
+}
+
+impl Inner {
+    /// Reports a connection that the rate limit has closed to the limiter, so that the next one is slower.
+    fn count_close(&self, error: &RpcError) {
+        if websocket::policy_violation(error).is_some() && !self.is_close_counted.swap(true, Ordering::Relaxed) {
+            self.limiter.budget().record_closed(Instant::now());
+        }
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        // The owner may have seen only the end of a subscription, which has no reason.
+        if let Some(error) = self.client.on_disconnect().now_or_never() {
+            self.count_close(&error);
+        }
+    }
 }
 
 /// Bytes that are encoded as hex in JSON.
@@ -122,7 +143,13 @@ impl Rpc {
             Some(status @ 502..=504) => ChainError::NodeUnavailable { endpoint: endpoint.clone(), status },
             _ => failed(cause),
         })?;
-        let inner = Inner { client, limiter, endpoint: endpoint.clone(), calls: AtomicU64::new(0) };
+        let inner = Inner {
+            client,
+            limiter,
+            endpoint: endpoint.clone(),
+            calls: AtomicU64::new(0),
+            is_close_counted: AtomicBool::new(false),
+        };
         Ok(Self { inner: Arc::new(inner), retries: 0, deadline: CALL_DEADLINE })
     }
 
@@ -225,7 +252,7 @@ impl Rpc {
                 let refusal = Refusal::parse(error.code(), error.message(), error.data().map(RawValue::get));
                 self.inner.limiter.record(method, refusal);
             }
-            Err(_) => {}
+            Err(error) => self.inner.count_close(error),
         }
         answer.map_err(|error| from_rpc_error(operation, error, &self.inner.endpoint))
     }
@@ -326,7 +353,7 @@ impl RpcClientT for Rpc {
     fn request_raw<'a>(&'a self, method: &'a str, params: Option<Box<RawValue>>) -> RawRpcFuture<'a, Box<RawValue>> {
         let call = move || {
             let call = self.inner.client.request(method, RawParams(params.clone()));
-            async { Ok(call.await?) }.boxed()
+            async { Ok(call.await.inspect_err(|error| self.inner.count_close(error))?) }.boxed()
         };
         Box::pin(self.call_with_retries("a call", method, call))
     }

@@ -1,35 +1,47 @@
 //! The rate at which an endpoint accepts calls. The code is pure and gets the time as an argument.
 //!
 //! Endpoints do not publish their limits. So the budget is unlimited until a call is refused. It then is a token bucket
-//! whose rate falls with each refusal and grows with each accepted call, like the congestion window of TCP.
+//! whose rate falls with each refusal, stays for a while, and then grows with each accepted call to find a raised limit.
+//!
+//! The cost of a refusal decides how the rate is estimated:
+//!
+//! - An error costs a second, so the budget searches for the limit in steps, like the congestion window of TCP.
+//! - A long pause or a closed connection delays weights. Such limits count the calls of a window. So the budget counts them
+//!   too, stays below that number, and tries a higher rate rarely.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The documented limit of public endpoints, in calls a second.
-const PUBLIC_RATE: f64 = 1.0;
+/// Calls a second just below the documented limit of public endpoints.
+const PUBLIC_RATE: f64 = 1.0 / 1.05;
 
-/// How far the rate falls after a refusal, and how fast it recovers.
+/// How far the rate falls after an error, and how fast it recovers.
 #[derive(Debug, Clone, Copy)]
 struct Tuning {
     /// Even an endpoint that refuses everything is tried at this rate, apart from its pauses.
     rate_min: f64,
-    /// Highest rate right after a refusal.
+    /// Highest rate right after an error.
     restart_max: f64,
-    /// Time after a pause in which the rate does not grow.
+    /// Time in which the rate does not grow: after the first error, after later ones, and at most.
+    first_hold: Duration,
     hold: Duration,
+    hold_max: Duration,
     /// Growth of the rate with each accepted call. Under full load, 0.02 is 2 % a second at any rate.
     increase: f64,
-    /// Time without a refusal after which the estimate is dropped.
+    /// Time after the end of a hold at which an estimate from errors is dropped.
     forget_after: Duration,
 }
 
-/// A gateway repeats refused calls and needs the whole limit, so it stays close to the limit.
+/// A gateway repeats refused calls and needs the whole limit. The first error shows only the size of a burst, so the rate grows
+/// until the second one.
 const GATEWAY: Tuning = Tuning {
     rate_min: 0.2,
     restart_max: f64::INFINITY,
-    hold: Duration::ZERO,
+    first_hold: Duration::ZERO,
+    hold: Duration::from_mins(4),
+    hold_max: Duration::from_mins(32),
     increase: 0.02,
     forget_after: Duration::from_mins(5),
 };
@@ -37,27 +49,49 @@ const GATEWAY: Tuning = Tuning {
 /// For a client, one refusal fails a whole connection or refresh. So it stays just below the public rate for long enough
 /// to complete them. It never goes lower, because its submissions have no lane of their own.
 const CLIENT: Tuning = Tuning {
-    rate_min: PUBLIC_RATE / 1.05,
-    restart_max: PUBLIC_RATE / 1.05,
+    rate_min: PUBLIC_RATE,
+    restart_max: PUBLIC_RATE,
+    first_hold: Duration::from_secs(30),
     hold: Duration::from_secs(30),
+    hold_max: Duration::from_secs(30),
     increase: 0.1,
-    forget_after: Duration::from_mins(2),
+    forget_after: Duration::from_secs(90),
 };
 
-/// Share of the rate that is left after a refusal.
+/// Share of the rate that is left after an error.
 const DECREASE: f64 = 0.8;
 
-/// Seconds over which the rate of accepted calls is averaged.
-const WINDOW_S: f64 = 10.0;
+/// Time over which the rate before an error is measured.
+const RECENT: Duration = Duration::from_secs(10);
+
+/// The window of a limit that names none.
+const USUAL_WINDOW: Duration = Duration::from_mins(1);
+
+/// Shares of a window's calls for all callers, and for submissions alone. The rest covers calls that the budget does not see.
+const WINDOW_SHARE: f64 = 0.9;
+const RESERVE_SHARE: f64 = 0.05;
+
+/// Share of the rate that is left at least after a full window. Programs that bypass the budget can have filled it.
+const WINDOW_DECREASE_MAX: f64 = 0.6;
+
+/// Time in which the rate does not grow after a full window: at first, and at most.
+const WINDOW_HOLD: Duration = Duration::from_mins(20);
+const WINDOW_HOLD_MAX: Duration = Duration::from_mins(160);
+
+/// Share of a window's rate that must be in use for it to grow. A rate that nobody needs is never tested.
+const USED_UP: f64 = 0.8;
 
 /// Pause after a refusal. It doubles with each refusal in a row, unless the endpoint names a pause.
 pub const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// After this many errors in a row, a window is probably full.
+const REFUSALS_OF_WINDOW: u32 = 3;
 
 /// After this many refusals in a row, the pause stops growing and the endpoint counts as blocked.
 const REFUSALS_MAX: u32 = 5;
 
 /// Longest pause that an endpoint can ask for.
-pub(crate) const PAUSE_MAX: Duration = Duration::from_mins(10);
+pub const PAUSE_MAX: Duration = Duration::from_mins(10);
 
 /// Calls that wait this long for the budget are about a block late.
 pub const LONG_WAIT: Duration = Duration::from_secs(10);
@@ -66,6 +100,20 @@ pub const LONG_WAIT: Duration = Duration::from_secs(10);
 struct Pace {
     rate: f64,
     burst: f64,
+    /// Calls that submissions may borrow.
+    reserve: f64,
+}
+
+/// What refusals have shown. It exists while the pace is not the configured one.
+#[derive(Debug, Clone, Copy)]
+struct Estimate {
+    /// The window that the limit counts in, if a refusal was more than an error.
+    window: Option<Duration>,
+    made_at: Instant,
+    /// The rate grows again from this time on.
+    hold_until: Instant,
+    /// Length of that hold. It doubles each time that a higher rate is refused.
+    hold: Duration,
 }
 
 /// The calls that one endpoint allows. The default is the budget of a client.
@@ -75,14 +123,15 @@ pub struct Budget {
     /// From the settings. The rate is infinite if they have none.
     configured: Pace,
     pace: Pace,
+    estimate: Option<Estimate>,
     /// Calls that are allowed at `counted_at`. Negative after calls that could not wait.
     tokens: f64,
     counted_at: Instant,
-    /// End of the last pause, while the pace is an estimate.
-    resumes_at: Option<Instant>,
+    /// End of the last pause.
+    resumes_at: Instant,
     refusals_in_a_row: u32,
-    /// Number of accepted calls, which decays with `WINDOW_S`, and the time of the last one.
-    accepted: (f64, Instant),
+    /// Number of accepted calls in each second of the longest window, oldest first.
+    accepted: VecDeque<(Instant, u32)>,
 }
 
 impl Default for Budget {
@@ -98,17 +147,17 @@ impl Budget {
     }
 
     fn new(tuning: Tuning, rate: Option<f64>, burst: u32, now: Instant) -> Self {
-        let pace = Pace { rate: rate.unwrap_or(f64::INFINITY), burst: burst.into() };
-        let (tokens, accepted) = (pace.burst, (0.0, now));
+        let pace = Pace { rate: rate.unwrap_or(f64::INFINITY), burst: burst.into(), reserve: 0.0 };
         Self {
             tuning,
             configured: pace,
             pace,
-            tokens,
+            estimate: None,
+            tokens: pace.burst,
             counted_at: now,
-            resumes_at: None,
+            resumes_at: now,
             refusals_in_a_row: 0,
-            accepted,
+            accepted: VecDeque::new(),
         }
     }
 
@@ -119,53 +168,92 @@ impl Budget {
 
     /// Whether the endpoint refuses all calls, or has asked for a pause that is longer than clients should wait.
     pub fn is_blocked(&self, now: Instant) -> bool {
-        self.refusals_in_a_row >= REFUSALS_MAX || self.resumes_at.is_some_and(|at| at > now + LONG_WAIT)
+        self.refusals_in_a_row >= REFUSALS_MAX || self.resumes_at > now + LONG_WAIT
+    }
+
+    /// Whether a refusal has caused a pause that ends after this time.
+    pub fn is_paused_after(&self, time: Instant) -> bool {
+        self.estimate.is_some() && self.resumes_at > time
     }
 
     /// The earliest time for the next call.
     pub fn ready_at(&mut self, now: Instant) -> Instant {
-        if self.resumes_at.take_if(|at| now > *at + self.tuning.forget_after).is_some() {
+        self.time_of_tokens(1.0, now)
+    }
+
+    /// The earliest time for a submission, or for a call that prepares one. It may use the reserve.
+    pub fn reserve_ready_at(&mut self, now: Instant) -> Instant {
+        self.time_of_tokens(1.0 - self.pace.reserve, now)
+    }
+
+    fn time_of_tokens(&mut self, needed: f64, now: Instant) -> Instant {
+        // Without its estimate, the next burst would fill a window again.
+        let is_over = |estimate: &mut Estimate| {
+            estimate.window.is_none() && now > estimate.hold_until.max(self.resumes_at) + self.tuning.forget_after
+        };
+        if self.estimate.take_if(is_over).is_some() {
             self.pace = self.configured;
         }
         let Some(rate) = self.rate() else { return now };
         let idle = now.saturating_duration_since(self.counted_at);
         self.tokens = (self.tokens + idle.as_secs_f64() * rate).min(self.pace.burst);
         self.counted_at += idle;
-        self.counted_at + Duration::from_secs_f64((1.0 - self.tokens).max(0.0) / rate)
+        self.counted_at + Duration::from_secs_f64((needed - self.tokens).max(0.0) / rate)
     }
 
     /// Counts a call, and returns the time at which it may be sent.
     pub fn spend(&mut self, now: Instant) -> Instant {
         let at = self.ready_at(now);
-        self.tokens -= 1.0;
+        // Calls without pacing leave no debt for the time after a refusal.
+        if self.rate().is_some() {
+            self.tokens -= 1.0;
+        }
         at
     }
 
     /// Records an answer that is no refusal.
     pub fn record_accepted(&mut self, now: Instant) {
-        self.accepted = (self.recently_accepted(now) + 1.0, now);
+        match self.accepted.back_mut() {
+            Some((second, count)) if now < *second + Duration::from_secs(1) => *count += 1,
+            _ => {
+                self.accepted.retain(|(second, _)| now < *second + PAUSE_MAX);
+                self.accepted.push_back((now, 1));
+            }
+        }
         self.refusals_in_a_row = 0;
-        if self.resumes_at.is_none_or(|at| now.saturating_duration_since(at) >= self.tuning.hold) {
+        let Some(estimate) = self.estimate.filter(|estimate| now >= estimate.hold_until) else { return };
+        if estimate.window.is_none_or(|window| self.accepted_rate(window, now) >= USED_UP * self.pace.rate) {
             self.pace.rate = (self.pace.rate + self.tuning.increase).min(self.configured.rate);
         }
     }
 
     /// Records a refusal that applies to all calls.
     pub fn record_refused(&mut self, now: Instant, retry_after: Option<Duration>) {
+        let asked = retry_after.map(|asked| asked.clamp(PAUSE_MIN, PAUSE_MAX));
+        self.record_refusal(now, asked, asked.filter(|asked| *asked >= LONG_WAIT));
+    }
+
+    /// Records that the rate limit has closed a connection.
+    pub fn record_closed(&mut self, now: Instant) {
+        self.record_refusal(now, None, Some(USUAL_WINDOW));
+    }
+
+    fn record_refusal(&mut self, now: Instant, asked: Option<Duration>, window: Option<Duration>) {
         let free_at = self.ready_at(now);
-        let mut pause = Duration::ZERO;
         // Refusals that arrive during a pause belong to calls that were sent together, and count once.
-        if self.resumes_at.is_none_or(|at| now >= at) {
-            let measured = (self.recently_accepted(now) / WINDOW_S).max(PUBLIC_RATE).min(self.tuning.restart_max);
-            self.pace.rate =
-                (self.pace.rate * DECREASE).min(measured).max(self.tuning.rate_min).min(self.configured.rate);
-            self.pace.burst = (self.pace.burst / 2.0).max(1.0);
-            pause = PAUSE_MIN * 2_u32.pow(self.refusals_in_a_row);
+        let is_new = self.estimate.is_none() || now >= self.resumes_at;
+        let pause = if is_new { PAUSE_MIN * 2_u32.pow(self.refusals_in_a_row) } else { Duration::ZERO };
+        self.resumes_at = self.resumes_at.max(now + asked.unwrap_or(pause));
+        match window {
+            Some(window) => self.estimate_window(window, now),
+            None if is_new => self.estimate_rate(now),
+            None => {}
+        }
+        self.pace.rate = self.pace.rate.max(self.tuning.rate_min).min(self.configured.rate);
+        if is_new {
             self.refusals_in_a_row = (self.refusals_in_a_row + 1).min(REFUSALS_MAX);
         }
-        let pause = retry_after.map_or(pause, |asked| asked.clamp(PAUSE_MIN, PAUSE_MAX));
-        self.counted_at = self.counted_at.max(now + pause);
-        self.resumes_at = self.resumes_at.max(Some(now + pause));
+        self.counted_at = self.counted_at.max(self.resumes_at);
         if self.tokens < -0.5 {
             // Calls that already wait keep their times, so new calls come after them.
             self.counted_at = self.counted_at.max(free_at);
@@ -173,96 +261,70 @@ impl Budget {
         self.tokens = 1.0;
     }
 
-    fn recently_accepted(&self, now: Instant) -> f64 {
-        let (count, at) = self.accepted;
-        count * (-now.saturating_duration_since(at).as_secs_f64() / WINDOW_S).exp()
+    /// Lowers the rate by one step after an error.
+    fn estimate_rate(&mut self, now: Instant) {
+        let (tuning, rate) = (self.tuning, self.pace.rate);
+        let hold = match self.estimate {
+            // No call was accepted since the last step, so this error says little about the rate.
+            Some(_) if self.refusals_in_a_row > 0 => {
+                if self.refusals_in_a_row + 1 == REFUSALS_OF_WINDOW {
+                    self.pace.rate = rate.min((WINDOW_SHARE * self.accepted_rate(USUAL_WINDOW, now)).max(PUBLIC_RATE));
+                }
+                return;
+            }
+            Some(before) => {
+                self.pace.burst = 1.0;
+                before.next_hold(now).clamp(tuning.hold, tuning.hold_max)
+            }
+            None => {
+                self.pace.burst = (self.pace.burst / 2.0).max(1.0);
+                tuning.first_hold
+            }
+        };
+        let lower = (rate * DECREASE).min(self.accepted_rate(RECENT, now).max(PUBLIC_RATE)).min(tuning.restart_max);
+        // The public rate is the most likely one, so no step passes it.
+        self.pace.rate = if rate > PUBLIC_RATE { lower.max(PUBLIC_RATE) } else { lower };
+        self.pace.reserve = 0.0;
+        let mut estimate = Estimate { window: None, made_at: now, hold_until: self.resumes_at + hold, hold };
+        if let Some(before) = self.estimate.filter(|before| before.window.is_some()) {
+            // One endpoint can have both kinds of limit.
+            estimate = Estimate { hold_until: before.hold_until.max(estimate.hold_until), ..before };
+        }
+        self.estimate = Some(estimate);
+    }
+
+    /// Sets a rate with which fewer calls fall into a window than the endpoint has just accepted.
+    fn estimate_window(&mut self, mut window: Duration, now: Instant) {
+        let mut hold = WINDOW_HOLD;
+        if let Some(before) = self.estimate.filter(|before| before.window.is_some()) {
+            // The calls from before the last estimate still count.
+            if now < before.made_at + window {
+                return;
+            }
+            // The pause may have been only the rest of a window.
+            window = window.max(USUAL_WINDOW);
+            hold = before.next_hold(now).clamp(WINDOW_HOLD, WINDOW_HOLD_MAX);
+        }
+        let accepted = self.accepted_rate(window, now);
+        let least = PUBLIC_RATE.min(WINDOW_DECREASE_MAX * self.pace.rate);
+        let rate = WINDOW_SHARE * accepted.max(least).min(self.pace.rate);
+        self.pace = Pace { rate, burst: 1.0, reserve: (RESERVE_SHARE * accepted * window.as_secs_f64()).floor() };
+        self.estimate = Some(Estimate { window: Some(window), made_at: now, hold_until: self.resumes_at + hold, hold });
+    }
+
+    /// Accepted calls a second, over the time before `now`.
+    fn accepted_rate(&self, time: Duration, now: Instant) -> f64 {
+        let recent = self.accepted.iter().rev().take_while(|(second, _)| now <= *second + time);
+        recent.map(|(_, count)| f64::from(*count)).sum::<f64>() / time.as_secs_f64()
+    }
+}
+
+impl Estimate {
+    /// The hold after another refusal at this time.
+    fn next_hold(self, now: Instant) -> Duration {
+        if now >= self.hold_until { 2 * self.hold } else { self.hold }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    #[test]
-    fn only_a_recent_refusal_causes_pacing() {
-        let start = Instant::now();
-        let mut budget = Budget::of_gateway(None, 20, start);
-        assert!((0..1000).all(|_| budget.spend(start) == start));
-        budget.record_refused(start, None);
-        assert_eq!([budget.spend(start), budget.spend(start)], [start + SECOND, start + 2 * SECOND]);
-        let later = start + GATEWAY.forget_after + 2 * SECOND;
-        assert!((0..1000).all(|_| budget.spend(later) == later));
-    }
-
-    #[test]
-    fn a_client_stays_at_the_public_rate_before_it_speeds_up() {
-        let (mut budget, start) = (Budget::default(), Instant::now());
-        (0..100).for_each(|_| budget.record_accepted(start));
-        budget.record_refused(start, None);
-        let mut now = budget.spend(start);
-        let gaps = [(); 60].map(|()| {
-            budget.record_accepted(now);
-            let gap = budget.spend(now) - now;
-            now += gap;
-            gap
-        });
-        assert!(gaps[..28].iter().all(|gap| (1001..1100).contains(&gap.as_millis())), "{gaps:?}");
-        assert!(gaps[59] < SECOND / 3, "{gaps:?}");
-    }
-
-    #[test]
-    fn a_refusal_does_not_give_away_the_times_of_waiting_calls() {
-        let (mut budget, now) = (Budget::default(), Instant::now());
-        budget.record_refused(now, None);
-        let [first, .., last] = [(); 5].map(|()| budget.spend(now));
-        budget.record_refused(first, None);
-        assert!(budget.spend(first) > last + SECOND);
-    }
-
-    #[test]
-    fn a_configured_rate_applies_after_the_burst() {
-        let now = Instant::now();
-        let mut budget = Budget::of_gateway(Some(0.5), 2, now);
-        budget.record_accepted(now);
-        assert_eq!([(); 4].map(|()| (budget.spend(now) - now).as_secs()), [0, 0, 2, 4]);
-    }
-
-    #[test]
-    fn pauses_double_and_parallel_refusals_count_once() {
-        let mut now = Instant::now();
-        let mut budget = Budget::of_gateway(None, 20, now);
-        for seconds in [1, 2, 4, 8, 16, 32, 32] {
-            (0..30).for_each(|_| budget.record_refused(now, None));
-            assert_eq!(budget.ready_at(now), now + seconds * SECOND);
-            now += seconds * SECOND;
-        }
-        assert!(budget.is_blocked(now));
-        budget.record_refused(now, Some(Duration::MAX));
-        assert_eq!(budget.ready_at(now), now + PAUSE_MAX);
-    }
-
-    #[test]
-    fn a_busy_gateway_uses_most_of_an_unknown_limit() {
-        for (rate, burst) in [(0.5, 1.0), (1.0, 1.0), (1.0, 20.0), (25.0, 25.0)] {
-            let start = Instant::now();
-            let mut budget = Budget::of_gateway(None, 20, start);
-            let (mut now, mut tokens, mut accepted, mut refused) = (start, burst, 0.0, 0.0);
-            while now < start + 3600 * SECOND {
-                let at = budget.spend(now);
-                tokens = f64::min(tokens + (at - now).as_secs_f64() * rate, burst);
-                now = at;
-                if tokens >= 1.0 {
-                    tokens -= 1.0;
-                    accepted += 1.0;
-                    budget.record_accepted(now);
-                } else {
-                    refused += 1.0;
-                    budget.record_refused(now, None);
-                }
-            }
-            assert!(accepted > 0.7 * 3600.0 * rate && refused < 0.25 * accepted, "{rate}: {accepted}, {refused}");
-        }
-    }
-}
+mod tests;

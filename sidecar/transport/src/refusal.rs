@@ -7,6 +7,12 @@ use jsonrpsee::types::error::INVALID_PARAMS_CODE;
 /// Error code of a gateway without an endpoint. Its message can quote a refusal.
 pub const GATEWAY_UNAVAILABLE: i32 = -32090;
 
+/// Error code of a gateway whose endpoint has not answered a submission.
+pub const GATEWAY_OUTCOME_UNKNOWN: i32 = -32091;
+
+/// Error codes with which the pool of a node judges an extrinsic.
+pub const POOL_CODES: std::ops::Range<i32> = 1000..1100;
+
 /// Error codes of the public endpoints, of some providers, of some proxies, and of a node's own limiter.
 const CODES: [i32; 4] = [-32005, -32029, 429, -32999];
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jsonrpsee::client_transport::ws::{Url, WsHandshakeError};
+use jsonrpsee::client_transport::ws::{Url, WsError, WsHandshakeError};
 use jsonrpsee::core::client::async_client::RpcService;
 use jsonrpsee::core::client::{Client, Error};
 use jsonrpsee::ws_client::{PingConfig, RpcServiceBuilder, WsClientBuilder};
@@ -21,6 +21,9 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Number of bytes at the start of a connection that are searched for the headers of a refusal.
 const HEAD_BYTES: usize = 8 << 10;
+
+/// The close code with which endpoints refuse a client that exceeds their limit.
+const POLICY_VIOLATION: u16 = 1008;
 
 /// A client without the library's logger, which encodes each response as JSON again, even if nothing is logged.
 pub type WsClient = Client<RpcService>;
@@ -55,6 +58,16 @@ async fn connect(url: &str, limits: WsClientBuilder, head: Arc<Mutex<Vec<u8>>>) 
     let pings = PingConfig::new().ping_interval(PING_INTERVAL).inactive_limit(2 * PING_INTERVAL);
     let builder = limits.enable_ws_ping(pings).set_rpc_middleware(RpcServiceBuilder::new());
     Ok(builder.build_with_stream(url, stream).await?)
+}
+
+/// The endpoint's reason, if this error says that it has closed the connection because of its rate limit.
+pub fn policy_violation(error: &Error) -> Option<&str> {
+    let Error::RestartNeeded(cause) = error else { return None };
+    let Error::Transport(transport) = &**cause else { return None };
+    match transport.downcast_ref() {
+        Some(WsError::Closed(close)) if close.code == POLICY_VIOLATION => Some(close.descr.as_deref().unwrap_or("")),
+        _ => None,
+    }
 }
 
 fn rejection_status(cause: &Cause) -> Option<u16> {
