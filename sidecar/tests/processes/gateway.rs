@@ -1,11 +1,12 @@
 //! Tests a gateway between a sidecar and the chain, and the sidecar's port for programs.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::json;
+use sidecar_transport::relay::Relay;
 use sidecar_util::config::NetworkConfig;
 
 use super::chain::Devchain;
@@ -15,6 +16,9 @@ use super::signer::{set_weights, wait_until_watching};
 use super::support::PATIENCE;
 use super::wire::Wire;
 use super::{free_address, until};
+
+const HANDSHAKE: &str = "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+                         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
 
 /// A gateway process. Dropping this value kills it.
 struct Gateway(Child);
@@ -45,9 +49,7 @@ fn page(address: &str, path: &str) -> Option<String> {
 fn websocket(address: &str) -> BufReader<TcpStream> {
     let mut socket = BufReader::new(TcpStream::connect(address).unwrap());
     socket.get_ref().set_read_timeout(Some(PATIENCE)).unwrap();
-    let head = "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-                Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
-    socket.get_mut().write_all(head.as_bytes()).unwrap();
+    socket.get_mut().write_all(HANDSHAKE.as_bytes()).unwrap();
     let response: Vec<_> = socket.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
     assert!(response[0].starts_with("HTTP/1.1 101"), "{response:?}");
     // A text frame whose mask is zero.
@@ -90,6 +92,33 @@ fn sidecar_and_program_leave_a_gateway_that_is_down_and_return_to_it() {
     direct.read_to_end(&mut Vec::new()).expect("the sidecar closes the direct connection");
     assert_eq!(pod.status().unwrap().chain.endpoint, Some(url));
     assert!(is_on_gateway());
+}
+
+#[test]
+fn relay_passes_over_an_endpoint_without_a_node_but_not_over_a_rate_limit() {
+    let chain = Devchain::start(&[(1, 5000)]);
+    for (status, expected) in [("503 Service Unavailable", "101"), ("429 Too Many Requests", "429")] {
+        let first = TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoints = [format!("ws://{}", first.local_addr().unwrap()).into(), chain.endpoint().into()];
+        std::thread::spawn(move || {
+            let mut socket = BufReader::new(first.accept().unwrap().0);
+            socket.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).for_each(drop);
+            write!(socket.get_mut(), "HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n").unwrap();
+        });
+        let port = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut program = TcpStream::connect(port.local_addr().unwrap()).unwrap();
+        program.write_all(HANDSHAKE.as_bytes()).unwrap();
+        let accepted = port.accept().unwrap().0;
+        accepted.set_nonblocking(true).unwrap();
+        std::thread::spawn(move || {
+            tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+                let accepted = tokio::net::TcpStream::from_std(accepted).unwrap();
+                Relay::open(accepted, &endpoints).await.unwrap().0.run().await;
+            });
+        });
+        let response = BufReader::new(program).lines().next().unwrap().unwrap();
+        assert!(response.contains(expected), "{status}: {response}");
+    }
 }
 
 #[test]

@@ -23,22 +23,34 @@ const HEAD_BYTES_MAX: u64 = 16 << 10;
 /// Time for the client's request, and for each endpoint. SDK 11 gives up after 10 seconds, which leaves time for two endpoints.
 const STEP_DEADLINE: Duration = Duration::from_secs(4);
 
+/// Starts of the responses with which a gateway or a proxy says that it has no node.
+const NO_NODE: [&[u8]; 3] = [b"HTTP/1.1 502", b"HTTP/1.1 503", b"HTTP/1.1 504"];
+
 /// A client that is connected to an endpoint.
 pub struct Relay {
     client: BufReader<TcpStream>,
-    upstream: Stream,
+    upstream: BufReader<Stream>,
 }
 
 impl Relay {
-    /// Sends the client's request to the first endpoint that accepts a connection. If there is none, the client gets HTTP 502
-    /// with the reasons.
+    /// Sends the client's request to the first endpoint that accepts a connection, and has a node. If there is none, the client
+    /// gets HTTP 502 with the reasons, or the response of the last endpoint.
     pub async fn open(client: TcpStream, endpoints: &[Endpoint]) -> Option<(Self, &Endpoint)> {
         client.set_nodelay(true).ok()?;
         let mut client = BufReader::new(client);
         let head = timeout(STEP_DEADLINE, read_head(&mut client)).await.ok()??;
         let mut reasons = String::new();
-        for endpoint in endpoints {
-            match timeout(STEP_DEADLINE, send_head(&head, endpoint)).await.unwrap_or_else(|late| Err(late.into())) {
+        for (index, endpoint) in endpoints.iter().enumerate() {
+            let has_next = index + 1 < endpoints.len();
+            let opening = async {
+                let mut upstream = BufReader::new(send_head(&head, endpoint).await?);
+                // Other requests get no response before their body.
+                if has_next && is_handshake(&head) {
+                    check_response(&mut upstream).await?;
+                }
+                Ok::<_, Cause>(upstream)
+            };
+            match timeout(STEP_DEADLINE, opening).await.unwrap_or_else(|late| Err(late.into())) {
                 Ok(upstream) => return Some((Self { client, upstream }, endpoint)),
                 Err(cause) => {
                     let _ = writeln!(reasons, "cannot reach `{endpoint}`: {}", endpoint.redact(&cause.to_string()));
@@ -74,6 +86,22 @@ async fn send_head(head: &str, endpoint: &Endpoint) -> Result<Stream, Cause> {
     Ok(upstream)
 }
 
+/// Waits for the response, and leaves it in the buffer. A rate limit is no failure: the next endpoint often shares it.
+async fn check_response(upstream: &mut BufReader<Stream>) -> Result<(), Cause> {
+    let response = upstream.fill_buf().await?;
+    if response.is_empty() {
+        return Err("it has closed the connection".into());
+    }
+    match NO_NODE.iter().find(|start| response.starts_with(start)) {
+        Some(status) => Err(format!("it has no node ({})", status.escape_ascii()).into()),
+        None => Ok(()),
+    }
+}
+
+fn is_handshake(head: &str) -> bool {
+    head.to_ascii_lowercase().contains("\nupgrade:")
+}
+
 /// The head with the path, the host and the credentials of the URL.
 fn rewrite(head: &str, url: &Url) -> String {
     let mut lines = head.lines().take_while(|line| !line.is_empty());
@@ -87,12 +115,9 @@ fn rewrite(head: &str, url: &Url) -> String {
         let _ = write!(rewritten, "Authorization: Basic {credentials}\r\n");
     }
     // A second request on the same connection would not be rewritten.
-    let mut connection = "close";
+    let connection = if is_handshake(head) { "Upgrade" } else { "close" };
     for line in lines {
         let name = line.split(':').next().unwrap_or_default().to_ascii_lowercase();
-        if name == "upgrade" {
-            connection = "Upgrade";
-        }
         if !["host", "connection", "authorization"].contains(&name.as_str()) {
             let _ = write!(rewritten, "{line}\r\n");
         }
