@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use sidecar_transport::refusal::{self, GATEWAY_OUTCOME_UNKNOWN, GATEWAY_UNAVAILABLE};
 use sidecar_util::{BlockHash, ValueError};
 
 use super::journal::{CallResult, ExtrinsicHash, Receipt};
@@ -364,6 +365,13 @@ impl Refusal {
             _ => return None,
         };
         Some(name)
+    }
+
+    /// Whether this endpoint takes no submissions: the response is from neither its pool nor its rate limit. A gateway has tried
+    /// its other endpoints itself.
+    pub(crate) fn is_of_endpoint(&self) -> bool {
+        let is_of_gateway = [GATEWAY_UNAVAILABLE, GATEWAY_OUTCOME_UNKNOWN].contains(&self.code);
+        self.name().is_none() && !is_of_gateway && refusal::Refusal::parse(self.code, &self.text, None).is_none()
     }
 }
 

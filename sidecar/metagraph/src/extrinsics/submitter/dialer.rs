@@ -8,7 +8,7 @@ use tracing::debug;
 use super::config::SubmitConfig;
 use crate::endpoints::{BACKOFF, EndpointState, Endpoints, FailureClass};
 use crate::extrinsics::chain_link::{Connector, Link};
-use crate::extrinsics::failure::SubmitError;
+use crate::extrinsics::failure::{Refusal, SubmitError};
 use crate::extrinsics::link::RpcLink;
 use crate::{ChainConnection, ChainError};
 
@@ -71,6 +71,36 @@ impl Dialer {
             return connect(endpoint.clone()).await;
         }
         Ok(Box::new(RpcLink::over(ChainConnection::open(endpoint, self.endpoints.limiter(index)).await?)))
+    }
+
+    /// Sends an extrinsic to the other endpoints of the chain, because the one of `used` takes no submissions. Returns the first
+    /// answer of a pool.
+    pub(super) async fn send_elsewhere(
+        &mut self,
+        config: &SubmitConfig,
+        used: &Link,
+        bytes: &[u8],
+    ) -> Option<Result<(), Refusal>> {
+        for index in 0..self.endpoints.len() {
+            let (endpoint, now) = (self.endpoints.endpoint(index).clone(), Instant::now());
+            if endpoint == *used.endpoint() || self.endpoints.ready_at(index, now) > now {
+                continue;
+            }
+            let answer = match self.open(index, config).await {
+                Ok(link) if link.genesis_hash() == used.genesis_hash() => link.submit(bytes).await,
+                Ok(_) => continue,
+                Err(error) => Err(error),
+            };
+            match answer {
+                Ok(Err(refusal)) if refusal.name().is_none() => debug!(%endpoint, refusal.text, "submission refused"),
+                Ok(verdict) => return Some(verdict),
+                Err(error) => {
+                    debug!(%endpoint, error = error.chain(), "the submitter could not use another endpoint");
+                    self.endpoints.record_failure(index, error.class(), Instant::now());
+                }
+            }
+        }
+        None
     }
 
     /// Records the end of a connection. Only one that has worked clears the earlier failures of its endpoint.

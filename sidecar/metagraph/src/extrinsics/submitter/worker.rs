@@ -19,7 +19,7 @@ use super::job::{Job, Waiter};
 use crate::extrinsics::authority::Signatory;
 use crate::extrinsics::chain_link::Link;
 use crate::extrinsics::decide::{Next, Seen, next};
-use crate::extrinsics::failure::{FailureClass, SubmitError, Verdict, is_repaired_by_signing, verdict};
+use crate::extrinsics::failure::{FailureClass, Refusal, SubmitError, Verdict, is_repaired_by_signing, verdict};
 use crate::extrinsics::journal::{
     Attempt, AttemptOutcome, CallResult, Entry, ExtrinsicHash, Journal, JournalError, Receipt, State, Submission,
 };
@@ -777,10 +777,17 @@ impl Worker {
         link: &Link,
         tips: Tips,
         attempt: &Attempt,
-        is_first: bool,
+        mut is_first: bool,
     ) -> Result<Turn, End> {
         job.sent = None;
-        let answer = link.submit(&attempt.bytes).await?;
+        let mut answer = link.submit(&attempt.bytes).await?;
+        if answer.as_ref().is_err_and(Refusal::is_of_endpoint)
+            && let Some(verdict) = self.dialer.send_elsewhere(&self.config, link, &attempt.bytes).await
+        {
+            // An earlier send may be what has used the nonce.
+            is_first &= !verdict.as_ref().is_err_and(|refusal| refusal.name().as_deref() == Some("Stale"));
+            answer = verdict;
+        }
         self.probe(Step::Sent)?;
         let refusal = answer.err().filter(|refusal| refusal.name().as_deref() != Some("AlreadyImported"));
         let Some(refusal) = refusal else {

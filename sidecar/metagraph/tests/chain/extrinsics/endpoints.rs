@@ -49,6 +49,38 @@ async fn rewrite(client: TcpStream, chain: &str, from: &[u8], to: &[u8]) -> std:
     Ok(())
 }
 
+/// A proxy through which the node does not know the method for submissions.
+async fn read_only(lab: &Lab) -> Endpoint {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("ws://{}", listener.local_addr().unwrap());
+    let chain = lab.endpoint.trim_start_matches("ws://").to_owned();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(rename_submissions(client, TcpStream::connect(&chain).await.unwrap()));
+        }
+    });
+    endpoint.into()
+}
+
+async fn rename_submissions(client: TcpStream, chain: TcpStream) -> std::io::Result<()> {
+    const METHOD: &[u8] = b"author_submitExtrinsic";
+    let (mut requests, mut to_client) = client.into_split();
+    let (mut responses, mut to_chain) = chain.into_split();
+    tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });
+    let mut bytes = Vec::with_capacity(1 << 16);
+    while requests.read_buf(&mut bytes).await? > 0 {
+        // A client masks its frames with four bytes that repeat.
+        let is_method =
+            |masked: &[u8]| (4..METHOD.len()).all(|i| masked[i] ^ METHOD[i] == masked[i - 4] ^ METHOD[i - 4]);
+        if let Some(at) = bytes.windows(METHOD.len()).position(is_method) {
+            bytes[at] ^= 2;
+        }
+        to_chain.write_all(&bytes).await?;
+        bytes.clear();
+    }
+    Ok(())
+}
+
 /// A proxy whose refusals request a pause of 99 seconds.
 async fn with_long_pauses(lab: &Lab) -> Endpoint {
     rewriting(lab, r#""message":"Too many requests: the lim"#, r#""data":{"retry_after":99},"message":""#).await
@@ -74,6 +106,26 @@ async fn pause_in_a_refusal_and_the_code_of_a_node_slow_the_client_down() {
         assert!(error.is_rate_limited(), "{error}");
         assert!(limiter.limited_until().unwrap() >= before + Duration::from_secs(pause));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn close_code_1008_slows_the_client_down() {
+    let lab = Lab::start(&json!({}), &[]);
+    let limiter = Arc::new(RequestLimiter::default());
+    let connection = ChainConnection::open(&lab.endpoint.as_str().into(), limiter.clone()).await.unwrap();
+    lab.fault(&json!({ "kind": "rate_limit", "per_window": 0, "code": 1008 }));
+    assert!(connection.head().await.unwrap_err().is_connection_lost());
+    assert!(limiter.limited_until().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn submission_goes_to_the_next_endpoint_if_the_first_one_takes_none() {
+    let lab = Lab::start(&json!({}), &[]);
+    let read_only = read_only(&lab).await;
+    let config = SubmitConfig { endpoints: vec![read_only, lab.endpoint.as_str().into()], ..lab.config() };
+    let submitter = Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap();
+    submit(&submitter, "a", set_weights(&[1], &[1])).await.unwrap();
+    assert_eq!(lab.count("SubtensorModule", "WeightsSet").await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
