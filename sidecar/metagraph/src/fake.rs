@@ -9,6 +9,7 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use sidecar_util::{Alpha, BlockHash, Endpoint, EpochConsensus, Hotkey, Metagraph, NetUid, Neuron, Score, Tao, Uid};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::ChainError;
 use crate::rpc::CALL_DEADLINE;
@@ -37,6 +38,8 @@ struct State {
     faults: Faults,
     connections: u64,
     metagraph_calls: u64,
+    /// Time of the first metagraph call for each block number.
+    queued_at: BTreeMap<u64, Instant>,
 }
 
 /// Faults that stay active until the next change.
@@ -63,6 +66,8 @@ pub struct Faults {
     pub queue_full: bool,
     /// Duration of a metagraph call. It fails if this is above the time limit of calls.
     pub metagraph_delay: Duration,
+    /// Time from the first metagraph call for a block until the calls for that block succeed, as in the queue of a gateway.
+    pub queue_time: Duration,
 }
 
 impl FakeChain {
@@ -79,6 +84,7 @@ impl FakeChain {
             faults: Faults::default(),
             connections: 0,
             metagraph_calls: 0,
+            queued_at: BTreeMap::new(),
         };
         let (heads, finalized) = (watch::Sender::new((head(1), 0)), watch::Sender::new(head(1)));
         Self { state: Arc::new(Mutex::new(state)), heads, finalized }
@@ -334,7 +340,11 @@ impl ChainSource for FakeConnection {
         at: Head,
     ) -> Result<Option<SubnetState>, ChainError> {
         self.chain.check_faults(self.generation, "the metagraph").await?;
-        let delay = self.chain.state.lock().faults.metagraph_delay;
+        let delay = {
+            let mut state = self.chain.state.lock();
+            let waited = state.queued_at.entry(at.number).or_insert_with(Instant::now).elapsed();
+            state.faults.metagraph_delay + state.faults.queue_time.saturating_sub(waited)
+        };
         self.chain.wait_in_queue("the metagraph").await?;
         tokio::time::sleep(delay.min(CALL_DEADLINE)).await;
         if delay > CALL_DEADLINE {

@@ -11,6 +11,7 @@
 //! current problem, and the last good metagraph stays available.
 //!
 //! An endpoint that is only busy is kept. It is usually a gateway, and the next endpoint the one whose rate limit it shares out.
+//! A refresh that times out there is repeated for the same block, because its calls still have their places in the queue.
 //!
 //! Block numbers are never compared, so a development chain can restart from genesis.
 
@@ -58,8 +59,8 @@ const POLL_DEADLINE: Duration = Duration::from_secs(5);
 /// Number of failed refreshes in a row after which the connection is closed.
 const FAILURES_MAX: u32 = 3;
 
-/// A rate limit that rejects a call after this time has kept it in a queue, so it also serves calls. The gateway rejects after
-/// 40 seconds, and the limiter of this process waits for at most 15.
+/// A rate limit that rejects a call after this time has kept it in a queue, so it also serves calls. Gateways of earlier releases
+/// reject after 40 seconds, and the limiter of this process waits for at most 15.
 const QUEUE_TIME: Duration = Duration::from_secs(20);
 
 /// Time without a refresh after which a busy endpoint counts as failed. With the longest rest, these are four attempts.
@@ -154,6 +155,8 @@ struct Session {
     refreshing: Option<Refreshing>,
     /// Block of the running refresh.
     refreshing_head: Option<Head>,
+    /// Start of the first attempt to read that block.
+    refreshing_since: Instant,
     /// Number of failed refreshes in a row.
     failures: u32,
     /// Number of the last of them that did not fail because the endpoint was busy.
@@ -184,6 +187,7 @@ impl Session {
             rest_until: now,
             refreshing: None,
             refreshing_head: None,
+            refreshing_since: now,
             failures: 0,
             hard_failures: 0,
             served_at: now,
@@ -240,11 +244,17 @@ impl Session {
     }
 
     fn start_refresh(&mut self, config: &ChainConfig) {
-        let ChainConfig { netuid, hotkey, .. } = *config;
         let Some(head) = self.finalized.head else { return };
-        let (source, now) = (self.source.clone(), Instant::now());
-        (self.refresh_at, self.last_refresh, self.refreshing_head) = (None, Some(now), Some(head));
+        self.refresh_at = None;
+        self.refreshing_since = Instant::now();
         self.callers.append(&mut self.waiting);
+        self.start_attempt(config, head);
+    }
+
+    fn start_attempt(&mut self, config: &ChainConfig, head: Head) {
+        let ChainConfig { netuid, hotkey, .. } = *config;
+        let (source, now) = (self.source.clone(), Instant::now());
+        (self.last_refresh, self.refreshing_head) = (Some(now), Some(head));
         let has_best = self.best.head.is_some();
         let refresh = async move {
             // The two subscriptions start in any order.
@@ -551,7 +561,7 @@ impl Follower {
         answer: Result<Option<SubnetState>, ChainError>,
         refreshed: &mut bool,
     ) -> Result<(), End> {
-        let took = began.elapsed();
+        let took = session.refreshing_since.elapsed();
         // Nothing can be signed before the first metagraph.
         if answer.is_ok() || self.view.borrow().metagraph.is_some() {
             session.rest_until =
@@ -578,7 +588,13 @@ impl Follower {
                 let failures = session.failures;
                 let endpoint = &session.endpoint;
                 debug!(%endpoint, error = error.chain(), failures, "metagraph refresh failed");
-                reject(session.callers.drain(..).chain(session.waiting.drain(..)), &ChainProblem::of(endpoint, &error));
+                let is_queued = is_busy && matches!(error, ChainError::Timeout { .. });
+                let problem = if is_queued {
+                    ChainProblem::RateLimited { endpoint: endpoint.clone() }
+                } else {
+                    ChainProblem::of(endpoint, &error)
+                };
+                reject(session.callers.drain(..).chain(session.waiting.drain(..)), &problem);
                 self.update_endpoint_health();
                 if matches!(error, ChainError::Behind { .. }) {
                     // A new connection would not help.
@@ -589,7 +605,11 @@ impl Follower {
                 if is_busy || (error.is_rate_limited() && (!is_broken || self.endpoints.len() == 1)) {
                     // A new connection would only cause more requests.
                     if failures >= FAILURES_MAX {
-                        self.publish_problem(ChainProblem::of(endpoint, &error));
+                        self.publish_problem(problem);
+                    }
+                    if is_queued {
+                        session.start_attempt(config, head);
+                        return Ok(());
                     }
                     let wait = self.endpoints.limiter(session.index).wait().max(config.min_interval);
                     session.refresh_at = Some(session.rest_until.max(Instant::now() + wait));

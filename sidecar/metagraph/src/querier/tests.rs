@@ -536,6 +536,21 @@ async fn a_busy_endpoint_is_kept() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refresh_keeps_its_place_in_a_long_queue() {
+    let (querier, first, second) = spawn_with_two();
+    synced(&querier).await;
+    let queue_time = 4 * crate::CALL_DEADLINE;
+    first.set_faults(Faults { queue_time, ..Faults::default() });
+    with_blocks(&first, BLOCK_TIME, async {
+        problem(&querier, "RateLimited").await;
+        assert!(synced(&querier).await.refresh_time >= Some(queue_time));
+        tokio::time::sleep(4 * BUSY_MAX).await;
+    })
+    .await;
+    assert_eq!((first.connections(), second.connections()), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_endpoint_that_stays_busy_is_replaced_in_the_end() {
     for faults in busy_faults() {
         let (querier, first, _second) = spawn_with_two();
