@@ -115,7 +115,8 @@ def test_table_has_a_line_for_each_check(doctor: Doctor) -> None:
     assert done.returncode == 0, done
     assert re.search(r"\nweights +passed +the chain accepts set_weights\n", done.stdout)
     assert re.search(r"\nversion_key +skipped +not checked.* at least 7\n", done.stdout)
-    assert done.stdout.endswith("6 passed, 0 failed, 0 blocked, 3 skipped. Nothing was submitted.\n")
+    assert re.search(r"\nsubmissions +skipped +not checked", done.stdout)
+    assert done.stdout.endswith("6 passed, 0 failed, 0 blocked, 4 skipped. Nothing was submitted.\n")
     assert len(doctor.signed()) == 1
 
 
@@ -137,6 +138,7 @@ def test_endpoint_of_another_chain_blocks_all_checks(doctor: Doctor) -> None:
     doctor.network = ["--config", str(doctor.file("network.json", json.dumps(network)))]
     checks = doctor()
     assert re.match("failed: .*another chain", checks.pop("endpoint"))
+    assert checks.pop("submissions").startswith("skipped")
     assert set(checks.values()) == {BLOCKED}
 
 

@@ -22,6 +22,7 @@ pub(crate) enum Check {
     Weights,
     Library,
     VersionKey,
+    Submissions,
 }
 
 impl Check {
@@ -116,11 +117,14 @@ pub(crate) struct Report {
 impl Report {
     pub(super) fn new(network: &NetworkConfig) -> Self {
         let blocked = |check| Line { check, result: Outcome::Blocked, detail: "fix the checks above first".to_owned() };
+        let mut checks: Vec<_> = Check::OF_NODE.into_iter().chain(Check::OF_VALIDATOR).map(blocked).collect();
+        let detail = "not checked, because nothing is submitted: a read-only endpoint passes all checks".to_owned();
+        checks.push(Line { check: Check::Submissions, result: Outcome::Skipped, detail });
         Self {
             version: env!("CARGO_PKG_VERSION"),
             endpoints: network.endpoints.clone(),
             netuid: network.netuid,
-            checks: Check::OF_NODE.into_iter().chain(Check::OF_VALIDATOR).map(blocked).collect(),
+            checks,
         }
     }
 
