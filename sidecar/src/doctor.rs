@@ -69,6 +69,7 @@ impl Doctor {
             // In a pod, the endpoint is another gateway, which keeps calls in its queue.
             call_timeout: CALL_DEADLINE,
             read_only: true,
+            errors_on_websockets: true,
             ..Config::DEFAULT
         };
         let gateway = Gateway::bind(config).await?;

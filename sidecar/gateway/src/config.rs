@@ -28,10 +28,16 @@ pub struct Config {
     pub cache_bytes: usize,
     /// Time between two comparisons of the endpoint in use with the other ones.
     pub probe_interval: Duration,
-    /// Time limit of a call. With a usual wait in the queue, the default stays below the 60 s that the SDKs wait.
+    /// Time after which a read is sent again, and a call with a time limit fails. With a usual wait in the queue, the default
+    /// stays below the 60 s that the SDKs wait.
     pub call_timeout: Duration,
+    /// Time after which a WebSocket that has had a single call counts as abandoned.
+    pub abandoned_after: Duration,
     /// Whether the gateway lacks the methods `author_*`, so that no client can submit an extrinsic.
     pub read_only: bool,
+    /// Whether a WebSocket gets errors with a reason as an HTTP request does, for a client that reports problems. The SDKs take an error
+    /// for an empty value, so their reads must wait, or end with a closed connection.
+    pub errors_on_websockets: bool,
 }
 
 impl Config {
@@ -45,7 +51,9 @@ impl Config {
         cache_bytes: 32 << 20,
         probe_interval: Duration::from_secs(30),
         call_timeout: Duration::from_secs(20),
+        abandoned_after: Duration::from_mins(5),
         read_only: false,
+        errors_on_websockets: false,
     };
 
     pub(crate) fn check(&self) -> Result<(), StartError> {

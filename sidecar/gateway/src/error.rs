@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use jsonrpsee::types::ErrorObjectOwned;
 use jsonrpsee::types::error::INVALID_PARAMS_CODE;
-use sidecar_transport::refusal::GATEWAY_UNAVAILABLE;
+use sidecar_transport::refusal::{GATEWAY_OUTCOME_UNKNOWN, GATEWAY_UNAVAILABLE};
 use sidecar_util::ValueError;
 
 /// The gateway cannot start.
@@ -40,7 +40,10 @@ pub(crate) fn unavailable(reason: impl Display) -> ErrorObjectOwned {
 
 /// A submission was sent, but not answered.
 pub(crate) fn outcome_unknown() -> ErrorObjectOwned {
-    error(-32091, "The endpoint did not answer the submission. It can still be included: send the same bytes again")
+    error(
+        GATEWAY_OUTCOME_UNKNOWN,
+        "The endpoint did not answer the submission. It can still be included: send the same bytes again",
+    )
 }
 
 pub(crate) fn invalid_params(reason: impl Display) -> ErrorObjectOwned {

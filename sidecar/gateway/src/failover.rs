@@ -10,19 +10,19 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
-use sidecar_transport::budget::Budget;
-use sidecar_transport::endpoints::{Endpoints, FailureClass};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use sidecar_transport::endpoints::{BACKOFF, Endpoints, FailureClass};
 use sidecar_transport::request_limiter::RequestLimiters;
 use sidecar_util::BlockHash;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
 use crate::Config;
 use crate::blocks::Blocks;
 use crate::metrics::Metrics;
-use crate::upstream::{Provider, Upstream};
+use crate::upstream::{Link, Provider, Upstream};
 use session::{Opened, Session};
 
 /// A failure is not logged if the previous one had the same reason, and is more recent than this.
@@ -31,6 +31,9 @@ const REPEAT_TIME: Duration = Duration::from_mins(3);
 /// Time without any endpoint after which one is accepted that is behind the last final block. A test chain that has
 /// been reset never reaches this block.
 const FINALITY_KEPT: Duration = Duration::from_mins(5);
+
+/// Time for which clients without an endpoint wait for a better one, when the first one has answered.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An endpoint with its last failure.
 struct Candidate {
@@ -41,6 +44,8 @@ struct Candidate {
 struct Failure {
     reason: String,
     at: Instant,
+    /// Whether a rate limit has refused a call of the attempt, or forbids the next one.
+    is_limited: bool,
 }
 
 impl Candidate {
@@ -56,6 +61,8 @@ pub(crate) struct Failover {
     probe_interval: Duration,
     /// The last time at which an endpoint was in use.
     served_at: Instant,
+    /// Start of the attempts of the present round.
+    attempted_at: Instant,
     upstream: Arc<Upstream>,
     blocks: watch::Sender<Blocks>,
     metrics: Arc<Metrics>,
@@ -67,28 +74,27 @@ type Open = (usize, Session);
 impl Failover {
     pub(crate) fn new(
         config: &Config,
+        providers: Vec<Arc<Provider>>,
+        limiters: RequestLimiters,
         upstream: Arc<Upstream>,
         blocks: watch::Sender<Blocks>,
         metrics: Arc<Metrics>,
     ) -> Self {
         let now = Instant::now();
-        let limiters = RequestLimiters::default();
-        let candidates = config.endpoints.iter().cloned().map(|endpoint| {
-            let limiter = limiters.of(&endpoint);
-            *limiter.budget() = Budget::of_gateway(config.rate, config.burst, now);
-            Candidate {
-                provider: Arc::new(Provider {
-                    endpoint,
-                    call_timeout: config.call_timeout,
-                    limiter,
-                    metrics: metrics.clone(),
-                }),
-                failure: None,
-            }
-        });
+        let candidates = providers.into_iter().map(|provider| Candidate { provider, failure: None });
         let (candidates, genesis, probe_interval) = (candidates.collect(), config.genesis_hash, config.probe_interval);
         let endpoints = Endpoints::new(&config.endpoints, limiters);
-        Self { endpoints, candidates, genesis, probe_interval, served_at: now, upstream, blocks, metrics }
+        Self {
+            endpoints,
+            candidates,
+            genesis,
+            probe_interval,
+            served_at: now,
+            attempted_at: now,
+            upstream,
+            blocks,
+            metrics,
+        }
     }
 
     pub(crate) async fn run(mut self) -> Infallible {
@@ -104,11 +110,13 @@ impl Failover {
                     reason = session.follow(&self.blocks) => Err(reason),
                 };
                 self.served_at = Instant::now();
+                self.attempted_at = self.served_at;
                 round.unwrap_or_else(|reason| vec![(*index, Err((FailureClass::Unreachable, reason)))])
             } else {
                 if let Some(Err(ready_at)) = self.endpoints.choose(Instant::now()) {
                     sleep_until(ready_at).await;
                 }
+                self.attempted_at = Instant::now();
                 self.open_others(None).await
             };
             let before = current.as_ref().map(|(index, _)| *index);
@@ -118,13 +126,37 @@ impl Failover {
     }
 
     async fn open_others(&self, in_use: Option<usize>) -> Vec<(usize, Opened)> {
+        // An endpoint that hangs must not turn a lost connection into an outage. So a round for waiting clients includes the
+        // endpoints in a short backoff, and ends soon after its first success.
+        let is_urgent = in_use.is_none() && self.blocks.borrow().heads.is_some();
         let now = Instant::now();
-        let due = self
-            .candidates
-            .iter()
-            .enumerate()
-            .filter(|(index, _)| Some(*index) != in_use && self.endpoints.ready_at(*index, now) <= now);
-        join_all(due.map(|(index, one)| async move { (index, Session::open(one.provider.clone()).await) })).await
+        let latest = if is_urgent { now + BACKOFF.1 } else { now };
+        let mut opening = FuturesUnordered::new();
+        for (index, candidate) in self.candidates.iter().enumerate() {
+            let ready_at = self.endpoints.ready_at(index, now);
+            if Some(index) != in_use && ready_at <= latest {
+                opening.push(async move {
+                    sleep_until(ready_at).await;
+                    (index, Session::open(candidate.provider.clone()).await)
+                });
+            }
+        }
+        let mut opened = Vec::new();
+        while let Some((index, session)) = opening.next().await {
+            let is_usable = session.as_ref().is_ok_and(|session| Some(session.genesis) == self.genesis);
+            opened.push((index, session));
+            if is_urgent && is_usable {
+                let _ = timeout(STRAGGLER_TIMEOUT, async {
+                    while let Some(other) = opening.next().await {
+                        opened.push(other);
+                    }
+                })
+                .await;
+                break;
+            }
+        }
+        opened.sort_by_key(|(index, _)| *index);
+        opened
     }
 
     /// Records the failures of a round, and returns the best session that is left.
@@ -195,14 +227,22 @@ impl Failover {
         let Some((index, session)) = chosen else {
             let reason = |one: &Candidate| Some(format!("{}: {}", one.provider.endpoint, one.failure.as_ref()?.reason));
             let reasons: Vec<String> = self.candidates.iter().filter_map(reason).collect();
-            drop(self.upstream.current.send_replace(Err(reasons.join("; "))));
+            let reason = reasons.join("; ");
+            let is_limited = self.candidates.iter().filter_map(|one| one.failure.as_ref()).any(|last| last.is_limited);
+            self.upstream.link.send_modify(|link| {
+                *link = match *link {
+                    _ if is_limited => Link::Limited { reason },
+                    Link::Missing { since, .. } => Link::Missing { reason, since },
+                    _ => Link::Missing { reason, since: Instant::now() },
+                };
+            });
             return;
         };
         let candidate = &self.candidates[*index];
         self.metrics.in_use.get_or_create(&candidate.label()).set(1);
         if before != Some(*index) {
             info!(endpoint = %candidate.provider.endpoint, block = session.best.last.number, "endpoint is in use");
-            drop(self.upstream.current.send_replace(Ok(session.connection.clone())));
+            drop(self.upstream.link.send_replace(Link::Connected(session.connection.clone())));
         }
     }
 
@@ -214,6 +254,7 @@ impl Failover {
             warn!(endpoint = %candidate.provider.endpoint, reason, "endpoint failed");
         }
         self.metrics.failures.get_or_create(&candidate.label()).inc();
-        candidate.failure = Some(Failure { reason, at: now });
+        let is_limited = candidate.provider.limiter.budget().is_paused_after(self.attempted_at);
+        candidate.failure = Some(Failure { reason, at: now, is_limited });
     }
 }

@@ -4,7 +4,7 @@
 //! gateway keeps one connection to one endpoint, answers what it can from memory, and spends the endpoint's budget on
 //! submissions first. `docs/gateway.md` is the manual.
 //!
-//! Imports point from left to right: `server` → `methods` → `failover` → `upstream`, `blocks`.
+//! Imports point from left to right: `server` → `methods` → `failover` → `upstream` → `origin`, `blocks`.
 //!
 //! The gateway does not decode state and needs no metadata, so a runtime upgrade cannot break it. It stores nothing on
 //! disk.
@@ -16,6 +16,7 @@ mod failover;
 mod header;
 mod methods;
 mod metrics;
+mod origin;
 mod server;
 mod upstream;
 mod weak_map;
@@ -25,6 +26,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use sidecar_transport::request_limiter::RequestLimiters;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -33,9 +35,9 @@ pub use error::StartError;
 
 use blocks::Blocks;
 use failover::Failover;
-use methods::Backend;
+use methods::{Backend, Reads};
 use metrics::Metrics;
-use upstream::Upstream;
+use upstream::{Provider, Spares, Upstream};
 
 /// Directives that a log filter must end with, besides [`sidecar_transport::LOG_DIRECTIVE`]. The libraries' own logs show
 /// whole URLs with their API keys, and have a warning for each bad request of a client.
@@ -82,14 +84,18 @@ impl Gateway {
     /// Serves clients. Dropping the future closes the port and the connections of all clients.
     pub async fn run(self) -> Infallible {
         let metrics = Arc::new(Metrics::default());
-        let upstream = Arc::new(Upstream::new(metrics.clone(), self.unanswered_reads));
+        let upstream = Arc::new(Upstream::new(metrics.clone()));
+        let limiters = RequestLimiters::default();
+        let providers = Provider::all(&self.config, &limiters, &metrics);
         let blocks = watch::Sender::new(Blocks::default());
-        let backend = Backend::new(upstream.clone(), blocks.subscribe(), self.config.cache_bytes, metrics.clone());
-        let failover = Failover::new(&self.config, upstream.clone(), blocks, metrics);
+        let reads = Reads::new(self.config.cache_bytes, self.unanswered_reads);
+        let backend =
+            Backend::new(upstream.clone(), Spares::new(&providers), blocks.subscribe(), reads, metrics.clone());
+        let failover = Failover::new(&self.config, providers, limiters, upstream.clone(), blocks, metrics);
         tokio::select! {
             never = upstream.dispatch() => never,
             never = failover.run() => never,
-            never = server::serve(self.listener, Arc::new(backend), self.config.read_only) => never,
+            never = server::serve(self.listener, Arc::new(backend), &self.config) => never,
         }
     }
 }

@@ -8,7 +8,6 @@ mod submissions;
 mod subscriptions;
 mod turns;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,11 +18,14 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+pub(crate) use reads::Reads;
+
 use crate::Json;
 use crate::blocks::{Blocks, Heads};
 use crate::error::{self, RpcResult};
 use crate::metrics::Metrics;
-use crate::upstream::{Lane, Upstream};
+use crate::origin::Origin;
+use crate::upstream::{Link, Spares, Upstream};
 use subscriptions::Topic;
 
 /// Pause before the gateway repeats a failed read of its own.
@@ -92,20 +94,30 @@ const SUBMIT_AND_WATCH: &str = "author_submitAndWatchExtrinsic";
 pub(crate) struct Backend {
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) metrics: Arc<Metrics>,
+    spares: Spares,
     blocks: watch::Receiver<Blocks>,
-    reads: reads::Reads,
+    reads: Reads,
     turns: turns::Turns,
 }
 
 impl Backend {
     pub(crate) fn new(
         upstream: Arc<Upstream>,
+        spares: Spares,
         blocks: watch::Receiver<Blocks>,
-        cache_bytes: usize,
+        reads: Reads,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let reads = reads::Reads::new(cache_bytes);
-        Self { upstream, metrics, blocks, reads, turns: turns::Turns::default() }
+        Self { upstream, metrics, spares, blocks, reads, turns: turns::Turns::default() }
+    }
+
+    /// The reason why new clients should not come. A rate limit is one only until the gateway has reached the chain.
+    pub(crate) fn problem(&self) -> Option<String> {
+        match self.upstream.link.borrow().clone() {
+            Link::Connected(_) => None,
+            Link::Limited { .. } if self.blocks.borrow().heads.is_some() => None,
+            Link::Limited { reason } | Link::Missing { reason, .. } => Some(reason),
+        }
     }
 
     /// The metrics in the text format of Prometheus.
@@ -121,8 +133,8 @@ impl Backend {
     }
 
     /// The current heads. Without an endpoint this fails, because a client cannot see that a head is old.
-    async fn heads(&self) -> RpcResult<Heads> {
-        self.upstream.available().await?;
+    async fn heads(&self, origin: &Origin) -> RpcResult<Heads> {
+        self.upstream.available(origin).await.map_err(|error| origin.give_up(error))?;
         Ok(self.heads_when(|_| true).await)
     }
 
@@ -143,24 +155,24 @@ impl Backend {
         params: Vec<Value>,
         from: &Extensions,
     ) -> RpcResult<Json> {
-        let address = address(from);
+        let origin = origin(from);
         match call {
-            Call::At(position) => self.read_at(address, method, params, position).await,
-            Call::Property => self.read_property(address, method).await,
-            Call::Now => self.read_now(address, method, &params).await,
-            Call::BlockHash => self.block_hash(address, params.first().unwrap_or_default()).await,
-            Call::FinalHead => Ok(to_json(&self.heads().await?.finalized.header.hash)),
+            Call::At(position) => self.read_at(origin, method, params, position).await,
+            Call::Property => self.read_property(origin, method).await,
+            Call::Now => self.read_now(origin, method, params).await,
+            Call::BlockHash => self.block_hash(origin, params.first().unwrap_or_default()).await,
+            Call::FinalHead => Ok(to_json(&self.heads(origin).await?.finalized.header.hash)),
             Call::NextIndex(client) => {
                 let connection = *from.get::<ConnectionId>().expect("jsonrpsee adds the connection to each request");
-                self.next_index(turns::Caller { address, connection, client }, &params).await
+                self.next_index(origin, turns::Caller { address: origin.address, connection, client }, params).await
             }
-            Call::Pool => self.upstream.read((Lane::Urgent, address), &Arc::default(), method, &params).await,
-            Call::Submit => self.submit(address, &params).await,
+            Call::Pool => self.read_pool(origin, method, params).await,
+            Call::Submit => self.submit(origin.address, &params).await,
         }
     }
 }
 
-/// All methods. The extensions of a request must contain the client's `IpAddr`.
+/// All methods. The extensions of a request must contain its [`Origin`].
 pub(crate) fn module(backend: Arc<Backend>, read_only: bool) -> Result<RpcModule<Backend>, RegisterMethodError> {
     let mut module = RpcModule::from_arc(backend);
     for &(method, aliases, call) in CALLS {
@@ -175,7 +187,7 @@ pub(crate) fn module(backend: Arc<Backend>, read_only: bool) -> Result<RpcModule
             notify,
             unsubscribe,
             move |params, pending, backend, from| async move {
-                backend.subscribe(address(&from), topic, &list(subscribe, &params).unwrap_or_default(), pending).await
+                backend.subscribe(origin(&from), topic, &list(subscribe, &params).unwrap_or_default(), pending).await
             },
         )?;
     }
@@ -185,7 +197,7 @@ pub(crate) fn module(backend: Arc<Backend>, read_only: bool) -> Result<RpcModule
         "author_unwatchExtrinsic",
         |params, pending, backend, from| async move {
             backend
-                .submit_and_watch(address(&from), &list(SUBMIT_AND_WATCH, &params).unwrap_or_default(), pending)
+                .submit_and_watch(origin(&from).address, &list(SUBMIT_AND_WATCH, &params).unwrap_or_default(), pending)
                 .await
         },
     )?;
@@ -201,8 +213,8 @@ pub(crate) fn module(backend: Arc<Backend>, read_only: bool) -> Result<RpcModule
     Ok(module)
 }
 
-fn address(from: &Extensions) -> IpAddr {
-    *from.get().expect("the server adds the address to each request")
+fn origin(from: &Extensions) -> &Origin {
+    from.get().expect("the server adds the origin to each request")
 }
 
 /// Named parameters become a list, so both forms share the cache.

@@ -18,6 +18,7 @@ pub(crate) struct Metrics {
     pub(crate) requests: Counter,
     pub(crate) rejections: Labelled<&'static str, Counter>,
     pub(crate) connections: Gauge,
+    pub(crate) closed_connections: Counter,
     pub(crate) upstream_calls: Labelled<&'static str, Counter>,
     pub(crate) clients: Mutex<clients::ClientRates>,
     pub(crate) refusals: Counter,
@@ -41,6 +42,7 @@ impl Metrics {
         all.register("requests", "Calls of clients", self.requests.clone());
         all.register("rejections", "Calls and connections beyond a limit of the gateway", self.rejections.clone());
         all.register("connections", "Open connections of clients", self.connections.clone());
+        all.register("closed_connections", "WebSockets that the gateway has closed", self.closed_connections.clone());
         all.register("upstream_calls", "Calls to endpoints", self.upstream_calls.clone());
         all.register("upstream_refusals", "Refusals by the rate limit of an endpoint", self.refusals.clone());
         all.register("upstream_rate", "Allowed calls a second, or 0 without pacing", self.rate.clone());

@@ -1,5 +1,6 @@
 //! The listener: JSON-RPC over WebSocket and HTTP, and the routes for health and metrics.
 
+mod frames;
 mod limits;
 mod socket;
 
@@ -7,12 +8,14 @@ use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode, header};
 use jsonrpsee::Methods;
 use jsonrpsee::server::middleware::rpc::RpcServiceBuilder;
+use jsonrpsee::server::ws::is_upgrade_request;
 use jsonrpsee::server::{
     BatchRequestConfig, HttpResponse, RandomStringIdProvider, ServerConfig, StopHandle, TowerServiceBuilder,
 };
@@ -21,10 +24,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tower::ServiceExt;
 use tower::layer::util::Identity;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::methods::{self, Backend};
+use crate::origin::Close;
 use crate::weak_map::WeakMap;
+use crate::{Config, error};
 use limits::Limits;
 use socket::{BUFFER_BYTES, Client, Socket};
 
@@ -57,9 +62,11 @@ struct Server {
     methods: Methods,
     builder: TowerServiceBuilder<Identity, Identity>,
     stop: StopHandle,
+    errors_on_websockets: bool,
+    abandoned_after: Duration,
 }
 
-pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>, read_only: bool) -> Infallible {
+pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>, settings: &Config) -> Infallible {
     let config = ServerConfig::builder()
         .max_connections(SOCKETS_MAX)
         .max_request_body_size(REQUEST_BYTES_MAX)
@@ -70,9 +77,11 @@ pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>, read_onl
         // The SDKs expect strings, as nodes send them.
         .set_id_provider(RandomStringIdProvider::new(16));
     let builder = jsonrpsee::server::Server::builder().set_config(config.build()).to_service_builder();
-    let methods = methods::module(backend.clone(), read_only).expect("each method has one entry in the tables").into();
+    let methods =
+        methods::module(backend.clone(), settings.read_only).expect("each method has one entry in the tables").into();
     let (stop, _running) = jsonrpsee::server::stop_channel();
-    let server = Server { backend, methods, builder, stop };
+    let &Config { errors_on_websockets, abandoned_after, .. } = settings;
+    let server = Server { backend, methods, builder, stop, errors_on_websockets, abandoned_after };
 
     let clients = WeakMap::<IpAddr, Client>::default();
     let mut sockets = JoinSet::new();
@@ -92,23 +101,31 @@ pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>, read_onl
             // The buffer of a new socket is empty, so this does not wait for the client.
             let _ = stream.write_all(TOO_MANY_SOCKETS).await;
         } else {
-            sockets.spawn(server.clone().connection(stream, peer.ip(), Arc::new(Socket::new(client))));
+            sockets.spawn(server.clone().connection(stream, Arc::new(Socket::new(peer.ip(), client))));
         }
     }
 }
 
 impl Server {
-    async fn connection(self, stream: TcpStream, address: IpAddr, socket: Arc<Socket>) {
-        let metrics = self.backend.metrics.clone();
+    async fn connection(self, stream: TcpStream, socket: Arc<Socket>) {
+        let (metrics, upstream) = (self.backend.metrics.clone(), self.backend.upstream.clone());
         let limits = {
             let (socket, metrics) = (socket.clone(), metrics.clone());
             move |service| Limits { service, socket: socket.clone(), metrics: metrics.clone() }
         };
         let middleware = RpcServiceBuilder::new().layer_fn(limits);
         let rpc = self.builder.set_rpc_middleware(middleware).build(self.methods, self.stop);
+        let served = socket.clone();
         let service = tower::service_fn(move |mut request: Request<Incoming>| {
-            request.extensions_mut().insert(address);
-            let (page, rpc) = (page(&self.backend, &request), rpc.clone());
+            let hangs_up = is_upgrade_request(&request) && !self.errors_on_websockets;
+            // A refused handshake lets the client's own fallback work.
+            let page = match self.backend.upstream.outage() {
+                Some(reason) if hangs_up => text(StatusCode::SERVICE_UNAVAILABLE, error::unavailable(reason).message()),
+                _ => page(&self.backend, &request),
+            };
+            served.hangs_up.store(hangs_up && page.is_none(), Relaxed);
+            request.extensions_mut().insert(served.origin());
+            let rpc = rpc.clone();
             async move {
                 match page {
                     Some(page) => Ok(page),
@@ -121,10 +138,32 @@ impl Server {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         // Errors of the protocol are the client's, and it gets them as responses.
         let serving = async { drop(jsonrpsee::server::serve(far, service).await) };
-        let (relayed, ()) = tokio::join!(socket.relay(stream, near), serving);
-        if relayed.is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
-            metrics.reject("unread");
-            warn!(%address, "closed the connection of a client that does not read its responses");
+        let closing = async {
+            loop {
+                let error = tokio::select! {
+                    reason = upstream.next_outage() => error::unavailable(reason),
+                    () = socket.abandoned(self.abandoned_after) => error::busy("this address has many unused connections"),
+                };
+                socket.origin().give_up(error);
+                // An HTTP connection stays open, and can become a WebSocket later.
+                let _ = upstream.link.subscribe().changed().await;
+            }
+        };
+        let relayed = tokio::select! {
+            (relayed, ()) = async { tokio::join!(socket.relay(stream, near), serving) } => relayed,
+            never = closing => never,
+        };
+        let address = socket.origin().address;
+        match relayed {
+            Ok(Some(Close { code, reason })) => {
+                metrics.closed_connections.inc();
+                info!(%address, code, reason, "closed the WebSocket of a client");
+            }
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                metrics.reject("unread");
+                warn!(%address, "closed the connection of a client that does not read its responses");
+            }
+            _ => {}
         }
         metrics.connections.dec();
     }
@@ -132,17 +171,22 @@ impl Server {
 
 /// The response to a request for health or metrics.
 fn page(backend: &Backend, request: &Request<Incoming>) -> Option<HttpResponse> {
-    const TEXT: &str = "text/plain; charset=utf-8";
-    let problem = || backend.upstream.current.borrow().as_ref().err().cloned();
-    let (status, content_type, body) = match (request.method(), request.uri().path()) {
-        (&Method::GET, "/readyz") if let Some(problem) = problem() => {
-            (StatusCode::SERVICE_UNAVAILABLE, TEXT, problem + "\n")
+    match (request.method(), request.uri().path()) {
+        (&Method::GET, "/readyz") if let Some(problem) = backend.problem() => {
+            text(StatusCode::SERVICE_UNAVAILABLE, &problem)
         }
-        (&Method::GET, "/healthz" | "/readyz") => (StatusCode::OK, TEXT, "ok\n".to_owned()),
+        (&Method::GET, "/healthz" | "/readyz") => text(StatusCode::OK, "ok"),
         (&Method::GET, "/metrics") => {
-            (StatusCode::OK, "application/openmetrics-text; version=1.0.0; charset=utf-8", backend.report())
+            response(StatusCode::OK, "application/openmetrics-text; version=1.0.0; charset=utf-8", backend.report())
         }
-        _ => return None,
-    };
+        _ => None,
+    }
+}
+
+fn text(status: StatusCode, line: &str) -> Option<HttpResponse> {
+    response(status, "text/plain; charset=utf-8", format!("{line}\n"))
+}
+
+fn response(status: StatusCode, content_type: &str, body: String) -> Option<HttpResponse> {
     HttpResponse::builder().status(status).header(header::CONTENT_TYPE, content_type).body(body.into()).ok()
 }

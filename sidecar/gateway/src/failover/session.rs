@@ -16,8 +16,9 @@ use crate::blocks::{Blocks, Heads};
 use crate::header::Header;
 use crate::upstream::{CallError, Connection, Provider, Subscription};
 
-/// Time limit for the handshake and three calls, also at one call a second.
+/// Time limit for the handshake and three calls, apart from their wait for the budget.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+const OPEN_CALLS: f64 = 4.0;
 
 /// Limits for fetching the headers that a subscription has skipped. A gap that stays costs one more read of the
 /// metadata, so it is not worth many calls or a late head.
@@ -86,11 +87,12 @@ impl Feed {
 impl Session {
     /// The error has the reason, without the API key.
     pub(super) async fn open(provider: Arc<Provider>) -> Opened {
+        let pacing = provider.limiter.budget().rate().map_or(0.0, |rate| OPEN_CALLS / rate);
         let opening = async {
             let connection = Arc::new(Connection::open(provider).await?);
             Self::subscribe(connection).await.map_err(|reason| (FailureClass::Unreachable, reason))
         };
-        timeout(OPEN_TIMEOUT, opening)
+        timeout(OPEN_TIMEOUT + Duration::from_secs_f64(pacing), opening)
             .await
             .map_err(|_| (FailureClass::Timeout, format!("it sent no head within {OPEN_TIMEOUT:?}")))?
     }

@@ -1,17 +1,14 @@
 //! Results by key, with a limit in bytes. The least recently used result is evicted first.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::Hash;
 
 use crate::Json;
 
 /// Approximate memory of an entry without its result, so that many small results also reach the limit.
-const ENTRY_BYTES: usize = 256;
+const ENTRY_BYTES: usize = 320;
 
-/// Hash of a method and its parameters.
-pub(super) type Key = [u8; 32];
-
-#[derive(Default)]
-pub(super) struct Cache {
+pub(super) struct Cache<Key> {
     /// Each result with the number of its last use.
     entries: HashMap<Key, (Json, u64)>,
     by_use: BTreeMap<u64, Key>,
@@ -20,9 +17,13 @@ pub(super) struct Cache {
     bytes_max: usize,
 }
 
-impl Cache {
+impl<Key: Copy + Eq + Hash> Cache<Key> {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, ..Self::default() }
+        Self { entries: HashMap::new(), by_use: BTreeMap::new(), uses: 0, bytes: 0, bytes_max }
+    }
+
+    pub(super) fn has(&self, key: &Key) -> bool {
+        self.entries.contains_key(key)
     }
 
     pub(super) fn get(&mut self, key: &Key) -> Option<Json> {
@@ -34,7 +35,7 @@ impl Cache {
     }
 
     pub(super) fn insert(&mut self, key: Key, result: Json) {
-        if size(&result) > self.bytes_max || self.entries.contains_key(&key) {
+        if size(&result) > self.bytes_max || self.has(&key) {
             return;
         }
         self.bytes += size(&result);
@@ -61,7 +62,7 @@ mod tests {
     #[test]
     fn the_least_recently_used_results_make_room() {
         let result = |bytes: usize| to_json(&"x".repeat(bytes - ENTRY_BYTES - 2));
-        let mut cache = Cache::new(3000);
+        let mut cache = Cache::<[u8; 32]>::new(3000);
         (0..3).for_each(|key| cache.insert([key; 32], result(1000)));
         cache.get(&[0; 32]);
         cache.insert([3; 32], result(1500));

@@ -1,58 +1,78 @@
 //! Reads. Each one is bound to a block hash, so that its result never changes and the cache needs no invalidation.
+//!
+//! A read without a hash gets its block when it is sent. So it is as new as a node's answer, however long it has waited. If a
+//! call that the gateway has changed or joined fails, the client's own call follows: each error is the answer to that call.
+
+mod board;
+mod forecast;
+mod join_limit;
+mod read;
 
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use sidecar_transport::budget::PAUSE_MIN;
 use sidecar_util::BlockHash;
-use tokio::sync::OnceCell;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
 
-use super::cache::{Cache, Key};
+pub(super) use read::ChangeSet;
+
 use super::{Backend, to_json};
 use crate::Json;
 use crate::error::{RpcResult, invalid_params};
-use crate::header::{blake2, hex_number};
-use crate::upstream::{Lane, Ticket};
+use crate::header::hex_number;
+use crate::origin::Origin;
+use crate::upstream::{Attempts, CallError, Grant, Lane, Ticket};
 use crate::weak_map::WeakMap;
+use board::{Board, Call, Entered, Outcome, Rider};
+use read::{Id, Read, Scope};
 
 /// Functions of the runtime whose results do not depend on the state.
 const RUNTIME_CONSTANTS: [&str; 4] =
     ["Core_version", "Metadata_metadata", "Metadata_metadata_at_version", "Metadata_metadata_versions"];
 
-/// What a result depends on, apart from the parameters.
-#[derive(Clone, Copy)]
-enum Scope {
-    /// Nothing, because a parameter names the block.
-    Block,
-    /// The runtime, given as in [`crate::blocks::Block::runtime`].
-    Runtime(BlockHash),
-    /// The time. Equal calls in flight are merged, but the result is not kept.
-    Now,
-}
+/// Time for which a read keeps its place in the queue without a client. The SDKs connect again within a few seconds.
+const PLACE_KEPT: Duration = Duration::from_secs(15);
 
-pub(super) struct Reads {
-    by_block: Mutex<Cache>,
-    /// A cache of its own, so that the state of each new block does not evict the metadata.
-    by_runtime: Mutex<Cache>,
-    in_flight: WeakMap<Key, Flight>,
-}
-
-/// A read and all clients that wait for it. If the client that makes the call leaves, the next one makes it.
-#[derive(Default)]
-struct Flight {
-    ticket: Arc<Ticket>,
-    result: OnceCell<RpcResult<Json>>,
+pub(crate) struct Reads {
+    board: Arc<Mutex<Board>>,
+    /// An address has one place for equal reads, so a read that is sent again on a new connection continues there.
+    places: WeakMap<(IpAddr, Id, Scope), Ticket>,
+    unanswered: Arc<AtomicU64>,
 }
 
 impl Reads {
-    pub(super) fn new(bytes_max: usize) -> Self {
-        let by_runtime = Mutex::new(Cache::new(bytes_max / 4));
-        Self { by_block: Mutex::new(Cache::new(bytes_max - bytes_max / 4)), by_runtime, in_flight: WeakMap::default() }
+    pub(crate) fn new(cache_bytes: usize, unanswered: Arc<AtomicU64>) -> Self {
+        Self { board: Arc::new(Mutex::new(Board::new(cache_bytes))), places: WeakMap::default(), unanswered }
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.by_block.lock().bytes + self.by_runtime.lock().bytes
+        self.board.lock().cache_bytes()
+    }
+}
+
+/// Keeps a ticket for a while if its client leaves.
+struct Place {
+    ticket: Arc<Ticket>,
+    has_ended: bool,
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        if let (false, Ok(runtime)) = (self.has_ended, Handle::try_current()) {
+            let ticket = self.ticket.clone();
+            runtime.spawn(async move {
+                sleep(PLACE_KEPT).await;
+                drop(ticket);
+            });
+        }
     }
 }
 
@@ -60,18 +80,18 @@ impl Backend {
     /// Reads at the block whose hash is the parameter at `position`. The default is the best block.
     pub(super) async fn read_at(
         &self,
-        address: IpAddr,
+        origin: &Origin,
         method: &'static str,
         mut params: Vec<Value>,
         position: usize,
     ) -> RpcResult<Json> {
         params.resize(position + 1, Value::Null);
-        let at = match &params[position] {
-            Value::Null => self.heads().await?.best.header.hash,
-            given => {
-                let hash = given.as_str().and_then(|text| hex::decode_to_array(text).ok());
-                BlockHash(hash.ok_or_else(|| invalid_params(format_args!("parameter {} is not a hash", position + 1)))?)
-            }
+        let has_block = !params[position].is_null();
+        let at = if has_block {
+            let hash = params[position].as_str().and_then(|text| hex::decode_to_array(text).ok());
+            BlockHash(hash.ok_or_else(|| invalid_params(format_args!("parameter {} is not a hash", position + 1)))?)
+        } else {
+            self.heads(origin).await?.best.header.hash
         };
         if method == "chain_getHeader"
             && let Some(block) = self.blocks.borrow().get(at)
@@ -82,25 +102,45 @@ impl Backend {
             "state_call" => RUNTIME_CONSTANTS.iter().any(|function| params[0] == *function),
             _ => matches!(method, "state_getMetadata" | "state_getRuntimeVersion"),
         };
-        let scope = if is_constant { Scope::Runtime(self.blocks.borrow().runtime_of(at)) } else { Scope::Block };
+        let scope = match (is_constant, has_block) {
+            (true, _) => Scope::Runtime(self.blocks.borrow().runtime_of(at)),
+            (false, true) => Scope::Block(at),
+            (false, false) => Scope::BestBlock,
+        };
         params[position] = json!(at);
-        let keyed = if is_constant { &params[..position] } else { &params };
-        self.read(address, method, &params, keyed, scope).await
+        let read = Arc::new(self.prioritize(Read::at(method, params, scope)));
+        let mut answer = self.read(origin, read.clone()).await;
+        let is_missing = match &answer {
+            Ok(result) => result.get() == "null" && !method.starts_with("state_"),
+            Err(error) => matches!(error, CallError::Node(_)),
+        };
+        if is_missing && !has_block {
+            // The node may have discarded the block that the gateway chose.
+            let unchanged = Read::new(method, read.params[..position].to_vec(), Scope::Now);
+            answer = self.read(origin, Arc::new(unchanged)).await;
+        }
+        self.respond(origin, answer)
     }
 
     /// Reads a property of the chain or the node, once for each runtime.
-    pub(super) async fn read_property(&self, address: IpAddr, method: &'static str) -> RpcResult<Json> {
-        self.read(address, method, &[], &[], Scope::Runtime(self.heads().await?.best.runtime)).await
+    pub(super) async fn read_property(&self, origin: &Origin, method: &'static str) -> RpcResult<Json> {
+        let scope = Scope::Runtime(self.heads(origin).await?.best.runtime);
+        self.answer(origin, self.prioritize(Read::new(method, Vec::new(), scope))).await
     }
 
     /// Reads a value that can change at any time.
-    pub(super) async fn read_now(&self, address: IpAddr, method: &'static str, params: &[Value]) -> RpcResult<Json> {
-        self.read(address, method, params, params, Scope::Now).await
+    pub(super) async fn read_now(&self, origin: &Origin, method: &'static str, params: Vec<Value>) -> RpcResult<Json> {
+        self.answer(origin, Read::new(method, params, Scope::Now)).await
+    }
+
+    /// Reads from the pool, for a submission.
+    pub(super) async fn read_pool(&self, origin: &Origin, method: &'static str, params: Vec<Value>) -> RpcResult<Json> {
+        self.answer(origin, Read::new(method, params, Scope::Pool)).await
     }
 
     /// `chain_getBlockHash` of a number, of a list of numbers, or of the best block.
-    pub(super) async fn block_hash(&self, address: IpAddr, number: &Value) -> RpcResult<Json> {
-        let heads = self.heads().await?;
+    pub(super) async fn block_hash(&self, origin: &Origin, number: &Value) -> RpcResult<Json> {
+        let heads = self.heads(origin).await?;
         let parsed = match number {
             Value::Null => return Ok(to_json(&heads.best.header.hash)),
             Value::String(text) => hex_number(text),
@@ -117,39 +157,126 @@ impl Backend {
                 scope = Scope::Runtime(heads.finalized.runtime);
             }
         }
-        let params = std::slice::from_ref(number);
-        self.read(address, "chain_getBlockHash", params, params, scope).await
+        self.answer(origin, Read::new("chain_getBlockHash", vec![number.clone()], scope)).await
     }
 
-    /// Answers from the cache, joins an equal call, or asks the endpoint. Calls are equal if `keyed` and `scope` are.
-    async fn read(
-        &self,
-        address: IpAddr,
-        method: &'static str,
-        params: &[Value],
-        keyed: &[Value],
-        scope: Scope,
-    ) -> RpcResult<Json> {
-        let (cache, runtime) = match scope {
-            Scope::Block => (Some(&self.reads.by_block), None),
-            Scope::Runtime(runtime) => (Some(&self.reads.by_runtime), Some(runtime)),
-            Scope::Now => (None, None),
-        };
-        let key = blake2(to_json(&(method, keyed, runtime)).get().as_bytes());
-        // The flight comes first. Otherwise an equal call could end between the two lookups, and be made again.
-        let flight = self.reads.in_flight.get(key);
-        if let Some(result) = cache.and_then(|cache| cache.lock().get(&key)) {
-            return Ok(result);
+    /// Nobody can sign without the constants of the present runtime, and a sidecar that gets none in time leaves the gateway.
+    fn prioritize(&self, mut read: Read) -> Read {
+        if let Some(heads) = &self.blocks.borrow().heads
+            && [&heads.best, &heads.finalized].iter().any(|block| read.scope == Scope::Runtime(block.runtime))
+        {
+            read.lane = Lane::Urgent;
         }
-        self.upstream.join(address, &flight.ticket);
-        let fetch = || async {
-            let result = self.upstream.read((Lane::Read, address), &flight.ticket, method, params).await?;
-            // An empty storage item stays empty, but a block that the node does not know can still arrive.
-            if let Some(cache) = cache.filter(|_| result.get() != "null" || method.starts_with("state_")) {
-                cache.lock().insert(key, result.clone());
-            }
-            Ok(result)
-        };
-        flight.result.get_or_init(fetch).await.clone()
+        read
     }
+
+    async fn answer(&self, origin: &Origin, read: Read) -> RpcResult<Json> {
+        self.respond(origin, self.read(origin, Arc::new(read)).await)
+    }
+
+    fn respond(&self, origin: &Origin, answer: Result<Json, CallError>) -> RpcResult<Json> {
+        answer.map_err(|error| match error {
+            CallError::Node(error) => error,
+            error => {
+                self.reads.unanswered.fetch_add(1, Ordering::Relaxed);
+                origin.give_up(error.into())
+            }
+        })
+    }
+
+    /// Answers from the cache, or waits for a call that has the result.
+    async fn read(&self, origin: &Origin, read: Arc<Read>) -> Result<Json, CallError> {
+        let ticket = self.reads.places.get((origin.address, read.id, read.scope));
+        let mut place = Place { ticket, has_ended: false };
+        let answer = self.repeat_read(origin, read.clone(), &place.ticket).await;
+        place.has_ended = true;
+        if let (Ok(value), Some(key)) = (&answer, read.single_key()) {
+            self.reads.board.lock().forecast.record(origin.address, key, value.get().len(), Instant::now());
+        }
+        answer
+    }
+
+    async fn repeat_read(&self, origin: &Origin, read: Arc<Read>, ticket: &Arc<Ticket>) -> Result<Json, CallError> {
+        // A read gets at most two outcomes for each of its attempts.
+        let (sender, mut outcomes) = mpsc::unbounded_channel();
+        let mut rider = Rider { address: origin.address, read: read.clone(), is_alone: false, outcomes: sender };
+        let mut attempts = Attempts::new(origin, Instant::now());
+        loop {
+            let outcome = tokio::select! {
+                biased;
+                // This can also be the late answer to an earlier attempt.
+                Some(outcome) = outcomes.recv() => outcome,
+                cached = self.attempt(&rider, ticket, &attempts) => return cached.map_err(CallError::NotExecuted),
+            };
+            let Outcome { call, results } = &*outcome;
+            let is_own = call.read.id == read.id && call.joined.is_none();
+            match results {
+                Ok(results) => match read.assemble(call.read.scope, |id| results.get(id).cloned()) {
+                    Some(result) => return Ok(result),
+                    None => rider.is_alone = true,
+                },
+                // The next joined call is smaller. A pause that the endpoint names is not for that one.
+                Err(CallError::TooExpensive(..)) if call.joined.is_some() => sleep(PAUSE_MIN).await,
+                Err(CallError::Node(_) | CallError::TooExpensive(..)) if !is_own => rider.is_alone = true,
+                Err(error) => {
+                    let pause = attempts.pause_after(error, Instant::now());
+                    if let (CallError::NotExecuted(_) | CallError::TooExpensive(..), true) =
+                        (error, attempts.is_suspect())
+                    {
+                        self.upstream.log_refusal(origin.address, read.method, &error.reason());
+                    }
+                    self.upstream.pause(pause.ok_or_else(|| error.clone())?).await;
+                    rider.is_alone |= attempts.is_suspect();
+                }
+            }
+        }
+    }
+
+    /// Makes sure that a call serves the read. Returns only with a cached result, or if the read gets no turn.
+    async fn attempt(&self, rider: &Rider, ticket: &Arc<Ticket>, attempts: &Attempts) -> RpcResult<Json> {
+        let best = self.best_hash();
+        let entered = self.reads.board.lock().enter(rider, best);
+        match entered {
+            Entered::Cached(result) => return Ok(result),
+            Entered::Sent => {}
+            Entered::Waiting { number, mut sent } => tokio::select! {
+                biased;
+                _ = &mut sent => {}
+                grant = self.upstream.wait((rider.read.lane, rider.address), ticket, attempts) => self.send(number, grant?),
+            },
+        }
+        std::future::pending().await
+    }
+
+    /// Sends the call for a waiting read. It continues if its clients leave, so that its result reaches the cache.
+    fn send(&self, number: u64, grant: Grant) {
+        let (board, best) = (self.reads.board.clone(), self.best_hash());
+        let Some(call) = board.lock().depart(number, best, grant.is_short) else { return };
+        let (connection, in_flight) = grant.spend();
+        tokio::spawn(async move {
+            let mut answer = pin!(connection.call_until_late(call.read.method, &call.read.params));
+            let in_time = connection.in_time(&mut answer).await;
+            drop(in_flight);
+            let is_overdue = matches!(in_time, Err(CallError::Timeout));
+            let riders = land(&board, &call, in_time, Vec::new());
+            if is_overdue && let late @ (Ok(_) | Err(CallError::Node(_))) = answer.await {
+                land(&board, &call, late, riders);
+            }
+        });
+    }
+
+    fn best_hash(&self) -> Option<BlockHash> {
+        self.blocks.borrow().heads.as_ref().map(|heads| heads.best.header.hash)
+    }
+}
+
+/// Gives the outcome of a call to the board, to its reads and to `riders`. Returns all that have got it.
+fn land(board: &Mutex<Board>, call: &Arc<Call>, answer: Result<Json, CallError>, mut riders: Vec<Rider>) -> Vec<Rider> {
+    let outcome = Arc::new(Outcome { call: call.clone(), results: answer.map(|result| call.read.split(result)) });
+    riders.extend(board.lock().land(&outcome));
+    for rider in &riders {
+        // The client may have left.
+        let _ = rider.outcomes.send(outcome.clone());
+    }
+    riders
 }

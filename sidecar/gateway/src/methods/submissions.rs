@@ -4,6 +4,9 @@
 //! The gateway itself repeats nothing that the node may have. A second send could be refused although the first one is
 //! included, and its caller would sign the request again. So a watch that loses its endpoint is not renewed. The
 //! gateway looks for the extrinsic in the final blocks instead.
+//!
+//! An error that is neither the pool's verdict nor a rate limit comes from an endpoint that takes no submissions, such as a
+//! read-only proxy. The same bytes then go to the other endpoints.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,10 +14,12 @@ use std::time::Duration;
 
 use jsonrpsee::core::SubscriptionResult;
 use jsonrpsee::types::ErrorObjectOwned;
+use jsonrpsee::types::error::METHOD_NOT_FOUND_CODE;
 use jsonrpsee::{PendingSubscriptionSink, SubscriptionSink};
 use serde::Deserialize;
 use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
+use sidecar_transport::refusal::POOL_CODES;
 use sidecar_util::BlockHash;
 use tokio::time::{sleep, timeout};
 
@@ -22,7 +27,8 @@ use super::{Backend, RETRY_PAUSE, SUBMIT_AND_WATCH};
 use crate::Json;
 use crate::blocks::Blocks;
 use crate::error::{self, RpcResult};
-use crate::upstream::{CallError, Connection, Lane, Provider, Subscription};
+use crate::origin::Origin;
+use crate::upstream::{CallError, Connection, Provider, Subscription};
 
 const SUBMIT: &str = "author_submitExtrinsic";
 
@@ -52,9 +58,44 @@ impl Backend {
             let _turn = backend.turns.claim(&extrinsic);
             let params = &[json!(hex::encode_prefixed(extrinsic))];
             let call = |connection: Arc<Connection>| async move { connection.call(SUBMIT, params).await };
-            backend.upstream.send((Lane::Urgent, address), &Arc::default(), SUBMIT, call).await
+            backend.deliver(address, SUBMIT, call).await
         });
-        sending.await.map_err(|_| error::outcome_unknown())?.map_err(submission_error)
+        sending.await.map_err(|_| error::outcome_unknown())?
+    }
+
+    /// Sends an extrinsic to the endpoint in use, and to the other ones until one takes submissions.
+    async fn deliver<T, F>(
+        &self,
+        address: IpAddr,
+        method: &'static str,
+        call: impl Fn(Arc<Connection>) -> F,
+    ) -> RpcResult<T>
+    where
+        F: Future<Output = Result<T, CallError>>,
+    {
+        let (answer, provider) = self.upstream.submit(address, method, &call).await?;
+        let refusal = match answer {
+            Err(CallError::Node(error)) if !POOL_CODES.contains(&error.code()) => error,
+            answer => return answer.map_err(submission_error),
+        };
+        self.upstream.log_refusal(address, method, &provider.reason(refusal.message()));
+        let genesis = self.heads_when(|_| true).await.genesis;
+        let mut may_have_it = refusal.code() != METHOD_NOT_FOUND_CODE;
+        for spare in self.spares.other_than(&provider) {
+            let Some(connection) = spare.ready(genesis).await else { continue };
+            match call(connection).await {
+                Err(CallError::Node(error)) if !POOL_CODES.contains(&error.code()) => {
+                    may_have_it |= error.code() != METHOD_NOT_FOUND_CODE;
+                }
+                Err(CallError::NotExecuted(_) | CallError::TooExpensive(..)) => {}
+                // An earlier send may be what has used the nonce. The caller must not sign again.
+                Err(CallError::Node(error)) if may_have_it && is_outdated(&error) => {
+                    return Err(error::outcome_unknown());
+                }
+                answer => return answer.map_err(submission_error),
+            }
+        }
+        Err(refusal)
     }
 
     /// `author_submitAndWatchExtrinsic`.
@@ -85,15 +126,14 @@ impl Backend {
     async fn start_watch(&self, address: IpAddr, params: &[Value]) -> RpcResult<Watch> {
         let bytes = extrinsic(params)?;
         let _turn = self.turns.claim(&bytes);
-        let after_block = self.heads().await?.finalized.header.number;
+        let after_block = self.heads(&Origin::with_errors(address)).await?.finalized.header.number;
         let extrinsic = hex::encode_prefixed(bytes);
         let params = &[json!(extrinsic)];
         let call = |connection: Arc<Connection>| async move {
             let statuses = connection.subscribe(SUBMIT_AND_WATCH, params, "author_unwatchExtrinsic").await?;
             Ok((statuses, connection.provider.clone()))
         };
-        let sent = self.upstream.send((Lane::Urgent, address), &Arc::default(), SUBMIT_AND_WATCH, call).await;
-        let (statuses, provider) = sent.map_err(submission_error)?;
+        let (statuses, provider) = self.deliver(address, SUBMIT_AND_WATCH, call).await?;
         Ok(Watch { extrinsic, after_block, statuses, provider })
     }
 
@@ -139,8 +179,9 @@ impl Backend {
         let parse = |result: RpcResult<Json>| {
             serde_json::from_str(result.ok()?.get()).ok().filter(|value: &Value| !value.is_null())
         };
-        let hash = parse(self.block_hash(address, &json!(number)).await)?;
-        let block = parse(self.read_at(address, "chain_getBlock", vec![hash.clone()], 0).await)?;
+        let origin = &Origin::with_errors(address);
+        let hash = parse(self.block_hash(origin, &json!(number)).await)?;
+        let block = parse(self.read_at(origin, "chain_getBlock", vec![hash.clone()], 0).await)?;
         Some((hash, block))
     }
 }
@@ -152,9 +193,13 @@ fn extrinsic(params: &[Value]) -> RpcResult<Vec<u8>> {
 
 fn submission_error(error: CallError) -> ErrorObjectOwned {
     match error {
-        CallError::Timeout | CallError::Lost(_) => error::outcome_unknown(),
+        CallError::Timeout | CallError::Closed(_) | CallError::Lost(_) => error::outcome_unknown(),
         error => error.into(),
     }
+}
+
+fn is_outdated(verdict: &ErrorObjectOwned) -> bool {
+    verdict.data().is_some_and(|data| data.get().contains("outdated"))
 }
 
 fn is_last(status: &Value) -> bool {

@@ -3,18 +3,19 @@
 //! A client that reads slowly skips heads, as it does on a node.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 
 use jsonrpsee::PendingSubscriptionSink;
 use jsonrpsee::core::SubscriptionResult;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sidecar_util::BlockHash;
 
+use super::reads::ChangeSet;
 use super::{Backend, to_json};
 use crate::Json;
 use crate::blocks::{Block, Heads};
 use crate::error::{self, RpcResult};
+use crate::origin::Origin;
 
 #[derive(Clone, Copy)]
 pub(super) enum Topic {
@@ -32,12 +33,6 @@ struct Sent {
     values: BTreeMap<String, Option<String>>,
 }
 
-#[derive(Serialize, Deserialize)]
-struct ChangeSet {
-    block: BlockHash,
-    changes: Vec<(String, Option<String>)>,
-}
-
 impl Topic {
     fn head(self, heads: &Heads) -> &Block {
         if matches!(self, Self::FinalHeads) { &heads.finalized } else { &heads.best }
@@ -48,14 +43,22 @@ impl Backend {
     /// Sends the current value, and then each change.
     pub(super) async fn subscribe(
         &self,
-        address: IpAddr,
+        origin: &Origin,
         topic: Topic,
         params: &[Value],
         pending: PendingSubscriptionSink,
     ) -> SubscriptionResult {
+        if matches!(topic, Topic::FinalHeads) {
+            origin.follows_finality.store(true, Ordering::Relaxed);
+        }
         let mut sent = Sent::default();
-        let first = async { self.change(address, topic, params, &self.heads().await?, &mut sent).await };
-        let mut change = match first.await {
+        let first = async { self.change(origin, topic, params, &self.heads(origin).await?, &mut sent).await };
+        // jsonrpsee does not end the task of a subscription with its connection.
+        let first = tokio::select! {
+            first = first => first,
+            () = origin.gone() => return Ok(()),
+        };
+        let mut change = match first {
             Ok(change) => change,
             Err(error) => {
                 pending.reject(error).await;
@@ -70,7 +73,7 @@ impl Backend {
             let next = async {
                 let heads = self.heads_when(|heads| Some(topic.head(heads).header.hash) != sent.block).await;
                 // After an error, the next block brings the change.
-                self.change(address, topic, params, &heads, &mut sent).await.ok().flatten()
+                self.change(origin, topic, params, &heads, &mut sent).await.ok().flatten()
             };
             change = tokio::select! {
                 change = next => change,
@@ -82,7 +85,7 @@ impl Backend {
     /// The notification for a head, unless nothing has changed.
     async fn change(
         &self,
-        address: IpAddr,
+        origin: &Origin,
         topic: Topic,
         params: &[Value],
         heads: &Heads,
@@ -93,16 +96,17 @@ impl Backend {
         match topic {
             Topic::BestHeads | Topic::FinalHeads => Ok(Some(header.json.clone())),
             Topic::RuntimeVersion => {
-                let version = self.read_at(address, "state_getRuntimeVersion", vec![json!(header.hash)], 0).await?;
+                let version = self.read_at(origin, "state_getRuntimeVersion", vec![json!(header.hash)], 0).await?;
                 let is_new = sent.version.replace(version.clone()).is_none_or(|old| old.get() != version.get());
                 Ok(is_new.then_some(version))
             }
             Topic::Storage => {
                 let keys = params.first().filter(|keys| keys.is_array());
                 let keys = keys.ok_or_else(|| error::invalid_params("the gateway needs a list of storage keys"))?;
-                let read = self.read_at(address, "state_queryStorageAt", vec![keys.clone(), json!(header.hash)], 1);
-                let sets: Vec<ChangeSet> = serde_json::from_str(read.await?.get())
-                    .map_err(|_| error::unavailable("the endpoint's answer is not a list of storage values"))?;
+                let read = self.read_at(origin, "state_queryStorageAt", vec![keys.clone(), json!(header.hash)], 1);
+                let sets: Vec<ChangeSet> = serde_json::from_str(read.await?.get()).map_err(|_| {
+                    origin.give_up(error::unavailable("the endpoint's answer is not a list of storage values"))
+                })?;
                 let mut changes: Vec<_> = sets.into_iter().flat_map(|set| set.changes).collect();
                 changes.retain(|(key, value)| sent.values.insert(key.clone(), value.clone()).as_ref() != Some(value));
                 Ok((is_first || !changes.is_empty()).then(|| to_json(&ChangeSet { block: header.hash, changes })))

@@ -20,8 +20,9 @@ use tokio::time::{sleep, timeout};
 
 use super::Backend;
 use crate::Json;
-use crate::error::{self, RpcResult};
-use crate::upstream::{Lane, QUEUE_TIMEOUT};
+use crate::error::RpcResult;
+use crate::origin::Origin;
+use crate::upstream::QUEUE_TIMEOUT;
 use crate::weak_map::WeakMap;
 
 /// Time that a caller has to sign and submit. Some callers only read the index.
@@ -85,11 +86,10 @@ impl Turns {
 
 impl Backend {
     /// `system_accountNextIndex`.
-    pub(super) async fn next_index(&self, caller: Caller, params: &[Value]) -> RpcResult<Json> {
-        let ticket = Arc::default();
-        let ask = self.upstream.read((Lane::Urgent, caller.address), &ticket, "system_accountNextIndex", params);
+    pub(super) async fn next_index(&self, origin: &Origin, caller: Caller, params: Vec<Value>) -> RpcResult<Json> {
         let account =
             params.first().and_then(Value::as_str).and_then(|text| AccountId::parse_any("account", text).ok());
+        let ask = self.read_pool(origin, "system_accountNextIndex", params);
         // The node has the error for an invalid account.
         let Some((AccountId(account), _)) = account else { return ask.await };
         let open = self.turns.open.get(account);
@@ -99,11 +99,12 @@ impl Backend {
 
         let of_program = open.lock().take_if(|turn| caller.signs_for(turn.caller));
         let turn = match of_program.and_then(Arc::into_inner) {
-            Some(turn) => Turn { caller, ..turn },
-            None => timeout(QUEUE_TIMEOUT, self.turns.wait(account, caller)).await.map_err(|_| {
-                self.metrics.reject("turn");
-                error::busy("too many callers wait for the next index of this account")
-            })?,
+            Some(turn) => Ok(Turn { caller, ..turn }),
+            None => timeout(QUEUE_TIMEOUT, self.turns.wait(account, caller)).await,
+        };
+        let Ok(turn) = turn else {
+            self.metrics.reject("turn");
+            return ask.await;
         };
         let index = ask.await?;
         let turn = Arc::new(turn);

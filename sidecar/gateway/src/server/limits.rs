@@ -1,6 +1,7 @@
 //! Middleware that applies the limits of a client's address to its calls.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use jsonrpsee::server::middleware::rpc::{Batch, MethodResponse, Notification, Request, RpcService, RpcServiceT};
 use jsonrpsee::types::Id;
@@ -22,16 +23,21 @@ pub(super) struct Limits {
 
 impl Limits {
     async fn admit(&self, id: Id<'_>, weight: usize, run: impl Future<Output = MethodResponse>) -> MethodResponse {
+        self.socket.requests.fetch_add(1, Relaxed);
         let permit = self.socket.client.calls.try_acquire_many(weight.try_into().unwrap_or(u32::MAX));
         if permit.is_err() {
             self.metrics.reject("calls");
         } else if !self.socket.overflow.is_cancelled() {
             let response = run.await;
+            if !response.is_subscription() {
+                self.socket.responses.fetch_add(1, Relaxed);
+            }
             if self.socket.reserve(response.as_json().get().len()) {
                 return response;
             }
         }
-        MethodResponse::error(id, error::busy("this address has too many open calls. Wait for their responses"))
+        let error = error::busy("this address has too many open calls. Wait for their responses");
+        MethodResponse::error(id, self.socket.origin().give_up(error))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use jsonrpsee::core::client::{ClientT, Error, SubscriptionClientT};
@@ -12,21 +12,25 @@ use jsonrpsee::ws_client::WsClientBuilder;
 use parking_lot::Mutex;
 use serde_json::Value;
 use serde_json::value::RawValue;
+use sidecar_transport::budget::Budget;
 use sidecar_transport::endpoints::FailureClass;
 use sidecar_transport::refusal::{Refusal, Scope};
-use sidecar_transport::request_limiter::RequestLimiter;
+use sidecar_transport::request_limiter::{RequestLimiter, RequestLimiters};
 use sidecar_transport::websocket::{self, Failure, WsClient};
 use sidecar_util::Endpoint;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::metrics::Metrics;
-use crate::{Json, error};
+use crate::{Config, Json, error};
 
 /// A larger message closes the connection, so this is well above the 15 MiB that nodes send by default.
 const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
 /// One slow call can be the client's fault. This many timeouts in a row are the endpoint's.
 const TIMEOUTS_MAX: u32 = 3;
+
+/// An answer is still used if it takes this many times the time limit of a call.
+const LATE_FACTOR: u32 = 4;
 
 /// An endpoint that calls this many different methods too expensive, and accepts nothing in between, refuses all calls.
 const EXPENSIVE_METHODS_MAX: usize = 3;
@@ -49,14 +53,25 @@ pub(crate) enum CallError {
     Node(ErrorObjectOwned),
     #[error("the endpoint did not answer in time")]
     Timeout,
+    /// The rate limit has closed the connection. The node may have executed the call.
+    #[error("{0}")]
+    Closed(String),
     #[error("{0}")]
     Lost(String),
+}
+
+impl CallError {
+    /// The text for a log. The API key is already removed.
+    pub(crate) fn reason(&self) -> String {
+        printable(&self.to_string())
+    }
 }
 
 impl From<CallError> for ErrorObjectOwned {
     fn from(error: CallError) -> Self {
         match error {
             CallError::NotExecuted(error) | CallError::TooExpensive(error, _) | CallError::Node(error) => error,
+            CallError::Closed(reason) => error::busy(&reason),
             CallError::Timeout | CallError::Lost(_) => error::unavailable(error),
         }
     }
@@ -71,6 +86,21 @@ pub(crate) struct Provider {
 }
 
 impl Provider {
+    /// The endpoints of the settings, in their order.
+    pub(crate) fn all(config: &Config, limiters: &RequestLimiters, metrics: &Arc<Metrics>) -> Vec<Arc<Self>> {
+        let provider = |endpoint: &Endpoint| {
+            let limiter = limiters.of(endpoint);
+            *limiter.budget() = Budget::of_gateway(config.rate, config.burst, Instant::now());
+            Arc::new(Self {
+                endpoint: endpoint.clone(),
+                call_timeout: config.call_timeout,
+                limiter,
+                metrics: metrics.clone(),
+            })
+        };
+        config.endpoints.iter().map(provider).collect()
+    }
+
     /// Waits for the budget, ahead of all calls of clients.
     pub(crate) async fn pace(&self) {
         let at = self.limiter.budget().spend(Instant::now());
@@ -79,19 +109,20 @@ impl Provider {
 
     /// A text from the endpoint, in a form that logs and clients may see.
     pub(crate) fn reason(&self, text: impl Display) -> String {
-        self.endpoint
-            .redact(&text.to_string())
-            .chars()
-            .filter(|char| !char.is_control())
-            .take(REASON_CHARS_MAX)
-            .collect()
+        printable(&self.endpoint.redact(&text.to_string()))
     }
+}
+
+fn printable(text: &str) -> String {
+    text.chars().filter(|char| !char.is_control()).take(REASON_CHARS_MAX).collect()
 }
 
 pub(crate) struct Connection {
     pub(crate) provider: Arc<Provider>,
     client: WsClient,
     timeouts_in_a_row: AtomicU32,
+    /// Whether the budget knows that the rate limit has closed this connection.
+    is_close_counted: AtomicBool,
     /// The methods that were too expensive since the last accepted call.
     expensive: Mutex<BTreeSet<&'static str>>,
 }
@@ -99,11 +130,17 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) async fn open(provider: Arc<Provider>) -> Result<Self, (FailureClass, String)> {
         provider.pace().await;
-        let limits = WsClientBuilder::new().request_timeout(provider.call_timeout).max_response_size(MESSAGE_BYTES_MAX);
+        let limits = WsClientBuilder::new()
+            .request_timeout(LATE_FACTOR * provider.call_timeout)
+            .max_response_size(MESSAGE_BYTES_MAX);
         match websocket::open(&provider.endpoint, limits).await {
-            Ok(client) => {
-                Ok(Self { provider, client, timeouts_in_a_row: AtomicU32::new(0), expensive: Mutex::default() })
-            }
+            Ok(client) => Ok(Self {
+                provider,
+                client,
+                timeouts_in_a_row: AtomicU32::new(0),
+                is_close_counted: AtomicBool::new(false),
+                expensive: Mutex::default(),
+            }),
             Err(Failure { status: Some(429), retry_after, .. }) => {
                 provider.metrics.refusals.inc();
                 provider.limiter.back_off(retry_after);
@@ -122,9 +159,21 @@ impl Connection {
 
     /// Waits for the end of the connection, and returns the reason.
     pub(crate) async fn closed(&self) -> String {
-        match self.client.on_disconnect().await {
-            Error::RestartNeeded(error) => self.provider.reason(error),
-            error => self.provider.reason(error),
+        self.lost(self.client.on_disconnect().await).to_string()
+    }
+
+    fn lost(&self, error: Error) -> CallError {
+        if let Some(reason) = websocket::policy_violation(&error) {
+            if !self.is_close_counted.swap(true, Ordering::Relaxed) {
+                self.provider.metrics.refusals.inc();
+                self.provider.limiter.budget().record_closed(Instant::now());
+            }
+            let reason = self.provider.reason(reason);
+            return CallError::Closed(format!("its rate limit closed the connection (code 1008): {reason}"));
+        }
+        match error {
+            Error::RestartNeeded(error) => CallError::Lost(self.provider.reason(error)),
+            error => CallError::Lost(self.provider.reason(error)),
         }
     }
 
@@ -137,6 +186,19 @@ impl Connection {
 
     /// Sends a call at once. The caller has waited for the budget.
     pub(crate) async fn call(&self, method: &'static str, params: &[Value]) -> Result<Json, CallError> {
+        self.in_time(self.call_until_late(method, params)).await
+    }
+
+    /// Applies the time limit of a call.
+    pub(crate) async fn in_time<T>(&self, call: impl Future<Output = Result<T, CallError>>) -> Result<T, CallError> {
+        timeout(self.provider.call_timeout, call).await.unwrap_or_else(|_| {
+            self.timeouts_in_a_row.fetch_add(1, Ordering::Relaxed);
+            Err(CallError::Timeout)
+        })
+    }
+
+    /// Like [`Self::call`], but also waits for a late answer.
+    pub(crate) async fn call_until_late(&self, method: &'static str, params: &[Value]) -> Result<Json, CallError> {
         self.count(method);
         self.classify(method, self.client.request::<Box<RawValue>, _>(method, params).await).map(Json::from)
     }
@@ -149,7 +211,7 @@ impl Connection {
         unsubscribe: &'static str,
     ) -> Result<Subscription, CallError> {
         self.count(method);
-        self.classify(method, self.client.subscribe(method, params, unsubscribe).await)
+        self.in_time(async { self.classify(method, self.client.subscribe(method, params, unsubscribe).await) }).await
     }
 
     fn count(&self, method: &'static str) {
@@ -160,12 +222,8 @@ impl Connection {
         let answer = match answer {
             Ok(result) => Ok(result),
             Err(Error::Call(error)) => Err(redact(&self.provider.endpoint, &error)),
-            Err(Error::RequestTimeout) => {
-                self.timeouts_in_a_row.fetch_add(1, Ordering::Relaxed);
-                return Err(CallError::Timeout);
-            }
-            Err(Error::RestartNeeded(error)) => return Err(CallError::Lost(self.provider.reason(error))),
-            Err(error) => return Err(CallError::Lost(self.provider.reason(error))),
+            Err(Error::RequestTimeout) => return Err(CallError::Timeout),
+            Err(error) => return Err(self.lost(error)),
         };
         self.timeouts_in_a_row.store(0, Ordering::Relaxed);
         let parse =

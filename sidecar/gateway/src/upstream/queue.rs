@@ -17,63 +17,108 @@ pub(crate) enum Lane {
     Read,
 }
 
-/// Two lanes, in each of which the client addresses take turns. A call leaves the queue when its owner drops it.
-pub(super) struct Queue<T> {
-    lanes: [VecDeque<Waiting<T>>; 2],
-    urgent_in_a_row: u32,
+pub(super) trait Call {
+    /// False while the call is being sent, has a pause, or has no client.
+    fn is_waiting(&self) -> bool;
+
+    /// Whether the call waits, and its client is about to give up. Every second read can be such a call, out of turn.
+    fn is_overdue(&self) -> bool;
 }
 
-struct Waiting<T> {
+/// Two lanes, in each of which the client addresses take turns. A call keeps its place until its owner drops it, also while it
+/// does not wait.
+pub(super) struct Queue<T> {
+    lanes: [VecDeque<Line<T>>; 2],
+    urgent_in_a_row: u32,
+    last_read_was_overdue: bool,
+}
+
+/// The calls of an address.
+struct Line<T> {
     address: IpAddr,
     calls: VecDeque<Weak<T>>,
 }
 
-impl<T> Queue<T> {
+fn waiting<T: Call>(call: &Weak<T>) -> Option<Arc<T>> {
+    call.upgrade().filter(|call| call.is_waiting())
+}
+
+impl<T: Call> Queue<T> {
     pub(super) fn new() -> Self {
-        Self { lanes: Default::default(), urgent_in_a_row: 0 }
+        Self { lanes: Default::default(), urgent_in_a_row: 0, last_read_was_overdue: false }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.lanes.iter().all(VecDeque::is_empty)
-    }
-
+    /// Number of calls that wait.
     pub(super) fn len(&self) -> usize {
-        self.lanes.iter().flatten().flat_map(|waiting| &waiting.calls).filter(|call| call.strong_count() > 0).count()
+        self.lanes.iter().flatten().flat_map(|line| &line.calls).filter_map(waiting).count()
     }
 
-    /// Adds a call. A retry goes before the other calls of its address. Returns false if the address has too many.
-    pub(super) fn push(&mut self, lane: Lane, address: IpAddr, call: &Arc<T>, is_retry: bool) -> bool {
+    /// Adds a call after the other ones of its address. Returns false if the address has too many.
+    pub(super) fn push(&mut self, lane: Lane, address: IpAddr, call: &Arc<T>, keeps_place: bool) -> bool {
         let lane = &mut self.lanes[lane as usize];
-        let index = lane.iter().position(|waiting| waiting.address == address).unwrap_or_else(|| {
-            lane.push_back(Waiting { address, calls: VecDeque::new() });
+        let index = lane.iter().position(|line| line.address == address).unwrap_or_else(|| {
+            lane.push_back(Line { address, calls: VecDeque::new() });
             lane.len() - 1
         });
-        let calls = &mut lane[index].calls;
+        let (calls, call) = (&mut lane[index].calls, Arc::downgrade(call));
+        if let Some(place) = calls.iter().position(|other| other.ptr_eq(&call)) {
+            if keeps_place {
+                return true;
+            }
+            calls.remove(place);
+        }
         if calls.len() >= WAITING_MAX {
-            calls.retain(|call| call.strong_count() > 0);
+            calls.retain(|call| waiting(call).is_some());
         }
         let has_room = calls.len() < WAITING_MAX;
         if has_room {
-            calls.insert(if is_retry { 0 } else { calls.len() }, Arc::downgrade(call));
+            calls.push_back(call);
         }
         has_room
     }
 
-    /// Removes calls until `claim` accepts one. An address does not lose its turn to calls that no longer wait.
-    pub(super) fn pop<R>(&mut self, claim: impl Fn(&T) -> Option<R>) -> Option<R> {
+    /// The lane of the next call.
+    pub(super) fn next_lane(&self) -> Option<Lane> {
+        self.find().map(|(lane, ..)| lane)
+    }
+
+    /// The next call. Its address goes to the end of the lane.
+    pub(super) fn next(&mut self) -> Option<Arc<T>> {
+        for lane in &mut self.lanes {
+            lane.retain_mut(|line| {
+                line.calls.retain(|call| call.strong_count() > 0);
+                !line.calls.is_empty()
+            });
+        }
+        let (lane, index, call) = self.find()?;
+        match lane {
+            Lane::Urgent => self.urgent_in_a_row = self.urgent_in_a_row.saturating_add(1),
+            Lane::Read => {
+                self.urgent_in_a_row = 0;
+                let overdue = if self.last_read_was_overdue { None } else { self.find_overdue() };
+                self.last_read_was_overdue = overdue.is_some();
+                if overdue.is_some() {
+                    return overdue;
+                }
+            }
+        }
+        let served = self.lanes[lane as usize].remove(index)?;
+        self.lanes[lane as usize].push_back(served);
+        Some(call)
+    }
+
+    fn find_overdue(&self) -> Option<Arc<T>> {
+        let reads = self.lanes[Lane::Read as usize].iter().flat_map(|line| &line.calls);
+        reads.filter_map(Weak::upgrade).find(|call| call.is_overdue())
+    }
+
+    fn find(&self) -> Option<(Lane, usize, Arc<T>)> {
         let reads_first = self.urgent_in_a_row >= URGENT_IN_A_ROW_MAX;
         for lane in if reads_first { [Lane::Read, Lane::Urgent] } else { [Lane::Urgent, Lane::Read] } {
-            while let Some(mut waiting) = self.lanes[lane as usize].pop_front() {
-                let mut calls = std::iter::from_fn(|| waiting.calls.pop_front());
-                let Some(claimed) = calls.find_map(|call| claim(&*call.upgrade()?)) else { continue };
-                if !waiting.calls.is_empty() {
-                    self.lanes[lane as usize].push_back(waiting);
+            for (index, line) in self.lanes[lane as usize].iter().enumerate() {
+                if let Some(call) = line.calls.iter().find_map(waiting) {
+                    return Some((lane, index, call));
                 }
-                self.urgent_in_a_row = match lane {
-                    Lane::Urgent => self.urgent_in_a_row.saturating_add(1),
-                    Lane::Read => 0,
-                };
-                return Some(claimed);
             }
         }
         None
@@ -82,17 +127,46 @@ impl<T> Queue<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
     use super::*;
 
-    /// The order in which calls leave. Each letter is a call: its address, and in upper case an urgent one.
-    fn order(calls: &str) -> String {
-        let calls: Vec<Arc<u8>> = calls.bytes().map(Arc::new).collect();
+    /// A call of the address with this letter. It is urgent if the letter is in upper case, and overdue if it is `z`.
+    struct Letter(u8, AtomicBool);
+
+    impl Call for Letter {
+        fn is_waiting(&self) -> bool {
+            self.1.load(Relaxed)
+        }
+
+        fn is_overdue(&self) -> bool {
+            self.is_waiting() && self.0 == b'z'
+        }
+    }
+
+    fn push(queue: &mut Queue<Letter>, call: &Arc<Letter>, keeps_place: bool) {
+        let lane = if call.0.is_ascii_uppercase() { Lane::Urgent } else { Lane::Read };
+        call.1.store(true, Relaxed);
+        queue.push(lane, [10, 0, 0, call.0.to_ascii_lowercase()].into(), call, keeps_place);
+    }
+
+    fn queue_of(letters: &str) -> (Queue<Letter>, Vec<Arc<Letter>>) {
+        let calls: Vec<_> = letters.bytes().map(|letter| Arc::new(Letter(letter, AtomicBool::new(true)))).collect();
         let mut queue = Queue::new();
         for call in &calls {
-            let lane = if call.is_ascii_uppercase() { Lane::Urgent } else { Lane::Read };
-            queue.push(lane, [10, 0, 0, call.to_ascii_lowercase()].into(), call, false);
+            push(&mut queue, call, true);
         }
-        std::iter::from_fn(|| queue.pop(|call| Some(char::from(*call)))).collect()
+        (queue, calls)
+    }
+
+    fn serve(queue: &mut Queue<Letter>) -> Option<Arc<Letter>> {
+        queue.next().inspect(|call| call.1.store(false, Relaxed))
+    }
+
+    /// The order in which calls leave.
+    fn order(letters: &str) -> String {
+        let (mut queue, _calls) = queue_of(letters);
+        std::iter::from_fn(|| serve(&mut queue)).map(|call| char::from(call.0)).collect()
     }
 
     #[test]
@@ -106,7 +180,31 @@ mod tests {
     }
 
     #[test]
+    fn overdue_reads_overtake_reads_but_do_not_stop_them() {
+        assert_eq!(order("abcdzzA"), "Azazbcd");
+    }
+
+    #[test]
     fn a_full_queue_rejects_only_its_address() {
         assert_eq!(order(&("a".repeat(WAITING_MAX + 5) + "b")), "ab".to_owned() + &"a".repeat(WAITING_MAX - 1));
+    }
+
+    #[test]
+    fn a_call_that_misses_its_turn_is_next_when_it_returns() {
+        let (mut queue, calls) = queue_of("abcd");
+        calls[0].1.store(false, Relaxed);
+        assert_eq!(serve(&mut queue).unwrap().0, b'b');
+        push(&mut queue, &calls[0], true);
+        assert_eq!(serve(&mut queue).unwrap().0, b'a');
+    }
+
+    #[test]
+    fn a_repeated_call_stays_first_in_its_address_unless_it_gives_up_its_place() {
+        for (keeps_place, next) in [(true, 0), (false, 1)] {
+            let (mut queue, calls) = queue_of("aa");
+            serve(&mut queue);
+            push(&mut queue, &calls[0], keeps_place);
+            assert!(Arc::ptr_eq(&serve(&mut queue).unwrap(), &calls[next]));
+        }
     }
 }

@@ -1,11 +1,13 @@
-//! A client that exceeds a limit gets an error or loses its connection, and the other ones continue.
+//! A client that exceeds a limit gets an error over HTTP, or loses its WebSocket, and the other ones continue.
+
+use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::lab::{Chain, distinct_key, until};
+use crate::lab::{Chain, distinct_key, frame, until};
 
 #[tokio::test]
 async fn huge_requests_cost_no_call() {
@@ -27,14 +29,38 @@ async fn huge_requests_cost_no_call() {
 }
 
 #[tokio::test]
+async fn a_websocket_beyond_a_limit_is_closed_with_the_reason() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway().await;
+    let call = |method: &str, params: Value| json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
+    let batch = |call: Value, count| frame(&json!(vec![call; count]).to_string());
+    for (frames, code, reason) in [
+        (frame(&call("state_getStorage", json!(["0".repeat(5 << 20)])).to_string()), 1009_u16, "4194304"),
+        (batch(call("system_name", json!([])), 257), 1009, "256"),
+        (batch(call("state_getMetadata", json!([])), 256), 1009, "16777216"),
+        (frame(&call("chain_subscribeNewHeads", json!([])).to_string()).repeat(129), 1013, "128"),
+    ] {
+        let (_, mut socket) = gateway.handshake().await;
+        socket.write_all(&frames).await.unwrap();
+        let mut received = Vec::new();
+        socket.read_to_end(&mut received).await.unwrap();
+        let close = received.windows(4).rposition(|head| head[0] == 0x88 && head[2..] == code.to_be_bytes()).unwrap();
+        assert!(received[close..].ends_with(reason.as_bytes()), "{}", received[close..].escape_ascii());
+        assert!(!String::from_utf8_lossy(&received).contains("error"), "{reason}");
+    }
+    until("the closes are counted", async || gateway.metric(&["closed_connections"]).await == 4).await;
+}
+
+#[tokio::test]
 async fn open_calls_are_limited_for_each_address() {
     let chain = Chain::start().await;
     let gateway = chain.gateway().await;
     chain.fault(json!({"kind": "slow", "delay_ms": 600_000, "methods": ["state_"]})).await;
     let greedy = gateway.client_at(2).await;
-    let mut calls: FuturesUnordered<_> = (0..1025).map(|_| greedy.try_call("state_getMetadata", json!([]))).collect();
-    let error = calls.next().await.unwrap().unwrap_err();
-    assert!(error.code() == -32005 && error.message().contains("too many open calls"), "{error}");
+    let mut calls: FuturesUnordered<_> =
+        (0..1025).map(|_| greedy.closed_during("state_getMetadata", json!([]))).collect();
+    let reason = calls.next().await.unwrap();
+    assert!(reason.contains("1013") && reason.contains("too many open calls"), "{reason}");
     gateway.client_at(3).await.call("system_chain", json!([])).await;
 }
 
@@ -55,18 +81,27 @@ async fn connections_are_limited_for_each_address() {
 }
 
 #[tokio::test]
+async fn connections_that_an_sdk_has_opened_for_one_call_do_not_pile_up() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway_with(|config| config.abandoned_after = Duration::from_secs(1)).await;
+    let (usual, subscriber, modest) =
+        (gateway.client_at(2).await, gateway.client_at(2).await, gateway.client_at(3).await);
+    for client in [&usual, &usual, &modest] {
+        client.call("system_name", json!([])).await;
+    }
+    let _heads = subscriber.subscribe("chain_subscribeNewHeads", json!([])).await;
+    let forgotten = join_all((0..40).map(|_| gateway.client_at(2))).await;
+    join_all(forgotten.iter().map(|client| client.call("system_name", json!([])))).await;
+    until("most are closed", async || gateway.metric(&["closed_connections"]).await >= 26).await;
+    join_all([&usual, &subscriber, &modest].map(|client| client.call("system_name", json!([])))).await;
+}
+
+#[tokio::test]
 async fn a_client_that_never_reads_is_disconnected() {
     let chain = Chain::start().await;
     let gateway = chain.gateway().await;
-    let mut socket = gateway.socket(2).await;
-    let handshake = "GET / HTTP/1.1\r\nHost: gateway\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-                     Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
-    socket.write_all(handshake.as_bytes()).await.unwrap();
-    socket.readable().await.unwrap();
-    // A text frame whose mask is zero.
-    let request = br#"{"jsonrpc":"2.0","id":1,"method":"state_getMetadata"}"#;
-    let frame = [&[0x81, 0x80 | u8::try_from(request.len()).unwrap(), 0, 0, 0, 0], &request[..]].concat();
-    socket.write_all(&frame.repeat(1000)).await.unwrap();
+    let (_, mut socket) = gateway.handshake().await;
+    socket.write_all(&frame(r#"{"jsonrpc":"2.0","id":1,"method":"state_getMetadata"}"#).repeat(1000)).await.unwrap();
 
     until("the client is disconnected", async || gateway.metric(&["rejections", "unread"]).await == 1).await;
     gateway.client_at(2).await.call("state_getMetadata", json!([])).await;

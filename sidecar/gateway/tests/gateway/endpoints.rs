@@ -1,5 +1,8 @@
 //! Endpoints that fail, lag, serve another chain or send garbage.
 
+use std::time::Duration;
+
+use futures::future::join_all;
 use serde_json::{Value, json};
 use sidecar_gateway::{Config, Gateway, LOG_DIRECTIVES, parse_endpoints};
 use sidecar_transport::LOG_DIRECTIVE;
@@ -32,7 +35,7 @@ async fn an_endpoint_that_denies_access_gets_a_long_pause() {
     socket.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n").await.unwrap();
     until("the gateway names the status", async || gateway.get("/readyz").await.1.contains("403")).await;
     // After other failures, the first pause is a quarter of a second.
-    assert!(tokio::time::timeout(std::time::Duration::from_secs(2), listener.accept()).await.is_err());
+    assert!(tokio::time::timeout(Duration::from_secs(2), listener.accept()).await.is_err());
 }
 
 #[tokio::test]
@@ -66,7 +69,7 @@ async fn an_endpoint_that_refuses_all_calls_is_left() {
     gateway.wait_for_endpoint(first.server).await;
     first.fault(json!({"kind": "rate_limit", "per_second": 0})).await;
     let client = gateway.client().await;
-    until("a read succeeds", async || client.try_call("system_health", json!([])).await.is_ok()).await;
+    client.call("system_health", json!([])).await;
     assert_eq!(second.calls("system_health").await, 1);
 }
 
@@ -77,9 +80,7 @@ async fn an_endpoint_for_which_all_calls_are_too_expensive_is_left() {
     gateway.wait_for_endpoint(first.server).await;
     first.fault(json!({"kind": "rate_limit", "per_second": 0, "code": -32004, "retry_after": 600})).await;
     let client = gateway.client().await;
-    for method in ["system_health", "system_name", "state_getMetadata"] {
-        client.try_call(method, json!([])).await.unwrap_err();
-    }
+    join_all(["system_health", "system_name", "state_getMetadata"].map(|method| client.call(method, json!([])))).await;
     gateway.wait_for_endpoint(second.server).await;
 }
 
@@ -110,8 +111,8 @@ async fn another_chain_gets_no_call_of_a_client() {
     let gateway = start(Config { genesis_hash, ..config(&[other.server.url()]) }).await;
     until("the gateway names the chain", async || gateway.get("/readyz").await.1.contains("another chain")).await;
     assert_eq!((gateway.get("/readyz").await.0, gateway.get("/healthz").await.0), (503, 200));
-    let error = gateway.client().await.try_call("author_submitExtrinsic", json!(["0x00"])).await.unwrap_err();
-    assert!(error.code() == -32090 && error.message().contains("another chain"), "{error}");
+    let error = gateway.error_over_http("author_submitExtrinsic", json!(["0x00"])).await;
+    assert!(error["code"] == -32090 && error.to_string().contains("another chain"), "{error}");
 
     other.blocks(10).await;
     let gateway = start(config(&[ours.server.url(), other.server.url()])).await;
@@ -122,12 +123,53 @@ async fn another_chain_gets_no_call_of_a_client() {
 #[tokio::test]
 async fn a_read_is_repeated_after_half_a_frame_but_not_forever() {
     let chain = Chain::start().await;
-    let client = chain.gateway().await.client().await;
-    chain.fault(json!({"kind": "truncate", "methods": ["state_"], "times": 1})).await;
+    let gateway = chain.gateway().await;
+    let client = gateway.client().await;
+    chain.fault(json!({"kind": "truncate", "methods": ["state_"], "times": 2})).await;
     client.call("state_getStorage", json!([NUMBER])).await;
     chain.fault(json!({"kind": "truncate", "methods": ["state_"]})).await;
-    assert_eq!(client.try_call("state_getMetadata", json!([])).await.unwrap_err().code(), -32090);
+    let reason = client.closed_during("state_getMetadata", json!([])).await;
+    assert!(reason.contains("1013") && reason.contains("cannot reach the chain"), "{reason}");
     assert!(chain.calls("state_getMetadata").await <= 3);
+    assert_eq!(gateway.error_over_http("state_getMetadata", json!([])).await["code"], -32090);
+}
+
+#[tokio::test]
+async fn a_read_without_an_answer_is_sent_again_and_a_late_answer_is_used() {
+    let chain = Chain::start().await;
+    chain.blocks(1).await;
+    let client = chain.gateway_with(|config| config.call_timeout = Duration::from_secs(2)).await.client().await;
+    chain.fault(json!({"kind": "slow", "delay_ms": 600_000, "methods": ["state_"], "times": 1})).await;
+    assert_eq!(client.call("state_getStorage", json!([NUMBER])).await, "0x01000000");
+    chain.fault(json!({"kind": "slow", "delay_ms": 2500, "methods": ["state_"]})).await;
+    assert_eq!(client.call("state_getStorageSize", json!([NUMBER])).await, 4);
+}
+
+#[tokio::test]
+async fn without_an_endpoint_websockets_are_closed_and_refused() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway().await;
+    let (idle, reading) = (gateway.client().await, gateway.client().await);
+    chain.fault(json!({"kind": "drop"})).await;
+    for reason in [reading.closed_during("state_getStorage", json!([NUMBER])).await, idle.closed().await] {
+        assert!(reason.contains("1013") && reason.contains(&chain.server.url()), "{reason}");
+    }
+    assert!(gateway.handshake().await.0.starts_with("HTTP/1.1 503"));
+
+    chain.admin(reqwest::Method::DELETE, "/faults", json!({})).await;
+    until("the gateway is ready", async || gateway.get("/readyz").await.0 == 200).await;
+    gateway.client().await.call("state_getStorage", json!([NUMBER])).await;
+}
+
+#[tokio::test]
+async fn an_endpoint_that_hangs_does_not_delay_the_return_to_another_one() {
+    let (chain, hanging) = (Chain::start().await, Chain::start().await);
+    let gateway = start(config(&[chain.server.url(), hanging.server.url()])).await;
+    gateway.wait_for_endpoint(chain.server).await;
+    let client = gateway.client().await;
+    hanging.fault(json!({"kind": "half_open"})).await;
+    chain.fault(json!({"kind": "drop", "methods": ["state_"], "times": 1})).await;
+    client.call("state_getStorage", json!([NUMBER])).await;
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use schnorrkel::{ExpansionMode, Keypair, MiniSecretKey};
 use serde_json::{Value, json};
 use sidecar_gateway::{Config, Gateway};
 use sidecar_util::AccountId;
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
@@ -58,6 +58,21 @@ impl Server {
 
     pub(crate) async fn post(self, body: &Value) -> Value {
         serde_json::from_str(&http(Method::POST, format!("http://{}", self.0), body).await.1).unwrap()
+    }
+
+    /// The error that a call gets over HTTP.
+    pub(crate) async fn error_over_http(self, method: &str, params: Value) -> Value {
+        self.post(&json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})).await["error"].take()
+    }
+
+    /// The response to a WebSocket handshake, and the socket.
+    pub(crate) async fn handshake(self) -> (String, BufReader<TcpStream>) {
+        let request = "GET / HTTP/1.1\r\nHost: gateway\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+                       Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+        let (mut socket, mut head) = (BufReader::new(self.socket(2).await), String::new());
+        socket.write_all(request.as_bytes()).await.unwrap();
+        while !head.ends_with("\r\n\r\n") && socket.read_line(&mut head).await.unwrap() > 0 {}
+        (head, socket)
     }
 
     /// Sum of the samples whose line contains all parts.
@@ -117,6 +132,18 @@ impl Client {
             Error::Call(error) => error,
             other => panic!("{method}: {other}"),
         })
+    }
+
+    /// The reason why the connection ends before a call has its answer.
+    pub(crate) async fn closed_during(&self, method: &str, params: Value) -> String {
+        match self.0.request::<Value, _>(method, params.as_array().unwrap().as_slice()).await {
+            Err(Error::RestartNeeded(reason)) => reason.to_string(),
+            answer => panic!("{method}: {answer:?}"),
+        }
+    }
+
+    pub(crate) async fn closed(&self) -> String {
+        timeout(DEADLINE, self.0.on_disconnect()).await.unwrap().to_string()
     }
 
     pub(crate) async fn call(&self, method: &str, params: Value) -> Value {
@@ -223,6 +250,16 @@ fn signer() -> Keypair {
 
 pub(crate) fn account() -> String {
     AccountId(signer().public.to_bytes()).to_string()
+}
+
+/// A text frame whose mask is zero.
+pub(crate) fn frame(text: &str) -> Vec<u8> {
+    let length = match text.len() {
+        short @ 0..126 => vec![0x80 | u8::try_from(short).unwrap()],
+        medium @ 126..0x1_0000 => [&[0xfe][..], &u16::try_from(medium).unwrap().to_be_bytes()].concat(),
+        long => [&[0xff][..], &(long as u64).to_be_bytes()].concat(),
+    };
+    [&[0x81][..], &length, &[0; 4], text.as_bytes()].concat()
 }
 
 /// Parameters of a read that no other number shares.

@@ -4,6 +4,7 @@
 
 mod clients;
 mod endpoints;
+mod joined_reads;
 mod lab;
 mod rate_limits;
 mod reads;

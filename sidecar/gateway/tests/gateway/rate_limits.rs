@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
 
 use futures::future::join_all;
 use jsonrpsee::RpcModule;
 use jsonrpsee::types::ErrorObjectOwned;
 use serde_json::json;
 
-use crate::lab::{Chain, Server, account, config, distinct_key, start, until};
+use crate::lab::{Chain, NUMBER, Server, account, config, distinct_key, start, until};
 
 #[tokio::test]
 async fn clients_do_not_see_refusals() {
@@ -39,7 +40,91 @@ async fn refusals_of_providers_and_of_a_storage_budget_are_repeated() {
 }
 
 async fn is_paced(gateway: Server) -> bool {
-    !gateway.get("/metrics").await.1.contains("upstream_rate 0.0\n")
+    rate(gateway).await > 0.0
+}
+
+async fn rate(gateway: Server) -> f64 {
+    let metrics = gateway.get("/metrics").await.1;
+    metrics.lines().find_map(|line| line.strip_prefix("mycelium_gateway_upstream_rate ")).unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+async fn a_read_on_a_websocket_outlasts_the_refusals_that_end_one_over_http() {
+    let chain = Chain::start().await;
+    chain.blocks(1).await;
+    let client = chain.gateway().await.client().await;
+    chain.fault(json!({"kind": "rate_limit", "per_second": 0, "retry_after": 1, "times": 6})).await;
+    assert_eq!(client.call("state_getStorage", json!([NUMBER])).await, "0x01000000");
+}
+
+#[tokio::test]
+async fn a_window_with_a_pause_is_filled_once() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway().await;
+    let client = gateway.client().await;
+    chain.fault(json!({"kind": "rate_limit", "per_window": 50, "window_s": 10, "retry_after": 10})).await;
+    for number in 0..120 {
+        client.call("state_getStorageHash", distinct_key(number)).await;
+    }
+    assert_eq!(gateway.metric(&["upstream_refusals"]).await, 1);
+    assert!((4.0..5.0).contains(&rate(gateway).await));
+}
+
+#[tokio::test]
+async fn close_code_1008_is_a_refusal_and_no_outage() {
+    let chain = Chain::start().await;
+    chain.blocks(1).await;
+    let gateway = chain.gateway().await;
+    let client = gateway.client().await;
+    // The pauses are 1, 2, 4 and 8 seconds, which is longer than an outage may take.
+    chain.fault(json!({"kind": "rate_limit", "per_window": 0, "code": 1008, "times": 4})).await;
+    let watch = async {
+        until("the shortage is reported", async || gateway.metric(&["budget_short"]).await == 1).await;
+        assert_eq!(gateway.get("/readyz").await.0, 200);
+        assert!(gateway.handshake().await.0.starts_with("HTTP/1.1 101"));
+    };
+    assert_eq!(tokio::join!(client.call("state_getStorage", json!([NUMBER])), watch).0, "0x01000000");
+    assert_eq!(gateway.metric(&["upstream_refusals"]).await, 4);
+    assert!(is_paced(gateway).await);
+}
+
+#[tokio::test]
+async fn the_reason_of_close_code_1008_is_shown() {
+    let chain = Chain::start().await;
+    chain.fault(json!({"kind": "rate_limit", "per_window": 0, "code": 1008})).await;
+    let gateway = start(config(&[chain.server.url()])).await;
+    until("the reason", async || gateway.get("/readyz").await.1.contains("1008): Too many requests")).await;
+}
+
+#[tokio::test]
+async fn a_read_that_is_sent_again_keeps_its_place_and_gets_the_newest_block() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway().await;
+    let (first, others) = (gateway.client().await, gateway.client().await);
+    // Nothing is sent until the test has queued all reads, and one call a second afterwards.
+    chain.fault(json!({"kind": "rate_limit", "per_second": 0, "retry_after": 5, "times": 1})).await;
+    let queued = async |calls| until("the queue", async || gateway.metric(&["queued_calls"]).await == calls).await;
+    let leaving = async {
+        until("the pause", async || gateway.metric(&["upstream_refusals"]).await == 1).await;
+        queued(1).await;
+    };
+    tokio::select! {
+        _ = first.call("state_getStorage", json!([NUMBER])) => panic!("the read has not waited"),
+        () = leaving => drop(first),
+    }
+    queued(0).await;
+    let flood = join_all((0..500).map(|number| others.call("state_getStorageHash", distinct_key(number))));
+    let again = async {
+        until("the flood waits", async || gateway.metric(&["queued_calls"]).await > 400).await;
+        chain.blocks(1).await;
+        gateway.wait_for_block(1).await;
+        let client = gateway.client().await;
+        tokio::time::timeout(Duration::from_mins(1), client.call("state_getStorage", json!([NUMBER]))).await.unwrap()
+    };
+    tokio::select! {
+        _ = flood => panic!("the read has waited behind the flood"),
+        number = again => assert_eq!(number, "0x01000000"),
+    }
 }
 
 #[tokio::test]
@@ -51,7 +136,7 @@ async fn an_expensive_call_delays_no_other_call() {
     for pause in [1, 600] {
         let methods = ["state_getKeys"];
         chain.fault(json!({"kind": "storage_limit", "per_second": 0, "methods": methods, "retry_after": pause})).await;
-        assert_eq!(client.try_call("state_getKeys", json!(["0x26"])).await.unwrap_err().code(), -32004);
+        assert_eq!(gateway.error_over_http("state_getKeys", json!(["0x26"])).await["code"], -32004);
         client.call("state_getStorage", distinct_key(pause)).await;
     }
     client.call("author_submitExtrinsic", json!([remark])).await;
@@ -67,11 +152,9 @@ async fn a_method_that_always_gets_the_error_of_a_rate_limit_stops_lowering_the_
     chain.fault(json!({"kind": "rate_limit", "per_second": 0, "methods": ["state_getKeys"]})).await;
     let mut rates = Vec::new();
     for number in 0..2 {
-        assert_eq!(client.try_call("state_getKeys", json!(["0x26"])).await.unwrap_err().code(), -32005);
+        assert_eq!(gateway.error_over_http("state_getKeys", json!(["0x26"])).await["code"], -32005);
         client.call("state_getStorage", distinct_key(number)).await;
-        let metrics = gateway.get("/metrics").await.1;
-        let rate = metrics.lines().find_map(|line| line.strip_prefix("mycelium_gateway_upstream_rate "));
-        rates.push(rate.unwrap().parse::<f64>().unwrap());
+        rates.push(rate(gateway).await);
     }
     assert!(rates[0] < rates[1], "{rates:?}");
 }
@@ -91,14 +174,14 @@ async fn a_flood_delays_neither_submissions_nor_other_addresses() {
     let gateway = chain.gateway_with(|config| (config.rate, config.burst) = (Some(2.0), 4)).await;
     assert_eq!(gateway.metric(&["budget_short"]).await, 0);
     let (greedy, modest) = (gateway.client_at(2).await, gateway.client_at(3).await);
-    let flood = join_all((0..500).map(|number| greedy.try_call("state_getStorage", distinct_key(number))));
+    let flood = join_all((0..500).map(|number| greedy.try_call("state_getStorageHash", distinct_key(number))));
     let others = async {
         until("the flood waits", async || gateway.metric(&["queued_calls"]).await > 400).await;
         greedy.call("account_nextIndex", json!([account()])).await;
         greedy.call("author_submitExtrinsic", json!([remark])).await;
         // The second read is merged with one at the end of the flood.
         for number in [1000, 499] {
-            modest.call("state_getStorage", distinct_key(number)).await;
+            modest.call("state_getStorageHash", distinct_key(number)).await;
         }
         assert!(chain.calls("state_getStorage").await < 400);
         until("the shortage is reported", async || gateway.metric(&["budget_short"]).await == 1).await;
@@ -106,6 +189,23 @@ async fn a_flood_delays_neither_submissions_nor_other_addresses() {
     tokio::select! {
         _ = flood => panic!("the flood has ended before the other calls"),
         () = others => {}
+    }
+}
+
+#[tokio::test]
+async fn a_sidecar_gets_its_read_before_it_gives_up() {
+    let chain = Chain::start().await;
+    let gateway = chain.gateway_with(|config| (config.rate, config.burst) = (Some(2.0), 4)).await;
+    let (program, sidecar) = (gateway.client().await, gateway.client().await);
+    let _heads = sidecar.subscribe("chain_subscribeFinalizedHeads", json!([])).await;
+    let flood = join_all((0..500).map(|number| program.call("state_getStorageHash", distinct_key(number))));
+    let read = async {
+        until("the flood waits", async || gateway.metric(&["queued_calls"]).await > 400).await;
+        sidecar.call("state_getStorageHash", distinct_key(1000)).await
+    };
+    tokio::select! {
+        _ = flood => panic!("the flood has ended before the read"),
+        _ = read => assert_eq!(gateway.metric(&["budget_short"]).await, 1),
     }
 }
 

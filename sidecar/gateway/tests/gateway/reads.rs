@@ -45,6 +45,17 @@ async fn results_and_errors_are_those_of_the_node() {
 }
 
 #[tokio::test]
+async fn an_error_for_the_block_that_the_gateway_chose_does_not_reach_the_client() {
+    let chain = Chain::start().await;
+    chain.blocks(1).await;
+    let client = chain.gateway().await.client().await;
+    let best = client.call("chain_getHead", json!([])).await;
+    chain.fault(json!({"kind": "reject", "code": 4003, "containing": best})).await;
+    assert_eq!(client.call("state_getStorage", json!([NUMBER])).await, "0x01000000");
+    assert_eq!(client.try_call("state_getStorage", json!([NUMBER, best])).await.unwrap_err().code(), 4003);
+}
+
+#[tokio::test]
 async fn heads_cost_no_call() {
     let chain = Chain::start().await;
     let gateway = chain.gateway().await;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use serde_json::json;
 
-use crate::lab::{Chain, account, next, until};
+use crate::lab::{Chain, account, config, next, start, until};
 
 #[tokio::test]
 async fn equal_bytes_get_the_present_answer_of_the_pool() {
@@ -40,6 +40,33 @@ async fn only_the_client_repeats_a_submission_without_an_answer() {
     }
     client.call("author_submitExtrinsic", params.clone()).await;
     assert_eq!(client.call("author_pendingExtrinsics", json!([])).await, params);
+}
+
+#[tokio::test]
+async fn an_endpoint_that_takes_no_submissions_keeps_the_reads() {
+    let (read_only, other_chain, last) = (Chain::start().await, Chain::with_balance("7").await, Chain::start().await);
+    let gateway = start(config(&[&read_only, &other_chain, &last].map(|chain| chain.server.url()))).await;
+    gateway.wait_for_endpoint(read_only.server).await;
+    let (client, first, second) = (gateway.client().await, last.remark(0).await, last.remark(1).await);
+
+    read_only.fault(json!({"kind": "pool_error", "code": 1014, "times": 1})).await;
+    assert_eq!(client.try_call("author_submitExtrinsic", json!([first])).await.unwrap_err().code(), 1014);
+    read_only.fault(json!({"kind": "reject", "methods": ["author_"]})).await;
+    client.call("author_submitExtrinsic", json!([first])).await;
+    assert_eq!(next(&mut client.subscribe("author_submitAndWatchExtrinsic", json!([second])).await).await, "ready");
+    assert_eq!(last.server.client().await.call("author_pendingExtrinsics", json!([])).await, json!([first, second]));
+    assert_eq!(other_chain.calls("author_").await, 0);
+
+    // The first endpoint may have passed the extrinsic on before its error.
+    last.blocks(1).await;
+    read_only.fault(json!({"kind": "reject", "methods": ["author_"], "code": -32603})).await;
+    last.fault(json!({"kind": "pool_error", "code": 1010})).await;
+    assert_eq!(client.try_call("author_submitExtrinsic", json!([first])).await.unwrap_err().code(), -32091);
+
+    last.fault(json!({"kind": "reject", "methods": ["author_"]})).await;
+    assert_eq!(client.try_call("author_submitExtrinsic", json!([first])).await.unwrap_err().code(), -32603);
+    client.call("system_health", json!([])).await;
+    assert_eq!(read_only.calls("system_health").await, 1);
 }
 
 #[tokio::test]

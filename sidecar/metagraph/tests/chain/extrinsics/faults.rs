@@ -368,8 +368,13 @@ async fn a_refused_read_does_not_delay_weights() {
     let config = lab.config();
     let endpoint = &config.endpoints[0];
     let reader = ChainConnection::open(endpoint, config.limiters.of(endpoint)).await.unwrap().rpc_client();
-    let error = reader.request::<Json>("state_getKeys", subxt::rpcs::rpc_params!["0x26"]).await.unwrap_err();
-    assert!(error.to_string().contains("Storage work"), "{error}");
+    // Directly the read fails, and in a gateway it waits for the end of the pause.
+    tokio::spawn(async move { reader.request::<Json>("state_getKeys", subxt::rpcs::rpc_params!["0x26"]).await });
+    let started = Instant::now();
+    while lab.struck("storage_limit") == 0 {
+        assert!(started.elapsed() < PATIENCE, "the read was not refused");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
     let submitter = Submitter::spawn(config, alice(), Arc::new(OpenGate)).unwrap();
     submit(&submitter, "a", set_weights(&[1], &[1])).await.unwrap();
     submitter.shutdown().await;

@@ -1,0 +1,197 @@
+//! The reads that wait, and the calls in flight. The code does no IO.
+//!
+//! Each read has its own place in the queue. The read that gets its turn makes a call, and that call serves each read whose
+//! result it contains: equal reads, and while the budget is short, storage reads of the same block.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use sidecar_util::BlockHash;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::forecast::Forecast;
+use super::join_limit::{JoinLimit, Joined};
+use super::read::{Id, Read, Results, Scope, id_of_key};
+use crate::Json;
+use crate::methods::cache::Cache;
+use crate::upstream::CallError;
+
+/// A call to the endpoint.
+pub(super) struct Call {
+    number: u64,
+    pub(super) read: Read,
+    /// `None` for the call of a client.
+    pub(super) joined: Option<Joined>,
+}
+
+/// The end of a call. After [`CallError::Timeout`], a late answer can follow.
+pub(super) struct Outcome {
+    pub(super) call: Arc<Call>,
+    pub(super) results: Result<Results, CallError>,
+}
+
+/// A client's read that needs a call.
+#[derive(Clone)]
+pub(super) struct Rider {
+    pub(super) address: IpAddr,
+    pub(super) read: Arc<Read>,
+    /// Whether only an equal call may serve the read, because a larger one has failed.
+    pub(super) is_alone: bool,
+    pub(super) outcomes: mpsc::UnboundedSender<Arc<Outcome>>,
+}
+
+impl Rider {
+    fn is_served_by(&self, call: &Read, best: Option<BlockHash>) -> bool {
+        let has_result = call.id == self.read.id || (!self.is_alone && call.has_keys_of(&self.read));
+        call.scope != Scope::Pool && call.scope == self.read.scope_at(best) && has_result
+    }
+}
+
+pub(super) enum Entered {
+    Cached(Json),
+    /// A call in flight will bring the result.
+    Sent,
+    /// The read needs a place in the queue, until it has its turn or another call serves it.
+    Waiting {
+        number: u64,
+        sent: oneshot::Receiver<()>,
+    },
+}
+
+pub(super) struct Board {
+    by_block: Cache<(Id, Scope)>,
+    /// A cache of its own, so that the state of each new block does not evict the metadata.
+    by_runtime: Cache<(Id, Scope)>,
+    /// In the order of their arrival.
+    waiting: BTreeMap<u64, (Rider, oneshot::Sender<()>)>,
+    in_flight: BTreeMap<u64, (Arc<Call>, Vec<Rider>)>,
+    next_number: u64,
+    pub(super) forecast: Forecast,
+    limit: JoinLimit,
+}
+
+impl Board {
+    pub(super) fn new(cache_bytes: usize) -> Self {
+        Self {
+            by_block: Cache::new(cache_bytes - cache_bytes / 4),
+            by_runtime: Cache::new(cache_bytes / 4),
+            waiting: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            next_number: 0,
+            forecast: Forecast::default(),
+            limit: JoinLimit::new(Instant::now()),
+        }
+    }
+
+    pub(super) fn cache_bytes(&self) -> usize {
+        self.by_block.bytes + self.by_runtime.bytes
+    }
+
+    fn cache(&mut self, scope: Scope) -> Option<&mut Cache<(Id, Scope)>> {
+        match scope {
+            Scope::Block(_) => Some(&mut self.by_block),
+            Scope::Runtime(_) => Some(&mut self.by_runtime),
+            Scope::BestBlock | Scope::Now | Scope::Pool => None,
+        }
+    }
+
+    pub(super) fn enter(&mut self, rider: &Rider, best: Option<BlockHash>) -> Entered {
+        let scope = rider.read.scope_at(best);
+        if let Some(cache) = self.cache(scope)
+            && let Some(result) = rider.read.assemble(scope, |id| cache.get(&(*id, scope)))
+        {
+            return Entered::Cached(result);
+        }
+        if let Some((_, riders)) = self.in_flight.values_mut().find(|(call, _)| rider.is_served_by(&call.read, best)) {
+            riders.retain(|rider| !rider.outcomes.is_closed());
+            riders.push(rider.clone());
+            return Entered::Sent;
+        }
+        self.waiting.retain(|_, (_, taken)| !taken.is_closed());
+        let (taken, sent) = oneshot::channel();
+        self.next_number += 1;
+        self.waiting.insert(self.next_number, (rider.clone(), taken));
+        Entered::Waiting { number: self.next_number, sent }
+    }
+
+    /// The call for a read that has its turn. `None` if another call has just taken the read.
+    pub(super) fn depart(&mut self, number: u64, best: Option<BlockHash>, is_short: bool) -> Option<Arc<Call>> {
+        let (own, _) = self.waiting.remove(&number)?;
+        self.waiting.retain(|_, (_, taken)| !taken.is_closed());
+        let joined = if is_short { self.join(&own, best) } else { None };
+        let call = Arc::new(match joined {
+            Some((read, joined)) => Call { number, read, joined: Some(joined) },
+            None => Call { number, read: own.read.bind(best), joined: None },
+        });
+        let mut riders = vec![own];
+        for (_, (rider, taken)) in self.waiting.extract_if(.., |_, (rider, _)| rider.is_served_by(&call.read, best)) {
+            let _ = taken.send(());
+            riders.push(rider);
+        }
+        self.in_flight.insert(number, (call.clone(), riders));
+        Some(call)
+    }
+
+    /// One call with the keys of this read, those of the waiting reads of its block, and those that their clients will read next.
+    /// `None` if there is nothing to add.
+    fn join(&mut self, own: &Rider, best: Option<BlockHash>) -> Option<(Read, Joined)> {
+        let scope = own.read.scope_at(best);
+        let Scope::Block(block) = scope else { return None };
+        let can_join =
+            |rider: &&Rider| !rider.is_alone && !rider.read.keys.is_empty() && rider.read.scope_at(best) == scope;
+        self.limit.recover(Instant::now());
+        if !can_join(&own) || own.read.keys.len() >= self.limit.keys {
+            return None;
+        }
+        let (mut keys, mut next): (Vec<String>, Vec<Vec<String>>) = Default::default();
+        for rider in std::iter::once(own).chain(self.waiting.values().map(|(rider, _)| rider).filter(can_join)) {
+            let new: Vec<_> = rider.read.keys.iter().map(|(key, _)| key).filter(|key| !keys.contains(key)).collect();
+            if keys.len() + new.len() > self.limit.keys {
+                continue;
+            }
+            keys.extend(new.into_iter().cloned());
+            // A client that reads several keys at once needs no help.
+            if let Some(key) = rider.read.single_key().filter(|_| self.limit.has_forecast) {
+                next.push(self.forecast.after(rider.address, key));
+            }
+        }
+        let asked = keys.len();
+        // Each client gets its most likely keys before any client gets further ones.
+        for rank in 0..next.iter().map(Vec::len).max().unwrap_or(0) {
+            for key in next.iter().filter_map(|keys| keys.get(rank)) {
+                if keys.len() < self.limit.keys && !keys.contains(key) && !self.by_block.has(&(id_of_key(key), scope)) {
+                    keys.push(key.clone());
+                }
+            }
+        }
+        let joined = Joined { keys: keys.len(), has_forecast: keys.len() > asked };
+        (keys.len() > own.read.keys.len()).then(|| (Read::of_keys(&keys, block), joined))
+    }
+
+    /// Keeps what a call has brought, and returns the reads that it serves.
+    pub(super) fn land(&mut self, outcome: &Outcome) -> Vec<Rider> {
+        let Outcome { call, results } = outcome;
+        if let (Ok(results), Some(cache)) = (results, self.cache(call.read.scope)) {
+            // An empty storage item stays empty, but a block that the node does not know can still arrive.
+            let is_lasting = |result: &Json| result.get() != "null" || call.read.method.starts_with("state_");
+            for (id, result) in results.iter().filter(|(_, result)| is_lasting(result)) {
+                cache.insert((*id, call.read.scope), result.clone());
+            }
+        }
+        let Some((_, riders)) = self.in_flight.remove(&call.number) else { return Vec::new() };
+        match (call.joined, results) {
+            (None, _) => {}
+            (Some(_), Ok(values)) if !values.contains_key(&call.read.id) => self.limit.record_success(),
+            (Some(joined), _) => self.limit.record_failure(joined, results.as_ref().err(), Instant::now()),
+        }
+        if call.joined.is_some() && matches!(results, Err(CallError::Node(_))) {
+            // The bad key may be one of the forecast.
+            for rider in &riders {
+                self.forecast.forget(rider.address);
+            }
+        }
+        riders
+    }
+}

@@ -1,0 +1,114 @@
+//! Whether a call is sent again after a failure, and when. The code is pure.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use sidecar_transport::budget::{PAUSE_MAX, PAUSE_MIN};
+use tokio::time::Instant;
+
+use super::{CallError, QUEUE_TIMEOUT};
+use crate::origin::Origin;
+
+/// Maximum number of sends that a rate limit refuses, for a call with a time limit.
+const REFUSED_SENDS_MAX: u32 = 5;
+
+/// Maximum number of sends of a call that is too expensive, with a time limit and without one. Its budget may refill, but
+/// some calls are never accepted. Twenty sends take a quarter of an hour, which is three times as long as the SDKs wait.
+const EXPENSIVE_SENDS_MAX: u32 = 4;
+const EXPENSIVE_SENDS_MAX_WITHOUT_LIMIT: u32 = 20;
+
+/// Longest pause after such a refusal, unless the endpoint names a longer one.
+const EXPENSIVE_PAUSE_MAX: Duration = Duration::from_mins(1);
+
+/// Maximum number of connections that break during a read, and of sends without an answer. The read itself can be the cause.
+const LOSSES_MAX: u32 = 3;
+
+/// The same for connections that the endpoint closes with code 1008. A full window does that several times in a row.
+const CLOSES_MAX: u32 = 10;
+
+/// The part of its wait in which a sidecar's read overtakes other reads. A sidecar gives up after 45 s, and leaves a gateway from
+/// which it gets no metagraph for 15 minutes. The wait before still tells it that the budget is short, so it reads less often.
+const OVERDUE: Range<Duration> = Duration::from_secs(25)..Duration::from_secs(45);
+
+/// The failures of one call.
+#[derive(Default)]
+pub(crate) struct Attempts {
+    /// End of the wait for the budget, for a caller that gets errors.
+    pub(super) deadline: Option<Instant>,
+    /// The time in which the call overtakes other reads.
+    pub(super) overdue: Option<Range<Instant>>,
+    refusals: u32,
+    expensive: u32,
+    closes: u32,
+    losses: u32,
+    timeouts: u32,
+}
+
+impl Attempts {
+    pub(crate) fn new(origin: &Origin, now: Instant) -> Self {
+        let overdue = origin.follows_finality.load(Ordering::Relaxed).then(|| now + OVERDUE.start..now + OVERDUE.end);
+        Self { deadline: origin.gets_errors().then_some(now + QUEUE_TIMEOUT), overdue, ..Self::default() }
+    }
+
+    /// Whether the call has failed so often that it may be the cause. It then must not delay other calls.
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.refusals + self.expensive + self.closes + self.losses + self.timeouts >= 2
+    }
+
+    /// Counts a failure. Returns the pause before the next send, or `None` if there is no further one.
+    pub(crate) fn pause_after(&mut self, error: &CallError, now: Instant) -> Option<Duration> {
+        let has_limit = self.deadline.is_some();
+        let (count, max) = match error {
+            CallError::Node(_) => return None,
+            CallError::NotExecuted(_) => (&mut self.refusals, if has_limit { REFUSED_SENDS_MAX } else { u32::MAX }),
+            CallError::TooExpensive(..) if has_limit => (&mut self.expensive, EXPENSIVE_SENDS_MAX),
+            CallError::TooExpensive(..) => (&mut self.expensive, EXPENSIVE_SENDS_MAX_WITHOUT_LIMIT),
+            CallError::Closed(_) => (&mut self.closes, CLOSES_MAX),
+            CallError::Lost(_) => (&mut self.losses, LOSSES_MAX),
+            CallError::Timeout => (&mut self.timeouts, if has_limit { 1 } else { LOSSES_MAX }),
+        };
+        *count += 1;
+        if *count >= max {
+            return None;
+        }
+        // Other refusals have paused the whole budget.
+        let mut pause = Duration::ZERO;
+        if let CallError::TooExpensive(_, asked) = error {
+            let backoff = (PAUSE_MIN * 2_u32.pow(*count - 1)).min(EXPENSIVE_PAUSE_MAX);
+            pause = asked.unwrap_or_default().clamp(backoff, PAUSE_MAX);
+        }
+        self.deadline.is_none_or(|deadline| now + pause < deadline).then_some(pause)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::error;
+
+    /// Number of sends of a call that always has this failure, up to 100.
+    fn sends(error: &CallError, gets_errors: bool) -> usize {
+        let origin = Origin { hangup: (!gets_errors).then(Arc::default), ..Origin::with_errors([10, 0, 0, 1].into()) };
+        let now = Instant::now();
+        let mut attempts = Attempts::new(&origin, now);
+        1 + std::iter::from_fn(|| attempts.pause_after(error, now)).take(99).count()
+    }
+
+    #[test]
+    fn only_a_rate_limit_never_ends_a_read_on_a_websocket() {
+        for (error, with_errors, on_websocket) in [
+            (CallError::Node(error::busy("")), 1, 1),
+            (CallError::NotExecuted(error::busy("")), 5, 100),
+            (CallError::TooExpensive(error::busy(""), None), 4, 20),
+            (CallError::TooExpensive(error::busy(""), Some(Duration::MAX)), 1, 20),
+            (CallError::Closed(String::new()), 10, 10),
+            (CallError::Lost(String::new()), 3, 3),
+            (CallError::Timeout, 1, 3),
+        ] {
+            assert_eq!((sends(&error, true), sends(&error, false)), (with_errors, on_websocket), "{error:?}");
+        }
+    }
+}
