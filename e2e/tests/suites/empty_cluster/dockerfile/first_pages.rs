@@ -76,6 +76,7 @@ impl Reader {
             node["status"]["addresses"][0]["address"].as_str().context("the machine has no address")?;
         let own = vec![
             ("wss://entrypoint-finney.opentensor.ai:443", CHAIN.to_owned()),
+            ("wss://lite.chain.opentensor.ai:443", format!("{CHAIN}/second")),
             ("--endpoint finney", format!("--endpoint {CHAIN}")),
             ("docker buildx build", "buildah build --layers $BUILD_FLAGS".to_owned()),
             ("sudo install", "install".to_owned()),
