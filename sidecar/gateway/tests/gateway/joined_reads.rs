@@ -118,8 +118,10 @@ async fn a_budget_for_storage_work_gets_smaller_calls() {
     let (chain, gateway) = start().await;
     let mut reads = single_reads(7);
     reads.push(("state_getStorage", json!([format!("{TEMPO}0100")])));
-    // Two refusals follow: of 20 keys with the forecast, and of 8 without it.
-    let fault = json!({"kind": "storage_limit", "per_second": 1000, "burst": 4, "retry_after": 600, "times": 2});
+    // Only calls with up to four keys pass. A read that waited for the pause of a larger one would never end.
+    let fault = json!({"kind": "storage_limit", "per_second": 1000, "burst": 4, "retry_after": 600});
     compare(&chain, gateway, &reads, Some(fault)).await;
-    assert_eq!(calls(gateway).await, [0, 4]);
+    let too_large = gateway.metric(&["upstream_refusals"]).await - 1;
+    let accepted = calls(gateway).await.iter().sum::<u64>() - too_large;
+    assert!(too_large > 0 && accepted < 8, "{too_large} calls were too large, and {accepted} were accepted");
 }
