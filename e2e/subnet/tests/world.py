@@ -300,6 +300,7 @@ class World:
         other_miners: int = 0,
         *,
         stake_threshold: str = "0",
+        block_time: str = BLOCK_TIME,
         **hyperparameters: object,
     ) -> None:
         self.directory = directory
@@ -321,7 +322,7 @@ class World:
         }
         self.devchain = os.environ.get("MYCELIUM_DEVCHAIN", ROOT / "target/debug/mycelium-devchain")
         flags = ["--netuid-type", netuid_type]
-        self.chain = Devchain(genesis=self.genesis, block_time=BLOCK_TIME, program=self.devchain, arguments=flags)
+        self.chain = Devchain(genesis=self.genesis, block_time=block_time, program=self.devchain, arguments=flags)
         # The first epoch gives the validator its permit.
         self.chain.make_blocks(tempo + 2)
         self.gateway: str | None = None

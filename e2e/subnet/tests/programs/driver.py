@@ -121,6 +121,21 @@ def submit(extrinsic: Any, wait: str = "inclusion", url: str = URL) -> Any:
     }
 
 
+def stored(name: str, *keys: Any) -> Any:
+    value = done(chain().query("SubtensorModule", name, list(keys)))
+    return getattr(value, "value", value)
+
+
+def nonce_of(account: str) -> Any:
+    """The result of a runtime call."""
+    response = done(chain().rpc_request("state_call", ["AccountNonceApi_account_nonce", account]))
+    return response if LIBRARY == "sdk-11" else response["result"]
+
+
+def set_weights() -> Any:
+    return submit(weights())["error"]
+
+
 def signs(message: Any, keypair: Any = hotkey) -> bool:
     public = Keypair(ss58_address=keypair.ss58_address, crypto_type=keypair.crypto_type)
     signature = keypair.sign(message)
