@@ -1,6 +1,6 @@
 """Measures the gateway: with a fleet behind a rate limit, and with one program of the SDK.
 
-`fleet.py NAME` prints a JSON list of results. `FLEET_BLOCK_S` sets the block time of the fleet: 1, 2, 3, 4, 6 or 12.
+`fleet.py NAME` prints a JSON list of results.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from mycelium_devchain import Devchain  # noqa: E402
 
 SUBNETS, WITH_SDK, NEURONS = 30, 3, 256
 CALLS_PER_BLOCK, BURST = 12, 20
-BLOCK_S = int(os.environ.get("FLEET_BLOCK_S") or 3)
+BLOCK_S = 3
 # Most subnets have 360. All of them request their weights in the first block, which is the worst case.
 TEMPO, TEMPOS = 100, 2
 SYNC_BLOCKS_MAX = 100
@@ -53,25 +53,6 @@ for _ in sys.stdin if not seed else [1]:
     print(result, flush=True)
     assert result.success or not seed
 subtensor.close()
-"""
-
-# Calls a block that six real validators made without a limit. Each load is used twice.
-LOADS = (0.8, 0.8, 1.8, 7.0, 8.3, 19.0) * 2
-# Makes these calls beside the program. Each has another key, so the gateway can save none of them.
-READER = """
-import itertools, sys, threading, time
-import bittensor as bt
-def read():
-    substrate = bt.Subtensor(network=sys.argv[1]).substrate
-    for uid in itertools.cycle(range(256)):
-        due = time.monotonic() + {pause}
-        key = "{prefix}" + b"".join(n.to_bytes(2, "little") for n in (int(sys.argv[2]), uid)).hex()
-        try:
-            substrate.rpc_request("state_getStorage", [key])
-        except Exception as error:
-            print(error, flush=True)
-        time.sleep(max(0, due - time.monotonic()))
-threading.Thread(target=read, daemon=True).start()
 """
 
 
@@ -140,7 +121,9 @@ class Processes(contextlib.ExitStack[Any]):
         until("the gateway", lambda: request(port, "/readyz") == "ok\n")
         return process, port
 
-    def node(self, netuid: int, endpoints: list[str], code: str | None) -> tuple[Path, Process | None]:
+    def node(
+        self, netuid: int, endpoints: list[str], code: str | None, wait_s: int = SYNC_BLOCKS_MAX * BLOCK_S
+    ) -> tuple[Path, Process | None]:
         """Start a sidecar, and a program with this code. Return the sidecar's socket and the program."""
         at, local = self.directory / str(netuid), f"127.0.0.1:{free_port()}"
         command: list[object] = [SIDECAR, "run", "--kind=validator", "--netuid", netuid, "--probe-interval-s=0"]
@@ -150,16 +133,21 @@ class Processes(contextlib.ExitStack[Any]):
         self.start(f"sidecar-{netuid}", *command)
         if code is None:
             return at / "socket", None
-        wrapper = (SIDECAR, "exec", "--socket", at / "socket", "--wait-s", SYNC_BLOCKS_MAX * BLOCK_S, "--")
+        wrapper = (SIDECAR, "exec", "--socket", at / "socket", "--wait-s", wait_s, "--")
         program = (python("bittensor-10"), "-c", code, f"ws://{local}", netuid)
         return at / "socket", self.start(f"program-{netuid}", *wrapper, *program)
 
 
-def has_weights(chain: Devchain, netuid: int, first: int) -> bool:
-    """Whether the validator has committed weights in the tempo that starts after this block."""
+def last_update(chain: Devchain, netuid: int, block: int) -> int:
+    """The last block, up to this one, in which the validator has committed weights."""
     key = LAST_UPDATE + netuid.to_bytes(2, "little").hex()
-    row = bytes.fromhex(chain.rpc("state_getStorage", key, chain.rpc("chain_getBlockHash", first + TEMPO))[2:])
-    return int.from_bytes(row[-8 * NEURONS :][:8], "little") > first
+    row = bytes.fromhex(chain.rpc("state_getStorage", key, chain.rpc("chain_getBlockHash", block))[2:])
+    return int.from_bytes(row[-8 * NEURONS :][:8], "little")
+
+
+def peak_mb(process: Process) -> float:
+    """The most memory that a process has had."""
+    return int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.popen.pid}/status").read_text())[0]) * 1024 / 1e6
 
 
 def limited(directory: Path, programs: list[str | None]) -> list[float]:
@@ -194,20 +182,15 @@ def limited(directory: Path, programs: list[str | None]) -> list[float]:
             while block() < first + TEMPO:
                 time.sleep(BLOCK_S / 4)
 
-        peak = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{gateway.popen.pid}/status").read_text())
         chain.clear_faults()
-        counts = [sum(has_weights(chain, 1 + n, first) for n in range(len(nodes))) for first in tempos]
-        return [min(counts), synced - started, int(peak[0]) * 1024 / 1e6]
+        netuids = range(1, len(nodes) + 1)
+        counts = [sum(last_update(chain, netuid, first + TEMPO) > first for netuid in netuids) for first in tempos]
+        return [min(counts), synced - started, peak_mb(gateway)]
 
 
 def light_fleet(directory: Path) -> list[float]:
     """Most subnets only request weights."""
     return limited(directory, [PROGRAM if n < WITH_SDK else None for n in range(SUBNETS)])
-
-
-def loaded_fleet(directory: Path) -> list[float]:
-    """Each subnet has a program of the SDK, which reads as much as a real validator."""
-    return limited(directory, [READER.format(pause=BLOCK_S / load, prefix=LAST_UPDATE) + PROGRAM for load in LOADS])
 
 
 def sdk_calls(directory: Path) -> list[float]:
@@ -227,7 +210,6 @@ def sdk_calls(directory: Path) -> list[float]:
 if __name__ == "__main__":
     measure = {
         "fleet_30_limited_weights": light_fleet,
-        "fleet_12_loaded_weights": loaded_fleet,
         "gateway_sdk_calls_ratio": sdk_calls,
     }[sys.argv[1]]
     with tempfile.TemporaryDirectory() as temporary:

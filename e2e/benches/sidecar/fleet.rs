@@ -1,4 +1,4 @@
-//! One hotkey on 30 subnets, with a sidecar for each. `fleet.py` runs the measurements with a gateway.
+//! One hotkey on 30 subnets, with a sidecar for each. `fleet.py` and `validators.py` run the measurements with a gateway.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,7 +19,17 @@ pub(crate) const NAMES: [&str; 1] = ["fleet_30_final_blocks"];
 pub(crate) const LIMITED: [&str; 3] = ["fleet_30_limited_weights", "fleet_30_limited_sync_blocks", "gateway_rss_mb"];
 
 /// Results of [`loaded`].
-pub(crate) const LOADED: [&str; 1] = ["fleet_12_loaded_weights"];
+pub(crate) const LOADED: [&str; 6] = [
+    "fleet_30_loaded_weights",
+    "fleet_30_loaded_worst_blocks",
+    "fleet_30_loaded_errors",
+    "fleet_30_loaded_metagraph_s",
+    "fleet_30_loaded_commitment_s",
+    "fleet_30_loaded_gateway_mb",
+];
+
+/// Results of [`window`].
+pub(crate) const WINDOW: [&str; 2] = ["gateway_window_pauses", "gateway_window_calls"];
 
 /// Results of [`sdk_calls`].
 pub(crate) const SDK_CALLS: [&str; 1] = ["gateway_sdk_calls_ratio"];
@@ -67,20 +77,33 @@ pub(crate) fn submit_at_once() -> anyhow::Result<Vec<Measured>> {
     Ok(vec![Measured { name: NAMES[0], unit: "blocks", ours, baseline: None, bar: Some((Good::Below, 10.0)) }])
 }
 
-/// The fleet behind a gateway whose endpoint has the rate limit of the public ones.
-pub(crate) fn behind_a_limit() -> anyhow::Result<Vec<Measured>> {
-    let results: [f64; 3] = python::run("fleet.py", LIMITED[0])?.as_slice().try_into()?;
-    let bars =
-        [("subnets", Good::Above, f64::from(SUBNETS)), ("blocks", Good::Below, 25.0), ("MB", Good::Below, 150.0)];
-    let row = |((name, ours), (unit, good, bar))| Measured { name, unit, ours, baseline: None, bar: Some((good, bar)) };
-    Ok(LIMITED.into_iter().zip(results).zip(bars).map(row).collect())
+/// The unit and the target of a result.
+type Kind = (&'static str, Option<(Good, f64)>);
+
+/// Runs the measurement of a script whose results have these names.
+fn measure<const N: usize>(script: &str, names: [&'static str; N], kinds: [Kind; N]) -> anyhow::Result<Vec<Measured>> {
+    let results: [f64; N] = python::run(script, names[0])?.as_slice().try_into()?;
+    let row = |((name, ours), (unit, bar))| Measured { name, unit, ours, baseline: None, bar };
+    Ok(names.into_iter().zip(results).zip(kinds).map(row).collect())
 }
 
-/// Programs with the reads of real validators that set weights in each tempo, behind the same limit.
+/// The fleet behind a gateway whose endpoint has the rate limit of the public ones.
+pub(crate) fn behind_a_limit() -> anyhow::Result<Vec<Measured>> {
+    let all = ("subnets", Some((Good::Above, f64::from(SUBNETS))));
+    measure("fleet.py", LIMITED, [all, ("blocks", Some((Good::Below, 25.0))), ("MB", Some((Good::Below, 150.0)))])
+}
+
+/// Programs of SDK 10.5 with the rhythms of real validators, behind the same limit. The gateway may use half of the memory that
+/// the chart allows.
 pub(crate) fn loaded() -> anyhow::Result<Vec<Measured>> {
-    let [name] = LOADED;
-    let [ours, ..]: [f64; 3] = python::run("fleet.py", name)?.as_slice().try_into()?;
-    Ok(vec![Measured { name, unit: "subnets", ours, baseline: None, bar: None }])
+    let all = ("subnets", Some((Good::Above, f64::from(SUBNETS))));
+    let (errors, memory) = (("", Some((Good::Below, 0.0))), ("MB", Some((Good::Below, 268.0))));
+    measure("validators.py", LOADED, [all, ("blocks", None), errors, ("s", None), ("s", None), memory])
+}
+
+/// A gateway whose endpoint allows 100 calls in a rolling minute, and then demands a pause of a minute.
+pub(crate) fn window() -> anyhow::Result<Vec<Measured>> {
+    measure("validators.py", WINDOW, [("", Some((Good::Below, 0.0))), ("", None)])
 }
 
 /// Calls that the endpoint gets from a program of SDK 10.5 through a new gateway, divided by those without it.

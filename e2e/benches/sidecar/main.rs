@@ -35,6 +35,7 @@ fn main() -> ExitCode {
         Bench::new(&faults::NAMES, faults::extra_blocks),
         Bench::new(&fleet::NAMES, fleet::submit_at_once),
         Bench::new(&fleet::LOADED, fleet::loaded),
+        Bench::new(&fleet::WINDOW, fleet::window),
         Bench::new(&fleet::LIMITED, fleet::behind_a_limit),
         Bench::new(&fleet::SDK_CALLS, fleet::sdk_calls),
         Bench::new(&doctor::NAMES, doctor::behind_a_limit),
