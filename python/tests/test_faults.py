@@ -109,7 +109,7 @@ def test_iterators_outlive_outages_also_at_their_start(tmp_path: Path, caplog: p
             chain.make_blocks(3)
             numbers += [block.number for block in next_blocks.result(DEADLINE_S)]
             changes += [int(value) for _, value in next_values.result(DEADLINE_S)]
-            # The chain starts again without its old states, so an iterator that was behind must name what it has missed.
+            # A restart discards the old states, so an iterator that was behind must name what it has missed.
             skipped += map(int, re.findall(r"block (\d+) is skipped: the node no longer has the state", caplog.text))
     assert numbers == list(range(numbers[0], numbers[0] + 12))
     assert changes == [number for number in range(changes[0], changes[-1] + 1) if number not in skipped]
