@@ -119,7 +119,9 @@ async fn a_budget_for_storage_work_gets_smaller_calls() {
     let mut reads = single_reads(7);
     reads.push(("state_getStorage", json!([format!("{TEMPO}0100")])));
     // Only calls with up to four keys pass. A read that waited for the pause of a larger one would never end.
-    let fault = json!({"kind": "storage_limit", "per_second": 1000, "burst": 4, "retry_after": 600});
+    let methods = ["state_queryStorageAt"];
+    let fault =
+        json!({"kind": "storage_limit", "methods": methods, "per_second": 1000, "burst": 4, "retry_after": 600});
     compare(&chain, gateway, &reads, Some(fault)).await;
     let too_large = gateway.metric(&["upstream_refusals"]).await - 1;
     let accepted = calls(gateway).await.iter().sum::<u64>() - too_large;
