@@ -29,7 +29,7 @@ const NO_NODE: [&[u8]; 3] = [b"HTTP/1.1 502", b"HTTP/1.1 503", b"HTTP/1.1 504"];
 /// A client that is connected to an endpoint.
 pub struct Relay {
     client: BufReader<TcpStream>,
-    upstream: BufReader<Stream>,
+    upstream: Stream,
 }
 
 impl Relay {
@@ -43,10 +43,11 @@ impl Relay {
         for (index, endpoint) in endpoints.iter().enumerate() {
             let has_next = index + 1 < endpoints.len();
             let opening = async {
-                let mut upstream = BufReader::new(send_head(&head, endpoint).await?);
+                let mut upstream = send_head(&head, endpoint).await?;
                 // Other requests get no response before their body.
                 if has_next && is_handshake(&head) {
-                    check_response(&mut upstream).await?;
+                    let start = read_status(&mut upstream).await?;
+                    client.write_all(&start).await?;
                 }
                 Ok::<_, Cause>(upstream)
             };
@@ -86,16 +87,14 @@ async fn send_head(head: &str, endpoint: &Endpoint) -> Result<Stream, Cause> {
     Ok(upstream)
 }
 
-/// Waits for the response, and leaves it in the buffer. A rate limit is no failure: the next endpoint often shares it.
-async fn check_response(upstream: &mut BufReader<Stream>) -> Result<(), Cause> {
-    let response = upstream.fill_buf().await?;
-    if response.is_empty() {
-        return Err("it has closed the connection".into());
+/// Reads a response up to its status, which can arrive in parts. A rate limit is no failure: the next endpoint often shares it.
+async fn read_status(upstream: &mut Stream) -> Result<[u8; 12], Cause> {
+    let mut start = [0; 12];
+    upstream.read_exact(&mut start).await?;
+    if NO_NODE.contains(&start.as_slice()) {
+        return Err(format!("it has no node ({})", start.escape_ascii()).into());
     }
-    match NO_NODE.iter().find(|start| response.starts_with(start)) {
-        Some(status) => Err(format!("it has no node ({})", status.escape_ascii()).into()),
-        None => Ok(()),
-    }
+    Ok(start)
 }
 
 fn is_handshake(head: &str) -> bool {
