@@ -34,7 +34,7 @@ pub use network::{
     RolloutSpec, SidecarSpec, StoreSpec, TierSpec, VoterStatus,
 };
 pub use reservation::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder};
-pub use revision::{RevisionStatus, phase};
+pub use revision::{Change, Outcome, Phase, RevisionStatus};
 pub use signer::{
     DelegateGrant, DelegateSpec, HotkeyScheme, MessageDomain, MessageForm, OtherCall, OtherCallName, RemoteSignerSpec,
     SignedCall, SignerPolicy, SignerRate, SignerRates, SignerSpec, WeightLimits,
@@ -48,7 +48,7 @@ pub use status::{
 pub use updates::{AdditionalImage, Day, UpdateWindow, UpdatesSpec, UpdatesStatus};
 pub use validator::{Validator, ValidatorSpec};
 pub use wallet::{WalletLibrary, WalletMode, WalletRefusal, WalletSpec, WalletStatus};
-pub use watchdog::{Proof, WatchdogSpec, WatchdogStatus};
+pub use watchdog::{DeadlineRule, Proof, WatchdogSpec, WatchdogStatus};
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt as _;

@@ -6,10 +6,12 @@
 //! |---|---|
 //! | [`history`] | Which revisions have run, and with what result? [`stored`] reads and writes it |
 //! | [`target`] | Which revision should run? The newest one that no failure bars |
-//! | [`assess`] | Which [`Phase`] is the pod in, and what has it shown? [`watchdog`] counts the blocks, and [`deadline`] limits them |
+//! | [`assess`] | Which phase is the pod in, and what has it shown? [`watchdog`] counts the blocks, and [`deadline`] limits them |
+//! | [`start`] | How long may the pod fail to start? |
 //! | [`serving`] | What does the verdict of a miner's sidecar show? |
 //! | [`changes`] | Which changes does a miner want, and which has it tried? |
-//! | [`plan`] | What follows? All transitions are in one `match` |
+//! | [`plan`] | What is the next history? Only this module sets outcomes, in one `match` |
+//! | [`action`] | What happens to the pod? |
 //! | [`release`] | When does the newest release of `spec.updates` become part of the target? |
 //! | [`commit`] | Which commit does `spec.source` stand for? |
 //! | [`download`] | Does the machine have the next images? |
@@ -19,6 +21,7 @@
 //! Actions follow the stored history only. A transition is stored first, and the next reconcile acts on it, so the operator can stop
 //! between any two requests.
 
+mod action;
 mod assess;
 mod changes;
 mod commit;
@@ -32,6 +35,7 @@ mod release;
 mod report;
 mod requests;
 mod serving;
+mod start;
 pub(crate) mod stored;
 mod target;
 mod timing;
@@ -42,11 +46,12 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 
-pub(crate) use self::assess::{Phase, required_proof};
+pub(crate) use self::action::Action;
+pub(crate) use self::assess::required_proof;
 pub(crate) use self::download::DownloadStep;
 pub(crate) use self::facts::Facts;
 use self::history::{History, Update};
-pub(crate) use self::plan::{Action, Transition};
+pub(crate) use self::plan::Transition;
 pub(crate) use self::report::Report;
 
 /// What happens to the pod of a node.
@@ -78,11 +83,12 @@ pub(crate) fn decide(facts: &Facts<'_>, stored: &History) -> Decision {
 }
 
 fn decide_with(facts: &Facts<'_>, stored: &History, commit: Option<Update>) -> Decision {
-    let (history, target) = target::choose(facts, stored, commit);
+    let history = History { updates: target::current_updates(facts, stored, commit), ..stored.clone() };
+    let target = target::choose(facts, &history);
     let assessment = assess::assess(facts, &history, &target);
     let release = release::follow(facts, &history, &target, &assessment);
     let next = plan::transition(facts, &history, &target, &assessment, &release);
-    let action = plan::action(facts, &history, &target, &assessment);
+    let action = action::action(facts, &history, &target, &assessment);
 
     let mut images = release.images.clone();
     if let Action::Download { images: next, .. } | Action::Replace { images: next, .. } = &action {

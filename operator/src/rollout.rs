@@ -8,4 +8,3 @@ pub(crate) mod decide;
 pub(crate) mod disruptions;
 pub(crate) mod ended_pods;
 pub(crate) mod endpoints;
-pub(crate) mod miners;

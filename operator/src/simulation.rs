@@ -641,7 +641,7 @@ fn visible(mut object: Value) -> Value {
     let mut data = object["data"].take();
     if let Some(record) = data.as_object_mut() {
         // The earlier pods.
-        record.retain(|field, _| !["history.v1.json", "previous.json"].contains(&field.as_str()));
+        record.retain(|field, _| !["history.v2.json", "previous.json"].contains(&field.as_str()));
     }
     for file in data.as_object_mut().into_iter().flat_map(|files| files.values_mut()) {
         if let Some(mut content) = file.as_str().and_then(|text| serde_json::from_str::<Value>(text).ok()) {

@@ -154,7 +154,7 @@ pub mod reason {
     /// The validator is being deleted, or gets another hotkey. Its pod runs until the other validators do not need it for the
     /// group.
     pub const LEAVING_GROUP: &str = "LeavingGroup";
-    /// The pod waits, because the validator has yet to set weights in this epoch.
+    /// Only operators of earlier releases use it, for a pod that waits for the weights of this epoch.
     pub const WEIGHTS_DUE: &str = "WeightsDue";
     /// The pod is not replaced, because the same change failed on another node.
     pub const HELD_BACK: &str = "HeldBack";

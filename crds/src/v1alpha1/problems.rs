@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::conditions::{self as c, reason};
-use super::{NeuronStatus, NodeStatus, phase};
+use super::{NeuronStatus, NodeStatus, Phase};
 
 /// Block time of the public chain.
 pub const BLOCK_SECONDS: u64 = 12;
@@ -199,9 +199,9 @@ pub fn health(problems: &[Problem]) -> Health {
 
 /// A node that has not worked since a rollback. The faults of its pod are only the result.
 pub fn rollback(node: &NodeStatus) -> Option<Problem> {
-    let (health, reasons) = match node.phase.as_deref()? {
-        phase::KEPT => (Health::Failing, &[reason::ROLLBACK_FAILED][..]),
-        phase::ROLLBACK_ON_TRIAL => (Health::Warning, &[reason::ROLLED_BACK, reason::UPDATE_FAILED][..]),
+    let (health, reasons) = match node.phase? {
+        Phase::Kept => (Health::Failing, &[reason::ROLLBACK_FAILED][..]),
+        Phase::RollbackOnTrial => (Health::Warning, &[reason::ROLLED_BACK, reason::UPDATE_FAILED][..]),
         _ => return None,
     };
     let condition = node.conditions.iter().find(|condition| reasons.contains(&&*condition.reason))?;
@@ -222,13 +222,18 @@ fn late_weights(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
     } else {
         return None;
     };
-    Some(Problem::new(health, WEIGHTS_LATE, format!("the last weights are from block {last}, and {limit}")))
+    let mut message = format!("the last weights are from block {last}, and {limit}");
+    if node.phase == Some(Phase::OnTrial) {
+        message +=
+            ": the new pod stays until its trial ends. Unless it is still warming up, run `kubectl mycelium undo`";
+    }
+    Some(Problem::new(health, WEIGHTS_LATE, message))
 }
 
 fn no_own_weights(node: &NodeStatus) -> Option<Problem> {
     node.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
     // An operator of an earlier release writes no phase, and does not record the node's own weights.
-    node.phase.as_ref()?;
+    node.phase?;
     let message = "the chain has applied no weights of this node yet, and those of an earlier program do not count: \
                    if that lasts longer than the warm-up and a reveal, check the program's log";
     let has_own = node.watchdog.as_ref().is_some_and(|watchdog| watchdog.applied_block.is_some());

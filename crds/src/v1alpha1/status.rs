@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::problems::Problem;
 use super::{
-    CheckpointStatus, ReplicaStatus, RequestsStatus, RevisionStatus, UpdatesStatus, WalletStatus, WatchdogStatus,
+    CheckpointStatus, Phase, ReplicaStatus, RequestsStatus, RevisionStatus, UpdatesStatus, WalletStatus, WatchdogStatus,
 };
 
 /// Observed state of the Validator or Miner. The chain's values are updated even while the pod is stopped.
@@ -24,7 +24,8 @@ pub struct NodeStatus {
     /// Phase of the pod: `Absent`, `Stopping`, `Lost`, `Starting`, `OnTrial`, `Working`, `RollingBack`,
     /// `RollbackOnTrial` or `Kept`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub phase: Option<String>,
+    #[schemars(with = "Option<String>")]
+    pub phase: Option<Phase>,
     /// Problems of the node, with causes before their results. The first one is the one to fix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,

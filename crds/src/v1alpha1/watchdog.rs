@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct WatchdogSpec {
     /// Epochs in which a changed pod must set weights, or a miner's axon must answer, 0 to 100. Half an epoch is added. After
-    /// that, the last working pod returns. With 0, a ready pod is enough. Default: the validator's warm-up and its
-    /// usual time between weights, and 75 blocks for a miner.
+    /// that, the last working pod returns. With 0, a ready pod is enough. Default: until the validator's last weights
+    /// are about to expire, and 75 blocks for a miner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100))]
     pub trial_epochs: Option<u32>,
@@ -26,7 +26,7 @@ pub struct WatchdogSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 60, max = 86400))]
     pub restart_after_seconds: Option<u32>,
-    /// Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses and trials.
+    /// Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses.
     /// Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<bool>,
@@ -44,6 +44,53 @@ pub enum Proof {
     Weights,
 }
 
+/// The rule behind a deadline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "`explanation` describes each one")]
+pub enum DeadlineRule {
+    WeightsExpire,
+    OldPodStopped,
+    WarmUp,
+    LongerRetry,
+    TrialEpochs,
+    Axon,
+    RestartAfterEpochs,
+    Failing,
+    Unschedulable,
+    Installing,
+    SidecarStarting,
+    Starting,
+    #[serde(other)]
+    Unknown,
+}
+
+impl DeadlineRule {
+    /// The rule in words.
+    pub fn explanation(self) -> &'static str {
+        match self {
+            Self::WeightsExpire => {
+                "a pod may be silent until the last weights are about to expire, and the old program can still replace them"
+            }
+            Self::OldPodStopped => {
+                "the old program had stopped setting weights, so a whole trial counts from the pod's start"
+            }
+            Self::WarmUp => "a pod always gets the measured warm-up and time between weights",
+            Self::LongerRetry => "the first trial was shorter than 7 epochs, so each retry is twice as long, up to 14",
+            Self::TrialEpochs => "watchdog.trialEpochs sets the length of the trial",
+            Self::Axon => "a miner has 75 blocks to open its axon, and twice as many with each retry",
+            Self::RestartAfterEpochs => "watchdog.restartAfterEpochs limits the time without weights",
+            Self::Failing => "a container may fail for a minute, and for longer in a retry or after an outage",
+            Self::Unschedulable => {
+                "a pod may wait 5 minutes for a Kubernetes node, and longer in a retry or a rollback"
+            }
+            Self::Installing => "an installation may take an hour, and longer in a retry or a rollback",
+            Self::SidecarStarting => "a new sidecar has 2 minutes to start, and more in a retry or a rollback",
+            Self::Starting => "a pod has 15 minutes to start, and more in a retry or a rollback",
+            Self::Unknown => "this plugin does not know the rule: upgrade it",
+        }
+    }
+}
+
 /// Whether the pod works.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -54,6 +101,13 @@ pub struct WatchdogStatus {
     /// Block at which the operator rolls the pod back or restarts it, unless the pod works by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_block: Option<u64>,
+    /// Time at which the operator rolls back a pod that is not ready, unless the pod has started by then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline_time: Option<Time>,
+    /// The rule behind `deadlineTime`, or else behind `deadlineBlock`, such as `WeightsExpire`. `kubectl mycelium why` explains it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub deadline_rule: Option<DeadlineRule>,
     /// Cause outside the pod that keeps it from working, such as the chain. There is no deadline while it lasts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hindrance: Option<String>,
@@ -69,7 +123,7 @@ pub struct WatchdogStatus {
     /// Whether a hindrance has started the count again since the last weights.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recounted: bool,
-    /// Block from which the deadline is counted, unless there are newer weights.
+    /// Block since which the pod could have worked: its start, or the end of a hindrance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub counting_since_block: Option<u64>,
     /// Block of the validator's newest weights or commit, in any mechanism.
@@ -84,7 +138,8 @@ pub struct WatchdogStatus {
     /// Block of the newest weights, or their commit, that this node has set and the chain has applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_block: Option<u64>,
-    /// Whether calls have waited for the rate limit of the endpoint since the last weights. That doubles the deadline.
+    /// Whether calls have waited for the rate limit of the endpoint since the last weights. That doubles the limits of
+    /// `spec.watchdog`, and those of a start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub slowed: bool,
     /// Time by which the operator looks at the deadline again. If it is a minute late, the count starts again.

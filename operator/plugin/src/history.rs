@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use crds::v1alpha1::{NodeStatus, RevisionStatus};
+use crds::v1alpha1::{NodeStatus, Outcome, RevisionStatus};
 use jiff::Timestamp;
 
 use crate::kubectl::Kubectl;
@@ -40,14 +40,21 @@ fn text(status: &NodeStatus, now: Timestamp) -> Result<String> {
         let star = if status.revision == Some(entry.revision) { " *" } else { "" };
         let age = entry.time.as_ref().map_or("-".into(), |time| output::duration(output::seconds_since(time.0, now)));
         let images: Vec<String> = entry.images.iter().map(|image| output::short_image(image)).collect();
-        vec![format!("{}{star}", entry.revision), entry.change.clone(), entry.result.clone(), age, images.join(", ")]
+        vec![
+            format!("{}{star}", entry.revision),
+            format!("{:?}", entry.change),
+            format!("{:?}", entry.result),
+            age,
+            images.join(", "),
+        ]
     };
     let header = ["REVISION", "CHANGE", "RESULT", "AGE", "IMAGES"].map(String::from).to_vec();
     let rows: Vec<_> = std::iter::once(header).chain(status.history.iter().map(row)).collect();
     let mut text = output::table(&rows).join("\n") + "\n";
     for entry in &status.history {
         let Some(cause) = &entry.cause else { continue };
-        let failed = if matches!(&*entry.result, "Proven" | "Trial") { "failed at first" } else { "failed" };
+        let failed =
+            if matches!(entry.result, Outcome::Proven | Outcome::Trial) { "failed at first" } else { "failed" };
         writeln!(text, "\nRevision {} {failed}: {}", entry.revision, output::line(cause))?;
         if let Some(block) = entry.retry_block {
             writeln!(text, "Its next try is after block {block}.")?;

@@ -117,7 +117,7 @@ fn cells(row: &Summary) -> [String; 12] {
         if row.is_miner() { row.uid_safety.clone() } else { row.vtrust.clone() },
         row.machine.as_ref().map(active),
         row.problem.as_ref().map(|problem| problem.reason.clone()),
-        row.phase.clone(),
+        row.phase.map(|phase| format!("{phase:?}")),
         row.image.as_deref().map(image),
         row.alpha_per_day.map(|alpha| format!("{alpha:.2}")),
         row.tao_per_day.map(|tao| format!("{tao:.4}")),

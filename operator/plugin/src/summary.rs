@@ -1,5 +1,6 @@
 //! One node in one row: what `status`, `why` and the dashboard show. It needs nothing but the resource.
 
+use crds::v1alpha1::Phase;
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -40,7 +41,7 @@ pub(crate) struct Summary {
     /// Kubernetes node that runs the program.
     pub(crate) machine: Option<String>,
     pub(crate) problem: Option<Problem>,
-    pub(crate) phase: Option<String>,
+    pub(crate) phase: Option<Phase>,
     /// Number of the running revision, and the image of its first container.
     pub(crate) revision: Option<u32>,
     pub(crate) image: Option<String>,
@@ -74,7 +75,7 @@ impl Summary {
             immunity_seconds,
             replaced_after_registrations,
             uid_safety: uid_safety(immunity_seconds, replaced_after_registrations),
-            phase: status.phase.clone(),
+            phase: status.phase,
             revision: status.revision,
             image: recorded_image.or_else(|| status.pod.as_ref()?.image.clone()),
             update_waiting_seconds: waiting.map(|since| output::seconds_since(since.0, now)),

@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use crds::v1alpha1::Phase;
 use crds::v1alpha1::conditions::{IMAGE_CURRENT, SERVING, reason};
-use crds::v1alpha1::phase;
 use jiff::Timestamp;
 use serde::Serialize;
 use sidecar_util::http::{SubmissionBody, SubmissionState};
@@ -45,6 +45,8 @@ struct Answer {
     /// Command that fixes the first problem, or shows more about it.
     fix: Option<String>,
     other_problems: Vec<Problem>,
+    /// When the operator replaces the pod unless it works, and the rule behind that.
+    deadline: Option<String>,
     /// The last ones, oldest first.
     submissions: Vec<SubmissionBody>,
     /// End of the program's log, if the cause is in the program.
@@ -67,6 +69,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         log: problem.as_ref().map(|problem| evidence.log(&limited, &node, problem, now)).unwrap_or_default(),
         summary: Summary { health, problem, ..Summary::of(&node, now) },
         other_problems: problems,
+        deadline: deadline(&node),
         submissions: evidence.submissions.split_off(evidence.submissions.len().saturating_sub(SUBMISSIONS)),
         missing: evidence.missing,
     };
@@ -97,6 +100,7 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
         ("Last error of the chain", newest_error.into_iter().collect()),
         ("End of the log", answer.log.clone()),
         ("Update", change.map(|change| change.message.clone()).into_iter().collect()),
+        ("Deadline", answer.deadline.iter().cloned().collect()),
         ("Other problems", others.collect()),
         ("Not available", answer.missing.clone()),
     ];
@@ -113,7 +117,7 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
 fn verdict(node: &Node, summary: &Summary) -> String {
     let Some(problem) = &summary.problem else {
         return match (summary.weights_age_seconds, &summary.vtrust, &node.status.neuron) {
-            _ if summary.phase.as_deref() == Some(phase::ON_TRIAL) => {
+            _ if summary.phase == Some(Phase::OnTrial) => {
                 "is on trial: its new pod has yet to show that it works".into()
             }
             (Some(age), Some(vtrust), _) => {
@@ -124,6 +128,15 @@ fn verdict(node: &Node, summary: &Summary) -> String {
         };
     };
     problem.sentence(summary.health)
+}
+
+fn deadline(node: &Node) -> Option<String> {
+    let watchdog = node.status.watchdog.as_ref()?;
+    let when = match &watchdog.deadline_time {
+        Some(time) => time.0.to_string(),
+        None => format!("block {}", watchdog.deadline_block?),
+    };
+    Some(format!("{when}: {}", watchdog.deadline_rule?.explanation()))
 }
 
 /// What a miner's owner asks first. A validator has only earnings.

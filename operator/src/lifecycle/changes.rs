@@ -7,19 +7,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crds::v1alpha1::problems::BLOCK_SECONDS;
+use crds::v1alpha1::{Outcome, Phase};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::assess::{Assessment, Phase};
+use super::assess::Assessment;
 use super::facts::Facts;
-use super::history::{History, Outcome};
+use super::history::History;
 use super::target::{Candidate, Target};
-use super::{deadline, timing};
+use super::timing;
 use crate::model::labels;
 use crate::model::node::Kind;
 use crate::resources::pod::hash;
-use crate::rollout::miners::{MinerChanges, Wanted};
+use crate::rollout::canary::{MinerChanges, Wanted};
 
 pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> MinerChanges {
     let Some(working) = history.working.as_ref().filter(|_| facts.node.key.kind == Kind::Miner) else {
@@ -38,10 +39,10 @@ pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessme
         is_hindered: assessment.watchdog.hindrance.is_some(),
     };
     let Some((chosen, id)) = target.chosen().and_then(|chosen| Some((chosen, id_of(chosen)?))) else { return changes };
-    match chosen.entry.and_then(|number| history.get(number)) {
+    match chosen.entry_in(history) {
         // The old pod has failed too, so the machine may be to blame. Then another miner gets its try after one pause.
         Some(entry) if entry.outcome == Outcome::Kept => {
-            let blocks = timing::PAUSE_EPOCHS * facts.metagraph().map_or(0, deadline::period);
+            let blocks = facts.epochs(timing::PAUSE_EPOCHS);
             if entry.time.is_some_and(|time| facts.now < time + Duration::from_secs(blocks * BLOCK_SECONDS)) {
                 changes.failed.push(id);
             }

@@ -1,10 +1,25 @@
 //! How long a validator may be without weights. All limits follow from the program's measured habits.
+//!
+//! Old weights count in full until the activity cutoff, so silence is cheap. Old code and lost scores are not.
 
-use crds::v1alpha1::WatchdogStatus;
+use crds::v1alpha1::{DeadlineRule, WatchdogStatus};
 use sidecar_util::Metagraph;
 
 /// Weights this close to the start of a pod can be those of the previous pod: the operator reads final blocks only.
 const IN_FLIGHT_BLOCKS: u64 = 5;
+
+/// A block or a time, and the rule that has chosen it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Deadline<T> {
+    pub(super) at: T,
+    pub(super) rule: DeadlineRule,
+}
+
+impl<T: Ord> Deadline<T> {
+    pub(super) fn or_later(self, other: Self) -> Self {
+        if other.at > self.at { other } else { self }
+    }
+}
 
 /// Whether weights or a commit in this block are later than those of earlier pods.
 pub(super) fn is_own(status: &WatchdogStatus, block: Option<u64>) -> bool {
@@ -31,8 +46,7 @@ pub(super) fn epochs(metagraph: &Metagraph, epochs: u32) -> u64 {
     u64::from(epochs) * period(metagraph) + period(metagraph) / 2
 }
 
-/// Blocks between two weights after which the program has stopped. With half an interval to spare, a validator that sets weights in
-/// each epoch is back before it misses a second one.
+/// Blocks between two weights after which the program has stopped.
 pub(super) fn silence(metagraph: &Metagraph, status: &WatchdogStatus) -> u64 {
     let unmeasured = if status.interval_blocks.is_none() { metagraph.limits.activity_cutoff / 2 } else { 0 };
     unmeasured.max(usual(metagraph, status) * 3 / 2)
@@ -47,21 +61,18 @@ pub(super) fn warm_up(metagraph: &Metagraph, status: &WatchdogStatus) -> Option<
     Some(measured + measured.saturating_sub(usual(metagraph, status)) / 2)
 }
 
-/// Blocks after `since` in which a pod on trial must set weights.
-///
-/// Many programs set weights at a fixed point of the epoch, and their measured warm-up includes the wait for that point. So the warm-up
-/// is not added to the interval, but rounded up to the next such point.
-pub(super) fn trial(metagraph: &Metagraph, status: &WatchdogStatus, since: u64) -> u64 {
-    let (usual, silence) = (usual(metagraph, status), silence(metagraph, status));
-    let Some(warm_up) = warm_up(metagraph, status) else { return silence.max(metagraph.limits.activity_cutoff / 2) };
-    let age = since.saturating_sub(status.newest_weights_block.unwrap_or(since));
-    let point = (age + warm_up).saturating_sub(usual / 8).next_multiple_of(usual);
-    silence.max(point.saturating_sub(age) + usual / 2)
+/// Blocks after which a program that works has set weights, from its start, its last weights, or the end of an outage.
+pub(super) fn need(metagraph: &Metagraph, status: &WatchdogStatus) -> u64 {
+    match warm_up(metagraph, status) {
+        Some(warm_up) => warm_up + silence(metagraph, status),
+        None => silence(metagraph, status).max(metagraph.limits.activity_cutoff / 2),
+    }
 }
 
-/// Whether the last weights are older than the validator's habit explains.
-pub(super) fn has_stopped(metagraph: &Metagraph, status: &WatchdogStatus) -> bool {
-    status.newest_weights_block.is_none_or(|newest| metagraph.block > newest + silence(metagraph, status))
+/// The age at which weights are about to expire: the old program can still replace them, with an epoch to spare.
+pub(super) fn expiry(metagraph: &Metagraph, status: &WatchdogStatus) -> u64 {
+    let rollback = status.warm_up_blocks.unwrap_or(0) + usual(metagraph, status);
+    metagraph.limits.activity_cutoff.saturating_sub(rollback + period(metagraph))
 }
 
 /// The block after which people are told that weights are late. `last` is the block of the last weights.

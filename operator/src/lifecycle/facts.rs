@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use sidecar_util::{Metagraph, Neuron};
 
+use super::deadline;
 use crate::model::node::NodeObject;
 use crate::model::revision::Refusal;
 use crate::probes::chains::ChainState;
@@ -41,6 +42,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) is_endpoint_slow: bool,
     pub(crate) sidecar: &'a PollResult,
     pub(crate) registry: &'a Checks,
+    /// The entries whose retry the user has asked for in the way of 328bdb4.
+    pub(crate) retried: &'a [u32],
     /// The shared changes that the next pod may have. Only known while there is no pod.
     pub(crate) cleared_changes: Option<&'a BTreeSet<String>>,
 }
@@ -58,6 +61,11 @@ impl<'a> Facts<'a> {
 
     pub(super) fn block(&self) -> u64 {
         self.metagraph().map_or(0, |metagraph| metagraph.block)
+    }
+
+    /// The blocks of some epochs. 0 until the chain was read.
+    pub(super) fn epochs(&self, epochs: u64) -> u64 {
+        epochs.saturating_mul(self.metagraph().map_or(0, deadline::period))
     }
 
     /// `watchdog.retries`, with its default.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crds::v1alpha1::{Proof, SourceSpec};
+use crds::v1alpha1::{Change, Outcome, Proof, SourceSpec};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -44,6 +44,9 @@ pub(crate) struct Working {
     pub(crate) proof: Proof,
     /// Whether the chain refuses its version key.
     pub(crate) is_refused: bool,
+    /// Whether it had stopped working when it last ran. A rollback then saves no weights from their expiry.
+    #[serde(default)]
+    pub(crate) has_stopped: bool,
 }
 
 /// An image in place of one in the template, or the commit of `spec.source`. It ends when the spec no longer has `template`.
@@ -58,8 +61,6 @@ pub(crate) struct Update {
 pub(crate) struct Waiting {
     pub(crate) updates: Vec<Update>,
     pub(crate) since: Timestamp,
-    /// Time and block since which it waits for nothing but the next weights.
-    pub(crate) ready: Option<(Timestamp, u64)>,
 }
 
 /// A revision that has run.
@@ -79,50 +80,6 @@ pub(crate) struct Entry {
     pub(crate) cause: Option<String>,
     /// End of the pause of [`Outcome::RolledBack`].
     pub(crate) retry_block: Option<u64>,
-}
-
-/// How a revision differs from the working one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) enum Change {
-    /// No pod has worked before.
-    #[default]
-    First,
-    Edit,
-    Release,
-    EditAndRelease,
-    /// Only the settings of the Network, or the sidecar.
-    Shared,
-    /// Only the image behind a tag.
-    Tag,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) enum Outcome {
-    /// It is on trial, or is about to be again.
-    #[default]
-    Trial,
-    /// It has failed, and the older revision has yet to work again.
-    RollingBack,
-    /// It has failed, and waits for its next try while the older revision works.
-    RolledBack,
-    /// Only a person brings it back.
-    Final,
-    /// It has failed, and runs because a rollback does not help.
-    Kept,
-    // These three are closed: they decide nothing any more.
-    Proven,
-    Replaced,
-    Failed,
-}
-
-impl Change {
-    pub(super) fn has_release(self) -> bool {
-        matches!(self, Self::Release | Self::EditAndRelease)
-    }
-
-    pub(super) fn has_edit(self) -> bool {
-        matches!(self, Self::Edit | Self::EditAndRelease)
-    }
 }
 
 impl Update {
@@ -174,21 +131,11 @@ impl Entry {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        !matches!(self.outcome, Outcome::Proven | Outcome::Replaced | Outcome::Failed)
+        self.outcome.is_open()
     }
 
-    /// Whether the revision must not run now.
     pub(super) fn is_barred(&self) -> bool {
-        matches!(self.outcome, Outcome::RollingBack | Outcome::RolledBack | Outcome::Final)
-    }
-
-    pub(super) fn set(&mut self, outcome: Outcome, now: Timestamp) {
-        (self.outcome, self.time, self.retry_block) = (outcome, Some(now), None);
-    }
-
-    pub(super) fn close(&mut self) {
-        self.outcome = if self.cause.is_some() { Outcome::Failed } else { Outcome::Replaced };
-        self.retry_block = None;
+        self.outcome.is_barred()
     }
 }
 
@@ -232,6 +179,10 @@ impl History {
         self.entries.iter().find(|entry| entry.number == number)
     }
 
+    pub(super) fn numbers(&self, is_meant: impl Fn(&Entry) -> bool) -> Vec<u32> {
+        self.entries.iter().filter(|entry| is_meant(entry)).map(|entry| entry.number).collect()
+    }
+
     /// The open entry of a running pod. A new sidecar does not make an edit or a release another revision.
     pub(super) fn entry_of(&self, live: &Pod) -> Option<&Entry> {
         if self.is_working(live) {
@@ -266,43 +217,6 @@ impl History {
             self.entries.retain(|entry| !old.contains(&entry.number) || in_use.contains(&Some(entry.number)));
         }
         number
-    }
-
-    /// Sets the outcome of a running pod, and returns its entry.
-    pub(super) fn record(&mut self, live: &Pod, change: Change, outcome: Outcome, now: Timestamp) -> &mut Entry {
-        let number = if let Some(entry) = self.entry_of(live) {
-            entry.number
-        } else {
-            let unfinished = self.entries.iter_mut().filter(|entry| entry.outcome == Outcome::Trial);
-            unfinished.filter(|entry| entry.failures == 0).for_each(Entry::close);
-            self.push(Entry::default())
-        };
-        let entry = self.entries.iter_mut().find(|entry| entry.number == number).expect("the entry exists");
-        *entry = Entry { number, failures: entry.failures, cause: entry.cause.take(), ..Entry::of(live, change) };
-        entry.set(outcome, now);
-        entry
-    }
-
-    pub(super) fn set(&mut self, number: u32, outcome: Outcome, now: Timestamp) {
-        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.number == number) {
-            entry.set(outcome, now);
-        }
-    }
-
-    /// Lets barred revisions run again, at the request of a person. A release waits like a new one.
-    pub(super) fn lift(&mut self, is_meant: impl Fn(&Entry) -> bool, now: Timestamp) {
-        let working = self.working_updates();
-        for entry in self.entries.iter_mut().filter(|entry| entry.is_barred() && is_meant(entry)) {
-            if entry.change.has_release() {
-                entry.close();
-                if entry.updates == self.updates {
-                    self.updates.clone_from(&working);
-                }
-            } else {
-                entry.failures = 0;
-                entry.set(Outcome::Trial, now);
-            }
-        }
     }
 
     /// Drops the pods of another hotkey, which must not return: that hotkey may have leaked.

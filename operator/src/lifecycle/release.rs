@@ -1,23 +1,22 @@
 //! Finds the newest release of `spec.updates`, and decides when its wait ends.
 //!
-//! A release is a set of digests. It waits for the user's approval and delay, for its download, for the user's window, and then for one
-//! interval of weights at most.
+//! A release is a set of digests. It waits for the user's approval and delay, for its download, and for the user's window.
 
 use std::time::Duration;
 
-use crds::v1alpha1::UpdatesSpec;
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::problems::BLOCK_SECONDS;
+use crds::v1alpha1::{Outcome, Phase, Proof, UpdatesSpec};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
-use super::assess::{Assessment, Phase};
+use super::assess::Assessment;
 use super::download::{self, Progress};
 use super::facts::Facts;
-use super::history::{History, Outcome, Update, Waiting};
+use super::history::{History, Update, Waiting};
 use super::target::Target;
-use super::{timing, watchdog};
+use super::{deadline, timing, watchdog};
 use crate::model::feed::{self, Feed, FeedProblem, Followed, Release, Selector};
 use crate::model::images::{self, digest};
 use crate::model::revision::Revision;
@@ -120,10 +119,8 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
         return Following { state, waiting: None, install: Some(updates), ..unchanged };
     }
 
-    let mut waiting = match &history.waiting {
-        Some(same) if timing::digest(&same.updates) == timing::digest(&updates) => Waiting { updates, ..same.clone() },
-        _ => Waiting { updates, since: facts.now, ready: None },
-    };
+    let same = history.waiting.as_ref().filter(|known| timing::digest(&known.updates) == timing::digest(&updates));
+    let waiting = Waiting { updates, since: same.map_or(facts.now, |same| same.since) };
     let new = waiting.updates.iter().filter(|update| !history.updates.contains(update) && !update.is_commit());
     let mut images: Pulls = new.map(|update| (update.image.clone(), "IfNotPresent".into())).collect();
     let wait = wait(facts, spec, history, assessment, &waiting, &images);
@@ -132,11 +129,8 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
         Some(Wait::Delay(due)) => facts.until(due),
         _ => Some(WAIT_RECHECK),
     };
-    match wait {
-        Some(Wait::Approval | Wait::Delay(_)) => images.clear(),
-        Some(Wait::Window) => waiting.ready = None,
-        Some(Wait::Pod | Wait::Weights) => waiting.ready = waiting.ready.or(Some((facts.now, facts.block()))),
-        None | Some(Wait::Download(_)) => {}
+    if matches!(wait, Some(Wait::Approval | Wait::Delay(_))) {
+        images.clear();
     }
     let recheck = recheck.into_iter().chain(unchanged.recheck).min();
     match wait {
@@ -182,8 +176,7 @@ fn newest(
 
     let is_newest = |image: &str| digest(image) == Some(&release.digest);
     for candidate in target.candidates.iter().filter(|candidate| candidate.is_from_spec) {
-        let mut tried =
-            candidate.entry.and_then(|number| history.get(number)).into_iter().flat_map(|entry| &entry.images);
+        let mut tried = candidate.entry_in(history).into_iter().flat_map(|entry| &entry.images);
         let has_it = match digest_in(facts, &candidate.pod, followed) {
             Some(digest) => digest == release.digest,
             None => tried.any(|image| is_newest(image)),
@@ -244,35 +237,35 @@ fn wait(
     if is_urgent {
         return None;
     }
-    if !timing::is_in_window(facts, facts.now) {
+    if !timing::is_in_window(facts) {
         return Some(Wait::Window);
     }
 
-    // The clock ends the wait while the chain cannot be read.
-    let blocks = timing::wait_max(facts, assessment);
-    let has_waited = |(time, block): (Timestamp, u64)| {
-        (block > 0 && facts.block() >= block + blocks)
-            || facts.now >= time + Duration::from_secs(blocks * BLOCK_SECONDS)
-    };
-    if waiting.ready.is_some_and(has_waited) {
+    let pod = facts.pod?;
+    if pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) {
         return None;
     }
-    let pod = facts.pod?;
-    let is_failing = pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING);
-    match assessment.phase {
-        _ if is_failing => None,
-        // The first pod is about to become the one to go back to. A pod that starts may pull the newest image by its tag.
-        Phase::Starting => Some(Wait::Pod),
-        _ if assessment.watchdog.run.is_none() && !pod_health::program_runs(pod) => Some(Wait::Pod),
-        // Commits can come faster than weights, and most of them are no hotfixes.
-        Phase::OnTrial
-            if facts.node.spec.source.is_some()
-                && history.has_cut_a_trial_short()
-                && !watchdog::is_version_key_raised(&assessment.watchdog) =>
-        {
-            Some(Wait::Weights)
-        }
-        Phase::Working if timing::awaits_weights(facts, assessment) => Some(Wait::Weights),
-        _ => None,
+    // The first pod is about to become the one to go back to. A pod that starts may pull the newest image by its tag.
+    let is_starting =
+        assessment.phase == Phase::Starting || (assessment.watchdog.run.is_none() && !pod_health::program_runs(pod));
+    let epoch = Duration::from_secs(facts.epochs(1) * BLOCK_SECONDS);
+    if is_starting && pod_health::created(pod).is_some_and(|created| facts.now < created + epoch) {
+        return Some(Wait::Pod);
     }
+    awaits_weights(facts, history, assessment).then_some(Wait::Weights)
+}
+
+/// Commits can come faster than weights, and would then keep them away. So some pods on trial get the time for their first ones.
+fn awaits_weights(facts: &Facts<'_>, history: &History, assessment: &Assessment) -> bool {
+    let status = &assessment.watchdog;
+    let (Some(metagraph), Some(since)) = (facts.metagraph(), status.counting_since_block) else { return false };
+    let are_expiring =
+        metagraph.block >= status.newest_weights_block.unwrap_or(0) + deadline::expiry(metagraph, status);
+    let is_protected = match assessment.phase {
+        Phase::OnTrial => facts.node.spec.source.is_some() && history.has_cut_a_trial_short(),
+        Phase::RollbackOnTrial => assessment.required == Proof::Weights && are_expiring,
+        _ => false,
+    };
+    let end = since + deadline::warm_up(metagraph, status).unwrap_or(0) + deadline::usual(metagraph, status) * 3 / 2;
+    is_protected && metagraph.block < end && status.hindrance.is_none() && !watchdog::is_version_key_raised(status)
 }

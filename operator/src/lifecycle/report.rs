@@ -1,14 +1,14 @@
 //! What the status says about the lifecycle, and what other nodes must know of it.
 
 use crds::v1alpha1::conditions::reason;
-use crds::v1alpha1::{Proof, RevisionStatus, UpdatesStatus, WatchdogStatus};
+use crds::v1alpha1::{Change, Outcome, Phase, Proof, RevisionStatus, UpdatesStatus, WatchdogStatus};
 use kube::ResourceExt as _;
 
-use super::assess::{Assessment, Phase};
+use super::action::Action;
+use super::assess::Assessment;
 use super::download::Progress;
 use super::facts::Facts;
-use super::history::{Change, Entry, History, Outcome, Update};
-use super::plan::Action;
+use super::history::{Entry, History, Update};
 use super::release::{Following, ReleaseState, Wait};
 use super::target::Target;
 use super::{changes, deadline, serving, timing};
@@ -65,9 +65,9 @@ pub(super) fn report(
 fn revision_status(facts: &Facts<'_>, entry: &Entry) -> RevisionStatus {
     RevisionStatus {
         revision: entry.number,
-        change: format!("{:?}", entry.change),
+        change: entry.change,
         images: entry.images.clone(),
-        result: format!("{:?}", entry.outcome),
+        result: entry.outcome,
         time: entry.time.map(whole_seconds),
         cause: entry.cause.clone(),
         retry_block: if facts.retries() { entry.retry_block } else { None },
@@ -183,7 +183,7 @@ fn waits(images: &str, wait: &Wait, digest: &str) -> Verdict {
         Wait::Delay(due) => (reason::UPDATE_PENDING, format!("until {due:.0}, as updates.delaySeconds asks")),
         Wait::Window => (reason::UPDATE_PENDING, "for updates.window".into()),
         Wait::Pod => (reason::UPDATE_PENDING, "until the pod has started".into()),
-        Wait::Weights => (reason::UPDATE_PENDING, "for the next weights, and for one interval at most".into()),
+        Wait::Weights => (reason::UPDATE_PENDING, "for the first weights of the pod on trial".into()),
     };
     Verdict::no(reason, format!("{images} waits {what}"))
 }
@@ -201,8 +201,10 @@ fn main_image(facts: &Facts<'_>, target: &Target) -> Option<String> {
 /// The node as a canary of shared changes.
 fn standing(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Standing {
     let (status, reads_chain) = (&assessment.watchdog, facts.chain.problem.is_none());
-    let sets_weights = status.hindrance.is_none()
-        && facts.metagraph().is_some_and(|metagraph| !deadline::has_stopped(metagraph, status));
+    let sets_weights = match (facts.metagraph(), status.newest_weights_block, &status.hindrance) {
+        (Some(metagraph), Some(newest), None) => metagraph.block <= newest + deadline::silence(metagraph, status),
+        _ => false,
+    };
     let does_its_job = match assessment.required {
         Proof::Weights => sets_weights,
         Proof::Axon => serving::works_from(facts, Proof::Axon, false).is_some(),

@@ -2,32 +2,34 @@
 //!
 //! | ConfigMap | key | content |
 //! |---|---|---|
-//! | `KIND-NAME-last-good` | `history.v1.json` | The history without its pods |
+//! | `KIND-NAME-last-good` | `history.v2.json` | The history without its pods. Version 1 of b397633 lacks some fields, and opens as it is |
 //! | | `pod.json`, `previous.json` | The last two working pods |
 //! | | `images.json`, `proof`, `failed`, `why` | Copies in the format of 328bdb4 |
 //! | `KIND-NAME-updates` | `updates.v1.json` | A copy of the update and of the failed images, in that format |
 //! | `KIND-NAME-previous` | | Only 328bdb4 wrote it |
 //!
-//! Without `history.v1.json`, the history is built from the rest. The copies keep two commands of that release working: to remove
+//! Without either version, the history is built from the rest. The copies keep two commands of that release working: to remove
 //! `failed`, or to delete `KIND-NAME-updates`, is a retry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crds::v1alpha1::{Change, Outcome};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::history::{Change, Entry, History, Outcome, Update, Waiting, Working};
+use super::history::{Entry, History, Update, Waiting, Working};
 use crate::model::images::{self, Images};
 use crate::model::node::NodeObject;
 use crate::model::revision::{Revision, SharedRevision};
 use crate::resources::pod::program_containers;
 use crate::resources::record::{self, Data, Record};
 
-const HISTORY: &str = "history.v1.json";
+const HISTORY: &str = "history.v2.json";
+const HISTORY_V1: &str = "history.v1.json";
 const POD: &str = "pod.json";
 const PREVIOUS: &str = "previous.json";
 const IMAGES: &str = "images.json";
@@ -64,8 +66,8 @@ pub(crate) struct Stored {
 pub(crate) enum StoredState {
     #[default]
     Current,
-    /// A user has changed the copies to ask for a retry. The history has the result, and must be written.
-    Edited,
+    /// A user has changed the copies to ask for a retry of the entries with these numbers.
+    Edited(Vec<u32>),
     /// The file with this name is damaged or of a newer release, and must not be overwritten.
     Unreadable(String),
 }
@@ -74,9 +76,9 @@ fn parse<T: DeserializeOwned>(data: &Data, key: &str) -> Option<T> {
     serde_json::from_str(data.get(key)?).ok()
 }
 
-pub(crate) fn read(get: impl Fn(Record) -> Option<Arc<Data>>, now: Timestamp) -> Stored {
+pub(crate) fn read(get: impl Fn(Record) -> Option<Arc<Data>>) -> Stored {
     let (data, updates) = (get(Record::LastGood).unwrap_or_default(), get(Record::Updates));
-    let Some(mut history) = parse::<History>(&data, HISTORY) else {
+    let Some(mut history) = parse::<History>(&data, HISTORY).or_else(|| parse(&data, HISTORY_V1)) else {
         let history = migrate(&data, get(Record::Previous).as_deref(), updates.and_then(|data| parse(&data, UPDATES)));
         let file = data.keys().find(|key| key.starts_with("history."));
         return Stored { history, state: file.cloned().map_or(StoredState::Current, StoredState::Unreadable) };
@@ -86,11 +88,8 @@ pub(crate) fn read(get: impl Fn(Record) -> Option<Arc<Data>>, now: Timestamp) ->
     }
     let is_retried =
         |entry: &Entry| if entry.change.has_release() { updates.is_none() } else { !data.contains_key(FAILED) };
-    if !history.entries.iter().any(|entry| entry.is_barred() && is_retried(entry)) {
-        return Stored { history, state: StoredState::Current };
-    }
-    history.lift(is_retried, now);
-    Stored { history, state: StoredState::Edited }
+    let retried = history.numbers(|entry| entry.is_barred() && is_retried(entry));
+    Stored { history, state: if retried.is_empty() { StoredState::Current } else { StoredState::Edited(retried) } }
 }
 
 /// The failures of 328bdb4 are final, because its records do not tell them from an `undo`.
@@ -113,7 +112,7 @@ fn migrate(last_good: &Data, previous: Option<&Data>, updates: Option<UpdatesFil
     let without_template = |image: String| vec![Update { template: String::new(), image }];
     let UpdatesFile { update, seen, failed } = updates.unwrap_or_default();
     history.updates = update.map_or_else(|| history.working_updates(), |update| vec![update]);
-    history.waiting = seen.map(|(image, since)| Waiting { updates: without_template(image), since, ready: None });
+    history.waiting = seen.map(|(image, since)| Waiting { updates: without_template(image), since });
     for FailedImage { image, why, .. } in failed.into_iter().filter(|failed| failed.retry_at.is_none()) {
         let (images, updates) = (vec![image.clone()], without_template(image));
         history.push(Entry { change: Change::Release, images, updates, ..failure(why) });

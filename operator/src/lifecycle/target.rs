@@ -5,13 +5,14 @@
 //! 3. The working pod with the newest release, so that a bad edit or a bad sidecar does not block a good release.
 //! 4. The working pod. With an invalid spec, it is the only candidate.
 
+use crds::v1alpha1::{Change, Outcome};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::facts::Facts;
-use super::history::{Change, Entry, History, Outcome, Update, Working};
+use super::history::{Entry, History, Update, Working};
 use crate::model::feed::{Followed, source_template};
 use crate::model::images::{self, Images};
 use crate::model::labels;
@@ -29,11 +30,20 @@ pub(super) struct Candidate {
     pub(super) entry: Option<u32>,
 }
 
+impl Candidate {
+    pub(super) fn entry_in<'a>(&self, history: &'a History) -> Option<&'a Entry> {
+        history.get(self.entry?)
+    }
+}
+
+#[derive(Default)]
 pub(super) struct Target {
     /// The best one first.
     pub(super) candidates: Vec<Candidate>,
     /// Number of candidates before the chosen one.
     barred: usize,
+    /// The open entries that apply to no candidate any more.
+    pub(super) superseded: Vec<u32>,
 }
 
 impl Target {
@@ -57,7 +67,7 @@ impl Target {
 
     /// The failures of the better candidates.
     pub(super) fn barred_by<'a>(&'a self, history: &'a History) -> impl Iterator<Item = &'a Entry> {
-        self.barred().iter().filter_map(|candidate| history.get(candidate.entry?))
+        self.barred().iter().filter_map(|candidate| candidate.entry_in(history))
     }
 
     /// The candidates after the chosen one.
@@ -87,39 +97,41 @@ impl Target {
     }
 }
 
-/// Returns the target, and the history without the updates and failures that the spec has left behind.
-pub(super) fn choose(facts: &Facts<'_>, stored: &History, commit: Option<Update>) -> (History, Target) {
-    let mut history = stored.clone();
-    let mut candidates = Vec::new();
+/// `history` has the updates of [`current_updates`].
+pub(super) fn choose(facts: &Facts<'_>, history: &History) -> Target {
+    let mut target = Target::default();
     if let Some(asked) = facts.asked {
-        history.updates = in_template(
-            facts,
-            asked,
-            [Vec::from_iter(commit), stored.updates.clone(), stored.working_updates()].concat(),
-        );
-        candidates = changed_pods(facts, asked, &history);
-
-        let running = facts.pod.and_then(|pod| stored.entry_of(pod)).map(|entry| entry.number);
-        for entry in history.entries.iter_mut().filter(|entry| entry.is_open()) {
+        target.candidates = changed_pods(facts, asked, history);
+        let running = facts.pod.and_then(|pod| history.entry_of(pod));
+        target.superseded = history.numbers(|entry| {
             let is_undone_release = entry.outcome == Outcome::Final && entry.change.has_release();
-            let applies = candidates.iter().any(|candidate| applies(entry, candidate, asked, stored));
-            if !applies && !is_undone_release && running != Some(entry.number) {
-                entry.close();
-            }
-        }
-        for candidate in &mut candidates {
+            let applies = target.candidates.iter().any(|candidate| applies(entry, candidate, asked, history));
+            entry.is_open() && !applies && !is_undone_release && running != Some(entry)
+        });
+        for candidate in &mut target.candidates {
             let own =
-                history.entries.iter().filter(|entry| entry.is_open() && applies(entry, candidate, asked, stored));
+                history.entries.iter().filter(|entry| entry.is_open() && applies(entry, candidate, asked, history));
             candidate.entry =
                 own.max_by_key(|entry| (entry.outcome == Outcome::Final, entry.is_barred())).map(|entry| entry.number);
         }
     }
+    if let Some(working) = &history.working {
+        target.candidates.push(Candidate {
+            pod: pod_again(facts, working),
+            change: None,
+            is_from_spec: false,
+            entry: None,
+        });
+        let is_barred = |one: &&Candidate| one.entry_in(history).is_some_and(Entry::is_barred);
+        target.barred = target.candidates.iter().take_while(is_barred).count();
+    }
+    target
+}
 
-    let Some(working) = &history.working else { return (history, Target { candidates, barred: 0 }) };
-    candidates.push(Candidate { pod: pod_again(facts, working), change: None, is_from_spec: false, entry: None });
-    let is_barred = |one: &&Candidate| one.entry.and_then(|number| history.get(number)).is_some_and(Entry::is_barred);
-    let barred = candidates.iter().take_while(is_barred).count();
-    (history, Target { candidates, barred })
+/// The stored updates that the spec has not left behind.
+pub(super) fn current_updates(facts: &Facts<'_>, stored: &History, commit: Option<Update>) -> Vec<Update> {
+    let Some(asked) = facts.asked else { return stored.updates.clone() };
+    in_template(facts, asked, [Vec::from_iter(commit), stored.updates.clone(), stored.working_updates()].concat())
 }
 
 /// Whether the outcome of an entry holds for a candidate.

@@ -14,7 +14,7 @@ use serde_json::json;
 use sidecar_util::http::{CommitStatus, SignerState};
 use sidecar_util::{Metagraph, Neuron};
 
-use super::deadline::{is_own, latest_start, period};
+use super::deadline::{is_own, latest_start, need, period};
 use super::facts::Facts;
 use super::history::History;
 use crate::model::conditions::whole_seconds;
@@ -40,14 +40,16 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
     let run = facts.live().map(run);
     if status.run != run {
         let has_started = facts.chain.problem.is_none() && facts.live().is_some_and(|pod| has_started(facts, pod));
-        (status.run, status.started_block) = if has_started { (run, Some(block)) } else { (None, None) };
-        (status.counting_since_block, status.recounted, status.slowed) = (None, false, false);
+        status.run = if has_started { run } else { None };
+        status.started_block = has_started.then_some(block);
+        status.counting_since_block = None;
+        status.slowed = false;
     }
 
     // A sidecar may be unable to sign while the API server is down.
     let missed = status.next_check_time.take_if(|check| facts.now >= check.0);
     if missed.is_some_and(|check| facts.now > check.0 + OUTAGE_AFTER) {
-        (status.counting_since_block, status.recounted) = (None, true);
+        status.counting_since_block = None;
         status.resumed_time = Some(whole_seconds(facts.now));
     }
     if !matches!(facts.sidecar, PollResult::NotPolled) {
@@ -72,6 +74,7 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
             None => None,
         });
     }
+    status.recounted = is_recounted(&status);
     status.slowed |= facts.is_endpoint_slow;
     if let Some(key) = facts.registry.version_key
         && status.version_key.replace(key).is_some_and(|before| before < key)
@@ -111,9 +114,27 @@ fn count(status: &mut WatchdogStatus, metagraph: &Metagraph, block: u64) {
     let lasted = status.hindered_since_block.take().map(|since| block.saturating_sub(since));
     if status.counting_since_block.is_none() {
         status.counting_since_block = status.run.as_ref().map(|_| block);
-    } else if lasted.is_some_and(|blocks| blocks > period(metagraph) / 8 || !status.recounted) {
-        (status.counting_since_block, status.recounted) = (Some(block), true);
+    } else if lasted.is_some_and(|blocks| blocks > period(metagraph) / 8 || !is_recounted(status)) {
+        status.counting_since_block = Some(block);
     }
+}
+
+fn is_recounted(status: &WatchdogStatus) -> bool {
+    status.counting_since_block > status.started_block.max(status.newest_weights_block)
+}
+
+/// The block since which the pod could have worked, and has set no weights. `None` during a hindrance.
+pub(super) fn silent_since(status: &WatchdogStatus) -> Option<u64> {
+    if status.hindrance.is_some() {
+        return None;
+    }
+    Some(status.counting_since_block?.max(status.newest_weights_block.unwrap_or(0)))
+}
+
+/// Whether the running program has been without weights for longer than its habits explain.
+pub(super) fn is_silent(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
+    let (Some(metagraph), Some(since)) = (facts.metagraph(), silent_since(status)) else { return false };
+    status.newest_weights_block.is_some() && metagraph.block > since + need(metagraph, status)
 }
 
 /// Block of weights that the running program has requested from its sidecar. Some programs do that at once, and then wait for a day.
@@ -130,7 +151,8 @@ fn newest_weights(metagraph: &Metagraph, neuron: &Neuron) -> Option<u64> {
 fn note_warm_up(status: &mut WatchdogStatus, metagraph: &Metagraph, newest: Option<u64>) {
     let are_first = is_own(status, newest) && !is_own(status, status.newest_weights_block);
     // After a hindrance, the time since the start is too long. It is still better than none.
-    if !are_first || (status.recounted && status.warm_up_blocks.is_some()) {
+    let was_hindered = status.counting_since_block > status.started_block.map(|block| block + period(metagraph) / 8);
+    if !are_first || (was_hindered && status.warm_up_blocks.is_some()) {
         return;
     }
     let measured = (newest.unwrap_or(0) - status.started_block.unwrap_or(0)).min(metagraph.limits.activity_cutoff);
@@ -139,10 +161,10 @@ fn note_warm_up(status: &mut WatchdogStatus, metagraph: &Metagraph, newest: Opti
 }
 
 fn note_weights(status: &mut WatchdogStatus, newest: Option<u64>) {
+    let was_hindered = is_recounted(status) || status.hindrance.is_some();
     let before = std::mem::replace(&mut status.newest_weights_block, newest);
     let Some(newest) = newest.filter(|newest| Some(*newest) > before) else { return };
     status.slowed = false;
-    let was_hindered = std::mem::take(&mut status.recounted) || status.hindrance.is_some();
     let Some(before) = before.filter(|before| status.started_block.is_some_and(|started| started <= *before)) else {
         return;
     };

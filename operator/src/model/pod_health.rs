@@ -2,7 +2,7 @@
 
 use crds::v1alpha1::conditions::reason;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
 
 use crate::model::labels;
 
@@ -83,10 +83,14 @@ pub(crate) fn last_failed_start(pod: &Pod) -> Option<Timestamp> {
 
 /// End of the installation of `spec.source`.
 pub(crate) fn installed(pod: &Pod) -> Option<Timestamp> {
-    let install =
-        pod.status.as_ref()?.init_container_statuses.iter().flatten().find(|one| one.name == labels::INSTALL)?;
-    let end = install.state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code == 0)?;
+    let end = end_of(pod, labels::INSTALL).filter(|end| end.exit_code == 0)?;
     Some(end.finished_at.as_ref()?.0)
+}
+
+/// How an init container has ended, unless it runs or waits again.
+pub(crate) fn end_of<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStateTerminated> {
+    let container = pod.status.as_ref()?.init_container_statuses.iter().flatten().find(|one| one.name == name)?;
+    container.state.as_ref()?.terminated.as_ref()
 }
 
 pub(crate) fn created(pod: &Pod) -> Option<Timestamp> {

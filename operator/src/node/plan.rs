@@ -6,13 +6,14 @@
 
 use std::time::Duration;
 
+use crds::v1alpha1::Phase;
 use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use sidecar_util::Hotkey;
 
-use crate::lifecycle::{self, Action, Facts, Phase, Report};
+use crate::lifecycle::{self, Action, Facts, Report};
 use crate::model::labels;
 use crate::model::node::NodeObject;
 use crate::model::revision::Revision;

@@ -43,7 +43,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
     let lifecycle = &outcome.lifecycle;
     let status = NodeStatus {
         observed_generation: node.generation,
-        phase: lifecycle.phase.map(|phase| phase.name().into()),
+        phase: lifecycle.phase,
         revision: lifecycle.revision,
         history: lifecycle.history.clone(),
         problems: Vec::new(),

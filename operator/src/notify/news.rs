@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::problems::{self, Health, Problem};
-use crds::v1alpha1::{NodeStatus, RevisionStatus};
+use crds::v1alpha1::{NodeStatus, Outcome, RevisionStatus};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::model::node::NodeKey;
@@ -67,9 +67,8 @@ fn problem(status: &NodeStatus) -> Option<State> {
 }
 
 fn change(status: &NodeStatus, now: Timestamp) -> Option<State> {
-    let is_rolled_back = |entry: &RevisionStatus| ["RollingBack", "RolledBack", "Final"].contains(&&*entry.result);
-    let is_update = |entry: &RevisionStatus| entry.result == "Proven" && entry.change.contains("Release");
-    let results = status.history.iter().filter(|entry| is_rolled_back(entry) || is_update(entry));
+    let is_update = |entry: &RevisionStatus| entry.result == Outcome::Proven && entry.change.has_release();
+    let results = status.history.iter().filter(|entry| entry.result.is_barred() || is_update(entry));
     let (time, entry) =
         results.filter_map(|entry| Some((entry.time.as_ref()?.0, entry))).max_by_key(|(time, _)| *time)?;
     if now.duration_since(time) > RESULT_MAX {

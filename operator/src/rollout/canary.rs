@@ -1,8 +1,11 @@
-//! Lets one node of the cluster try a shared change before the others get it. Pure.
+//! Lets one node, the *canary*, try a change before the others get it. Its failure holds them back. Pure.
 //!
-//! Most Networks have one validator, so the order within a Network protects nothing. A *change* is one of the two parts of a
-//! shared revision: the settings, or the sidecar's image. It is proven when the last working pod of some node has it. For a
-//! validator that sets weights, only weights are a proof.
+//! | [`Change`] | scope | the canary | a failure holds back |
+//! |---|---|---|---|
+//! | Settings, or the sidecar's image | The cluster, because most Networks have one validator | The first node that works | All other nodes, until one has proven the change. For a validator that sets weights, only weights are a proof |
+//! | An edit or a release of miners | Their Network | The miner with the fewest failures, so one broken machine blocks no release | All miners, until it has worked on more of them than it has failed on |
+//!
+//! A miner that does not serve has nothing to lose: it changes at once, and its result holds nobody back.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -11,15 +14,17 @@ use crds::v1alpha1::Proof;
 use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
 
-use crate::model::node::NodeKey;
+use crate::model::node::{Kind, NodeKey};
 use crate::model::revision::SharedRevision;
-use crate::rollout::decide::{DisruptionReason, DisruptionRequest, Objection};
-use crate::rollout::miners::MinerChanges;
+use crate::rollout::decide::{DisruptionReason, DisruptionRequest, Objection, PodState, Policy};
+use crate::rollout::disruptions::{EFFECT_MAX, Report};
 
 /// A node that does not work now would blame the change. It leaves the first try to the others for this long.
 const UNFIT_WAIT: Duration = Duration::from_mins(5);
 /// A node counts as the canary for this long after its permission, even if it has no pod to go back to.
 const PERMISSION_MAX: Duration = Duration::from_mins(15);
+const FIX_SHARED: &str = "correct the Network or the sidecar's image";
+const FIX_OF_MINERS: &str = "correct it, wait for its next try, or delete this pod to apply it anyway";
 
 /// What the pod of a node does now.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,174 +53,239 @@ pub(crate) struct Standing {
     pub(crate) changes: MinerChanges,
 }
 
-/// A node, and its last request that was granted, with the time of the decision.
-pub(crate) type Candidate<'a> = (&'a NodeKey, &'a Standing, Option<&'a DisruptionRequest>);
-
-#[derive(Default)]
-struct Change<'a> {
-    proof: Option<Proof>,
-    failed_on: Option<&'a NodeKey>,
-    /// The nodes that try it, and what each must show.
-    canaries: Vec<(&'a NodeKey, Proof)>,
+/// The changes of a miner, by their ids.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct MinerChanges {
+    pub(crate) wanted: Option<Wanted>,
+    /// Those that are rolled back.
+    pub(crate) failed: Vec<String>,
+    /// The one that has led to its working pod.
+    pub(crate) proven: Option<String>,
+    /// Whether the user has asked for the change with `update`.
+    pub(crate) is_urgent: bool,
+    /// Whether its trial has no deadline now, as without a registration.
+    pub(crate) is_hindered: bool,
 }
 
-/// What the cluster knows of each change.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Wanted {
+    pub(crate) id: String,
+    pub(crate) failures: u32,
+    /// Whether the pod has the change, or is being replaced.
+    pub(crate) is_on_trial: bool,
+}
+
+/// A node, as the choice of a canary sees it.
+pub(crate) struct Participant<'a> {
+    pub(crate) key: &'a NodeKey,
+    pub(crate) report: &'a Report,
+    pub(crate) standing: &'a Standing,
+    pub(crate) request: Option<&'a DisruptionRequest>,
+    /// Its last request that was granted, with the time of the decision.
+    pub(crate) granted: Option<&'a DisruptionRequest>,
+    /// The change that a miner has got while it did not serve.
+    pub(crate) excused: Option<&'a str>,
+}
+
+impl Participant<'_> {
+    /// Whether it is a miner that serves, and asks for a change of its own.
+    fn is_waiting_miner(&self) -> bool {
+        let asks = self.request.is_some_and(|request| request.reason.is_own_change());
+        self.key.kind == Kind::Miner && asks && !self.report.is_idle
+    }
+}
+
+/// Whether all nodes of a scope have reported since the operator started.
+#[derive(Clone, Copy)]
+pub(crate) struct Known {
+    pub(crate) cluster: bool,
+    pub(crate) network: bool,
+}
+
+/// A change in its scope.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Change<'a> {
+    /// One of the two parts of a shared revision.
+    Part(&'a str),
+    /// Both together, which can fail although each of them is proven.
+    Whole(&'a SharedRevision),
+    OfMiners {
+        network: &'a str,
+        id: &'a str,
+    },
+}
+
+#[derive(Default)]
+struct Results<'a> {
+    proofs: usize,
+    best_proof: Option<Proof>,
+    /// Only the first of them retries a shared change.
+    failed_on: BTreeSet<&'a NodeKey>,
+    /// The nodes that try it, and what each must show.
+    canaries: Vec<(&'a NodeKey, Proof)>,
+    /// The miners that wait for it, the best one first: without a hindrance, and with the fewest failures.
+    waiting: BTreeSet<(bool, u32, &'a NodeKey)>,
+}
+
+/// What the nodes know of each change.
 pub(crate) struct Canaries<'a> {
-    changes: HashMap<&'a str, Change<'a>>,
-    /// Whole revisions that have failed. Of several nodes, the first one is named here, and only that one retries them.
-    failed: HashMap<&'a SharedRevision, &'a NodeKey>,
-    /// Whether all nodes have reported since the operator started.
-    is_complete: bool,
+    results: HashMap<Change<'a>, Results<'a>>,
     now: Timestamp,
 }
 
 impl<'a> Canaries<'a> {
-    pub(crate) fn new(nodes: impl Iterator<Item = Candidate<'a>>, is_complete: bool, now: Timestamp) -> Self {
-        let mut all = Self { changes: HashMap::new(), failed: HashMap::new(), is_complete, now };
-        for (key, node, granted) in nodes {
-            let (proven, proof) = node.proven.as_ref().map(|(shared, proof)| (shared, *proof)).unzip();
-            for part in proven.into_iter().flat_map(SharedRevision::parts) {
-                let change = all.changes.entry(part).or_default();
-                change.proof = change.proof.max(proof);
-            }
-            if let Some(failed) = &node.failed {
-                all.failed.entry(failed).and_modify(|first| *first = key.min(first)).or_insert(key);
-                for part in failed.changes_since(proven) {
-                    let first = all.changes.entry(part).or_default().failed_on.get_or_insert(key);
-                    *first = key.min(first);
-                }
-            }
-            let granted = granted.filter(|granted| {
-                let is_recent = now < granted.since + PERMISSION_MAX;
-                granted.reason == DisruptionReason::Upgrade
-                    && is_recent
-                    && node.failed.as_ref() != Some(&granted.revision)
-            });
-            let running = proof.is_some().then_some(&node.running);
-            let tried = granted.map(|granted| &granted.revision).into_iter().chain(running).filter(|_| node.is_judged);
-            for part in tried.flat_map(|shared| shared.changes_since(proven)) {
-                all.changes.entry(part).or_default().canaries.push((key, node.required));
+    pub(crate) fn new(nodes: impl Iterator<Item = Participant<'a>>, now: Timestamp) -> Self {
+        let mut all = Self { results: HashMap::new(), now };
+        for node in nodes {
+            all.add_shared(&node);
+            if node.report.pod != PodState::Unwanted {
+                all.add_own(&node);
             }
         }
         all
     }
 
-    /// The changes that a new pod of the node may have.
-    pub(crate) fn cleared_for(&self, node: &Standing) -> BTreeSet<String> {
-        let cleared = self.changes.iter().filter(|(_, change)| change.proof >= Some(needed(node)));
-        cleared.map(|(part, _)| (*part).to_owned()).collect()
+    fn of(&mut self, change: Change<'a>) -> &mut Results<'a> {
+        self.results.entry(change).or_default()
     }
 
-    /// What speaks against the request.
-    pub(crate) fn objection(&self, key: &NodeKey, node: &Standing, request: &DisruptionRequest) -> Option<Objection> {
+    fn add_proof(&mut self, change: Change<'a>, proof: Proof) {
+        let results = self.of(change);
+        results.proofs += 1;
+        results.best_proof = results.best_proof.max(Some(proof));
+    }
+
+    fn add_shared(&mut self, &Participant { key, standing, granted, .. }: &Participant<'a>) {
+        let (mut proven, mut tried) = (None, Vec::new());
+        if let Some((shared, proof)) = &standing.proven {
+            shared.parts().for_each(|part| self.add_proof(Change::Part(part), *proof));
+            proven = Some(shared);
+            tried.push(&standing.running);
+        }
+        if let Some(failed) = &standing.failed {
+            for change in failed.changes_since(proven).map(Change::Part).chain([Change::Whole(failed)]) {
+                self.of(change).failed_on.insert(key);
+            }
+        }
+        if let Some(granted) = granted
+            && granted.reason == DisruptionReason::Upgrade
+            && self.now < granted.since + PERMISSION_MAX
+            && standing.failed.as_ref() != Some(&granted.revision)
+        {
+            tried.push(&granted.revision);
+        }
+        if standing.is_judged {
+            for part in tried.into_iter().flat_map(|shared| shared.changes_since(proven)) {
+                self.of(Change::Part(part)).canaries.push((key, standing.required));
+            }
+        }
+    }
+
+    fn add_own(&mut self, node: &Participant<'a>) {
+        let (changes, network) = (&node.standing.changes, &*node.report.network);
+        if let Some(id) = &changes.proven {
+            self.add_proof(Change::OfMiners { network, id }, Proof::Ready);
+        }
+        for id in changes.failed.iter().filter(|id| node.excused != Some(id)) {
+            self.of(Change::OfMiners { network, id }).failed_on.insert(node.key);
+        }
+        let Some(Wanted { id, failures, is_on_trial }) = &changes.wanted else { return };
+        // The pod does not show a permission at once.
+        let is_allowed = node.granted.is_some_and(|granted| self.now < granted.since + EFFECT_MAX);
+        let results = self.of(Change::OfMiners { network, id });
+        if node.is_waiting_miner() {
+            results.waiting.insert((changes.is_hindered, *failures, node.key));
+        } else if (*is_on_trial || is_allowed) && !changes.is_hindered && node.excused != Some(id) {
+            results.canaries.push((node.key, Proof::Ready));
+        }
+    }
+
+    /// The shared changes that a new pod may have, if it must show this proof.
+    pub(crate) fn cleared_for(&self, required: Proof) -> BTreeSet<String> {
+        let mut cleared = BTreeSet::new();
+        for (change, results) in &self.results {
+            if let Change::Part(part) = change
+                && results.best_proof >= Some(needed(required))
+            {
+                cleared.insert((*part).to_owned());
+            }
+        }
+        cleared
+    }
+
+    /// What speaks against the request of a node.
+    pub(crate) fn objection(&self, node: &Participant<'a>, known: Known) -> Option<Objection> {
+        let (request, standing) = (node.request?, node.standing);
+        let mut changes = Vec::new();
+        if node.is_waiting_miner() {
+            if !known.network && self.now < request.since + Policy::DEFAULT.max_delay {
+                return Some((reason::ONE_AT_A_TIME, "the operator has not looked at every miner yet".into()));
+            }
+            if !standing.changes.is_urgent {
+                changes.push(Change::OfMiners {
+                    network: &node.report.network,
+                    id: &standing.changes.wanted.as_ref()?.id,
+                });
+            }
         // A pod that has never worked has nothing to lose.
-        if request.reason != DisruptionReason::Upgrade || (node.proven.is_none() && node.health == Health::Down) {
-            return None;
+        } else if request.reason == DisruptionReason::Upgrade
+            && (standing.proven.is_some() || standing.health != Health::Down)
+        {
+            changes.push(Change::Whole(&request.revision));
+            changes.extend(request.revision.changes_since(Some(&standing.running)).map(Change::Part));
         }
-        let held_back = |other: &NodeKey| {
-            let message = format!("the same change failed on {other}: correct the Network or the sidecar's image");
-            (reason::HELD_BACK, message)
-        };
-        if let Some(other) = self.failed.get(&request.revision).filter(|other| **other != key) {
-            return Some(held_back(other));
+
+        let (unknown, needed, mut open) = (Results::default(), needed(standing.required), Vec::new());
+        for change in changes {
+            let results = self.results.get(&change).unwrap_or(&unknown);
+            let is_proven = results.best_proof >= Some(needed);
+            let (holds, fix) = match change {
+                Change::Whole(_) => (true, FIX_SHARED),
+                Change::Part(_) => (!is_proven, FIX_SHARED),
+                // The first miner may have passed only because nobody asked it.
+                Change::OfMiners { .. } => (results.failed_on.len() >= results.proofs, FIX_OF_MINERS),
+            };
+            if holds
+                && let Some(other) = results.failed_on.first()
+                && *other != node.key
+            {
+                return Some((reason::HELD_BACK, format!("the same change failed on {other}: {fix}")));
+            }
+            if !is_proven && !matches!(change, Change::Whole(_)) {
+                open.push(results);
+            }
         }
-        let (unknown, needed) = (Change::default(), needed(node));
-        let all =
-            request.revision.changes_since(Some(&node.running)).map(|part| self.changes.get(part).unwrap_or(&unknown));
-        let open: Vec<&Change<'_>> = all.filter(|change| change.proof < Some(needed)).collect();
         if open.is_empty() {
             return None;
         }
-        if let Some(other) = open.iter().find_map(|change| change.failed_on.filter(|other| *other != key)) {
-            return Some(held_back(other));
-        }
-        let canary = open.iter().find_map(|change| {
-            change.canaries.iter().find(|(other, proof)| *other != key && (change.proof.is_none() || *proof >= needed))
-        });
-        let message = match canary {
-            Some((other, _)) => format!("{other} tries the change first, and this pod follows when that one works"),
-            None if !node.is_judged => {
+
+        let may_go_first =
+            (known.cluster && standing.health == Health::Works) || self.now >= request.since + UNFIT_WAIT;
+        let message = match open.iter().find_map(|results| results.first(node.key, needed)) {
+            Some(first) if first == node.key => return None,
+            Some(first) => format!("{first} tries the change first, and this pod follows when that one works"),
+            None if !standing.is_judged => {
                 "the change cannot prove itself here without the chain: another node goes first".into()
             }
-            None if (self.is_complete && node.health == Health::Works) || self.now >= request.since + UNFIT_WAIT => {
-                return None;
-            }
+            None if may_go_first => return None,
             None => "a node that works tries the change first, and this pod follows".into(),
         };
         Some((reason::AWAITING_CANARY, message))
     }
 }
 
+impl<'a> Results<'a> {
+    /// Another node whose trial can bring the needed proof, or else the next miner.
+    fn first(&self, own: &NodeKey, needed: Proof) -> Option<&'a NodeKey> {
+        let useful = self.canaries.iter().filter(|(key, proof)| *key != own && (self.proofs == 0 || *proof >= needed));
+        useful.map(|(key, _)| *key).min().or(self.waiting.first().map(|(.., key)| *key))
+    }
+}
+
 /// An axon says no more about a sidecar than a ready pod does.
-fn needed(node: &Standing) -> Proof {
-    if node.required == Proof::Weights { Proof::Weights } else { Proof::Ready }
+fn needed(required: Proof) -> Proof {
+    if required == Proof::Weights { Proof::Weights } else { Proof::Ready }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fixtures::key;
-
-    const OLD: &str = "m1 sidecar:1";
-    const NEW: &str = "m1 sidecar:2";
-
-    fn at(second: i64) -> Timestamp {
-        Timestamp::from_second(second).unwrap()
-    }
-
-    fn node(shared: &str, proof: Proof) -> Standing {
-        let proven = Some((shared.into(), proof));
-        Standing {
-            running: shared.into(),
-            proven,
-            failed: None,
-            required: proof,
-            is_judged: true,
-            health: Health::Works,
-            changes: MinerChanges::default(),
-        }
-    }
-
-    fn upgrade() -> DisruptionRequest {
-        DisruptionRequest { reason: DisruptionReason::Upgrade, revision: NEW.into(), since: at(0) }
-    }
-
-    /// The answer to `own` at a time, beside one other node.
-    fn answer(own: &Standing, other: &Standing, granted: Option<&DisruptionRequest>, second: i64) -> &'static str {
-        let keys = [key(), NodeKey { name: "other".into(), ..key() }];
-        let canaries = Canaries::new([(&keys[0], own, None), (&keys[1], other, granted)].into_iter(), true, at(second));
-        canaries.objection(&keys[0], own, &upgrade()).map_or("Go", |(reason, _)| reason)
-    }
-
-    #[test]
-    fn one_node_goes_first_and_the_others_follow_its_result() {
-        let old = node(OLD, Proof::Weights);
-        assert_eq!(answer(&old, &old, None, 0), "Go");
-        assert_eq!(answer(&old, &old, Some(&upgrade()), 1), "AwaitingCanary", "its pod shows nothing yet");
-        // The other Network has other settings.
-        let other = node("m7 sidecar:1", Proof::Weights);
-        let trying = Standing { running: "m7 sidecar:2".into(), ..other.clone() };
-        assert_eq!(answer(&old, &trying, None, 9000), "AwaitingCanary");
-        assert_eq!(answer(&old, &Standing { is_judged: false, ..trying }, None, 9000), "Go", "it would never finish");
-        assert_eq!(answer(&old, &Standing { failed: Some("m7 sidecar:2".into()), ..other }, None, 9000), "HeldBack");
-        assert_eq!(answer(&old, &node("m7 sidecar:2", Proof::Weights), None, 9000), "Go");
-    }
-
-    #[test]
-    fn only_weights_convince_a_validator_that_sets_weights() {
-        let (own, miner) = (node(OLD, Proof::Weights), node(NEW, Proof::Axon));
-        let canaries = |other| Canaries::new([(&*Box::leak(Box::new(key())), other, None)].into_iter(), true, at(0));
-        assert!(!canaries(&miner).cleared_for(&own).contains("sidecar:2"));
-        assert!(canaries(&miner).cleared_for(&node(OLD, Proof::Axon)).contains("sidecar:2"));
-    }
-
-    #[test]
-    fn a_node_that_does_not_work_is_the_last_choice_for_the_first_try() {
-        let old = node(OLD, Proof::Weights);
-        let idle = Standing { health: Health::Idle, ..old.clone() };
-        assert_eq!([answer(&idle, &old, None, 299), answer(&idle, &old, None, 300)], ["AwaitingCanary", "Go"]);
-        assert_eq!(answer(&Standing { is_judged: false, ..old.clone() }, &old, None, 9000), "AwaitingCanary");
-        let unproven = |health| answer(&Standing { proven: None, health, ..old.clone() }, &old, Some(&upgrade()), 0);
-        assert_eq!([Health::Down, Health::Idle].map(unproven), ["Go", "AwaitingCanary"]);
-    }
-}
+mod tests;

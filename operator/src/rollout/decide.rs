@@ -33,8 +33,6 @@ pub(crate) struct Policy {
     pub(crate) stuck: Duration,
     /// The same for a miner that has served until its change. It may load large models.
     pub(crate) loading_max: Duration,
-    /// Number of blocks before the end of an epoch in which a validator that has yet to set weights is left alone.
-    pub(crate) weights_window: u64,
 }
 
 impl Policy {
@@ -47,12 +45,8 @@ impl Policy {
         stuck: Duration::from_mins(5),
         // A trial gives it 15 minutes.
         loading_max: Duration::from_mins(20),
-        // Four minutes of a live chain: a pod is back by then.
-        weights_window: 20,
     };
-}
 
-impl Policy {
     pub(crate) fn of(network: Option<&Network>) -> Self {
         let rollout = network.and_then(|network| network.spec.rollout.clone()).unwrap_or_default();
         let miners_max = rollout.miners_at_once.and_then(|miners| usize::try_from(miners).ok());
@@ -81,7 +75,7 @@ pub(crate) enum DisruptionReason {
     Hotkey,
     /// The spec of the node itself has changed.
     Edit,
-    /// `spec.updates` has a release, and has chosen this moment for it.
+    /// `spec.updates` has a release.
     Release,
     /// The program moves to other volumes, or a standby follows a change of the active pod.
     Replica,
@@ -167,10 +161,6 @@ pub(crate) struct NodeView {
     /// Whether the group lets this validator restart now. `None` unless its voters have several owners.
     pub(crate) has_turn: Option<bool>,
     pub(crate) stake: Tao,
-    /// Number of blocks until weights are due; `None` if the node has set them in this epoch, or never does.
-    pub(crate) weights_due_in: Option<u64>,
-    /// The last [`DisruptionRequest::revision`] that the node could not run.
-    pub(crate) failed: Option<SharedRevision>,
     /// Why the request must wait for a node of any Network.
     pub(crate) canary: Option<Objection>,
 }
@@ -247,19 +237,17 @@ impl Round<'_> {
             return None;
         }
         if node.key.kind == Kind::Miner {
-            return self.held_back(node, request).or_else(|| self.too_many_miners(node, request));
+            return self.too_many_miners(node, request);
         }
         let majority = || self.quorum_at_risk(node, request);
         if node.pod != PodState::Ready || request.reason.stops_node() {
             // There is nothing to disrupt but a vote: a sidecar can vote while the user's container fails.
             return majority().or_else(|| self.not_its_turn(node, request));
         }
-        self.held_back(node, request)
-            .or_else(|| self.other_disrupted(node))
+        self.other_disrupted(node)
             .or_else(|| self.leader_too_early(node, request))
             .or_else(majority)
             .or_else(|| self.settling(node))
-            .or_else(|| self.weights_due(node, request))
             .or_else(|| self.not_its_turn(node, request))
     }
 
@@ -273,17 +261,6 @@ impl Round<'_> {
 
     fn is_going(&self, node: &NodeView) -> bool {
         self.going.iter().any(|going| going.key == node.key)
-    }
-
-    /// A revision that failed on one node is not tried on the next. Of the nodes on which it failed, the first one retries it.
-    fn held_back(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
-        let failed = self.nodes.iter().filter(|other| other.failed.as_ref() == Some(&request.revision));
-        let failed = failed.min_by_key(|other| &other.key)?;
-        if request.reason != DisruptionReason::Upgrade || failed.key == node.key {
-            return None;
-        }
-        let message = format!("the same change failed on {}: correct the Network or the sidecar's image", failed.key);
-        Some((reason::HELD_BACK, message))
     }
 
     fn too_many_miners(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
@@ -315,10 +292,7 @@ impl Round<'_> {
             return None;
         }
         let goes_first = |other: &&NodeView| {
-            other.pod == PodState::Ready
-                && other.votes()
-                && other.canary.is_none()
-                && other.request.as_ref().is_some_and(|request| self.held_back(other, request).is_none())
+            other.pod == PodState::Ready && other.votes() && other.canary.is_none() && other.request.is_some()
         };
         let other = self.others(node).find(goes_first)?;
         Some((reason::ONE_AT_A_TIME, format!("{} restarts first, because this validator leads the group", other.key)))
@@ -376,18 +350,6 @@ impl Round<'_> {
         };
         let other = self.others(node).find(settling)?;
         Some((reason::SETTLING, format!("{} has just restarted, and this pod follows", other.key)))
-    }
-
-    fn weights_due(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
-        use DisruptionReason::{Release, Return, Rollback, Stalled};
-        // A release has had its wait for weights, and the other pods set none.
-        if matches!(request.reason, Release | Rollback | Return | Stalled) {
-            return None;
-        }
-        node.weights_due_in.filter(|blocks| *blocks <= self.policy.weights_window)?;
-        let message =
-            "the validator has yet to set weights in this epoch, which ends soon: the pod restarts after that";
-        Some((reason::WEIGHTS_DUE, message.to_owned()))
     }
 }
 

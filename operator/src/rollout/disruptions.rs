@@ -12,7 +12,7 @@ use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use sidecar_util::http::{GroupRole, GroupStatus};
-use sidecar_util::{Hotkey, Metagraph, Neuron, Tao};
+use sidecar_util::{Hotkey, Tao};
 
 use crate::cluster::stores::Stores;
 use crate::cluster::triggers::Triggers;
@@ -20,11 +20,10 @@ use crate::model::node::{Kind, NodeKey};
 use crate::model::revision::SharedRevision;
 use crate::probes::chains::Chains;
 use crate::probes::sidecars::{PollResult, Sidecars};
-use crate::rollout::canary::{Canaries, Standing};
+use crate::rollout::canary::{Canaries, Known, Participant, Standing};
 use crate::rollout::decide::{
     Decision, DisruptionReason, DisruptionRequest, Evictable, Group, NodeView, PodState, Policy, Vote, budgets, decide,
 };
-use crate::rollout::miners::{Miner, MinerCanaries};
 
 /// A member whose log is behind by fewer entries has caught up: sidecars are polled one after the other.
 const LAG_MAX: u64 = 1000;
@@ -33,7 +32,7 @@ const RECHECK: Duration = Duration::from_secs(5);
 const RECHECK_PER_NODE: Duration = Duration::from_millis(20);
 
 /// A disruption shows in the pod after this time at the latest.
-const EFFECT_MAX: Duration = Duration::from_secs(30);
+pub(super) const EFFECT_MAX: Duration = Duration::from_secs(30);
 
 /// What a node reports in each reconcile.
 #[derive(Debug, Clone)]
@@ -64,7 +63,7 @@ struct NodeState {
     granted: Option<DisruptionRequest>,
     /// See [`NodeView::is_changing`].
     is_changing: bool,
-    /// See [`Miner::excused`].
+    /// See [`Participant::excused`].
     excused: Option<String>,
 }
 
@@ -83,10 +82,15 @@ impl NodeState {
         (self.report.pod, self.allowed_at) = (PodState::Down, Some(now));
     }
 
-    /// Its request, if it is a miner that serves and asks for a change of its own.
-    fn miner_request(&self, key: &NodeKey) -> Option<&DisruptionRequest> {
-        let request = self.request.as_ref()?;
-        (key.kind == Kind::Miner && request.reason.is_own_change() && !self.report.is_idle).then_some(request)
+    fn participant<'a>(&'a self, key: &'a NodeKey) -> Participant<'a> {
+        Participant {
+            key,
+            report: &self.report,
+            standing: &self.standing,
+            request: self.request.as_ref(),
+            granted: self.granted.as_ref(),
+            excused: self.excused.as_deref(),
+        }
     }
 }
 
@@ -133,7 +137,7 @@ impl Disruptions {
     /// The shared changes that a new pod of the node may have: the proven ones, and those for which its last pod was deleted.
     pub(crate) fn cleared_changes(&self, key: &NodeKey, required: Proof, now: Timestamp) -> BTreeSet<String> {
         let nodes = self.0.lock();
-        let mut cleared = canaries(&nodes, true, now).cleared_for(&Standing { required, ..Standing::default() });
+        let mut cleared = canaries(&nodes, now).cleared_for(required);
         let granted = nodes.get(key).and_then(|node| node.granted.as_ref());
         cleared.extend(granted.iter().flat_map(|granted| granted.revision.parts()).map(str::to_owned));
         cleared
@@ -194,20 +198,11 @@ impl Rollout<'_> {
         node.request = Some(same.unwrap_or(DisruptionRequest { reason, revision, since: now }));
         let network = node.report.network.clone();
         let (group, mut views) = self.views(&nodes, &network);
-        let canaries = canaries(&nodes, self.stores.all_keys().iter().all(|key| nodes.contains_key(key)), now);
-        let miners = miner_canaries(&nodes, &network, now);
-        let knows_network = self.stores.keys_of(&network).iter().all(|key| nodes.contains_key(key));
+        let canaries = canaries(&nodes, now);
+        let knows = |keys: Vec<NodeKey>| keys.iter().all(|key| nodes.contains_key(key));
+        let known = Known { cluster: knows(self.stores.all_keys()), network: knows(self.stores.keys_of(&network)) };
         for view in &mut views {
-            let node = &nodes[&view.key];
-            view.canary = match node.miner_request(&view.key) {
-                Some(request) if !knows_network && now < request.since + Policy::DEFAULT.max_delay => {
-                    Some((reason::ONE_AT_A_TIME, "the operator has not looked at every miner yet".into()))
-                }
-                Some(_) => miners.objection(&view.key, &node.standing.changes),
-                None => {
-                    view.request.as_ref().and_then(|request| canaries.objection(&view.key, &node.standing, request))
-                }
-            };
+            view.canary = canaries.objection(&nodes[&view.key].participant(&view.key), known);
         }
         let mut decisions = decide(&Policy::of(self.stores.network(&network).as_deref()), group, &views, now);
         let decision = decisions.remove(key).unwrap_or(Decision::Go);
@@ -260,10 +255,9 @@ impl Rollout<'_> {
             voters: newest.map_or(0, |group| group.voters.len()),
         };
         let chain = self.stores.network(network).map(|network| self.chains.state(&network)).unwrap_or_default();
-        let metagraph = chain.metagraph;
         let view = |(key, node): (&&NodeKey, &&NodeState)| {
             let hotkey = node.report.hotkey;
-            let neuron = hotkey.and_then(|hotkey| metagraph.as_ref()?.by_hotkey(&hotkey));
+            let neuron = hotkey.and_then(|hotkey| chain.metagraph.as_ref()?.by_hotkey(&hotkey));
             let own = polls.get(*key).and_then(|poll| poll.body()?.group.as_ref());
             NodeView {
                 key: (*key).clone(),
@@ -277,11 +271,6 @@ impl Rollout<'_> {
                 standby_votes: newest.map_or(0, |group| standby_votes(group, &node.report)),
                 has_turn: own.and_then(|own| own.restart_turn),
                 stake: neuron.map_or(Tao::ZERO, |neuron| neuron.total_stake),
-                weights_due_in: metagraph
-                    .as_ref()
-                    .zip(neuron)
-                    .and_then(|(metagraph, neuron)| due_in(metagraph, neuron, chain.finalized_block)),
-                failed: node.standing.failed.clone(),
                 canary: None,
             }
         };
@@ -289,20 +278,8 @@ impl Rollout<'_> {
     }
 }
 
-fn canaries(nodes: &HashMap<NodeKey, NodeState>, is_complete: bool, now: Timestamp) -> Canaries<'_> {
-    Canaries::new(nodes.iter().map(|(key, node)| (key, &node.standing, node.granted.as_ref())), is_complete, now)
-}
-
-fn miner_canaries<'a>(nodes: &'a HashMap<NodeKey, NodeState>, network: &str, now: Timestamp) -> MinerCanaries<'a> {
-    let running =
-        nodes.iter().filter(|(_, node)| node.report.network == network && node.report.pod != PodState::Unwanted);
-    MinerCanaries::new(running.map(|(key, node)| Miner {
-        key,
-        changes: &node.standing.changes,
-        is_waiting: node.miner_request(key).is_some(),
-        is_allowed: node.granted.as_ref().is_some_and(|granted| now < granted.since + EFFECT_MAX),
-        excused: node.excused.as_deref(),
-    }))
+fn canaries(nodes: &HashMap<NodeKey, NodeState>, now: Timestamp) -> Canaries<'_> {
+    Canaries::new(nodes.iter().map(|(key, node)| node.participant(key)), now)
 }
 
 fn vote(group: &GroupStatus, hotkey: &Hotkey) -> Vote {
@@ -325,14 +302,6 @@ fn standby_votes(group: &GroupStatus, report: &Report) -> usize {
 
 fn has_caught_up(newest: &GroupStatus, own: &GroupStatus) -> bool {
     own.leader == newest.leader && own.applied_index + LAG_MAX >= newest.applied_index
-}
-
-/// Number of blocks until the end of the epoch, for a neuron that sets weights but has not done so in this epoch.
-fn due_in(metagraph: &Metagraph, neuron: &Neuron, finalized_block: Option<u64>) -> Option<u64> {
-    let unread = finalized_block.unwrap_or(0).saturating_sub(metagraph.block);
-    let mut mechanisms = metagraph.mechanisms_of(neuron);
-    let due = mechanisms.any(|one| one.active && one.has_set_weights && one.last_update < metagraph.last_step);
-    due.then(|| u64::from(metagraph.tempo).saturating_sub(metagraph.blocks_since_last_step + unread))
 }
 
 #[cfg(test)]

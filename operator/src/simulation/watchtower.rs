@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use self::kubernetes::Kubernetes;
-use self::subnet::{EPISODE, Kind, Program, Subnet, TEMPO};
+use self::subnet::{CUTOFF, EPISODE, Program, Subnet, TEMPO};
 use super::number;
 
 /// Both policies check the registry every five minutes.
@@ -45,19 +45,39 @@ impl Policy for Watchtower {
     }
 }
 
-/// For each episode: the epochs without accepted weights, and the release that works at its end.
-fn play(subnet: &Subnet, policy: &mut impl Policy) -> Vec<(u64, Option<usize>)> {
-    let mut episodes = (0..=subnet.episodes.len() as u64).map(|episode| {
-        let (start, end) = (episode * EPISODE, (episode + 1) * EPISODE);
-        (start.max(1)..end).for_each(|block| policy.step(subnet, block));
-        let program = policy.program();
-        let has_weights = |epoch: u64| program.accepted.range(epoch * TEMPO..(epoch + 1) * TEMPO).next().is_some();
-        let missed = (start / TEMPO..end / TEMPO).filter(|epoch| !has_weights(*epoch)).count();
-        (missed as u64, if has_weights(end / TEMPO - 1) { program.release } else { None })
-    });
-    // The first one has no release.
-    episodes.next();
-    episodes.collect()
+/// What an episode has cost, in blocks.
+#[derive(Debug)]
+struct Cost {
+    /// From the publication of its last release, which is a good one, to the first weights of that release.
+    delay: u64,
+    /// With weights that no longer count.
+    past_cutoff: u64,
+    restarts: u64,
+    /// Weights with an older scoring, after the start of a program with a newer one.
+    outdated_weights: usize,
+}
+
+fn play(subnet: &Subnet, policy: &mut impl Policy) -> Vec<Cost> {
+    // The first episode has no release.
+    (1..EPISODE).for_each(|block| policy.step(subnet, block));
+    let mut costs = Vec::new();
+    for start in (1..=subnet.episodes.len() as u64).map(|episode| episode * EPISODE) {
+        let (starts, mut past_cutoff) = (policy.program().starts, 0);
+        for block in start..start + EPISODE {
+            policy.step(subnet, block);
+            past_cutoff += u64::from(policy.program().last_weights() < Some(block - CUTOFF));
+        }
+        let (program, newest) = (policy.program(), subnet.newest(start + EPISODE - 1));
+        let first = program.accepted.iter().find(|(_, release)| **release == newest);
+        let works = program.release == Some(newest) && program.last_weights() >= Some(start + EPISODE - TEMPO);
+        costs.push(Cost {
+            delay: first.filter(|_| works).map_or(u64::MAX, |(block, _)| block - subnet.releases[newest].published),
+            past_cutoff,
+            restarts: program.starts - starts,
+            outdated_weights: program.outdated.range(start..).count(),
+        });
+    }
+    costs
 }
 
 #[test]
@@ -66,8 +86,8 @@ fn the_newest_release_runs_in_the_end_if_it_works_under_watchtower() {
         Some(seed) => (seed, 1),
         None => (number("TEST_SEED").unwrap_or(0), number("SEEDS").unwrap_or(3)),
     };
-    // Releases, and the epochs that Mycelium and Watchtower have missed.
-    let mut rows: BTreeMap<&str, [u64; 3]> = BTreeMap::new();
+    // For each release: the three measures of Mycelium, and those of Watchtower.
+    let mut rows: BTreeMap<&str, Vec<[[u64; 3]; 2]>> = BTreeMap::new();
     for seed in (0..count).map(|index| first.wrapping_add(index)) {
         let subnet = Subnet::draw(seed);
         // Docker waits a minute at most before a restart.
@@ -75,17 +95,24 @@ fn the_newest_release_runs_in_the_end_if_it_works_under_watchtower() {
         let mut kubernetes = Kubernetes::new(&subnet);
         let ours = play(&subnet, &mut kubernetes);
         for (index, ((kind, ours), theirs)) in subnet.episodes.iter().zip(ours).zip(theirs).enumerate() {
-            let episode = index as u64 + 1;
+            let (episode, row) = (index as u64 + 1, subnet.row(index));
             let trace = kubernetes.trace.iter().filter(|(block, _)| block / EPISODE == episode).collect::<Vec<_>>();
-            let context = format!("SEED={seed}, {kind:?} in episode {episode}, {:?}: {trace:#?}", subnet.habits);
-            assert_eq!(theirs.1, Some(subnet.newest((episode + 1) * EPISODE - 1)), "the model is wrong: {context}");
-            assert_eq!(ours.1, theirs.1, "{context}");
-            let pods = trace.iter().filter(|(_, text)| text.starts_with("pod")).count();
-            assert!(pods <= if matches!(kind, Kind::Good | Kind::Large) { 1 } else { 9 }, "{pods} pods: {context}");
-            assert!(*kind != Kind::Good || ours.0 <= theirs.0 + 1, "{} and {} epochs: {context}", ours.0, theirs.0);
-            let row = rows.entry(subnet.row(index)).or_default();
-            *row = [row[0] + 1, row[1] + ours.0, row[2] + theirs.0];
+            let context = format!(
+                "SEED={seed}, {kind:?} in episode {episode}, {ours:?}, {theirs:?}, {:?}: {trace:#?}",
+                subnet.habits
+            );
+            assert!(theirs.delay < EPISODE, "the model is wrong: {context}");
+            assert!(ours.delay < EPISODE && ours.restarts <= 9, "{context}");
+            if matches!(row, "good" | "large" | "mandatory" | "slow" | "mandatory_slow" | "half_cutoff") {
+                // A start that is three blocks later can miss the program's point of the epoch.
+                assert!(ours.restarts == 1 && ours.delay <= theirs.delay + TEMPO, "{context}");
+                assert_eq!(ours.outdated_weights, 0, "{context}");
+            }
+            if matches!(row, "crashing" | "silent" | "silent_long" | "hotfix") {
+                assert_eq!(ours.past_cutoff, 0, "{context}");
+            }
+            rows.entry(row).or_default().push([ours, theirs].map(|cost| [cost.delay, cost.past_cutoff, cost.restarts]));
         }
     }
-    println!("missed epochs: {}", json!(rows));
+    println!("costs: {}", json!(rows));
 }

@@ -10,12 +10,12 @@ use super::wait::{Progress, Wait};
 use crate::kubectl::Kubectl;
 use crate::output;
 
-/// An update waits for the next weights, and an epoch of the public chain has 72 minutes.
+/// An update waits for its download, which can have gigabytes.
 pub(super) const TIMEOUT: &str = "2h";
 
 /// Approve the image that waits because of spec.updates.requireApproval.
 ///
-/// This sets spec.updates.approvedDigest. The update then waits for its delay, its window and the next weights.
+/// This sets spec.updates.approvedDigest. The update then waits for its delay, its download and its window.
 #[derive(clap::Args)]
 #[command(mut_arg("timeout", |arg| arg.default_value(TIMEOUT)), after_help = "Examples:
   kubectl mycelium approve val-1 --dry-run

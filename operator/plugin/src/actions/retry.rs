@@ -11,7 +11,7 @@ use crate::kubectl::Kubectl;
 
 /// Try a change again that was rolled back: an edit, a moved tag, or an image of spec.updates.
 ///
-/// The new pod is on trial again. An update first waits for its delay, its window and the next weights.
+/// The new pod is on trial again. An update first waits for its delay, its download and its window.
 #[derive(clap::Args)]
 #[command(mut_arg("timeout", |arg| arg.default_value(approve::TIMEOUT)), after_help = "Examples:
   kubectl mycelium retry val-1")]

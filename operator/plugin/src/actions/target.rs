@@ -5,7 +5,7 @@
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::annotations::{SETTINGS_HASH, SIDECAR_IMAGE, SOURCE, SPEC_HASH};
 use crds::v1alpha1::conditions::{INVALID_SPEC, UP_TO_DATE, reason};
-use crds::v1alpha1::{GROUP, phase};
+use crds::v1alpha1::{GROUP, Phase};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -124,11 +124,11 @@ impl Target {
             if !stays || now.current(UP_TO_DATE).is_none_or(|condition| is_changing(&condition.reason)) {
                 return Ok(now.explain(UP_TO_DATE));
             }
-            match now.node.status.phase.as_deref() {
+            match now.node.status.phase {
                 None => bail!(
                     "the operator is older than this plugin: upgrade the operator, or use the plugin of its release"
                 ),
-                Some(phase::ROLLING_BACK) => Ok(Progress::Pending("the rollback has not ended yet".into())),
+                Some(Phase::RollingBack) => Ok(Progress::Pending("the rollback has not ended yet".into())),
                 Some(_) => Ok(Progress::Done(now)),
             }
         })

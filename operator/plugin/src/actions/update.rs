@@ -11,8 +11,8 @@ use crate::kubectl::Kubectl;
 
 /// Install the newest release of spec.updates now.
 ///
-/// The operator checks the registry, downloads the images, and replaces the pod. It waits neither for the delay nor for the window or
-/// the next weights, and also installs a release that was rolled back. An approval is still needed, and the new pod is on trial.
+/// The operator checks the registry, downloads the images, and replaces the pod. It waits neither for the delay nor for the window,
+/// and also installs a release that was rolled back. An approval is still needed, and the new pod is on trial.
 #[derive(clap::Args)]
 #[command(mut_arg("timeout", |arg| arg.default_value(approve::TIMEOUT)), after_help = "Examples:
   kubectl mycelium update val-1")]

@@ -50,7 +50,7 @@ fn first_pod_has_an_image_before_it_has_a_revision() {
 #[test]
 fn verdict_of_the_operator_holds_until_the_weights_are_due() {
     let mut node = validator(720, &[]);
-    node.status.phase = Some("Working".into());
+    node.status.phase = Some(crds::v1alpha1::Phase::Working);
     node.status.problems = vec![Problem::new(Health::Warning, "OfANewerOperator", "")];
     node.status.neuron.as_mut().unwrap().weights_due_time = serde_json::from_value(json!(NOW)).unwrap();
     assert_eq!(verdict(&node).1, ["OfANewerOperator"]);
@@ -61,7 +61,7 @@ fn verdict_of_the_operator_holds_until_the_weights_are_due() {
 fn node_that_has_not_worked_since_its_start_or_a_rollback_says_so_first() {
     let first = |phase: &str, unusual: &[(&str, &str, &str)]| {
         let mut status = validator(1, unusual).status;
-        status.phase = Some(phase.into());
+        status.phase = serde_json::from_value(json!(phase)).unwrap();
         rank(&status, true, NOW).remove(0).reason
     };
     let crashes = (c::READY, "False", reason::POD_FAILING);

@@ -1,8 +1,8 @@
 //! The command that fixes a problem. If no command can, the one that shows most about it.
 
-use crds::v1alpha1::GROUP;
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::source::INSTALL;
+use crds::v1alpha1::{GROUP, Phase};
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -123,6 +123,9 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
             reason::POD_FAILING | reason::ROLLBACK_FAILED | reason::AXON_NOT_PUBLISHED | problems::NO_INCENTIVE,
             Some(pod),
         ) => log(pod),
+        (problems::WEIGHTS_LATE, _) if node.status.phase == Some(Phase::OnTrial) => {
+            format!("{} # unless the log shows that it is still warming up", with_flags(&["mycelium", "undo", &name]))
+        }
         (_, Some(pod)) if problem.is_symptom() => log(pod),
         _ => with_flags(&["describe", &name]),
     }
@@ -158,7 +161,18 @@ mod tests {
 
     use super::*;
     use crate::problems::Health;
-    use crate::problems::tests::validator;
+    use crate::problems::tests::{NOW, validator};
+
+    #[test]
+    fn late_weights_in_a_trial_name_undo() {
+        for (phase, names_undo) in [(Phase::OnTrial, true), (Phase::Working, false)] {
+            let mut node = validator(800, &[]);
+            node.status.phase = Some(phase);
+            let late = crds::v1alpha1::problems::rank(&node.status, true, NOW).remove(0);
+            let fix = command(&Kubectl::default(), &node, &Evidence::default(), &late);
+            assert_eq!([late.message.contains("undo"), fix.contains("undo")], [names_undo; 2], "{late:?}");
+        }
+    }
 
     #[test]
     fn command_for_a_lost_commit_follows_its_cause() {

@@ -15,7 +15,7 @@ pub(super) fn complete(ctx: &Context, node: &NodeObject, mut observed: Observed)
         // The records of an earlier node with the same name say nothing.
         stored.owner.is_none_or(|uid| uid == node.uid).then_some(stored.data)
     };
-    let stored = stored::read(get, clock::now());
+    let stored = stored::read(get);
     (observed.history, observed.history_state) = (stored.history, stored.state);
     observed.history.retain_pods(|pod| claim::mounted(pod).map(base_name) == Some(&observed.claim_name));
     observed.download =

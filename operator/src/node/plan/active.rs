@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{objects, pods};
 use crate::lifecycle::stored::StoredState;
-use crate::lifecycle::{Action, Decision, DownloadStep, Facts, Transition};
+use crate::lifecycle::{Action, Decision, DownloadStep, Facts};
 use crate::model::machine::Machine;
 use crate::model::node::NodeObject;
 use crate::model::revision::Revision;
@@ -45,6 +45,7 @@ pub(super) fn facts<'a>(node: &'a NodeObject, observed: &'a Observed, now: Times
             .any(|condition| condition.type_ == c::ENDPOINT_SUFFICIENT && condition.status == "False"),
         sidecar: &observed.sidecar,
         registry: &observed.registry,
+        retried: if let StoredState::Edited(entries) = &observed.history_state { entries } else { &[] },
         cleared_changes: observed.cleared_changes.as_ref(),
     }
 }
@@ -85,12 +86,10 @@ fn has_outdated_hotkey(observed: &Observed) -> bool {
 /// The steps for the history, the download and the user's requests.
 pub(super) fn bookkeeping(observed: &Observed, decision: &Decision) -> Vec<Step> {
     let mut steps = Vec::new();
-    match (&observed.history_state, &decision.transition) {
-        (StoredState::Unreadable(_), _) | (StoredState::Current, None) => {}
-        (_, Some(transition)) => steps.push(Step::Record(Box::new(transition.clone()))),
-        (StoredState::Edited, None) => {
-            steps.push(Step::Record(Box::new(Transition { history: observed.history.clone(), event: None })));
-        }
+    if let Some(transition) = &decision.transition
+        && !matches!(observed.history_state, StoredState::Unreadable(_))
+    {
+        steps.push(Step::Record(Box::new(transition.clone())));
     }
     match &decision.download {
         Some(DownloadStep::Start(pod)) => steps.push(Step::Download(pod.clone())),

@@ -19,6 +19,7 @@ use crate::probes::sidecars::PollResult;
 use crate::resources::pod::DefaultImage;
 use crate::resources::{claim, lease, reservation, service, variables};
 
+mod expiry;
 mod obstacles;
 mod programs;
 mod records;

@@ -853,7 +853,7 @@ async fn a_restored_history_counts_and_that_of_an_earlier_node_does_not() {
         let world = World::new().with_secret().with_running_validator().await;
         let path = "/api/v1/namespaces/default/configmaps/validator-v1-last-good";
         let mut record = world.server.get(path).unwrap();
-        let history = &mut record["data"]["history.v1.json"];
+        let history = &mut record["data"]["history.v2.json"];
         *history = json!(history.as_str().unwrap().replace(r#""number":1"#, r#""number":7"#));
         match owner {
             Some(uid) => record["metadata"]["ownerReferences"][0]["uid"] = json!(uid),

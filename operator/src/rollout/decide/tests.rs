@@ -26,8 +26,6 @@ fn validator(number: u64, vote: Vote) -> NodeView {
         standby_votes: 0,
         has_turn: None,
         stake: Tao::from_rao(number),
-        weights_due_in: None,
-        failed: None,
         canary: None,
     }
 }
@@ -141,42 +139,18 @@ fn a_sidecar_that_votes_beside_a_failing_container_keeps_its_vote_while_it_is_ne
 fn the_leader_goes_last() {
     let nodes = all_want(DisruptionReason::Upgrade, |nodes| {
         nodes[0].request = None;
-        nodes[1].weights_due_in = Some(5);
+        nodes[0].since = at(-1);
     });
-    assert_eq!(answers(&nodes), ["WeightsDue", "OneAtATime"]);
-}
-
-#[test]
-fn validators_are_left_alone_before_their_weights_are_due() {
-    let due_in = |blocks| answers(&all_want(DisruptionReason::Upgrade, |nodes| nodes[0].weights_due_in = blocks));
-    assert_eq!(due_in(Some(20)), ["WeightsDue", "Go", "OneAtATime"]);
-    assert_eq!(due_in(Some(21)), ["Go", "OneAtATime", "OneAtATime"]);
-}
-
-#[test]
-fn what_failed_on_one_node_is_not_tried_on_the_next() {
-    let failed = |revision: &str| {
-        all_want(DisruptionReason::Upgrade, |nodes| {
-            let mut miner = miner(1);
-            miner.failed = Some(revision.into());
-            nodes.push(miner);
-        })
-    };
-    assert_eq!(answers(&failed("r2")), ["HeldBack"; 3]);
-    assert_eq!(answers(&failed("r1"))[0], "Go");
+    assert_eq!(answers(&nodes), ["Settling", "OneAtATime"]);
 }
 
 #[test]
 fn users_wait_for_a_change_of_their_own_node_for_a_minute_at_most() {
-    let at_second = |reason: DisruptionReason, second: i64| {
-        let nodes = all_want(reason, |nodes| nodes.iter_mut().for_each(|node| node.weights_due_in = Some(1)));
-        answers_at(at(second), GROUP, &nodes)
-    };
-    assert_eq!(at_second(DisruptionReason::Edit, 59), ["WeightsDue"; 3]);
+    let at_second = |reason: DisruptionReason, second: i64| answers_at(at(second), GROUP, &all_want(reason, |_| {}));
+    assert_eq!(at_second(DisruptionReason::Edit, 59), ["Go", "OneAtATime", "OneAtATime"]);
     assert_eq!(at_second(DisruptionReason::Edit, 60), ["Go"; 3]);
-    assert_eq!(at_second(DisruptionReason::Release, 0), ["Go", "OneAtATime", "OneAtATime"]);
-    assert_eq!(at_second(DisruptionReason::Upgrade, 1000), ["WeightsDue", "WeightsDue", "OneAtATime"]);
-    assert_eq!(at_second(DisruptionReason::Restart, 1000), ["WeightsDue"; 3]);
+    assert_eq!(at_second(DisruptionReason::Upgrade, 1000), ["Go", "OneAtATime", "OneAtATime"]);
+    assert_eq!(at_second(DisruptionReason::Restart, 1000), ["Go", "OneAtATime", "OneAtATime"]);
 }
 
 #[test]
@@ -286,16 +260,12 @@ prop_compose! {
         ready in prop::bool::weighted(0.8),
         since in -400_i64..0,
         caught_up in prop::bool::weighted(0.8),
-        due in prop::option::of(0_u64..100),
-        failed in prop::bool::weighted(0.1),
     ) -> NodeView {
         NodeView {
             request: reason.map(request),
             pod: if ready { PodState::Ready } else { PodState::Down },
             since: at(since),
             caught_up,
-            weights_due_in: due,
-            failed: failed.then(|| "r2".into()),
             ..validator(0, Vote::Voter)
         }
     }
@@ -336,7 +306,6 @@ proptest! {
     fn somebody_goes_if_no_interruption_is_under_way(mut nodes in any_group(), wish in any_why(), first in 0_usize..3) {
         for node in &mut nodes {
             (node.pod, node.since, node.caught_up) = (PodState::Ready, at(-1000), true);
-            (node.weights_due_in, node.failed) = (None, None);
         }
         nodes[first].request = Some(request(wish));
         // The leader has removed the validators that leave, which needs no interruption.

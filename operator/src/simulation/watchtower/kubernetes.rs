@@ -10,7 +10,7 @@ use sidecar_util::http::{
     CommitStatus, MechanismStatus, RevealState, SignerState, SignerStatus, StatusBody, SubmissionsStatus,
 };
 
-use super::subnet::{Program, Subnet, TEMPO};
+use super::subnet::{CUTOFF, Program, Subnet, TEMPO};
 use super::{POLL, Policy};
 use crate::fixtures::{metagraph, status_body, validator};
 use crate::lifecycle::history::History;
@@ -119,10 +119,10 @@ impl Kubernetes {
     fn sidecar(&self, subnet: &Subnet, block: u64) -> (u64, StatusBody) {
         let (Program { accepted, refused, .. }, reveal) = (&self.program, subnet.habits.reveal);
         let revealed = if reveal == 0 { block + 1 } else { (block / TEMPO + 1).saturating_sub(reveal) * TEMPO };
-        let applied_block = accepted.range(..revealed).next_back().copied();
+        let applied_block = accepted.range(..revealed).next_back().map(|(block, _)| *block);
         let dropped = refused.range(applied_block.unwrap_or(0)..revealed).next_back().copied();
         let (last, lost_commit, version_refused_s) = if reveal == 0 {
-            (accepted.last(), None, dropped.map(|block| block * 12))
+            (self.program.last_weights(), None, dropped.map(|block| block * 12))
         } else {
             let (state, problem) = (RevealState::Lost, Some("the chain dropped the commit".to_owned()));
             let reason = Some("IncorrectWeightVersionKey".to_owned());
@@ -135,9 +135,9 @@ impl Kubernetes {
                 reason,
                 rejected: true,
             };
-            (accepted.last().max(refused.last()), dropped.map(commit), None)
+            (self.program.last_weights().max(refused.last().copied()), dropped.map(commit), None)
         };
-        let last = last.copied().unwrap_or(0);
+        let last = last.unwrap_or(0);
         let body = StatusBody {
             signer: Some(SignerStatus {
                 state: SignerState::Held,
@@ -156,7 +156,8 @@ impl Kubernetes {
     fn decide(&self, subnet: &Subnet, block: u64) -> Decision {
         let (last_update, sidecar) = self.sidecar(subnet, block);
         let mut metagraph = metagraph(&[(1, 1000)]);
-        (metagraph.block, metagraph.tempo, metagraph.limits.activity_cutoff) = (block, TEMPO.try_into().unwrap(), 5000);
+        (metagraph.block, metagraph.tempo, metagraph.limits.activity_cutoff) =
+            (block, TEMPO.try_into().unwrap(), CUTOFF);
         metagraph.neurons[0].last_update = last_update;
         let metagraph = Arc::new(metagraph);
         let answers = [("main".into(), Ok(Release { tag: "1".into(), digest: digest(self.newest) }))].into();
@@ -176,6 +177,7 @@ impl Kubernetes {
             is_endpoint_slow: subnet.habits.has_slow_endpoint,
             sidecar: &PollResult::Status(Arc::new(sidecar)),
             registry: &Checks { answers, next_in: None, version_key: Some(subnet.version_key(block)) },
+            retried: &[],
             cleared_changes: None,
             refusal: None,
         };
@@ -227,7 +229,7 @@ impl Policy for Kubernetes {
             self.newest = subnet.newest(block);
         }
         let Program { started, crash, accepted, refused, .. } = &self.program;
-        let events = [Some(started), crash.as_ref().map(|(_, end)| end), accepted.last(), refused.last()];
+        let events = [Some(started), crash.as_ref().map(|(_, end)| end), accepted.keys().next_back(), refused.last()];
         let has_event = events.contains(&Some(&block)) || self.pulled.values().any(|end| *end == block);
         if has_release || has_event || block.is_multiple_of(TEMPO) || block >= self.next_reconcile {
             assert!((0..12).any(|_| !self.reconcile(subnet, block)), "the reconciles do not end: {:#?}", self.history);

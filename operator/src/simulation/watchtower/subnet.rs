@@ -1,6 +1,6 @@
 //! A month of a subnet: its releases, the outages of its owner's API, and what its program does. Times are blocks of 12 seconds.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use rand::seq::SliceRandom as _;
@@ -8,15 +8,18 @@ use rand::seq::SliceRandom as _;
 use crate::simulation::Dice;
 
 pub(super) const TEMPO: u64 = 360;
+pub(super) const CUTOFF: u64 = 5000;
 const HOUR: u64 = 300;
-/// Each of the ten kinds gets three days.
+/// Each kind gets three days.
 pub(super) const EPISODE: u64 = 72 * HOUR;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Good,
-    /// Needs three epochs more for its first weights.
+    /// Changes the scoring, and needs three epochs more for its first weights.
     Slow,
+    /// Changes the scoring, and needs half of the activity cutoff.
+    HalfCutoff,
     /// Needs 16 minutes for its download.
     Large,
     /// Older code crashes on its data, and the API is down for up to two hours of its deployment.
@@ -27,6 +30,8 @@ pub(super) enum Kind {
     /// These two are fixed after a day.
     Crashing,
     Silent,
+    /// Is fixed after two and a half days.
+    SilentLong,
     /// Crashes or is silent, and is fixed within the hour.
     Hotfix,
     /// A good release while the API is down for one to five epochs.
@@ -35,10 +40,11 @@ pub(super) enum Kind {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Release {
-    published: u64,
+    pub(super) published: u64,
     pub(super) download: u64,
     warm_up: u64,
     schema: u32,
+    scoring: u32,
     pub(super) version_key: u64,
     crashes: bool,
     is_silent: bool,
@@ -77,8 +83,8 @@ impl Subnet {
             crashes_without_api: dice.happens(0.5),
             has_slow_endpoint: dice.happens(0.25),
         };
-        let mut episodes =
-            vec![Good, Slow, Large, Migrating, Mandatory, MandatoryAndSlow, Crashing, Silent, Hotfix, Outage];
+        let mut episodes = vec![Good, Slow, HalfCutoff, Large, Migrating, Mandatory, MandatoryAndSlow, Outage];
+        episodes.extend([Crashing, Silent, SilentLong, Hotfix]);
         episodes.shuffle(&mut dice.0.lock());
         let mut good = Release { download: 3, warm_up: habits.warm_up, ..Release::default() };
         let (mut releases, mut outages) = (vec![good.clone()], Vec::new());
@@ -86,18 +92,24 @@ impl Subnet {
             let at = episode * EPISODE + dice.draw(0..TEMPO);
             good.published = at;
             good.schema += u32::from(*kind == Migrating);
+            good.scoring += u32::from(matches!(kind, Slow | HalfCutoff));
             good.version_key += u64::from(matches!(kind, Mandatory | MandatoryAndSlow));
             let mut release = good.clone();
             match kind {
                 Good | Mandatory => {}
                 Slow | MandatoryAndSlow => release.warm_up += 3 * TEMPO,
+                HalfCutoff => release.warm_up = CUTOFF / 2,
                 Large => release.download = 80,
                 Migrating => outages.push(at..at + dice.draw(20..2 * HOUR)),
                 Outage => outages.push(at..at + dice.draw(TEMPO..5 * TEMPO)),
-                Crashing | Silent | Hotfix => {
+                Crashing | Silent | SilentLong | Hotfix => {
                     let crashes = *kind == Crashing || (*kind == Hotfix && dice.happens(0.5));
                     releases.push(Release { crashes, is_silent: !crashes, ..good.clone() });
-                    release.published += if *kind == Hotfix { dice.draw(50..HOUR) } else { 24 * HOUR };
+                    release.published += match kind {
+                        Hotfix => dice.draw(50..HOUR),
+                        SilentLong => 60 * HOUR,
+                        _ => 24 * HOUR,
+                    };
                 }
             }
             releases.push(release);
@@ -119,13 +131,15 @@ impl Subnet {
         match self.episodes[index] {
             Kind::Good => "good",
             Kind::Slow => "slow",
+            Kind::HalfCutoff => "half_cutoff",
             Kind::Large => "large",
             Kind::Migrating => "migrating",
             Kind::Mandatory => "mandatory",
             Kind::MandatoryAndSlow => "mandatory_slow",
-            Kind::Crashing | Kind::Silent if old.warm_up > TEMPO => "bad_long_warm_up",
+            Kind::Crashing | Kind::Silent | Kind::SilentLong if old.warm_up > TEMPO => "bad_long_warm_up",
             Kind::Crashing => "crashing",
             Kind::Silent => "silent",
+            Kind::SilentLong => "silent_long",
             Kind::Hotfix => "hotfix",
             Kind::Outage => "outage",
         }
@@ -143,9 +157,14 @@ pub(super) struct Program {
     backoff: u64,
     backoff_max: u64,
     schema: u32,
-    /// Blocks of its weights.
-    pub(super) accepted: BTreeSet<u64>,
+    /// The newest scoring that has run.
+    scoring: u32,
+    /// Containers that were created.
+    pub(super) starts: u64,
+    /// Blocks of its weights, with their releases.
+    pub(super) accepted: BTreeMap<u64, usize>,
     pub(super) refused: BTreeSet<u64>,
+    pub(super) outdated: BTreeSet<u64>,
 }
 
 impl Program {
@@ -155,15 +174,22 @@ impl Program {
 
     pub(super) fn start(&mut self, release: usize, block: u64) {
         (self.release, self.started, self.crash, self.backoff) = (Some(release), block, None, 0);
+        self.starts += 1;
+    }
+
+    pub(super) fn last_weights(&self) -> Option<u64> {
+        self.accepted.keys().next_back().copied()
     }
 
     pub(super) fn step(&mut self, subnet: &Subnet, block: u64) {
-        let Some(release) = self.release.map(|release| &subnet.releases[release]) else { return };
+        let Some(number) = self.release else { return };
+        let release = &subnet.releases[number];
         if block <= self.started {
             return;
         }
         let (habits, has_api) = (&subnet.habits, !subnet.outages.iter().any(|outage| outage.contains(&block)));
         self.schema = self.schema.max(release.schema);
+        self.scoring = self.scoring.max(release.scoring);
         if release.crashes || release.schema < self.schema || (habits.crashes_without_api && !has_api) {
             self.backoff = (self.backoff * 2).clamp(1, self.backoff_max);
             (self.crash, self.started) = (Some((self.started, block)), block + self.backoff);
@@ -171,9 +197,16 @@ impl Program {
         }
         let Some(warm) = block.checked_sub(self.started + release.warm_up) else { return };
         let is_due = if habits.interval == TEMPO { block % TEMPO == habits.point } else { warm % habits.interval == 0 };
-        if is_due && has_api && !release.is_silent {
-            let is_accepted = release.version_key >= subnet.version_key(block);
-            if is_accepted { &mut self.accepted } else { &mut self.refused }.insert(block);
+        if !is_due || !has_api || release.is_silent {
+            return;
+        }
+        if release.version_key < subnet.version_key(block) {
+            self.refused.insert(block);
+            return;
+        }
+        self.accepted.insert(block, number);
+        if release.scoring < self.scoring {
+            self.outdated.insert(block);
         }
     }
 }

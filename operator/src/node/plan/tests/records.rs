@@ -36,7 +36,7 @@ fn an_upgrade_from_328bdb4_restarts_no_program() {
     ] {
         let mut run = upgraded(case);
         let settled = run.settle(0);
-        let found: Vec<_> = settled.lifecycle.history.iter().map(|entry| &*entry.result).collect();
+        let found: Vec<_> = settled.lifecycle.history.iter().map(|entry| format!("{:?}", entry.result)).collect();
         assert_eq!((settled.lifecycle.phase, &*found.join(" ")), (Some(phase), results), "{case}");
         assert_eq!(kinds(&settled.steps), LASTING, "{case}");
         let with_sidecar = kinds(&plan(&run.node, &run.observed, &image("example/sidecar:2"), now()).steps);
@@ -85,7 +85,7 @@ fn the_commands_of_328bdb4_still_retry() {
 
 #[test]
 fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
-    let sample: Value = serde_json::from_str(HISTORY_V1).unwrap();
+    let mut sample: Value = serde_json::from_str(HISTORY_V1).unwrap();
     let mut released = Run::changed();
     let pod = json!(released.observed.pod).to_string();
     // The sample has no pods. Without `failed` and the second ConfigMap, its rollbacks would be retried.
@@ -93,10 +93,15 @@ fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
     released.records = json!({ "last-good": last_good, "updates": {} });
     released.load();
     assert_eq!(released.observed.history_state, StoredState::Current);
+    for working in ["working", "previous"] {
+        sample[working]["has_stopped"] = json!(false);
+    }
+    // Releases no longer wait for weights.
+    sample["waiting"].as_object_mut().unwrap().remove("ready");
     assert_eq!(json!(released.observed.history), sample);
 
     let mut run = upgraded("edit on trial");
-    run.records["last-good"]["history.v2.json"] = json!("{}");
+    run.records["last-good"]["history.v3.json"] = json!("{}");
     run.load();
     assert_eq!(kinds(&steps(&run.node, &run.observed)), LASTING);
 }

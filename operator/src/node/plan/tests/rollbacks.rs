@@ -12,7 +12,7 @@ impl Run {
         self.settle(0).lifecycle.phase.unwrap()
     }
 
-    fn deadline(&self) -> Option<u64> {
+    pub(super) fn deadline(&self) -> Option<u64> {
         self.node.status.watchdog.as_ref()?.deadline_block
     }
 
@@ -47,7 +47,7 @@ impl Run {
 }
 
 #[test]
-fn a_failed_edit_is_tried_again_with_doubling_pauses_and_trials() {
+fn a_failed_edit_is_tried_again_with_doubling_pauses_and_a_longer_trial() {
     let mut run = Run::changed();
     assert_eq!([run.at(100), run.at(160)], ["", IDLE]);
     run.prove_next_pod(200);
@@ -111,13 +111,13 @@ fn no_rollback_goes_to_code_whose_version_key_the_chain_has_refused() {
 #[test]
 fn the_deadline_includes_the_measured_warm_up() {
     let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
-    run.chain().limits.activity_cutoff = 5000;
+    run.chain().limits.activity_cutoff = 200;
     run.at(100);
     run.weights_at(220);
     run.node.spec.sidecar.log = Some("debug".into());
     run.start_next_pod();
     assert_eq!([run.at(221), run.at(360)], ["", ""]);
-    assert_eq!(run.deadline(), Some(400));
+    assert_eq!(run.deadline(), Some(221 + 160 + 60));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn weights_prove_a_pod_whose_probe_fails_unless_it_crashes_or_another_program_ha
 }
 
 #[test]
-fn an_outage_of_the_operator_does_not_count_and_a_slow_endpoint_doubles_the_deadline() {
+fn an_outage_of_the_operator_does_not_count_and_a_slow_endpoint_doubles_trial_epochs() {
     let deadline_after = |seconds: u64| {
         let mut run = Run::changed();
         run.at(100);
@@ -148,7 +148,7 @@ fn an_outage_of_the_operator_does_not_count_and_a_slow_endpoint_doubles_the_dead
     };
     assert_eq!([120, 121].map(deadline_after), [Some(160), Some(210)]);
 
-    let mut run = Run::changed();
+    let mut run = Run::new("example/validator:2", Proof::Weights, &json!({ "trialEpochs": 1 }));
     run.slow_endpoint();
     assert_eq!([100, 219, 220].map(|block| run.at(block)), ["", "", IDLE]);
 }

@@ -77,6 +77,14 @@ fn a_busy_branch_ends_only_every_other_trial() {
     assert_eq!(run.next_commits()[0], "main@c");
     run.weights_at(120);
     assert_eq!(run.next_commits(), ["main@d", "c a"]);
+
+    for commit in ["e", "f"] {
+        run.start_next_pod();
+        run.at(121);
+        run.push(commit);
+    }
+    run.chain().limits.activity_cutoff = 5000;
+    assert_eq!([run.at(180), run.at(181)], ["", "Release"], "a hotfix does not wait for the end of a silent trial");
 }
 
 #[test]

@@ -17,6 +17,7 @@ pub(super) const DIGEST: &str = "sha256:1111111111111111111111111111111111111111
 pub(super) const OTHER_DIGEST: &str = "sha256:2222222222222222222222222222222222222222222222222222222222222222";
 
 /// A node with a ready pod, on a subnet with a tempo of 40. It starts at block 100, and the last weights are of block 90.
+/// The activity cutoff is 0, so a trial lasts only the 60 blocks that the program needs.
 pub(super) struct Run {
     pub(super) node: NodeObject,
     pub(super) observed: Observed,
@@ -56,7 +57,7 @@ impl Run {
         let sidecar = PollResult::Status(Arc::new(sidecar(SignerState::Held)));
         let observed = Observed { pod: Some(ready_pod(&node)), history, sidecar, ..observed() };
         node.status.watchdog =
-            Some(WatchdogStatus { interval_blocks: Some(40), warm_up_blocks: Some(10), ..WatchdogStatus::default() });
+            Some(WatchdogStatus { interval_blocks: Some(40), warm_up_blocks: Some(0), ..WatchdogStatus::default() });
         Self { node, observed, records: json!({}) }
     }
 
@@ -74,10 +75,8 @@ impl Run {
     }
 
     pub(super) fn load(&mut self) {
-        let stored = stored::read(
-            |record| serde_json::from_value(self.records[record.suffix()].clone()).ok().map(Arc::new),
-            now(),
-        );
+        let stored =
+            stored::read(|record| serde_json::from_value(self.records[record.suffix()].clone()).ok().map(Arc::new));
         (self.observed.history, self.observed.history_state) = (stored.history, stored.state);
     }
 
@@ -146,7 +145,7 @@ impl Run {
     }
 }
 
-pub(super) const IDLE: &str = "it has set no weights in time";
+pub(super) const IDLE: &str = "it has set no weights in time (if it needs longer, raise watchdog.trialEpochs)";
 
 #[test]
 fn a_pod_that_runs_without_weights_is_rolled_back_and_never_recorded() {
@@ -231,7 +230,7 @@ fn the_deadline_follows_the_habit_of_the_program_the_rate_limit_and_the_spec() {
     };
     assert_eq!(deadline(Run::changed(), |run| run.chain().limits.weights_rate_limit = 100), Some(150));
     let unknown = |run: &mut Run| (run.node.status.watchdog, run.chain().limits.activity_cutoff) = (None, 5000);
-    assert_eq!(deadline(Run::changed(), unknown), Some(2500));
+    assert_eq!(deadline(Run::changed(), unknown), Some(4910));
     let with = |watchdog: Value| Run::new("example/validator:2", Proof::Weights, &watchdog);
     assert_eq!(deadline(with(json!({ "trialEpochs": 3, "restartAfterEpochs": 1 })), |_| {}), Some(140));
     assert_eq!(with(json!({ "trialEpochs": 0 })).at(100), "Ready");

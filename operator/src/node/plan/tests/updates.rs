@@ -55,13 +55,10 @@ fn to_turn_updates_on_pins_the_image_and_replaces_no_pod() {
 }
 
 #[test]
-fn an_update_starts_right_after_weights_or_when_they_have_stopped() {
-    let at = |block: u64| {
-        let mut run = following(json!({}), "1.5.0");
-        run.chain().block = block;
-        run.update_after(0).split(':').next().unwrap().to_owned()
-    };
-    assert_eq!([110, 111, 160, 161].map(at), ["Updating", "UpdatePending", "UpdatePending", "Updating"]);
+fn an_update_waits_for_no_weights() {
+    for block in [100, 120, 900] {
+        assert_eq!(following(json!({}), "1.5.0").at(block), "Release");
+    }
 }
 
 #[test]
@@ -122,26 +119,7 @@ fn a_release_waits_for_its_download_however_that_goes() {
 }
 
 #[test]
-fn a_release_waits_for_one_interval_at_most_and_not_after_a_raised_version_key_or_a_request() {
-    let waiting = || {
-        let mut run = following(json!({}), "1.5.0");
-        run.slow_endpoint();
-        run.observed.registry.version_key = Some(1);
-        assert_eq!(run.at(115), "");
-        run
-    };
-    assert_eq!([waiting().at(154), waiting().at(155)], ["", "Release"]);
-
-    let mut run = waiting();
-    run.observed.chain.problem =
-        Some(crate::probes::chains::Problem { reason: "EndpointDown", message: String::new() });
-    run.expect(479, "UpdatePending", "");
-    run.expect(480, "Updating", "");
-
-    let mut run = waiting();
-    run.observed.registry.version_key = Some(2);
-    assert_eq!(run.at(116), "Release");
-
+fn a_request_ends_the_delay_but_is_no_approval() {
     let mut run = following(json!({ "delaySeconds": 9000, "requireApproval": true }), "1.5.0");
     run.request(labels::UPDATE_NOW);
     run.expect(0, "AwaitingApproval", "");

@@ -1,7 +1,7 @@
 //! Pods and reservations of the releases in which a hotkey had one Lease for all subnets.
 
 use super::*;
-use crate::lifecycle::history::{self, Entry};
+use crate::lifecycle::history::Entry;
 use crate::node::apply::Outcome;
 use crate::node::status::node_status;
 
@@ -138,8 +138,11 @@ fn a_pod_with_a_mounted_wallet_stays_without_a_lease() {
 #[test]
 fn a_rolled_back_pod_gets_the_lease_that_its_role_names() {
     let bad = validator(|value| value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("typo"));
-    let failure =
-        Entry { revision: Revision::of(&earlier_pod(&bad)), outcome: history::Outcome::Final, ..Entry::default() };
+    let failure = Entry {
+        revision: Revision::of(&earlier_pod(&bad)),
+        outcome: crds::v1alpha1::Outcome::Final,
+        ..Entry::default()
+    };
     let working = Some(Working { pod: earlier_pod(&validator(|_| {})).into(), ..Working::default() });
     let known = Observed { history: History { entries: vec![failure], working, ..History::default() }, ..observed() };
     let pod = running(&bad, &known);
