@@ -635,6 +635,8 @@ fn visible(mut object: Value) -> Value {
     }
     if let Some(spec) = object["spec"].as_object_mut() {
         spec.remove("nodeName");
+        // The preference for the machine on which the program has run last.
+        spec.get_mut("affinity").and_then(Value::as_object_mut).map(|affinity| affinity.remove("nodeAffinity"));
         // The group that the user gave up.
         spec.remove("group");
     }

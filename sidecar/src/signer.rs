@@ -609,6 +609,7 @@ impl Signer {
             epoch: tenure.map(|(_, epoch)| epoch),
             reason: reason.to_owned(),
             detail,
+            previous_pod: self.lease.previous_pod(),
         }
     }
 

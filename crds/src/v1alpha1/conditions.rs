@@ -133,6 +133,8 @@ pub mod reason {
     pub const POD_STARTING: &str = "PodStarting";
     /// A container of the pod fails repeatedly.
     pub const POD_FAILING: &str = "PodFailing";
+    /// A validator's program runs, but another container of its template fails repeatedly.
+    pub const SIDE_CONTAINER_FAILING: &str = "SideContainerFailing";
     /// No Kubernetes node can run the pod.
     pub const POD_UNSCHEDULABLE: &str = "PodUnschedulable";
     /// The pod's Kubernetes node is silent, off or drained, and the pod has not moved yet.

@@ -128,7 +128,7 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
     let not_synced = "the sidecar has no recent block: check the connection from the pod to the chain endpoint";
     let fee_unpaid = "the last submission failed, because its fee cannot be paid: transfer TAO to the paying account";
     let chain_of_new_node = only(c::READY, Failing, &[reason::WAITING_FOR_CHAIN]).and(unmet(c::CHAIN_SYNCED, Failing));
-    let probe = failing_probe(node);
+    let probe = failing_probe(node).or(only(c::READY, Warning, &[reason::SIDE_CONTAINER_FAILING]));
     let ready = if probe.is_some() { None } else { chain_of_new_node.or(unmet(c::READY, Failing)) };
     let is_about_weights = |problem: &Problem| problem.is_symptom() || problem.reason == reason::COMMIT_LOST;
     let is_new = node.condition(c::READY).is_some_and(|ready| now.duration_since(ready.last_transition_time.0) < START);

@@ -129,6 +129,9 @@ pub struct WatchdogStatus {
     /// Block of the validator's newest weights or commit, in any mechanism.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest_weights_block: Option<u64>,
+    /// Block of the newest weights or commit that this node has sent. Only those are measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sent_block: Option<u64>,
     /// Usual number of blocks between two weights. Absent until one pod has set weights twice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval_blocks: Option<u64>,

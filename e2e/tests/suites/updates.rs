@@ -71,6 +71,13 @@ fn long_warm_ups_outages_and_new_flags_keep_no_good_release_away() -> Result<()>
 
 #[test]
 #[ignore = "needs a cluster"]
+fn income_is_kept_through_slow_releases_and_rollbacks() -> Result<()> {
+    let registry = &Registry::start(false)?;
+    together([&|| circumstances::equal_image_and_side_container(registry)]).map(drop)
+}
+
+#[test]
+#[ignore = "needs a cluster"]
 fn long_epochs_lose_at_most_one_to_a_bad_release() -> Result<()> {
     let missed = long::epochs_missed()?;
     ensure!(missed.iter().all(|epochs| *epochs <= 1), "{missed:?}");

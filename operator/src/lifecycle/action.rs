@@ -155,6 +155,6 @@ fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candid
         source::keep(&mut pod, history.working.iter().chain(&history.previous).map(|working| &*working.pod));
         Box::new(pod)
     };
-    let pod = prefer_machine(pod, facts.node.preferred_machine.as_ref().or(has_images));
+    let pod = prefer_machine(pod, facts.node.preferred_machine.as_ref().or(facts.moved_from).or(has_images));
     Action::Create { pod: with_commits(pod), fallback: fallback.cloned().map(with_commits) }
 }

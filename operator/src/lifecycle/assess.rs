@@ -17,8 +17,9 @@ use super::target::Target;
 use super::{deadline, serving, watchdog};
 use crate::model::conditions::whole_seconds;
 use crate::model::node::{Kind, NodeObject};
-use crate::model::pod_health;
+use crate::model::{images, pod_health};
 use crate::probes::chains::ChainState;
+use crate::resources::pod::program_containers;
 
 /// A pod that has been ready for this long works. One that crashes again and again is ready for moments.
 const PROVEN_AFTER: Duration = Duration::from_mins(1);
@@ -57,6 +58,8 @@ pub(super) struct Assessment {
 
 pub(super) fn assess(facts: &Facts<'_>, history: &History, target: &Target) -> Assessment {
     let phase = phase(facts, history, target);
+    let excused = facts.pod.and_then(|pod| without_side_faults(facts, history, target, pod));
+    let facts = &Facts { pod: excused.as_ref().or(facts.pod), ..*facts };
     let required = required_proof(facts.node, facts.chain, facts.neuron, history);
     let mut watchdog = watchdog::measure(facts, history);
     let working = history.working.as_ref().filter(|working| facts.live().is_some_and(|pod| working.is_of(pod)));
@@ -86,6 +89,18 @@ pub(super) fn assess(facts: &Facts<'_>, history: &History, target: &Target) -> A
     }
     let check = watchdog.next_check_time.as_ref().and_then(|time| facts.until(time.0));
     Assessment { phase, finding, required, watchdog, recheck: next.into_iter().chain(check).min() }
+}
+
+/// A container beside the program that has not changed says nothing about a change.
+fn without_side_faults(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> Option<Pod> {
+    let source = target.source_of(pod)?;
+    pod_health::without_faults_of(pod, |status| {
+        let is_unchanged = history.working.as_ref().is_none_or(|working| {
+            let mut own = program_containers(source).filter(|container| container.name == status.name);
+            own.any(|container| working.has_container(container)) && !images::have_moved(&working.images, pod)
+        });
+        is_unchanged && facts.node.spec.is_side_container(&status.name)
+    })
 }
 
 fn set_deadlines(status: &mut WatchdogStatus, of_work: Option<Deadline<u64>>, of_start: Option<Deadline<Timestamp>>) {

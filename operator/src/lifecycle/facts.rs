@@ -30,6 +30,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) repair: Option<DisruptionReason>,
     /// Whether the pod waits for its machine, or is failing over.
     pub(crate) is_lost: bool,
+    /// The machine on which the program has run last, if its pod has moved and it has not run since.
+    pub(crate) moved_from: Option<&'a String>,
     /// Whether the node has settings that the sidecar reads from a ConfigMap.
     pub(crate) needs_settings: bool,
     /// The pod that pulls the next images.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crds::v1alpha1::{Change, Outcome, Proof, SourceSpec};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +102,27 @@ impl Working {
     /// Whether a running pod is this one, with the same images.
     pub(crate) fn is_of(&self, live: &Pod) -> bool {
         self.revision() == Revision::of(live) && !images::have_moved(&self.images, live)
+    }
+
+    fn container(&self, name: &str) -> Option<&Container> {
+        program_containers(&self.pod).find(|own| own.name == name)
+    }
+
+    /// Whether a container of another pod has the image that has worked, with or without its digest.
+    pub(super) fn has_image_of(&self, other: &Container) -> bool {
+        let own = self.container(&other.name).and_then(|own| own.image.as_ref());
+        let (Some(own), Some(image)) = (own, &other.image) else { return false };
+        match images::digest(image) {
+            None => own.split('@').next() == Some(image),
+            digest => {
+                self.images.get(&other.name).into_iter().chain([own]).any(|known| images::digest(known) == digest)
+            }
+        }
+    }
+
+    pub(super) fn has_container(&self, other: &Container) -> bool {
+        let settings = |one: &Container| Container { image: None, image_pull_policy: None, ..one.clone() };
+        self.has_image_of(other) && self.container(&other.name).map(settings) == Some(settings(other))
     }
 
     /// How another pod differs from this one. Hashes do not show an edit that has come with a release.

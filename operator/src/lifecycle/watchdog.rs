@@ -62,11 +62,12 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
             status.started_block = status.started_block.map(|started| started.min(latest_start(block)));
         }
         let newest = facts.neuron.and_then(|neuron| newest_weights(metagraph, neuron));
-        // The program does not restart with its sidecar.
-        if facts.live().and_then(sidecar_changed).is_none() {
-            note_warm_up(&mut status, metagraph, newest);
+        if let Some(sent) = sent_weights(facts, newest) {
+            note_weights(&mut status, facts, metagraph, sent);
         }
-        note_weights(&mut status, newest);
+        if newest > std::mem::replace(&mut status.newest_weights_block, newest) {
+            status.slowed = false;
+        }
         status.applied_block = applied_weights(facts, &status).or(match &history.working {
             // The status of an earlier release, and a restored one, lack the block.
             Some(working) if working.proof == Proof::Weights => status.applied_block.or(newest),
@@ -148,33 +149,40 @@ fn newest_weights(metagraph: &Metagraph, neuron: &Neuron) -> Option<u64> {
     metagraph.mechanisms_of(neuron).filter(|values| values.has_set_weights).map(|values| values.last_update).max()
 }
 
-fn note_warm_up(status: &mut WatchdogStatus, metagraph: &Metagraph, newest: Option<u64>) {
-    let are_first = is_own(status, newest) && !is_own(status, status.newest_weights_block);
-    // After a hindrance, the time since the start is too long. It is still better than none.
-    let was_hindered = status.counting_since_block > status.started_block.map(|block| block + period(metagraph) / 8);
-    if !are_first || (was_hindered && status.warm_up_blocks.is_some()) {
-        return;
+/// Block of the newest weights of this node. The chain does not tell them from those of a pod that is cut off, but a sidecar that signs does.
+fn sent_weights(facts: &Facts<'_>, newest: Option<u64>) -> Option<u64> {
+    if !sidecar_signs(facts.pod?) {
+        return newest;
     }
-    let measured = (newest.unwrap_or(0) - status.started_block.unwrap_or(0)).min(metagraph.limits.activity_cutoff);
-    // One quick start, such as with a warm cache, must not hide the slow ones.
-    status.warm_up_blocks = Some(measured.max(status.warm_up_blocks.unwrap_or(0) / 2));
+    let sent = facts.sidecar.body()?.submissions.as_ref().and_then(|submissions| submissions.weights_block);
+    sent.or(newest)
 }
 
-fn note_weights(status: &mut WatchdogStatus, newest: Option<u64>) {
-    let was_hindered = is_recounted(status) || status.hindrance.is_some();
-    let before = std::mem::replace(&mut status.newest_weights_block, newest);
-    let Some(newest) = newest.filter(|newest| Some(*newest) > before) else { return };
-    status.slowed = false;
-    let Some(before) = before.filter(|before| status.started_block.is_some_and(|started| started <= *before)) else {
-        return;
-    };
-    let gap = newest - before;
-    status.interval_blocks = Some(match status.interval_blocks {
-        None => gap,
-        Some(usual) if was_hindered && gap > usual => usual,
-        // One short gap, such as between two mechanisms, must not hide the long ones.
-        Some(usual) => gap.max(usual - usual / 4),
-    });
+/// Measures the warm-up or the interval that these weights end.
+fn note_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, metagraph: &Metagraph, sent: u64) {
+    // The status of an earlier release lacks the field.
+    let before = status.sent_block.replace(sent).or(status.newest_weights_block).unwrap_or(0);
+    let (Some(started), true) = (status.started_block, sent > before) else { return };
+    // After a hindrance, a time is too long. It is still better than none.
+    let was_hindered =
+        status.hindrance.is_some() || status.counting_since_block > Some(before.max(started + period(metagraph) / 8));
+    if started <= before {
+        let gap = sent - before;
+        status.interval_blocks = Some(match status.interval_blocks {
+            None => gap,
+            Some(usual) if was_hindered && gap > usual => usual,
+            // One short gap, such as between two mechanisms, must not hide the long ones.
+            Some(usual) => gap.max(usual - usual / 4),
+        });
+    }
+    // The program does not restart with its sidecar.
+    let are_first =
+        is_own(status, Some(sent)) && !is_own(status, Some(before)) && facts.live().and_then(sidecar_changed).is_none();
+    if are_first && !(was_hindered && status.warm_up_blocks.is_some()) {
+        let measured = (sent - started).min(metagraph.limits.activity_cutoff);
+        // One quick start, such as with a warm cache, must not hide the slow ones.
+        status.warm_up_blocks = Some(measured.max(status.warm_up_blocks.unwrap_or(0) / 2));
+    }
 }
 
 /// What keeps the node from working, unless its pod is to blame.

@@ -26,6 +26,11 @@ pub(crate) enum Protocol {
 pub(crate) enum Selector {
     Tag(String),
     Versions(VersionReq),
+    /// The answer is the digest of this architecture's image in an index.
+    Platform {
+        index: String,
+        architecture: String,
+    },
 }
 
 /// Nodes with the same feed share their checks.

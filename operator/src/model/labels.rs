@@ -32,6 +32,8 @@ pub(crate) const INSTANCE: &str = "app.kubernetes.io/instance";
 
 /// Annotation of a claim: the Kubernetes node that has mounted it last.
 pub(crate) const MACHINE: &str = "mycelium.network/machine";
+/// Annotation of a claim whose program has yet to run on [`MACHINE`]: where it has run last. Empty if it has never used this claim.
+pub(crate) const LAST_RUN_ON: &str = "mycelium.network/last-run-on";
 /// Annotation of a claim: the time at which its replica got another claim. Users remove it to return to this one.
 pub(crate) const LEFT_BEHIND: &str = "mycelium.network/left-behind";
 

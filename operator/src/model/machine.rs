@@ -25,6 +25,7 @@ pub(crate) struct Machine {
     pub(crate) is_off: bool,
     /// Time since which it has not reported that it works. Its containers may still run.
     pub(crate) silent_since: Option<Timestamp>,
+    pub(crate) ready_since: Option<Timestamp>,
 }
 
 impl Machine {
@@ -32,14 +33,17 @@ impl Machine {
         let taints = || node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
         let has_taint = |keys: &[&str]| taints().any(|taint| keys.contains(&taint.key.as_str()));
         let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        let silent = conditions.find(|condition| condition.type_ == "Ready" && condition.status != "True");
+        let ready = conditions.find(|condition| condition.type_ == "Ready");
+        let is_ready = ready.is_some_and(|ready| ready.status == "True");
+        let since = ready.and_then(|ready| ready.last_transition_time.as_ref()).map(|time| time.0);
         Self {
             name: node.name_any(),
             labels: node.labels().clone(),
             is_cordoned: node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)) || has_taint(&CLOSED),
             is_disk_full: has_taint(&[DISK_PRESSURE]),
             is_off: has_taint(&OFF),
-            silent_since: silent.and_then(|silent| silent.last_transition_time.as_ref()).map(|time| time.0),
+            silent_since: if is_ready { None } else { since },
+            ready_since: if is_ready { since } else { None },
         }
     }
 

@@ -147,6 +147,14 @@ impl NodeSpec {
         self.sidecar.containers.clone().unwrap_or_else(first)
     }
 
+    /// Whether a container of the template runs beside the program, as a database or a log shipper does.
+    pub(crate) fn is_side_container(&self, name: &str) -> bool {
+        let template = self.template.spec.read();
+        let native = template.init_containers.iter().flatten().filter(|one| one.restart_policy.is_some());
+        let runs = template.containers.iter().chain(native).any(|container| container.name == name);
+        runs && !self.programs(&template).iter().any(|program| program == name)
+    }
+
     /// All keys and passwords. The hotkey file is the first one, if the hotkey is in the cluster.
     pub(crate) fn key_files(&self) -> Vec<File> {
         let secret = |field, secret: &str, key: &str, name| File {

@@ -3,6 +3,7 @@
 use crds::v1alpha1::conditions::reason;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::model::labels;
 
@@ -38,10 +39,22 @@ fn main_containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten())
 }
 
+fn all_containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten()).chain(main_containers(pod))
+}
+
 /// Whether a container of the program runs, whatever its probes say.
 pub(crate) fn program_runs(pod: &Pod) -> bool {
     is_ready(pod)
         || main_containers(pod).any(|container| container.state.as_ref().is_some_and(|state| state.running.is_some()))
+}
+
+/// Whether a container of the program has started in this pod, also if it has ended since.
+pub(crate) fn program_has_run(pod: &Pod) -> bool {
+    let has_ended = |container: &ContainerStatus| {
+        container.state.iter().chain(&container.last_state).any(|state| state.terminated.is_some())
+    };
+    program_runs(pod) || main_containers(pod).any(has_ended)
 }
 
 /// Whether a container cannot start, or keeps ending. Such a container runs for moments.
@@ -57,10 +70,36 @@ pub(crate) fn is_in_crash_loop(pod: &Pod, now: Timestamp) -> bool {
     fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) || main_containers(pod).any(has_just_restarted)
 }
 
+/// The pod as it would be if some of its containers did not fail. `None` if none of them does.
+pub(crate) fn without_faults_of(pod: &Pod, is_meant: impl Fn(&ContainerStatus) -> bool) -> Option<Pod> {
+    let is_excused = |one: &ContainerStatus| (!one.ready || one.restart_count > 0) && is_meant(one);
+    if !all_containers(pod).any(is_excused) {
+        return None;
+    }
+    let mut excused = pod.clone();
+    let status = excused.status.as_mut()?;
+    for container in
+        [&mut status.init_container_statuses, &mut status.container_statuses].into_iter().flatten().flatten()
+    {
+        if is_excused(container) {
+            *container =
+                ContainerStatus { ready: true, state: None, last_state: None, restart_count: 0, ..container.clone() };
+        }
+    }
+    if all_containers(&excused).all(|container| container.ready) {
+        // The condition has changed with each start of those containers.
+        let since = program_started(&excused).map(Time);
+        let conditions = excused.status.as_mut()?.conditions.as_mut()?;
+        let ready = conditions.iter_mut().find(|condition| condition.type_ == "Ready")?;
+        ready.status = "True".into();
+        ready.last_transition_time = since.or(ready.last_transition_time.take());
+    }
+    Some(excused)
+}
+
 /// Whether the kubelet fails to pull an image of the pod.
 pub(crate) fn cannot_pull(pod: &Pod) -> bool {
-    let init = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
-    init.chain(main_containers(pod)).any(lacks_image)
+    all_containers(pod).any(lacks_image)
 }
 
 pub(crate) fn lacks_image(container: &ContainerStatus) -> bool {
@@ -112,11 +151,7 @@ pub(crate) fn fault(pod: &Pod) -> Option<(&'static str, String)> {
         let message = scheduled.message.clone().unwrap_or_else(|| "no Kubernetes node can run the pod".into());
         return Some((reason::POD_UNSCHEDULABLE, message));
     }
-    let status = pod.status.iter();
-    let containers: Vec<&ContainerStatus> = status
-        .flat_map(|status| [&status.init_container_statuses, &status.container_statuses])
-        .flat_map(|containers| containers.iter().flatten())
-        .collect();
+    let containers: Vec<&ContainerStatus> = all_containers(pod).collect();
     if let Some(message) = containers.iter().find_map(|container| failure(container)) {
         return Some((reason::POD_FAILING, message));
     }

@@ -46,6 +46,16 @@ pub(crate) fn home_of(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.annotations().get(labels::MACHINE).map(String::as_str)
 }
 
+/// See [`labels::LAST_RUN_ON`].
+pub(crate) fn last_run_on(claim: &PersistentVolumeClaim) -> Option<&str> {
+    claim.annotations().get(labels::LAST_RUN_ON).map(String::as_str)
+}
+
+/// Whether no program has run with a claim.
+pub(crate) fn is_unused(claim: &PersistentVolumeClaim) -> bool {
+    home_of(claim).is_none() || last_run_on(claim) == Some("")
+}
+
 pub(crate) fn is_left_behind(claim: &PersistentVolumeClaim) -> bool {
     claim.annotations().contains_key(labels::LEFT_BEHIND)
 }
@@ -71,6 +81,8 @@ pub(crate) struct Volume {
     pub(crate) claim: Option<PersistentVolumeClaim>,
     /// The machine that has mounted it last.
     pub(crate) home: Option<Machine>,
+    /// The machine from which it has moved, until the program has run on the new one.
+    pub(crate) moved_from: Option<Machine>,
     /// Known only while the home is not available.
     pub(crate) reach: Reach,
     /// The claim before an unused one, if its machine is back: nothing is lost if the replica returns to it.
@@ -104,7 +116,7 @@ impl Volume {
         let next = own().map(|claim| position(claim).1 + 1).max().unwrap_or_default();
         let generation = chosen.map_or(next, |claim| position(claim).1);
 
-        let is_unused = chosen.is_none_or(|claim| home_of(claim).is_none());
+        let is_unused = chosen.is_none_or(is_unused);
         let last = own()
             .filter(|claim| is_left_behind(claim))
             .max_by_key(|claim| claim.annotations().get(labels::LEFT_BEHIND));
@@ -115,6 +127,7 @@ impl Volume {
             suffix: if (replica, generation) == (0, 0) { String::new() } else { format!(".{replica}.{generation}") },
             claim: chosen.cloned(),
             home: chosen.and_then(home_of).map(&machine),
+            moved_from: chosen.and_then(last_run_on).filter(|name| !name.is_empty()).map(&machine),
             reach: Reach::Any,
             returned: last.filter(|claim| is_unused && is_reachable(claim)).map(kube::ResourceExt::name_any),
             superseded: superseded.filter(|_| switches).map(kube::ResourceExt::name_any),

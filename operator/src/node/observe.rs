@@ -30,6 +30,7 @@ use crate::resources::{service, settings};
 mod key_files;
 mod lifecycle;
 mod placement;
+mod previous_pod;
 mod reservations;
 mod updates;
 mod volumes;
@@ -170,7 +171,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         axon_service,
         is_axon_reachable: ctx.axons.is_reachable(&node.key),
         network_problem: ctx.stores.network_problem(&node.spec.network),
-        sidecar: ctx.sidecars.last_poll(&node.key),
+        sidecar: previous_pod::without_ended(ctx.sidecars.last_poll(&node.key), |name| ctx.caches.machine(name)),
         config_version: config.as_ref().and_then(|config| config.clone().ok()),
         config_problem: config.and_then(Result::err),
         claim: old_claim.or_else(|| placement.active.sidecar.claim.clone()),

@@ -241,13 +241,16 @@ impl Cluster {
                 Some(sidecar) => {
                     self.volumes.entry(sidecar.volume.clone()).or_default();
                     pod.started = clock::now();
+                    let lacks_image = self.machines.has_image.as_ref().is_some_and(|only| *only != pod.machine);
+                    let images = if lacks_image { vec![json!("broken")] } else { images(object) };
                     (pod.sidecar, pod.stage, pod.images, pod.ready) =
-                        (Some(sidecar), Stage::Running, images(object), works(object));
+                        (Some(sidecar), Stage::Running, images, works(object) && !lacks_image);
                     set_status(server, path, pod);
                 }
                 // A Secret or a ConfigMap is missing.
                 None => pod.due = wait(1..10),
             },
+            Stage::Running if self.machines.has_image.as_ref().is_some_and(|only| *only != pod.machine) => {}
             Stage::Running => {
                 (pod.images, pod.ready) = (images(object), works(object));
                 set_status(server, path, pod);
@@ -360,7 +363,14 @@ impl Cluster {
         let sidecar = pod.sidecar.as_ref()?;
         let (state, reason) =
             if sidecar.has_lease { (SignerState::Held, "Held") } else { (SignerState::Unreachable, "Unreachable") };
-        let signer = SignerStatus { state, held_since: None, epoch: None, reason: reason.into(), detail: None };
+        let signer = SignerStatus {
+            state,
+            held_since: None,
+            epoch: None,
+            previous_pod: None,
+            reason: reason.into(),
+            detail: None,
+        };
         Some(StatusBody {
             kind: sidecar.kind,
             hotkey: sidecar.hotkey,

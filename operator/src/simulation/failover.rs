@@ -219,6 +219,31 @@ fn volumes_return_if_no_other_machine_has_used_new_ones() {
 }
 
 #[test]
+fn pod_whose_program_cannot_start_elsewhere_returns_to_its_machine() {
+    for has_local_volumes in [true, false] {
+        play(0, async |world| {
+            world.start_fleet([Setup::Plain; 2]).await;
+            let (home, volumes) = (world.works_on("v1").unwrap(), world.pod("v1")["spec"]["volumes"].clone());
+            world.cluster.lock().machines.has_image = Some(home.clone());
+            if !has_local_volumes {
+                world.cluster.lock().machines.has_local_volumes = false;
+                for (path, _) in world.server.all_with_paths("/persistentvolumes/") {
+                    world.server.remove(&path);
+                }
+            }
+            world.strike(&home, Some(Failure::Frozen));
+            sleep(Duration::from_mins(8)).await;
+            let moved = world.pod("v1");
+            assert!(moved["spec"]["nodeName"] != home && moved["status"]["podIP"].is_string(), "{moved}");
+
+            world.repair(&home).await;
+            assert_eq!((world.works_on("v1"), &world.pod("v1")["spec"]["volumes"]), (Some(home), &volumes));
+            Ok(())
+        });
+    }
+}
+
+#[test]
 fn released_lease_names_the_holder_that_is_cut_off() {
     play(0, async |world| {
         world.start_fleet([Setup::Plain, Setup::Plain]).await;

@@ -33,6 +33,8 @@ pub(super) struct Machines {
     pub(super) has_local_volumes: bool,
     /// Machines without room for another pod.
     pub(super) full: Vec<&'static str>,
+    /// The only machine that has the image of the program, which the registry has deleted.
+    pub(super) has_image: Option<String>,
     failed: BTreeMap<String, (Failure, Instant)>,
 }
 
@@ -89,7 +91,10 @@ impl Machines {
         let nodes = server.all(NODES);
         let open = nodes.iter().filter(|node| node["spec"]["unschedulable"] != true && is_ready(node));
         let names = open.map(|node| node["metadata"]["name"].as_str().unwrap());
-        let name = names.filter(fits).min_by_key(|name| pods_on(name).len())?;
+        let preferences = pod["spec"]["affinity"]["nodeAffinity"].to_string();
+        let name = names
+            .filter(fits)
+            .min_by_key(|name| (!preferences.contains(&format!("\"{name}\"")), pods_on(name).len()))?;
 
         for claim in claims.iter().filter(|_| self.has_local_volumes) {
             let term = json!({ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": [name] }] });

@@ -138,6 +138,11 @@ impl Lease {
         self.guard.lock().predecessor()?.report()
     }
 
+    /// The same for programs.
+    pub(crate) fn previous_pod(&self) -> Option<sidecar_util::http::PreviousPodStatus> {
+        self.guard.lock().predecessor()?.status()
+    }
+
     /// Ends that report.
     pub(crate) fn acknowledge_predecessor(&self) {
         if let Some(predecessor) = self.guard.lock().predecessor() {

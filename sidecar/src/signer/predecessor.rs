@@ -4,7 +4,9 @@
 //! left. So the successor only reports them. The lease passes this on to later holders, until one of them has set weights, and
 //! the process has been silent for two epochs: one that has a predecessor itself does not stop.
 
+use jiff::Timestamp;
 use sidecar_metagraph::extrinsics::SubnetCheck;
+use sidecar_util::http::PreviousPodStatus;
 
 /// Blocks for which unknown weights are reported: two usual epochs, so the report lasts while a program sets weights.
 const REPORT_BLOCKS: u64 = 720;
@@ -15,6 +17,8 @@ pub(super) struct Predecessor {
     identity: String,
     /// Block of the unknown weights that are reported.
     weights: Option<u64>,
+    /// Time at which they were found.
+    seen: Timestamp,
     /// Whether the chain has weights that make it stop.
     is_superseded: bool,
     /// Whether [`REPORT_BLOCKS`] have passed since the takeover and since its last weights.
@@ -28,6 +32,7 @@ impl Predecessor {
         (!has_ended).then(|| Self {
             identity: identity.to_owned(),
             weights: None,
+            seen: Timestamp::UNIX_EPOCH,
             is_superseded: false,
             is_silent: false,
         })
@@ -44,8 +49,10 @@ impl Predecessor {
 
     /// Takes the foreign weights out of a check. This process has held the lease since the block `since`.
     pub(super) fn explain(&mut self, check: &mut SubnetCheck, since: u64) {
-        if let Some(foreign) = check.foreign.take_if(|foreign| foreign.has_weights) {
-            self.weights = Some(foreign.block);
+        if let Some(foreign) = check.foreign.take_if(|foreign| foreign.has_weights)
+            && self.weights.replace(foreign.block) != Some(foreign.block)
+        {
+            self.seen = Timestamp::now();
         }
         self.is_superseded = check.own_weights > Some(self.weights.unwrap_or(since));
         self.is_silent = check.block > self.weights.unwrap_or(since) + REPORT_BLOCKS;
@@ -54,6 +61,13 @@ impl Predecessor {
 
     pub(super) fn acknowledge(&mut self) {
         self.weights = None;
+    }
+
+    /// With this, the operator can end the report when the machine is back.
+    pub(super) fn status(&self) -> Option<PreviousPodStatus> {
+        self.weights?;
+        let (_, machine) = place(&self.identity)?;
+        Some(PreviousPodStatus { machine: machine.into(), weights_seen_s: self.seen.as_second().unsigned_abs() })
     }
 
     /// What the administrator must do.
@@ -97,6 +111,8 @@ mod tests {
                 10,
             );
             assert_eq!(predecessor.for_next_holder().is_some(), is_expected, "{block}");
+            let machine = predecessor.status().map(|status| status.machine);
+            assert_eq!(machine.as_deref(), predecessor.report().map(|_| "a"), "{block}");
         }
     }
 }

@@ -23,7 +23,7 @@ pub use registry::{
     VerifyBody,
 };
 pub use serving::{RequestsStatus, ServingState, ServingStatus};
-pub use signer::{AcknowledgeRequest, SignBody, SignRequest, SignerBody, SignerState, SignerStatus};
+pub use signer::{AcknowledgeRequest, PreviousPodStatus, SignBody, SignRequest, SignerBody, SignerState, SignerStatus};
 pub use status::{
     ChainStatus, CheckpointStatus, HotkeySwapped, LimitsStatus, SnapshotsStatus, StatusBody, SubmissionsStatus,
 };

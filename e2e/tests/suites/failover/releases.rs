@@ -73,7 +73,8 @@ fn follow(fleet: &Fleet, registry: &Registry) -> Result<()> {
         let pod = json!({ "containers": [program], "imagePullSecrets": [{ "name": "login" }] });
         let updates = json!({ "versions": "^1", "intervalSeconds": 10 });
         // With such short epochs, the next try of one bad release would fall into the checks of another.
-        let watchdog = json!({ "retries": false });
+        // The default trial would take 12 of them.
+        let watchdog = json!({ "retries": false, "trialEpochs": (*name == "c").then_some(1) });
         fleet.deploy(name, &json!({ "updates": updates, "watchdog": watchdog, "template": { "spec": pod } }))?;
         firsts.push((repository, digest));
     }

@@ -127,6 +127,11 @@ pub(crate) fn cut_off() -> Result<()> {
 
         fleet.machines.restore()?;
         ensure!(fleet.until_weights("a")?.uid == successor.uid, "a has another pod after the machine's return");
+        fleet.until("the end of the warning", || {
+            let validator = fleet.get("validator", "a")?;
+            ensure!(!validator["status"].to_string().to_lowercase().contains("previous"), "{}", validator["status"]);
+            Ok(())
+        })?;
         fleet.until_weights("b").map(drop)
     })
 }

@@ -81,6 +81,26 @@ pub(super) fn outage(registry: &Registry, migrates: bool) -> Result<()> {
     until_results(&follower, &["Proven", "Proven"])
 }
 
+/// The same image appears in another index. Then a release follows, while a log shipper keeps crashing.
+pub(super) fn equal_image_and_side_container(registry: &Registry) -> Result<()> {
+    let follower = start(registry, "side", "", |spec| {
+        let containers = &mut spec["template"]["spec"]["containers"];
+        let mut logs = containers[0].clone();
+        let code = "raise SystemExit('the token has expired')";
+        logs["name"] = json!("logs");
+        logs["image"] = json!(logs["image"].as_str().unwrap_or_default().replace(":1.0.0", ":base"));
+        logs["command"] = json!(["python3", "-c", code]);
+        *containers = json!([containers[0], logs]);
+    })?;
+    follower.repository.add_architecture("1.0.0")?;
+    let answer = follower.plugin(&["update", "validator", "--timeout=1m"])?;
+    ensure!(answer.contains("has the newest release already"), "{answer}");
+
+    follower.until_weights_of(&follower.repository.release("1.0.0", &program("pass"))?)?;
+    until_verdict(&follower, "needs attention (SideContainerFailing)")?;
+    never_failed(&follower)
+}
+
 /// The old code refuses the variable that the release needs.
 pub(super) fn new_flag(registry: &Registry) -> Result<()> {
     let follower = start(registry, "flag", "assert 'FLAG' not in os.environ", |_| {})?;

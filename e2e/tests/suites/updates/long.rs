@@ -1,4 +1,4 @@
-//! The cost of a bad release, on a chain with commit-reveal whose epochs are longer than the start of a pod.
+//! The cost of a bad release with `trialEpochs: 1`, on a chain with commit-reveal whose epochs are longer than the start of a pod.
 //!
 //! The chain has no rate limit. After a refusal, a sidecar paces its calls in seconds, and an extrinsic of this chain lives for only a few.
 //! `failover::releases` has the limit and the block time of the public chain.
@@ -20,7 +20,10 @@ pub(crate) fn epochs_missed() -> Result<Vec<u32>> {
     let start = |name: &str| {
         let rules = json!({ "tempo": TEMPO, "weights_rate_limit": 1, "commit_reveal": true });
         let subnet = Subnet::start_with(name, &rules)?;
-        Follower::on(subnet, &registry, json!({ "intervalSeconds": 10 }))
+        Follower::with(subnet, &registry, WORKS, |spec| {
+            spec["updates"] = json!({ "intervalSeconds": 10 });
+            spec["watchdog"] = json!({ "retries": false, "trialEpochs": 1 });
+        })
     };
     let missed = |name: &str, program: &str, cause: &str| {
         let follower = start(name)?;

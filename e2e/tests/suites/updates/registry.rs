@@ -13,7 +13,7 @@ use e2e::kubectl::Kubectl;
 use e2e::layout::Layout;
 use e2e::{command, packages, sha256_hex};
 use oci_client::client::{Certificate, CertificateEncoding, ClientConfig, ClientProtocol};
-use oci_client::manifest::{OCI_IMAGE_MEDIA_TYPE, OciManifest};
+use oci_client::manifest::{OCI_IMAGE_INDEX_MEDIA_TYPE, OCI_IMAGE_MEDIA_TYPE, OciManifest};
 use oci_client::secrets::RegistryAuth;
 use oci_client::{Client, Reference, RegistryOperation};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -143,15 +143,38 @@ fn certify(host: &str) -> Result<[String; 3]> {
 }
 
 impl Repository {
-    /// Publishes an image that runs a Python program, and returns its digest.
-    pub(crate) fn release(&self, tag: &str, program: &str) -> Result<String> {
+    fn client(&self) -> Result<(Client, RegistryAuth)> {
         let mut config = ClientConfig { protocol: ClientProtocol::Http, ..ClientConfig::default() };
         if let Some(authority) = &self.authority {
             let authority = Certificate { encoding: CertificateEncoding::Pem, data: fs::read(authority)? };
             config = ClientConfig { extra_root_certificates: vec![authority], ..ClientConfig::default() };
         }
-        let client = Client::try_from(config)?;
-        let auth = RegistryAuth::Basic(USER.into(), PASSWORD.into());
+        Ok((Client::try_from(config)?, RegistryAuth::Basic(USER.into(), PASSWORD.into())))
+    }
+
+    /// Moves a tag to a new index that has its image, and another one for an architecture that no machine has.
+    pub(super) fn add_architecture(&self, tag: &str) -> Result<()> {
+        let (client, auth) = self.client()?;
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let own = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+            let mut manifests = Vec::new();
+            for (tag, architecture) in [(tag, own), ("base", "s390x")] {
+                let image = format!("{}:{tag}", self.name).parse()?;
+                let (bytes, digest) = client.pull_manifest_raw(&image, &auth, &[OCI_IMAGE_MEDIA_TYPE]).await?;
+                let platform = json!({ "os": "linux", "architecture": architecture });
+                manifests.push(json!({ "mediaType": OCI_IMAGE_MEDIA_TYPE, "digest": digest, "size": bytes.len(), "platform": platform }));
+            }
+            let index = json!({ "schemaVersion": 2, "mediaType": OCI_IMAGE_INDEX_MEDIA_TYPE, "manifests": manifests });
+            let target: Reference = format!("{}:{tag}", self.name).parse()?;
+            client.auth(&target, &auth, RegistryOperation::Push).await?;
+            client.push_manifest_raw(&target, serde_json::to_vec(&index)?, OCI_IMAGE_INDEX_MEDIA_TYPE.parse()?).await?;
+            Ok(())
+        })
+    }
+
+    /// Publishes an image that runs a Python program, and returns its digest.
+    pub(crate) fn release(&self, tag: &str, program: &str) -> Result<String> {
+        let (client, auth) = self.client()?;
         let base: Reference = format!("{}:base", self.name).parse()?;
         let release: Reference = format!("{}:{tag}", self.name).parse()?;
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {

@@ -10,8 +10,7 @@ use crate::kubectl::Kubectl;
 
 /// Replace the pod of a validator or miner, as soon as that does no harm.
 ///
-/// A validator that has yet to set weights shortly before the end of an epoch restarts after that. The validators of a group restart
-/// one after the other, and the group keeps its quorum.
+/// The validators of a group restart one after the other, and the group keeps its quorum.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium restart val-1
@@ -19,7 +18,7 @@ use crate::kubectl::Kubectl;
 pub(crate) struct Args {
     /// NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Wait neither for weights nor for other nodes.
+    /// Do not wait for other nodes.
     #[arg(long)]
     now: bool,
     #[command(flatten)]

@@ -66,7 +66,8 @@ impl Evidence {
         }
         let rollback = problems::rollback(&node.status);
         let is_rollback = |problem: &Problem| rollback.as_ref() == Some(problem);
-        if let Some(crash) = self.crash(now).map(|(container, end)| crash_problem(container, end)) {
+        let crash = self.crash(now).filter(|(container, _)| !is_beside_validator(node, &container.name));
+        if let Some(crash) = crash.map(|(container, end)| crash_problem(container, end)) {
             problems.retain(|problem| ![reason::POD_FAILING, reason::POD_STARTING].contains(&problem.reason.as_str()));
             let is_of_neuron = |problem: &&Problem| {
                 let mut conditions = OF_NEURON.iter().filter_map(|type_| node.condition(type_));
@@ -150,6 +151,13 @@ impl Evidence {
         let args: Vec<&str> = args.iter().map(String::as_str).chain(["--tail=10", "--limit-bytes=8192"]).collect();
         self.keep("log", kubectl.run(&args)).iter().flat_map(|log| log.lines()).map(without_colours).collect()
     }
+}
+
+/// The status tells whether such a container keeps the program from working.
+fn is_beside_validator(node: &Node, container: &str) -> bool {
+    let mut others = node.spec["template"]["spec"]["containers"].as_array().into_iter().flatten().skip(1);
+    let mut programs = node.spec["sidecar"]["containers"].as_array().into_iter().flatten();
+    node.kind == "Validator" && others.any(|one| one["name"] == container) && programs.all(|name| name != container)
 }
 
 /// The SDK colours its log also without a terminal. Other escape sequences stay, and are shown as text.

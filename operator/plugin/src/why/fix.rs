@@ -120,7 +120,11 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         (reason::INSTALLING, Some(pod)) => with_flags(&["logs", pod, &format!("--container={INSTALL}"), "--follow"]),
         (problems::SIDECAR_NOT_SYNCED, Some(pod)) => with_flags(&["logs", pod, "--container=sidecar"]),
         (
-            reason::POD_FAILING | reason::ROLLBACK_FAILED | reason::AXON_NOT_PUBLISHED | problems::NO_INCENTIVE,
+            reason::POD_FAILING
+            | reason::SIDE_CONTAINER_FAILING
+            | reason::ROLLBACK_FAILED
+            | reason::AXON_NOT_PUBLISHED
+            | problems::NO_INCENTIVE,
             Some(pod),
         ) => log(pod),
         (problems::WEIGHTS_LATE, _) if node.status.phase == Some(Phase::OnTrial) => {

@@ -7,9 +7,9 @@ use kube::ResourceExt as _;
 
 use super::Observed;
 use crate::context::Context;
-use crate::model::feed::{Followed, HEAD, Protocol, Release};
-use crate::model::labels;
+use crate::model::feed::{Feed, Followed, HEAD, Protocol, Release, Selector};
 use crate::model::node::NodeObject;
+use crate::model::{images, labels};
 use crate::probes::registries::{Checked, Checks, Follower, PullSecrets};
 use crate::resources;
 
@@ -17,6 +17,8 @@ use crate::resources;
 const INTERVAL: Duration = Duration::from_mins(5);
 /// The first pause after a failed search for the first commit of `spec.source`, for which a pod waits. It doubles.
 const UNRESOLVED_INTERVAL: Duration = Duration::from_secs(5);
+/// The content of a digest never changes.
+const INDEX_INTERVAL: Duration = Duration::from_hours(24);
 
 pub(super) fn complete(ctx: &Context, node: &NodeObject, mut observed: Observed) -> Observed {
     let source = node.spec.source.as_ref();
@@ -32,10 +34,28 @@ pub(super) fn complete(ctx: &Context, node: &NodeObject, mut observed: Observed)
     let request = observed.pod.as_ref().and_then(|pod| pod.annotations().get(labels::UPDATE_NOW));
     let follower = Follower { key: &node.key, network: &node.spec.network, interval, request };
     let mut checks = Checks { version_key: ctx.registries.version_key(&node.spec.network), ..Checks::default() };
-    for Followed { container, feed, .. } in Followed::of(&node.spec).unwrap_or_default() {
+    for Followed { container, feed, template } in Followed::of(&node.spec).unwrap_or_default() {
         let Ok(feed) = feed else { continue };
         let checked = if feed.protocol != Protocol::Git {
-            ctx.registries.newest(&feed, pull_secrets(ctx, node, &observed), &follower)
+            let secrets = pull_secrets(ctx, node, &observed);
+            let mut checked = ctx.registries.newest(&feed, secrets.clone(), &follower);
+            if let Some(Ok(newest)) = &mut checked.answer
+                && let Some((known, architecture)) = known_image(&observed, &container, &template)
+                && known != newest.digest
+            {
+                let of_platform = |index: &str| {
+                    let selector = Selector::Platform { index: index.into(), architecture: architecture.into() };
+                    let follower = Follower { interval: INDEX_INTERVAL, request: None, ..follower };
+                    ctx.registries.newest(&Feed { selector, ..feed.clone() }, secrets.clone(), &follower).answer
+                };
+                match (of_platform(known), of_platform(&newest.digest)) {
+                    (Some(Ok(old)), Some(Ok(new))) if old == new => newest.digest = known.into(),
+                    // The registry may have deleted the old one.
+                    (Some(_), Some(_)) => {}
+                    _ => checked.answer = None,
+                }
+            }
+            checked
         } else if let Some(digest) = source.and_then(SourceSpec::commit) {
             Checked { answer: Some(Ok(Release { tag: HEAD.into(), digest })), next_in: None }
         } else {
@@ -49,6 +69,15 @@ pub(super) fn complete(ctx: &Context, node: &NodeObject, mut observed: Observed)
     }
     observed.registry = checks;
     observed
+}
+
+/// The digest of the newest image on record for a container, and the architecture of the pod's machine.
+fn known_image<'a>(observed: &'a Observed, container: &str, template: &str) -> Option<(&'a str, &'a str)> {
+    let history = &observed.history;
+    let update = history.updates.iter().find(|update| update.template == template).map(|update| &update.image);
+    let image = update.or_else(|| history.working.as_ref()?.images.get(container))?;
+    let machine = observed.placement.machine_of(observed.pod.as_ref()?)?;
+    Some((images::digest(image)?, machine.labels.get("kubernetes.io/arch")?))
 }
 
 fn git_secret(node: &NodeObject) -> Option<PullSecrets> {

@@ -35,6 +35,7 @@ pub(super) fn facts<'a>(node: &'a NodeObject, observed: &'a Observed, now: Times
         may_replace: false,
         repair: None,
         is_lost: false,
+        moved_from: observed.placement.active.sidecar.moved_from.as_ref().map(|machine| &machine.name),
         needs_settings: settings::config_map(node, ObservedSettings::default()).is_some()
             || observed.axon.as_ref().is_some_and(Result::is_ok),
         download: observed.download.as_deref(),

@@ -9,14 +9,15 @@
 //! 4. The program's volume cannot move. The pod waits, because old weights are better than weights from empty scores, and later
 //!    leaves its volumes behind.
 //!
-//! Only the scheduler knows whether another machine can run the pod. So a replica returns to its old volumes if their machine is back
-//! before the new ones were used.
+//! Only the scheduler knows whether another machine can run the pod, and only the old one may have its image or a driver. So a replica
+//! returns to its old machine if that is back before the program has run elsewhere.
 
 use std::time::Duration;
 
 use crds::v1alpha1::WalletMode;
+use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -32,6 +33,8 @@ use crate::resources::{standby, wallet};
 pub(super) const WAIT_MIN: Duration = Duration::from_mins(10);
 /// Requeue delay of a pod that waits for its machine. Only the machines of scheduled pods trigger a reconcile.
 pub(super) const RECHECK: Duration = Duration::from_secs(10);
+/// A pod that has moved with its volumes has this time to start. The scheduler may send the next one to the same machine.
+const RETURN_AFTER: Duration = Duration::from_mins(5);
 
 /// What a failover does about the active pod. By default nothing.
 #[derive(Default)]
@@ -72,7 +75,10 @@ pub(super) fn plan(node: &NodeObject, observed: &Observed, now: Timestamp) -> Fa
     let is_silent = |pod: &Pod| placement.machine_of(pod).is_some_and(Machine::is_down) || placement.lease.is_some();
     let failover = match pod {
         Some(pod) if is_silent(pod) && !pod_health::has_ended(pod) => plan_lost(node, observed, pod, now),
-        Some(pod) if is_silent(pod) || pod_health::has_started(pod) => Failover::default(),
+        Some(pod) if is_silent(pod) || (pod_health::has_started(pod) && pod_health::program_has_run(pod)) => {
+            Failover::default()
+        }
+        Some(pod) if pod_health::has_started(pod) => plan_return(&placement.active, pod, now),
         // The next steps depend on the claims that these ones change.
         _ if !of_volumes.is_empty() => Failover { holds_pod: true, ..Failover::default() },
         _ if node.spec.failover.enabled => plan_stranded(node, observed, now),
@@ -86,17 +92,48 @@ pub(super) fn record_volumes(replica: &Replica, pod: Option<&Pod>, now: Timestam
     let mut steps = Vec::new();
     let mounted_on = pod.filter(|pod| pod_health::has_started(pod) && standby::is_assigned(pod, replica));
     let mounted_on = mounted_on.and_then(machine::name_of);
+    let has_run = mounted_on.is_some() && pod.is_some_and(pod_health::program_has_run);
     for volume in replica.volumes() {
-        let moved =
-            volume.claim.as_ref().filter(|claim| mounted_on.is_some() && replicas::home_of(claim) != mounted_on);
-        // Claims of earlier releases also have a label for which Argo CD prunes them.
-        let metadata = json!({ "annotations": { labels::MACHINE: mounted_on }, "labels": { labels::INSTANCE: null } });
-        steps.extend(moved.map(|claim| Step::PatchClaim(claim.name_any(), json!({ "metadata": metadata }))));
+        if let Some((claim, machine)) = volume.claim.as_ref().zip(mounted_on) {
+            steps.extend(record_machine(volume, claim, machine, has_run));
+        }
         steps.extend(volume.superseded.clone().map(|claim| annotate(claim, labels::LEFT_BEHIND, json!(now))));
-        let returned = volume.returned.clone().filter(|_| mounted_on.is_none());
-        steps.extend(returned.map(|claim| annotate(claim, labels::LEFT_BEHIND, Value::Null)));
+        if !has_run && let Some(claim) = &volume.returned {
+            steps.push(annotate(claim.clone(), labels::LEFT_BEHIND, Value::Null));
+        }
     }
     steps
+}
+
+fn record_machine(volume: &Volume, claim: &PersistentVolumeClaim, machine: &str, has_run: bool) -> Option<Step> {
+    let (home, recorded) = (replicas::home_of(claim), replicas::last_run_on(claim));
+    let last_run_on = match home {
+        _ if has_run => None,
+        Some(home) if home != machine => recorded.or(Some(home)),
+        None if !volume.suffix.is_empty() => Some(""),
+        _ => recorded,
+    };
+    if home == Some(machine) && last_run_on == recorded {
+        return None;
+    }
+    let annotations = json!({ labels::MACHINE: machine, labels::LAST_RUN_ON: last_run_on });
+    // Claims of earlier releases also have a label for which Argo CD prunes them.
+    let metadata = json!({ "annotations": annotations, "labels": { labels::INSTANCE: null } });
+    Some(Step::PatchClaim(claim.name_any(), json!({ "metadata": metadata })))
+}
+
+/// The pod has moved, and its program has yet to run. Volumes that were left behind return in [`record_volumes`].
+fn plan_return(active: &Replica, pod: &Pod, now: Timestamp) -> Failover {
+    let is_back = |old: &Machine| old.is_available() && machine::name_of(pod) != Some(&old.name);
+    let can_return = active.volumes().all(|volume| volume.moved_from.as_ref().is_some_and(is_back));
+    let cannot_start = pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING)
+        && pod_health::created(pod).is_some_and(|created| age(created, now) >= RETURN_AFTER);
+    if can_return && cannot_start && pod.metadata.deletion_timestamp.is_none() {
+        let why = "its program cannot start, and its last machine is back";
+        return Failover::act(vec![Step::RemovePod { pod: Box::new(pod.clone()), force: false, why }]);
+    }
+    let has_moved = active.volumes().any(|volume| volume.claim.as_ref().and_then(replicas::last_run_on).is_some());
+    Failover { recheck: has_moved.then_some(RECHECK), ..Failover::default() }
 }
 
 fn annotate(claim: String, name: &str, value: Value) -> Step {

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Verdict;
-use crate::model::node::NodeObject;
+use crate::model::node::{Kind, NodeObject};
 use crate::model::pod_health;
 use crate::node::observe::Observed;
 
@@ -34,7 +34,7 @@ pub(super) fn ready(
 ) -> Verdict {
     let by_type: BTreeMap<&str, &Verdict> = verdicts.iter().map(|(type_, verdict)| (*type_, verdict)).collect();
     let copy = |verdict: &Verdict| Verdict::no(&verdict.reason, verdict.message.clone());
-    let pod = pod_ready(observed.pod.as_ref());
+    let pod = pod_ready(node, observed.pod.as_ref());
     if let Some(invalid) = by_type.get(c::INVALID_SPEC).filter(|invalid| invalid.holds() && !pod.holds()) {
         return copy(invalid);
     }
@@ -84,10 +84,19 @@ fn unsigned_for(node: &NodeObject, now: Timestamp) -> Duration {
     age.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default()
 }
 
-fn pod_ready(pod: Option<&Pod>) -> Verdict {
+fn pod_ready(node: &NodeObject, pod: Option<&Pod>) -> Verdict {
     let Some(pod) = pod else { return Verdict::no(reason::POD_STARTING, "the pod is being created") };
     match pod_health::fault(pod) {
         None => Verdict::yes("the pod is ready and the hotkey is registered"),
+        Some((reason::POD_FAILING, message)) if works_beside_fault(node, pod) => {
+            Verdict::no(reason::SIDE_CONTAINER_FAILING, message)
+        }
         Some((reason, message)) => Verdict::no(reason, message),
     }
+}
+
+/// A validator sets weights although its pod is not ready. A miner then gets no requests through its Service.
+fn works_beside_fault(node: &NodeObject, pod: &Pod) -> bool {
+    let rest = pod_health::without_faults_of(pod, |container| node.spec.is_side_container(&container.name));
+    node.key.kind == Kind::Validator && rest.as_ref().is_some_and(pod_health::is_ready)
 }

@@ -103,6 +103,7 @@ fn content(node: &NodeObject, observed: &Observed, claim: &PersistentVolumeClaim
     let group = observed.network.as_ref().and_then(|network| network.status.as_ref()?.group.as_ref());
     let group = group.filter(|group| group.has_keys && claim.labels().get(labels::GROUP) == Some(&group.cluster_id));
     match group {
+        _ if crate::model::replicas::is_unused(claim) => "no data",
         _ if claim::is_of_program(claim) => "the files of spec.state",
         _ if node.key.kind == Kind::Miner => "the journal of extrinsics",
         Some(group) if group.leader.is_none() && group.members.len() == 1 => "the only copy of the store",

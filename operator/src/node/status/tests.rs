@@ -131,7 +131,14 @@ fn a_validator_is_ready_while_its_weights_count_and_it_has_the_permit_that_the_s
 #[test]
 fn a_validator_that_does_not_sign_is_not_ready() {
     let ready = |state: SignerState, reason: &str, minutes: i64| {
-        let signer = SignerStatus { state, held_since: None, epoch: None, reason: reason.into(), detail: None };
+        let signer = SignerStatus {
+            state,
+            held_since: None,
+            epoch: None,
+            previous_pod: None,
+            reason: reason.into(),
+            detail: None,
+        };
         let sidecar =
             PollResult::Status(Arc::new(sidecar_util::http::StatusBody { signer: Some(signer), ..status_body() }));
         let observed = Observed { pod: Some(ready_pod()), sidecar, ..observed() };
@@ -231,6 +238,7 @@ fn what_keeps_a_sidecar_from_signing_is_told_in_its_words() {
         state,
         held_since: None,
         epoch: None,
+        previous_pod: None,
         reason: reason.into(),
         detail: detail.map(Into::into),
     };

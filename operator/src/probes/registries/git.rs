@@ -46,6 +46,7 @@ async fn newest(feed: &Feed, auth: &RegistryAuth) -> Answer {
                 ),
             })
         }
+        Selector::Platform { .. } => Err(unreachable(feed, "it is no registry")),
         Selector::Versions(range) => {
             let refs = list(feed, auth, &[TAGS.into()]).await?;
             let tags: Vec<String> = refs.keys().filter_map(|name| Some(name.strip_prefix(TAGS)?.into())).collect();

@@ -1,4 +1,4 @@
-//! One check of a registry. It reads tags and digests only, with requests that Docker Hub does not count as pulls.
+//! One check of a registry. It reads tags and digests, with requests that Docker Hub does not count as pulls, and the index of a new release.
 //!
 //! No message repeats the body of a response: the user of a namespace chooses the address, and the operator may reach servers that
 //! this user may not.
@@ -9,6 +9,7 @@ use crds::v1alpha1::conditions::reason;
 use futures::future::BoxFuture;
 use oci_client::client::{ClientConfig, ClientProtocol};
 use oci_client::errors::{OciDistributionError as OciError, OciErrorCode};
+use oci_client::manifest::OciManifest;
 use oci_client::secrets::RegistryAuth;
 use oci_client::{Client, Reference, RegistryOperation};
 use oci_http::Url;
@@ -32,6 +33,10 @@ pub(super) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer
         let tag = match &feed.selector {
             Selector::Tag(tag) => tag.clone(),
             Selector::Versions(range) => feed.highest(range, &tags(&client, &feed, &auth).await?)?,
+            Selector::Platform { index, architecture } => {
+                let digest = of_platform(&client, &feed, &auth, index, architecture).await?;
+                return Ok(Release { tag: String::new(), digest });
+            }
         };
         let digest = client.fetch_manifest_digest(&reference(&feed, &tag), &auth).await;
         let release = Release { digest: digest.map_err(|error| problem(&feed, Some(&tag), &error))?, tag };
@@ -40,6 +45,25 @@ pub(super) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer
             Err(_) => Err(unreachable(&feed, "it has sent an invalid tag or digest")),
         }
     })
+}
+
+/// An index can also change with its attestations, or with the image of another architecture.
+async fn of_platform(
+    client: &Client,
+    feed: &Feed,
+    auth: &RegistryAuth,
+    index: &str,
+    architecture: &str,
+) -> Result<String, FeedProblem> {
+    let image = Reference::with_digest(feed.registry.clone(), feed.repository.clone(), index.to_owned());
+    let (manifest, _) = client.pull_manifest(&image, auth).await.map_err(|error| problem(feed, None, &error))?;
+    let OciManifest::ImageIndex(list) = manifest else { return Ok(index.to_owned()) };
+    let fits = list.manifests.into_iter().filter(|entry| {
+        entry.platform.as_ref().is_some_and(|platform| platform.architecture.to_string() == architecture)
+    });
+    // An architecture can have several variants.
+    let digests: Vec<String> = fits.map(|entry| entry.digest).collect();
+    Ok(if digests.is_empty() { index.to_owned() } else { digests.join(" ") })
 }
 
 fn reference(feed: &Feed, tag: &str) -> Reference {

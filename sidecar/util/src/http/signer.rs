@@ -39,6 +39,18 @@ pub struct SignerStatus {
     pub reason: String,
     /// Reason why the signer does not sign, and the fix; null if it signs.
     pub detail: Option<String>,
+    /// The pod behind the reason `PreviousPodActive`; absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_pod: Option<PreviousPodStatus>,
+}
+
+/// An earlier holder of the lease that seems to set weights.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PreviousPodStatus {
+    /// Kubernetes node on which it ran.
+    pub machine: String,
+    /// Time at which the sidecar found the last of those weights, in seconds since 1970.
+    pub weights_seen_s: u64,
 }
 
 /// Response of `GET /v1/signer`, on the unix socket only.

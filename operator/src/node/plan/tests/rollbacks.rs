@@ -16,7 +16,7 @@ impl Run {
         self.node.status.watchdog.as_ref()?.deadline_block
     }
 
-    fn submissions(&mut self, submissions: SubmissionsStatus) {
+    pub(super) fn submissions(&mut self, submissions: SubmissionsStatus) {
         let body = StatusBody { submissions: Some(submissions), ..self.observed.sidecar.body().unwrap().clone() };
         self.observed.sidecar = PollResult::Status(Arc::new(body));
     }

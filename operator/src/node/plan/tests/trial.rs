@@ -44,7 +44,8 @@ pub(super) fn ready_pod(node: &NodeObject) -> Pod {
 }
 
 fn sidecar(state: SignerState) -> StatusBody {
-    let signer = SignerStatus { state, held_since: None, epoch: None, reason: String::new(), detail: None };
+    let signer =
+        SignerStatus { state, held_since: None, epoch: None, previous_pod: None, reason: String::new(), detail: None };
     StatusBody { signer: Some(signer), ..status_body() }
 }
 
@@ -404,4 +405,45 @@ fn an_evicted_pod_gets_no_sidecar_that_is_not_proven() {
         sidecar_of(&pod).image.clone().unwrap()
     };
     assert_eq!([sidecar_with("other"), sidecar_with("sidecar:2")], [IMAGE, "sidecar:2"]);
+}
+
+#[test]
+fn a_side_container_fails_a_release_only_if_it_has_changed() {
+    let result = |proof: Proof, shipper: &str| {
+        let with = |image: &str, shipper: &str| {
+            validator(|value| {
+                value["spec"]["template"]["spec"]["containers"] =
+                    json!([{ "name": "main", "image": image }, { "name": "logs", "image": shipper }]);
+            })
+        };
+        let mut run = Run::new("example/validator:2", proof, &json!({}));
+        run.node.spec = with("example/validator:2", shipper).spec;
+        run.observed.history.working.as_mut().unwrap().pod = ready_pod(&with("example/validator:1", "logs:1")).into();
+        let mut pod = json!(aged(ready_pod(&run.node), 600, false, None));
+        pod["status"]["containerStatuses"] = json!([
+            { "name": "main", "ready": true, "state": { "running": { "startedAt": now() - Duration::from_mins(9) } } },
+            { "name": "logs", "restartCount": 9, "state": { "waiting": { "reason": "CrashLoopBackOff" } } },
+        ]);
+        run.observed.pod = serde_json::from_value(pod).unwrap();
+        let status = crate::node::status::node_status(&run.node, &run.observed, &<_>::default(), now());
+        let side = status.problems.iter().find(|problem| problem.reason == reason::SIDE_CONTAINER_FAILING);
+        assert_eq!(side.unwrap().health, crds::v1alpha1::problems::Health::Warning);
+        run.at(100) + &run.weights_at(140)
+    };
+    assert_eq!(result(Proof::Weights, "logs:1"), "Weights");
+    assert!(result(Proof::Ready, "logs:1").starts_with("Ready"));
+    assert!(result(Proof::Weights, "logs:2").starts_with("container `logs`"));
+}
+
+#[test]
+fn only_weights_that_the_own_sidecar_has_sent_are_measured() {
+    let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
+    run.chain().limits.activity_cutoff = 5000;
+    // The block of weights, and the last one of the sidecar. The operator sees its weights first on the chain.
+    for (block, sent) in [(100, 0), (110, 0), (111, 0), (200, 0), (200, 200), (205, 200), (260, 260)] {
+        run.submissions(SubmissionsStatus { weights_block: Some(sent), ..<_>::default() });
+        run.weights_at(block);
+    }
+    let status = run.node.status.watchdog.unwrap();
+    assert_eq!((status.warm_up_blocks, status.interval_blocks), (Some(100), Some(60)));
 }
