@@ -13,6 +13,7 @@ pub(crate) mod archive;
 pub(crate) mod directory;
 pub(crate) mod saver;
 pub(crate) mod scan;
+pub(crate) mod sets;
 pub(crate) mod store;
 pub(crate) mod tarball;
 
@@ -88,7 +89,7 @@ pub(crate) fn now_ms() -> u64 {
 }
 
 /// A size for messages.
-fn mebibytes(bytes: u64) -> String {
+pub(crate) fn mebibytes(bytes: u64) -> String {
     let tenths = bytes.saturating_mul(10).div_ceil(1 << 20);
     format!("{}.{} MiB", tenths / 10, tenths % 10)
 }

@@ -2,6 +2,7 @@
 //!
 //! This is not in `main.rs`, because async code is compiled in the crate that polls it: the sidecar would be compiled twice.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use rustix::process::{Resource, Rlimit, setrlimit};
@@ -10,7 +11,7 @@ use crate::cli::{self, Cli, Command};
 
 /// Runs the command that the arguments name.
 pub fn main() -> ExitCode {
-    let cli = Cli::of(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let cli = Cli::of(arguments()).unwrap_or_else(|error| error.exit());
     // `exec` has no key, and its command would inherit the limit.
     if !matches!(cli.command, Command::Exec(_)) {
         forbid_core_dumps();
@@ -20,6 +21,17 @@ pub fn main() -> ExitCode {
         eprintln!("error: {error:#}");
         ExitCode::FAILURE
     })
+}
+
+/// The operator gives `--version` to an image that may be too old for a command, and the command in a variable.
+fn arguments() -> Vec<OsString> {
+    let mut arguments: Vec<OsString> = std::env::args_os().collect();
+    if let Ok(command) = std::env::var("MYCELIUM_NEWER_COMMAND")
+        && arguments.pop_if(|last| *last == "--version").is_some()
+    {
+        arguments.extend(command.split(' ').map(OsString::from));
+    }
+    arguments
 }
 
 /// A core dump would contain the hotkey. On Linux, other processes of the same user cannot read the memory either.

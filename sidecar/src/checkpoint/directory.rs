@@ -106,7 +106,6 @@ impl Directory {
 
     /// Completes or discards a replacement that was interrupted.
     pub(crate) fn finish(&self) -> io::Result<()> {
-        let is_directory = |path: &Path| fs::symlink_metadata(path).is_ok_and(|found| found.is_dir());
         if !is_directory(&self.root.join(OWN)) {
             return remove(&self.root.join(OWN));
         }
@@ -116,19 +115,24 @@ impl Directory {
             if !is_directory(&previous) {
                 fs::create_dir(&previous)?;
             }
-            move_content(&self.root, &previous)?;
+            move_content(&self.root, &previous, |_| false)?;
             rename_durably(&whole, &moving)?;
         }
         if is_directory(&moving) {
-            move_content(&moving, &self.root)?;
+            move_content(&moving, &self.root, |_| false)?;
             fs::remove_dir(&moving)?;
         }
         Ok(())
     }
 }
 
+/// A link to a directory is none.
+pub(super) fn is_directory(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|found| found.is_dir())
+}
+
 /// Removes a file, a link or a directory, if it exists.
-fn remove(path: &Path) -> io::Result<()> {
+pub(super) fn remove(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Ok(found) if found.is_dir() => {
@@ -156,9 +160,9 @@ fn unlock_all(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn move_content(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn move_content(from: &Path, to: &Path, stays: fn(&Path) -> bool) -> io::Result<()> {
     for found in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
-        if is_reserved(found.file_name().as_ref()) {
+        if is_reserved(found.file_name().as_ref()) || stays(&found.path()) {
             continue;
         }
         if found.file_type()?.is_dir() {

@@ -2,6 +2,7 @@
 
 mod restore;
 mod save;
+mod switch;
 mod transfer;
 mod unpack;
 
@@ -31,6 +32,8 @@ pub(crate) enum StateCommand {
     Import(transfer::ImportArgs),
     /// Add the files of a .tar.gz of any size from the standard input to the directory. The program must not run
     Unpack(unpack::UnpackArgs),
+    /// Copy the files before newer code starts, or give the copy back to the old code. The program must not run
+    Switch(switch::SwitchArgs),
 }
 
 /// Flags of `restore` and `save`.
@@ -63,5 +66,6 @@ pub(super) async fn run(command: StateCommand) -> anyhow::Result<()> {
         StateCommand::Export(args) => transfer::export(&args),
         StateCommand::Import(args) => transfer::import(&args),
         StateCommand::Unpack(args) => unpack::run(&args),
+        StateCommand::Switch(args) => switch::run(&args),
     }
 }

@@ -1,0 +1,116 @@
+//! `state switch`: gives old code the files that it knows, and loses none that newer code has written.
+
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use clap::{Args, ValueEnum};
+
+use crate::checkpoint::directory::Directory;
+use crate::checkpoint::mebibytes;
+use crate::checkpoint::sets::{ASIDE, COPY, Sets};
+use crate::cli::client::show;
+
+/// Where the operator mounts the sets in the program's containers.
+const SHOWN: &str = "/var/run/mycelium-files";
+
+/// Flags of `state switch`.
+#[derive(Debug, Args)]
+pub(crate) struct SwitchArgs {
+    /// Directory of the program
+    #[arg(long)]
+    dir: PathBuf,
+    /// The code that starts next
+    #[arg(long, value_enum, requires = "id")]
+    to: Option<Code>,
+    /// Name of the update. A copy with another name is not used
+    #[arg(long, default_value = "")]
+    id: String,
+    /// Also move the files of a git source aside, into a directory whose name ends with this number
+    #[arg(long)]
+    clean: Option<u64>,
+    /// File that gets the result too
+    #[arg(long)]
+    report: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Code {
+    /// Newer code. The files are copied first, once for each update
+    New,
+    /// The old code. It gets the copy, and the newer files are put aside
+    Old,
+    /// The old code. It keeps the newer files, which are copied aside
+    Undone,
+    /// The newer code after the old one has failed too. It gets its own files back
+    Returning,
+}
+
+pub(super) fn run(args: &SwitchArgs) -> anyhow::Result<()> {
+    let result = switch(args)?;
+    if let Some(file) = &args.report {
+        std::fs::write(file, &result).with_context(|| format!("--report: cannot write `{}`", file.display()))?;
+    }
+    show(&format!("{result}\n"))
+}
+
+/// Fails only if the program would get a part of a set, or unclean files. A copy that fails does not stop an update.
+fn switch(args: &SwitchArgs) -> anyhow::Result<String> {
+    anyhow::ensure!(args.dir.is_dir(), "--dir: `{}` is not a directory: create or mount it", args.dir.display());
+    let unfinished =
+        || format!("cannot move the files in `{}`: check their owner and the free space", args.dir.display());
+    let sets = Sets { root: args.dir.clone() };
+    Directory { root: args.dir.clone() }.finish().with_context(unfinished)?;
+    let mut results = Vec::new();
+    if let Err(error) = sets.create() {
+        anyhow::ensure!(args.clean.is_none(), "{}: {error}", unfinished());
+        return Ok(format!("there is no copy of the files, because the volume cannot be written: {error}"));
+    }
+    sets.finish().with_context(unfinished)?;
+    if let Some(code) = args.to {
+        let result = begin(&sets, code, &args.id);
+        results.push(sets.finish().with_context(unfinished)?.map_or(result, |error| not_exchanged(&error)));
+    }
+    if let Some(number) = args.clean {
+        let name = format!("unclean-{number}");
+        sets.put_source_aside(&name).with_context(unfinished)?;
+        results.push(format!("the commit is installed anew, and the earlier /code is in {SHOWN}/{name}"));
+    }
+    Ok(results.join("; "))
+}
+
+fn not_exchanged(error: &std::io::Error) -> String {
+    format!("the program keeps the files that it finds, because they cannot be exchanged: {error}")
+}
+
+/// Each step can be repeated, as after a reboot.
+fn begin(sets: &Sets, code: Code, id: &str) -> String {
+    let exchange = |from: &str, to: &str, result: String| match sets.begin_exchange(from, to, id) {
+        Ok(()) => result,
+        Err(error) => not_exchanged(&error),
+    };
+    let copy = |set: &str, result: &str| match sets.copy(set, id) {
+        Ok(bytes) => format!("{result} ({})", mebibytes(bytes)),
+        Err(error) => format!("there is no copy of the files, because {error}"),
+    };
+    let copied = format!("a rollback gets the copy of the files in {SHOWN}/{COPY}");
+    let restored =
+        format!("the program has its files from before the update, and the newer ones are in {SHOWN}/{ASIDE}");
+    let kept = format!("the program keeps the newer files, and {SHOWN}/{ASIDE} has a copy of them");
+    match code {
+        Code::Returning if sets.has(ASIDE, id) => exchange(ASIDE, COPY, "the program has its own files back".into()),
+        Code::New | Code::Returning if sets.has(COPY, id) => copied,
+        Code::New | Code::Returning => {
+            // Those files are not the ones of this code.
+            let _ = sets.retire(ASIDE);
+            copy(COPY, &copied)
+        }
+        Code::Old if sets.has(COPY, id) => exchange(COPY, ASIDE, restored),
+        Code::Old if sets.has(ASIDE, id) => restored,
+        Code::Old => "the program keeps the newer files, because there is no copy from before the update".into(),
+        Code::Undone if sets.has(ASIDE, id) => kept,
+        Code::Undone => copy(ASIDE, &kept),
+    }
+}
+
+#[cfg(test)]
+mod tests;
