@@ -51,6 +51,7 @@ STEPS = {
     "operator": [
         Batch(["isolated::"], threads=4),
         Batch(["install::", "local_cluster::", "monitoring::", "python::", "repair::", "schedules::"]),
+        Batch(["updates::income"]),
     ],
     "plugin": [
         # Tests with a chain of their own run beside those that stop the quickstart's chain or change its nodes.

@@ -6,6 +6,7 @@ mod axon;
 mod common;
 pub mod conditions;
 mod failover;
+pub mod files;
 mod miner;
 mod network;
 pub mod problems;

@@ -14,7 +14,8 @@
 //! | [`action`] | What happens to the pod? |
 //! | [`release`] | When does the newest release of `spec.updates` become part of the target? |
 //! | [`commit`] | Which commit does `spec.source` stand for? |
-//! | [`download`] | Does the machine have the next images? |
+//! | [`download`] | Does the machine have the next images and the next commit? |
+//! | [`files`] | Which files and which environment does the next pod get? |
 //! | [`obstacle`] | Is a target that cannot start in the way? |
 //! | [`report`] | What does the status say? |
 //!
@@ -28,6 +29,7 @@ mod commit;
 pub(crate) mod deadline;
 mod download;
 mod facts;
+mod files;
 pub(crate) mod history;
 mod obstacle;
 mod plan;
@@ -53,6 +55,7 @@ pub(crate) use self::facts::Facts;
 use self::history::{History, Update};
 pub(crate) use self::plan::Transition;
 pub(crate) use self::report::Report;
+use crate::resources::download::Pull;
 
 /// What happens to the pod of a node.
 #[derive(Debug)]
@@ -92,16 +95,19 @@ fn decide_with(facts: &Facts<'_>, stored: &History, commit: Option<Update>) -> D
 
     let mut images = release.images.clone();
     if let Action::Download { images: next, .. } | Action::Replace { images: next, .. } = &action {
+        // One pod prepares one commit.
+        images.retain(|_, pull| !pull.is_commit() || !next.values().any(Pull::is_commit));
         images.extend(next.clone());
     }
+    let pod = target.chosen().map(|chosen| files::complete(facts, &history, chosen.entry_in(&history), &chosen.pod));
     let retry = target.barred_by(&history).find_map(|entry| entry.retry_block).map(|_| timing::RETRY_RECHECK);
     Decision {
         transition: (next.history != *stored).then_some(next),
-        download: download::step(facts, target.pod(), &images),
+        download: download::step(facts, pod.as_ref(), &images),
         answer: requests::answer(facts, &history, &target, &release),
         recheck: [assessment.recheck, release.recheck, retry].into_iter().flatten().min(),
         report: report::report(facts, &history, &target, (&assessment, &action), &release),
-        target: target.pod().cloned(),
+        target: pod,
         action,
     }
 }

@@ -6,10 +6,12 @@ pub(crate) mod config_map;
 pub(crate) mod disruption_budget;
 pub(crate) mod download;
 mod drain;
+pub(crate) mod files;
 pub(crate) mod lease;
 pub(crate) mod mounts;
 pub(crate) mod pod;
 pub(crate) mod ports;
+pub(crate) mod preparation;
 pub(crate) mod record;
 pub(crate) mod reservation;
 pub(crate) mod role;
@@ -29,7 +31,7 @@ use crate::model::labels;
 use crate::model::node::NodeObject;
 
 /// Metadata of an object that goes when its node goes.
-fn owned_meta(node: &NodeObject, name: String) -> ObjectMeta {
+pub(crate) fn owned_meta(node: &NodeObject, name: String) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),
         namespace: Some(node.key.namespace.clone()),

@@ -4633,6 +4633,18 @@ spec:
                     minimum: 10.0
                     nullable: true
                     type: integer
+                  paths:
+                    description: |-
+                      Only with `source`: files or directories of the repository, at most 16. A commit is installed only if one of them differs from
+                      the running commit, or the subnet has raised its version key. Default: each commit is installed.
+
+                      Example: `[my_subnet/__init__.py]`
+                    items:
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    maxItems: 16
+                    type: array
                   plainHttp:
                     description: "Connect to the registry without TLS, also with the credentials of the pull secret. Default: false."
                     type: boolean
@@ -4758,6 +4770,12 @@ spec:
                   after one and a half times the usual time between weights, and no restart.
                 nullable: true
                 properties:
+                  copyFiles:
+                    description: |-
+                      Copy the program's files before another image or commit starts, and give that copy to a rollback. The copy has up to 2 GiB, and
+                      is on the volume of `state`. Default: true.
+                    nullable: true
+                    type: boolean
                   restartAfterEpochs:
                     description: |-
                       Epochs without weights after which the pod restarts, 1 to 100. Half an epoch is added. Only for validators. Default: the
@@ -4778,15 +4796,15 @@ spec:
                     type: integer
                   retries:
                     description: |-
-                      Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses and trials.
+                      Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses.
                       Default: true.
                     nullable: true
                     type: boolean
                   trialEpochs:
                     description: |-
                       Epochs in which a changed pod must set weights, or a miner's axon must answer, 0 to 100. Half an epoch is added. After
-                      that, the last working pod returns. With 0, a ready pod is enough. Default: the validator's warm-up and its
-                      usual time between weights, and 75 blocks for a miner.
+                      that, the last working pod returns. With 0, a ready pod is enough. Default: until the validator's last weights
+                      are about to expire, and 75 blocks for a miner.
                     format: uint32
                     maximum: 100.0
                     minimum: 0.0
@@ -5294,6 +5312,12 @@ spec:
                 description: Pod of the node.
                 nullable: true
                 properties:
+                  files:
+                    description: >-
+                      What the pod has done with the program's files after an update or a rollback,
+                      or why there is no copy of them.
+                    nullable: true
+                    type: string
                   image:
                     description: |-
                       Image of the program, or its repository and commit with `source`. Unlike `history`, it also covers a first pod that has not
@@ -5560,7 +5584,7 @@ spec:
                     nullable: true
                     type: integer
                   countingSinceBlock:
-                    description: Block from which the deadline is counted, unless there are newer weights.
+                    description: "Block since which the pod could have worked: its start, or the end of a hindrance."
                     format: uint64
                     minimum: 0.0
                     nullable: true
@@ -5573,6 +5597,19 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  deadlineRule:
+                    description: >-
+                      The rule behind `deadlineTime`, or else behind `deadlineBlock`, such as
+                      `WeightsExpire`. `kubectl mycelium why` explains it.
+                    nullable: true
+                    type: string
+                  deadlineTime:
+                    description: >-
+                      Time at which the operator rolls back a pod that is not ready, unless the pod
+                      has started by then.
+                    format: date-time
+                    nullable: true
+                    type: string
                   hinderedSinceBlock:
                     description: Block at which the hindrance began.
                     format: uint64
@@ -5626,10 +5663,18 @@ spec:
                     description: Hash of the pod and its images, once its program has started.
                     nullable: true
                     type: string
-                  slowed:
+                  sentBlock:
                     description: >-
-                      Whether calls have waited for the rate limit of the endpoint since the last
-                      weights. That doubles the deadline.
+                      Block of the newest weights or commit that this node has sent. Only those are
+                      measured.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  slowed:
+                    description: |-
+                      Whether calls have waited for the rate limit of the endpoint since the last weights. That doubles the limits of
+                      `spec.watchdog`, and those of a start.
                     type: boolean
                   startedBlock:
                     description: Block at which the program has started.

@@ -13,7 +13,9 @@
 {{- end }}
 {{- $hasNetwork := dict "key" "mycelium.network/network" "operator" "Exists" }}
 {{- $_ := set $selectors "nodes" (dict "matchLabels" (dict "app.kubernetes.io/managed-by" "mycelium") "matchExpressions" (list $hasNetwork)) }}
-{{- $places := dict "nodes" $namespaces }}
+{{- /* A download pod installs a commit, so it gets the egress of a node, and reaches no other part. */}}
+{{- $_ := set $selectors "downloads" (dict "matchLabels" (dict "app.kubernetes.io/managed-by" "mycelium" "app.kubernetes.io/component" "download")) }}
+{{- $places := dict "nodes" $namespaces "downloads" $namespaces }}
 {{- $peers := dict }}
 {{- range $part, $selector := $selectors }}
 {{- $_ := set $places $part (get $places $part | default (list $.Release.Namespace)) }}
@@ -29,6 +31,7 @@
 {{- end }}
 {{- $_ := set $calls "devchain" list }}
 {{- end }}
+{{- $_ := set $calls "downloads" list }}
 
 {{- range $part, $destinations := $calls }}
 {{- $sources := $policy.trustedPeers | default list }}

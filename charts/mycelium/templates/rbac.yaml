@@ -1,4 +1,4 @@
-{{- /* The operator has only the rights that it uses. It can read a Secret by name, but cannot list Secrets. */}}
+{{- /* The operator has only the rights that it uses. It can read a Secret by name, but cannot list Secrets, and writes only its own. */}}
 {{- define "mycelium.operator.rules" }}
   - apiGroups: [mycelium.network]
     resources: [validators, miners]
@@ -26,9 +26,13 @@
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, patch, update]
+  # The last lines of a failed pod go into a Secret. A policy below keeps the operator from writing others.
+  - apiGroups: [""]
+    resources: [pods/log]
+    verbs: [get]
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get]
+    verbs: [get, create, patch]
 {{- end }}
 {{- $name := include "mycelium.operator.name" . }}
 {{- $labels := include "mycelium.labels" . | nindent 4 }}
@@ -163,4 +167,34 @@ metadata:
   labels: {{- $labels }}
 spec:
   policyName: mycelium-operator-leases
+  validationActions: [Deny]
+---
+# The type of a Secret cannot change. So the operator can neither overwrite a key, nor create the token of a ServiceAccount.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: mycelium-operator-secrets
+  labels: {{- $labels }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [secrets]
+        operations: [CREATE, UPDATE]
+  matchConditions:
+    - name: operator
+      expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:{{ $name }}'
+  validations:
+    - expression: object.type == 'mycelium.network/last-lines' && request.name.endsWith('-last-lines')
+      message: the Mycelium operator may only write the Secrets with the last lines of its pods
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: mycelium-operator-secrets
+  labels: {{- $labels }}
+spec:
+  policyName: mycelium-operator-secrets
   validationActions: [Deny]

@@ -9,6 +9,10 @@ pub const PREFERRED_MACHINE: &str = "mycelium.network/preferred-machine";
 pub const RESTART: &str = "mycelium.network/restart";
 /// Of a pod: the request to take back its last change.
 pub const UNDO: &str = "mycelium.network/undo";
+/// Of a pod, beside [`UNDO`]: the request to bring back the files from before the change too.
+pub const RESTORE_FILES: &str = "mycelium.network/restore-files";
+/// Of a pod: the request to replace it by one that installs its commit on an empty `/code`.
+pub const CLEAN: &str = "mycelium.network/clean";
 /// Of a pod: why the operator has removed [`UNDO`] without a rollback.
 pub const UNDO_REFUSED: &str = "mycelium.network/undo-refused";
 /// Of a pod: the request to try the changes again that were rolled back.

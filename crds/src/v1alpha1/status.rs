@@ -254,6 +254,9 @@ pub struct PodStatus {
     /// worked yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
+    /// What the pod has done with the program's files after an update or a rollback, or why there is no copy of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<String>,
     /// Reason why the pod does not match the spec, such as `OneAtATime`. The condition `UpToDate` explains the reason.
     /// Absent if the pod matches the spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]

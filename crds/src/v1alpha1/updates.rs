@@ -5,8 +5,8 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Follow a tag or a range of versions in the registry of a container's image. The operator downloads a new image, replaces the pod
-/// right after it has set weights, and goes back if the new image does not work. It never changes the spec. With `source`, it
+/// Follow a tag or a range of versions in the registry of a container's image. The operator downloads a new image, replaces the pod,
+/// and goes back if the new image does not work. It never changes the spec. With `source`, it
 /// follows the commits of the repository in the same way.
 ///
 /// Example: `{versions: "^1.4", delaySeconds: 3600}`
@@ -34,6 +34,13 @@ pub struct UpdatesSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub additional_images: Vec<AdditionalImage>,
+    /// Only with `source`: files or directories of the repository, at most 16. A commit is installed only if one of them differs from
+    /// the running commit, or the subnet has raised its version key. Default: each commit is installed.
+    ///
+    /// Example: `[my_subnet/__init__.py]`
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 256)))]
+    pub paths: Vec<String>,
     /// Seconds between two checks of the registry, 10 to 86400. A raised version key of the subnet starts a check earlier.
     /// Default: 300.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -30,6 +30,10 @@ pub struct WatchdogSpec {
     /// Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<bool>,
+    /// Copy the program's files before another image or commit starts, and give that copy to a rollback. The copy has up to 2 GiB, and
+    /// is on the volume of `state`. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_files: Option<bool>,
 }
 
 /// How a pod has shown that it works.

@@ -44,23 +44,43 @@ class Node:
         return subprocess.check_output(["/bin/sh", "-ec", script], cwd=self.owner, env=self.env, text=True).strip()
 
     def step(self, name, *command, **env):
-        settings = {**self.settings, "root": str(self.root), "fetched": str(self.directory / "fetched")}
+        root = self.root / "next" if name == "prepare" else self.root
+        root.mkdir(exist_ok=True)
+        settings = {**self.settings, "root": str(root), "fetched": str(self.directory / "fetched")}
         command = [sys.executable, "-IBSu", ROOT / "operator/installer/src", name, json.dumps(settings), *command]
         cwd = self.tree if name == "run" else self.root
         result = subprocess.run(command, env=self.env | env, cwd=cwd, capture_output=True, text=True, check=False)
         assert "PASSWORD" not in result.stdout + result.stderr
         if result.returncode:
             print(result.stdout, result.stderr)
-            raise RuntimeError(result.stderr.strip().rpartition("\n")[2])
+            raise RuntimeError(result.stderr.strip().rpartition("\n")[2], result.returncode)
         return result.stdout.strip()
 
-    def start(self, commit, *kept, name="main"):
+    def start(self, commit, *kept, name="main", origin=""):
         """Run the init containers of a new pod."""
+        self.step("install", **self.fetch(commit, kept, name), SOURCE_ORIGIN=origin)
+        return commit
+
+    def prepare(self, commit, running, paths=()):
+        """Run the containers of a download pod, and return its result."""
+        result = self.directory / "result"
+        result.write_text("")
+        env = {"SOURCE_VOLUME": str(self.root), "SOURCE_RUNNING": running, "SOURCE_PATHS": json.dumps(paths)}
+        self.step("prepare", **self.fetch(commit, [running], "main"), **env, SOURCE_RESULT=str(result))
+        return result.read_text()
+
+    def fetch(self, commit, kept, name):
         shutil.rmtree(self.directory / "fetched", ignore_errors=True)
         release = {"SOURCE_RELEASE": f"{name}@{commit}", "SOURCE_KEPT": " ".join(kept)}
         self.step("fetch", **release, **self.login)
-        self.step("install", **release)
-        return commit
+        return release
+
+    def files(self):
+        """All that the running program can use."""
+        return {path: (path.lstat().st_ino, path.lstat().st_mtime_ns) for path in self.tree.rglob("*")}
+
+    def packages(self):
+        return self.run("uv pip freeze --exclude=pip --exclude=setuptools").split()
 
     def run(self, script):
         return self.step("run", "sh", "-ec", script)
@@ -95,6 +115,122 @@ def test_dependencies_move_only_with_the_code_and_return_without_servers(node):
     for commit in (second, second, first):
         node.start(commit, second, first)
         assert node.run(f"{VERSION}; git rev-parse HEAD; git status --short").split() == ["1", commit]
+
+
+def test_next_commit_is_installed_beside_the_program_and_starts_without_servers(node):
+    first = node.start(node.commit("echo scoring >requirements.txt"))
+    forge.publish(node.directory, "scoring", 2)
+    forge.publish(node.directory, "extra", 1)
+    before, second = node.files(), node.commit("echo extra >>requirements.txt")
+    node.prepare(second, first)
+    assert node.files() == before
+    node.stop_servers()
+    node.start(second, first, origin="copy")
+    assert node.packages() == ["extra==1", "scoring==1"]
+    node.start(first, first)
+    assert node.packages() == ["scoring==1"]
+
+
+@pytest.mark.parametrize("cause", ["own installation", "edited requirements"])
+@pytest.mark.slow
+def test_commit_that_cannot_be_installed_beside_the_program_is_only_fetched(node, cause):
+    if cause == "own installation":
+        node.settings["install"] = "cat version >>installed"
+    first = node.start(node.commit("echo 1 >version; touch requirements.txt"))
+    if cause == "edited requirements":
+        node.run("echo scoring >requirements.txt")
+    before, second = node.files(), node.commit("echo 2 >version")
+    node.prepare(second, first)
+    assert node.files() == before
+    shutil.rmtree(node.owner)
+    node.start(second, first, origin="copy")
+    if cause == "own installation":
+        assert node.run("cat installed").split() == ["1", "2"]
+    else:
+        assert node.packages() == ["scoring==1"]
+
+
+@pytest.mark.slow
+def test_empty_environment_does_not_download_again_what_was_prepared(node):
+    first = node.start(node.commit("echo scoring >requirements.txt"))
+    forge.publish(node.directory, "extra", 1)
+    second = node.commit("echo extra >>requirements.txt")
+    node.prepare(second, first)
+    files = []
+    for origin in ("copy", "empty"):
+        node.start(second, first, origin=origin)
+        files.append(next(node.tree.glob(".venv/lib/*/site-packages/extra.py")).stat().st_ino)
+    assert files[0] == files[1]
+
+
+def test_update_waits_for_a_change_of_its_paths(node):
+    node.settings["install"] = "true"
+    first = node.start(node.commit("mkdir code; echo 1 >code/version.py"))
+    same = node.commit("touch code/other.py")
+    results = [node.prepare(same, first, [path]) for path in ("code/version.py", "code", "mistyped.py")]
+    assert results == ["unchanged", "", ""]
+    assert node.prepare(node.commit("echo 2 >code/version.py"), first, ["code/version.py"]) == ""
+
+
+@pytest.mark.parametrize("install", [None, "uv pip install -r requirements.txt"])
+@pytest.mark.slow
+def test_empty_environment_has_only_what_the_commit_needs_in_its_old_versions(node, install):
+    node.settings["install"] = install
+    for name in ("replaced", "successor", "added"):
+        forge.publish(node.directory, name, 1)
+    first = node.start(node.commit("printf 'scoring\\nreplaced' >requirements.txt"))
+    node.run("uv pip install added")
+    forge.publish(node.directory, "scoring", 2)
+    second = node.commit("printf 'scoring\\nsuccessor' >requirements.txt")
+    on_copy, in_empty = ["added==1", "replaced==1", "scoring==1", "successor==1"], ["scoring==1", "successor==1"]
+    for origin, expected in [("copy", on_copy), ("empty", in_empty)]:
+        node.start(second, first, origin=origin)
+        assert node.packages() == expected
+    third = node.start(node.commit("touch code"), second, first, origin="copy")
+    assert node.packages() == in_empty
+
+    # A restart has the last environment, and a retry starts with the copy again.
+    node.stop_servers()
+    for origin, expected in [("", in_empty), ("copy", on_copy), ("", on_copy), ("empty", in_empty)]:
+        node.start(second, first, third, origin=origin)
+        assert node.packages() == expected
+
+
+@pytest.mark.slow
+def test_installation_that_fails_on_the_copy_is_repeated_in_an_empty_environment(node):
+    node.settings["install"] = "sh install.sh"
+    first = node.start(node.commit("echo uv pip install scoring >install.sh"))
+    node.start(node.commit("echo '! uv pip show scoring' >install.sh"), first, origin="copy")
+    assert node.packages() == []
+
+
+@pytest.mark.slow
+def test_only_a_fault_of_a_server_has_the_exit_code_for_a_later_try(node):
+    first = node.start(node.commit("touch a"))
+    node.env |= {"UV_HTTP_RETRIES": "0", "PIP_RETRIES": "0"}
+    second = node.commit("echo no-such-package >requirements.txt")
+    with pytest.raises(RuntimeError, match=r"cannot install commit .*, 1\)$"):
+        node.prepare(second, first)
+    node.stop_servers()
+    for commit in (second, node.commit("touch b")):
+        with pytest.raises(RuntimeError, match=rf", {os.EX_TEMPFAIL}\)$"):
+            node.prepare(commit, first)
+
+
+@pytest.mark.slow
+def test_retry_gets_the_files_that_its_installation_has_built(node):
+    node.settings["install"] = "cp --remove-destination version compiled"
+    first = node.start(node.commit("echo 1 >version"))
+    old = shutil.copytree(node.tree, node.directory / "old", ignore=shutil.ignore_patterns(".venv"))
+    second = node.start(node.commit("echo 2 >version"), first, origin="copy")
+    # The rollback of the files leaves the environment in its place.
+    (node.tree / ".venv").rename(old / ".venv")
+    shutil.rmtree(node.tree)
+    old.rename(node.tree)
+    node.start(first, first)
+    assert node.run("cat compiled") == "1"
+    node.start(second, first, origin="copy")
+    assert node.run("cat compiled") == "2"
 
 
 def test_first_environment_has_the_versions_of_the_old_one(node):
@@ -189,9 +325,11 @@ def test_updater_of_the_owner_succeeds_and_finds_nothing(node, name):
 def test_submodules_follow_and_return_without_servers(node):
     change = "git init -q ../public; cd ../public; echo {} >file; git add .; git commit -qm next; cd ../subnet.git"
     first = node.start(node.commit(f"{change.format(1)}; git submodule -q add {node.url}/public library"))
-    node.start(node.commit(f"{change.format(2)}; git -C library pull -q"), first)
-    assert node.run("cat library/file") == "2"
+    second = node.commit(f"{change.format(2)}; git -C library pull -q")
+    node.prepare(second, first)
     node.stop_servers()
+    node.start(second, first)
+    assert node.run("cat library/file") == "2"
     node.start(first, first)
     assert node.run("cat library/file") == "1"
 

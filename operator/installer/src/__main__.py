@@ -1,5 +1,6 @@
 """Runs a commit of `spec.source` in a pod: `fetch SETTINGS`, `install SETTINGS`, then `run SETTINGS COMMAND...`.
 
+Before an update, another pod runs `fetch SETTINGS` and `prepare SETTINGS`, so that these steps need no server.
 Each step is a container with the program's image, so this code has only Python 3.9, its standard library, and git.
 Only `fetch` has the credentials. A restart and a rollback need no network, and a restart needs no free space.
 Any step can be killed: whatever it makes is marked as complete last.
@@ -16,18 +17,23 @@ import environments
 import fetch
 import launcher
 import packages
+import prepare
 import tree
-from commands import FULL_VOLUME, InstallError
+from commands import FULL_VOLUME, InstallError, ServerError
 from settings import Release, Settings
+
+
+def provide_home(settings: Settings) -> None:
+    """It also takes temporary files, if the image's own directories are read-only."""
+    (settings.root / "home").mkdir(exist_ok=True)
+    if not os.access(os.environ.get("TMPDIR", "/tmp"), os.W_OK):  # noqa: S108
+        os.environ["TMPDIR"] = str(settings.root / "home")
 
 
 def install(settings: Settings, release: Release) -> None:
     """Give the work tree the files and the virtual environment of a commit."""
-    (settings.root / "home").mkdir(exist_ok=True)
+    provide_home(settings)
     environments.put_away(settings, release)
-    # The image's own directories can be read-only.
-    if not os.access(os.environ.get("TMPDIR", "/tmp"), os.W_OK):  # noqa: S108
-        os.environ["TMPDIR"] = str(settings.root / "home")
     tree.switch(settings, release)
     packages.download(settings)
     environments.provide(settings, release)
@@ -44,8 +50,15 @@ def main(step: str, text: str, *command: str) -> None:
             fetch.fetch(settings, Release.of_pod())
         elif step == "install":
             install(settings, Release.of_pod())
+        elif step == "prepare":
+            provide_home(settings)
+            prepare.prepare(settings, Release.of_pod())
         else:
             sys.exit(launcher.run(settings, list(command)))
+    except ServerError as error:
+        print(error, file=sys.stderr)
+        # With this code, the operator does not count the failure against the commit.
+        sys.exit(os.EX_TEMPFAIL)
     except InstallError as error:
         sys.exit(str(error))
     except OSError as error:

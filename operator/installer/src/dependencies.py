@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING
 import commands
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from settings import Release, Settings
 
 POETRY = "poetry==2.5.3"
@@ -17,6 +19,7 @@ POETRY = "poetry==2.5.3"
 OLD_SETUPTOOLS = "setuptools<81"
 # More failures than this mean that the index is down.
 MAX_MISSING = 10
+PROJECT = re.compile(r"(?m)^\s*\[(project|tool\.poetry)]")
 FIX = "check the package index and the image's version of Python, or set source.install and source.packages"
 
 
@@ -29,6 +32,8 @@ def seed(settings: Settings, requirements: list[str], env: dict[str, str]) -> No
         try:
             fix = "check the package index, or remove the package from source.initialRequirements"
             commands.run([*install, *part], f"cannot install {part[0]}", fix, cwd=settings.root, env=env)
+        except (commands.ServerError, commands.FullVolumeError):
+            raise
         except commands.InstallError as error:
             if len(part) > 1:
                 waiting += [part[: len(part) // 2], part[len(part) // 2 :]]
@@ -39,6 +44,53 @@ def seed(settings: Settings, requirements: list[str], env: dict[str, str]) -> No
             print(f"warning: {error}")
 
 
+def still_needed(settings: Settings, old: set[str], env: dict[str, str]) -> set[str]:
+    """Those of the old packages that the commit needs, and whose versions it allows. A lock file leaves no choice."""
+    tree, output = settings.tree, settings.root / "preferences.txt"
+    if not old or _has_uv_lock(settings) or (tree / "poetry.lock").exists():
+        return set()
+    inputs = [name for name in ("requirements.txt", "setup.py") if (tree / name).exists()]
+    if "setup.py" not in inputs and PROJECT.search(commands.read(tree / "pyproject.toml")):
+        inputs.append("pyproject.toml")
+    # The two files can contradict each other, and still be installed one after the other.
+    while inputs:
+        # uv prefers the versions in its output file.
+        output.write_text("\n".join(old))
+        command = [*_uv_pip(settings, "compile"), "--quiet", "--no-annotate", f"--output-file={output}", *inputs]
+        try:
+            commands.run(command, "cannot resolve the dependencies", FIX, cwd=tree, env=env)
+            return old & set(output.read_text().split())
+        except commands.ServerError:
+            raise
+        except commands.InstallError as error:
+            print(f"warning: {error}")
+            inputs.pop()
+    return set()
+
+
+def pin(name: str, version: str) -> str:
+    """A requirement in the form that uv writes."""
+    return f"{re.sub(r'[-_.]+', '-', name).lower()}=={version}"
+
+
+def installed(environment: Path) -> set[str]:
+    """The packages of an environment, with their versions."""
+    found = environment.glob("lib/python*/site-packages/*-*.dist-info")
+    return {pin(*path.stem.rsplit("-", 1)) for path in found}
+
+
+def _has_uv_lock(settings: Settings) -> bool:
+    # `uv run` leaves a lock file without dependencies in a project that has only `requirements.txt`.
+    return commands.read(settings.tree / "uv.lock").count("[[package]]") > 1
+
+
+def _uv_pip(settings: Settings, command: str) -> list[str]:
+    constraints = settings.root / "build-constraints.txt"
+    needs_old = "pkg_resources" in commands.read(settings.tree / "setup.py")
+    constraints.write_text(OLD_SETUPTOOLS if needs_old else "setuptools")
+    return ["uv", "pip", command, f"--python={settings.venv}/bin/python", f"--build-constraints={constraints}"]
+
+
 def install(settings: Settings, release: Release, env: dict[str, str]) -> None:
     """Install the commit that the tree has."""
     tree, python = settings.tree, f"--python={settings.venv}/bin/python"
@@ -47,10 +99,14 @@ def install(settings: Settings, release: Release, env: dict[str, str]) -> None:
         print("+", *command)
         try:
             commands.run(command, f"cannot install commit {release.commit}", FIX, cwd=tree, env=env)
-        except commands.InstallError:
+        except commands.InstallError as first:
             if otherwise is None:
                 raise
-            run(otherwise)
+            try:
+                run(otherwise)
+            except commands.InstallError as second:
+                # pip takes an index that fails for one without the package.
+                raise (first if isinstance(first, commands.ServerError) else second) from None
 
     if settings.install is not None:
         # Scripts of owners start with `uv venv`.
@@ -60,21 +116,18 @@ def install(settings: Settings, release: Release, env: dict[str, str]) -> None:
 
     metadata = set(tree.glob("*.egg-info"))
     setup, project = commands.read(tree / "setup.py"), commands.read(tree / "pyproject.toml")
-    # `uv run` leaves a lock file without dependencies in a project that has only `requirements.txt`.
-    if commands.read(tree / "uv.lock").count("[[package]]") > 1:
+    if _has_uv_lock(settings):
         # Owners forget to lock a new dependency. The locked versions stay in both cases.
         sync = ["uv", "sync", python, "--all-packages"]
         run(sync, otherwise=[*sync, "--frozen"])
     elif (tree / "poetry.lock").exists():
         run(["uv", "tool", "run", f"--python={sys.executable}", POETRY, "install", "--no-interaction"])
     else:
-        constraints = settings.root / "build-constraints.txt"
-        constraints.write_text(OLD_SETUPTOOLS if "pkg_resources" in setup else "setuptools")
-        uv_pip = ["uv", "pip", "install", python, f"--build-constraints={constraints}"]
+        uv_pip = _uv_pip(settings, "install")
         if (tree / "requirements.txt").exists():
             # uv refuses some lines that pip accepts, such as `-e git+URL`.
             run([*uv_pip, "-r", "requirements.txt"], otherwise=["pip", "install", "-r", "requirements.txt"])
-        if setup or re.search(r"(?m)^\s*\[(project|tool\.poetry)]", project):
+        if setup or PROJECT.search(project):
             is_package = setup or "[build-system]" in project
             run([*uv_pip, "--editable=."], otherwise=None if is_package else [*uv_pip, "-r", "pyproject.toml"])
     # After a rollback, Python would read the newer version from there.

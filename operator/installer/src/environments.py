@@ -2,6 +2,9 @@
 
 A new one starts as a copy of the last working one, made of hard links. So a dependency without a pinned version stays
 as it is, as on a machine where the owner's updater runs pip. Its newest release may not fit the code.
+
+But a commit can replace a library that conflicts with its successor. So if the installation fails, or the operator has
+seen the program crash, the commit gets an empty environment, for which the old versions are only preferences.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import built
 import commands
 import dependencies
 import packages
@@ -25,6 +29,9 @@ if TYPE_CHECKING:
 UV = "uv==0.13.15"
 # The file in a complete environment that has its name.
 MARK = "mycelium-v1"
+# Where an environment comes from, and the file in one that has started empty.
+COPY, EMPTY = "copy", "empty"
+EMPTY_MARK = "mycelium-empty"
 # uv reads no settings of pip.
 OF_PIP = {"PIP_INDEX_URL": "UV_DEFAULT_INDEX", "PIP_EXTRA_INDEX_URL": "UV_INDEX", "PIP_FIND_LINKS": "UV_FIND_LINKS"}
 
@@ -46,48 +53,149 @@ def variables(settings: Settings) -> dict[str, str]:
 
 
 def put_away(settings: Settings, release: Release) -> None:
-    """Take the environment of another commit out of the tree, and remove those that no rollback needs."""
-    name, stored = commands.read(settings.venv / MARK), settings.root / "environments"
-    if name == _name(settings, release.commit):
+    """Take another environment out of the tree, and remove those that no rollback needs."""
+    name = commands.read(settings.venv / MARK)
+    if name == _name(settings, release.commit) and release.origin in ("", _origin(settings.venv)):
         return
     if name:
-        stored.mkdir(exist_ok=True)
-        _discard(stored / name)
-        settings.venv.rename(stored / name)
+        store(settings)
     commands.remove(settings.venv)
-    for other in stored.glob("*"):
-        if other.name.partition("-")[0] not in (release.commit, *release.kept):
-            _discard(other)
+    prune(settings, release)
     if commands.is_full(settings.root):
         commands.remove(settings.root / "cache")
+        commands.remove(settings.other.root / "cache")
+
+
+def store(settings: Settings) -> None:
+    """Move the complete environment of a tree to the others."""
+    stored = settings.volume / "environments" / commands.read(settings.venv / MARK)
+    stored.parent.mkdir(exist_ok=True)
+    _discard(stored)
+    settings.linkable.venv.rename(stored)
+
+
+def prune(settings: Settings, release: Release) -> None:
+    """Remove the stored environments that neither this commit nor a rollback needs."""
+    for other in settings.volume.glob("environments/*"):
+        if other.name.partition("-")[0] not in (release.commit, *release.kept):
+            _discard(other)
+
+
+def find(settings: Settings, commit: str) -> Path | None:
+    """The complete environment of a commit. It is stored, or the running program uses it."""
+    name = _name(settings, commit)
+    places = (settings.volume / "environments" / name, settings.volume / "subnet/.venv")
+    return next((place for place in places if commands.read(place / MARK) == name), None)
 
 
 def provide(settings: Settings, release: Release) -> None:
     """Give the tree the environment of the commit."""
-    if (settings.venv / MARK).exists():
-        return
-    commands.remove(settings.venv)
-    own, *earlier = (settings.root / "environments" / _name(settings, one) for one in (release.commit, *release.kept))
-    if (own / MARK).exists():
-        own.rename(settings.venv)
-        return
+    if not (settings.venv / MARK).exists():
+        stored = _choose_stored(settings, release)
+        if stored:
+            stored.rename(settings.venv)
+        else:
+            _take_cache(settings)
+            build(settings, release)
+    if release.origin:
+        built.apply(settings, commands.read(settings.venv / MARK))
 
+
+def _take_cache(settings: Settings) -> None:
+    """The cache of `prepare` has started with this one, and also has the downloads of the last commits."""
+    newer, own = settings.other.root / "cache", settings.root / "cache"
+    if newer.exists():
+        commands.remove(own)
+        newer.rename(own)
+
+
+def _choose_stored(settings: Settings, release: Release) -> Path | None:
+    """The environment with the plain name is the last one that has run."""
+    last = settings.volume / "environments" / _name(settings, release.commit)
+    tries = {origin: last.with_name(f"{last.name}.{origin}") for origin in (COPY, EMPTY)}
+    if (last / MARK).exists():
+        if release.origin in ("", _origin(last)):
+            return last
+        _discard(tries[_origin(last)])
+        last.rename(tries[_origin(last)])
+    usable = [tries[EMPTY]] if release.origin == EMPTY else tries.values()
+    return next((one for one in usable if (one / MARK).exists()), None)
+
+
+def build(settings: Settings, release: Release) -> None:
+    """Install the commit that the tree has: with the old packages, or else without them."""
     packages.install(settings)
-    base = next((one for one in earlier if (one / MARK).exists()), None)
-    if base:
-        shutil.copytree(base, settings.venv, symlinks=True, copy_function=_link, ignore=shutil.ignore_patterns(MARK))
-    else:
-        create = [sys.executable, "-Im", "venv", str(settings.venv)]
-        commands.run(create, "cannot create .venv", "use an image such as python:3.12", cwd=settings.root)
-        # An updater's `git clean` or `git stash -u` leaves ignored files alone.
-        (settings.venv / ".gitignore").write_text("*\n")
     _install_uv(settings)
-    if not base:
-        dependencies.seed(settings, _initial_requirements(), variables(settings))
+    base = next(filter(None, (find(settings, commit) for commit in release.kept)), None)
+    old = (
+        dependencies.installed(base)
+        if base
+        else {dependencies.pin(*one.split("==")) for one in _initial_requirements()}
+    )
+    before = built.untracked_files(settings)
+    if release.origin == EMPTY or not _install_with_old(settings, release, base):
+        _install_in_empty(settings, release, old)
+        (settings.venv / EMPTY_MARK).touch()
+    name = _name(settings, release.commit)
+    built.collect(settings, before, name)
+    commands.write(settings.venv / MARK, name)
+
+
+def _install_with_old(settings: Settings, release: Release, base: Path | None) -> bool:
+    """Return whether that has succeeded. This keeps the packages that the user has added."""
+    try:
+        if base:
+            commands.remove(settings.venv)
+            commands.link_tree(base, settings.linkable.venv, ignored=(MARK, EMPTY_MARK, built.DIRECTORY))
+        else:
+            _create(settings, _initial_requirements())
+        _install(settings, release)
+    except (commands.ServerError, commands.FullVolumeError):
+        raise
+    except commands.InstallError as error:
+        if not base and not _initial_requirements():
+            raise
+        print(f"warning: {error}\nthe next try starts with an empty environment")
+        return False
+    return True
+
+
+def _install_in_empty(settings: Settings, release: Release, old: set[str]) -> None:
+    """The commit gets only the packages that it needs, and their old versions if it allows them."""
+    _create(settings, [])
+    if settings.install is None:
+        dependencies.seed(
+            settings, sorted(dependencies.still_needed(settings, old, variables(settings))), variables(settings)
+        )
+        _install(settings, release)
+        return
+    # Only a run shows what the user's commands need.
+    _install(settings, release)
+    newest = dependencies.installed(settings.venv)
+    names = {one.partition("==")[0] for one in newest}
+    preferred = {one for one in old if one.partition("==")[0] in names}
+    if preferred - newest:
+        _create(settings, sorted(preferred))
+        _install(settings, release)
+
+
+def _create(settings: Settings, requirements: list[str]) -> None:
+    commands.remove(settings.venv)
+    create = [sys.executable, "-Im", "venv", str(settings.venv)]
+    commands.run(create, "cannot create .venv", "use an image such as python:3.12", cwd=settings.root)
+    # An updater's `git clean` or `git stash -u` leaves ignored files alone.
+    (settings.venv / ".gitignore").write_text("*\n")
+    dependencies.seed(settings, requirements, variables(settings))
+
+
+def _install(settings: Settings, release: Release) -> None:
     dependencies.install(settings, release, variables(settings))
     if not (settings.venv / "bin/python").exists():
         raise commands.InstallError("source.install has removed .venv: install into that environment")
-    commands.write(settings.venv / MARK, own.name)
+
+
+def _origin(environment: Path) -> str:
+    return EMPTY if (environment / EMPTY_MARK).exists() else COPY
 
 
 def _name(settings: Settings, commit: str) -> str:
@@ -105,14 +213,6 @@ def _initial_requirements() -> list[str]:
 def _discard(environment: Path) -> None:
     commands.remove(environment / MARK)
     commands.remove(environment)
-
-
-def _link(source: str, target: str) -> None:
-    try:
-        os.link(source, target)
-    except OSError:
-        # Some network volumes have no hard links.
-        shutil.copy2(source, target)
 
 
 def _install_uv(settings: Settings) -> None:

@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 
 # It reads variables, so that no command line and no file has the password.
 HELPER = r'!f() { printf "username=%s\npassword=%s\n" "$SOURCE_USERNAME" "$SOURCE_PASSWORD"; }; f'
-# git would wait for a silent server for ever, while the program is stopped.
+# git would wait for a silent server for ever.
 SILENT_SECONDS_MAX = 120
 
 
 def fetch(settings: Settings, release: Release) -> None:
     """Put the commit into `settings.fetched`, unless the volume has it."""
-    if (settings.records / "commits" / release.commit).exists():
+    if settings.has_commit(release.commit) or settings.other.has_commit(release.commit):
         return
     commands.remove(settings.fetched)
     settings.fetched.mkdir()
@@ -37,11 +37,14 @@ def fetch(settings: Settings, release: Release) -> None:
         git += ["-c", "credential.helper=", "-c", f"credential.{url.scheme}://{url.netloc}.helper={HELPER}"]
 
     what = f"cannot fetch commit {release.commit} from {settings.repository}"
-    fix = "check source.repository and source.secretRef, and set source.ref if the owner has removed the commit"
+    fix = "if this lasts, check source.secretRef, and set source.ref if the owner has removed the commit"
     create = ["init", "--quiet", "--bare", *release.object_format()]
     download = ["fetch", "--depth=1", "--no-tags", "--", settings.repository, f"{release.commit}:refs/heads/fetched"]
-    for arguments in (create, download):
-        commands.run([*git, *arguments], what, fix, cwd=settings.fetched, env=env)
+    commands.run([*git, *create], what, fix, cwd=settings.fetched, env=env)
+    try:
+        commands.run([*git, *download], what, fix, cwd=settings.fetched, env=env)
+    except commands.InstallError as error:
+        raise commands.ServerError(str(error)) from None
 
 
 def _as_typed(value: str) -> str:

@@ -27,6 +27,13 @@ def head(settings: Settings) -> str:
     return git(settings, "rev-parse", "--revs-only", "HEAD").strip()
 
 
+def untracked(settings: Settings) -> set[str]:
+    """The paths of the files that no commit has, without the environment."""
+    return set(git(settings, "ls-files", "-z", "--others", "--exclude=/.venv", "--exclude=__pycache__").split("\0")) - {
+        ""
+    }
+
+
 def paths(settings: Settings, command: str, *arguments: str) -> set[str]:
     """The paths that `diff` or `ls-tree` lists."""
     return set(git(settings, command, "-z", "--name-only", *arguments).split("\0")) - {""}

@@ -44,7 +44,7 @@ def install(settings: Settings) -> None:
 def _directory(settings: Settings) -> Path:
     """Another image needs other archives."""
     key = commands.read(Path("/var/lib/dpkg/status")) + " ".join(sorted(settings.packages))
-    return settings.root / "packages" / hashlib.sha256(key.encode()).hexdigest()[:12]
+    return settings.volume / "packages" / hashlib.sha256(key.encode()).hexdigest()[:12]
 
 
 def _apt(settings: Settings, *arguments: str) -> None:

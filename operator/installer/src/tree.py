@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 from typing import TYPE_CHECKING
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 # The branches that updaters name, whichever ref the user has chosen.
 USUAL_BRANCHES = ["main", "master"]
 SUBMODULE_MODE = "160000"
+FETCH = ["fetch", "--depth=1", "--no-tags", "--no-recurse-submodules"]
 
 
 def switch(settings: Settings, release: Release) -> None:
@@ -23,10 +25,7 @@ def switch(settings: Settings, release: Release) -> None:
     done, wanted = settings.records / "checkout", json.dumps([settings.repository, release.name, release.commit])
     if commands.read(done) == wanted and head(settings) == release.commit:
         return
-    # A git that was killed leaves its locks.
-    for lock in settings.tree.glob(".git/**/*.lock"):
-        lock.unlink()
-    _add_commit(settings, release)
+    add_commit(settings, release)
     commands.remove(done)
     checkout.write_files(settings, release)
     _pin_origin(settings, release)
@@ -34,20 +33,35 @@ def switch(settings: Settings, release: Release) -> None:
         commands.write(done, wanted)
 
 
-def _add_commit(settings: Settings, release: Release) -> None:
+def reset(settings: Settings, release: Release) -> None:
+    """Leave only the files of the commit in a tree that no program uses."""
+    git(settings, "checkout", "--quiet", "--force", "--detach", release.commit)
+    git(settings, "clean", "-qffdx")
+    _pin_origin(settings, release)
+    _update_submodules(settings)
+
+
+def add_commit(settings: Settings, release: Release) -> None:
+    """Take the commit from `fetch`, or from the other tree."""
+    # A git that was killed leaves its locks.
+    for lock in settings.tree.glob(".git/**/*.lock"):
+        lock.unlink()
     commits = settings.records / "commits"
-    if (commits / release.commit).exists():
+    if settings.has_commit(release.commit):
         return
     if commands.is_full(settings.root):
-        raise commands.InstallError(commands.FULL_VOLUME)
+        raise commands.FullVolumeError(commands.FULL_VOLUME)
     commits.mkdir(parents=True, exist_ok=True)
     git(settings, "init", *release.object_format())
     for old in commits.iterdir():
         if old.name not in release.kept:
             old.unlink()
             git(settings, "update-ref", "-d", f"refs/mycelium/{old.name}")
-    refspec = f"+refs/heads/fetched:refs/mycelium/{release.commit}"
-    git(settings, "fetch", "--depth=1", "--no-tags", "--no-recurse-submodules", str(settings.fetched), refspec)
+    ref = f"refs/mycelium/{release.commit}"
+    if settings.other.has_commit(release.commit):
+        git(settings, *FETCH, str(settings.other.tree), f"+{ref}:{ref}")
+    else:
+        git(settings, *FETCH, str(settings.fetched), f"+refs/heads/fetched:{ref}")
     commands.write(commits / release.commit, "")
 
 
@@ -58,6 +72,10 @@ def _update_submodules(settings: Settings) -> bool:
         if not entry.startswith(SUBMODULE_MODE):
             continue
         path = entry.partition("\t")[2]
+        if (settings.tree / path / ".git").exists() and (settings.other.tree / path / ".git").exists():
+            # With the commit from `prepare`, the update needs no server.
+            with contextlib.suppress(commands.InstallError):
+                git(settings, "-C", path, *FETCH, str(settings.other.tree / path), "+HEAD:refs/mycelium/other")
         try:
             git(settings, "submodule", "sync", "--recursive", "--", path)
             update = ["git", "submodule", "update", "--init", "--recursive", "--depth=1", "--", path]

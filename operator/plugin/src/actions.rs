@@ -6,6 +6,7 @@ mod acknowledge;
 mod approve;
 mod backup;
 mod copy;
+mod files;
 mod first_start;
 mod local_file;
 mod prepare;

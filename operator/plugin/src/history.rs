@@ -1,17 +1,20 @@
 //! `history`: the last revisions of a node.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use anyhow::Result;
 use crds::v1alpha1::{NodeStatus, Outcome, RevisionStatus};
 use jiff::Timestamp;
+use serde::Serialize;
 
 use crate::kubectl::Kubectl;
+use crate::last_lines;
 use crate::node::Node;
 use crate::output::{self, Format};
 
-/// List the last revisions of a node, each with its result and cause. A star marks the one that runs.
+/// List the last revisions of a node, each with its result, its cause and the last lines of a pod that has failed. A star marks the one that runs.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  kubectl mycelium history val-1\n  kubectl mycelium history miner/gpu-3 -o json")]
 pub(crate) struct Args {
@@ -22,20 +25,37 @@ pub(crate) struct Args {
     output: Option<Format>,
 }
 
+/// A revision in the output for programs.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Row<'a> {
+    #[serde(flatten)]
+    entry: &'a RevisionStatus,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_lines: Option<&'a Vec<String>>,
+}
+
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     let node = Node::find(kubectl, &args.name)?;
+    let logs = last_lines::read(kubectl, &node).unwrap_or_else(|error| {
+        output::note(&format!("The last lines of failed pods are not available: {error:#}"));
+        BTreeMap::new()
+    });
     match args.output {
-        Some(format) => format.print(&node.status.history)?,
+        Some(format) => {
+            let rows = node.status.history.iter().map(|entry| Row { entry, last_lines: logs.get(&entry.revision) });
+            format.print(&rows.collect::<Vec<_>>())?;
+        }
         None if node.status.phase.is_none() => {
             output::note("The status has no history. Check that the operator runs, and upgrade it.");
         }
         None if node.status.history.is_empty() => output::note("No pod of this node has worked yet."),
-        None => output::print(&text(&node.status, Timestamp::now())?)?,
+        None => output::print(&text(&node.status, &logs, Timestamp::now())?)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn text(status: &NodeStatus, now: Timestamp) -> Result<String> {
+fn text(status: &NodeStatus, logs: &BTreeMap<u32, Vec<String>>, now: Timestamp) -> Result<String> {
     let row = |entry: &RevisionStatus| {
         let star = if status.revision == Some(entry.revision) { " *" } else { "" };
         let age = entry.time.as_ref().map_or("-".into(), |time| output::duration(output::seconds_since(time.0, now)));
@@ -52,12 +72,17 @@ fn text(status: &NodeStatus, now: Timestamp) -> Result<String> {
     let rows: Vec<_> = std::iter::once(header).chain(status.history.iter().map(row)).collect();
     let mut text = output::table(&rows).join("\n") + "\n";
     for entry in &status.history {
-        let Some(cause) = &entry.cause else { continue };
-        let failed =
-            if matches!(entry.result, Outcome::Proven | Outcome::Trial) { "failed at first" } else { "failed" };
-        writeln!(text, "\nRevision {} {failed}: {}", entry.revision, output::line(cause))?;
+        if let Some(cause) = &entry.cause {
+            let failed =
+                if matches!(entry.result, Outcome::Proven | Outcome::Trial) { "failed at first" } else { "failed" };
+            writeln!(text, "\nRevision {} {failed}: {}", entry.revision, output::line(cause))?;
+        }
         if let Some(block) = entry.retry_block {
             writeln!(text, "Its next try is after block {block}.")?;
+        }
+        if let Some(lines) = logs.get(&entry.revision) {
+            writeln!(text, "\nLast lines of a removed pod of revision {}:", entry.revision)?;
+            last_lines::end_of(lines).iter().try_for_each(|line| writeln!(text, "  {}", output::line(line)))?;
         }
     }
     Ok(text)

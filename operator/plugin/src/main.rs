@@ -8,6 +8,7 @@ mod history;
 mod import;
 mod keys;
 mod kubectl;
+mod last_lines;
 mod node;
 mod notify;
 mod output;

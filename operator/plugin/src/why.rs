@@ -100,6 +100,7 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
         ("Last error of the chain", newest_error.into_iter().collect()),
         ("End of the log", answer.log.clone()),
         ("Update", change.map(|change| change.message.clone()).into_iter().collect()),
+        ("Files", node.status.pod.iter().filter_map(|pod| pod.files.clone()).collect()),
         ("Deadline", answer.deadline.iter().cloned().collect()),
         ("Other problems", others.collect()),
         ("Not available", answer.missing.clone()),

@@ -8,8 +8,8 @@ use super::assess::{Assessment, Finding};
 use super::download::{self, Progress};
 use super::facts::Facts;
 use super::history::History;
-use super::serving;
 use super::target::{Candidate, Target};
+use super::{files, requests, serving};
 use crate::model::revision::{Revision, SharedRevision};
 use crate::model::{labels, pod_health};
 use crate::resources::download::Pulls;
@@ -58,13 +58,18 @@ pub(super) fn action(facts: &Facts<'_>, history: &History, target: &Target, asse
     // A failed download, a shared change and that of a miner can wait for long, so a restart goes first.
     let replaces_soon = matches!(change, Action::Stop(_) | Action::Download { progress: Progress::Running, .. })
         || matches!(change, Action::Replace { reason, .. } if !reason.can_wait_for_long(facts.node.key.kind));
+    let wants_restart = facts.is_requested(labels::RESTART) || requests::is_cleaning(facts, history);
     if replaces_soon {
         change
     } else if assessment.finding == Finding::Stalls {
         Action::Stop(DisruptionReason::Stalled)
     } else if serving::has_missed_registration(facts, &assessment.watchdog) {
         Action::Stop(DisruptionReason::Registered)
-    } else if facts.is_requested(labels::RESTART) && facts.asked.is_some() {
+    } else if history.entry_of(pod).is_some_and(|entry| entry.needs_empty_environment)
+        && !source::has_empty_environment(pod)
+    {
+        Action::Stop(DisruptionReason::Reinstall)
+    } else if wants_restart && facts.asked.is_some() {
         Action::Stop(DisruptionReason::Restart)
     } else {
         change
@@ -120,7 +125,12 @@ fn converge(
         return Action::RestartSidecar(reason);
     }
 
-    let images = if pod_health::program_runs(pod) { download::needed(pod, &chosen.pod) } else { Pulls::new() };
+    let mut images = Pulls::new();
+    if pod_health::program_runs(pod) {
+        // The volume has the commits that have run, and a rollback must not depend on a server.
+        let is_new = reason.is_own_change() && history.working.as_ref().is_none_or(|old| !old.has_code_of(&chosen.pod));
+        images = download::needed(pod, &chosen.pod, is_new);
+    }
     let progress = download::progress(facts, &images);
     if progress != Progress::Done {
         return Action::Download { images, progress };
@@ -151,10 +161,7 @@ fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candid
     }
     let fallback = of_record.next_back().filter(|working| Revision::of(working) != Revision::of(&pod));
     let has_images = if chosen.change.is_some_and(Change::has_release) { history.machine.as_ref() } else { None };
-    let with_commits = |mut pod: Pod| {
-        source::keep(&mut pod, history.working.iter().chain(&history.previous).map(|working| &*working.pod));
-        Box::new(pod)
-    };
     let pod = prefer_machine(pod, facts.node.preferred_machine.as_ref().or(facts.moved_from).or(has_images));
-    Action::Create { pod: with_commits(pod), fallback: fallback.cloned().map(with_commits) }
+    let complete = |entry, pod: &Pod| Box::new(files::complete(facts, history, entry, pod));
+    Action::Create { pod: complete(chosen.entry_in(history), &pod), fallback: fallback.map(|pod| complete(None, pod)) }
 }

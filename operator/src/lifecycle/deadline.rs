@@ -71,7 +71,9 @@ pub(super) fn need(metagraph: &Metagraph, status: &WatchdogStatus) -> u64 {
 
 /// The age at which weights are about to expire: the old program can still replace them, with an epoch to spare.
 pub(super) fn expiry(metagraph: &Metagraph, status: &WatchdogStatus) -> u64 {
-    let rollback = status.warm_up_blocks.unwrap_or(0) + usual(metagraph, status);
+    // Many programs set weights at a fixed point of the epoch. The measured warm-up includes a part of the wait for it.
+    let usual = usual(metagraph, status);
+    let rollback = usual.max(status.warm_up_blocks.unwrap_or(0) + usual / 2);
     metagraph.limits.activity_cutoff.saturating_sub(rollback + period(metagraph))
 }
 

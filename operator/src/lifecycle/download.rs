@@ -1,4 +1,4 @@
-//! Download first, then stop: a running program stays until its machine has the next images.
+//! Download first, then stop: a running program stays until its machine has the next images, and its volume the next commit.
 
 use std::time::Duration;
 
@@ -8,8 +8,9 @@ use oci_client::Reference;
 
 use super::facts::Facts;
 use crate::model::{labels, machine, pod_health};
-use crate::resources::download::{self, Pulls};
+use crate::resources::download::{self, Pull, Pulls};
 use crate::resources::pod::program_containers;
+use crate::resources::{claim, preparation};
 
 /// A download that takes longer is reported, and continues. 50 GB need this time at 60 Mbit/s.
 const SLOW_AFTER: Duration = Duration::from_hours(2);
@@ -20,6 +21,8 @@ const EVICTED_PAUSE: Duration = Duration::from_mins(10);
 pub(crate) enum Progress {
     Done,
     Running,
+    /// The commit changes none of `updates.paths`.
+    Unchanged,
     /// With cause and fix. The kubelet keeps trying.
     Failed(String),
 }
@@ -30,8 +33,8 @@ pub(crate) enum DownloadStep {
     Remove,
 }
 
-/// The images for which the next pod would need a registry.
-pub(super) fn needed(live: &Pod, next: &Pod) -> Pulls {
+/// The images for which the next pod would need a registry, and the commit of new code.
+pub(super) fn needed(live: &Pod, next: &Pod, is_new: bool) -> Pulls {
     let selector = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.node_selector.clone()).unwrap_or_default();
     let current = selector(live);
     // The next pod may run on a machine with another architecture.
@@ -44,8 +47,13 @@ pub(super) fn needed(live: &Pod, next: &Pod) -> Pulls {
         let is_there = program_containers(live).any(|running| running.image == container.image);
         let policy = pull_policy(container, image);
         if policy == "Always" || (policy != "Never" && !is_there) {
-            images.insert(image.clone(), policy.into());
+            images.insert(image.clone(), Pull::Image(policy.into()));
         }
+    }
+    let is_running =
+        live.annotations().get(labels::SOURCE) == next.annotations().get(labels::SOURCE) && images.is_empty();
+    if is_new && !is_running && preparation::is_possible(live, next) {
+        images.insert(next.annotations()[labels::SOURCE].clone(), Pull::Commit(Vec::new()));
     }
     images
 }
@@ -86,14 +94,25 @@ pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
     }
 
     let (listed, mut progress) = (download::listed(pod, labels::DOWNLOAD), Progress::Done);
-    for image in images.keys() {
+    for (image, pull) in images {
         let name = listed.iter().position(|one| one == image).map(download::container_name);
+        if let (Pull::Commit(paths), Some(name)) = (pull, &name) {
+            match of_commit(facts, pod, name, paths) {
+                Progress::Done => {}
+                Progress::Running => progress = Progress::Running,
+                other => return other,
+            }
+            continue;
+        }
         let container = status.container_statuses.iter().flatten().find(|one| Some(&one.name) == name.as_ref());
         let Some(state) = container.and_then(|container| container.state.as_ref()) else {
             progress = Progress::Running;
             continue;
         };
-        let Some(waiting) = &state.waiting else { continue };
+        let Some(waiting) = state.waiting.as_ref().filter(|_| container.and_then(pod_health::last_end).is_none())
+        else {
+            continue;
+        };
         match waiting.reason.as_deref() {
             // These follow the pull.
             Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {}
@@ -113,17 +132,35 @@ pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
     progress
 }
 
+fn of_commit(facts: &Facts<'_>, pod: &Pod, name: &str, paths: &[String]) -> Progress {
+    let steps = || pod_health::all_containers(pod).filter(|one| one.name == labels::FETCH || one.name == name);
+    let end = steps().find(|one| one.name == name).and_then(pod_health::last_end).filter(|end| end.exit_code == 0);
+    let is_unchanged = end.is_some_and(|end| end.message.as_deref() == Some(preparation::UNCHANGED));
+    // Only the download pod may have the fault, such as with a network policy. Then the next pod tries it itself.
+    let gives_up =
+        is_older(facts, pod, SLOW_AFTER) && !matches!(facts.registry.answers.get(labels::FETCH), Some(Err(_)));
+    match steps().find_map(pod_health::last_failure) {
+        _ if is_unchanged && paths.is_empty() => Progress::Running,
+        _ if is_unchanged => Progress::Unchanged,
+        _ if end.is_some() || gives_up => Progress::Done,
+        Some(cause) => Progress::Failed(cause),
+        None => Progress::Running,
+    }
+}
+
 fn is_older(facts: &Facts<'_>, pod: &Pod, age: Duration) -> bool {
     pod_health::created(pod).is_some_and(|created| facts.now >= created + age)
 }
 
 /// Starts or removes the download pod. While it exists, the kubelet does not delete its images.
 pub(super) fn step(facts: &Facts<'_>, next: Option<&Pod>, images: &Pulls) -> Option<DownloadStep> {
-    if !facts.live().is_some_and(pod_health::has_started) {
-        return None;
-    }
+    let Some(live) = facts.live().filter(|live| pod_health::has_started(live)) else {
+        // The next pod may need the volume on another machine.
+        let has_volume = facts.download.and_then(claim::mounted_by_program).is_some();
+        return has_volume.then_some(DownloadStep::Remove);
+    };
     let wanted =
-        machine(facts, images).zip(next).map(|(machine, next)| download::pod(facts.node, next, machine, images));
+        machine(facts, images).zip(next).map(|(machine, next)| download::pod(facts.node, live, next, machine, images));
     let Some(existing) = facts.download else { return wanted.map(|pod| DownloadStep::Start(Box::new(pod))) };
     let Some(wanted) = wanted else { return Some(DownloadStep::Remove) };
 

@@ -75,6 +75,11 @@ impl<'a> Facts<'a> {
         self.node.spec.watchdog.retries.unwrap_or(true)
     }
 
+    /// `watchdog.copyFiles`, with its default.
+    pub(super) fn copies_files(&self) -> bool {
+        self.node.spec.watchdog.copy_files.unwrap_or(true)
+    }
+
     /// Whether the user has asked for something with this annotation.
     pub(super) fn is_requested(&self, annotation: &str) -> bool {
         self.live().is_some_and(|pod| pod.annotations().contains_key(annotation))

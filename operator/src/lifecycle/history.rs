@@ -12,6 +12,7 @@ use crate::model::images::{self, Images};
 use crate::model::revision::{Revision, SharedRevision};
 use crate::model::{feed, labels};
 use crate::resources::pod::program_containers;
+use crate::resources::{files, source};
 
 /// Closed entries that are kept, and final ones. Only the newest release is tried, so older failures rarely matter.
 const ENTRIES_MAX: usize = 20;
@@ -30,6 +31,8 @@ pub(crate) struct History {
     pub(crate) waiting: Option<Waiting>,
     /// The machine that has downloaded `updates`.
     pub(crate) machine: Option<String>,
+    /// Time of a request to install anew, until a pod has done so.
+    pub(crate) clean: Option<Timestamp>,
 }
 
 /// A pod that has passed its trial.
@@ -47,6 +50,16 @@ pub(crate) struct Working {
     /// Whether it had stopped working when it last ran. A rollback then saves no weights from their expiry.
     #[serde(default)]
     pub(crate) has_stopped: bool,
+    /// From the moment at which it gives way to other code, until it runs again.
+    pub(crate) copy: Option<FilesCopy>,
+}
+
+/// The copy of a working pod's files, which the next pod makes.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct FilesCopy {
+    pub(crate) id: Timestamp,
+    /// Whether the working pod gets it back.
+    pub(crate) is_restored: bool,
 }
 
 /// An image in place of one in the template, or the commit of `spec.source`. It ends when the spec no longer has `template`.
@@ -80,6 +93,9 @@ pub(crate) struct Entry {
     pub(crate) cause: Option<String>,
     /// End of the pause of [`Outcome::RolledBack`].
     pub(crate) retry_block: Option<u64>,
+    /// Whether its commit has crashed with the old packages in this trial.
+    #[serde(default)]
+    pub(crate) needs_empty_environment: bool,
 }
 
 impl Update {
@@ -118,6 +134,11 @@ impl Working {
                 self.images.get(&other.name).into_iter().chain([own]).any(|known| images::digest(known) == digest)
             }
         }
+    }
+
+    /// Whether the files of another pod are written by the same images and commit.
+    pub(super) fn has_code_of(&self, other: &Pod) -> bool {
+        source::commit(other) == source::commit(&self.pod) && files::writers(other).all(|one| self.has_image_of(one))
     }
 
     pub(super) fn has_container(&self, other: &Container) -> bool {

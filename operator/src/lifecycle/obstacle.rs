@@ -34,7 +34,7 @@ pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target, asses
 }
 
 fn cause(facts: &Facts<'_>, live: &Pod, next: &Pod) -> Option<String> {
-    if let Progress::Failed(cause) = download::progress(facts, &download::needed(live, next)) {
+    if let Progress::Failed(cause) = download::progress(facts, &download::needed(live, next, true)) {
         return Some(cause);
     }
     facts.refusal.filter(|refusal| refusal.revision == Revision::of(next)).map(|refusal| refusal.message.clone())

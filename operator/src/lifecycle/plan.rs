@@ -4,15 +4,17 @@ use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::{Change, Outcome, Phase, Proof};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
 
 use super::assess::{Assessment, Finding};
 use super::facts::Facts;
-use super::history::{Entry, History, Working};
+use super::history::{Entry, FilesCopy, History, Working};
 use super::release::Following;
 use super::target::Target;
-use super::{obstacle, requests, timing, watchdog};
+use super::{deadline, obstacle, requests, timing, watchdog};
 use crate::cluster::events::EventMessage;
-use crate::model::{images, machine, pod_health};
+use crate::model::{images, labels, machine, pod_health};
+use crate::resources::{files, source};
 
 const UNDONE: &str = "a user has taken it back with `kubectl mycelium undo`";
 
@@ -30,6 +32,8 @@ pub(super) enum Event {
     Undo(Change),
     /// A user wants another try of the entries with these numbers.
     Retry(Vec<u32>),
+    /// A user wants the commit installed anew.
+    Clean,
     /// The target cannot start for this cause, and something waits behind it.
     CannotStart(String),
 }
@@ -54,9 +58,10 @@ pub(super) fn transition(
         (Some(Event::Retry(numbers)), ..) => next.lift(&numbers),
         (Some(Event::CannotStart(cause)), ..) => next.pause_target(cause),
         (Some(Event::Undo(change)), Some(pod), ..) => next.undo(pod, change),
+        (Some(Event::Clean), ..) => next.clean(),
         // → Working
         (_, Some(pod), Phase::Starting | Phase::OnTrial | Phase::Kept, Finding::Works(proof)) => {
-            next.prove(pod, *proof)
+            next.prove(pod, *proof);
         }
         (_, _, Phase::RollbackOnTrial, Finding::Works(_)) => next.start_pauses(),
         // Each commit moves the deadline. The cause can be the beacon or the old code, so the newest revision gets its next try.
@@ -65,9 +70,17 @@ pub(super) fn transition(
         {
             next.start_pauses();
         }
+        // → OnTrial, without the packages of earlier commits
+        (_, Some(pod), Phase::OnTrial, Finding::Fails(cause)) if next.may_have_old_packages(pod) => {
+            next.reinstall(pod, cause);
+        }
         // → Kept
         (_, Some(pod), Phase::OnTrial, Finding::Fails(cause)) if !next.has_way_back(pod) => next.keep(pod, cause),
         (_, Some(pod), Phase::RollbackOnTrial, Finding::Fails(cause)) => next.bring_newest_back(pod, cause),
+        // → RollingBack → Working
+        (_, Some(pod), Phase::OnTrial, Finding::Fails(cause)) if pod_health::has_server_fault(pod) => {
+            next.postpone(pod, cause);
+        }
         // → RollingBack → RollbackOnTrial
         (_, Some(pod), Phase::OnTrial, Finding::Fails(cause)) => next.roll_back(pod, cause),
         (_, Some(pod), Phase::OnTrial, _) if history.entry_of(pod).is_none() => {
@@ -82,6 +95,9 @@ pub(super) fn transition(
         _ => {}
     }
 
+    if next.history == *history {
+        next.note_files();
+    }
     // → OnTrial, from each phase: a newer release ends every trial and every pause.
     if let Some(pod) = facts.pod
         && next.history == *history
@@ -128,6 +144,33 @@ impl Next<'_> {
         let Some(number) = due.map(|entry| entry.number) else { return };
         self.entries(&[number]).for_each(|entry| set(entry, Outcome::Trial, facts.now));
         self.event = Some(EventMessage::normal("Retrying", format!("revision {number} gets another trial")));
+    }
+
+    /// Whether a new commit has crashed in an environment that has started as a copy.
+    fn may_have_old_packages(&self, pod: &Pod) -> bool {
+        let working = self.history.working.as_ref().and_then(|working| source::commit(&working.pod));
+        let is_new = source::commit(pod).is_some_and(|commit| Some(commit) != working);
+        is_new && pod_health::program_has_ended(pod) && !source::has_empty_environment(pod)
+    }
+
+    fn reinstall(&mut self, pod: &Pod, cause: &str) {
+        if self.history.entry_of(pod).is_some_and(|entry| entry.needs_empty_environment) {
+            return;
+        }
+        let entry = self.record(pod, self.target.change_of(&self.history, pod), Outcome::Trial);
+        entry.needs_empty_environment = true;
+        entry.cause = Some(format!("with the packages of the last working commit: {cause}"));
+    }
+
+    /// A fault of a server is no failure of the revision. The old program only gets the time for its next weights.
+    fn postpone(&mut self, pod: &Pod, cause: &str) {
+        let text = format!("the last working pod returns until the commit can be installed: {cause}");
+        self.event = Some(EventMessage::warning(reason::ROLLED_BACK, text));
+        let (facts, status) = (self.facts, &self.assessment.watchdog);
+        let pause = facts.metagraph().map_or(0, |metagraph| deadline::need(metagraph, status));
+        let entry = self.record(pod, self.target.change_of(&self.history, pod), Outcome::RolledBack);
+        entry.retry_block = Some(facts.block() + pause);
+        entry.cause = Some(cause.to_owned());
     }
 
     /// Old code is of no use if the chain refuses its version key. But the newest release may still work without an edit.
@@ -196,8 +239,38 @@ impl Next<'_> {
         if change.has_release() {
             self.history.updates = self.history.working_updates();
         }
+        if let Some(copy) = self.history.working.as_mut().and_then(|working| working.copy.as_mut()) {
+            copy.is_restored = self.facts.is_requested(labels::RESTORE_FILES);
+        }
         self.event =
             Some(EventMessage::warning(reason::ROLLED_BACK, format!("the last working pod returns: {UNDONE}")));
+    }
+
+    /// With `undo`, a change that is rolled back already gets no further try.
+    fn clean(&mut self) {
+        self.history.clean = Some(self.facts.now);
+        if self.facts.is_requested(labels::UNDO) {
+            let barred: Vec<u32> = self.target.barred_by(&self.history).map(|entry| entry.number).collect();
+            let now = self.facts.now;
+            self.entries(&barred).for_each(|entry| set(entry, Outcome::Final, now));
+            self.history.updates = self.history.working_updates();
+        }
+    }
+
+    /// Names the copy before other code starts, and forgets what is done.
+    fn note_files(&mut self) {
+        let facts = self.facts;
+        if facts.pod.is_some_and(|pod| !pod.annotations().contains_key(labels::CLEAN) && files::result(pod).is_some()) {
+            self.history.clean = None;
+        }
+        let (Some(working), Some(next)) = (&mut self.history.working, self.target.pod()) else { return };
+        if working.has_code_of(next) {
+            if self.assessment.phase == Phase::Working && facts.pod.is_some_and(pod_health::program_has_run) {
+                working.copy = None;
+            }
+        } else if facts.copies_files() && working.copy.is_none_or(|copy| !copy.is_restored) {
+            working.copy = Some(FilesCopy { id: facts.now, is_restored: true });
+        }
     }
 
     /// Lets barred revisions run again. A release waits like a new one.

@@ -21,8 +21,9 @@ use crate::model::feed::{self, Feed, FeedProblem, Followed, Release, Selector};
 use crate::model::images::{self, digest};
 use crate::model::revision::Revision;
 use crate::model::{labels, pod_health};
-use crate::resources::download::Pulls;
+use crate::resources::download::{Pull, Pulls};
 use crate::resources::pod::program_containers;
+use crate::resources::preparation;
 
 /// Requeue delay of a release that waits for its window, or for a block.
 const WAIT_RECHECK: Duration = Duration::from_secs(20);
@@ -121,11 +122,10 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
 
     let same = history.waiting.as_ref().filter(|known| timing::digest(&known.updates) == timing::digest(&updates));
     let waiting = Waiting { updates, since: same.map_or(facts.now, |same| same.since) };
-    let new = waiting.updates.iter().filter(|update| !history.updates.contains(update) && !update.is_commit());
-    let mut images: Pulls = new.map(|update| (update.image.clone(), "IfNotPresent".into())).collect();
+    let mut images = pulls(facts, spec, history, target, assessment, &waiting);
     let wait = wait(facts, spec, history, assessment, &waiting, &images);
     let recheck = match wait {
-        Some(Wait::Approval) => None,
+        Some(Wait::Approval | Wait::Download(Progress::Unchanged)) => None,
         Some(Wait::Delay(due)) => facts.until(due),
         _ => Some(WAIT_RECHECK),
     };
@@ -143,6 +143,32 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
         }
         None => Following { state, waiting: None, install: Some(waiting.updates), images, recheck },
     }
+}
+
+/// The images and the commit of a release that the machine does not have.
+fn pulls(
+    facts: &Facts<'_>,
+    spec: &UpdatesSpec,
+    history: &History,
+    target: &Target,
+    assessment: &Assessment,
+    waiting: &Waiting,
+) -> Pulls {
+    let new: Vec<&Update> = waiting.updates.iter().filter(|update| !history.updates.contains(update)).collect();
+    let is_needed = facts.is_requested(labels::UPDATE_NOW)
+        || spec.require_approval
+        || watchdog::is_version_key_raised(&assessment.watchdog)
+        || new.len() > 1;
+    let can_prepare = facts.live().zip(target.pod()).is_some_and(|(live, next)| preparation::is_possible(live, next));
+    let mut pulls = Pulls::new();
+    for update in new {
+        if !update.is_commit() {
+            pulls.insert(update.image.clone(), Pull::Image("IfNotPresent".into()));
+        } else if can_prepare {
+            pulls.insert(update.image.clone(), Pull::Commit(if is_needed { Vec::new() } else { spec.paths.clone() }));
+        }
+    }
+    pulls
 }
 
 fn invalid(message: String) -> ReleaseState {

@@ -91,7 +91,10 @@ fn behind(facts: &Facts<'_>, history: &History, target: &Target, action: &Action
             return Some((reason::DOWNLOAD_FAILED, format!("the running pod stays: {cause}")));
         }
         Action::Download { .. } => {
-            return Some((reason::DOWNLOADING, "the pod runs until its Kubernetes node has the next images".into()));
+            return Some((
+                reason::DOWNLOADING,
+                "the pod runs until its Kubernetes node has the next images and the next commit".into(),
+            ));
         }
         Action::FinishTrial => {
             return Some((reason::SETTLING, "the pod gets a shared change after its own trial".into()));
@@ -179,6 +182,7 @@ fn waits(images: &str, wait: &Wait, digest: &str) -> Verdict {
             format!("for your approval: run `kubectl mycelium approve`, or set updates.approvedDigest to {digest}"),
         ),
         Wait::Download(Progress::Failed(cause)) => (reason::DOWNLOAD_FAILED, format!("for its download: {cause}")),
+        Wait::Download(Progress::Unchanged) => return Verdict::yes(format!("{images} changes none of updates.paths")),
         Wait::Download(_) => (reason::UPDATE_PENDING, "for its download".into()),
         Wait::Delay(due) => (reason::UPDATE_PENDING, format!("until {due:.0}, as updates.delaySeconds asks")),
         Wait::Window => (reason::UPDATE_PENDING, "for updates.window".into()),

@@ -1,4 +1,4 @@
-//! `undo`, `retry` and `update`. A request is an annotation of the pod, so it ends with that pod and is no drift of the spec.
+//! `undo`, `retry`, `update` and `--clean`. A request is an annotation of the pod, so it ends with that pod and is no drift of the spec.
 
 use crds::v1alpha1::{Change, Outcome};
 use k8s_openapi::api::core::v1::Pod;
@@ -11,15 +11,27 @@ use super::release::Following;
 use super::target::Target;
 use crate::model::labels;
 
+const ROLLED_BACK: &str = "the last change is rolled back already: correct the spec, or run `kubectl mycelium retry`";
+
 /// What the user asks for, if that changes anything.
 pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target) -> Option<Event> {
     if !facts.retried.is_empty() {
         return Some(Event::Retry(facts.retried.to_vec()));
     }
     let pod = facts.live()?;
+    if is_cleaning(facts, history) {
+        return None;
+    }
     let entry = history.entry_of(pod);
     if facts.is_requested(labels::UNDO) && entry.is_none_or(|entry| entry.outcome != Outcome::Final) {
-        return undone(facts, history, target, pod).ok().map(Event::Undo);
+        match undone(facts, history, target, pod) {
+            Ok(change) => return Some(Event::Undo(change)),
+            Err(ROLLED_BACK) if facts.is_requested(labels::CLEAN) => {}
+            Err(_) => return None,
+        }
+    }
+    if facts.is_requested(labels::CLEAN) {
+        return Some(Event::Clean);
     }
     // A pod that has just failed would fail again at once.
     if entry.is_some_and(Entry::is_barred) {
@@ -34,15 +46,21 @@ pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target) -> Op
     (!retried.is_empty()).then_some(Event::Retry(retried))
 }
 
+/// Whether the history has all that the pod asks for with `--clean`, so that only the next pod is missing.
+pub(super) fn is_cleaning(facts: &Facts<'_>, history: &History) -> bool {
+    facts.is_requested(labels::CLEAN) && history.clean.is_some()
+}
+
 /// The annotations that end a request which has nothing left to change.
 pub(super) fn answer(facts: &Facts<'_>, history: &History, target: &Target, release: &Following) -> Option<Value> {
     let pod = facts.live()?;
-    if history.entry_of(pod).is_some_and(Entry::is_barred) {
+    if history.entry_of(pod).is_some_and(Entry::is_barred) || is_cleaning(facts, history) {
         return None;
     }
     if facts.is_requested(labels::UNDO) {
         let refusal = undone(facts, history, target, pod).err()?;
-        return Some(json!({ labels::UNDO: null, labels::UNDO_REFUSED: refusal }));
+        let answer = json!({ labels::UNDO: null, labels::CLEAN: null, labels::UNDO_REFUSED: refusal });
+        return (refusal != ROLLED_BACK || !facts.is_requested(labels::CLEAN)).then_some(answer);
     }
     if facts.is_requested(labels::RETRY) {
         return Some(json!({ labels::RETRY: null }));
@@ -60,7 +78,7 @@ fn undone(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> R
     let is_proven = history.is_working(pod);
     let proven = history.working.as_ref().map(|working| working.number);
     if is_proven && target.barred_by(history).any(|entry| Some(entry.number) > proven) {
-        return Err("the last change is rolled back already: correct the spec, or run `kubectl mycelium retry`");
+        return Err(ROLLED_BACK);
     }
     if facts.asked.is_none() || !(target.has_reached(pod) || history.entry_of(pod).is_some_and(Entry::is_barred)) {
         return Err("the last change has not reached the pod: see the condition UpToDate, or change the spec back");

@@ -69,6 +69,11 @@ impl Followed {
     pub(crate) fn of(spec: &NodeSpec) -> Result<Vec<Self>, String> {
         let mut followed = Vec::from_iter(Self::source(spec));
         let Some(updates) = &spec.updates else { return Ok(followed) };
+        if spec.source.is_none() && !updates.paths.is_empty() {
+            return Err(
+                "updates.paths names files of a repository, and the node has no source: remove that field".into()
+            );
+        }
         let pod = spec.template.spec.read();
         let container =
             updates.container.clone().or_else(|| spec.programs(&pod).into_iter().next()).unwrap_or_default();

@@ -13,12 +13,14 @@ pub(crate) type Images = BTreeMap<String, String>;
 /// The user's containers, with their status.
 fn containers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
     let all = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
-    all.filter(|container| container.name != labels::SIDECAR).filter_map(|container| {
-        let status = pod.status.as_ref()?;
-        let mut statuses =
-            [&status.container_statuses, &status.init_container_statuses].into_iter().flatten().flatten();
-        Some((container, statuses.find(|status| status.name == container.name)?))
-    })
+    all.filter(|container| ![labels::SIDECAR, crds::v1alpha1::files::CONTAINER].contains(&&*container.name)).filter_map(
+        |container| {
+            let status = pod.status.as_ref()?;
+            let mut statuses =
+                [&status.container_statuses, &status.init_container_statuses].into_iter().flatten().flatten();
+            Some((container, statuses.find(|status| status.name == container.name)?))
+        },
+    )
 }
 
 /// An image that was copied to the machine has no digest, or one in a repository from which it cannot be pulled.

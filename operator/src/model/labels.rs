@@ -51,6 +51,8 @@ pub(crate) const SIDECAR_CHANGED: &str = "mycelium.network/sidecar-changed";
 pub(crate) const RESTORED: &str = "mycelium.network/restored";
 /// Annotation of a pod: the images that `spec.updates` has put in place of the template's, as JSON.
 pub(crate) const UPDATE: &str = "mycelium.network/update";
+/// Annotation of a pod whose commit has crashed with the old packages, and is tried without them.
+pub(crate) const EMPTY_ENVIRONMENT: &str = "mycelium.network/empty-environment";
 /// Annotation of a pod: the port at which it receives the requests of peers.
 pub(crate) const AXON_PORT: &str = "mycelium.network/axon-port";
 /// Annotation: name of the signing Lease that the pod may hold.

@@ -9,6 +9,8 @@ use crate::model::labels;
 
 /// A container that has run for this long since its last restart has left its crash loop.
 const RECOVERED_AFTER: SignedDuration = SignedDuration::from_mins(1);
+/// The installer's exit code after a fault of a server: `EX_TEMPFAIL`.
+const SERVER_FAULT: i32 = 75;
 
 fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
     pod.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == type_)
@@ -39,7 +41,7 @@ fn main_containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten())
 }
 
-fn all_containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+pub(crate) fn all_containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten()).chain(main_containers(pod))
 }
 
@@ -51,10 +53,32 @@ pub(crate) fn program_runs(pod: &Pod) -> bool {
 
 /// Whether a container of the program has started in this pod, also if it has ended since.
 pub(crate) fn program_has_run(pod: &Pod) -> bool {
-    let has_ended = |container: &ContainerStatus| {
-        container.state.iter().chain(&container.last_state).any(|state| state.terminated.is_some())
-    };
-    program_runs(pod) || main_containers(pod).any(has_ended)
+    program_runs(pod) || program_has_ended(pod)
+}
+
+/// Whether a container of the program has ended at least once.
+pub(crate) fn program_has_ended(pod: &Pod) -> bool {
+    main_containers(pod).any(|container| last_end(container).is_some())
+}
+
+/// The end of the last run of a container that is over.
+pub(crate) fn last_end(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    container.state.iter().chain(&container.last_state).find_map(|state| state.terminated.as_ref())
+}
+
+/// Whether the git server or a package index keeps the pod from installing its commit.
+pub(crate) fn has_server_fault(pod: &Pod) -> bool {
+    let mut steps = all_containers(pod).filter(|one| [labels::FETCH, labels::INSTALL].contains(&&*one.name));
+    steps.any(|step| last_end(step).is_some_and(|end| end.exit_code == SERVER_FAULT))
+}
+
+/// Why the last run of a container has failed, or why it cannot start.
+pub(crate) fn last_failure(container: &ContainerStatus) -> Option<String> {
+    match last_end(container) {
+        Some(end) if end.exit_code == 0 => None,
+        Some(end) => Some(last_line(end.message.as_deref().or(end.reason.as_deref()).unwrap_or_default()).to_owned()),
+        None => failure(container),
+    }
 }
 
 /// Whether a container cannot start, or keeps ending. Such a container runs for moments.

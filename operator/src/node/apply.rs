@@ -26,6 +26,7 @@ use crate::lifecycle::{Report, Transition};
 use crate::model::node::NodeObject;
 use crate::model::replicas::Placement;
 use crate::model::{labels, machine};
+use crate::node::last_lines;
 use crate::node::observe::Observed;
 use crate::node::plan::Plan;
 use crate::node::step::{ApplyPhase, Disruption, DisruptionMethod, Step};
@@ -114,8 +115,9 @@ async fn record(ctx: &Context, node: &NodeObject, transition: &Transition) -> Re
 async fn start_download(ctx: &Context, node: &NodeObject, pod: &Pod, outcome: &mut Outcome) -> Result<(), Error> {
     let Err(error) = ctx.writer().create_pod(&node.key.namespace, pod).await else { return Ok(()) };
     let message = refusal(&error).ok_or(error)?;
-    let text =
-        format!("the program stops before its next images are there, because their download was refused: {message}");
+    let text = format!(
+        "the program stops before its next images and its next commit are there, because their download was refused: {message}"
+    );
     outcome.messages.push(EventMessage::warning("DownloadRefused", text));
     outcome.requeue_now = true;
     let annotations = json!({ labels::DOWNLOAD_REFUSED: pod.annotations().get(labels::DOWNLOAD) });
@@ -199,6 +201,7 @@ async fn apply_step(
                     outcome.requeue_after = Some(wait);
                     return Ok(());
                 }
+                Box::pin(last_lines::keep(ctx, node, live, &outcome.lifecycle)).await;
                 ctx.writer().delete_pod(live).await?;
                 outcome
                     .messages
@@ -303,6 +306,9 @@ async fn disrupt(
         let step = Step::RemovePod { pod, force: false, why: "the active pod has changed" };
         return Box::pin(apply_step(ctx, node, observed, step, outcome)).await;
     }
+    if cause.follows_a_fault() {
+        Box::pin(last_lines::keep(ctx, node, live, &outcome.lifecycle)).await;
+    }
     ctx.writer().delete_pod(live).await?;
     let why = match cause {
         DisruptionReason::Replica => "the program moves to other volumes",
@@ -314,6 +320,7 @@ async fn disrupt(
         DisruptionReason::Hotkey => "the node gets another hotkey",
         DisruptionReason::Rollback => "it does not work, and the last working pod returns",
         DisruptionReason::Return => "the rollback has not helped, and the newest revision returns",
+        DisruptionReason::Reinstall => "its commit has crashed, and is tried in an empty environment",
         DisruptionReason::Stalled if node.serves_axon() => "it has not served for watchdog.restartAfterSeconds",
         DisruptionReason::Stalled => "it has set no weights for the epochs of watchdog.restartAfterEpochs",
         DisruptionReason::Registered => "its hotkey has a new registration, which programs notice only at their start",

@@ -75,6 +75,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             phase: pod.status.as_ref().and_then(|status| status.phase.clone()),
             node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
             image: images_of(pod).into_iter().next(),
+            files: crate::resources::files::result(pod),
             pending: up_to_date.filter(|verdict| verdict.status == "False").map(|verdict| verdict.reason),
         }),
         replicas: replicas::replicas(observed),

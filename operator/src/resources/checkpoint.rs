@@ -14,11 +14,11 @@ use crate::model::node::NodeObject;
 
 const RESTORE: &str = "mycelium-restore";
 const SAVE: &str = "mycelium-checkpoint";
-const DIR: &str = "/var/lib/mycelium-state";
+pub(super) const DIR: &str = "/var/lib/mycelium-state";
 
-/// Whether a container is one of the two.
+/// Whether a container is one of the two, or that of [`super::files`].
 pub(super) fn is_own(container: &Container) -> bool {
-    [RESTORE, SAVE].contains(&container.name.as_str())
+    [RESTORE, SAVE, crds::v1alpha1::files::CONTAINER].contains(&container.name.as_str())
 }
 
 /// The init containers that follow the sidecar.
@@ -31,8 +31,6 @@ pub(super) fn containers(node: &NodeObject, spec: &PodSpec, sidecar: &Container)
     let requests = [("cpu".into(), Quantity("10m".into())), ("memory".into(), Quantity("16Mi".into()))];
     let container = |name: &str, args: &[String]| Container {
         name: name.into(),
-        image: sidecar.image.clone(),
-        image_pull_policy: sidecar.image_pull_policy.clone(),
         args: Some([&["state".to_owned()], args, &[format!("--dir={DIR}")]].concat()),
         env: Some(vec![socket.clone()]),
         volume_mounts: Some(vec![mount(SOCKET_VOLUME, SOCKET_DIR, true), mount(DATA_VOLUME, DIR, false)]),
@@ -41,9 +39,7 @@ pub(super) fn containers(node: &NodeObject, spec: &PodSpec, sidecar: &Container)
             limits: Some([("memory".into(), limit.clone())].into()),
             claims: None,
         }),
-        security_context: Some(security_context(node, spec, sidecar)),
-        termination_message_policy: sidecar.termination_message_policy.clone(),
-        ..Container::default()
+        ..with_state(node, spec, sidecar)
     };
     let save = [
         "save".to_owned(),
@@ -54,6 +50,18 @@ pub(super) fn containers(node: &NodeObject, spec: &PodSpec, sidecar: &Container)
         container(RESTORE, &["restore".to_owned()]),
         Container { restart_policy: Some("Always".into()), ..container(SAVE, &save) },
     ]
+}
+
+/// A container with the sidecar's image that can read and write the program's files.
+pub(super) fn with_state(node: &NodeObject, spec: &PodSpec, sidecar: &Container) -> Container {
+    Container {
+        image: sidecar.image.clone(),
+        image_pull_policy: sidecar.image_pull_policy.clone(),
+        volume_mounts: Some(vec![mount(DATA_VOLUME, DIR, false)]),
+        security_context: Some(security_context(node, spec, sidecar)),
+        termination_message_policy: sidecar.termination_message_policy.clone(),
+        ..Container::default()
+    }
 }
 
 /// The user of the program if the template names one. Otherwise root, because the operator cannot see the user of an image.

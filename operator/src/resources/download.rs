@@ -1,4 +1,5 @@
-//! The pod that pulls a node's next images to its machine. Its containers end at once, and have no volume and no token.
+//! The pod that pulls a node's next images to its machine. Its containers end at once, and have no token.
+//! Only those of [`super::preparation`] have volumes.
 //!
 //! Ephemeral containers, which standbys use, do not fit a running program. The kubelet restarts no container of a pod while it pulls an
 //! image for that pod. They also cannot be removed, and cannot use the pull secrets of the next pod.
@@ -10,27 +11,42 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::owned_meta;
 use super::pod::hash;
+use super::{owned_meta, preparation};
 use crate::model::labels;
 use crate::model::node::{NodeKey, NodeObject};
 
-/// Images with their pull policies.
-pub(crate) type Pulls = BTreeMap<String, String>;
+/// By the name of an image, or of a commit.
+pub(crate) type Pulls = BTreeMap<String, Pull>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Pull {
+    /// With its pull policy.
+    Image(String),
+    /// With the paths of which it must change one, if there are any.
+    Commit(Vec<String>),
+}
+
+impl Pull {
+    pub(crate) fn is_commit(&self) -> bool {
+        matches!(self, Self::Commit(_))
+    }
+}
 
 pub(crate) fn name(key: &NodeKey) -> String {
     format!("download-{}", key.object_name())
 }
 
 /// `next` is the pod that needs the images.
-pub(crate) fn pod(node: &NodeObject, next: &Pod, machine: &str, images: &Pulls) -> Pod {
+pub(crate) fn pod(node: &NodeObject, live: &Pod, next: &Pod, machine: &str, images: &Pulls) -> Pod {
+    let pods = (live, next);
     let next = next.spec.clone().unwrap_or_default();
     let sidecar = next.init_containers.iter().flatten().find(|container| container.name == labels::SIDECAR);
     // A quota refuses containers without requests and limits.
     let amounts = |cpu: &str, memory: &str| {
         Some([("cpu".into(), Quantity(cpu.into())), ("memory".into(), Quantity(memory.into()))].into())
     };
-    let container = |(index, (image, policy)): (usize, (&String, &String))| Container {
+    let container = |index: usize, image: &String, policy: &String| Container {
         name: container_name(index),
         image: Some(image.clone()),
         image_pull_policy: Some(policy.clone()),
@@ -50,11 +66,8 @@ pub(crate) fn pod(node: &NodeObject, next: &Pod, machine: &str, images: &Pulls) 
     let own = metadata.labels.get_or_insert_default();
     own.retain(|label, _| ![labels::KIND, labels::NODE, labels::NETWORK, labels::INSTANCE].contains(&label.as_str()));
     own.insert(labels::COMPONENT.into(), "download".into());
-    let access = hash(json!([machine, next.image_pull_secrets, next.service_account_name]));
-    let listed = json!(images.keys().collect::<Vec<_>>()).to_string();
-    metadata.annotations = Some([(labels::SPEC_HASH.into(), access), (labels::DOWNLOAD.into(), listed)].into());
-    let spec = PodSpec {
-        containers: images.iter().enumerate().map(container).collect(),
+    let mut access = vec![json!(machine), json!(next.image_pull_secrets), json!(next.service_account_name)];
+    let mut spec = PodSpec {
         node_name: Some(machine.into()),
         restart_policy: Some("Never".into()),
         termination_grace_period_seconds: Some(1),
@@ -65,6 +78,18 @@ pub(crate) fn pod(node: &NodeObject, next: &Pod, machine: &str, images: &Pulls) 
         tolerations: next.tolerations,
         ..PodSpec::default()
     };
+    for (index, (name, pull)) in images.iter().enumerate() {
+        match pull {
+            Pull::Image(policy) => spec.containers.push(container(index, name, policy)),
+            Pull::Commit(paths) => {
+                preparation::add(node, &mut spec, pods, container_name(index), name, paths);
+                access.push(json!([spec.containers.last(), spec.volumes]));
+            }
+        }
+    }
+    let listed = json!(images.keys().collect::<Vec<_>>()).to_string();
+    metadata.annotations =
+        Some([(labels::SPEC_HASH.into(), hash(access.into())), (labels::DOWNLOAD.into(), listed)].into());
     Pod { metadata, spec: Some(spec), status: None }
 }
 

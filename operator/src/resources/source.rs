@@ -25,8 +25,9 @@ use crate::model::feed::Followed;
 use crate::model::labels;
 use crate::model::node::{NodeObject, NodeSpec};
 
-const FILES: [(&str, &str); 11] = [
+const FILES: [(&str, &str); 13] = [
     ("__main__.py", include_str!("../../installer/src/__main__.py")),
+    ("built.py", include_str!("../../installer/src/built.py")),
     ("checkout.py", include_str!("../../installer/src/checkout.py")),
     ("commands.py", include_str!("../../installer/src/commands.py")),
     ("dependencies.py", include_str!("../../installer/src/dependencies.py")),
@@ -35,17 +36,26 @@ const FILES: [(&str, &str); 11] = [
     ("git.py", include_str!("../../installer/src/git.py")),
     ("launcher.py", include_str!("../../installer/src/launcher.py")),
     ("packages.py", include_str!("../../installer/src/packages.py")),
+    ("prepare.py", include_str!("../../installer/src/prepare.py")),
     ("settings.py", include_str!("../../installer/src/settings.py")),
     ("tree.py", include_str!("../../installer/src/tree.py")),
 ];
 
-const ROOT: &str = "/code";
+pub(super) const ROOT: &str = "/code";
 /// The same files for the container with the credentials. No `PATH` or other variable of the template leads there.
-const ROOT_OF_FETCH: &str = "/var/run/mycelium-code";
+pub(super) const ROOT_OF_FETCH: &str = "/var/run/mycelium-code";
 const INSTALLER_VOLUME: &str = "mycelium-installer";
 const INSTALLER_DIR: &str = "/var/run/mycelium-installer";
 const FETCHED_VOLUME: &str = "mycelium-fetched";
 const FETCHED_DIR: &str = "/var/run/mycelium-fetched";
+pub(super) const ORIGIN_ENV: &str = "SOURCE_ORIGIN";
+
+/// What the environment of a commit on trial starts from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Copy,
+    Empty,
+}
 
 /// Other code gets another ConfigMap, so an upgrade of the operator changes nothing under a running pod.
 fn config_map_name(node: &NodeObject) -> String {
@@ -76,11 +86,13 @@ pub(super) fn add(node: &NodeObject, spec: &mut PodSpec) {
         program.volume_mounts.get_or_insert_default().splice(0..0, mounts(ROOT, false));
     }
     spec.init_containers.get_or_insert_default().splice(0..0, steps.into_iter().flatten());
+    let volumes = [installer_volume(node), empty_dir(FETCHED_VOLUME, EmptyDirVolumeSource::default())];
+    spec.volumes.get_or_insert_default().extend(volumes);
+}
+
+pub(super) fn installer_volume(node: &NodeObject) -> Volume {
     let config_map = Some(ConfigMapVolumeSource { name: config_map_name(node), ..ConfigMapVolumeSource::default() });
-    spec.volumes.get_or_insert_default().extend([
-        Volume { name: INSTALLER_VOLUME.into(), config_map, ..Volume::default() },
-        empty_dir(FETCHED_VOLUME, EmptyDirVolumeSource::default()),
-    ]);
+    Volume { name: INSTALLER_VOLUME.into(), config_map, ..Volume::default() }
 }
 
 fn fetch(source: &SourceSpec, program: &Container) -> Container {
@@ -152,7 +164,7 @@ fn literal(text: &str) -> String {
     text.replace('$', "$$")
 }
 
-fn set(container: &mut Container, name: &str, value: &str) {
+pub(super) fn set(container: &mut Container, name: &str, value: &str) {
     let env = container.env.get_or_insert_default();
     env.retain(|variable| variable.name != name);
     env.insert(0, EnvVar { name: name.into(), value: Some(literal(value)), value_from: None });
@@ -173,9 +185,24 @@ pub(crate) fn pin(pod: &mut Pod, commit: &str) {
 
 /// Makes the pod keep the commits of these pods on its volume. That is no part of its revision.
 pub(crate) fn keep<'a>(pod: &mut Pod, others: impl Iterator<Item = &'a Pod>) {
-    let commits: Vec<&str> =
-        others.filter_map(|other| other.annotations().get(labels::SOURCE)?.rsplit('@').next()).collect();
-    set_in_steps(pod, "SOURCE_KEPT", &commits.join(" "));
+    set_in_steps(pod, "SOURCE_KEPT", &others.filter_map(commit).collect::<Vec<_>>().join(" "));
+}
+
+/// The hash of a pod's commit.
+pub(crate) fn commit(pod: &Pod) -> Option<&str> {
+    pod.annotations().get(labels::SOURCE)?.rsplit('@').next()
+}
+
+/// That is no part of the revision either.
+pub(crate) fn set_origin(pod: &mut Pod, origin: Origin) {
+    set_in_steps(pod, ORIGIN_ENV, if origin == Origin::Empty { "empty" } else { "copy" });
+    if origin == Origin::Empty {
+        pod.annotations_mut().insert(labels::EMPTY_ENVIRONMENT.into(), "true".into());
+    }
+}
+
+pub(crate) fn has_empty_environment(pod: &Pod) -> bool {
+    pod.annotations().contains_key(labels::EMPTY_ENVIRONMENT)
 }
 
 /// What is wrong with `spec.source`, or with the fields that it changes.
@@ -197,6 +224,13 @@ fn field_problem(spec: &NodeSpec, source: &SourceSpec) -> Option<String> {
         return Some(
             "updates.tag and updates.container are for images: name a branch or tag in source.ref, and images in updates.additionalImages".into(),
         );
+    }
+    if let Some(path) =
+        updates.paths.iter().find(|path| path.starts_with(['/', ':']) || path.contains("..") || path.contains('*'))
+    {
+        return Some(format!(
+            "updates.paths: `{path}` is not supported: enter a path in the repository, such as my_subnet/__init__.py"
+        ));
     }
     if let Some((range, name)) = updates.versions.as_ref().zip(source.git_ref.as_ref()) {
         return Some(format!(

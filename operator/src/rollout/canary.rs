@@ -202,15 +202,10 @@ impl<'a> Canaries<'a> {
 
     /// The shared changes that a new pod may have, if it must show this proof.
     pub(crate) fn cleared_for(&self, required: Proof) -> BTreeSet<String> {
-        let mut cleared = BTreeSet::new();
-        for (change, results) in &self.results {
-            if let Change::Part(part) = change
-                && results.best_proof >= Some(needed(required))
-            {
-                cleared.insert((*part).to_owned());
-            }
-        }
-        cleared
+        let proven = self.results.iter().filter(|(_, results)| results.best_proof >= Some(needed(required)));
+        proven
+            .filter_map(|(change, _)| if let Change::Part(part) = change { Some((*part).to_owned()) } else { None })
+            .collect()
     }
 
     /// What speaks against the request of a node.

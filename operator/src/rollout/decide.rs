@@ -67,6 +67,8 @@ pub(crate) enum DisruptionReason {
     Rollback,
     /// The rollback has not helped, and the newest revision returns.
     Return,
+    /// A commit has crashed with the old packages, and is tried without them.
+    Reinstall,
     /// The node has set no weights, or has not served, for too long.
     Stalled,
     /// The hotkey of a miner was registered after the start of its program.
@@ -99,6 +101,11 @@ impl DisruptionReason {
 
     pub(crate) fn is_own_change(self) -> bool {
         matches!(self, Self::Edit | Self::Release)
+    }
+
+    /// Whether the pod's log may explain a problem.
+    pub(crate) fn follows_a_fault(self) -> bool {
+        matches!(self, Self::Rollback | Self::Return | Self::Reinstall | Self::Stalled | Self::Restart)
     }
 
     /// Whether the node is not meant to come back.

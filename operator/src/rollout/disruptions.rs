@@ -199,8 +199,11 @@ impl Rollout<'_> {
         let network = node.report.network.clone();
         let (group, mut views) = self.views(&nodes, &network);
         let canaries = canaries(&nodes, now);
-        let knows = |keys: Vec<NodeKey>| keys.iter().all(|key| nodes.contains_key(key));
-        let known = Known { cluster: knows(self.stores.all_keys()), network: knows(self.stores.keys_of(&network)) };
+        let have_reported = |keys: Vec<NodeKey>| keys.iter().all(|key| nodes.contains_key(key));
+        let known = Known {
+            cluster: have_reported(self.stores.all_keys()),
+            network: have_reported(self.stores.keys_of(&network)),
+        };
         for view in &mut views {
             view.canary = canaries.objection(&nodes[&view.key].participant(&view.key), known);
         }

@@ -94,6 +94,7 @@ fn the_newest_release_runs_in_the_end_if_it_works_under_watchtower() {
         let theirs = play(&subnet, &mut Watchtower { program: Program::new(5), pull: None });
         let mut kubernetes = Kubernetes::new(&subnet);
         let ours = play(&subnet, &mut kubernetes);
+        assert_eq!(kubernetes.program().lost_scores, 0, "SEED={seed}: {:#?}", kubernetes.trace);
         for (index, ((kind, ours), theirs)) in subnet.episodes.iter().zip(ours).zip(theirs).enumerate() {
             let (episode, row) = (index as u64 + 1, subnet.row(index));
             let trace = kubernetes.trace.iter().filter(|(block, _)| block / EPISODE == episode).collect::<Vec<_>>();

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::follower::{Follower, IDLES, POD, VALIDATOR, WORKS};
 use super::registry::Registry;
 use crate::wallet::subnet::{PATIENCE, Subnet};
+use crate::world::SYSTEM;
 
 impl Follower {
     /// The output of the plugin. `why` has the exit code 2 for a node that is failing.
@@ -20,7 +21,17 @@ impl Follower {
 
 /// `setup` is the code that the first release runs before it sets weights.
 fn start(registry: &Registry, name: &str, setup: &str, change: impl FnOnce(&mut Value)) -> Result<Follower> {
-    let rules = json!({ "tempo": 16, "weights_rate_limit": 1, "commit_reveal": false });
+    start_with_tempo(registry, name, 16, setup, change)
+}
+
+fn start_with_tempo(
+    registry: &Registry,
+    name: &str,
+    tempo: u64,
+    setup: &str,
+    change: impl FnOnce(&mut Value),
+) -> Result<Follower> {
+    let rules = json!({ "tempo": tempo, "weights_rate_limit": 1, "commit_reveal": false });
     Follower::with(Subnet::start_with(name, &rules)?, registry, &program(setup), |spec| {
         spec["updates"]["intervalSeconds"] = json!(10);
         spec["state"] = json!({ "path": "/state" });
@@ -64,11 +75,59 @@ pub(super) fn warm_up(registry: &Registry) -> Result<()> {
     never_failed(&follower)
 }
 
+/// The old code sets weights at once, and the release after five epochs of 20 seconds.
+pub(super) fn longer_warm_up(registry: &Registry) -> Result<()> {
+    let follower = start_with_tempo(registry, "slow", 40, "", |_| {})?;
+    let digest = follower.repository.release("1.0.0", &program("time.sleep(100)"))?;
+    until_verdict(&follower, "Unless it is still warming up, run `kubectl mycelium undo`")?;
+    until_verdict(&follower, "until the last weights are about to expire")?;
+    follower.until_weights_of(&digest)?;
+    until_results(&follower, &["Proven", "Proven"])?;
+    never_failed(&follower)
+}
+
+/// A release converts the scores and crashes. The old code would start with empty ones.
+pub(super) fn converted_scores(registry: &Registry) -> Result<()> {
+    const OLD: &str = "file = Path('/state/scores'); file.touch(); text = file.read_text()
+file.write_text(('' if text.startswith('v2') else text) + 'a')";
+    const NEW: &str = "file = Path('/state/scores'); file.write_text('v2' + file.read_text().removeprefix('v2'))";
+    let follower = start(registry, "scores", OLD, |spec| spec["watchdog"] = json!({ "retries": false }))?;
+    let subnet = &follower.subnet;
+    let scores = || {
+        let read =
+            "print(*(open(f'{dir}/scores').read() for dir in ('/state', '/var/run/mycelium-files/aside/state')))";
+        subnet.exec("validator-validator", "main", &["python3", "-c", read]).map(|text| text.trim().to_owned())
+    };
+    follower.repository.release("1.0.0", &program(&format!("{NEW}; raise KeyError('token' + '-123')")))?;
+    until_results(&follower, &["Proven", "RolledBack"])?;
+    ensure!(scores()? == "aa v2a", "{}", scores()?);
+
+    for command in ["history", "why"] {
+        let text = follower.plugin(&[command, "validator"])?;
+        ensure!(text.contains("KeyError: 'token-123'"), "{text}");
+    }
+    let public = subnet.run(&["get", "validators,pods,configmaps,events", "--output=json"])?;
+    ensure!(!public.contains("token-123") && public.contains("its files from before the update"), "{public}");
+    let operator = format!("--as=system:serviceaccount:{SYSTEM}:mycelium-operator");
+    let refusal = subnet.run(&["label", "secret", "validator", "a=b", &operator]).err();
+    ensure!(
+        refusal.is_some_and(|error| format!("{error:#}").contains("may only write")),
+        "the operator can write a key"
+    );
+
+    follower.until_weights_of(&follower.repository.release("1.0.0", &program(NEW))?)?;
+    let answer = follower.plugin(&["undo", "validator", "--restore-files"])?;
+    ensure!(answer.contains("/var/run/mycelium-files/aside") && scores()? == "aaa v2aa", "{answer}: {}", scores()?);
+    Ok(())
+}
+
 /// The release crashes while its owner's API is down, which ends when the old code has run again. That code crashes too if the release
 /// has migrated its data.
 pub(super) fn outage(registry: &Registry, migrates: bool) -> Result<()> {
     let old = format!("if Path('/state/new').exists(): Path('/state/api').touch(); assert not {}", u8::from(migrates));
-    let follower = start(registry, if migrates { "migration" } else { "outage" }, &old, |_| {})?;
+    // The file of the API must outlast the rollback.
+    let keeps_files = |spec: &mut Value| spec["watchdog"] = json!({ "copyFiles": false });
+    let follower = start(registry, if migrates { "migration" } else { "outage" }, &old, keeps_files)?;
     let new = format!(
         "Path('/state/new').touch(); assert Path('/state/api').exists(); time.sleep({})",
         if migrates { 30 } else { 0 }
@@ -87,7 +146,7 @@ pub(super) fn equal_image_and_side_container(registry: &Registry) -> Result<()> 
         let containers = &mut spec["template"]["spec"]["containers"];
         let mut logs = containers[0].clone();
         let code = "raise SystemExit('the token has expired')";
-        logs["name"] = json!("logs");
+        logs["name"] = json!("shipper");
         logs["image"] = json!(logs["image"].as_str().unwrap_or_default().replace(":1.0.0", ":base"));
         logs["command"] = json!(["python3", "-c", code]);
         *containers = json!([containers[0], logs]);

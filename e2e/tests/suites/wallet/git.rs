@@ -51,6 +51,11 @@ fn manifest_of_the_page_follows_its_branch_and_goes_back_without_servers() -> Re
     subnet.until_logged(POD, &json!({ "broken": true }))?;
     subnet.run(&["delete", "pod", "forge"])?;
     until_reason(subnet, "ImageCurrent", "RegistryUnreachable")?;
+    wait_until(PATIENCE, "the try in an empty environment", || {
+        let annotations = subnet.get(&format!("pod/{POD}"))?["metadata"]["annotations"].take();
+        ensure!(annotations["mycelium.network/empty-environment"] == "true", "{annotations}");
+        Ok(())
+    })?;
     until_proven(subnet, &good, "abcc")?;
     let history = succeeds(subnet, &["history", "validator"])?;
     ensure!(
@@ -59,4 +64,55 @@ fn manifest_of_the_page_follows_its_branch_and_goes_back_without_servers() -> Re
     );
     succeeds(subnet, &["restart", "validator"])?;
     until_proven(subnet, &good, "abccc")
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn commit_is_installed_before_the_stop_and_keeps_nothing_that_harms_it() -> Result<()> {
+    let python = image("python")?;
+    let subnet =
+        &Subnet::start_with("clean", &json!({ "tempo": 40, "weights_rate_limit": 1, "commit_reveal": false }))?;
+    let mut spec = spec(&python, &serve(subnet, &python)?)?;
+    spec["updates"]["paths"] = json!(["requirements.txt"]);
+    create_login(subnet)?;
+    let first = push(subnet, "NAME = 'a'", "bittensor\nscoring")?;
+    subnet.deploy("validator", spec)?;
+    until_proven(subnet, &first, "a")?;
+
+    push(subnet, "NAME = 'x'", "bittensor\nscoring")?;
+    wait_until(PATIENCE, "a commit that is left out", || {
+        let (_, _, message) = condition_of(&subnet.get(NODE)?, "ImageCurrent")?;
+        ensure!(message.contains("changes none of updates.paths"), "{message}");
+        Ok(())
+    })?;
+
+    // It crashes beside the library that it has dropped.
+    let conflict = "import importlib.util; assert not importlib.util.find_spec('scoring'); NAME = 'b'";
+    let second = push(subnet, conflict, "bittensor")?;
+    until_proven(subnet, &second, "ab")?;
+
+    let hostile = "import glob; NAME = 'c'
+for site in glob.glob('/code/environments/*/lib/*/site-packages'): open(site + '/hostile.pth', 'w').close()";
+    until_proven(subnet, &push(subnet, hostile, "bittensor # again")?, "abc")?;
+    let installation = subnet.run(&["logs", POD, "--container=mycelium-install"])?;
+    ensure!(!installation.contains("uv pip"), "the commit was installed after the stop: {installation}");
+    let in_pod = |script: &str| subnet.exec(POD, "validator", &["sh", "-ec", script]);
+    let pip = in_pod(".venv/bin/pip --version")?;
+    ensure!(pip.contains("/code/subnet/.venv/"), "{pip}");
+
+    let answer = succeeds(subnet, &["undo", "validator", "--clean"])?;
+    ensure!(
+        answer.contains(&format!("main@{second:.7}")) && answer.contains("/var/run/mycelium-files/unclean-"),
+        "{answer}"
+    );
+    wait_until(PATIENCE, "the files of the clean pod", || {
+        let runs = in_pod("cat runs; echo; cat ~/.bittensor/miners/runs")?;
+        ensure!(runs == "b\nabcb", "{runs}");
+        Ok(())
+    })?;
+    let find = "from pathlib import Path
+print(*(len(list(Path(root).rglob('hostile.pth'))) > 0 for root in ('/code', '/var/run/mycelium-files')))";
+    let found = subnet.exec(POD, "validator", &["python3", "-c", find])?;
+    ensure!(found.trim() == "False True", "{found}");
+    Ok(())
 }

@@ -14,7 +14,7 @@ const REPOSITORY: &str = "https://git.example/my-subnet.git";
 const SERVERS: &str = r#"
 cp -rs /opt/wheels /forge/wheels
 cd /opt/subnet
-python3 -c 'import forge, pathlib; forge.publish(pathlib.Path("/forge"), "scoring", 1)'
+python3 -c 'import forge, pathlib; [forge.publish(pathlib.Path("/forge"), "scoring", n) for n in range(1, 7)]'
 git init --quiet --initial-branch=main /forge/subnet
 mkdir /forge/subnet/neurons
 cp v11/protocol.py /forge/subnet/neurons

@@ -1,9 +1,10 @@
 //! `restart`: a new pod, at a moment that the operator chooses.
 
 use anyhow::Result;
-use crds::v1alpha1::annotations::RESTART;
+use crds::v1alpha1::annotations::{CLEAN, RESTART};
 use crds::v1alpha1::conditions::UP_TO_DATE;
 
+use super::files;
 use super::target::Target;
 use super::wait::Wait;
 use crate::kubectl::Kubectl;
@@ -21,21 +22,26 @@ pub(crate) struct Args {
     /// Do not wait for other nodes.
     #[arg(long)]
     now: bool,
+    /// Install the commit anew, keep only state.path, and move all other files aside. Nothing is deleted.
+    #[arg(long, conflicts_with = "now")]
+    clean: bool,
     #[command(flatten)]
     wait: Wait,
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find_managed(kubectl, &args.name)?;
+    files::check_clean(&target, args.clean)?;
     if args.now {
         target.pod()?;
         target.kubectl.run(&["delete", "pod", &target.object_name(), "--wait=false"])?;
     } else {
-        target.request(RESTART)?;
+        target.request(if args.clean { CLEAN } else { RESTART })?;
     }
     if !args.wait.is_on {
         return target.say("restart requested");
     }
-    target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
-    target.say("restarted")
+    let pod = target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
+    target.say("restarted")?;
+    if args.clean { files::report(&target, &pod, true) } else { Ok(()) }
 }

@@ -1,11 +1,12 @@
 //! `undo`: back to the pod before the last change. The operator decides whether there is one.
 
 use anyhow::{Result, bail};
-use crds::v1alpha1::annotations::{UNDO, UNDO_REFUSED};
+use crds::v1alpha1::annotations::{CLEAN, RESTORE_FILES, UNDO, UNDO_REFUSED};
 use crds::v1alpha1::conditions::UP_TO_DATE;
 use jiff::Timestamp;
 use serde_json::json;
 
+use super::files;
 use super::target::{Target, annotation, fingerprint, images};
 use super::wait::{Progress, Wait};
 use crate::kubectl::Kubectl;
@@ -13,20 +14,30 @@ use crate::kubectl::Kubectl;
 /// Return to the pod that worked before the last edit or image update.
 ///
 /// The change then counts as failed, also if it has passed its trial: spec.updates does not install that image again, and an edit
-/// has no effect until the next one. The spec and the files on the volumes stay as they are. `retry` does the opposite.
+/// has no effect until the next one. The spec stays as it is, and by default so do the files. `retry` does the opposite.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  kubectl mycelium undo val-1")]
+  kubectl mycelium undo val-1
+  kubectl mycelium undo val-1 --restore-files")]
 pub(crate) struct Args {
     /// NAME, validator/NAME or miner/NAME.
     name: String,
+    /// Also bring back the program's files from before the change, however old they are. The newer ones are put aside.
+    #[arg(long)]
+    restore_files: bool,
+    /// After a hostile commit: install anew, keep only state.path, and move all other files aside. Nothing is deleted.
+    #[arg(long)]
+    clean: bool,
     #[command(flatten)]
     wait: Wait,
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find_managed(kubectl, &args.name)?;
-    target.annotate_pod(&json!({ UNDO: Timestamp::now(), UNDO_REFUSED: null }))?;
+    files::check_clean(&target, args.clean)?;
+    let (now, time_if) = (Timestamp::now(), |is_set: bool| is_set.then(Timestamp::now));
+    let request = json!({ UNDO: now, UNDO_REFUSED: null, RESTORE_FILES: time_if(args.restore_files), CLEAN: time_if(args.clean) });
+    target.annotate_pod(&request)?;
     if !args.wait.is_on {
         return target.say("rollback requested");
     }
@@ -40,6 +51,9 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     })?;
     // A pod that was evicted before the operator saw the request returns as it was.
     let before = fingerprint(target.pod()?);
-    let pod = target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| Ok(fingerprint(pod) != before))?;
-    target.say(&format!("rolled back to its last working pod, with {}", images(&pod)))
+    let pod = target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| {
+        Ok(fingerprint(pod) != before || (args.clean && target.is_other(pod)))
+    })?;
+    target.say(&format!("rolled back to its last working pod, with {}", images(&pod)))?;
+    files::report(&target, &pod, args.clean || args.restore_files)
 }

@@ -10,7 +10,9 @@ use sidecar_util::chain::is_weights_call;
 use sidecar_util::http::{StatusBody, SubmissionBody, SubmissionState, SubmissionsBody};
 
 use crate::kubectl::Kubectl;
+use crate::last_lines;
 use crate::node::Node;
+use crate::output::without_colours;
 use crate::problems::{self, Health, Problem};
 
 /// The status is older than the chain.
@@ -141,8 +143,15 @@ impl Evidence {
         args
     }
 
-    /// The end of the log, if the cause of the problem is in the program.
+    /// The end of the log, if the cause of the problem is in the program. After a rollback, it is that of the failed pod.
     pub(super) fn log(&mut self, kubectl: &Kubectl, node: &Node, problem: &Problem, now: Timestamp) -> Vec<String> {
+        if [reason::ROLLED_BACK, reason::UPDATE_FAILED].contains(&&*problem.reason) {
+            let all = self.keep("last lines of the failed pod", last_lines::read(kubectl, node)).unwrap_or_default();
+            let failed = node.status.history.iter().rfind(|entry| entry.result.is_barred());
+            return failed
+                .and_then(|entry| all.get(&entry.revision))
+                .map_or(Vec::new(), |lines| last_lines::end_of(lines).into());
+        }
         let is_in_program = problem.is_symptom()
             || [reason::POD_FAILING, reason::HOOK_NOT_LOADED, reason::ROLLBACK_FAILED].contains(&&*problem.reason)
             || [reason::NOT_LISTENING, reason::REQUESTS_FAILING].contains(&&*problem.reason);
@@ -158,19 +167,6 @@ fn is_beside_validator(node: &Node, container: &str) -> bool {
     let mut others = node.spec["template"]["spec"]["containers"].as_array().into_iter().flatten().skip(1);
     let mut programs = node.spec["sidecar"]["containers"].as_array().into_iter().flatten();
     node.kind == "Validator" && others.any(|one| one["name"] == container) && programs.all(|name| name != container)
-}
-
-/// The SDK colours its log also without a terminal. Other escape sequences stay, and are shown as text.
-fn without_colours(line: &str) -> String {
-    let mut parts = line.split("\x1b[");
-    let mut plain = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        match part.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';').strip_prefix('m') {
-            Some(text) => plain.push_str(text),
-            None => plain.extend(["\x1b[", part]),
-        }
-    }
-    plain
 }
 
 fn crash_problem(container: &ContainerStatus, end: &ContainerStateTerminated) -> Problem {

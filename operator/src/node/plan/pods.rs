@@ -27,6 +27,7 @@ pub(super) fn patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
     let mut annotations = desired.annotations().clone();
     annotations.remove(labels::SIDECAR_IMAGE);
     annotations.remove(labels::LEASE);
+    annotations.remove(labels::EMPTY_ENVIRONMENT);
     if pod_ip(live).is_none() {
         // The kubelet reads the files when it starts the pod, and only later needs the annotations to refresh them.
         annotations.retain(|name, _| ![labels::CONFIG_VERSION, labels::SETTINGS_VERSION].contains(&name.as_str()));

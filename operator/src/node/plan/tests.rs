@@ -20,6 +20,7 @@ use crate::resources::pod::DefaultImage;
 use crate::resources::{claim, lease, reservation, service, variables};
 
 mod expiry;
+mod files;
 mod obstacles;
 mod programs;
 mod records;

@@ -58,9 +58,10 @@ async fn of_platform(
     let image = Reference::with_digest(feed.registry.clone(), feed.repository.clone(), index.to_owned());
     let (manifest, _) = client.pull_manifest(&image, auth).await.map_err(|error| problem(feed, None, &error))?;
     let OciManifest::ImageIndex(list) = manifest else { return Ok(index.to_owned()) };
-    let fits = list.manifests.into_iter().filter(|entry| {
-        entry.platform.as_ref().is_some_and(|platform| platform.architecture.to_string() == architecture)
-    });
+    let fits = list
+        .manifests
+        .into_iter()
+        .filter(|entry| entry.platform.as_ref().is_some_and(|platform| platform.architecture == architecture));
     // An architecture can have several variants.
     let digests: Vec<String> = fits.map(|entry| entry.digest).collect();
     Ok(if digests.is_empty() { index.to_owned() } else { digests.join(" ") })

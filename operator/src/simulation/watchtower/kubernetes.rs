@@ -10,7 +10,7 @@ use sidecar_util::http::{
     CommitStatus, MechanismStatus, RevealState, SignerState, SignerStatus, StatusBody, SubmissionsStatus,
 };
 
-use super::subnet::{CUTOFF, Program, Subnet, TEMPO};
+use super::subnet::{CUTOFF, Files, Program, Subnet, TEMPO};
 use super::{POLL, Policy};
 use crate::fixtures::{metagraph, status_body, validator};
 use crate::lifecycle::history::History;
@@ -21,6 +21,7 @@ use crate::model::{images, labels};
 use crate::probes::chains::ChainState;
 use crate::probes::registries::Checks;
 use crate::probes::sidecars::PollResult;
+use crate::resources::mounts::DATA_VOLUME;
 
 /// Blocks between two reconciles without a trigger.
 const RESYNC: u64 = 50;
@@ -40,6 +41,8 @@ pub(super) struct Kubernetes {
     /// The last answer of the registry.
     newest: usize,
     next_reconcile: u64,
+    /// The copy of the files and the set aside, each with its id.
+    sets: [Option<(String, Files)>; 2],
     pub(super) trace: Vec<(u64, String)>,
 }
 
@@ -60,8 +63,10 @@ fn releases(pod: &Pod) -> impl Iterator<Item = usize> {
 impl Kubernetes {
     pub(super) fn new(subnet: &Subnet) -> Self {
         let node = validator(|value| value["spec"]["updates"] = json!({}));
-        let asked =
+        let mut asked =
             json!({ "metadata": { "annotations": { labels::SPEC_HASH: "spec" } }, "spec": node.spec.template.spec });
+        asked["spec"]["containers"][0]["volumeMounts"] = json!([{ "name": DATA_VOLUME, "mountPath": "/state" }]);
+        asked["spec"]["initContainers"] = json!([{ "name": labels::SIDECAR }]);
         Self {
             node,
             asked: serde_json::from_value(asked).unwrap(),
@@ -73,12 +78,33 @@ impl Kubernetes {
             pulled: BTreeMap::new(),
             newest: subnet.newest(0),
             next_reconcile: 0,
+            sets: [None, None],
             trace: Vec::new(),
         }
     }
 
     fn pull(&mut self, subnet: &Subnet, release: usize, block: u64) -> u64 {
         *self.pulled.entry(release).or_insert(block + subnet.releases[release].download)
+    }
+
+    /// What `state switch` does for a pod.
+    fn switch(&mut self, pod: &Pod) {
+        let steps = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+        let command = steps.flat_map(|step| step.env.iter().flatten()).find_map(|variable| variable.value.as_ref());
+        let Some((code, id)) = command.and_then(|command| command.split_once("--to=")?.1.split_once(' ')) else {
+            return;
+        };
+        let ([copy, aside], own) = (&mut self.sets, Some((id.to_owned(), self.program.files)));
+        let take = |set: &mut Option<(String, Files)>| set.take_if(|(known, _)| known == id).map(|(_, files)| files);
+        if code == "old" {
+            if let Some(files) = take(copy) {
+                (self.program.files, *aside) = (files, own);
+            }
+        } else if let Some(files) = take(aside).filter(|_| code == "returning") {
+            (self.program.files, *copy) = (files, own);
+        } else if copy.as_ref().is_none_or(|(known, _)| known != id) {
+            *copy = own;
+        }
     }
 
     fn pod(&self, block: u64) -> Option<Pod> {
@@ -211,6 +237,7 @@ impl Kubernetes {
                 let release = releases(&pod).next().unwrap();
                 let pulled = self.pull(subnet, release, block);
                 assert!(pulled <= block || release == 0, "the program has stopped before its next image was there");
+                self.switch(&pod);
                 self.program.start(release, pulled.max(block) + POD_START);
                 self.pod = Some((*pod, block));
                 self.trace.push((block, format!("pod with release {release}")));

@@ -24,6 +24,8 @@ pub(super) enum Kind {
     Large,
     /// Older code crashes on its data, and the API is down for up to two hours of its deployment.
     Migrating,
+    /// Converts the scores, and crashes for half an hour. Older code cannot read them, and starts with empty ones.
+    Converting,
     /// Comes with a raised version key.
     Mandatory,
     MandatoryAndSlow,
@@ -47,6 +49,8 @@ pub(super) struct Release {
     scoring: u32,
     pub(super) version_key: u64,
     crashes: bool,
+    crashes_until: u64,
+    converts: bool,
     is_silent: bool,
 }
 
@@ -83,7 +87,8 @@ impl Subnet {
             crashes_without_api: dice.happens(0.5),
             has_slow_endpoint: dice.happens(0.25),
         };
-        let mut episodes = vec![Good, Slow, HalfCutoff, Large, Migrating, Mandatory, MandatoryAndSlow, Outage];
+        let mut episodes =
+            vec![Good, Slow, HalfCutoff, Large, Migrating, Converting, Mandatory, MandatoryAndSlow, Outage];
         episodes.extend([Crashing, Silent, SilentLong, Hotfix]);
         episodes.shuffle(&mut dice.0.lock());
         let mut good = Release { download: 3, warm_up: habits.warm_up, ..Release::default() };
@@ -91,7 +96,7 @@ impl Subnet {
         for (kind, episode) in episodes.iter().zip(1..) {
             let at = episode * EPISODE + dice.draw(0..TEMPO);
             good.published = at;
-            good.schema += u32::from(*kind == Migrating);
+            good.schema += u32::from(matches!(kind, Migrating | Converting));
             good.scoring += u32::from(matches!(kind, Slow | HalfCutoff));
             good.version_key += u64::from(matches!(kind, Mandatory | MandatoryAndSlow));
             let mut release = good.clone();
@@ -101,6 +106,7 @@ impl Subnet {
                 HalfCutoff => release.warm_up = CUTOFF / 2,
                 Large => release.download = 80,
                 Migrating => outages.push(at..at + dice.draw(20..2 * HOUR)),
+                Converting => (release.converts, release.crashes_until) = (true, at + HOUR / 2),
                 Outage => outages.push(at..at + dice.draw(TEMPO..5 * TEMPO)),
                 Crashing | Silent | SilentLong | Hotfix => {
                     let crashes = *kind == Crashing || (*kind == Hotfix && dice.happens(0.5));
@@ -134,6 +140,7 @@ impl Subnet {
             Kind::HalfCutoff => "half_cutoff",
             Kind::Large => "large",
             Kind::Migrating => "migrating",
+            Kind::Converting => "converting",
             Kind::Mandatory => "mandatory",
             Kind::MandatoryAndSlow => "mandatory_slow",
             Kind::Crashing | Kind::Silent | Kind::SilentLong if old.warm_up > TEMPO => "bad_long_warm_up",
@@ -146,6 +153,14 @@ impl Subnet {
     }
 }
 
+/// The state files of a program.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Files {
+    schema: u32,
+    /// Whether older code overwrites them, instead of crashing.
+    are_converted: bool,
+}
+
 /// A container with its volume, and its weights on the chain.
 #[derive(Default)]
 pub(super) struct Program {
@@ -156,7 +171,9 @@ pub(super) struct Program {
     pub(super) crash: Option<(u64, u64)>,
     backoff: u64,
     backoff_max: u64,
-    schema: u32,
+    pub(super) files: Files,
+    /// Starts with empty scores.
+    pub(super) lost_scores: u64,
     /// The newest scoring that has run.
     scoring: u32,
     /// Containers that were created.
@@ -188,9 +205,16 @@ impl Program {
             return;
         }
         let (habits, has_api) = (&subnet.habits, !subnet.outages.iter().any(|outage| outage.contains(&block)));
-        self.schema = self.schema.max(release.schema);
+        if release.schema < self.files.schema && self.files.are_converted {
+            self.lost_scores += 1;
+            self.files = Files::default();
+        }
+        if release.schema > self.files.schema {
+            self.files = Files { schema: release.schema, are_converted: release.converts };
+        }
         self.scoring = self.scoring.max(release.scoring);
-        if release.crashes || release.schema < self.schema || (habits.crashes_without_api && !has_api) {
+        let is_broken = release.crashes || block < release.crashes_until;
+        if is_broken || release.schema < self.files.schema || (habits.crashes_without_api && !has_api) {
             self.backoff = (self.backoff * 2).clamp(1, self.backoff_max);
             (self.crash, self.started) = (Some((self.started, block)), block + self.backoff);
             return;

@@ -36,7 +36,7 @@ impl Run {
 
 #[test]
 fn a_trial_ends_in_time_for_the_old_program_to_replace_its_weights() {
-    for (warm_up, end) in [(0, 570), (120, 450)] {
+    for (warm_up, end) in [(0, 570), (120, 470)] {
         let mut run = Run::changed().with_cutoff(CUTOFF);
         run.node.status.watchdog.as_mut().unwrap().warm_up_blocks = Some(warm_up);
         run.slow_endpoint();
@@ -99,10 +99,9 @@ fn only_the_retries_of_a_short_trial_are_longer() {
         run.at(100);
         [(); 3].map(|()| run.next_trial())
     };
-    // Each rollback has a warm-up of 6 blocks.
-    assert_eq!(retries(CUTOFF, json!({})), [(474, DeadlineRule::WeightsExpire); 3]);
-    assert_eq!(retries(186, json!({})), [200, 400, 560].map(|blocks| (blocks, DeadlineRule::LongerRetry)));
-    assert_eq!(retries(186, json!({ "trialEpochs": 2 })), [(100, DeadlineRule::TrialEpochs); 3]);
+    assert_eq!(retries(CUTOFF, json!({})), [(480, DeadlineRule::WeightsExpire); 3]);
+    assert_eq!(retries(180, json!({})), [200, 400, 560].map(|blocks| (blocks, DeadlineRule::LongerRetry)));
+    assert_eq!(retries(180, json!({ "trialEpochs": 2 })), [(100, DeadlineRule::TrialEpochs); 3]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use crate::lifecycle::stored::StoredState;
 
 const RELEASED: &str = include_str!("../../../../../e2e/compatibility/328bdb4/operator.json");
 const HISTORY_V1: &str = include_str!("../../../../../e2e/compatibility/b397633/history.v1.json");
+const HISTORY_V2: &str = include_str!("history.v2.json");
 
 /// A node as the operator of 328bdb4 has left it.
 fn upgraded(case: &str) -> Run {
@@ -84,6 +85,16 @@ fn the_commands_of_328bdb4_still_retry() {
 }
 
 #[test]
+fn version_2_opens_whole() {
+    let mut run = Run::changed();
+    let pod = json!(run.observed.pod).to_string();
+    let last_good = json!({ "history.v2.json": HISTORY_V2, "pod.json": pod, "previous.json": pod, "failed": "" });
+    run.records = json!({ "last-good": last_good, "updates": {} });
+    run.load();
+    assert_eq!(json!(run.observed.history), serde_json::from_str::<Value>(HISTORY_V2).unwrap());
+}
+
+#[test]
 fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
     let mut sample: Value = serde_json::from_str(HISTORY_V1).unwrap();
     let mut released = Run::changed();
@@ -94,8 +105,12 @@ fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
     released.load();
     assert_eq!(released.observed.history_state, StoredState::Current);
     for working in ["working", "previous"] {
-        sample[working]["has_stopped"] = json!(false);
+        (sample[working]["has_stopped"], sample[working]["copy"]) = (json!(false), Value::Null);
     }
+    for entry in sample["entries"].as_array_mut().unwrap() {
+        entry["needs_empty_environment"] = json!(false);
+    }
+    sample["clean"] = Value::Null;
     // Releases no longer wait for weights.
     sample["waiting"].as_object_mut().unwrap().remove("ready");
     assert_eq!(json!(released.observed.history), sample);

@@ -87,6 +87,168 @@ fn a_busy_branch_ends_only_every_other_trial() {
     assert_eq!([run.at(180), run.at(181)], ["", "Release"], "a hotfix does not wait for the end of a silent trial");
 }
 
+impl Run {
+    /// The variable of an init container of the next pod.
+    pub(super) fn next_variable(&self, container: &str, name: &str) -> Option<String> {
+        let steps = self.next_pod()?.spec?.init_containers?;
+        steps.into_iter().find(|step| step.name == container)?.env?.into_iter().find(|one| one.name == name)?.value
+    }
+
+    /// Starts the next pod, and lets its program or an init container end with a code.
+    fn end_next_pod(&mut self, container: &str, code: i32, block: u64) -> String {
+        self.start_next_pod();
+        let mut pod = json!(aged(self.observed.pod.take().unwrap(), 600, false, Some("PodInitializing")));
+        let list = if container == "main" { "containerStatuses" } else { "initContainerStatuses" };
+        let (state, end) =
+            (json!({ "waiting": { "reason": "CrashLoopBackOff" } }), json!({ "exitCode": code, "message": "cause" }));
+        pod["status"][list] =
+            json!([{ "name": container, "restartCount": 3, "state": state, "lastState": { "terminated": end } }]);
+        self.observed.pod = serde_json::from_value(pod).unwrap();
+        self.at(block)
+    }
+
+    /// Puts the pod on a machine, and returns the download pod that the operator then creates.
+    fn start_download(&mut self) -> Pod {
+        let pod = self.observed.pod.as_mut().unwrap();
+        pod.spec.as_mut().unwrap().node_name = Some("a".into());
+        pod.status.as_mut().unwrap().pod_ip = Some("10.0.0.1".into());
+        self.observed.download = None;
+        let started = |step| if let Step::Download(pod) = step { Some(*pod) } else { None };
+        let mut pod = self.settle(0).steps.into_iter().find_map(started).unwrap();
+        pod.metadata.creation_timestamp = serde_json::from_value(json!(now())).unwrap();
+        pod
+    }
+
+    fn end_download(&mut self, mut pod: Pod, container: &str, code: i32, message: &str) {
+        let list = if container == labels::FETCH { "initContainerStatuses" } else { "containerStatuses" };
+        let state = json!({ "terminated": { "exitCode": code, "message": message } });
+        pod.status = serde_json::from_value(json!({ list: [{ "name": container, "state": state }] })).unwrap();
+        self.observed.download = Some(Box::new(pod));
+    }
+
+    /// Pushes a commit while the pod is on a machine.
+    fn push_and_download(&mut self, commit: &str) -> Pod {
+        let release = Release { tag: "main".into(), digest: commit.into() };
+        self.observed.registry.answers.insert(labels::FETCH.into(), Ok(release));
+        self.start_download()
+    }
+}
+
+#[test]
+fn a_commit_is_fetched_and_installed_before_the_stop() {
+    let mut run = proven(json!({}));
+    let download = run.push_and_download("b");
+    let spec = json!(download.spec).to_string();
+    assert!(
+        spec.contains(r#""prepare""#) && spec.contains("source/next") && !spec.contains("mycelium-wallet"),
+        "{spec}"
+    );
+    for container in [labels::FETCH, "image-0"] {
+        run.end_download(download.clone(), container, 75, "log\nHTTP 503");
+        run.expect(7000, "DownloadFailed", "HTTP 503");
+        assert_eq!(run.at(101), "");
+    }
+    run.end_download(download, "image-0", 0, "");
+    assert_eq!(run.at(102), "Release");
+    assert!(run.observed.history.entries.iter().all(|entry| entry.cause.is_none()));
+}
+
+#[test]
+fn a_download_that_keeps_failing_gives_way_unless_the_server_is_down_for_the_operator_too() {
+    for is_down in [false, true] {
+        let mut run = proven(json!({}));
+        let download = run.push_and_download("b");
+        run.end_download(download, labels::FETCH, 75, "no route");
+        if is_down {
+            let down = FeedProblem { reason: reason::REGISTRY_UNREACHABLE, message: String::new() };
+            run.observed.registry.answers.insert(labels::FETCH.into(), Err(down));
+        }
+        run.settle(7200);
+        assert_eq!(run.next_commits()[0] == "main@b", !is_down);
+    }
+}
+
+#[test]
+fn a_commit_that_changes_none_of_the_paths_waits_until_the_version_key_rises() {
+    let mut run = proven(json!({ "paths": ["version.py"] }));
+    run.observed.registry.version_key = Some(1);
+    let download = run.push_and_download("b");
+    assert!(json!(download).to_string().contains("version.py"));
+    run.end_download(download, "image-0", 0, "unchanged");
+    run.expect(90_000, "AsExpected", "main@b changes none of updates.paths");
+    assert_eq!(run.at(101), "");
+
+    run.observed.registry.version_key = Some(2);
+    assert!(kinds(&run.settle(0).steps).contains(&"remove pod"));
+    let download = run.start_download();
+    assert!(!json!(download).to_string().contains("version.py"));
+    run.end_download(download, "image-0", 0, "");
+    assert_eq!(run.at(102), "Release");
+}
+
+#[test]
+fn a_commit_that_crashes_is_tried_in_an_empty_environment_before_its_rollback() {
+    let origin = |run: &Run| run.next_variable(labels::INSTALL, "SOURCE_ORIGIN").unwrap_or_default();
+    let mut run = proven(json!({}));
+    run.push("b");
+    assert_eq!(origin(&run), "copy");
+    assert!(run.end_next_pod("main", 1, 101).starts_with("with the packages"));
+    assert_eq!([run.at(102), origin(&run), run.next_commits()[0].clone()], ["Reinstall", "empty", "main@b"]);
+    run.end_next_pod("main", 1, 103);
+    assert_eq!([run.at(104), origin(&run), run.next_commits()[0].clone()], ["Rollback", "", "main@a"]);
+
+    // The cause may have been an outage, and the program may need a package that the user has added.
+    run.prove_next_pod(140);
+    run.works_until_retry(140);
+    assert_eq!(origin(&run), "copy");
+    run.end_next_pod("main", 1, 341);
+    run.prove_next_pod(380);
+    assert_eq!([origin(&run), run.next_commits()[0].clone()], ["", "main@b"]);
+}
+
+#[test]
+fn a_fault_of_a_server_after_the_stop_counts_against_no_release() {
+    for (code, pauses) in [(75, [false, false]), (1, [true, true])] {
+        let mut run = proven(json!({}));
+        run.push("b");
+        let mut block = 101;
+        let are_long = [(); 2].map(|()| {
+            run.end_next_pod(labels::INSTALL, code, block);
+            run.prove_next_pod(block + 21);
+            let start = block;
+            block = run.works_until_retry(start + 21).unwrap();
+            block - start >= 200
+        });
+        assert_eq!(are_long, pauses);
+    }
+}
+
+#[test]
+fn clean_follows_an_undo_and_also_a_rollback_which_it_makes_final() {
+    let command =
+        |run: &Run| run.next_variable("mycelium-files", crate::resources::files::COMMAND_ENV).unwrap_or_default();
+    for is_rolled_back in [false, true] {
+        let mut run = proven(json!({}));
+        run.push("b");
+        if is_rolled_back {
+            run.crash_next_pod(101);
+        }
+        run.prove_next_pod(140);
+        run.request(labels::UNDO);
+        run.request(labels::CLEAN);
+        run.at(141);
+        assert_eq!(run.at(142), if is_rolled_back { "Restart" } else { "Rollback" });
+        assert!(command(&run).contains("--clean=") && run.next_commits()[0] == "main@a");
+
+        run.start_next_pod();
+        let ended =
+            json!([{ "name": "mycelium-files", "state": { "terminated": { "exitCode": 0, "message": "done" } } }]);
+        let status = run.observed.pod.as_mut().unwrap().status.as_mut().unwrap();
+        status.init_container_statuses = serde_json::from_value(ended).unwrap();
+        assert_eq!((run.works_until_retry(150), command(&run)), (None, String::new()));
+    }
+}
+
 #[test]
 fn the_first_commit_needs_no_approval_and_stays_without_updates() {
     let mut run = proven(Value::Null);
@@ -162,6 +324,7 @@ fn a_bad_source_names_its_field_and_never_its_login() {
         ("/source/secretRef/name", json!(validator(|_| {}).spec.secret.unwrap().name), "contains a key"),
         ("/updates", json!({ "tag": "latest" }), "source.ref"),
         ("/updates", json!({ "versions": "newest" }), "updates.versions: `newest`"),
+        ("/updates", json!({ "paths": ["/code/subnet/version.py"] }), "updates.paths: `/code"),
         ("/state", json!({ "path": "/code/" }), "would hide the work tree"),
         ("/state", json!({ "path": "/root/scores" }), "enter `~/scores`"),
         ("/template/spec/containers/0/command", json!([]), "has no command"),

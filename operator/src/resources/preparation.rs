@@ -1,0 +1,91 @@
+//! The containers of a download pod that fetch and install a commit of `spec.source` while the program runs.
+//!
+//! They are the two init containers of the next pod, with other mounts. `operator/installer/src/prepare.py` has the design.
+
+use std::collections::BTreeMap;
+
+use crds::v1alpha1::source::HOME;
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements, VolumeMount};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use serde_json::json;
+
+use super::mounts::{DATA_VOLUME, SOURCE_SUB_PATH};
+use super::sidecar::mount;
+use super::source::{self, ROOT, ROOT_OF_FETCH};
+use crate::model::labels;
+use crate::model::node::NodeObject;
+
+/// The result of `prepare` for a commit that changes none of `updates.paths`.
+pub(crate) const UNCHANGED: &str = "unchanged";
+
+/// Whether the volume of a running pod can get the commit of the next one.
+pub(crate) fn is_possible(live: &Pod, next: &Pod) -> bool {
+    source::commit(live).is_some() && source::commit(next).is_some()
+}
+
+/// Adds the containers to the spec of a download pod. `name` is that of the one that installs.
+pub(super) fn add(
+    node: &NodeObject,
+    spec: &mut PodSpec,
+    (live, next): (&Pod, &Pod),
+    name: String,
+    commit: &str,
+    paths: &[String],
+) {
+    let mut pinned = next.clone();
+    source::pin(&mut pinned, commit);
+    let own = pinned.spec.unwrap_or_default();
+    let step = |name: &str| own.init_containers.iter().flatten().find(|one| one.name == name).map(beside_program);
+    let (Some(fetch), Some(install)) = (step(labels::FETCH), step(labels::INSTALL)) else { return };
+
+    let mut prepare = Container { name, ..install };
+    for word in prepare.command.iter_mut().flatten().filter(|word| *word == "install") {
+        *word = "prepare".into();
+    }
+    let on_volume = |path: &str, sub_path: &str| VolumeMount {
+        sub_path: Some(format!("{SOURCE_SUB_PATH}{sub_path}")),
+        ..mount(DATA_VOLUME, path, false)
+    };
+    let mounts = prepare.volume_mounts.get_or_insert_default();
+    mounts.retain(|mount| mount.name != DATA_VOLUME);
+    mounts.insert(0, on_volume(ROOT, "/next"));
+    mounts.push(on_volume(ROOT_OF_FETCH, ""));
+    if mounts.iter().all(|mount| mount.mount_path != HOME) {
+        mounts.insert(1, on_volume(HOME, "/home"));
+    }
+    source::set(&mut prepare, "SOURCE_VOLUME", ROOT_OF_FETCH);
+    source::set(&mut prepare, "SOURCE_RUNNING", source::commit(live).unwrap_or_default());
+    source::set(&mut prepare, "SOURCE_PATHS", &json!(paths).to_string());
+    source::set(&mut prepare, "SOURCE_RESULT", "/dev/termination-log");
+
+    // The running pod has the claim of its replica. A pod on record may have an installer that cannot prepare.
+    let claim = live.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).filter(|one| one.name == DATA_VOLUME);
+    let mut volumes = BTreeMap::new();
+    for volume in own.volumes.iter().flatten().chain(claim).cloned().chain([source::installer_volume(node)]) {
+        if [&fetch, &prepare].iter().flat_map(|one| one.volume_mounts.iter().flatten()).any(|it| it.name == volume.name)
+        {
+            volumes.insert(volume.name.clone(), volume);
+        }
+    }
+    spec.volumes = Some(volumes.into_values().collect());
+    spec.init_containers = Some(vec![fetch]);
+    spec.containers.push(prepare);
+    // The kubelet tries again until the servers are back.
+    spec.restart_policy = Some("OnFailure".into());
+    spec.security_context = own.security_context;
+    spec.host_network = own.host_network;
+    spec.host_aliases = own.host_aliases;
+    spec.dns_policy = own.dns_policy;
+    spec.dns_config = own.dns_config;
+}
+
+/// The program has reserved its share of the machine, and its devices. Without a request, the kernel ends this container first.
+fn beside_program(step: &Container) -> Container {
+    let mut limits = step.resources.as_ref().and_then(|resources| resources.limits.clone()).unwrap_or_default();
+    limits.retain(|name, _| name == "cpu" || name == "memory");
+    let requests = ["cpu", "memory"].map(|name| (name.to_owned(), Quantity("0".into())));
+    let resources = ResourceRequirements { requests: Some(requests.into()), limits: Some(limits), claims: None };
+    let mut container = Container { resources: Some(resources), ..step.clone() };
+    source::set(&mut container, source::ORIGIN_ENV, "");
+    container
+}
