@@ -20,6 +20,12 @@ def test_rows_show_figure_other_side_and_missed_target():
     ]
 
 
+def test_row_with_several_names_has_both_sides_in_each_cell():
+    results = {"a": COMPARED | {"pass": True}, "b": COMPARED | {"pass": False}}
+    row = PAGE["filled"]("| two <!-- a b --> | | |", results)
+    assert row == "| two <!-- a b --> | 0.31 (0.21) | **missed:** 0.31 (0.21) |"
+
+
 def test_no_figure_of_an_earlier_run_stays():
     page = PAGE["filled"]("<!-- run -->\nMeasured in 1999.\n\n| a <!-- a --> | 5 s |\n", {})
     assert "1999" not in page
@@ -28,6 +34,9 @@ def test_no_figure_of_an_earlier_run_stays():
 
 def test_each_row_has_a_measurement():
     sources = "".join(file.read_text() for file in (ROOT / "e2e").glob("**/benches/**/*.rs"))
-    names = [row["name"] for page in PAGE["PAGES"] for row in PAGE["ROW"].finditer(page.read_text())]
+    rows = [row for page in PAGE["PAGES"] for row in PAGE["ROW"].finditer(page.read_text())]
+    names = [name for row in rows for name in row["names"].split()]
     assert names
-    assert [name for name in names if f'"{name}"' not in sources] == []
+    # The benchmark of updates joins the kind of release and the measure.
+    parts = [name.removeprefix("updates_").rsplit("_", 1) if name.startswith("updates_") else [name] for name in names]
+    assert [words for words in parts if any(f'"{word}"' not in sources for word in words)] == []

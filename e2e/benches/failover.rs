@@ -89,7 +89,7 @@ fn main() -> Result<ExitCode> {
         }),
         Bench::new(&["source_restart_s", "source_update_s"], || {
             let (restart, update) = shared.measure(source::added_seconds)?;
-            Ok(vec![row("source_restart_s", "s", restart, 5.0), row("source_update_s", "s", update, 15.0)])
+            Ok(vec![row("source_restart_s", "s", restart, 5.0), row("source_update_s", "s", update, restart + 10.0)])
         }),
         Bench::new(&["miner_dead_why_s", "miner_dead_message_s"], || {
             let (why, message) = shared.measure(miners::dead_server::seconds)?;

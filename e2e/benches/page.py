@@ -2,7 +2,8 @@
 """Connects `make bench` to the tables of the manual: `page.py names`, or `page.py write REPORT`.
 
 A row whose first cell ends with `<!-- NAME -->` shows the result with that name. Its other cells are Mycelium's
-figure and, as far as the table has columns for them, the other side and the target.
+figure and, as far as the table has columns for them, the other side and the target. A row with several
+names has one cell for each, with the figures of both sides.
 """
 
 import json
@@ -16,7 +17,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "docs/benchmarks.md", ROOT / "README.md"]
-ROW = re.compile(r"^(?P<label>\|[^|\n]*<!-- (?P<name>\w+) --> )\|(?P<cells>.*)$", re.MULTILINE)
+ROW = re.compile(r"^(?P<label>\|[^|\n]*<!-- (?P<names>[\w ]+) --> )\|(?P<cells>.*)$", re.MULTILINE)
 RUN = re.compile(r"(?<=<!-- run -->\n).*")
 UNITS = {"1/s": "a second", "us": "µs"}
 
@@ -56,6 +57,14 @@ def cells(result: dict[str, Any] | None) -> list[str]:
     return [figure(result["ours"], result["unit"]), other, target(result)]
 
 
+def pair(result: dict[str, Any] | None) -> str:
+    """Mycelium's figure, and that of the other side in brackets."""
+    if result is None:
+        return cells(result)[0]
+    text = f"{figure(result['ours'], '')} ({figure(result['baseline'], '')})"
+    return text if result["pass"] else f"**missed:** {text}"
+
+
 def machine() -> str:
     """Date and hardware of this run."""
     models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [platform.machine()]
@@ -69,7 +78,8 @@ def filled(page: str, results: dict[str, dict[str, Any]]) -> str:
     """The page with the figures of one run, and none of an earlier one."""
 
     def row(found: re.Match[str]) -> str:
-        shown = cells(results.get(found["name"]))[: found["cells"].count("|")]
+        own = [results.get(name) for name in found["names"].split()]
+        shown = cells(own[0])[: found["cells"].count("|")] if len(own) == 1 else [pair(result) for result in own]
         return found["label"] + "".join(f"| {cell} " for cell in shown) + "|"
 
     return RUN.sub(lambda _: machine(), ROW.sub(row, page))
@@ -77,7 +87,7 @@ def filled(page: str, results: dict[str, dict[str, Any]]) -> str:
 
 def main() -> None:
     """Print the names of all rows, or write their figures."""
-    names = {found["name"] for page in PAGES for found in ROW.finditer(page.read_text())}
+    names = {name for page in PAGES for found in ROW.finditer(page.read_text()) for name in found["names"].split()}
     match sys.argv[1:]:
         case ["names"]:
             print(",".join(sorted(names)))

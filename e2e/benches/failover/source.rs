@@ -37,14 +37,15 @@ fn until_working(subnet: &Subnet) -> Result<()> {
     })
 }
 
-/// For a restart, and for a commit with the same dependencies.
+/// For a restart, and for a commit with a new version of a dependency.
 pub(crate) fn added_seconds() -> Result<(f64, f64)> {
     let (python, subnet) = (image("python")?, &Subnet::start("source")?);
     let mut spec = spec(&python, &serve(subnet, &python)?)?;
     spec["updates"].take();
     create_login(subnet)?;
     let mut commit = |round: u8| {
-        spec["source"]["ref"] = json!(push(subnet, &format!("{PROGRAM} # {round}"), "bittensor")?);
+        spec["source"]["ref"] =
+            json!(push(subnet, &format!("{PROGRAM} # {round}"), &format!("bittensor\nscoring=={}", round + 1))?);
         subnet.deploy("validator", spec.clone())
     };
     let restart = |_| subnet.run(&["delete", POD]).map(drop);
