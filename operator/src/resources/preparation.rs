@@ -12,15 +12,15 @@ use serde_json::json;
 use super::mounts::{DATA_VOLUME, SOURCE_SUB_PATH};
 use super::sidecar::mount;
 use super::source::{self, ROOT, ROOT_OF_FETCH};
-use crate::model::labels;
 use crate::model::node::NodeObject;
+use crate::model::{labels, pod_health};
 
 /// The result of `prepare` for a commit that changes none of `updates.paths`.
 pub(crate) const UNCHANGED: &str = "unchanged";
 
-/// Whether the volume of a running pod can get the commit of the next one.
+/// Whether the volume of a running pod can get the commit of the next one. A pod that still installs has no program to protect.
 pub(crate) fn is_possible(live: &Pod, next: &Pod) -> bool {
-    source::commit(live).is_some() && source::commit(next).is_some()
+    source::commit(live).is_some() && source::commit(next).is_some() && pod_health::program_has_run(live)
 }
 
 /// Adds the containers to the spec of a download pod. `name` is that of the one that installs.

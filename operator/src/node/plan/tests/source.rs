@@ -154,6 +154,18 @@ fn a_commit_is_fetched_and_installed_before_the_stop() {
 }
 
 #[test]
+fn a_pod_that_cannot_install_its_own_commit_prepares_no_other() {
+    let mut run = proven(json!({}));
+    run.push("b");
+    run.end_next_pod(labels::FETCH, 75, 101);
+    let pod = run.observed.pod.as_mut().unwrap();
+    pod.spec.as_mut().unwrap().node_name = Some("a".into());
+    pod.status.as_mut().unwrap().pod_ip = Some("10.0.0.1".into());
+    run.push("c");
+    assert_eq!(run.next_commits()[0], "main@c");
+}
+
+#[test]
 fn a_download_that_keeps_failing_gives_way_unless_the_server_is_down_for_the_operator_too() {
     for is_down in [false, true] {
         let mut run = proven(json!({}));
