@@ -1,8 +1,7 @@
-//! What all listeners share: connection limits, memory for bodies, TLS, and sockets.
+//! What all listeners share: connection limits, memory for bodies, and sockets.
 
 pub(crate) mod body;
 pub(crate) mod budget;
 pub(crate) mod client;
 pub(crate) mod connections;
 pub(crate) mod socket;
-pub(crate) mod tls;

@@ -15,8 +15,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
-
-use crate::net::tls::provider;
+use sidecar_transport::tls::provider;
 
 /// Protocol of all gRPC clients.
 const ALPN: &[u8] = b"h2";

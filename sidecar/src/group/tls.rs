@@ -20,11 +20,10 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme};
 use sidecar_metagraph::keys::verify;
+use sidecar_transport::tls;
 use sidecar_util::{Hotkey, Sign, SignError};
 use tokio::sync::Notify;
 use x509_parser::prelude::{FromDer, X509Certificate};
-
-use crate::net::tls;
 
 /// Validity period of a certificate.
 const LIFETIME: Duration = Duration::from_hours(24);

@@ -11,10 +11,11 @@ mod server;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use sidecar_transport::identity::KeyId;
 use sidecar_util::{BlockHash, CryptoType, Hotkey};
 
 pub(crate) use client::RemoteSigner;
-pub(crate) use identity::{SignerId, create_identity};
+pub(crate) use identity::create_identity;
 pub(crate) use server::{ServerConfig, serve_signer};
 
 /// Path of the only request.
@@ -39,7 +40,7 @@ pub struct RemoteConfig {
     /// Host and port of the remote signer.
     pub address: String,
     /// Public id of the remote signer.
-    pub id: SignerId,
+    pub id: KeyId,
     /// TLS key of this sidecar.
     pub identity_file: PathBuf,
 }

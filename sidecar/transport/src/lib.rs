@@ -6,14 +6,18 @@
 //! [`refusal`] reads the errors of rate limits, [`budget`] learns a rate from them, and [`request_limiter`] makes calls
 //! wait for it. [`endpoints`] chooses the endpoint.
 //!
+//! [`tls`] and [`identity`] connect processes that know each other's keys.
+//!
 //! No function has a time limit for connecting. The caller's limit covers name resolution, proxy, TLS and handshake.
 
 pub mod budget;
 pub mod endpoints;
+pub mod identity;
 pub mod refusal;
 pub mod relay;
 pub mod request_limiter;
 mod stream;
+pub mod tls;
 pub mod websocket;
 
 /// Directive that every log filter needs. At the level `debug`, jsonrpsee logs the URL of an endpoint with its API key.

@@ -12,6 +12,8 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
+use sidecar_transport::identity::KeyId;
+use sidecar_transport::tls;
 use sidecar_util::http::ProblemBody;
 use sidecar_util::{CryptoType, Hotkey, Sign, SignError, UnsignedExtrinsic};
 use std::sync::Arc;
@@ -19,9 +21,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tracing::debug;
 
-use super::identity::{Identity, SignerId};
+use super::identity::read_identity;
 use super::{ALPN, ExtrinsicBody, RemoteConfig, SIGN_PATH, SignBody, SignatureBody};
-use crate::net::tls;
 
 /// Time for one signature, with a new connection if necessary.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -48,13 +49,12 @@ impl RemoteSigner {
     /// The identity file cannot be used.
     pub(crate) fn new(config: &RemoteConfig) -> anyhow::Result<Self> {
         let RemoteConfig { hotkey, crypto, address, id, identity_file } = config.clone();
-        let identity = Identity::read(&identity_file)?;
-        let check: tls::CheckCertificate =
-            Box::new(move |certificate, _| match SignerId::of_certificate(certificate) {
-                Some(found) if found == id => Ok(()),
-                Some(found) => Err(rustls::Error::General(format!("its id is {found}, expected {id}"))),
-                None => Err(rustls::Error::General("its certificate is malformed".to_owned())),
-            });
+        let identity = read_identity(&identity_file)?;
+        let check: tls::CheckCertificate = Box::new(move |certificate, _| match KeyId::of_certificate(certificate) {
+            Some(found) if found == id => Ok(()),
+            Some(found) => Err(rustls::Error::General(format!("its id is {found}, expected {id}"))),
+            None => Err(rustls::Error::General("its certificate is malformed".to_owned())),
+        });
         let connector = TlsConnector::from(Arc::new(tls::client(check, identity.key, ALPN)?));
         Ok(Self { hotkey, crypto, address, connector, idle: Mutex::default() })
     }

@@ -17,6 +17,8 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use sidecar_metagraph::extrinsics::{DecodedCall, Inspected};
 use sidecar_metagraph::keys::HotkeyPair;
+use sidecar_transport::identity::KeyId;
+use sidecar_transport::tls;
 use sidecar_util::http::ProblemBody;
 use sidecar_util::{Endpoint, NetUid, UnsignedExtrinsic, ValueError};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,10 +28,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::chain::Chain;
-use super::identity::{Identity, SignerId, create_identity};
+use super::identity::{create_identity, read_identity};
 use super::{ALPN, BODY_BYTES_MAX, ExtrinsicBody, SIGN_PATH, SignBody, SignatureBody, WALLET_BODY_BYTES_MAX};
 use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
-use crate::net::tls;
 use crate::signals::stop_token;
 use crate::signer;
 use crate::signer::clock::{Clock as _, MachineClock};
@@ -67,7 +68,7 @@ pub(crate) struct ServerConfig {
 /// A flag or a file cannot be used.
 pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
     create_identity(&config.identity_file)?;
-    let identity = Identity::read(&config.identity_file)?;
+    let identity = read_identity(&config.identity_file)?;
     let pair = keys::read(&config.hotkey_file, config.hotkey_password_file.as_deref())?;
     let policy = config.signer_policy.as_deref().map_or_else(|| Ok(Policy::default()), Policy::read)?;
     if let Some(endpoint) = &config.endpoint {
@@ -87,7 +88,7 @@ pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
         "remote signer started"
     );
     let known = clients.clone();
-    let check: tls::CheckCertificate = Box::new(move |certificate, _| match SignerId::of_certificate(certificate) {
+    let check: tls::CheckCertificate = Box::new(move |certificate, _| match KeyId::of_certificate(certificate) {
         Some(id) if known.contains_key(&id) => Ok(()),
         Some(id) => Err(rustls::Error::General(format!("unknown client: allow it with --client NAME={id}"))),
         None => Err(rustls::Error::General("the client's certificate is malformed".to_owned())),
@@ -114,7 +115,7 @@ pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
 }
 
 /// Parses the clients' names and ids.
-fn clients(texts: &[String]) -> Result<BTreeMap<SignerId, String>, ValueError> {
+fn clients(texts: &[String]) -> Result<BTreeMap<KeyId, String>, ValueError> {
     let parse = |text: &String| {
         let (name, id) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or_else(|| {
             ValueError::new("--client", text, "has no name: write NAME=ID, such as validator-a=0123…")
@@ -157,7 +158,7 @@ struct Server {
     /// Subnets of the calls that are signed. Empty for all.
     netuids: Vec<NetUid>,
     chain: Option<Chain>,
-    clients: BTreeMap<SignerId, String>,
+    clients: BTreeMap<KeyId, String>,
 }
 
 /// A client that has proven its identity.
@@ -176,7 +177,7 @@ impl Server {
         stream.set_nodelay(true)?;
         let stream = tokio::time::timeout(HANDSHAKE_DEADLINE, acceptor.accept(stream)).await??;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let id = certificate.and_then(SignerId::of_certificate);
+        let id = certificate.and_then(KeyId::of_certificate);
         let found = (0..).zip(&self.clients).find(|(_, (known, _))| Some(**known) == id);
         let (number, (_, name)) = found.ok_or_else(|| io::Error::other("unknown client"))?;
         Ok((stream, Client { name: name.clone(), number }))

@@ -16,14 +16,13 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 
 /// Accepts or rejects the only certificate of a peer.
-pub(crate) type CheckCertificate =
-    Box<dyn Fn(&CertificateDer<'_>, UnixTime) -> Result<(), rustls::Error> + Send + Sync>;
+pub type CheckCertificate = Box<dyn Fn(&CertificateDer<'_>, UnixTime) -> Result<(), rustls::Error> + Send + Sync>;
 
 /// Configuration for connections to a peer. `alpn` is the protocol inside the connection.
 ///
 /// # Errors
 /// The cryptography does not support TLS 1.3.
-pub(crate) fn client(
+pub fn client(
     check: CheckCertificate,
     own: Arc<dyn ResolvesClientCert>,
     alpn: &[u8],
@@ -44,7 +43,7 @@ pub(crate) fn client(
 ///
 /// # Errors
 /// The cryptography does not support TLS 1.3.
-pub(crate) fn server(
+pub fn server(
     check: CheckCertificate,
     own: Arc<dyn ResolvesServerCert>,
     alpn: &[u8],
@@ -60,7 +59,8 @@ pub(crate) fn server(
     Ok(config)
 }
 
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+/// The cryptography of all connections.
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

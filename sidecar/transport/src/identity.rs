@@ -1,0 +1,78 @@
+//! TLS keys that prove who connects to whom. The peer knows the hash of the public key, so that no certificate authority is
+//! needed and nothing expires.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use rcgen::{CertificateParams, KeyPair, PublicKeyData};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use sha2::{Digest, Sha256};
+use sidecar_util::ValueError;
+
+use crate::Cause;
+
+/// Hash of a public TLS key: SHA-256 of the `SubjectPublicKeyInfo`, shown as 64 hex digits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyId([u8; 32]);
+
+impl KeyId {
+    fn of_key(subject_public_key_info: &[u8]) -> Self {
+        Self(Sha256::digest(subject_public_key_info).into())
+    }
+
+    /// The id of a peer's certificate, if the certificate can be parsed.
+    pub fn of_certificate(certificate: &CertificateDer<'_>) -> Option<Self> {
+        let parsed = ParsedCertificate::try_from(certificate).ok()?;
+        Some(Self::of_key(&parsed.subject_public_key_info()))
+    }
+}
+
+impl fmt::Display for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.0))
+    }
+}
+
+impl FromStr for KeyId {
+    type Err = ValueError;
+
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        let mut bytes = [0; 32];
+        let is_plain = text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+        if !is_plain || hex::decode_to_slice(text, &mut bytes).is_err() {
+            let expected = "is not an id of 64 hex digits: run `mycelium-sidecar signer identity` on the other machine";
+            return Err(ValueError::new("id", text, expected));
+        }
+        Ok(Self(bytes))
+    }
+}
+
+/// The own TLS key.
+#[derive(Debug, Clone)]
+pub struct Identity {
+    /// What peers know of the key.
+    pub id: KeyId,
+    /// The key with a certificate that it has signed itself.
+    pub key: Arc<SingleCertAndKey>,
+}
+
+impl Identity {
+    /// A new private key in PEM format.
+    pub fn generate() -> Result<String, rcgen::Error> {
+        Ok(KeyPair::generate()?.serialize_pem())
+    }
+
+    /// Parses a private key in PEM format.
+    pub fn from_pem(pem: &str) -> Result<Self, Cause> {
+        let key = KeyPair::from_pem(pem)?;
+        let certificate = CertificateParams::default().self_signed(&key)?;
+        let id = KeyId::of_key(&key.subject_public_key_info());
+        let private: PrivateKeyDer<'_> = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+        let private = rustls::crypto::ring::sign::any_supported_type(&private)?;
+        let certified = CertifiedKey::new(vec![certificate.into()], private);
+        Ok(Self { id, key: Arc::new(SingleCertAndKey::from(certified)) })
+    }
+}
