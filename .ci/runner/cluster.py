@@ -52,6 +52,7 @@ STEPS = {
         Batch(["isolated::"], threads=4),
         Batch(["install::", "local_cluster::", "monitoring::", "python::", "repair::", "schedules::"]),
         Batch(["updates::income"]),
+        Batch(["gateway::identity::"]),
     ],
     "plugin": [
         # Tests with a chain of their own run beside those that stop the quickstart's chain or change its nodes.
@@ -74,6 +75,7 @@ STEPS = {
         Batch(["miners::serving::"], threads=2),
         Batch(["plugin::actions::long::", "plugin::import::long::", "plugin::why::long::"], threads=3),
         Batch(["gateway::", "miners::", "store::", "updates::long_epochs"]),
+        Batch(["gateway::identity::long::"]),
     ],
     "failover-long": [Batch(["failover::"], on=On.MACHINES)],
     "failover-releases": [Batch(["failover::releases::", "failover::diagnosis::"], on=On.MACHINES)],

@@ -28,6 +28,14 @@ pub(crate) struct Args {
     #[arg(long, env = "MYCELIUM_CHAIN_ENDPOINTS", hide_env_values = true, value_delimiter = ',', value_parser = endpoint)]
     pub(crate) chain_endpoints: Vec<String>,
 
+    /// Addresses of the gateways that mount --gateway-secret, separated by commas. Operator and sidecars reach them over TLS.
+    #[arg(long, env = "MYCELIUM_GATEWAYS", value_delimiter = ',', value_parser = endpoint)]
+    pub(crate) gateways: Vec<String>,
+
+    /// Secret in the namespace of the Lease, in which the operator keeps a TLS key for the gateways.
+    #[arg(long, env = "MYCELIUM_GATEWAY_SECRET")]
+    pub(crate) gateway_secret: Option<String>,
+
     /// Address of the HTTP endpoints /healthz, /readyz and /metrics.
     #[arg(long, env = "MYCELIUM_LISTEN", default_value = "[::]:8080")]
     pub(crate) listen: SocketAddr,

@@ -19,6 +19,7 @@ use crate::error::Error;
 use crate::model::node::{Kind, NodeKey};
 use crate::probes::axons::Axons;
 use crate::probes::chains::Chains;
+use crate::probes::gateways::Gateways;
 use crate::probes::leases::Leases;
 use crate::probes::registries::Registries;
 use crate::probes::sidecars::Sidecars;
@@ -35,6 +36,7 @@ pub(crate) struct Context {
     pub(crate) caches: Arc<Caches>,
     pub(crate) hotkeys: Hotkeys,
     pub(crate) chains: Arc<Chains>,
+    pub(crate) gateways: Gateways,
     pub(crate) sidecars: Arc<Sidecars>,
     pub(crate) axons: Arc<Axons>,
     pub(crate) registries: Registries,

@@ -2,6 +2,7 @@
 //! status, the file `network.json` for the sidecars, and the disruption budgets.
 
 mod budget;
+mod encryption;
 mod endpoints;
 mod file;
 mod finalizer;
@@ -84,9 +85,13 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
         write_file(ctx, network, None).await?;
         return finalizer::set(ctx, network, false).await.map(|_| RESYNC);
     }
+    if ctx.gateways.is_key_unknown() {
+        return Ok(ENDPOINT_RECHECK);
+    }
     let mut network = finalizer::set(ctx, network, nodes > 0).await?;
     let (endpoints, accepted) = endpoints::accept(ctx, &network).await?;
-    network.spec.chain.endpoints.clone_from(&endpoints.urls);
+    network.spec.chain.endpoints = ctx.gateways.secure(&endpoints.urls);
+    network.spec.chain.archive_endpoints = ctx.gateways.secure(&network.spec.chain.archive_endpoints);
     let network = &network;
     ctx.chains.follow(network);
     let now = clock::now();
@@ -97,8 +102,11 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
     let mut status = status::network_status(network, &observed, group, now);
     status.chain.get_or_insert_default().endpoints_hash = Some(endpoints.hash());
     let tries_endpoints = !accepted.holds();
-    let verdicts =
-        [(c::ENDPOINTS_ACCEPTED, accepted)].into_iter().chain(is_deleted.then(|| (c::IN_USE, in_use(nodes))));
+    let encrypted = encryption::endpoints_encrypted(network, endpoints.is_default, &ctx.gateways);
+    let mut verdicts = vec![(c::ENDPOINTS_ACCEPTED, accepted), (c::ENDPOINTS_ENCRYPTED, encrypted)];
+    if is_deleted {
+        verdicts.push((c::IN_USE, in_use(nodes)));
+    }
     status.conditions.extend(conditions(&before.conditions, verdicts, network.metadata.generation, now));
     // The identity of the group is on record before any sidecar reads it: founded twice is worse than founded late.
     if status::worth_writing(&before, &status) {

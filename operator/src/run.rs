@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use crds::v1alpha1::Network;
 use futures::future::OptionFuture;
-use kube::Client;
+use kube::{Client, ResourceExt as _};
 use kube_runtime::events::Reporter;
 use parking_lot::Mutex;
 use sidecar_metagraph::{Connect, SubxtConnect};
@@ -30,6 +30,7 @@ use crate::network;
 use crate::node::{finalize, reconcile};
 use crate::notify::Notifier;
 use crate::probes::chains::Chains;
+use crate::probes::gateways::Gateways;
 use crate::probes::leases::Leases;
 use crate::probes::registries::{self, CheckFn, Registries};
 use crate::probes::sidecars::{PollFn, Sidecars, poll};
@@ -176,8 +177,11 @@ async fn run_controllers(ctx: Arc<Context>, notifier: Option<Notifier>, stop: Ca
         stop.cancelled().await;
         tokio::time::sleep(GRACE).await;
     };
+    let trigger_networks =
+        || ctx.stores.all_networks().iter().for_each(|network| ctx.triggers.network(&network.name_any()));
     tokio::select! {
         () = controllers => {}
+        never = ctx.gateways.run(&ctx.client, trigger_networks) => match never {},
         () = abandoned => {}
         () = ctx.registries.follow_version_keys(&ctx.chains) => {}
         () = grace_period => tracing::warn!(grace = ?GRACE, "stopping before all reconciles have finished"),
@@ -213,6 +217,7 @@ fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
     let reporter = Reporter { controller: labels::FIELD_MANAGER.into(), instance: Some(args.identity.clone()) };
     Context {
         chains: Arc::new(Chains::new(connect, on_chain_change)),
+        gateways: Gateways::new(args),
         sidecars: Arc::new(Sidecars::new(poll, on_sidecar_change)),
         axons: Arc::default(),
         registries: Registries::new(client.clone(), check, Arc::clone(&triggers)),

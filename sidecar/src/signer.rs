@@ -58,7 +58,7 @@ use limits::Limits;
 pub(crate) use metrics::{Kind, SignerMetrics};
 use policy::{Operation, Rates};
 pub(crate) use policy::{Policy, innermost};
-pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, create_identity};
+pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, create_identity, parse_identity};
 pub(crate) use remote::{ServerConfig, serve_signer};
 use submission::{LeaseGate, Running};
 pub(crate) use submission::{SubmissionRequest, WeightTargets};

@@ -76,6 +76,20 @@ impl<T: PartialEq> WatchedFile<T> {
         Ok(Self { path, parse, seen, content, error: watch::Sender::new(None) })
     }
 
+    /// Reads a file that may arrive later. Until a valid version does, the content is the default.
+    pub(crate) async fn awaiting(path: PathBuf, parse: fn(&Path, FileRead) -> anyhow::Result<T>) -> Self
+    where
+        T: Default,
+    {
+        let mut file =
+            Self { path, parse, seen: None, content: watch::Sender::default(), error: watch::Sender::default() };
+        file.reload().await;
+        if file.seen.is_none() {
+            warn!(path = %file.path.display(), "waiting for the file");
+        }
+        file
+    }
+
     pub(crate) fn subscribe(&self) -> FileContent<T> {
         FileContent { content: self.content.subscribe(), error: self.error.subscribe() }
     }

@@ -58,13 +58,23 @@ would spend the whole budget of the endpoint. Sidecars cannot fall back on secre
 {{- toJson $names }}
 {{- end }}
 
-{{/* Endpoints of Networks that name none, separated by commas: the gateways, and then their endpoints. */}}
-{{- define "mycelium.defaultEndpoints" -}}
+{{/* The addresses of the gateways, separated by commas. */}}
+{{- define "mycelium.gateway.urls" -}}
 {{- $urls := list }}
 {{- range include "mycelium.gateway.names" . | fromJsonArray }}
 {{- $urls = append $urls (printf "ws://%s.%s.svc:9944" . $.Release.Namespace) }}
 {{- end }}
-{{- include "mycelium.gateway.endpoints" . | append $urls | compact | join "," }}
+{{- join "," $urls }}
+{{- end }}
+
+{{/* The Secret in which the operator keeps the TLS key of the gateways. */}}
+{{- define "mycelium.gateway.identity" -}}
+{{ .Release.Name }}-gateway-identity
+{{- end }}
+
+{{/* Endpoints of Networks that name none, separated by commas: the gateways, and then their endpoints. */}}
+{{- define "mycelium.defaultEndpoints" -}}
+{{- list (include "mycelium.gateway.urls" .) (include "mycelium.gateway.endpoints" .) | compact | join "," }}
 {{- end }}
 
 {{- define "mycelium.operator.name" -}}

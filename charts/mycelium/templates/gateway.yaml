@@ -55,9 +55,13 @@ spec:
             {{- with $gateway.rate }}
             - --rate={{ . }}
             {{- end }}
-          {{- with concat $authorities.env ($gateway.env | default list) }}
-          env: {{- toYaml . | nindent 12 }}
-          {{- end }}
+          env:
+            # Not a flag, because an image of an earlier release would refuse that.
+            - name: MYCELIUM_GATEWAY_IDENTITY_FILE
+              value: /etc/mycelium-identity/identity.pem
+            {{- with concat $authorities.env ($gateway.env | default list) }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - name: rpc
               containerPort: 9944
@@ -71,8 +75,10 @@ spec:
             timeoutSeconds: 5
           resources: {{- toYaml ($gateway.resources | default dict) | nindent 12 }}
           securityContext: {{- include "mycelium.securityContext" $ | nindent 12 }}
-      {{- if or $secret $authorities.volumes }}
           volumeMounts:
+            - name: identity
+              mountPath: /etc/mycelium-identity
+              readOnly: true
             {{- with $authorities.mounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -82,6 +88,11 @@ spec:
               readOnly: true
             {{- end }}
       volumes:
+        # The operator creates it. The gateway must also start without an operator.
+        - name: identity
+          secret:
+            secretName: {{ include "mycelium.gateway.identity" $ }}
+            optional: true
         {{- with $authorities.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -93,7 +104,6 @@ spec:
               - key: {{ $gateway.endpointsSecret.key | default "endpoints" | quote }}
                 path: endpoints
         {{- end }}
-      {{- end }}
       # Anti-affinity would also count pods that are terminating.
       topologySpreadConstraints:
         - maxSkew: 1
@@ -112,7 +122,7 @@ spec:
       {{- end }}
       tolerations: {{- include "mycelium.tolerations" $gateway.tolerations | nindent 8 }}
 ---
-# The gateway has no authentication, so the Service is for the cluster only.
+# The gateway does not authenticate its clients, so the Service is for the cluster only.
 apiVersion: v1
 kind: Service
 metadata:

@@ -48,6 +48,12 @@ spec:
             - name: MYCELIUM_CHAIN_ENDPOINTS
               value: {{ . | quote }}
             {{- end }}
+            {{- with include "mycelium.gateway.urls" . }}
+            - name: MYCELIUM_GATEWAYS
+              value: {{ . | quote }}
+            - name: MYCELIUM_GATEWAY_SECRET
+              value: {{ include "mycelium.gateway.identity" $ }}
+            {{- end }}
             - name: MYCELIUM_NOTIFICATION_SECRET
               value: {{ include "mycelium.notificationSecret" . | quote }}
             - name: MYCELIUM_LOG

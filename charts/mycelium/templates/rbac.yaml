@@ -102,7 +102,7 @@ roleRef:
 subjects: {{- list $subject | toYaml | nindent 2 }}
 {{- end }}
 ---
-# The leader election Lease of the operator's replicas, the URLs for notifications, and the record of what was sent.
+# The leader election Lease of the operator's replicas, the key of the gateways, the URLs for notifications, and the record of what was sent.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -113,6 +113,10 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, list, watch, create, update]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [{{ include "mycelium.gateway.identity" . }}]
+    verbs: [get, create, patch]
   {{- with include "mycelium.notificationSecret" . }}
   - apiGroups: [""]
     resources: [secrets]
@@ -187,8 +191,11 @@ spec:
     - name: operator
       expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:{{ $name }}'
   validations:
-    - expression: object.type == 'mycelium.network/last-lines' && request.name.endsWith('-last-lines')
-      message: the Mycelium operator may only write the Secrets with the last lines of its pods
+    - expression: >-
+        (object.type == 'mycelium.network/last-lines' && request.name.endsWith('-last-lines')) ||
+        (object.type == 'mycelium.network/gateway-identity' && request.name == '{{ include "mycelium.gateway.identity" . }}' &&
+        request.namespace == '{{ .Release.Namespace }}')
+      message: the Mycelium operator may only write the Secrets with the last lines of its pods, and the key of the gateways
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

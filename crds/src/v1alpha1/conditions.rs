@@ -49,6 +49,8 @@ pub const IMAGE_CURRENT: &str = "ImageCurrent";
 pub const ENDPOINT_SUFFICIENT: &str = "EndpointSufficient";
 /// The nodes use the endpoints of the Network's spec. A new endpoint must answer first.
 pub const ENDPOINTS_ACCEPTED: &str = "EndpointsAccepted";
+/// The sidecars reach each endpoint over TLS, or the chain is local. Otherwise a program can answer in an endpoint's place.
+pub const ENDPOINTS_ENCRYPTED: &str = "EndpointsEncrypted";
 /// The Network is deleted, and stays until its nodes are gone. Absent otherwise.
 pub const IN_USE: &str = "InUse";
 /// The Raft group of the validators has a leader.

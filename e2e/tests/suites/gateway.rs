@@ -1,5 +1,7 @@
 //! The gateway serves all Networks, and weights continue without it.
 
+mod identity;
+
 use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;
 use serde_json::json;

@@ -3,7 +3,7 @@
 mod bad_input;
 mod edits;
 mod lease;
-mod networks;
+pub(crate) mod networks;
 mod reservations;
 
 use anyhow::{Context as _, Result};
@@ -13,7 +13,7 @@ use sidecar_metagraph::keys::HotkeyPair;
 use crate::world::World;
 
 /// The hotkey of a seed. Each test needs its own, because a hotkey has only one node on a subnet.
-fn hotkey(seed: u8) -> String {
+pub(crate) fn hotkey(seed: u8) -> String {
     HotkeyPair::from_seed(&[seed; 32]).expect("every seed gives a key").hotkey().to_string()
 }
 

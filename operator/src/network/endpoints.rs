@@ -20,7 +20,8 @@ pub(super) async fn accept(ctx: &Context, network: &Network) -> Result<(Endpoint
     // Without nodes, or with endpoints that have never worked, there is nothing to lose.
     let is_in_use = confirmed_genesis(network).is_some() && !ctx.stores.keys_of(&name).is_empty();
     let new: Vec<String> = wanted.urls.iter().filter(|url| is_in_use && !current.urls.contains(url)).cloned().collect();
-    let mut silent = ctx.chains.try_endpoints(network, &new);
+    let states = ctx.chains.try_endpoints(network, &ctx.gateways.secure(&new));
+    let mut silent: Vec<(String, ChainState)> = new.into_iter().zip(states).collect();
     silent.retain(|(_, state)| !serves_chain(state));
     if silent.is_empty() {
         ctx.chains.try_endpoints(network, &[]);

@@ -147,7 +147,7 @@ impl Chains {
     }
 
     /// Reads the chain through each of these endpoints from now on, and through no others that were tried for the Network.
-    pub(crate) fn try_endpoints(&self, network: &Network, urls: &[String]) -> Vec<(String, ChainState)> {
+    pub(crate) fn try_endpoints(&self, network: &Network, urls: &[String]) -> Vec<ChainState> {
         let mut trials = self.trials.lock();
         let trials = trials.entry(network.name_any()).or_default();
         let mut before = std::mem::take(trials);
@@ -157,7 +157,7 @@ impl Chains {
             let querier = running.map_or_else(|| source.querier(network, &self.connect), |(_, querier)| querier);
             let state = ChainState::from(&*querier.view());
             trials.push((source, querier));
-            (url.clone(), state)
+            state
         };
         urls.iter().map(state).collect()
     }

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{
 };
 use kube::ResourceExt as _;
 use serde_json::json;
+use sidecar_util::Endpoint;
 
 use super::mounts::{HOME_DIR, WALLETS};
 use super::owned_meta;
@@ -53,7 +54,9 @@ pub(crate) fn config_maps(node: &NodeObject, network: &Network) -> Vec<ConfigMap
 /// The address at which the program reaches the chain.
 pub(super) fn endpoint(node: &NodeObject, network: &Network) -> Option<String> {
     let local = chain_port(&node.spec, network).map(|port| format!("ws://127.0.0.1:{port}"));
-    local.or_else(|| network.spec.chain.endpoints.first().cloned())
+    // The SDKs refuse an address with a fragment.
+    let plain = |url: &String| Endpoint::from(url.as_str()).with_key_id(None).url().to_owned();
+    local.or_else(|| network.spec.chain.endpoints.first().map(plain))
 }
 
 fn of_chain(node: &NodeObject, network: &Network) -> BTreeMap<String, String> {

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{Api, Client, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use sidecar_util::Endpoint;
 
 use crate::cluster::caches::Caches;
 use crate::error::{ApiContext as _, Error};
@@ -80,9 +81,14 @@ impl Endpoints {
             let api: Api<ConfigMap> = Api::namespaced(client.clone(), &namespace);
             let found = api.get_opt(&name).await.during(|| format!("get ConfigMap {namespace}/{name}"))?;
             let urls = found.as_ref().and_then(urls_in).unwrap_or_default();
-            let lists = [false, true].map(|is_default| EndpointList { urls: urls.clone(), is_default });
-            if let Some(list) = lists.into_iter().find(|list| list.hash() == recorded) {
-                return Ok(list);
+            // The file also has the id of the gateways' key, which is no part of the list.
+            let without_id =
+                urls.iter().map(|url| Endpoint::from(url.as_str()).with_key_id(None).url().into()).collect();
+            for urls in [without_id, urls] {
+                let lists = [false, true].map(|is_default| EndpointList { urls: urls.clone(), is_default });
+                if let Some(list) = lists.into_iter().find(|list| list.hash() == recorded) {
+                    return Ok(list);
+                }
             }
         }
         Ok(wanted)

@@ -32,6 +32,7 @@ use tokio::sync::watch;
 
 pub use config::{Config, parse_endpoints};
 pub use error::StartError;
+pub use server::Key;
 
 use blocks::Blocks;
 use failover::Failover;
@@ -52,6 +53,7 @@ pub struct Gateway {
     listener: TcpListener,
     address: SocketAddr,
     unanswered_reads: Arc<AtomicU64>,
+    key: Option<Key>,
 }
 
 impl Gateway {
@@ -68,7 +70,12 @@ impl Gateway {
         };
         let listener = listener.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        Ok(Self { config, listener, address, unanswered_reads: Arc::default() })
+        Ok(Self { config, listener, address, unanswered_reads: Arc::default(), key: None })
+    }
+
+    /// Also accepts TLS, with this key.
+    pub fn set_key(&mut self, key: Key) {
+        self.key = Some(key);
     }
 
     /// The address on which the gateway listens.
@@ -95,7 +102,7 @@ impl Gateway {
         tokio::select! {
             never = upstream.dispatch() => never,
             never = failover.run() => never,
-            never = server::serve(self.listener, Arc::new(backend), &self.config) => never,
+            never = server::serve(self.listener, Arc::new(backend), &self.config, self.key) => never,
         }
     }
 }

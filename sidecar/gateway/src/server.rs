@@ -3,6 +3,7 @@
 mod frames;
 mod limits;
 mod socket;
+mod tls;
 
 use std::convert::Infallible;
 use std::io;
@@ -19,9 +20,11 @@ use jsonrpsee::server::ws::is_upgrade_request;
 use jsonrpsee::server::{
     BatchRequestConfig, HttpResponse, RandomStringIdProvider, ServerConfig, StopHandle, TowerServiceBuilder,
 };
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 use tower::layer::util::Identity;
 use tracing::{info, warn};
@@ -32,6 +35,7 @@ use crate::weak_map::WeakMap;
 use crate::{Config, error};
 use limits::Limits;
 use socket::{BUFFER_BYTES, Client, Socket};
+pub use tls::Key;
 
 /// Maximum number of sockets. A pod has a few, but all programs of a machine share its loopback address.
 const SOCKETS_MAX: u32 = 4096;
@@ -53,6 +57,14 @@ const MESSAGES_MAX: u32 = 16;
 /// Pause after a failure to accept a socket, which usually means that no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
+/// Idle time after which the kernel checks that a client still exists. Pings would close clients that do not read while
+/// they are idle.
+const KEEPALIVE: Duration = Duration::from_mins(1);
+
+/// Number of sockets beyond the limits that wait for their refusal, and the time for their handshake. Further ones are only closed.
+const REFUSALS_MAX: usize = 64;
+const REFUSAL_DEADLINE: Duration = Duration::from_secs(2);
+
 const TOO_MANY_SOCKETS: &[u8] =
     b"HTTP/1.1 429 Too Many Requests\r\nRetry-After: 5\r\nConnection: close\r\n\r\nToo many connections to the gateway\n";
 
@@ -62,11 +74,17 @@ struct Server {
     methods: Methods,
     builder: TowerServiceBuilder<Identity, Identity>,
     stop: StopHandle,
+    tls: Option<TlsAcceptor>,
     errors_on_websockets: bool,
     abandoned_after: Duration,
 }
 
-pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>, settings: &Config) -> Infallible {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    backend: Arc<Backend>,
+    settings: &Config,
+    key: Option<Key>,
+) -> Infallible {
     let config = ServerConfig::builder()
         .max_connections(SOCKETS_MAX)
         .max_request_body_size(REQUEST_BYTES_MAX)
@@ -81,12 +99,14 @@ pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>, settings
         methods::module(backend.clone(), settings.read_only).expect("each method has one entry in the tables").into();
     let (stop, _running) = jsonrpsee::server::stop_channel();
     let &Config { errors_on_websockets, abandoned_after, .. } = settings;
-    let server = Server { backend, methods, builder, stop, errors_on_websockets, abandoned_after };
+    let tls = key.map(tls::acceptor);
+    let server = Server { backend, methods, builder, stop, tls, errors_on_websockets, abandoned_after };
 
     let clients = WeakMap::<IpAddr, Client>::default();
     let mut sockets = JoinSet::new();
+    let mut refusals = JoinSet::new();
     loop {
-        let (mut stream, peer) = match listener.accept().await {
+        let (stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 warn!(%error, "cannot accept a connection");
@@ -98,16 +118,34 @@ pub(crate) async fn serve(listener: TcpListener, backend: Arc<Backend>, settings
         let client = clients.get(peer.ip());
         if Arc::strong_count(&client) > SOCKETS_PER_ADDRESS_MAX || sockets.len() >= SOCKETS_MAX as usize {
             server.backend.metrics.reject("connections");
-            // The buffer of a new socket is empty, so this does not wait for the client.
-            let _ = stream.write_all(TOO_MANY_SOCKETS).await;
+            while refusals.try_join_next().is_some() {}
+            if refusals.len() < REFUSALS_MAX {
+                refusals.spawn(tokio::time::timeout(REFUSAL_DEADLINE, refuse(server.tls.clone(), stream)));
+            }
         } else {
             sockets.spawn(server.clone().connection(stream, Arc::new(Socket::new(peer.ip(), client))));
         }
     }
 }
 
+async fn refuse(acceptor: Option<TlsAcceptor>, socket: TcpStream) -> io::Result<()> {
+    let mut stream = tls::accept(acceptor.as_ref(), socket).await?;
+    stream.write_all(TOO_MANY_SOCKETS).await?;
+    stream.shutdown().await?;
+    // Closing a socket with an unread request could destroy the response.
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
+}
+
 impl Server {
+    async fn open(&self, socket: TcpStream) -> io::Result<tls::Stream> {
+        socket.set_nodelay(true)?;
+        SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
+        tls::accept(self.tls.as_ref(), socket).await
+    }
+
     async fn connection(self, stream: TcpStream, socket: Arc<Socket>) {
+        // A client reports its failed handshake itself.
+        let Ok(stream) = self.open(stream).await else { return };
         let (metrics, upstream) = (self.backend.metrics.clone(), self.backend.upstream.clone());
         let limits = {
             let (socket, metrics) = (socket.clone(), metrics.clone());

@@ -13,8 +13,9 @@ use tracing::{info, warn};
 use super::runtime;
 use crate::args::DEFAULTS;
 use crate::signals::stop_token;
+use crate::signer::parse_identity;
 use crate::telemetry::{self, LogFormat};
-use crate::watched_file::open_optional;
+use crate::watched_file::{WatchedFile, open_optional};
 
 /// Arguments of `gateway`.
 #[derive(Debug, Clone, Args)]
@@ -29,6 +30,10 @@ pub(crate) struct GatewayArgs {
     /// starts again when the file changes
     #[arg(long, env = "MYCELIUM_GATEWAY_ENDPOINTS_FILE")]
     endpoints_file: Option<PathBuf>,
+    /// File with a TLS key, which `signer identity` creates. Clients whose endpoint ends with `#id=` and the id of that key then use
+    /// TLS, on the same port. The file can appear and change while the gateway runs
+    #[arg(long, env = "MYCELIUM_GATEWAY_IDENTITY_FILE")]
+    identity_file: Option<PathBuf>,
     /// Genesis hash of the chain. Default: that of the first endpoint that answers
     #[arg(long, env = "MYCELIUM_GATEWAY_GENESIS_HASH")]
     genesis_hash: Option<BlockHash>,
@@ -66,6 +71,13 @@ async fn serve(args: &GatewayArgs) -> anyhow::Result<Infallible> {
     let (file, watch) =
         open_optional(args.endpoints_file.as_ref(), |path, read| Ok(parse_endpoints(path, read)?)).await?;
     let _watch = watch.map(|watch| AbortOnDropHandle::new(tokio::spawn(watch.run())));
+    let mut key = None;
+    let mut _key_watch = None;
+    if let Some(path) = &args.identity_file {
+        let file = WatchedFile::awaiting(path.clone(), |path, read| parse_identity(path, read).map(Some)).await;
+        key = Some(file.subscribe().content);
+        _key_watch = Some(AbortOnDropHandle::new(tokio::spawn(file.run())));
+    }
     let mut of_file = file.content;
     let mut listen = args.listen;
     loop {
@@ -79,7 +91,10 @@ async fn serve(args: &GatewayArgs) -> anyhow::Result<Infallible> {
             cache_bytes: args.cache_mib.saturating_mul(1 << 20),
             ..Config::DEFAULT
         };
-        let gateway = Gateway::bind(config).await?;
+        let mut gateway = Gateway::bind(config).await?;
+        if let Some(key) = &key {
+            gateway.set_key(key.clone());
+        }
         listen = gateway.address();
         info!(address = %listen, "gateway is open");
         let changed = async {

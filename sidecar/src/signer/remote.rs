@@ -15,14 +15,11 @@ use sidecar_transport::identity::KeyId;
 use sidecar_util::{BlockHash, CryptoType, Hotkey};
 
 pub(crate) use client::RemoteSigner;
-pub(crate) use identity::create_identity;
+pub(crate) use identity::{create_identity, parse_identity};
 pub(crate) use server::{ServerConfig, serve_signer};
 
 /// Path of the only request.
 const SIGN_PATH: &str = "/v1/sign";
-
-/// Protocol inside the TLS connection.
-const ALPN: &[u8] = b"http/1.1";
 
 /// Maximum size of a request. A commit for 2,500 neurons has 32 KiB, and is sent twice in base64.
 const BODY_BYTES_MAX: usize = 256 * 1024;

@@ -10,6 +10,7 @@ use sidecar_transport::relay::Relay;
 use sidecar_util::config::NetworkConfig;
 
 use super::chain::Devchain;
+use super::keys::run;
 use super::pod::{Pod, exchange, network};
 use super::rpc::Rpc;
 use super::signer::{set_weights, wait_until_watching};
@@ -25,8 +26,12 @@ struct Gateway(Child);
 
 impl Gateway {
     fn start(address: &str, endpoints_file: &Path) -> Self {
+        Self::with_flags(address, endpoints_file, &[])
+    }
+
+    fn with_flags(address: &str, endpoints_file: &Path, flags: &[&str]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mycelium-sidecar"));
-        command.args(["gateway", "--listen", address, "--endpoints-file"]).arg(endpoints_file);
+        command.args(["gateway", "--listen", address, "--endpoints-file"]).arg(endpoints_file).args(flags);
         let gateway = Self(command.stdin(Stdio::null()).spawn().unwrap());
         until("a ready gateway", || page(address, "/readyz").filter(|text| text == "ok\n"));
         gateway
@@ -92,6 +97,47 @@ fn sidecar_and_program_leave_a_gateway_that_is_down_and_return_to_it() {
     direct.read_to_end(&mut Vec::new()).expect("the sidecar closes the direct connection");
     assert_eq!(pod.status().unwrap().chain.endpoint, Some(url));
     assert!(is_on_gateway());
+}
+
+#[test]
+fn sidecar_that_knows_the_key_uses_no_other_server() {
+    let chain = Devchain::start(&[(1, 5000), (2, 3000)]);
+    let (address, local) = (free_address(), free_address());
+    let mut pod = Pod::new("miner", 1);
+    let file = pod.path("endpoints");
+    std::fs::write(&file, chain.endpoint()).unwrap();
+    let [key, other_key, mounted] = ["key", "other-key", "mounted"].map(|name| pod.path(name).display().to_string());
+    let id = run(&["signer", "identity", &key]);
+    run(&["signer", "identity", &other_key]);
+    pod.configure(&NetworkConfig { endpoints: vec![format!("ws://{address}#id={id}").into()], ..network(&chain) });
+    pod.run_with(&["--chain-listen", &local]);
+    let assert_refuses = |cause: &str| {
+        let is_reported = |error: &str| error.contains("not proved that it is the gateway") && error.contains(cause);
+        let status = pod.until(cause, |status| status.chain.error.as_deref().is_some_and(is_reported));
+        assert!(!status.chain.synced);
+        let (status, _, body) = exchange(TcpStream::connect(&local).unwrap(), "GET", "/readyz", &[], b"").unwrap();
+        assert_eq!(status, 502, "{}", String::from_utf8_lossy(&body));
+    };
+
+    let without_tls = Gateway::start(&address, &file);
+    assert_refuses("corrupt message");
+    drop(without_tls);
+    let _gateway = Gateway::with_flags(&address, &file, &["--identity-file", &mounted]);
+    assert_refuses("AccessDenied");
+    std::fs::rename(&other_key, &mounted).unwrap();
+    assert_refuses("its id is");
+    assert_eq!(pod.status().unwrap().chain.block, None);
+
+    std::fs::rename(&key, &mounted).unwrap();
+    wait_until_watching(&pod);
+    // The kubelet removes the file of a lost Secret.
+    std::fs::remove_file(&mounted).unwrap();
+    assert_eq!(set_weights(&pod, "a").status, 200);
+    websocket(&local);
+    // Other clients, and sidecars of earlier releases.
+    websocket(&address);
+    let program = Rpc { address: &local, genesis_hash: chain.genesis_hash.unwrap() };
+    assert_eq!(program.ask("state_getMetadata", &json!([])), chain.rpc().ask("state_getMetadata", &json!([])));
 }
 
 #[test]

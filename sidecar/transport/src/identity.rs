@@ -13,9 +13,10 @@ use sha2::{Digest, Sha256};
 use sidecar_util::ValueError;
 
 use crate::Cause;
+use crate::tls::CheckCertificate;
 
 /// Hash of a public TLS key: SHA-256 of the `SubjectPublicKeyInfo`, shown as 64 hex digits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyId([u8; 32]);
 
 impl KeyId {
@@ -28,11 +29,26 @@ impl KeyId {
         let parsed = ParsedCertificate::try_from(certificate).ok()?;
         Some(Self::of_key(&parsed.subject_public_key_info()))
     }
+
+    /// Accepts only a certificate with this key.
+    pub fn check(self) -> CheckCertificate {
+        Box::new(move |certificate, _| match Self::of_certificate(certificate) {
+            Some(found) if found == self => Ok(()),
+            Some(found) => Err(rustls::Error::General(format!("its id is {found}, expected {self}"))),
+            None => Err(rustls::Error::General("its certificate is malformed".to_owned())),
+        })
+    }
 }
 
 impl fmt::Display for KeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hex::encode(self.0))
+    }
+}
+
+impl fmt::Debug for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
@@ -57,6 +73,12 @@ pub struct Identity {
     pub id: KeyId,
     /// The key with a certificate that it has signed itself.
     pub key: Arc<SingleCertAndKey>,
+}
+
+impl PartialEq for Identity {
+    fn eq(&self, other: &Self) -> bool {
+        self.id == other.id
+    }
 }
 
 impl Identity {

@@ -20,6 +20,8 @@ mod stream;
 pub mod tls;
 pub mod websocket;
 
+pub use stream::{NotTheGateway, try_handshake};
+
 /// Directive that every log filter needs. At the level `debug`, jsonrpsee logs the URL of an endpoint with its API key.
 pub const LOG_DIRECTIVE: &str = "jsonrpsee-client=error";
 

@@ -81,7 +81,7 @@ async fn read_head(client: &mut BufReader<TcpStream>) -> Option<String> {
 
 async fn send_head(head: &str, endpoint: &Endpoint) -> Result<Stream, Cause> {
     let url = Url::parse(endpoint.url())?;
-    let mut upstream = stream::open(&url).await?;
+    let mut upstream = stream::open(endpoint).await?;
     upstream.write_all(rewrite(head, &url).as_bytes()).await?;
     upstream.flush().await?;
     Ok(upstream)

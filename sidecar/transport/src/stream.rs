@@ -1,6 +1,8 @@
 //! Opens the socket to an endpoint. A `wss` endpoint gets TLS, and is reached through `HTTPS_PROXY` if that is set.
 //!
 //! `ws` endpoints never use a proxy: they are in the same network, and a `NO_PROXY` that lacks them is a common mistake.
+//!
+//! An endpoint with the id of a key gets TLS with that key, whatever its scheme.
 
 use std::io;
 use std::net::IpAddr;
@@ -11,6 +13,7 @@ use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::Matcher;
 use jsonrpsee::client_transport::ws::Url;
 use rustls_platform_verifier::ConfigVerifierExt as _;
+use sidecar_util::Endpoint;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -18,7 +21,8 @@ use tokio_rustls::rustls::{self, ClientConfig};
 use tokio_util::either::Either;
 use tower::ServiceExt as _;
 
-use crate::Cause;
+use crate::identity::KeyId;
+use crate::{Cause, tls};
 
 pub(crate) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
@@ -30,7 +34,29 @@ pub(crate) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 )]
 struct UntrustedCertificate(#[source] rustls::Error);
 
-pub(crate) async fn open(url: &Url) -> Result<Stream, Cause> {
+/// The server has not proved the key that its endpoint names.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the server has not proved that it is the gateway ({0}): if this lasts for five minutes, check whether a program has \
+     changed /etc/hosts, and whether the gateway has its key"
+)]
+pub struct NotTheGateway(io::Error);
+
+impl NotTheGateway {
+    /// Whether the server has answered in plain text, as the gateways of earlier releases do.
+    pub fn lacks_tls(&self) -> bool {
+        let error = self.0.get_ref().and_then(|error| error.downcast_ref());
+        matches!(error, Some(rustls::Error::InvalidMessage(_)))
+    }
+}
+
+/// Opens a socket and closes it again, to learn whether the server proves the endpoint's key.
+pub async fn try_handshake(endpoint: &Endpoint) -> Result<(), Cause> {
+    open(endpoint).await.map(drop)
+}
+
+pub(crate) async fn open(endpoint: &Endpoint) -> Result<Stream, Cause> {
+    let url = Url::parse(endpoint.url())?;
     let authority = url.host_str().ok_or("the address has no host")?;
     let host = authority.trim_matches(['[', ']']);
     let port = url.port_or_known_default().ok_or("the address has no port")?;
@@ -42,6 +68,11 @@ pub(crate) async fn open(url: &Url) -> Result<Stream, Cause> {
         None => TcpStream::connect((host, port)).await?,
     };
     socket.set_nodelay(true)?;
+    if let Some(id) = endpoint.key_id() {
+        let config = tls::client(id.parse::<KeyId>()?.check(), Arc::new(tls::Anonymous), tls::HTTP)?;
+        let handshake = TlsConnector::from(Arc::new(config)).connect("gateway".try_into()?, socket).await;
+        return Ok(Either::Right(handshake.map_err(NotTheGateway)?));
+    }
     if !has_tls {
         return Ok(Either::Left(socket));
     }

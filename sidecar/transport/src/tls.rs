@@ -12,8 +12,12 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
+
+/// Name of HTTP in the handshake.
+pub const HTTP: &[u8] = b"http/1.1";
 
 /// Accepts or rejects the only certificate of a peer.
 pub type CheckCertificate = Box<dyn Fn(&CertificateDer<'_>, UnixTime) -> Result<(), rustls::Error> + Send + Sync>;
@@ -39,20 +43,22 @@ pub fn client(
     Ok(config)
 }
 
-/// Configuration for connections from peers.
+/// Configuration for connections from peers. Without `check`, they need no certificate.
 ///
 /// # Errors
 /// The cryptography does not support TLS 1.3.
 pub fn server(
-    check: CheckCertificate,
+    check: impl Into<Option<CheckCertificate>>,
     own: Arc<dyn ResolvesServerCert>,
     alpn: &[u8],
 ) -> Result<ServerConfig, rustls::Error> {
     let provider = provider();
-    let mut config = ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(Verifier::new(check, &provider))
-        .with_cert_resolver(own);
+    let builder = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13])?;
+    let builder = match check.into() {
+        Some(check) => builder.with_client_cert_verifier(Verifier::new(check, &provider)),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(own);
     config.alpn_protocols = vec![alpn.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -62,6 +68,20 @@ pub fn server(
 /// The cryptography of all connections.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// The key of a client that has none.
+#[derive(Debug)]
+pub(crate) struct Anonymous;
+
+impl ResolvesClientCert for Anonymous {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        None
+    }
+
+    fn has_certs(&self) -> bool {
+        false
+    }
 }
 
 /// Checks the certificate of the peer.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jsonrpsee::client_transport::ws::{Url, WsError, WsHandshakeError};
+use jsonrpsee::client_transport::ws::{WsError, WsHandshakeError};
 use jsonrpsee::core::client::async_client::RpcService;
 use jsonrpsee::core::client::{Client, Error};
 use jsonrpsee::ws_client::{PingConfig, RpcServiceBuilder, WsClientBuilder};
@@ -42,22 +42,22 @@ pub struct Failure {
 /// Connects to an endpoint. `limits` has the caller's limits of time and size.
 pub async fn open(endpoint: &Endpoint, limits: WsClientBuilder) -> Result<WsClient, Failure> {
     let head = Arc::new(Mutex::new(Vec::new()));
-    connect(endpoint.url(), limits, head.clone()).await.map_err(|cause| Failure {
+    connect(endpoint, limits, head.clone()).await.map_err(|cause| Failure {
         status: rejection_status(&cause),
         retry_after: refusal::retry_after(&head.lock()),
         cause,
     })
 }
 
-async fn connect(url: &str, limits: WsClientBuilder, head: Arc<Mutex<Vec<u8>>>) -> Result<WsClient, Cause> {
-    let stream = InspectReader::new(stream::open(&Url::parse(url)?).await?, move |bytes| {
+async fn connect(endpoint: &Endpoint, limits: WsClientBuilder, head: Arc<Mutex<Vec<u8>>>) -> Result<WsClient, Cause> {
+    let stream = InspectReader::new(stream::open(endpoint).await?, move |bytes| {
         let mut head = head.lock();
         let length = bytes.len().min(HEAD_BYTES - head.len());
         head.extend_from_slice(&bytes[..length]);
     });
     let pings = PingConfig::new().ping_interval(PING_INTERVAL).inactive_limit(2 * PING_INTERVAL);
     let builder = limits.enable_ws_ping(pings).set_rpc_middleware(RpcServiceBuilder::new());
-    Ok(builder.build_with_stream(url, stream).await?)
+    Ok(builder.build_with_stream(endpoint.url(), stream).await?)
 }
 
 /// The endpoint's reason, if this error says that it has closed the connection because of its rate limit.

@@ -12,6 +12,12 @@ use serde::{Deserialize, Serialize};
 use crate::access::StoreAccess;
 use crate::{BlockHash, Endpoint, Hotkey, MemberId, NetUid, Tao};
 
+/// Genesis hashes of the main network and the test network. They never count as local.
+pub const PUBLIC_CHAINS: [&str; 2] = [
+    "0x2f0555cc76fc2840a25a6ea3b9637146806f1f44b090c175ffde2a7e5ab36c03",
+    "0x8f9cf856bf558a14440e75569c9e58594757048d7b3a84b5d25f6bd978263105",
+];
+
 /// Content of `network.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

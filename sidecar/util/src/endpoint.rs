@@ -9,6 +9,9 @@ use crate::ValueError;
 /// Minimum length of a word that [`Endpoint::redact`] hides. API keys are longer, and words such as `v2` are harmless.
 const SECRET_LENGTH_MIN: usize = 8;
 
+/// Start of the fragment with the id of a gateway's TLS key. Earlier releases ignore a fragment, and refuse a new field.
+const KEY_ID: &str = "#id=";
+
 /// The names of networks that Bittensor's tools accept in place of an address.
 const NETWORKS: [(&str, &str); 3] = [
     ("finney", "wss://entrypoint-finney.opentensor.ai:443"),
@@ -30,12 +33,35 @@ impl Endpoint {
         &self.0
     }
 
+    /// The id of the TLS key that the server must prove, from an address such as `ws://gateway:9944#id=ID`. Such an endpoint is
+    /// never reached in plain text.
+    pub fn key_id(&self) -> Option<&str> {
+        self.0.split_once(KEY_ID).map(|(_, id)| id)
+    }
+
+    /// The same address with this id, or without any.
+    #[must_use]
+    pub fn with_key_id(&self, id: Option<&str>) -> Self {
+        let address = self.0.split(KEY_ID).next().unwrap_or_default();
+        Self(id.map_or_else(|| address.to_owned(), |id| format!("{address}{KEY_ID}{id}")))
+    }
+
+    /// Whether the server must prove who it is.
+    pub fn has_tls(&self) -> bool {
+        self.parts().0 == "wss" || self.key_id().is_some()
+    }
+
     /// Rejects addresses that are not WebSocket addresses.
     ///
     /// # Errors
     /// The rule, and the address without its secrets.
     pub fn check(&self) -> Result<(), ValueError> {
         let wrong = |expected: &str| Err(ValueError::new("chain endpoint", self, expected));
+        if self.key_id().is_some_and(|id| id.len() != 64 || !id.bytes().all(|digit| digit.is_ascii_hexdigit())) {
+            return wrong(
+                "has no 64 hex digits after `#id=`: `mycelium-sidecar signer identity FILE` prints the id of a key",
+            );
+        }
         match self.parts() {
             ("ws" | "wss", host) if host.is_empty() || host.starts_with(':') => {
                 wrong("has no host: use the form ws://host:9944")
@@ -140,6 +166,7 @@ mod tests {
     fn only_websocket_addresses_with_a_host_are_endpoints() {
         Endpoint::from("ws://127.0.0.1:9944").check().unwrap();
         Endpoint::from("wss://entrypoint.example:443").check().unwrap();
+        assert!(Endpoint::from("ws://host#id=abc").check().unwrap_err().to_string().contains("64 hex digits"));
         for (url, part) in
             [("http://host:9944", "ws://"), ("host:9944", "ws://"), ("ws://", "host"), ("ws://:9944", "host")]
         {

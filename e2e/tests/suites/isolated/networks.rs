@@ -11,14 +11,14 @@ use super::{hotkey, secret, validator};
 use crate::world::{PATIENCE, World, condition_of};
 
 /// A Network of its own on the chain of the quickstart.
-pub(super) struct OwnNetwork<'a> {
+pub(crate) struct OwnNetwork<'a> {
     world: &'a World,
-    pub(super) namespace: TestNamespace,
-    name: String,
+    pub(crate) namespace: TestNamespace,
+    pub(crate) name: String,
 }
 
 impl<'a> OwnNetwork<'a> {
-    pub(super) fn new(world: &'a World, name: &str) -> Result<Self> {
+    pub(crate) fn new(world: &'a World, name: &str) -> Result<Self> {
         let namespace = world.kubectl.namespace(name)?;
         let name = namespace.name().to_owned();
         let spec = &world.kubectl.json(&["get", "network", "default"])?["spec"];
@@ -39,7 +39,7 @@ impl<'a> OwnNetwork<'a> {
     }
 
     /// Creates a Validator with a registered hotkey of its own.
-    pub(super) fn create(&self, name: &str, seed: u8, change: impl FnOnce(&mut Value)) -> Result<()> {
+    pub(crate) fn create(&self, name: &str, seed: u8, change: impl FnOnce(&mut Value)) -> Result<()> {
         self.create_secret(&format!("{name}-hotkey"), seed)?;
         let mut node = validator(self.namespace.name(), name);
         node["spec"]["networkRef"] = json!({ "name": self.name });

@@ -52,6 +52,7 @@ impl World {
         let ctx = Context {
             chains: Arc::new(Chains::new(Arc::new(SubxtConnect), Arc::new(|_, _| {}))),
             sidecars: Arc::new(Sidecars::new(Arc::new(poll), Arc::new(|_| {}))),
+            gateways: <_>::default(),
             axons: Arc::default(),
             registries: Registries::new(
                 client.clone(),

@@ -9,15 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, ReadHalf};
-use tokio::net::TcpStream;
-use tokio::net::tcp::WriteHalf;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::frames;
+use super::tls::Stream;
 use crate::origin::{Close, Hangup, Origin, TRY_AGAIN_LATER};
 
 /// Maximum number of open calls of an address. Asynchronous SDKs send one for each of 256 neurons at once.
@@ -31,10 +29,6 @@ const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 /// Time in which a client must read the next part of a response.
 const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
-
-/// Idle time after which the kernel checks that a client still exists. Pings would close clients that do not read while
-/// they are idle.
-const KEEPALIVE: Duration = Duration::from_mins(1);
 
 /// Number of sockets of an address from which abandoned ones are closed. A pod needs fewer.
 const SOCKETS_USUAL: usize = 16;
@@ -130,10 +124,8 @@ impl Socket {
 
     /// Copies bytes in both directions until the connection ends. Returns the reason if the gateway has closed a WebSocket. Fails
     /// with `TimedOut` if the client does not read.
-    pub(super) async fn relay(&self, mut client: TcpStream, server: DuplexStream) -> io::Result<Option<Close>> {
-        client.set_nodelay(true)?;
-        SockRef::from(&client).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
-        let (mut from_client, to_client) = client.split();
+    pub(super) async fn relay(&self, client: Stream, server: DuplexStream) -> io::Result<Option<Close>> {
+        let (mut from_client, to_client) = tokio::io::split(client);
         let (from_server, mut to_server) = tokio::io::split(server);
         let to_client = Mutex::new(to_client);
         let requests = async {
@@ -163,7 +155,7 @@ impl Socket {
         }
     }
 
-    async fn respond(&self, mut from: FromServer, to: &Mutex<WriteHalf<'_>>) -> io::Result<()> {
+    async fn respond(&self, mut from: FromServer, to: &Mutex<WriteHalf<Stream>>) -> io::Result<()> {
         loop {
             let bytes = from.fill_buf().await?;
             let length = bytes.len();
@@ -188,7 +180,7 @@ impl Socket {
     }
 
     /// Copies whole frames until the WebSocket must be closed.
-    async fn copy_frames(&self, from: &mut FromServer, to: &Mutex<WriteHalf<'_>>) -> io::Result<Close> {
+    async fn copy_frames(&self, from: &mut FromServer, to: &Mutex<WriteHalf<Stream>>) -> io::Result<Close> {
         let mut buffer = Vec::new();
         loop {
             let mut left = tokio::select! {
@@ -211,10 +203,11 @@ impl Socket {
         }
     }
 
-    async fn write(&self, to: &Mutex<WriteHalf<'_>>, bytes: &[u8]) -> io::Result<()> {
+    async fn write(&self, to: &Mutex<WriteHalf<Stream>>, bytes: &[u8]) -> io::Result<()> {
         let mut to = to.lock().await;
         self.release(bytes.len());
-        timeout(WRITE_TIMEOUT, to.write_all(bytes)).await?
+        timeout(WRITE_TIMEOUT, to.write_all(bytes)).await??;
+        timeout(WRITE_TIMEOUT, to.flush()).await?
     }
 }
 

@@ -5,18 +5,13 @@
 
 use scale_decode::DecodeAsType;
 use sidecar_util::BlockHash;
+use sidecar_util::config::PUBLIC_CHAINS;
 
 use crate::ChainError;
 use crate::reads::block::{Block, Encoded, Name};
 use crate::source::ChainSource as _;
 
 const QUICKNET_KEY: &str = "83cf0f2896adee7eb8b5f01fcad3912212c437e0073e911fb90022d3e760183c8c4b450b6a0a6c3ac6a5776a2d1064510d1fec758c921cc22b0e17e63aaf4bcb5ed66304de9cf809bd274ca73bab4af5a6e9c76a4bc09e76eae8991ef5ece45a";
-
-/// Genesis hashes of the main network and the test network.
-const PUBLIC_CHAINS: [&str; 2] = [
-    "0x2f0555cc76fc2840a25a6ea3b9637146806f1f44b090c175ffde2a7e5ab36c03",
-    "0x8f9cf856bf558a14440e75569c9e58594757048d7b3a84b5d25f6bd978263105",
-];
 
 const BEACON_CONFIG: Name<'_> = ("Drand", "BeaconConfig");
 

@@ -12,7 +12,6 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use sidecar_transport::identity::KeyId;
 use sidecar_transport::tls;
 use sidecar_util::http::ProblemBody;
 use sidecar_util::{CryptoType, Hotkey, Sign, SignError, UnsignedExtrinsic};
@@ -22,7 +21,7 @@ use tokio_rustls::TlsConnector;
 use tracing::debug;
 
 use super::identity::read_identity;
-use super::{ALPN, ExtrinsicBody, RemoteConfig, SIGN_PATH, SignBody, SignatureBody};
+use super::{ExtrinsicBody, RemoteConfig, SIGN_PATH, SignBody, SignatureBody};
 
 /// Time for one signature, with a new connection if necessary.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -50,12 +49,7 @@ impl RemoteSigner {
     pub(crate) fn new(config: &RemoteConfig) -> anyhow::Result<Self> {
         let RemoteConfig { hotkey, crypto, address, id, identity_file } = config.clone();
         let identity = read_identity(&identity_file)?;
-        let check: tls::CheckCertificate = Box::new(move |certificate, _| match KeyId::of_certificate(certificate) {
-            Some(found) if found == id => Ok(()),
-            Some(found) => Err(rustls::Error::General(format!("its id is {found}, expected {id}"))),
-            None => Err(rustls::Error::General("its certificate is malformed".to_owned())),
-        });
-        let connector = TlsConnector::from(Arc::new(tls::client(check, identity.key, ALPN)?));
+        let connector = TlsConnector::from(Arc::new(tls::client(id.check(), identity.key, tls::HTTP)?));
         Ok(Self { hotkey, crypto, address, connector, idle: Mutex::default() })
     }
 

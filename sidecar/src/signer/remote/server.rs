@@ -29,7 +29,7 @@ use tracing::{info, warn};
 
 use super::chain::Chain;
 use super::identity::{create_identity, read_identity};
-use super::{ALPN, BODY_BYTES_MAX, ExtrinsicBody, SIGN_PATH, SignBody, SignatureBody, WALLET_BODY_BYTES_MAX};
+use super::{BODY_BYTES_MAX, ExtrinsicBody, SIGN_PATH, SignBody, SignatureBody, WALLET_BODY_BYTES_MAX};
 use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
 use crate::signals::stop_token;
 use crate::signer;
@@ -93,7 +93,7 @@ pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
         Some(id) => Err(rustls::Error::General(format!("unknown client: allow it with --client NAME={id}"))),
         None => Err(rustls::Error::General("the client's certificate is malformed".to_owned())),
     });
-    let acceptor = TlsAcceptor::from(Arc::new(tls::server(check, identity.key, ALPN)?));
+    let acceptor = TlsAcceptor::from(Arc::new(tls::server(check, identity.key, tls::HTTP)?));
     let server = Arc::new(Server {
         limits: signer::Limits::new(policy.rates, has_wallet),
         has_wallet,

@@ -1,0 +1,229 @@
+//! The TLS key of the chart's gateways.
+//!
+//! The sidecar takes the meaning of a call from its endpoint, and a program can change what a name means in its pod. So the operator
+//! creates a key in a Secret that the gateways mount, and adds the key's id to their addresses in each Network's file.
+//!
+//! A gateway of an earlier release has no TLS. So the addresses stay plain while the gateways answer like that, but only until one of
+//! them has proved the key. The Secret records this, so that nobody can turn TLS off again by answering in a gateway's place.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::future::join_all;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::Patch;
+use kube::{Api, Client, ResourceExt as _};
+use parking_lot::Mutex;
+use sidecar_transport::identity::{Identity, KeyId};
+use sidecar_transport::{NotTheGateway, try_handshake};
+use sidecar_util::Endpoint;
+
+use crate::args::Args;
+use crate::cluster::writes::{self, refusal};
+use crate::error::{ApiContext as _, Error, chain};
+use crate::model::labels;
+
+/// The chart's admission policy and its gateways have the same type and file name.
+const TYPE: &str = "mycelium.network/gateway-identity";
+const FILE: &str = "identity.pem";
+
+/// Annotation of the Secret: the id of its key, once a gateway has proved it.
+const PROVED: &str = "mycelium.network/proved-id";
+
+/// Time between two reads of the Secret, before and after a gateway has proved its key.
+const INTERVAL_UNPROVED: Duration = Duration::from_secs(3);
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// No Network is reconciled before the first handshakes have ended.
+const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(2);
+
+/// How operator and sidecars reach the gateways.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum GatewayKey {
+    /// The Secret has not been read yet. A file that is written now could take TLS from running sidecars.
+    #[default]
+    Unknown,
+    /// Only over TLS with this key.
+    Known(KeyId),
+    /// In plain text, for this cause, which includes the fix.
+    Missing(String),
+}
+
+/// The result of a handshake with one gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Handshake {
+    Proved,
+    PlainText,
+    /// The gateway is down, or the kubelet has yet to give it the key.
+    Failed,
+}
+
+impl GatewayKey {
+    /// The state after handshakes with a key that no gateway had proved.
+    fn next(self, id: KeyId, handshakes: &[Handshake]) -> Self {
+        if handshakes.contains(&Handshake::Proved) {
+            return Self::Known(id);
+        }
+        if handshakes.contains(&Handshake::PlainText) {
+            return Self::Missing(
+                "the gateway is of an earlier release: upgrade the chart with its sidecar image".into(),
+            );
+        }
+        match self {
+            Self::Unknown => Self::Known(id),
+            // After the loss of the Secret, the gateways have the previous key for another minute.
+            before => before,
+        }
+    }
+}
+
+/// The gateways of the chart, with their key.
+#[derive(Default)]
+pub(crate) struct Gateways {
+    endpoints: Vec<Endpoint>,
+    namespace: String,
+    /// `None` if the chart has no gateway.
+    secret: Option<String>,
+    key: Mutex<GatewayKey>,
+}
+
+impl Gateways {
+    pub(crate) fn new(args: &Args) -> Self {
+        Self {
+            endpoints: args.gateways.iter().map(|url| url.as_str().into()).collect(),
+            namespace: args.lease_namespace.clone(),
+            secret: args.gateway_secret.clone(),
+            key: Mutex::default(),
+        }
+    }
+
+    /// Whether [`Self::secure`] cannot answer yet.
+    pub(crate) fn is_key_unknown(&self) -> bool {
+        self.secret.is_some() && *self.key.lock() == GatewayKey::Unknown
+    }
+
+    /// Why an endpoint has no TLS, if it is a gateway.
+    pub(crate) fn lack_of_key(&self, endpoint: &Endpoint) -> Option<String> {
+        match &*self.key.lock() {
+            GatewayKey::Missing(cause) if self.contains(endpoint) => Some(cause.clone()),
+            _ => None,
+        }
+    }
+
+    /// The same addresses, and those of the gateways with the id of their key.
+    pub(crate) fn secure(&self, urls: &[String]) -> Vec<String> {
+        let GatewayKey::Known(id) = *self.key.lock() else { return urls.to_vec() };
+        let secure = |url: &String| {
+            let endpoint = Endpoint::from(url.as_str());
+            if self.contains(&endpoint) {
+                endpoint.with_key_id(Some(&id.to_string())).url().into()
+            } else {
+                url.clone()
+            }
+        };
+        urls.iter().map(secure).collect()
+    }
+
+    /// A Network can also name a gateway itself, with each name that a Service has in all namespaces.
+    fn contains(&self, endpoint: &Endpoint) -> bool {
+        let short = |endpoint: &Endpoint| {
+            endpoint.to_string().to_ascii_lowercase().replace(".svc.cluster.local:", ":").replace(".svc:", ":")
+        };
+        self.endpoints.iter().any(|gateway| short(gateway) == short(endpoint))
+    }
+
+    /// Keeps the Secret, and calls `on_change` when the addresses change.
+    pub(crate) async fn run(&self, client: &Client, on_change: impl Fn()) -> Infallible {
+        let Some(name) = &self.secret else { return std::future::pending().await };
+        let secrets = Api::namespaced(client.clone(), &self.namespace);
+        loop {
+            let before = self.key.lock().clone();
+            let is_proved = self.round(&secrets, name).await;
+            let key = self.key.lock().clone();
+            if key != before {
+                tracing::info!(?key, "the key of the gateways has changed");
+                on_change();
+            }
+            tokio::time::sleep(if is_proved { INTERVAL } else { INTERVAL_UNPROVED }).await;
+        }
+    }
+
+    /// Reads or creates the Secret, and updates the key. Returns whether a gateway has proved it.
+    async fn round(&self, secrets: &Api<Secret>, name: &str) -> bool {
+        let error = match self.check(secrets, name).await {
+            Ok(is_proved) => return is_proved,
+            Err(error) => error,
+        };
+        tracing::warn!(error = chain(&error), "cannot keep the key of the gateways");
+        // A key that is in use stays. Without any, plain text is better than no weights.
+        if let Some(refusal) = refusal(&error)
+            && self.is_key_unknown()
+        {
+            let cause = format!("the gateway has no key: {refusal}: give the operator the rules of the chart");
+            *self.key.lock() = GatewayKey::Missing(cause);
+        }
+        false
+    }
+
+    async fn check(&self, secrets: &Api<Secret>, name: &str) -> Result<bool, Error> {
+        let stored = secrets.get_opt(name).await.during(|| format!("get Secret {}/{name}", self.namespace))?;
+        let secret = if let Some(secret) = stored.filter(|secret| key_in(secret).is_some()) {
+            secret
+        } else {
+            let pem = Identity::generate().expect("the operating system has random numbers");
+            self.write(secrets, name, pem, None).await?
+        };
+        let Some((pem, id)) = key_in(&secret) else { return Ok(false) };
+        if secret.annotations().get(PROVED) == Some(&id.to_string()) {
+            *self.key.lock() = GatewayKey::Known(id);
+            return Ok(true);
+        }
+        let handshakes = join_all(self.endpoints.iter().map(|gateway| handshake(gateway, id))).await;
+        let next = self.key.lock().clone().next(id, &handshakes);
+        *self.key.lock() = next;
+        let is_proved = handshakes.contains(&Handshake::Proved);
+        if is_proved {
+            self.write(secrets, name, pem, Some(id)).await?;
+        }
+        Ok(is_proved)
+    }
+
+    async fn write(
+        &self,
+        secrets: &Api<Secret>,
+        name: &str,
+        pem: String,
+        proved: Option<KeyId>,
+    ) -> Result<Secret, Error> {
+        let annotations = proved.map(|id| BTreeMap::from([(PROVED.to_owned(), id.to_string())]));
+        let secret = Secret {
+            metadata: ObjectMeta { name: Some(name.into()), annotations, ..ObjectMeta::default() },
+            type_: Some(TYPE.into()),
+            data: Some(BTreeMap::from([(FILE.into(), ByteString(pem.into_bytes()))])),
+            ..Secret::default()
+        };
+        let written = secrets.patch(name, &writes::params(labels::FIELD_MANAGER), &Patch::Apply(secret)).await;
+        written.during(|| format!("write Secret {}/{name}", self.namespace))
+    }
+}
+
+fn key_in(secret: &Secret) -> Option<(String, KeyId)> {
+    let pem = String::from_utf8(secret.data.as_ref()?.get(FILE)?.0.clone()).ok()?;
+    let id = Identity::from_pem(&pem).ok()?.id;
+    Some((pem, id))
+}
+
+async fn handshake(gateway: &Endpoint, id: KeyId) -> Handshake {
+    let endpoint = gateway.with_key_id(Some(&id.to_string()));
+    match tokio::time::timeout(HANDSHAKE_DEADLINE, try_handshake(&endpoint)).await {
+        Ok(Ok(())) => Handshake::Proved,
+        Ok(Err(cause)) if cause.downcast_ref().is_some_and(NotTheGateway::lacks_tls) => Handshake::PlainText,
+        _ => Handshake::Failed,
+    }
+}
