@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use pyo3::import_exception;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
-use rand::rngs::ThreadRng;
 use sidecar_peer::handshake::auth_error::AuthError as Refusal;
 use sidecar_peer::handshake::btauth::{self, NonceClock};
 use sidecar_peer::handshake::encrypted::{self, KeyExchange};
@@ -19,7 +18,7 @@ use sidecar_peer::handshake::fernet;
 use sidecar_peer::handshake::nonce::fiber_nonce;
 use sidecar_peer::handshake::receiver::{Claim, Receiver, ReceiverRules};
 use sidecar_peer::handshake::{CryptoType, Header, Request, Scheme, Sign, SignError, UnixTime, body_hash, plain};
-use sidecar_util::{Hotkey, Tao, ValueError};
+use sidecar_util::{Hotkey, Tao, ValueError, random};
 
 use crate::errors::ArgumentError;
 use crate::exit;
@@ -167,7 +166,7 @@ pub(crate) fn encrypted_headers(
 /// Creates a nonce in Fiber's format.
 #[pyfunction]
 pub(crate) fn new_nonce() -> String {
-    fiber_nonce(UnixTime::now(), &mut ThreadRng::default())
+    fiber_nonce(UnixTime::now(), &mut random::generator())
 }
 
 /// A symmetric key of Fiber's encrypted scheme.
@@ -213,7 +212,7 @@ pub(crate) fn offer_key(response: &[u8], receiver: &str) -> PyResult<(SymmetricK
             "another hotkey has signed it, or the signature is old: check the address, the hotkey and the clock of the receiver",
         ));
     }
-    let offer = encrypted::offer(&answer.public_key, &mut ThreadRng::default()).map_err(invalid)?;
+    let offer = encrypted::offer(&answer.public_key, &mut random::generator()).map_err(invalid)?;
     let body = serde_json::json!(offer.body).to_string();
     Ok((SymmetricKey(offer.key), offer.uuid, body))
 }
@@ -379,7 +378,7 @@ impl RequestReceiver {
 /// Creates an RSA key in PKCS#8 PEM format. This takes up to one second.
 #[pyfunction]
 pub(crate) fn new_private_key(py: Python<'_>) -> PyResult<String> {
-    let created = exit::detach(py, || KeyExchange::generate(&mut ThreadRng::default())?.to_pkcs8_pem());
+    let created = exit::detach(py, || KeyExchange::generate(&mut random::generator())?.to_pkcs8_pem());
     let pem = created.map_err(|error| ArgumentError::new_err(format!("cannot create an RSA key: {error}")))?;
     Ok(pem.to_string())
 }

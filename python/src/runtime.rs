@@ -66,19 +66,10 @@ fn resume_threads() {
     }
 }
 
-/// Otherwise, a parent and all its children would generate the same keys and nonces.
-#[pyfunction]
-fn reseed() -> PyResult<()> {
-    rand::rng().reseed().map_err(|error| PyRuntimeError::new_err(format!("cannot read random bytes: {error}")))
-}
-
 /// Registers the functions for forks.
 pub(crate) fn register(py: Python<'_>) -> PyResult<()> {
-    let hooks = [
-        ("before", wrap_pyfunction!(halt_threads, py)?),
-        ("after_in_parent", wrap_pyfunction!(resume_threads, py)?),
-        ("after_in_child", wrap_pyfunction!(reseed, py)?),
-    ];
+    let hooks =
+        [("before", wrap_pyfunction!(halt_threads, py)?), ("after_in_parent", wrap_pyfunction!(resume_threads, py)?)];
     py.import("os")?.call_method("register_at_fork", (), Some(&hooks.into_py_dict(py)?)).map(drop)
 }
 

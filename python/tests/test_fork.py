@@ -26,3 +26,27 @@ def test_children_generate_different_secrets() -> None:
         with multiprocessing.get_context("fork").Pool(1) as pool:
             phrases.add(pool.apply_async(Keypair.generate_mnemonic).get(DEADLINE_S))
     assert len(phrases | {Keypair.generate_mnemonic()}) == 3
+
+
+# As uWSGI does it: Python's functions for forks do not run.
+FORK_IN_C = """
+import ctypes, os
+from mycelium import Keypair
+from mycelium.validator.generate_nonce import generate_nonce
+
+def secrets():
+    return Keypair.generate_mnemonic(), generate_nonce().partition("_")[2]
+
+secrets()
+for _ in range(3):
+    child = ctypes.PyDLL(None).fork()
+    if child == 0:
+        print(*secrets(), sep="\\n", flush=True)
+        os._exit(0)
+    os.waitpid(child, 0)
+"""
+
+
+def test_children_of_a_server_in_c_generate_different_secrets() -> None:
+    done = subprocess.run([sys.executable, "-c", FORK_IN_C], capture_output=True, text=True, check=False)
+    assert len(set(done.stdout.splitlines())) == 6, done

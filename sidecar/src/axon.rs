@@ -37,8 +37,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context;
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 use sidecar_peer::handshake::Scheme;
 use sidecar_peer::handshake::encrypted::KeyExchange;
 use tokio::net::TcpListener;
@@ -52,6 +50,7 @@ use forward::Upstream;
 use gate::Gate;
 use requests::Requests;
 use serving::Serving;
+use sidecar_util::random;
 
 /// The memory for bodies has room for this many of the largest size. One address can use a quarter of it.
 const BODIES_AT_ONCE: usize = 8;
@@ -80,7 +79,7 @@ pub(crate) struct AxonParts {
 
 /// Serves the axon gate until `stop`, and finishes open requests.
 pub(crate) async fn run(subnet: Arc<Subnet>, parts: AxonParts, stop: CancellationToken) {
-    let made = tokio::task::spawn_blocking(|| KeyExchange::generate(&mut StdRng::from_os_rng())).await;
+    let made = tokio::task::spawn_blocking(|| KeyExchange::generate(&mut random::generator())).await;
     let gate = async {
         let exchange = made.context("cannot create the RSA key")??;
         let upstream = parts.config.upstream.as_deref().map(|url| Upstream::new(url, parts.serving)).transpose()?;

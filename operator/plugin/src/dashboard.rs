@@ -19,6 +19,7 @@ use crate::kubectl::Kubectl;
 use crate::node::Node;
 use crate::output;
 use cluster::Cluster;
+use sidecar_util::random;
 
 /// Open a read-only page with all validators and miners in the browser.
 ///
@@ -60,7 +61,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 }
 
 async fn serve(listener: TcpListener, cluster: Cluster, opens_browser: bool) -> Result<()> {
-    let token = format!("{:032x}", rand::random::<u128>());
+    let token = format!("{:032x}", random::value::<u128>());
     // Browsers do not send the fragment. The page moves the token from there to its own storage.
     let address = format!("http://{}/#token={token}", listener.local_addr()?);
     output::print(&format!("{address}\n"))?;

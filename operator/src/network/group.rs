@@ -7,8 +7,8 @@ use crds::v1alpha1::{MemberStatus, NetworkGroupStatus, VoterStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rand::RngCore as _;
-use sidecar_util::Hotkey;
 use sidecar_util::group::{GroupRecord, LEADERLESS_MAX, Observation, State};
+use sidecar_util::{Hotkey, random};
 
 /// The group after this observation; `None` if there is no validator that can bootstrap one.
 pub(crate) fn next(
@@ -134,7 +134,7 @@ pub(crate) const NO_LEADER: &str = "NoLeader";
 
 fn new_cluster_id() -> String {
     let mut bytes = [0; 16];
-    rand::rng().fill_bytes(&mut bytes);
+    random::generator().fill_bytes(&mut bytes);
     hex::encode(bytes)
 }
 

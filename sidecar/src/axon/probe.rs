@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
-use rand::{Rng, RngCore};
+use rand::RngCore;
 use reqwest::{Client, StatusCode, redirect};
 use sidecar_peer::Entry;
 use sidecar_peer::handshake::record::{self, PeerRecord, RECORD_BYTES_MAX};
 use sidecar_peer::handshake::{Request, Scheme, UnixTime};
 use sidecar_util::http::{EntryState, NodeKind};
-use sidecar_util::{Hotkey, check_public_ip};
+use sidecar_util::{Hotkey, check_public_ip, random};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -144,7 +144,7 @@ fn plan(due: &mut HashMap<Hotkey, Instant>, targets: Vec<Entry>, interval: Durat
 
 /// Random delay of at most `most`, so that sidecars with the same start time do not probe a neuron at the same moment.
 fn jitter(most: Duration) -> Duration {
-    most.mul_f64(rand::rng().random_range(0.0..1.0))
+    most.mul_f64(rand::random_range(0.0..1.0))
 }
 
 struct Prober {
@@ -189,7 +189,7 @@ impl Prober {
             return Found::Skipped;
         }
         let mut challenge = [0; 16];
-        rand::rng().fill_bytes(&mut challenge);
+        random::generator().fill_bytes(&mut challenge);
         let challenge = hex::encode(challenge);
         let target = format!("{}?challenge={challenge}", record::PATH);
         let request = Request { method: "GET", target: &target, body_hash: None };

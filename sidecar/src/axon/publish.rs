@@ -11,7 +11,7 @@ use std::time::Duration;
 use sidecar_metagraph::extrinsics::{AxonInfo, Wait};
 use sidecar_util::config::NodeSettings;
 use sidecar_util::wallet::WalletMode;
-use sidecar_util::{AxonProtocol, NetUid};
+use sidecar_util::{AxonProtocol, NetUid, random};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -118,7 +118,7 @@ async fn publish(
         }
         None => SubmissionRequest::Axon { ip, port, protocol, version },
     };
-    let key = format!("axon-{:032x}", rand::random::<u128>());
+    let key = format!("axon-{:032x}", random::value::<u128>());
     match signer.submit(Caller::default(), &key, wanted, Wait::Finalized).await {
         Ok(submission) => {
             info!(%address, block = submission.block, state = ?submission.state, "published the axon");

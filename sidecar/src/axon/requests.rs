@@ -5,15 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderMap;
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 use sidecar_peer::Entry;
 use sidecar_peer::handshake::auth_error::AuthError;
 use sidecar_peer::handshake::btauth::{self, NonceClock};
 use sidecar_peer::handshake::receiver::{Claim, Proof, Receiver, ReceiverRules, admit};
 use sidecar_peer::handshake::{Header, Request, Scheme, Sign, SignError, UnixTime, encrypted, nonce, plain};
 use sidecar_peer::limits::{LimitPolicy, Limits};
-use sidecar_util::{Hotkey, Uid};
+use sidecar_util::{Hotkey, Uid, random};
 
 use crate::axon::probe;
 use crate::subnet::Subnet;
@@ -95,7 +93,7 @@ impl Requests {
         uuid: &str,
     ) -> Result<Vec<Header>, SignError> {
         let (key, now) = (self.key(), UnixTime::now());
-        let fiber_nonce = || nonce::fiber_nonce(now, &mut StdRng::from_os_rng());
+        let fiber_nonce = || nonce::fiber_nonce(now, &mut random::generator());
         match scheme {
             Scheme::Btauth => btauth::headers(key, receiver, request, self.nonces.next(now)).await,
             Scheme::Plain => plain::headers_for_hash(key, receiver, &fiber_nonce(), request.payload_hash()).await,

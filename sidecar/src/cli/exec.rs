@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use sidecar_client::{Address, Client};
 use sidecar_util::http::{HotkeySwapped, StatusBody};
 use sidecar_util::wallet::WalletMode;
-use sidecar_util::{CryptoType, Hotkey};
+use sidecar_util::{CryptoType, Hotkey, random};
 use tokio::time::{Instant, sleep};
 
 use crate::args::DEFAULTS;
@@ -150,7 +150,7 @@ fn own_directory(hotkey: Hotkey) -> anyhow::Result<PathBuf> {
         return Ok(directory);
     }
     // Users of services often have no writable home. Another user could prepare a directory with a known name.
-    let directory = env::temp_dir().join(format!("mycelium-{:032x}", rand::random::<u128>()));
+    let directory = env::temp_dir().join(format!("mycelium-{:032x}", random::value::<u128>()));
     let created = DirBuilder::new().mode(0o755).create(&directory);
     created.context("cannot create a directory for the wallet: set XDG_STATE_HOME to a writable directory")?;
     Ok(directory)

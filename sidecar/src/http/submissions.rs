@@ -6,7 +6,7 @@ use sidecar_metagraph::extrinsics::{Submission, Wait};
 use sidecar_util::http::{
     AxonRequest, CommitmentRequest, SubmissionBody, SubmissionState, SubmissionsBody, WaitFor, WeightsRequest,
 };
-use sidecar_util::{AxonProtocol, ValueError};
+use sidecar_util::{AxonProtocol, ValueError, random};
 use utoipa::IntoResponses;
 use warp::reply::Response;
 
@@ -256,6 +256,6 @@ pub(super) fn key_or_new(headers: &HeaderMap, of_body: Option<String>) -> Outcom
         let expected = format!("differs from the header Idempotency-Key (`{header}`): give only one of them");
         return Err(ValueError::new("idempotency_key", body, expected).into());
     }
-    let key = of_header.or(of_body).unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
+    let key = of_header.or(of_body).unwrap_or_else(|| format!("{:032x}", random::value::<u128>()));
     Ok(check_key("idempotency_key", key)?)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::{hkdf, hmac};
+use sidecar_util::random;
 
 /// Authenticated encryption with ChaCha20-Poly1305. Clones are cheap.
 #[derive(Clone)]
@@ -25,7 +26,7 @@ impl Cipher {
 
     /// Encrypts bytes. They decrypt only with the same `context`, so nobody can move them to another place.
     pub(crate) fn encrypt(&self, context: &str, mut bytes: Vec<u8>) -> Vec<u8> {
-        let nonce: [u8; NONCE_LEN] = rand::random();
+        let nonce: [u8; NONCE_LEN] = random::value();
         bytes.reserve_exact(CHACHA20_POLY1305.tag_len() + NONCE_LEN);
         let sealed =
             self.key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(context), &mut bytes);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use sidecar_metagraph::extrinsics::{AttemptRecord, ExtrinsicHash, SubnetCheck, Watched};
+use sidecar_util::random;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -289,7 +290,7 @@ pub(crate) fn identity(machine: Option<&str>) -> String {
         host => host,
     };
     let machine = machine.map(|name| format!("@{name}")).unwrap_or_default();
-    format!("{host}_{:016x}{machine}", rand::random::<u64>())
+    format!("{host}_{:016x}{machine}", random::value::<u64>())
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use serde_json::json;
 use sidecar_metagraph::QuerierHandle;
 use sidecar_metagraph::keys::public_hotkey;
 use sidecar_util::wallet::{WalletMode, WalletStatus};
-use sidecar_util::{AccountId, Coldkey, CryptoType, Hotkey, ValueError};
+use sidecar_util::{AccountId, Coldkey, CryptoType, Hotkey, ValueError, random};
 use tracing::warn;
 
 use super::WalletConfig;
@@ -231,7 +231,7 @@ fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
 fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
     let attempt = || {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
-        let new = path.with_file_name(format!(".new-{:016x}", rand::random::<u64>()));
+        let new = path.with_file_name(format!(".new-{:016x}", random::value::<u64>()));
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
         file.set_permissions(Permissions::from_mode(mode))?;
         file.write_all(content)?;

@@ -9,14 +9,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::{SignedDuration, Timestamp};
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use sidecar_peer::handshake::encrypted::{self, PublicKeyBody};
 use sidecar_peer::handshake::record::PeerRecord;
 use sidecar_peer::handshake::{UnixTime, body_hash};
-use sidecar_util::Hotkey;
 use sidecar_util::http::{EntryState, NodeBody, NodesBody, ServingState};
+use sidecar_util::{Hotkey, random};
 
 use super::chain::Devchain;
 use super::pod::{Pod, exchange, network};
@@ -441,7 +439,7 @@ fn gate_decrypts_encrypted_requests() {
     assert_eq!(status, 200);
     let public: PublicKeyBody = serde_json::from_slice(&body).unwrap();
     assert!(public.is_signed_by(&subnet.miner.hotkey, UnixTime::now()));
-    let offer = encrypted::offer(&public.public_key, &mut StdRng::from_os_rng()).unwrap();
+    let offer = encrypted::offer(&public.public_key, &mut random::generator()).unwrap();
     let wrapped = serde_json::to_vec(&offer.body).unwrap();
     let headers = subnet.sign("encrypted", "POST", "/exchange-symmetric-key", &wrapped, Some(&offer.uuid));
     let (status, _, body) = subnet.send("POST", "/exchange-symmetric-key", &headers, &wrapped);

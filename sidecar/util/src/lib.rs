@@ -24,6 +24,7 @@ pub mod consensus;
 pub mod group;
 pub mod http;
 pub mod proof;
+pub mod random;
 pub mod rpc;
 pub mod wallet;
 

@@ -8,6 +8,7 @@ use std::process::Stdio;
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
+use sidecar_util::random;
 
 use super::backup::exec;
 use super::target::{Target, fault};
@@ -28,7 +29,7 @@ pub(super) struct VolumePod {
 
 impl VolumePod {
     pub(super) fn start(target: &Target, max_mib: u32, timeout: &Timeout) -> Result<Self> {
-        let name = format!("mycelium-files-{:08x}", rand::random::<u32>());
+        let name = format!("mycelium-files-{:08x}", random::value::<u32>());
         let manifest = manifest(&json!(target.pod()?), max_mib)?;
         let started = Self::create(target, name, manifest)?;
         timeout.until(|| {

@@ -13,10 +13,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ed25519_dalek::SigningKey;
-use rand::Rng as _;
 use sidecar_store::envelope::{Certificate, Envelope, EnvelopeError, first_sequence};
 use sidecar_store::{Command, KeysReply, Reply, keyspace};
-use sidecar_util::{Hotkey, Sign};
+use sidecar_util::{Hotkey, Sign, random};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -255,7 +254,7 @@ impl WriterTask {
 
     /// Creates a key, and makes it valid in the group.
     async fn certify(&self) -> Result<Session, RequestError> {
-        let key = SigningKey::from_bytes(&rand::rng().random());
+        let key = SigningKey::from_bytes(&random::value());
         let (hotkey, public) = (self.key.hotkey(), key.verifying_key().to_bytes());
         let deadline = Instant::now() + self.group.timeout();
         while Instant::now() < deadline {

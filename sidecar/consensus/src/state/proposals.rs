@@ -13,6 +13,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rand::Rng as _;
 use sidecar_store::{Command, Reply};
+use sidecar_util::random;
 use tokio::sync::oneshot;
 
 use crate::types::proposal::Proposal;
@@ -44,7 +45,7 @@ struct Open {
 impl Proposals {
     /// Creates a proposal for one leader.
     pub(crate) fn create(self: &Arc<Self>, leader: LeaderId, command: &Command) -> (Proposal, Pending) {
-        let id = rand::rng().random_range(1..=u64::MAX);
+        let id = random::generator().random_range(1..=u64::MAX);
         let (caller, outcome) = oneshot::channel();
         let mut open = self.0.lock();
         open.count += 1;

@@ -28,7 +28,7 @@ use sidecar_etcd_api::etcdserverpb::{
 };
 use sidecar_store::keyspace::{Command, KeyspaceError};
 use sidecar_store::{Command as LogCommand, Reply};
-use sidecar_util::{Hotkey, Sign};
+use sidecar_util::{Hotkey, Sign, random};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -78,7 +78,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let Remote { group, key, members } = remote;
-    let turn = AtomicUsize::new(rand::random::<u16>().into());
+    let turn = AtomicUsize::new(random::value::<u16>().into());
     let members = Arc::new(Members { all: members, turn, rate: RateQueue::default() });
     let cluster_id = cluster_id(&group);
     let (writer, sending) = Writer::new(Arc::new(RemoteGroup { id: group, members: members.clone() }), key);

@@ -10,6 +10,7 @@ use sidecar_etcd_api::etcdserverpb::{
     TxnResponse,
 };
 use sidecar_store::keyspace::{Command, Operation, OperationOutput, Output, Reply, TransactionOutput};
+use sidecar_util::random;
 use tonic::Status;
 
 use crate::protocol::convert;
@@ -122,7 +123,7 @@ impl Change for LeaseGrantRequest {
         self.ttl = self.ttl.max(TTL_MIN_S);
         // The store chooses the id if it is 0.
         if self.id == 0 {
-            self.id = rand::rng().random_range(1..=i64::MAX);
+            self.id = random::generator().random_range(1..=i64::MAX);
         }
         Ok(Command::GrantLease { id: self.id, ttl_s: self.ttl })
     }

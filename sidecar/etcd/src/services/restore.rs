@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use sidecar_etcd_api::etcdserverpb::SnapshotResponse;
 use sidecar_store::keyspace::{KeyspaceError, Restore};
 use sidecar_store::{Command, ReplicatedState, RestorePart, SnapshotError, backup};
+use sidecar_util::random;
 use tonic::{Status, Streaming};
 
 use crate::protocol::convert::rejection;
@@ -19,7 +20,7 @@ impl Member {
                 "a validator of the group has an earlier release, or does not respond: upgrade and start all of them first",
             ));
         }
-        let (id, revision_min) = (rand::random(), unused_revision());
+        let (id, revision_min) = (random::value(), unused_revision());
         let command = move |block| Command::RestorePart(RestorePart { id, replace, revision_min, block });
         let restored = self.restore_blocks(parts, command).await;
         if restored.is_err() {

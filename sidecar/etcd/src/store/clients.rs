@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rand::Rng as _;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use sidecar_consensus::Writer;
 use sidecar_store::access::{AccessTable, Standing, built_in, built_in_limits};
 use sidecar_util::access::{Binding, Denial, Grantee, LimitRule, StoreRole, check_caller};
-use sidecar_util::{Tao, ValueError};
+use sidecar_util::{Tao, ValueError, random};
 
 /// The users of a standalone store, and the rules in addition to the built-in ones.
 #[derive(Debug, Clone, Deserialize)]
@@ -97,7 +96,7 @@ impl Users {
     pub fn new(rules: AccessRules) -> Result<Self, ValueError> {
         let mut users = Self { table: rules.table()?, by_name: BTreeMap::new(), by_token: BTreeMap::new() };
         for (name, UserRule { password_sha256, .. }) in rules.users {
-            let token = format!("{:032x}", rand::rng().random::<u128>());
+            let token = format!("{:032x}", random::value::<u128>());
             users.by_token.insert(token.clone(), name.as_str().into());
             users.by_name.insert(name, User { password_sha256: password_sha256.to_ascii_lowercase(), token });
         }

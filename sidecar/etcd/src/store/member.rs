@@ -12,8 +12,8 @@ use sidecar_store::access::AccessTable;
 use sidecar_store::envelope::Envelope;
 use sidecar_store::keyspace::{Command, Keyspace, KeyspaceError, Range, RangeReader, Reply};
 use sidecar_store::{KeysReply, ReplicatedState, backup};
-use sidecar_util::Hotkey;
 use sidecar_util::access::StoreRole;
+use sidecar_util::{Hotkey, random};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -92,7 +92,7 @@ pub(crate) struct Position {
 impl Member {
     /// An empty store with one member, in memory.
     pub fn new(settings: Settings) -> Self {
-        let mut random = rand::rng();
+        let mut random = random::generator();
         let [cluster_id, id] = std::array::from_fn(|_| random.random_range(1..=u64::MAX));
         let replica = Arc::new(Replica::default());
         replica.apply(0, Some(sidecar_store::Command::Upgrade));

@@ -6,7 +6,7 @@ use ed25519_dalek::SigningKey;
 use rand::RngCore;
 use schnorrkel::derive::{ChainCode, Derivation};
 use schnorrkel::{ExpansionMode, SecretKey};
-use sidecar_util::{CryptoType, Hotkey};
+use sidecar_util::{CryptoType, Hotkey, random};
 use subxt_signer::bip39::Mnemonic;
 use subxt_signer::{DeriveJunction, ExposeSecret, SecretUri};
 use zeroize::Zeroizing;
@@ -30,7 +30,7 @@ pub fn new_phrase(words: usize) -> Result<String, KeyError> {
         return Err(KeyError::Secret { argument: "words", expected: "is not 12, 15, 18, 21 or 24" });
     }
     let mut entropy = Zeroizing::new(vec![0; words / 3 * 4]);
-    rand::rng().fill_bytes(&mut entropy);
+    random::generator().fill_bytes(&mut entropy);
     Mnemonic::from_entropy(&entropy).map(|phrase| phrase.to_string()).map_err(|_| PHRASE)
 }
 

@@ -107,7 +107,7 @@ fn bodies(bytes: &[u8]) {
     }
     if let Ok(body) = serde_json::from_slice::<PublicKeyBody>(bytes) {
         let _ = body.is_signed_by(&miner(), UnixTime::now());
-        let _ = sidecar_peer::handshake::encrypted::offer(&body.public_key, &mut rand::rng());
+        let _ = sidecar_peer::handshake::encrypted::offer(&body.public_key, &mut sidecar_util::random::generator());
     }
     // The bytes as the content of a token, in which the receiver searches for a nonce.
     let (receiver, sender) = (receiver(), miner());

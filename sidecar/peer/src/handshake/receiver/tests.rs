@@ -1,9 +1,7 @@
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
-use rand::SeedableRng;
-use rand::rngs::StdRng;
-use sidecar_util::Tao;
+use sidecar_util::{Tao, random};
 
 use super::*;
 use crate::handshake::fernet::SymmetricKey;
@@ -40,7 +38,7 @@ fn map(headers: &[Header]) -> HeaderMap {
 }
 
 fn nonce() -> String {
-    crate::handshake::nonce::fiber_nonce(now(), &mut StdRng::from_os_rng())
+    crate::handshake::nonce::fiber_nonce(now(), &mut random::generator())
 }
 
 fn headers(scheme: Scheme, receiver: &Hotkey) -> HeaderMap {
@@ -380,7 +378,7 @@ async fn encrypted_body_is_accepted_once_even_with_new_headers() {
     let started = UnixTime::now();
     let (hotkey, now) = (sender().hotkey(), UnixTime::now());
     receiver.symmetric_keys().insert(&hotkey, "uuid", key.clone(), started).unwrap();
-    let body_nonce = crate::handshake::nonce::fiber_nonce(now, &mut StdRng::from_os_rng());
+    let body_nonce = crate::handshake::nonce::fiber_nonce(now, &mut random::generator());
     let token = key.encrypt(format!(r#"{{"hi": "there", "nonce": "{body_nonce}"}}"#).as_bytes());
     let claim = Claim::read(&headers(Scheme::Encrypted, &own())).unwrap();
     assert!(receiver.decrypt(&claim, token.as_bytes(), now).is_ok());
