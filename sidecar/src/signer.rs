@@ -14,6 +14,7 @@ mod chain_watch;
 mod cipher;
 mod clock;
 mod foreign;
+mod funds;
 mod guard;
 mod handover;
 mod lease;
@@ -50,6 +51,7 @@ use tracing::{info, warn};
 pub(crate) use cipher::Cipher;
 use clock::{MachineClock, Moment};
 use foreign::{ForeignSignature, ForeignState};
+pub(crate) use funds::{BALANCE_MAX, funds_warning};
 pub(crate) use guard::NotHeld;
 use guard::Rules;
 use keys::Keys;
@@ -426,6 +428,11 @@ impl Signer {
     /// The account that pays the fees of extrinsics. `coldkey` is the owner of the hotkey, if it has one.
     pub(crate) fn payer(&self, coldkey: Option<Coldkey>) -> Coldkey {
         self.keys.signatory.payer(coldkey)
+    }
+
+    /// Whether a program can get a signature that moves the funds of the hotkey's account.
+    pub(crate) fn exposes_funds(&self) -> bool {
+        self.is_mounted() || (self.keys.hotkey.has_key() && self.policy().signs_hashes(self.wallet.is_some()))
     }
 
     /// The policy in force.

@@ -35,6 +35,8 @@ pub const STANDBYS_READY: &str = "StandbysReady";
 pub const STATE_COPIED: &str = "StateCopied";
 /// A move has left volumes or newer files on another Kubernetes node. The message names their data, and how to get it back. Absent otherwise.
 pub const DATA_LEFT_BEHIND: &str = "DataLeftBehind";
+/// The hotkey is its own coldkey, or its account has more than 1 TAO, and the program can get a hash signed. Absent otherwise.
+pub const FUNDS_EXPOSED: &str = "FundsExposed";
 /// The sidecar holds the signing lease of the hotkey. If not, reason and message are those of the sidecar's signer.
 pub const SIGNING: &str = "Signing";
 /// The hook has loaded in the program. Only with `spec.wallet` in mode `Sidecar`.
@@ -82,6 +84,9 @@ pub mod reason {
     /// The API server rejected an object that the operator creates from the spec: an invalid value, a quota, a missing right,
     /// or a webhook that is down.
     pub const REJECTED: &str = "RejectedByApiServer";
+
+    /// A hostile program could take the funds of the hotkey's own account with a signed limit order.
+    pub const FUNDS_EXPOSED: &str = "FundsExposed";
 
     /// Another Validator or Miner has reserved the hotkey.
     pub const HOTKEY_IN_USE: &str = "HotkeyInUse";

@@ -182,6 +182,7 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
         with_status(c::DATA_LEFT_BEHIND, "True", Warning),
         only(c::VOTER, Warning, &[reason::GROUP_FAULT]),
         unmet(c::SNAPSHOTS_WRITTEN, Warning),
+        with_status(c::FUNDS_EXPOSED, "True", Warning),
     ];
     let mut problems: Vec<Problem> = Vec::new();
     for problem in candidates.into_iter().flatten() {

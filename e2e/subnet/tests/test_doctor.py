@@ -58,7 +58,7 @@ class Doctor:
         done = self.run("--output=json", *flags)
         print(done.stdout, done.stderr)
         lines = json.loads(done.stdout)["checks"]
-        assert done.returncode == (0 if {line["result"] for line in lines} <= {"passed", "skipped"} else 2)
+        assert done.returncode == (0 if {line["result"] for line in lines} <= {"passed", "skipped", "warning"} else 2)
         return {line["check"]: "{result}: {detail}".format(**line) for line in lines}
 
     def signed(self) -> list[str]:
@@ -116,7 +116,8 @@ def test_table_has_a_line_for_each_check(doctor: Doctor) -> None:
     assert re.search(r"\nweights +passed +the chain accepts set_weights\n", done.stdout)
     assert re.search(r"\nversion_key +skipped +not checked.* at least 7\n", done.stdout)
     assert re.search(r"\nsubmissions +skipped +not checked", done.stdout)
-    assert done.stdout.endswith("6 passed, 0 failed, 0 blocked, 4 skipped. Nothing was submitted.\n")
+    assert done.stdout.endswith("6 passed, 0 failed, 0 blocked, 4 skipped, 1 warning. Nothing was submitted.\n")
+    assert re.search(r"\nfunds +warning +the hotkey's account has more than 1 TAO.*messagePatterns", done.stdout)
     assert len(doctor.signed()) == 1
 
 

@@ -110,7 +110,7 @@ pub(crate) fn of_conditions(before: &[Condition], after: &[Condition]) -> Vec<Ev
 /// Whether a condition needs attention: most conditions are good when true, a few are when false.
 fn is_bad(condition: &Condition) -> bool {
     match condition.type_.as_str() {
-        c::INVALID_SPEC | c::DATA_LEFT_BEHIND => condition.status == "True",
+        c::INVALID_SPEC | c::DATA_LEFT_BEHIND | c::FUNDS_EXPOSED => condition.status == "True",
         // Another validator sets the weights, as the subnet wants it.
         _ if condition.reason == reason::NULL_CONSENSUS => false,
         // Most pods that do not match the spec wait for their turn.

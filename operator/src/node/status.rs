@@ -151,6 +151,7 @@ fn verdicts(
     verdicts.extend(axon::exposed(node, observed, neuron).map(|verdict| (c::AXON_EXPOSED, verdict)));
     verdicts.extend(serving::verdict(node, observed).map(|verdict| (c::SERVING, verdict)));
     verdicts.extend(wallet::verdicts(node, observed, wallet, now));
+    verdicts.extend(funds_exposed(node, observed).map(|verdict| (c::FUNDS_EXPOSED, verdict)));
     keep_what_is_not_known_yet(&mut verdicts, node, observed);
     verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, blocked.as_ref())));
     verdicts.extend(updates::verdict(node, outcome));
@@ -214,6 +215,17 @@ fn reserved(blocked: Option<&BlockedReason>, observed: &Observed) -> Verdict {
             Verdict { status: "Unknown", reason: reason::WAITING_FOR_CHAIN.into(), message: message.into() }
         }
         _ => Verdict::unknown("the hotkey is not reserved yet"),
+    }
+}
+
+/// The record stands until a sidecar has read the balance, so that a new pod causes no news.
+fn funds_exposed(node: &NodeObject, observed: &Observed) -> Option<Verdict> {
+    match observed.sidecar.body().and_then(|body| body.limits.as_ref()) {
+        Some(limits) if limits.hotkey_balance.is_some() => {
+            let warning = limits.funds_warning.clone()?;
+            Some(Verdict { reason: reason::FUNDS_EXPOSED.into(), ..Verdict::yes(warning) })
+        }
+        _ => node.status.condition(c::FUNDS_EXPOSED).map(Verdict::on_record),
     }
 }
 

@@ -194,6 +194,7 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
         weights,
         serving,
         body.checkpoint.clone(),
+        body.limits.as_ref().map(|limits| (limits.hotkey_balance.is_some(), limits.funds_warning.clone())),
     )
 }
 

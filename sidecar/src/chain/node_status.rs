@@ -17,12 +17,15 @@ use tracing::warn;
 
 use super::commits::{self, Commits};
 use super::reads::ChainReads;
-use crate::signer::Signer;
+use crate::signer::{Signer, funds_warning};
 use crate::subnet::Subnet;
 
 /// Blocks between two reads of a value that seldom changes, or after a failed read: five minutes on the public chain. Public
 /// endpoints allow one call per second.
 const READ_BLOCKS: u64 = 25;
+
+/// The balance of the hotkey's own account only serves a warning, so it is read once an hour.
+const FUNDS_BLOCKS: u64 = 300;
 
 /// Submissions also change in the blocks whose metagraph is not read.
 const SUBMISSIONS_INTERVAL: Duration = Duration::from_secs(12);
@@ -34,6 +37,8 @@ const FEE_UNPAID: &str = "Payment";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeStatus {
     fee_balance: Option<Tao>,
+    hotkey_balance: Option<Tao>,
+    funds_warning: Option<String>,
     /// `None` until the submitter has started.
     submissions: Option<SubmissionsStatus>,
     /// Why the runtime allows no weights.
@@ -54,6 +59,8 @@ impl NodeStatus {
             next_weights_block: own.map(|own| next_weights_block(metagraph, own.last_update)),
             activity_cutoff_blocks: metagraph.limits.activity_cutoff,
             fee_balance: self.fee_balance,
+            hotkey_balance: self.hotkey_balance,
+            funds_warning: self.funds_warning.clone(),
         }
     }
 
@@ -85,6 +92,7 @@ pub(crate) async fn run(
     let following = async {
         tokio::join!(
             follow(&subnet, &signer, &*reads, &node),
+            follow_funds(&subnet, &signer, &*reads, &node),
             commits::follow(&subnet, &node),
             follow_runtime(&subnet, &node)
         )
@@ -114,6 +122,35 @@ async fn follow(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, node: 
             node.send_modify(|node| node.submissions = Some(summary(&submissions)));
         }
         if let Ok(Err(_ended)) = timeout(SUBMISSIONS_INTERVAL, chain.changed()).await {
+            return;
+        }
+    }
+}
+
+async fn follow_funds(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, node: &watch::Sender<NodeStatus>) {
+    let mut chain = subnet.chain.watch();
+    let mut read_at = None;
+    loop {
+        let view = chain.borrow_and_update().clone();
+        if let Some(metagraph) = view.metagraph.as_ref().filter(|_| view.is_synced())
+            && let Some(own) = metagraph.by_hotkey(&subnet.hotkey)
+        {
+            // A warning ends soon after its fix.
+            let interval = if node.borrow().funds_warning.is_some() { READ_BLOCKS } else { FUNDS_BLOCKS };
+            let mut balance = node.borrow().hotkey_balance;
+            if read_at.is_none_or(|block| metagraph.block.abs_diff(block) >= interval)
+                && let Ok(read) = reads.balance((*own.hotkey.as_bytes()).into(), None).await
+            {
+                read_at = Some(metagraph.block);
+                balance = Some(read.free);
+            }
+            let warning = if signer.exposes_funds() { funds_warning(own, balance.unwrap_or_default()) } else { None };
+            node.send_modify(|node| {
+                node.hotkey_balance = balance;
+                node.funds_warning = warning;
+            });
+        }
+        if chain.changed().await.is_err() {
             return;
         }
     }

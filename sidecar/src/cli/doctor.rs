@@ -93,7 +93,11 @@ pub(super) async fn run(args: &DoctorArgs) -> anyhow::Result<ExitCode> {
 
 fn text(report: &Report) -> String {
     let rows = report.checks.iter().map(|line| vec![word(line.check), word(line.result), line.detail.clone()]);
-    let totals = [Outcome::Passed, Outcome::Failed, Outcome::Blocked, Outcome::Skipped]
-        .map(|outcome| format!("{} {}", report.count(outcome), word(outcome)));
+    let mut outcomes = vec![Outcome::Passed, Outcome::Failed, Outcome::Blocked, Outcome::Skipped];
+    if report.count(Outcome::Warning) > 0 {
+        outcomes.push(Outcome::Warning);
+    }
+    let totals: Vec<_> =
+        outcomes.into_iter().map(|outcome| format!("{} {}", report.count(outcome), word(outcome))).collect();
     format!("{}\n{}. Nothing was submitted.\n", table(&["CHECK", "RESULT", "DETAIL"], rows), totals.join(", "))
 }

@@ -1,4 +1,4 @@
-//! The checks for validators and miners: endpoint, runtime, subnet and hotkey. Each one needs the one before.
+//! The checks for validators and miners: endpoint, runtime, subnet, hotkey and funds. Each one needs the one before.
 
 use std::sync::Arc;
 
@@ -9,8 +9,9 @@ use sidecar_util::config::NetworkConfig;
 use sidecar_util::{Endpoint, Metagraph, NetUid, Neuron};
 use tokio::time::timeout;
 
-use super::report::{Check, Found, NotPassed, Report};
+use super::report::{Check, Checked, Found, NotPassed, Report};
 use super::{Doctor, Subject};
+use crate::signer::{BALANCE_MAX, funds_warning};
 
 /// Maximum distance between the best and the final block: five minutes. Two or three blocks are usual.
 const FINALITY_LAG_MAX: u64 = 25;
@@ -23,6 +24,7 @@ pub(super) async fn check<'a>(doctor: &'a Doctor, gateway: &'a Endpoint, report:
     report.add_found(Check::Runtime, runtime(&connection, doctor.network.netuid).await)?;
     let metagraph = report.add_found(Check::Subnet, subnet(&dry_run, &doctor.network).await)?;
     let (signatory, neuron, test) = report.add_found(Check::Hotkey, hotkey(doctor, &dry_run, &metagraph).await)?;
+    report.add(Check::Funds, funds(&connection, &neuron).await);
     Some(Subject { doctor, gateway, genesis_hash: connection.genesis_hash(), dry_run, signatory, neuron, test })
 }
 
@@ -89,4 +91,12 @@ async fn hotkey<'a>(
     let age = metagraph.block.saturating_sub(neuron.last_update);
     let detail = format!("{hotkey} has uid {}, last updated {age} blocks ago", neuron.uid);
     Ok((detail, (signatory, neuron.clone(), test)))
+}
+
+async fn funds(connection: &ChainConnection, neuron: &Neuron) -> Checked {
+    let balance = Reads::over(connection.clone()).balance((*neuron.hotkey.as_bytes()).into(), At::Head).await?;
+    match funds_warning(neuron, balance.value.free) {
+        Some(warning) => Err(NotPassed::warning(warning)),
+        None => Ok(format!("the hotkey has another coldkey, and at most {BALANCE_MAX} TAO on its own account")),
+    }
 }

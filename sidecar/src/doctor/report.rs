@@ -17,6 +17,7 @@ pub(crate) enum Check {
     Runtime,
     Subnet,
     Hotkey,
+    Funds,
     Permit,
     Encryption,
     Weights,
@@ -26,7 +27,7 @@ pub(crate) enum Check {
 }
 
 impl Check {
-    const OF_NODE: [Self; 4] = [Self::Endpoint, Self::Runtime, Self::Subnet, Self::Hotkey];
+    const OF_NODE: [Self; 5] = [Self::Endpoint, Self::Runtime, Self::Subnet, Self::Hotkey, Self::Funds];
     pub(super) const OF_VALIDATOR: [Self; 5] =
         [Self::Permit, Self::Encryption, Self::Weights, Self::Library, Self::VersionKey];
 }
@@ -35,6 +36,8 @@ impl Check {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
     Passed,
+    /// Weights work, but there is a risk.
+    Warning,
     Failed,
     /// The check could not run.
     Blocked,
@@ -61,6 +64,10 @@ impl NotPassed {
 
     pub(super) fn blocked(detail: impl Display) -> Self {
         Self { outcome: Outcome::Blocked, detail: format!("{detail:#}") }
+    }
+
+    pub(super) fn warning(detail: String) -> Self {
+        Self { outcome: Outcome::Warning, detail }
     }
 
     pub(super) fn skipped(detail: impl Display) -> Self {

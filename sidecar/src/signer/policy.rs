@@ -10,6 +10,7 @@
 //!
 //! [`wallet`] has the wider rules for programs that know nothing of Mycelium.
 
+mod orders;
 mod wallet;
 
 use std::collections::BTreeSet;
@@ -21,6 +22,7 @@ use sidecar_metagraph::extrinsics::CallPurpose;
 use sidecar_peer::handshake::{UnixTime, encrypted};
 use sidecar_util::{BlockHash, Hotkey, Metagraph, NetUid, ValueError};
 
+use orders::no_order;
 pub(crate) use wallet::innermost;
 use wallet::{OtherCall, Pattern};
 
@@ -398,7 +400,13 @@ impl Policy {
         no_request(message)?;
         let signed = found.wrap(message)?;
         no_extrinsic(&signed, genesis)?;
+        no_order(&signed)?;
         Ok(signed)
+    }
+
+    /// Whether a program can get the hash of a limit order signed. Patterns are trusted to exclude it.
+    pub(crate) fn signs_hashes(&self, has_wallet: bool) -> bool {
+        (has_wallet && self.message_patterns.is_none()) || self.domains.iter().any(|domain| domain.form == Form::Bytes)
     }
 
     /// Refuses what is not allowed of a call.
@@ -449,6 +457,7 @@ impl Policy {
     /// The message is none that a sidecar signs under this policy.
     pub(crate) fn signed_message(&self, signed: &[u8], own: &Hotkey) -> Result<String, ValueError> {
         no_extrinsic(signed, None)?;
+        no_order(signed)?;
         if let Some((_, purpose)) = OWN_STATEMENTS.iter().find(|(prefix, _)| signed.starts_with(prefix.as_bytes())) {
             return Ok((*purpose).to_owned());
         }

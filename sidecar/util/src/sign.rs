@@ -92,6 +92,11 @@ pub trait Sign: Send + Sync {
         CryptoType::Sr25519
     }
 
+    /// Whether the private key is known to be there. A remote signer shows that with its first valid signature.
+    fn has_key(&self) -> bool {
+        true
+    }
+
     /// Creates a signature of a message. For sr25519, the context is `substrate`.
     ///
     /// # Errors
@@ -113,6 +118,10 @@ pub struct AbsentKey(pub Hotkey);
 
 #[async_trait]
 impl Sign for AbsentKey {
+    fn has_key(&self) -> bool {
+        false
+    }
+
     fn hotkey(&self) -> Hotkey {
         self.0
     }

@@ -106,7 +106,7 @@ impl Fleet {
         let subnets =
             SUBNETS.map(|(_, netuid)| json!({ "netuid": netuid, "hyperparameters": rules, "neurons": neurons }));
         let genesis = self.machines.layout.config().join("failover-genesis.json");
-        let accounts = json!([{ "account": hotkey, "balance": "10" }]);
+        let accounts = json!([{ "account": hotkey, "balance": "1" }]);
         std::fs::write(&genesis, json!({ "accounts": accounts, "subnets": subnets }).to_string())?;
 
         let network = network_namespace(&self.machines.layout);

@@ -69,7 +69,7 @@ impl Subnet {
             let hotkey = subnet.hotkey(name)?;
             neurons.push(json!({ "hotkey": hotkey, "coldkey": "//Alice", "stake": stake }));
             // The chain would accept a transfer from the hotkey.
-            accounts.push(json!({ "account": hotkey, "balance": "10" }));
+            accounts.push(json!({ "account": hotkey, "balance": "1" }));
             let file = json!({ "secretSeed": format!("0x{}", hex::encode(subnet.seed(name)?)), "ss58Address": hotkey });
             subnet.apply("v1", "Secret", name, json!({ "stringData": { "hotkey": file.to_string() } }))?;
         }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sidecar_metagraph::extrinsics::{CALLS, CallName, CallPurpose, DecodedCall};
 use sidecar_util::{AccountId, BlockHash, NetUid, ValueError};
 
-use super::{CallKind, HASH_BYTES, MESSAGE_BYTES_LIMIT, Operation, Policy, WeightLimits};
+use super::{CallKind, HASH_BYTES, MESSAGE_BYTES_LIMIT, Operation, Policy, WeightLimits, no_order};
 
 /// Lengths of a payload that the chain verifies without hashing it.
 const PAYLOAD_BYTES: RangeInclusive<usize> = 72..=256;
@@ -94,7 +94,7 @@ impl Policy {
     /// The bytes to sign for a message of the program. Errors reach the status, so they never contain the message.
     ///
     /// # Errors
-    /// The message is too long, matches no pattern, contains the genesis hash, or is a statement of Mycelium.
+    /// The message is too long, matches no pattern, contains the genesis hash, or is a statement of Mycelium or a limit order.
     pub(crate) fn wallet_message(&self, message: Vec<u8>, genesis: Option<&BlockHash>) -> Result<Vec<u8>, ValueError> {
         self.check_message(&message, genesis)?;
         Ok(if can_be_payload(&message) { [OPEN, &message, CLOSE].concat() } else { message })
@@ -130,6 +130,7 @@ impl Policy {
         if is_own_statement(innermost(message)) {
             return refuse("bytes begin like a statement of Mycelium (`mycelium-…-v1`): begin with another text");
         }
+        no_order(message)?;
         let is_matched = |patterns: &Vec<Pattern>| patterns.iter().any(|pattern| pattern.whole.is_match(message));
         if !self.message_patterns.as_ref().is_none_or(is_matched) {
             return refuse("bytes match no pattern of the signer policy: add one to `message_patterns`");

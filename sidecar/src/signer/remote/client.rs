@@ -1,5 +1,6 @@
 //! The sidecar's side: a key that signs on another machine.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -12,6 +13,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
+use sidecar_metagraph::keys::verify_as;
 use sidecar_transport::tls;
 use sidecar_util::http::ProblemBody;
 use sidecar_util::{CryptoType, Hotkey, Sign, SignError, UnsignedExtrinsic};
@@ -39,6 +41,7 @@ pub(crate) struct RemoteSigner {
     address: String,
     connector: TlsConnector,
     idle: Mutex<Vec<SendRequest<Full<Bytes>>>>,
+    has_key: AtomicBool,
 }
 
 impl RemoteSigner {
@@ -50,7 +53,7 @@ impl RemoteSigner {
         let RemoteConfig { hotkey, crypto, address, id, identity_file } = config.clone();
         let identity = read_identity(&identity_file)?;
         let connector = TlsConnector::from(Arc::new(tls::client(id.check(), identity.key, tls::HTTP)?));
-        Ok(Self { hotkey, crypto, address, connector, idle: Mutex::default() })
+        Ok(Self { hotkey, crypto, address, connector, idle: Mutex::default(), has_key: AtomicBool::new(false) })
     }
 
     async fn request(&self, payload: &[u8], extrinsic: Option<ExtrinsicBody>) -> Result<[u8; 64], SignError> {
@@ -71,6 +74,9 @@ impl RemoteSigner {
         let body: SignatureBody = serde_json::from_slice(&body).map_err(|_| malformed())?;
         let mut signature = [0; 64];
         hex::decode_to_slice(&body.signature, &mut signature).map_err(|_| malformed())?;
+        if !self.has_key() && verify_as(self.crypto, &self.hotkey, payload, &signature) {
+            self.has_key.store(true, Ordering::Relaxed);
+        }
         Ok(signature)
     }
 
@@ -141,6 +147,10 @@ impl Sign for RemoteSigner {
 
     fn crypto(&self) -> CryptoType {
         self.crypto
+    }
+
+    fn has_key(&self) -> bool {
+        self.has_key.load(Ordering::Relaxed)
     }
 
     async fn sign(&self, message: &[u8]) -> Result<[u8; 64], SignError> {

@@ -101,6 +101,13 @@ pub struct LimitsStatus {
     /// Free balance of the account that pays the fees, in TAO; null if it is unknown. This is the coldkey, or the delegate that
     /// signs for the hotkey. The sidecar reads the balance every 25 blocks, and after the neuron has set weights.
     pub fee_balance: Option<Tao>,
+    /// Free balance of the hotkey's own account, in TAO; null if it is unknown. The sidecar reads it every 300 blocks, or every 25
+    /// while there is a `funds_warning`.
+    #[serde(default)]
+    pub hotkey_balance: Option<Tao>,
+    /// Which funds a hostile program could take with a signed message, and the fix; null if there are hardly any.
+    #[serde(default)]
+    pub funds_warning: Option<String>,
 }
 
 /// Submissions of a node.
