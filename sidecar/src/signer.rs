@@ -32,6 +32,7 @@ pub(crate) mod keys;
 mod simulation;
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -234,6 +235,8 @@ pub(crate) struct Signer {
     submitter: Mutex<Result<Running, String>>,
     /// Why the signing key may not act for the hotkey, as of the last check.
     missing_grant: Mutex<Option<String>>,
+    /// Whether any check has found the grant of a delegate.
+    has_had_grant: AtomicBool,
     /// Why the journal cannot be written, as of the last check.
     journal_problem: Mutex<Option<String>>,
     /// For the parts that outlive a call.
@@ -272,6 +275,7 @@ impl Signer {
             folder,
             submitter: Mutex::new(Err("the sidecar is starting".to_owned())),
             missing_grant: Mutex::default(),
+            has_had_grant: AtomicBool::new(false),
             journal_problem: Mutex::default(),
             own: own.clone(),
             chain,
@@ -617,6 +621,7 @@ impl Signer {
             reason: reason.to_owned(),
             detail,
             previous_pod: self.lease.previous_pod(),
+            has_proved_hotkey: self.keys.hotkey.has_key() || self.has_had_grant.load(Ordering::Relaxed),
         }
     }
 

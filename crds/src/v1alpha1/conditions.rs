@@ -88,6 +88,8 @@ pub mod reason {
     /// A hostile program could take the funds of the hotkey's own account with a signed limit order.
     pub const FUNDS_EXPOSED: &str = "FundsExposed";
 
+    /// The node has the reservation, but neither the key, a signature of its remote signer, nor a grant. A node with the key takes it.
+    pub const HOTKEY_UNPROVED: &str = "HotkeyUnproved";
     /// Another Validator or Miner has reserved the hotkey.
     pub const HOTKEY_IN_USE: &str = "HotkeyInUse";
     /// The genesis hash of the chain is unknown, so the hotkey cannot be reserved yet.

@@ -13,10 +13,18 @@ use crate::model::node::{NodeKey, NodeObject};
 /// Shorter than the time between two resyncs, so that each resync reads the Secret.
 const AGE_MAX: Duration = Duration::from_mins(8);
 
+/// The hotkey of a node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FoundHotkey {
+    pub(crate) hotkey: Hotkey,
+    /// Whether the node's Secret has its private key. That of an encrypted file is not known.
+    pub(crate) has_secret: bool,
+}
+
 struct Entry {
     /// Another spec can name another Secret.
     spec: (String, Option<i64>),
-    hotkey: Hotkey,
+    hotkey: FoundHotkey,
     at: Instant,
 }
 
@@ -26,7 +34,7 @@ pub(crate) struct Hotkeys(Mutex<HashMap<NodeKey, Entry>>);
 
 impl Hotkeys {
     /// The hotkey of a node, if its Secret need not be read now.
-    pub(crate) fn get(&self, node: &NodeObject) -> Option<Hotkey> {
+    pub(crate) fn get(&self, node: &NodeObject) -> Option<FoundHotkey> {
         let known = self.0.lock();
         let known = known.get(&node.key)?;
         let fresh = known.spec == spec(node) && known.at.elapsed() < AGE_MAX;
@@ -34,7 +42,7 @@ impl Hotkeys {
     }
 
     /// Stores the hotkey that was read.
-    pub(crate) fn put(&self, node: &NodeObject, hotkey: Hotkey) {
+    pub(crate) fn put(&self, node: &NodeObject, hotkey: FoundHotkey) {
         let known = Entry { spec: spec(node), hotkey, at: Instant::now() };
         self.0.lock().insert(node.key.clone(), known);
     }

@@ -13,6 +13,7 @@ use kube::api::{Api, ListParams};
 use sidecar_util::{Hotkey, NetUid, Neuron};
 
 use crate::cluster::caches::Reserved;
+use crate::cluster::hotkeys::FoundHotkey;
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
 use crate::lifecycle::history::History;
@@ -92,6 +93,8 @@ pub(crate) struct Observed {
     pub(crate) sidecar: PollResult,
     /// Hash of the Network's file as it stands in the node's namespace; `None` while it is not known to stand there.
     pub(crate) config_version: Option<String>,
+    /// Whether the node's Secret has the private key of its hotkey.
+    pub(crate) has_secret: bool,
     /// Why that file could not be written.
     pub(crate) config_problem: Option<String>,
 }
@@ -100,6 +103,19 @@ pub(crate) struct Observed {
 pub(super) fn hotkey(node: &NodeObject, observed: &Observed) -> Option<Hotkey> {
     let asked_for = || observed.hotkey.as_ref()?.as_ref().ok().copied();
     observed.old_hotkey.or_else(asked_for).or_else(|| node.recorded_hotkey())
+}
+
+/// Whether the node shows now that the owner of its hotkey has allowed it. Anybody can name an address.
+pub(super) fn proves_hotkey(node: &NodeObject, observed: &Observed) -> bool {
+    // While the pod has an earlier hotkey, the Secret is that of the next one.
+    if observed.has_secret && observed.old_hotkey.is_none() {
+        return true;
+    }
+    let Some(sidecar) = observed.sidecar.body().filter(|body| Some(body.hotkey) == hotkey(node, observed)) else {
+        return false;
+    };
+    let has_weights = sidecar.submissions.as_ref().is_some_and(|all| all.weights_block > Some(0));
+    has_weights || sidecar.signer.as_ref().is_some_and(|signer| signer.has_proved_hotkey)
 }
 
 /// The node's own neuron in the metagraph.
@@ -114,7 +130,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
     let network = ctx.network_of_nodes(&node.spec.network).await?;
     let sidecar = ctx.sidecars.last_poll(&node.key);
     // A sidecar that has restarted runs the hotkey that the Secret has now.
-    let is_confirmed = |known: &Hotkey| sidecar.body().is_none_or(|body| body.hotkey == *known);
+    let is_confirmed = |known: &FoundHotkey| sidecar.body().is_none_or(|body| body.hotkey == known.hotkey);
     let known = ctx.hotkeys.get(node).filter(is_confirmed);
     let hotkey = match known {
         Some(known) => Ok(known),
@@ -122,6 +138,8 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
             .await?
             .inspect(|hotkey| ctx.hotkeys.put(node, *hotkey)),
     };
+    let has_secret = hotkey.as_ref().is_ok_and(|found| found.has_secret);
+    let hotkey = hotkey.map(|found| found.hotkey);
     let axon_service = ctx.caches.services.get(namespace, &service::axon_service_name(&node.key)).flatten();
     let axon_service = axon_service.map(|service| service.read());
     let pod = ctx.caches.pods.get(namespace, &name).map(|pod| pod.read());
@@ -144,10 +162,11 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         axon_address::find(&node.spec.axon, network, axon_service.as_ref(), pod.as_ref(), machine.as_ref())
     });
     let config = ctx.config_version(&node.spec.network, &node.key);
-    let (reservation, shared_reservation) = match network.as_deref().zip(wanted) {
-        Some((network, hotkey)) => (
-            reservations::reservation_of(ctx, node, network, Some(NetUid(network.spec.netuid)), &hotkey).await?,
-            reservations::reservation_of(ctx, node, network, None, &hotkey).await?,
+    let found = wanted.map(|hotkey| FoundHotkey { hotkey, has_secret });
+    let (reservation, shared_reservation) = match network.as_deref().zip(found) {
+        Some((network, found)) => (
+            reservations::reservation_of(ctx, node, network, Some(NetUid(network.spec.netuid)), found).await?,
+            reservations::reservation_of(ctx, node, network, None, found).await?,
         ),
         None => Default::default(),
     };
@@ -155,6 +174,7 @@ pub(crate) async fn observe(ctx: &Context, node: &NodeObject) -> Result<Observed
         unlabelled_claim: volumes::unlabelled_claim(ctx, node, wanted.as_ref()),
         chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
         hotkey: Some(hotkey),
+        has_secret,
         old_hotkey,
         reservation_owner: network
             .as_deref()

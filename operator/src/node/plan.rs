@@ -18,7 +18,7 @@ use crate::model::labels;
 use crate::model::node::NodeObject;
 use crate::model::revision::Revision;
 use crate::node::blocked::{BlockedReason, blocked_reason};
-use crate::node::observe::{Observed, Reservation};
+use crate::node::observe::{Observed, Reservation, proves_hotkey};
 use crate::node::signing_lease::SigningLeases;
 use crate::node::step::{DisruptionMethod, Step};
 use crate::resources::pod::{DefaultImage, PodContext, config_version_of, is_asked_in_earlier_form, pod};
@@ -75,6 +75,10 @@ fn plan_steps(node: &NodeObject, observed: &Observed, default_image: &DefaultIma
                 Vec::new()
             };
             return plan_pods(steps, &Facts { may_replace, ..facts }, observed, &leases);
+        }
+        // A node with the key has taken the reservation. A later grant would make this pod a second signer.
+        (Some(BlockedReason::Taken(_)), _) if observed.old_hotkey.is_none() && !proves_hotkey(node, observed) => {
+            return only(without_pod(observed));
         }
         _ => return only(Vec::new()),
     };

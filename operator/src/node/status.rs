@@ -20,7 +20,7 @@ use crate::model::neuron::neuron_status;
 use crate::model::node::{Kind, NodeObject};
 use crate::node::apply::Outcome;
 use crate::node::blocked::{BlockedReason, blocked_reason};
-use crate::node::observe::{Observed, Reservation, hotkey, neuron};
+use crate::node::observe::{Observed, Reservation, hotkey, neuron, proves_hotkey};
 use crate::node::signing_lease::SigningLeases;
 use crate::probes::sidecars::PollResult;
 
@@ -129,7 +129,7 @@ fn verdicts(
     let validator = node.key.kind == Kind::Validator;
     let mut verdicts = vec![
         (c::INVALID_SPEC, invalid(blocked.as_ref())),
-        (c::HOTKEY_RESERVED, reserved(blocked.as_ref(), observed)),
+        (c::HOTKEY_RESERVED, reserved(node, blocked.as_ref(), observed)),
         (c::SUSPENDED, paused(node)),
         (c::CHAIN_SYNCED, chain_synced(observed)),
         (c::REGISTERED, registered(node, observed, neuron)),
@@ -204,11 +204,17 @@ fn in_use(holder: &ReservationHolder) -> Verdict {
     Verdict::no(reason::HOTKEY_IN_USE, message)
 }
 
-fn reserved(blocked: Option<&BlockedReason>, observed: &Observed) -> Verdict {
+fn reserved(node: &NodeObject, blocked: Option<&BlockedReason>, observed: &Observed) -> Verdict {
     // The hotkey of the pod stays reserved while the next one is.
     let is_held = observed.reservation == Reservation::Held || observed.old_hotkey.is_some();
     match (blocked, &observed.reservation) {
-        _ if is_held => Verdict::yes("the hotkey is reserved for this resource"),
+        _ if is_held && has_proved_hotkey(node, observed) => Verdict::yes("the hotkey is reserved for this resource"),
+        _ if is_held => Verdict {
+            reason: reason::HOTKEY_UNPROVED.into(),
+            ..Verdict::yes(
+                "the hotkey is reserved for this resource, but a node with its key can take it until the sidecar signs",
+            )
+        },
         (_, Reservation::Taken(holder)) => in_use(holder),
         (Some(BlockedReason::WaitingForChain), _) => {
             let message = "the hotkey cannot be reserved until the chain has been read: see the condition ChainSynced";
@@ -216,6 +222,13 @@ fn reserved(blocked: Option<&BlockedReason>, observed: &Observed) -> Verdict {
         }
         _ => Verdict::unknown("the hotkey is not reserved yet"),
     }
+}
+
+/// A proof lasts, so that a node keeps its hotkey while its pod or its remote signer is down.
+fn has_proved_hotkey(node: &NodeObject, observed: &Observed) -> bool {
+    let on_record = node.status.condition(c::HOTKEY_RESERVED).is_some_and(|held| held.reason == reason::AS_EXPECTED);
+    let is_same_hotkey = node.recorded_hotkey() == hotkey(node, observed);
+    (on_record && is_same_hotkey) || proves_hotkey(node, observed)
 }
 
 /// The record stands until a sidecar has read the balance, so that a new pod causes no news.

@@ -166,7 +166,10 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
         },
     );
     // Without the detail, which counts blocks and seconds.
-    let signer = body.signer.as_ref().map(|signer| (signer.state, signer.reason.clone(), signer.previous_pod.clone()));
+    let signer = body
+        .signer
+        .as_ref()
+        .map(|signer| (signer.state, signer.reason.clone(), signer.previous_pod.clone(), signer.has_proved_hotkey));
     let snapshots = body.snapshots.as_ref().map(|all| (all.last_file.is_some(), all.problem.is_some()));
     // A program can be refused all the time. While refusals are recent, the node is reconciled periodically.
     let wallet = body.wallet.as_ref().map(|wallet| {
@@ -224,8 +227,15 @@ mod tests {
         sidecars.locate(&key, Some(address));
         let say = |state: SignerState, reason: &str, detail: &str| {
             let (reason, detail) = (reason.to_owned(), Some(detail.to_owned()));
-            let signer =
-                Some(SignerStatus { state, held_since: None, epoch: None, previous_pod: None, reason, detail });
+            let signer = Some(SignerStatus {
+                state,
+                held_since: None,
+                epoch: None,
+                has_proved_hotkey: true,
+                previous_pod: None,
+                reason,
+                detail,
+            });
             sidecars.remember(&key, address, Some(StatusBody { signer, ..status_body() }))
         };
         assert!(say(SignerState::Waiting, "Settling", "try again in 7 s"));

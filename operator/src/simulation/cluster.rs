@@ -367,6 +367,7 @@ impl Cluster {
             state,
             held_since: None,
             epoch: None,
+            has_proved_hotkey: true,
             previous_pod: None,
             reason: reason.into(),
             detail: None,

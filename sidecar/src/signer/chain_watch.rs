@@ -1,8 +1,9 @@
 //! Follows the chain while this process holds the lease: finds a second signer on its subnet, and checks a delegate's permission.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sidecar_metagraph::extrinsics::{ForeignExtrinsic, SubnetCheck, Watched};
+use sidecar_metagraph::extrinsics::{Authority, ForeignExtrinsic, SubnetCheck, Watched};
 use sidecar_util::Metagraph;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -77,6 +78,9 @@ impl Signer {
         *self.journal_problem.lock() = journal_problem;
         progress.changes = Some(changes).filter(|(weights, axon)| *weights.max(axon) <= block);
 
+        if missing_grant.is_none() && self.keys.signatory.authority != Authority::Hotkey {
+            self.has_had_grant.store(true, Ordering::Relaxed);
+        }
         let before = std::mem::replace(&mut *self.missing_grant.lock(), missing_grant.clone());
         match (before, missing_grant) {
             (None, Some(cause)) => warn!(cause, "cannot submit extrinsics for the hotkey"),

@@ -62,6 +62,41 @@ fn deleted_validator_frees_its_hotkey_and_keeps_its_volume() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster"]
+fn node_with_the_key_takes_the_hotkey_from_one_with_only_its_address() -> Result<()> {
+    let world = World::at_rest()?;
+    let (stranger, owner) = (world.kubectl.namespace("stranger")?, world.kubectl.namespace("owner")?);
+    let get = |namespace: &str, object: &str| world.kubectl.json(&["--namespace", namespace, "get", object]);
+    let expect = |namespace: &str, name: &str, type_: &str, expected: &str| {
+        wait_until(PATIENCE, &format!("{expected} of {name}"), || {
+            let (_, reason, message) = condition_of(&get(namespace, &format!("validator/{name}"))?, type_)?;
+            ensure!(reason == expected, "{reason}: {message}");
+            Ok(())
+        })
+    };
+    // Fails if an earlier run has registered the hotkey.
+    let _ = world.chain(&["tx", "register", "--from", "//Ferdie", "--hotkey", &hotkey(93), "--netuid", "1"]);
+    let mut claim = manifest(stranger.name(), "claim", 94);
+    let spec = &mut claim["items"][1]["spec"];
+    spec["signer"] = json!({ "delegate": { "secretRef": spec["hotkeySecretRef"].take(), "grant": "Proxy" } });
+    spec["hotkey"] = json!(hotkey(93));
+    world.kubectl.apply(claim.to_string().as_bytes())?;
+    expect(stranger.name(), "claim", "Signing", "GrantMissing")?;
+    expect(stranger.name(), "claim", "HotkeyReserved", "HotkeyUnproved")?;
+
+    world.kubectl.apply(manifest(owner.name(), "own", 93).to_string().as_bytes())?;
+    expect(owner.name(), "own", "HotkeyReserved", "AsExpected")?;
+    expect(stranger.name(), "claim", "HotkeyReserved", "HotkeyInUse")?;
+    wait_until(PATIENCE, "the owner's pod to be the only one", || {
+        ensure!(get(stranger.name(), "pod/validator-claim").is_err(), "the stranger has a pod");
+        ensure!(condition_of(&get(owner.name(), "validator/own")?, "Signing")?.0 == "True", "the owner does not sign");
+        Ok(())
+    })?;
+    world.run(&["--namespace", stranger.name(), "delete", "validator/claim", "--timeout=60s"])?;
+    world.run(&["--namespace", owner.name(), "delete", "validator/own", "--timeout=60s"]).map(drop)
+}
+
+#[test]
+#[ignore = "needs a cluster"]
 fn hotkey_signs_on_two_subnets() -> Result<()> {
     let world = World::at_rest()?;
     let network = json!({

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use sidecar_metagraph::keys::{self, KeyError};
 use sidecar_util::Hotkey;
 
+use crate::cluster::hotkeys::FoundHotkey;
 use crate::context::Context;
 use crate::error::Error;
 use crate::model::node::{DELEGATE_FILE, File, HOTKEY_FILE, NodeObject};
@@ -63,12 +64,16 @@ pub(super) async fn read_hotkey(
     ctx: &Context,
     node: &NodeObject,
     network: Option<&Network>,
-) -> Result<Result<Hotkey, FileProblem>, Error> {
+) -> Result<Result<FoundHotkey, FileProblem>, Error> {
+    let mut has_secret = false;
     let mut hotkey = node.spec.hotkey.as_ref().and_then(|hotkey| hotkey.parse().ok());
     let from_config_maps = network.map(|network| node.spec.config_files(network));
     for file in node.spec.key_files().into_iter().chain(from_config_maps.unwrap_or_default()) {
         let used = match read_file(ctx, &node.key.namespace, &file).await? {
-            Ok(content) => check_file(node, &file, &content, hotkey),
+            Ok(content) => {
+                has_secret |= file.name == HOTKEY_FILE && keys::parse_hotkey(&content).is_ok();
+                check_file(node, &file, &content, hotkey)
+            }
             Err(cause) => Err(cause),
         };
         match used {
@@ -76,7 +81,7 @@ pub(super) async fn read_hotkey(
             Err(cause) => return Ok(Err(FileProblem { file, cause })),
         }
     }
-    Ok(hotkey.ok_or_else(|| {
+    Ok(hotkey.map(|hotkey| FoundHotkey { hotkey, has_secret }).ok_or_else(|| {
         let file =
             File { field: "hotkey", kind: "Secret", object: String::new(), key: String::new(), name: HOTKEY_FILE };
         FileProblem { file, cause: FileCause::Malformed("enter the SS58 address of the hotkey".into()) }

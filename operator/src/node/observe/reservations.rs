@@ -1,6 +1,6 @@
 //! Finds out which node holds a hotkey.
 
-use crds::v1alpha1::{HotkeyReservation, Miner, Network, ReservationHolder, Validator};
+use crds::v1alpha1::{HotkeyReservation, Miner, Network, NodeStatus, ReservationHolder, Validator, conditions as c};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::Api;
@@ -9,6 +9,7 @@ use sidecar_util::{Hotkey, NetUid};
 
 use super::volumes::claim_of;
 use crate::cluster::caches::Reserved;
+use crate::cluster::hotkeys::FoundHotkey;
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
 use crate::model::genesis::{confirmed_genesis, genesis};
@@ -25,7 +26,7 @@ pub(crate) enum Reservation {
     Free,
     /// This node.
     Held,
-    /// A node that is gone, as after a restore of manifests.
+    /// A node that is gone, as after a restore of manifests. Or one that has proved nothing, while this node has the key.
     Abandoned { name: String, uid: Option<String> },
     /// Another one.
     Taken(ReservationHolder),
@@ -83,20 +84,33 @@ pub(crate) async fn is_gone(ctx: &Context, holder: &ReservationHolder) -> Result
     Ok(!pod.is_some_and(|pod| pod.owner_references().iter().any(|owner| owner.uid == holder.uid)))
 }
 
+/// A holder keeps a reservation for which it has no verdict, such as one from an earlier release.
+fn is_unproved(ctx: &Context, holder: &ReservationHolder, hotkey: &Hotkey) -> bool {
+    let is_unproved = |status: &NodeStatus| {
+        let reserved = status.condition(c::HOTKEY_RESERVED);
+        reserved.is_some_and(|reserved| reserved.reason == c::reason::HOTKEY_UNPROVED)
+            && status.hotkey == Some(hotkey.to_string())
+    };
+    ctx.stores.has_holder(holder) && ctx.stores.keys_with(is_unproved).contains(&NodeKey::of_holder(holder))
+}
+
 pub(super) async fn reservation_of(
     ctx: &Context,
     node: &NodeObject,
     network: &Network,
     netuid: Option<NetUid>,
-    hotkey: &Hotkey,
+    FoundHotkey { hotkey, has_secret }: FoundHotkey,
 ) -> Result<Reservation, Error> {
     let wrong = ctx.chains.state(network).problem.is_some_and(|problem| problem.reason == GENESIS_MISMATCH);
     let known = genesis(network).filter(|_| !wrong || confirmed_genesis(network).is_some());
     let Some(genesis) = known else { return Ok(Reservation::Unknown) };
-    let name = reservation::name(genesis, netuid, hotkey);
+    let name = reservation::name(genesis, netuid, &hotkey);
     Ok(match ctx.caches.reservations.get("", &name) {
         None => Reservation::Free,
         Some(found) if found.spec.holder.uid == node.uid => Reservation::Held,
+        Some(found) if has_secret && netuid.is_some() && is_unproved(ctx, &found.spec.holder, &hotkey) => {
+            Reservation::Abandoned { name, uid: found.uid }
+        }
         Some(found) if is_gone(ctx, &found.spec.holder).await? => Reservation::Abandoned { name, uid: found.uid },
         Some(found) => Reservation::Taken(found.spec.holder),
     })

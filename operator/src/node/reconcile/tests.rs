@@ -262,6 +262,42 @@ async fn a_hotkey_that_another_runs_is_refused_by_name() {
 }
 
 #[tokio::test]
+async fn only_the_key_takes_a_hotkey_and_only_from_a_node_that_has_never_proved_it() {
+    let with_secret = json!({ "secretSeed": format!("0x{}", "01".repeat(32)) }).to_string();
+    let address = sidecar_metagraph::keys::public_hotkey(with_secret.as_bytes()).unwrap();
+    let public = json!({ "ss58Address": address }).to_string();
+    for (earlier_file, holder_file, file, takes) in [
+        (&public, &public, &with_secret, true),
+        (&public, &public, &public, false),
+        (&with_secret, &with_secret, &with_secret, false),
+        (&with_secret, &public, &with_secret, false),
+    ] {
+        let world = World::new();
+        let put = |name: &str, file: &str| {
+            let secret =
+                json!({ "metadata": { "name": name }, "data": { "hotkey": k8s_openapi::ByteString(file.into()) } });
+            world.server.put(&format!("/api/v1/namespaces/default/secrets/{name}"), secret);
+        };
+        let mut holder = other();
+        holder["spec"]["hotkeySecretRef"]["name"] = json!("holder");
+        world.server.put(OTHER, holder);
+        for file in [earlier_file, holder_file] {
+            put("holder", file);
+            world.ctx.hotkeys.forget(&crate::model::node::NodeKey { name: "other".into(), ..crate::fixtures::key() });
+            world.settle_at(OTHER).await;
+        }
+        world.ctx.stores.validators.put(serde_json::from_value(world.server.get(OTHER).unwrap()).unwrap());
+        put("v1-hotkey", file);
+        world.server.put(VALIDATOR, written(|_| {}));
+        world.settle().await;
+        world.settle_at(OTHER).await;
+        let held = world.server.get("/api/v1/namespaces/default/pods/validator-other");
+        let keeps_pod = held.is_some_and(|pod| pod["metadata"]["deletionTimestamp"].is_null());
+        assert_eq!((world.server.get(POD).is_some(), keeps_pod), (takes, !takes), "{holder_file} {file}");
+    }
+}
+
+#[tokio::test]
 async fn a_deleted_validator_frees_its_hotkey_after_its_pod_is_gone() {
     let world = World::new().with_secret();
     world.server.put(VALIDATOR, written(|_| {}));
@@ -519,10 +555,11 @@ async fn a_missing_secret_takes_nothing_from_a_running_validator() {
     let world = World::new().with_secret();
     world.server.put(VALIDATOR, written(|_| {}));
     world.settle().await;
+    let (_, reason) = world.condition("HotkeyReserved");
     world.remove_secret();
     world.settle().await;
     assert_eq!(world.condition("InvalidSpec"), ("True".into(), "SecretNotFound".into()));
-    assert_eq!(world.condition("HotkeyReserved"), ("True".into(), "AsExpected".into()));
+    assert_eq!(world.condition("HotkeyReserved"), ("True".into(), reason));
     assert!(world.server.get(POD).is_some());
 }
 

@@ -169,6 +169,7 @@ impl Kubernetes {
                 state: SignerState::Held,
                 held_since: None,
                 epoch: None,
+                has_proved_hotkey: true,
                 previous_pod: None,
                 reason: String::new(),
                 detail: None,

@@ -42,6 +42,9 @@ pub struct SignerStatus {
     /// The pod behind the reason `PreviousPodActive`; absent otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_pod: Option<PreviousPodStatus>,
+    /// Whether the sidecar has the hotkey, has got a valid signature from its remote signer, or has found the grant of its delegate.
+    #[serde(default)]
+    pub has_proved_hotkey: bool,
 }
 
 /// An earlier holder of the lease that seems to set weights.

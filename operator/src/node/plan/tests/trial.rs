@@ -44,8 +44,15 @@ pub(super) fn ready_pod(node: &NodeObject) -> Pod {
 }
 
 fn sidecar(state: SignerState) -> StatusBody {
-    let signer =
-        SignerStatus { state, held_since: None, epoch: None, previous_pod: None, reason: String::new(), detail: None };
+    let signer = SignerStatus {
+        state,
+        held_since: None,
+        epoch: None,
+        has_proved_hotkey: true,
+        previous_pod: None,
+        reason: String::new(),
+        detail: None,
+    };
     StatusBody { signer: Some(signer), ..status_body() }
 }
 
