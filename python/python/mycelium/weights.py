@@ -156,7 +156,8 @@ def set_weights(  # noqa: PLR0913
 
     Raises `WeightsTooSoonError`, `NotRegisteredError`, `NoValidatorPermitError`, `InsufficientStakeError`,
     `WeightsVersionError` and `InvalidWeightsError` before anything is signed. After that, it raises `ExtrinsicError`,
-    `OutcomeUnknownError` or `SignerError`.
+    `OutcomeUnknownError` or `SignerError`. With commit-reveal, a hotkey without a permit can commit if the next epoch
+    may give it one. The logger then has a warning.
     """
     scores = _scores.checked(weights)
     if wait not in ("none", "inclusion", "finalization"):
@@ -227,7 +228,22 @@ def _resolve(substrate: SubstrateInterface, submission: _Submission, validator: 
     """Find the neurons of the scores, and make the checks that the native submitter lacks."""
     neurons = read_metagraph(substrate, submission.netuid).neurons
     _check_stake(substrate, submission.netuid, neurons, validator)
-    return _scores.resolve(submission.scores, neurons)
+    resolved = _scores.resolve(submission.scores, neurons)
+    _warn_without_permit(submission, neurons, validator, resolved)
+    return resolved
+
+
+def _warn_without_permit(
+    submission: _Submission, neurons: Sequence[Neuron], validator: str, resolved: _scores.Resolved
+) -> None:
+    """A commit gets a receipt long before the chain checks the permit. A weight for oneself needs none."""
+    neuron = next((neuron for neuron in neurons if neuron.hotkey == validator), None)
+    if neuron is not None and not neuron.validator_permit and list(resolved.uids) != [neuron.uid]:
+        logger.warning(
+            "weights of subnet %s: %s has no validator permit: a commit counts only if the next epoch gives it one",
+            submission.netuid,
+            validator,
+        )
 
 
 def _values(resolved: _scores.Resolved) -> dict[int, int]:
@@ -358,6 +374,7 @@ def _submit_in_pod(
         raise SignerError(
             "the sidecar sets only the weights of its own hotkey: leave out `on_behalf_of`", rule="hotkey"
         )
+    _warn_without_permit(submission, neurons, hotkey.ss58_address, resolved)
     report = _reporter(submission)
     report("checking")
     try:

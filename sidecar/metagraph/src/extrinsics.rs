@@ -32,6 +32,7 @@ mod inspect;
 mod journal;
 mod link;
 mod open_request;
+mod permit;
 mod plan;
 mod record;
 mod request;

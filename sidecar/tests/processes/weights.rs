@@ -266,10 +266,21 @@ fn dropped_commit_names_the_rule_that_it_broke() {
 
 #[test]
 fn commit_needs_its_permit_only_at_the_reveal() {
-    let chain = start_chain(&json!({"tempo": 360}));
+    let chain = start_chain(&json!({"tempo": 360, "max_validators": 1}));
     let pod = start_with_key(2, &network(&chain), &[]);
-    let stake = |key| format!("add-stake --netuid=1 --amount=2000 --hotkey={}", pair(key).hotkey());
-    let lost = reveal_after(&chain, &pod, "without-stake", &stake(1));
+    let stake = |key, amount| format!("add-stake --netuid=1 --amount={amount} --hotkey={}", pair(key).hotkey());
+    let refused = submit(&pod, "/v1/weights", "without-stake", &json!({"uids": [1, 2], "weights": [3, 1]}));
+    assert_eq!(refused.body["reason"], "NeuronNoValidatorPermit", "{}", refused.text);
+    // The chain decides on the call of an unmodified program.
+    let arguments = json!({"netuid": 1, "commit": "0x00", "reveal_round": 1_u64 << 40, "commit_reveal_version": 4});
+    let call = Program::connect(&chain).encode("SubtensorModule.commit_timelocked_weights", &arguments);
+    let unmodified = start_with_key(3, &network(&chain), &["--wallet-mode=sidecar"]);
+    let sent = super::wallet::submit(&unmodified, "unmodified", &call);
+    assert_eq!(sent.status, 200, "{}", sent.text);
+
+    chain.transact(&stake(2, 6000).split(' ').collect::<Vec<_>>());
+    let lost = reveal_after(&chain, &pod, "overtaken", &stake(1, 4000));
     assert_eq!((lost.reason.as_deref(), lost.rejected), (Some("NeuronNoValidatorPermit"), false), "{lost:?}");
-    assert_eq!(reveal_after(&chain, &pod, "with-stake", &stake(2)).state, RevealState::Revealed);
+    chain.transact(&stake(2, 9000).split(' ').collect::<Vec<_>>());
+    assert_eq!(reveal_after(&chain, &pod, "with-stake", &stake(2, 10)).state, RevealState::Revealed);
 }

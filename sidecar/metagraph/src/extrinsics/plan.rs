@@ -13,6 +13,7 @@ use super::call::{Call, Reveal, delegate_call, protocol_byte};
 use super::decoded::DecodedCall;
 use super::facts::{COMMIT_REVEAL_VERSION, WeightsFacts, axon, block_interval, weights_facts};
 use super::failure::{FailureClass, Limit, SubmitError, verdict};
+use super::permit;
 use super::request::{AxonInfo, Request, Weights};
 use super::submitter::GateError;
 use super::timelock::{RevealClock, timelocked_commit};
@@ -85,7 +86,13 @@ async fn plan_weights(block: &Block, hotkey: &Hotkey, weights: &Weights, beacon:
         Ok(weights) => weights,
         Err(error) => return Ok(Err(error)),
     };
-    weights_call(block, hotkey, weights, &facts, beacon).await
+    let call = weights_call(block, hotkey, weights, &facts, beacon).await?;
+    let needs_new_permit = facts.commit_reveal && !facts.permit && !facts.owner && weights.uids != [facts.uid];
+    if call.is_ok() && needs_new_permit && permit::is_out_of_reach(block, weights.netuid, hotkey).await {
+        let text = format!("uid {} has no validator permit, and its stake gets none in the next epoch", facts.uid);
+        return Ok(Err(rejected("set_weights", "NeuronNoValidatorPermit", &text, limit(1_u8, 0_u8), None)));
+    }
+    Ok(call)
 }
 
 /// The call for weights that name their neurons by uid.
