@@ -367,6 +367,15 @@ def test_authors_are_proven_without_a_sidecar(tmp_path: Path, monkeypatch: pytes
         Store().transaction(then=[Put(f"shared/{number}", f"\0{number}") for number in range(20)])
         author = Store().author("shared/7")
         assert (author.value, author.hotkey) == (b"\x007", ALICE)
+        [entry] = Store().range("shared/7")
+        assert Store().author(entry.key) == author
+        assert Store().can_i("read", entry.key) == Store().can_i("read", "shared/7")
+        for key, text in ((entry, "neither bytes nor a text"), (7, "neither bytes"), (b"shared/\xff", "not UTF-8")):
+            with pytest.raises(ArgumentError, match=text):
+                Store().author(key)  # type: ignore[arg-type]
+        for call in (Sidecar().node, Sidecar().verify, Sidecar().balance, Sidecar().commitments):
+            with pytest.raises(ArgumentError, match="neither a text nor a number"):
+                call([ALICE])  # type: ignore[arg-type]
         proof = author.model_dump_json()
         assert Author.model_validate_json(proof).hotkey == ALICE
         assert author.model_copy(update={"value": b"8"}).hotkey is None

@@ -10,6 +10,7 @@ import time
 import uuid
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
+from numbers import Number
 from typing import TYPE_CHECKING, Literal, TypeVar
 from urllib.parse import quote
 
@@ -138,7 +139,7 @@ class Sidecar:
 
     def verify(self, hotkey: str) -> Verification:
         """Check whether `hotkey` is a validator of this subnet with sufficient stake."""
-        return self._get(Verification, f"/v1/validators/{quote(hotkey, safe='')}/verify")
+        return self._get(Verification, f"/v1/validators/{_segment('hotkey', hotkey)}/verify")
 
     def nodes(self, **filters: str | float) -> list[RegisteredNode]:
         """Return validators and miners, by default all of them, sorted by UID.
@@ -148,12 +149,11 @@ class Sidecar:
         `incentive`. `sort` is `uid`, `stake`, `incentive` or `vtrust`, with `desc=True` for the highest value first.
         `limit` is the maximum number of nodes.
         """
-        given = {name: str(value).lower() if isinstance(value, bool) else str(value) for name, value in filters.items()}
-        return self._get(_Nodes, "/v1/nodes", **given).nodes
+        return self._get(_Nodes, "/v1/nodes", **filters).nodes
 
     def node(self, hotkey_or_uid: str | int) -> RegisteredNode:
         """Return one validator or miner."""
-        return self._get(RegisteredNode, f"/v1/nodes/{quote(str(hotkey_or_uid), safe='')}")
+        return self._get(RegisteredNode, f"/v1/nodes/{_segment('hotkey_or_uid', hotkey_or_uid)}")
 
     def watch(self, after: int | None = None) -> Iterator[Event]:
         """Iterate over changes of the registry and new blocks, as they happen.
@@ -181,11 +181,14 @@ class Sidecar:
 
     def identities(self, coldkeys: Iterable[str] = (), block: int | None = None) -> Identities:
         """Read the identities of the subnet and of up to 16 `coldkeys`, now or at a `block`."""
-        return self._get(Identities, "/v1/identities", coldkey=",".join(coldkeys) or None, block=block)
+        if isinstance(coldkeys, (str, bytes)):
+            raise ArgumentError(f"coldkeys: `{coldkeys!r}` is not a list: put the address into one")
+        joined = ",".join(_parameter("coldkeys", coldkey) for coldkey in coldkeys)
+        return self._get(Identities, "/v1/identities", coldkey=joined or None, block=block)
 
     def balance(self, coldkey: str, block: int | None = None) -> Balance:
         """Read the balance of `coldkey`, now or at a `block`."""
-        return self._get(Balance, f"/v1/balances/{quote(coldkey, safe='')}", block=block)
+        return self._get(Balance, f"/v1/balances/{_segment('coldkey', coldkey)}", block=block)
 
     def commitments(self, hotkey: str | None = None, block: int | None = None) -> Commitments:
         """Read the commitments of the subnet, or that of one `hotkey`, now or at a `block`."""
@@ -320,9 +323,9 @@ class Sidecar:
     def can_i(
         self,
         action: Literal["read", "write", "delete"],
-        key: str | None = None,
+        key: bytes | str | None = None,
         *,
-        prefix: str | None = None,
+        prefix: bytes | str | None = None,
         hotkey: str | None = None,
     ) -> Access:
         """Explain whether the hotkey of the sidecar, or another `hotkey`, may use a key of the store.
@@ -332,16 +335,16 @@ class Sidecar:
         if (key is None) == (prefix is None):
             raise ArgumentError(f"key, prefix: `{key!r}` and `{prefix!r}` name no keys: use one of both")
         is_prefix = None if prefix is None else "true"
-        keys = prefix if key is None else key
+        keys = _store_key("prefix", prefix) if key is None else _store_key("key", key)
         return self._get(Access, "/v1/store/access", action=action, key=keys, prefix=is_prefix, hotkey=hotkey)
 
-    def author(self, key: str) -> Author:
+    def author(self, key: bytes | str) -> Author:
         """Return the current value of a key in the store, with a proof of who has written it."""
-        return self._get(Author, "/v1/store/author", key=key)
+        return self._get(Author, "/v1/store/author", key=_store_key("key", key))
 
     def submission(self, idempotency_key: str) -> Submission:
         """Return the result of a submission of the last 48 hours."""
-        return self._get(Submission, f"/v1/submissions/{quote(idempotency_key, safe='')}")
+        return self._get(Submission, f"/v1/submissions/{_segment('idempotency_key', idempotency_key)}")
 
     def submissions(self) -> list[Submission]:
         """Return the submissions of the last 48 hours, oldest first."""
@@ -350,8 +353,8 @@ class Sidecar:
     def __repr__(self) -> str:
         return f"Sidecar({str(self._client.socket)!r})"
 
-    def _get(self, body: type[_Body], path: str, **query: str | int | None) -> _Body:
-        given = [(name, str(value)) for name, value in _given(**query).items()]
+    def _get(self, body: type[_Body], path: str, **query: object) -> _Body:
+        given = [(name, _parameter(name, value)) for name, value in _given(**query).items()]
         return _read(body, self._client.get(path, given))
 
     def _post(self, body: type[_Body], path: str, request: Mapping[str, object]) -> _Body:
@@ -394,3 +397,33 @@ def _read(body: type[_Body], text: bytes | str) -> _Body:
             f"cannot decode the sidecar's {body.__name__.strip('_').lower()} ({cause}): use the same version of the "
             "sidecar and this package"
         ) from error
+
+
+def _parameter(name: str, value: object) -> str:
+    """Convert an argument for a URL. The text of any other type would name something else, and get the status 404."""
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, bytes):
+        return _store_key(name, value)
+    # Scalars of numpy and torch have `item`.
+    item = getattr(value, "item", None)
+    number = item() if item is not None and getattr(value, "ndim", None) == 0 else value
+    if not isinstance(number, (str, Number, uuid.UUID)):
+        raise ArgumentError(f"{name}: `{value!r}` is neither a text nor a number: convert it")
+    return _parameter(name, number) if isinstance(number, bool) else str(number)
+
+
+def _segment(name: str, value: object) -> str:
+    return quote(_parameter(name, value), safe="")
+
+
+def _store_key(name: str, key: object) -> str:
+    """The sidecar's API names keys by their text."""
+    if isinstance(key, str):
+        return key
+    if not isinstance(key, bytes):
+        raise ArgumentError(f"{name}: `{key!r}` is neither bytes nor a text: use the key of an entry")
+    try:
+        return key.decode()
+    except UnicodeDecodeError:
+        raise ArgumentError(f"{name}: `{key!r}` is not UTF-8: use a key that is a text") from None

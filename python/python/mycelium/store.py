@@ -272,15 +272,15 @@ class Store:
     def can_i(
         self,
         action: Literal["read", "write", "delete"],
-        key: str | None = None,
+        key: bytes | str | None = None,
         *,
-        prefix: str | None = None,
+        prefix: bytes | str | None = None,
         hotkey: str | None = None,
     ) -> Access:
         """Explain whether the hotkey of the pod, or another `hotkey`, may use these keys in the store of the pod."""
         return self._sidecar().can_i(action, key, prefix=prefix, hotkey=hotkey)
 
-    def author(self, key: str) -> Author:
+    def author(self, key: bytes | str) -> Author:
         """Return the current value of a key, with a proof of who has written it."""
         return self._sidecar().author(key)
 
