@@ -3,6 +3,7 @@
 //! Registries limit their rate. So nodes with the same feed and the same pull secrets share one check, each failure doubles the time
 //! until the next one, and a registry that reports its limit gets no check of any feed for a while.
 
+mod body;
 mod credentials;
 mod git;
 mod oci;

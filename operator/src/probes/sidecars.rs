@@ -18,6 +18,8 @@ use crate::model::node::{NodeKey, NodeObject};
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// A sidecar responds from memory, so a slower one counts as unreachable.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// A status has a few kilobytes. A node chooses the image of its sidecar, and the operator keeps the last status of each one.
+const STATUS_BYTES_MAX: usize = 256 << 10;
 /// Concurrent polls.
 const CONCURRENCY: usize = 32;
 /// A sidecar is unreachable after this many failed polls in a row.
@@ -138,7 +140,7 @@ impl Sidecars {
 pub(crate) fn poll(address: SocketAddr) -> BoxFuture<'static, Option<StatusBody>> {
     let address = Address::from(address);
     Box::pin(async move {
-        let client = Client::new(address, POLL_TIMEOUT);
+        let client = Client::new(address, POLL_TIMEOUT).with_response_limit(STATUS_BYTES_MAX);
         let body = client.get("/v1/status", &[("refresh", "false")]).await.ok()?;
         client.decode(&body.bytes).ok()
     })
@@ -253,5 +255,20 @@ mod tests {
         sidecars.locate(&key, Some(new));
         assert!(matches!(sidecars.last_poll(&key), PollResult::NotPolled));
         assert!(!sidecars.remember(&key, old, Some(status_body())), "a late response is from the old pod");
+    }
+
+    #[tokio::test]
+    async fn status_has_a_limit() {
+        use warp::Filter as _;
+
+        let status = serde_json::to_string(&crate::fixtures::status_body()).unwrap();
+        for (bytes, fits) in [(STATUS_BYTES_MAX, true), (STATUS_BYTES_MAX + 1, false), (10 * STATUS_BYTES_MAX, false)] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let body = status.clone() + &" ".repeat(bytes - status.len());
+            let server = tokio::spawn(warp::serve(warp::any().map(move || body.clone())).incoming(listener).run());
+            assert_eq!(poll(address).await.is_some(), fits, "{bytes}");
+            server.abort();
+        }
     }
 }

@@ -37,6 +37,7 @@ const KEPT_MAX: usize = 4;
 pub struct Client {
     address: Address,
     timeout: Duration,
+    response_bytes_max: usize,
     /// The last responses with an `ETag`, newest first. The sidecar sends a body only if it has changed.
     kept: Mutex<VecDeque<Kept>>,
 }
@@ -59,7 +60,13 @@ pub struct Body {
 impl Client {
     /// Creates a client. `timeout` is for a whole request.
     pub fn new(address: Address, timeout: Duration) -> Self {
-        Self { address, timeout, kept: Mutex::default() }
+        Self { address, timeout, response_bytes_max: RESPONSE_BYTES_MAX, kept: Mutex::default() }
+    }
+
+    /// Lowers the maximum size of a response, for a caller that does not trust the sidecar.
+    #[must_use]
+    pub fn with_response_limit(self, response_bytes_max: usize) -> Self {
+        Self { response_bytes_max, ..self }
     }
 
     /// Address of the sidecar.
@@ -129,7 +136,8 @@ impl Client {
             if response.status().is_success() {
                 return Ok(Events::new(exchange, response.into_body()));
             }
-            let (status, body) = (response.status(), read(&mut exchange, response.into_body()).await?);
+            let (status, body) =
+                (response.status(), read(&mut exchange, response.into_body(), self.response_bytes_max).await?);
             Err(self.problem(status, &body))
         };
         self.in_time(self.timeout, path, opened).await
@@ -184,7 +192,7 @@ impl Client {
         if head.status == StatusCode::NOT_MODIFIED {
             return Ok(None);
         }
-        let bytes = read(&mut exchange, body).await?;
+        let bytes = read(&mut exchange, body, self.response_bytes_max).await?;
         if head.status.is_success() {
             Ok(Some(Body { bytes, etag: head.headers.get(ETAG).cloned() }))
         } else {
@@ -200,8 +208,8 @@ impl Client {
     }
 }
 
-async fn read(exchange: &mut Exchange, body: hyper::body::Incoming) -> Result<Bytes, ClientError> {
-    let collected = exchange.run(Limited::new(body, RESPONSE_BYTES_MAX).collect()).await;
+async fn read(exchange: &mut Exchange, body: hyper::body::Incoming, bytes_max: usize) -> Result<Bytes, ClientError> {
+    let collected = exchange.run(Limited::new(body, bytes_max).collect()).await;
     Ok(collected.map_err(|cause| exchange.broken(&*cause))?.to_bytes())
 }
 

@@ -10,12 +10,12 @@ use crds::v1alpha1::source::{is_commit, is_ref_name};
 use oci_client::secrets::RegistryAuth;
 use oci_http::{Client, RequestBuilder, Response, Url};
 
-use super::Answer;
 use super::oci::root_cause;
+use super::{Answer, body};
 use crate::model::feed::{Feed, FeedProblem, HEAD, Release, Selector};
 
 /// About 40,000 annotated tags.
-const RESPONSE_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_MIB_MAX: usize = 4;
 const NO_GIT: &str = "its response is not that of git's protocol 2";
 const BRANCHES: &str = "refs/heads/";
 const TAGS: &str = "refs/tags/";
@@ -72,14 +72,8 @@ async fn list(feed: &Feed, auth: &RegistryAuth, prefixes: &[String]) -> Result<B
     let url = found.join("../git-upload-pack").map_err(|_| unreachable(feed, NO_GIT))?;
     let request =
         client.post(url).header("Content-Type", "application/x-git-upload-pack-request").body(command(prefixes));
-    let (mut response, mut body) = (send(feed, request, auth).await?, Vec::new());
-    while let Some(chunk) = response.chunk().await.map_err(failed)? {
-        body.extend(chunk);
-        if body.len() > RESPONSE_BYTES_MAX {
-            return Err(unreachable(feed, "its list of refs is larger than 4 MiB"));
-        }
-    }
-    parse(&body).ok_or_else(|| unreachable(feed, NO_GIT))
+    let body = body::read(send(feed, request, auth).await?, "list of refs", RESPONSE_MIB_MAX).await;
+    parse(&body.map_err(|cause| unreachable(feed, &cause))?.bytes).ok_or_else(|| unreachable(feed, NO_GIT))
 }
 
 async fn send(feed: &Feed, mut request: RequestBuilder, auth: &RegistryAuth) -> Result<Response, FeedProblem> {

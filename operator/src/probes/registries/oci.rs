@@ -2,44 +2,56 @@
 //!
 //! No message repeats the body of a response: the user of a namespace chooses the address, and the operator may reach servers that
 //! this user may not.
-
-use std::collections::BTreeSet;
+//!
+//! `oci-client` has these requests, but reads each body without a limit, and hides the link to the next page.
 
 use crds::v1alpha1::conditions::reason;
 use futures::future::BoxFuture;
-use oci_client::client::{ClientConfig, ClientProtocol};
-use oci_client::errors::{OciDistributionError as OciError, OciErrorCode};
-use oci_client::manifest::OciManifest;
+use oci_client::Reference;
+use oci_client::manifest::{
+    IMAGE_MANIFEST_LIST_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE, OCI_IMAGE_MEDIA_TYPE,
+};
 use oci_client::secrets::RegistryAuth;
-use oci_client::{Client, Reference, RegistryOperation};
-use oci_http::Url;
+use oci_http::{Client, Method, RequestBuilder, Response, Url};
+use semver::VersionReq;
 use serde::Deserialize;
+use serde_json::value::RawValue;
+use sha2::{Digest as _, Sha256};
 
 use super::Answer;
-use crate::model::feed::{Feed, FeedProblem, Protocol, Release, Selector};
+use super::body::{self, Body};
+use crate::model::feed::{Feed, FeedProblem, Protocol, Release, Selector, version};
 
 /// Tags per request. A registry can send fewer.
 const PAGE: usize = 1000;
 /// Requests for the tags of one repository.
 const PAGES_MAX: usize = 100;
+/// Some registries send all tags at once, with details of each image.
+const PAGE_MIB_MAX: usize = 16;
+/// Tokens, manifests and indexes have a few kilobytes.
+const OTHER_MIB_MAX: usize = 1;
+/// The limit of the OCI specification for a tag, and more than a digest has.
+const NAME_BYTES_MAX: usize = 128;
+const DIGEST_BYTES_MAX: usize = 256;
+/// Images of one architecture in an index.
+const VARIANTS_MAX: usize = 16;
+
+const MANIFEST_TYPES: [&str; 4] =
+    [IMAGE_MANIFEST_MEDIA_TYPE, IMAGE_MANIFEST_LIST_MEDIA_TYPE, OCI_IMAGE_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE];
 const NO_REGISTRY: &str = "its response is not that of a registry";
 
 pub(super) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer> {
     Box::pin(async move {
-        // A client keeps the first login for a registry, so checks cannot share one.
-        let protocol = if feed.protocol == Protocol::Http { ClientProtocol::Http } else { ClientProtocol::Https };
-        let client = Client::try_from(ClientConfig { protocol, ..ClientConfig::default() });
-        let client = client.map_err(|error| problem(&feed, None, &error))?;
+        let repository = Repository::open(&feed, auth).await?;
         let tag = match &feed.selector {
             Selector::Tag(tag) => tag.clone(),
-            Selector::Versions(range) => feed.highest(range, &tags(&client, &feed, &auth).await?)?,
+            Selector::Versions(range) => feed.highest(range, &repository.highest_tags(range).await?)?,
             Selector::Platform { index, architecture } => {
-                let digest = of_platform(&client, &feed, &auth, index, architecture).await?;
+                let digest = repository.of_platform(index, architecture).await?;
                 return Ok(Release { tag: String::new(), digest });
             }
         };
-        let digest = client.fetch_manifest_digest(&reference(&feed, &tag), &auth).await;
-        let release = Release { digest: digest.map_err(|error| problem(&feed, Some(&tag), &error))?, tag };
+        let release = Release { digest: repository.digest(&tag).await?, tag };
         match feed.image(&release).parse::<Reference>() {
             Ok(_) => Ok(release),
             Err(_) => Err(unreachable(&feed, "it has sent an invalid tag or digest")),
@@ -47,74 +59,169 @@ pub(super) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer
     })
 }
 
-/// An index can also change with its attestations, or with the image of another architecture.
-async fn of_platform(
-    client: &Client,
-    feed: &Feed,
-    auth: &RegistryAuth,
-    index: &str,
-    architecture: &str,
-) -> Result<String, FeedProblem> {
-    let image = Reference::with_digest(feed.registry.clone(), feed.repository.clone(), index.to_owned());
-    let (manifest, _) = client.pull_manifest(&image, auth).await.map_err(|error| problem(feed, None, &error))?;
-    let OciManifest::ImageIndex(list) = manifest else { return Ok(index.to_owned()) };
-    let fits = list
-        .manifests
-        .into_iter()
-        .filter(|entry| entry.platform.as_ref().is_some_and(|platform| platform.architecture == architecture));
-    // An architecture can have several variants.
-    let digests: Vec<String> = fits.map(|entry| entry.digest).collect();
-    Ok(if digests.is_empty() { index.to_owned() } else { digests.join(" ") })
-}
-
-fn reference(feed: &Feed, tag: &str) -> Reference {
-    Reference::with_tag(feed.registry.clone(), feed.repository.clone(), tag.to_owned())
+#[derive(Deserialize)]
+struct Token {
+    token: Option<String>,
+    access_token: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct TagPage {
-    /// Some registries send `null` for a page without tags.
-    tags: Option<Vec<String>>,
+struct TagPage<'a> {
+    /// A list of strings would take many times the memory of the page. Some registries send `null` for a page without tags.
+    #[serde(borrow)]
+    tags: Option<&'a RawValue>,
 }
 
-/// The library does not show the header that links to the next page, and some registries have opaque tokens in that link.
-async fn tags(client: &Client, feed: &Feed, auth: &RegistryAuth) -> Result<Vec<String>, FeedProblem> {
-    let failed = |error: OciError| problem(feed, None, &error);
-    let repository = reference(feed, "latest");
-    let token = client.auth(&repository, auth, RegistryOperation::Pull).await.map_err(failed)?;
-    let http = oci_http::Client::builder().build().map_err(|error| failed(error.into()))?;
-    let scheme = if feed.protocol == Protocol::Http { "http" } else { "https" };
-    let first = format!("{scheme}://{}/v2/{}/tags/list?n={PAGE}", repository.resolve_registry(), feed.repository);
-    let first = Url::parse(&first).map_err(|_| unreachable(feed, "its name is invalid"))?;
+#[derive(Deserialize)]
+struct Index {
+    /// The manifest of a single image has none.
+    #[serde(default)]
+    manifests: Vec<IndexEntry>,
+}
 
-    let (mut url, mut tags) = (first.clone(), BTreeSet::new());
-    for _ in 0..PAGES_MAX {
-        let request = match (&token, auth) {
-            (Some(token), _) => http.get(url).bearer_auth(token),
-            (None, RegistryAuth::Basic(user, password)) => http.get(url).basic_auth(user, Some(password)),
-            (None, _) => http.get(url),
-        };
-        let response = request.send().await.map_err(|error| failed(error.into()))?;
-        if !response.status().is_success() {
-            return Err(refusal(feed, None, response.status().as_u16()));
-        }
-        let next = next_query(&response);
-        let page =
-            response.json::<TagPage>().await.map_err(|_| unreachable(feed, NO_REGISTRY))?.tags.unwrap_or_default();
-        // Only the query of a link is used, so the login goes to no other address.
-        url = first.clone();
-        match (next, page.last()) {
-            (Some(query), _) => url.set_query(Some(&query)),
-            // A registry need not send the link.
-            (None, Some(last)) if page.len() == PAGE && !tags.contains(last) => {
-                url.query_pairs_mut().append_pair("last", last);
-            }
-            (None, _) => return Ok(tags.into_iter().chain(page).collect()),
-        }
-        tags.extend(page);
+#[derive(Deserialize)]
+struct IndexEntry {
+    digest: String,
+    platform: Option<Platform>,
+}
+
+#[derive(Deserialize)]
+struct Platform {
+    architecture: String,
+}
+
+/// The repository of a feed, with the login that its registry wants.
+struct Repository<'a> {
+    feed: &'a Feed,
+    client: Client,
+    /// Ends with `/v2/`.
+    api: String,
+    auth: RegistryAuth,
+}
+
+impl<'a> Repository<'a> {
+    /// Exchanges the login for a token, if the registry asks for that.
+    async fn open(feed: &'a Feed, auth: RegistryAuth) -> Result<Self, FeedProblem> {
+        let failed = |error: oci_http::Error| unreachable(feed, &root_cause(&error));
+        let scheme = if feed.protocol == Protocol::Http { "http" } else { "https" };
+        let name = Reference::with_tag(feed.registry.clone(), feed.repository.clone(), "latest".into());
+        let api = format!("{scheme}://{}/v2/", name.resolve_registry());
+        let client = Client::builder().user_agent("mycelium").build().map_err(failed)?;
+        let challenge = client.get(&api).send().await.map_err(failed)?;
+        let repository = Self { feed, client, api, auth };
+        let Some((realm, service)) = token_server(&challenge) else { return Ok(repository) };
+
+        let scope = format!("repository:{}:pull", feed.repository);
+        let request = repository.client.get(realm).query(&[("scope", Some(scope)), ("service", service)]);
+        let response = repository.send(request, None).await.map_err(|problem| match problem.reason {
+            reason::IMAGE_NOT_FOUND => refusal(feed, None, 401),
+            _ => problem,
+        })?;
+        let body = repository.read(response, "token", OTHER_MIB_MAX).await?;
+        let Token { token, access_token } = repository.parse(&body)?;
+        let token = token.or(access_token).ok_or_else(|| unreachable(feed, NO_REGISTRY))?;
+        Ok(Self { auth: RegistryAuth::Bearer(token), ..repository })
     }
-    let message = format!("`{}` has more than {PAGES_MAX} pages of tags: follow a tag with updates.tag", feed.name());
-    Err(FeedProblem { reason: reason::IMAGE_NOT_FOUND, message })
+
+    /// `tag` names what is missing if the registry does not find it.
+    async fn send(&self, request: RequestBuilder, tag: Option<&str>) -> Result<Response, FeedProblem> {
+        let request = match &self.auth {
+            RegistryAuth::Bearer(token) => request.bearer_auth(token),
+            RegistryAuth::Basic(user, password) => request.basic_auth(user, Some(password)),
+            RegistryAuth::Anonymous => request,
+        };
+        match request.send().await {
+            Ok(response) if response.status().is_success() => Ok(response),
+            Ok(response) => Err(refusal(self.feed, tag, response.status().as_u16())),
+            Err(error) => Err(unreachable(self.feed, &root_cause(&error))),
+        }
+    }
+
+    async fn read(&self, response: Response, what: &str, mib_max: usize) -> Result<Body, FeedProblem> {
+        body::read(response, what, mib_max).await.map_err(|cause| unreachable(self.feed, &cause))
+    }
+
+    fn parse<'b, T: Deserialize<'b>>(&self, body: &'b Body) -> Result<T, FeedProblem> {
+        serde_json::from_slice(&body.bytes).map_err(|_| unreachable(self.feed, NO_REGISTRY))
+    }
+
+    fn manifest(&self, method: Method, name: &str) -> RequestBuilder {
+        let url = format!("{}{}/manifests/{name}", self.api, self.feed.repository);
+        self.client.request(method, url).header("accept", MANIFEST_TYPES.join(", "))
+    }
+
+    async fn digest(&self, tag: &str) -> Result<String, FeedProblem> {
+        let head = self.send(self.manifest(Method::HEAD, tag), Some(tag)).await;
+        match head.map(|head| head.headers().get("docker-content-digest").cloned()) {
+            Ok(Some(digest)) => return Ok(String::from_utf8_lossy(digest.as_bytes()).into_owned()),
+            Err(problem) if problem.reason == reason::REGISTRY_RATE_LIMITED => return Err(problem),
+            // A registry need not name the digest, and a proxy need not know the method.
+            _ => {}
+        }
+        let response = self.send(self.manifest(Method::GET, tag), Some(tag)).await?;
+        let manifest = self.read(response, "manifest", OTHER_MIB_MAX).await?;
+        Ok(format!("sha256:{}", hex::encode(Sha256::digest(&manifest.bytes))))
+    }
+
+    /// An index can also change with its attestations, or with the image of another architecture.
+    async fn of_platform(&self, index: &str, architecture: &str) -> Result<String, FeedProblem> {
+        let response = self.send(self.manifest(Method::GET, index), None).await?;
+        let Index { manifests } = self.parse(&self.read(response, "index", OTHER_MIB_MAX).await?)?;
+        let fits = |entry: &IndexEntry| entry.platform.as_ref().is_some_and(|one| one.architecture == architecture);
+        let digests: Vec<String> = manifests.into_iter().filter(fits).map(|entry| entry.digest).collect();
+        let is_usual =
+            (1..=VARIANTS_MAX).contains(&digests.len()) && digests.iter().all(|one| one.len() <= DIGEST_BYTES_MAX);
+        Ok(if is_usual { digests.join(" ") } else { index.to_owned() })
+    }
+
+    /// The highest version of each page, and its highest one in the range.
+    async fn highest_tags(&self, range: &VersionReq) -> Result<Vec<String>, FeedProblem> {
+        let feed = self.feed;
+        let first = Url::parse(&format!("{}{}/tags/list?n={PAGE}", self.api, feed.repository));
+        let first = first.map_err(|_| unreachable(feed, "its name is invalid"))?;
+        let mut url = first.clone();
+        let mut highest = Vec::new();
+        for _ in 0..PAGES_MAX {
+            let response = self.send(self.client.get(url.clone()), None).await?;
+            let next = next_query(&response);
+            let body = self.read(response, "page of tags", PAGE_MIB_MAX).await?;
+            let raw_tags = self.parse::<TagPage<'_>>(&body)?.tags.map_or("", RawValue::get);
+            // A tag has no quote and no backslash.
+            let tags = || raw_tags.split('"').skip(1).step_by(2).filter(|tag| tag.len() <= NAME_BYTES_MAX);
+            let versions = || tags().filter_map(|tag| Some((version(tag)?, tag)));
+            let in_range = versions().filter(|(version, _)| range.matches(version)).max();
+            highest.extend(versions().max().into_iter().chain(in_range).map(|(_, tag)| tag.to_owned()));
+
+            // Only the query of a link is used, so the login goes to no other address. It can have an opaque token.
+            let mut following = first.clone();
+            match (next, tags().last()) {
+                (Some(query), _) => following.set_query(Some(&query)),
+                // A registry need not send the link.
+                (None, Some(last)) if tags().count() == PAGE => {
+                    following.query_pairs_mut().append_pair("last", last);
+                    if following == url {
+                        return Ok(highest);
+                    }
+                }
+                (None, _) => return Ok(highest),
+            }
+            url = following;
+        }
+        let message =
+            format!("`{}` has more than {PAGES_MAX} pages of tags: follow a tag with updates.tag", feed.name());
+        Err(FeedProblem { reason: reason::IMAGE_NOT_FOUND, message })
+    }
+}
+
+/// Realm and service of `WWW-Authenticate: Bearer`.
+fn token_server(response: &Response) -> Option<(String, Option<String>)> {
+    let challenges = http_auth::parse_challenges(response.headers().get("www-authenticate")?.to_str().ok()?).ok()?;
+    let bearer = challenges.iter().find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer"))?;
+    let parameter = |name: &str| {
+        let (_, value) = bearer.params.iter().find(|(found, _)| found.eq_ignore_ascii_case(name))?;
+        Some(value.to_unescaped())
+    };
+    Some((parameter("realm")?, parameter("service")))
 }
 
 /// The query of the address in `Link: <…>; rel="next"`.
@@ -132,24 +239,6 @@ pub(super) fn unreachable(feed: &Feed, cause: &str) -> FeedProblem {
         feed.registry
     );
     FeedProblem { reason: reason::REGISTRY_UNREACHABLE, message }
-}
-
-fn problem(feed: &Feed, tag: Option<&str>, error: &OciError) -> FeedProblem {
-    let status = match error {
-        OciError::ServerError { code, .. } => *code,
-        OciError::UnauthorizedError { .. } | OciError::AuthenticationFailure(_) => 401,
-        OciError::RegistryError { envelope, .. } => match envelope.errors.first().map(|error| &error.code) {
-            Some(OciErrorCode::Toomanyrequests) => 429,
-            Some(OciErrorCode::Unauthorized | OciErrorCode::Denied) => 401,
-            Some(OciErrorCode::ManifestUnknown | OciErrorCode::NameUnknown | OciErrorCode::NotFound) => 404,
-            _ => 400,
-        },
-        OciError::RequestError(error) => {
-            return unreachable(feed, &root_cause(error));
-        }
-        _ => return unreachable(feed, NO_REGISTRY),
-    };
-    refusal(feed, tag, status)
 }
 
 /// The outer errors only repeat the URL.
@@ -183,125 +272,4 @@ fn refusal(feed: &Feed, tag: Option<&str>, status: u16) -> FeedProblem {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::HashMap;
-
-    use serde_json::json;
-    use tokio::net::TcpListener;
-    use tokio_util::task::AbortOnDropHandle;
-    use warp::Filter as _;
-    use warp::http::Response;
-    use warp::path::FullPath;
-
-    use super::*;
-
-    const TAGS: [&str; 7] = ["1.10.0", "1.11.0-rc.1", "1.9.0", "2.0.0", "latest", "main", "v1.10.1"];
-
-    /// A registry that misbehaves as the name of the repository says. Debian's registry neither pages nor limits its rate.
-    fn respond(path: &str, last: Option<&String>) -> Response<String> {
-        let with = |status: u16, body: String| Response::builder().status(status).body(body).unwrap();
-        let page =
-            |tags: Vec<&str>| with(200, json!({ "name": "x", "tags": (!tags.is_empty()).then_some(tags) }).to_string());
-        let linked = |tags: Vec<&str>, token: &str| {
-            let (mut response, link) =
-                (page(tags), format!("<https://elsewhere.invalid{path}?last={token}>; rel=\"next\""));
-            response.headers_mut().insert("link", link.parse().unwrap());
-            response
-        };
-        match path.split('/').skip(2).collect::<Vec<_>>()[..] {
-            ["limited", ..] => with(429, json!({ "errors": [{ "code": "TOOMANYREQUESTS" }] }).to_string()),
-            ["proxied", ..] => with(429, "slow down".into()),
-            ["private", ..] => with(401, String::new()),
-            ["broken", ..] => with(503, "a secret of another server".into()),
-            ["paged", "tags", _] => match last.map(String::as_str) {
-                None => linked(TAGS[..2].into(), "opaque%3D"),
-                Some("opaque=") => page(TAGS[2..].into()),
-                Some(_) => with(400, "invalid token".into()),
-            },
-            ["unlinked", "tags", _] if last.is_none() => page(vec!["0.1.0"; PAGE]),
-            ["unpaged" | "unlinked", "tags", _] => page(TAGS.into()),
-            ["names", "tags", _] => page(vec!["latest", "1.2"]),
-            ["endless", "tags", _] => linked(Vec::new(), "more"),
-            [_, "manifests", tag] if TAGS.contains(&tag) => {
-                let digest = format!("sha256:{}", "1".repeat(64));
-                Response::builder().header("docker-content-digest", digest).body(String::new()).unwrap()
-            }
-            _ => with(404, String::new()),
-        }
-    }
-
-    #[tokio::test]
-    async fn each_answer_of_a_registry_gives_a_release_or_a_cause() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let registry = listener.local_addr().unwrap().to_string();
-        let routes = warp::path::full()
-            .and(warp::query())
-            .map(|path: FullPath, query: HashMap<String, String>| respond(path.as_str(), query.get("last")));
-        let server = AbortOnDropHandle::new(tokio::spawn(warp::serve(routes).incoming(listener).run()));
-        let answer = async |repository: &str, follows: &str| {
-            let selector = follows.parse().map_or_else(|_| Selector::Tag(follows.into()), Selector::Versions);
-            let feed =
-                Feed { registry: registry.clone(), repository: repository.into(), selector, protocol: Protocol::Http };
-            let answer = check(feed, RegistryAuth::Anonymous).await;
-            answer.map_or_else(|problem| format!("{}: {}", problem.reason, problem.message), |release| release.tag)
-        };
-        for (repository, follows, start, words) in [
-            ("paged", "^1", "v1.10.1", ""),
-            ("unpaged", "*", "2.0.0", ""),
-            ("unlinked", "*", "2.0.0", ""),
-            ("paged", "latest", "latest", ""),
-            ("paged", "gone", "ImageNotFound", "has no tag `gone`"),
-            ("paged", "^3", "ImageNotFound", "the highest is `2.0.0`"),
-            ("names", "^1", "ImageNotFound", "is a version such as"),
-            ("endless", "^1", "ImageNotFound", "100 pages"),
-            ("missing", "^1", "ImageNotFound", "no repository"),
-            ("limited", "latest", "RegistryRateLimited", "updates.intervalSeconds"),
-            ("proxied", "^1", "RegistryRateLimited", ""),
-            ("private", "latest", "RegistryDenied", "imagePullSecrets"),
-            ("broken", "latest", "RegistryUnreachable", "HTTP status 503: check"),
-        ] {
-            let answer = answer(repository, follows).await;
-            assert!(answer.starts_with(start) && answer.contains(words), "{repository} {follows}: {answer}");
-        }
-        server.abort();
-        server.await.unwrap_err();
-        assert!(answer("paged", "latest").await.starts_with("RegistryUnreachable"));
-    }
-
-    /// Docker Hub and GitHub want a token also for public images. Debian's registry has no server that issues tokens.
-    #[tokio::test]
-    async fn registry_with_tokens_gets_the_login_of_the_pull_secret() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let registry = listener.local_addr().unwrap().to_string();
-        let challenge = format!(r#"Bearer realm="http://{registry}/token",service="registry""#);
-        let request = warp::path::full().and(warp::query()).and(warp::header::optional("authorization"));
-        let routes = request.map(move |path: FullPath, query: HashMap<String, String>, login: Option<String>| {
-            let scope = query.get("scope").map(String::as_str);
-            match (path.as_str(), scope, login.as_deref()) {
-                // The second one is `user:password`.
-                ("/token", Some("repository:unpaged:pull"), None)
-                | ("/token", Some("repository:paged:pull"), Some("Basic dXNlcjpwYXNzd29yZA==")) => {
-                    Response::new(json!({ "token": "opaque" }).to_string())
-                }
-                (path, _, Some("Bearer opaque")) => respond(path, query.get("last")),
-                _ => {
-                    Response::builder().status(401).header("www-authenticate", &challenge).body(String::new()).unwrap()
-                }
-            }
-        });
-        let _server = AbortOnDropHandle::new(tokio::spawn(warp::serve(routes).incoming(listener).run()));
-        let login = |password: &str| RegistryAuth::Basic("user".into(), password.into());
-        for (repository, auth, expected) in [
-            ("unpaged", RegistryAuth::Anonymous, Ok("2.0.0")),
-            ("paged", login("password"), Ok("2.0.0")),
-            ("paged", login("wrong"), Err(reason::REGISTRY_DENIED)),
-            ("paged", RegistryAuth::Anonymous, Err(reason::REGISTRY_DENIED)),
-        ] {
-            let selector = Selector::Versions("*".parse().unwrap());
-            let feed =
-                Feed { registry: registry.clone(), repository: repository.into(), selector, protocol: Protocol::Http };
-            let answer = check(feed, auth).await;
-            assert_eq!(answer.as_ref().map(|release| &*release.tag).map_err(|problem| problem.reason), expected);
-        }
-    }
-}
+mod tests;
