@@ -1,18 +1,16 @@
 //! `report`: a support bundle. It reads no Secret and no ConfigMap, and all that it reads passes [`Redactor`].
 
-mod redact;
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use crds::redact::Redactor;
 use crds::v1alpha1::GROUP;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use self::redact::Redactor;
 use super::local_file::LocalFile;
 use crate::kubectl::{Kubectl, List};
 use crate::node::Node;
@@ -22,6 +20,7 @@ use crate::output;
 const LOG_LIMITS: [&str; 2] = ["--tail=2000", "--limit-bytes=2000000"];
 /// Pods that are asked at the same time.
 const PODS_AT_ONCE: usize = 4;
+const OWN_CONTAINERS: [&str; 3] = ["sidecar", "mycelium-restore", "mycelium-checkpoint"];
 const SYSTEM_PODS: &str =
     "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component in (operator,gateway)";
 
@@ -160,7 +159,7 @@ fn of_namespace(kubectl: &Kubectl, nodes: &[&Node], program_logs: bool) -> Files
 }
 
 fn of_pod(kubectl: &Kubectl, directory: &str, pod: &Value, program_logs: bool) -> Files {
-    let mut files = logs(kubectl, directory, pod, |name| program_logs || redact::is_own_container(name));
+    let mut files = logs(kubectl, directory, pod, |name| program_logs || OWN_CONTAINERS.contains(&name));
     for command in ["status", "submissions"] {
         let answer = kubectl.sidecar(name_of(pod), &[command, "--output=json"]);
         let answer = answer.and_then(|text| Ok(Content::Json(serde_json::from_str(&text)?)));
@@ -184,6 +183,14 @@ fn logs(kubectl: &Kubectl, directory: &str, pod: &Value, is_wanted: impl Fn(&str
     files
 }
 
+/// Mycelium's lines stay JSON.
+fn log_line(redactor: &Redactor, line: &str) -> String {
+    match serde_json::from_str::<Value>(line) {
+        Ok(value) if value.is_object() => redactor.json(value).to_string(),
+        _ => output::line(&redactor.text(line)),
+    }
+}
+
 fn pack(mut files: Files, root: &Path, program_logs: bool, bundle: &LocalFile) -> Result<()> {
     // A secret of one file can appear in any other one, so all are known before the first text is written.
     let mut redactor = Redactor::new(program_logs);
@@ -201,7 +208,9 @@ fn pack(mut files: Files, root: &Path, program_logs: bool, bundle: &LocalFile) -
     for (path, content) in files {
         let text = match content {
             Ok(Content::Json(value)) => format!("{:#}", redactor.json(value)),
-            Ok(Content::Text(text)) => text.lines().map(|line| redactor.line(line)).collect::<Vec<_>>().join("\n"),
+            Ok(Content::Text(text)) => {
+                text.lines().map(|line| log_line(&redactor, line)).collect::<Vec<_>>().join("\n")
+            }
             Err(_) => continue,
         };
         let text = text + "\n";

@@ -6,11 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use crds::v1alpha1::GROUP;
 use serde_json::Value;
 use sidecar_util::{Endpoint, Hotkey};
 
-use crate::output;
+use crate::v1alpha1::GROUP;
 
 const HIDDEN: &str = "[hidden]";
 /// Parts of the names of variables and flags whose values are secret, however they look.
@@ -21,22 +20,20 @@ const RANDOM_LENGTH_MIN: usize = 16;
 /// The operator continues a message with the last line of the container's output.
 const BEFORE_OUTPUT: &str = "`: CrashLoopBackOff: ";
 
-pub(super) fn is_own_container(name: &str) -> bool {
-    ["sidecar", "mycelium-restore", "mycelium-checkpoint"].contains(&name)
-}
-
-pub(super) struct Redactor {
+/// Remembers the secrets that it has seen.
+pub struct Redactor {
     secrets: BTreeSet<String>,
     keeps_program_output: bool,
 }
 
 impl Redactor {
-    pub(super) fn new(keeps_program_output: bool) -> Self {
+    /// `keeps_program_output` is for a user who asks for the logs of the programs.
+    pub fn new(keeps_program_output: bool) -> Self {
         Self { secrets: BTreeSet::new(), keeps_program_output }
     }
 
     /// The first pass.
-    pub(super) fn strip(&mut self, value: &mut Value) {
+    pub fn strip(&mut self, value: &mut Value) {
         let Value::Object(fields) = value else {
             return value.as_array_mut().into_iter().flatten().for_each(|item| self.strip(item));
         };
@@ -132,7 +129,7 @@ impl Redactor {
     }
 
     /// The second pass, for a value that has passed the first one.
-    pub(super) fn json(&self, value: Value) -> Value {
+    pub fn json(&self, value: Value) -> Value {
         match value {
             Value::String(text) => self.text(&text).into(),
             Value::Array(items) => items.into_iter().map(|item| self.json(item)).collect(),
@@ -141,15 +138,8 @@ impl Redactor {
         }
     }
 
-    /// The second pass, for a line of a log. Mycelium's lines stay JSON.
-    pub(super) fn line(&self, line: &str) -> String {
-        match serde_json::from_str::<Value>(line) {
-            Ok(value) if value.is_object() => self.json(value).to_string(),
-            _ => output::line(&self.text(line)),
-        }
-    }
-
-    fn text(&self, text: &str) -> String {
+    /// The second pass, for one text.
+    pub fn text(&self, text: &str) -> String {
         let cut = text
             .split_once(BEFORE_OUTPUT)
             .filter(|(start, _)| !self.keeps_program_output && !start.ends_with("`sidecar"));
