@@ -1,8 +1,8 @@
-//! Removes secrets from a report, in two passes. Pure.
+//! Removes secrets from what leaves the cluster: the plugin's report, and the operator's messages. Pure.
 //!
-//! The first pass empties the fields in which users put secrets. Nobody can tell a key from other arguments, so it keeps only words
-//! that are known to be harmless. The second pass removes the same secrets, and the paths and logins of all URLs, from every text:
-//! messages and logs quote them.
+//! The first pass empties the free texts of a spec. Nobody can tell a key from other words, so it keeps only the fields and words
+//! that are known to be harmless. The second pass removes the same secrets, the output of containers, and the paths and logins of all
+//! URLs, from every text: messages and logs quote them.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,77 @@ const SECRET_NAMES: [&str; 9] = ["key", "token", "secret", "pass", "pwd", "auth"
 /// Shorter values occur in texts by chance.
 const NAMED_LENGTH_MIN: usize = 6;
 const RANDOM_LENGTH_MIN: usize = 16;
-/// The operator continues a message with the last line of the container's output.
-const BEFORE_OUTPUT: &str = "`: CrashLoopBackOff: ";
+/// Start of a text of [`container_fault`].
+const FAULT: &str = "container `";
+/// Reasons for which the kubelet gives its own text, and not the output of the container.
+pub const REASONS_WITHOUT_OUTPUT: [&str; 5] =
+    ["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName", "CreateContainerConfigError"];
+
+/// Fields of a spec with names, addresses, amounts or choices, by the end of their name in lower case. They can be lists or maps of texts.
+const HARMLESS: &str = "name names key ref image path policy mode type protocol scheme exposure grant proof retention timing form kind \
+    operator effect medium propagation apiversion resource signal unsatisfiable labels selector values limits requests size \
+    sizelimit add drop accessmodes serviceaccount hotkey coldkey owners to id abandon group hash stake address ip ips \
+    ipfamilies affinity repository packages requirements paths tag versions container containers calls schemes days workingdir";
+
+/// Says why a container fails. A reader outside of the cluster gets nothing after the reason, because `detail` can be its output.
+pub fn container_fault(container: &str, reason: &str, detail: &str) -> String {
+    format!("{FAULT}{container}`: {reason}: {detail}")
+}
+
+/// The start of a text, up to the first output of a container other than the sidecar.
+fn before_output(text: &str) -> Option<&str> {
+    text.match_indices(FAULT).find_map(|(start, _)| {
+        let (container, rest) = text[start + FAULT.len()..].split_once('`')?;
+        let (reason, output) = rest.strip_prefix(": ")?.split_once(": ")?;
+        let is_harmless = container == "sidecar" || REASONS_WITHOUT_OUTPUT.contains(&reason);
+        (!is_harmless).then(|| &text[..text.len() - output.len()])
+    })
+}
+
+/// Where a value of an object is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Place {
+    /// Kubernetes or the operator has written it.
+    OutsideSpec,
+    Harmless,
+    FreeText,
+}
+
+impl Place {
+    fn of_field(self, name: &str, value: &Value) -> Self {
+        let lower = name.to_ascii_lowercase();
+        match self {
+            Self::OutsideSpec if name == "spec" => Self::FreeText,
+            Self::FreeText
+                if is_flat(value) && HARMLESS.split_whitespace().any(|end| ends_with_word(name, &lower, end)) =>
+            {
+                Self::Harmless
+            }
+            place => place,
+        }
+    }
+
+    /// A name has no spaces, so a harmless field with one was misused.
+    fn hides(self, text: &str) -> bool {
+        self == Self::FreeText || (self == Self::Harmless && text.contains(char::is_whitespace))
+    }
+}
+
+/// Whether a name in `camelCase` ends with this word.
+fn ends_with_word(name: &str, lower: &str, word: &str) -> bool {
+    lower
+        .strip_suffix(word)
+        .is_some_and(|start| start.is_empty() || name[start.len()..].starts_with(char::is_uppercase))
+}
+
+/// Whether a value has no fields of a schema below it, other than a map or list of texts.
+fn is_flat(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().all(Value::is_string),
+        Value::Object(fields) => fields.values().all(Value::is_string),
+        _ => true,
+    }
+}
 
 /// Remembers the secrets that it has seen.
 pub struct Redactor {
@@ -34,23 +103,32 @@ impl Redactor {
 
     /// The first pass.
     pub fn strip(&mut self, value: &mut Value) {
-        let Value::Object(fields) = value else {
-            return value.as_array_mut().into_iter().flatten().for_each(|item| self.strip(item));
+        self.strip_at(Place::OutsideSpec, value);
+    }
+
+    fn strip_at(&mut self, place: Place, value: &mut Value) {
+        let fields = match value {
+            Value::Object(fields) => fields,
+            Value::Array(items) => return items.iter_mut().for_each(|item| self.strip_at(place, item)),
+            Value::String(text) if place.hides(text) => return self.strip_arguments(std::slice::from_mut(value)),
+            _ => return,
         };
         fields.remove("managedFields");
         for (name, field) in fields {
             match (name.as_str(), field) {
                 ("env" | "httpHeaders", Value::Array(entries)) => {
-                    for entry in entries.iter_mut().filter(|entry| entry["value"].is_string()) {
-                        self.note(
-                            entry["name"].as_str().unwrap_or_default(),
-                            entry["value"].as_str().unwrap_or_default(),
-                        );
-                        entry["value"] = HIDDEN.into();
+                    for entry in entries {
+                        let name = entry["name"].as_str().unwrap_or_default().to_owned();
+                        let value = entry.get_mut("value").map(Value::take);
+                        self.strip_at(place, entry);
+                        if let Some(Value::String(value)) = value {
+                            self.note(&name, &value);
+                            entry["value"] = HIDDEN.into();
+                        }
                     }
                 }
                 ("command" | "args", Value::Array(arguments)) => self.strip_arguments(arguments),
-                ("annotations" | "volumeAttributes" | "options", Value::Object(entries)) => {
+                ("annotations" | "serviceAnnotations" | "volumeAttributes" | "options", Value::Object(entries)) => {
                     for (_, entry) in entries.iter_mut().filter(|(name, _)| !name.starts_with(&format!("{GROUP}/"))) {
                         *entry = HIDDEN.into();
                     }
@@ -60,6 +138,7 @@ impl Redactor {
                         let url = entry.as_str().unwrap_or_default();
                         self.note_url(url);
                         *entry = Endpoint::from(url).to_string().into();
+                        self.strip_at(Place::Harmless, entry);
                     }
                 }
                 ("path", Value::String(path)) if path.contains('?') => {
@@ -67,7 +146,7 @@ impl Redactor {
                     *path = HIDDEN.into();
                 }
                 ("terminated", Value::Object(state)) if !self.keeps_program_output => drop(state.remove("message")),
-                (_, field) => self.strip(field),
+                (name, field) => self.strip_at(place.of_field(name, field), field),
             }
         }
     }
@@ -140,10 +219,10 @@ impl Redactor {
 
     /// The second pass, for one text.
     pub fn text(&self, text: &str) -> String {
-        let cut = text
-            .split_once(BEFORE_OUTPUT)
-            .filter(|(start, _)| !self.keeps_program_output && !start.ends_with("`sidecar"));
-        let text = cut.map_or(text.into(), |(start, _)| format!("{start}{BEFORE_OUTPUT}{HIDDEN}"));
+        let text = match before_output(text) {
+            Some(start) if !self.keeps_program_output => format!("{start}{HIDDEN}"),
+            _ => text.to_owned(),
+        };
         // In this order, a secret comes before those with which it starts.
         let text = self.secrets.iter().rev().fold(text, |text, secret| text.replace(secret, HIDDEN));
         text.split_inclusive(|c: char| c.is_whitespace() || "\"`<>".contains(c)).map(without_url_secrets).collect()
@@ -175,9 +254,11 @@ fn looks_random(word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use kube::CustomResourceExt as _;
     use serde_json::json;
 
     use super::*;
+    use crate::v1alpha1::{Miner, Network, Validator};
 
     fn redacted(mut value: Value) -> Value {
         let mut redactor = Redactor::new(false);
@@ -221,6 +302,61 @@ mod tests {
         assert!(!found.to_string().contains("planted"), "{found:#}");
         assert_eq!(found["spec"]["endpoints"], json!(["wss://host", "host"]));
         assert_eq!(found["messages"][1], "cannot reach (https://other:8), or `redis://[hidden]`");
+    }
+
+    /// A value with all fields of a schema, and one item in each list and map.
+    fn filled(schema: &Value, text: &dyn Fn(&Value) -> Value) -> Value {
+        let fields = schema["properties"].as_object().into_iter().flatten();
+        match schema["type"].as_str() {
+            Some("array") => json!([filled(&schema["items"], text)]),
+            Some("object") if schema["additionalProperties"].is_object() => {
+                json!({ "any": filled(&schema["additionalProperties"], text) })
+            }
+            Some("object") => fields.map(|(name, field)| (name.clone(), filled(field, text))).collect(),
+            Some("boolean" | "integer" | "number") => Value::Null,
+            _ => text(schema),
+        }
+    }
+
+    fn specs(text: &dyn Fn(&Value) -> Value) -> Value {
+        let spec = |crd| {
+            let crd = serde_json::to_value(crd).unwrap();
+            json!({ "spec": filled(&crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"], text) })
+        };
+        [Validator::crd(), Miner::crd(), Network::crd()].map(spec).into()
+    }
+
+    #[test]
+    fn no_text_of_any_spec_keeps_a_secret_and_each_choice_stays() {
+        let with_secrets = specs(&|_| "export API_TOKEN=planted".into());
+        assert!(with_secrets.to_string().matches("planted").count() > 1000);
+        let found = format!("{:#}", redacted(with_secrets));
+        assert_eq!(found.lines().filter(|line| line.contains("planted")).collect::<Vec<_>>(), [""; 0]);
+
+        let with_choices = specs(&|field| field["enum"].get(0).map_or(Value::Null, |_| "Choice".into()));
+        let choices = |specs: &Value| -> Vec<String> {
+            format!("{specs:#}").lines().filter(|line| line.contains("Choice")).map(String::from).collect()
+        };
+        assert_eq!(choices(&redacted(with_choices.clone())), choices(&with_choices));
+    }
+
+    #[test]
+    fn unknown_field_is_hidden_and_its_secret_is_in_no_message() {
+        let spec =
+            json!({ "source": { "install": "export API_TOKEN=planted-a", "ref": "main" }, "future": "planted-b" });
+        let found = redacted(json!({ "spec": spec, "status": { "message": "401 for planted-a" } }));
+        assert!(!found.to_string().contains("planted"), "{found:#}");
+        assert_eq!(found["spec"]["source"], json!({ "install": "[hidden] API_TOKEN=[hidden]", "ref": "main" }));
+    }
+
+    #[test]
+    fn only_the_output_of_the_sidecar_and_the_texts_of_the_kubelet_stay() {
+        let stays = |container, reason| {
+            let text = format!("container `x` has restarted: {}: retry", container_fault(container, reason, "line"));
+            Redactor::new(false).text(&text).contains("line")
+        };
+        assert!(stays("sidecar", "CrashLoopBackOff") && stays("main", "ImagePullBackOff"));
+        assert!(!stays("main", "CrashLoopBackOff") && !stays("mycelium-install", "Error") && !stays("main", ""));
     }
 
     #[test]

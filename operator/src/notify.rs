@@ -128,7 +128,7 @@ impl Notifier {
 
             let mut topics = Vec::new();
             ctx.stores.visit_nodes(|key, _, status| topics.extend(news::topics(key, status, clock::now())));
-            if let Some(message) = news.next(&topics, clock::now()) {
+            if let Some(message) = news.next(&topics, clock::now(), |key| ctx.stores.node_json(key)) {
                 match receiver::send(&url, &message.text).await {
                     Ok(()) => {
                         *self.failures.lock() = 0;

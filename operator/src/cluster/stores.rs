@@ -175,6 +175,18 @@ impl Stores {
         }
     }
 
+    /// The whole resource of a node.
+    pub(crate) fn node_json(&self, key: &NodeKey) -> Option<serde_json::Value> {
+        fn find<N: Node>(watched: &Watched<N>, key: &NodeKey) -> Option<serde_json::Value> {
+            let found = watched.store.get(&ObjectRef::new(&key.name).within(&key.namespace))?;
+            serde_json::to_value(found.0.as_ref().ok()?).ok()
+        }
+        match key.kind {
+            Kind::Validator => find(&self.validators, key),
+            Kind::Miner => find(&self.miners, key),
+        }
+    }
+
     pub(crate) fn is_gated_miner(&self, key: &NodeKey) -> bool {
         let found = self.miners.store.get(&ObjectRef::new(&key.name).within(&key.namespace));
         key.kind == Kind::Miner

@@ -1,5 +1,6 @@
 //! Whether a pod does its job, and what keeps the pod from doing it. Pure.
 
+use crds::redact::{REASONS_WITHOUT_OUTPUT, container_fault};
 use crds::v1alpha1::conditions::reason;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
@@ -76,7 +77,7 @@ pub(crate) fn has_server_fault(pod: &Pod) -> bool {
 pub(crate) fn last_failure(container: &ContainerStatus) -> Option<String> {
     match last_end(container) {
         Some(end) if end.exit_code == 0 => None,
-        Some(end) => Some(last_line(end.message.as_deref().or(end.reason.as_deref()).unwrap_or_default()).to_owned()),
+        Some(end) => Some(failed_end(container, end)),
         None => failure(container),
     }
 }
@@ -200,11 +201,7 @@ fn installation(pod: &Pod, container: &ContainerStatus) -> Option<(&'static str,
     }
     let failed = state.terminated.as_ref().filter(|end| end.exit_code != 0);
     if let Some(end) = failed.filter(|_| container.restart_count > 0) {
-        let cause = last_line(end.message.as_deref().unwrap_or_default());
-        return Some((
-            reason::POD_FAILING,
-            format!("container `{name}`: {}: {cause}", end.reason.as_deref().unwrap_or_default()),
-        ));
+        return Some((reason::POD_FAILING, failed_end(container, end)));
     }
     if state.running.is_none() && failed.is_none() {
         return None;
@@ -214,6 +211,11 @@ fn installation(pod: &Pod, container: &ContainerStatus) -> Option<(&'static str,
         reason::INSTALLING,
         format!("the pod installs its commit: `kubectl logs {pod} -c {name}` shows the progress"),
     ))
+}
+
+fn failed_end(container: &ContainerStatus, end: &ContainerStateTerminated) -> String {
+    let output = last_line(end.message.as_deref().unwrap_or_default());
+    container_fault(&container.name, end.reason.as_deref().unwrap_or_default(), output)
 }
 
 /// The kubelet may give the end of the log, of which the last line says what happened.
@@ -229,7 +231,10 @@ fn failure(container: &ContainerStatus) -> Option<String> {
     if matches!(why, "ContainerCreating" | "PodInitializing") {
         return None;
     }
-    let last_words = || container.last_state.as_ref()?.terminated.as_ref()?.message.clone();
-    let detail = last_words().or_else(|| waiting.message.clone()).unwrap_or_default();
-    Some(format!("container `{}`: {why}: {}", container.name, last_line(&detail)))
+    let last_end = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
+    let detail = match last_end.and_then(|end| end.message.as_deref()) {
+        Some(output) if !REASONS_WITHOUT_OUTPUT.contains(&why) => output,
+        _ => waiting.message.as_deref().unwrap_or_default(),
+    };
+    Some(container_fault(&container.name, why, last_line(detail)))
 }

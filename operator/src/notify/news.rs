@@ -5,10 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use crds::redact::Redactor;
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::problems::{self, Health, Problem};
 use crds::v1alpha1::{NodeStatus, Outcome, RevisionStatus};
 use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
 
 use crate::model::node::NodeKey;
 
@@ -29,6 +31,7 @@ pub(super) type Sent = BTreeMap<String, String>;
 pub(super) struct Topic {
     /// Such as `miner default/a problem`.
     name: String,
+    key: NodeKey,
     node: String,
     /// `None` leaves the topic as it was sent.
     state: Option<State>,
@@ -46,7 +49,8 @@ struct State {
 
 pub(super) fn topics(key: &NodeKey, status: &NodeStatus, now: Timestamp) -> [Topic; 2] {
     let node = format!("{} {}/{}", key.kind.as_str(), key.namespace, key.name);
-    let topic = |name: &str, state| Topic { name: format!("{node} {name}"), node: node.clone(), state };
+    let topic =
+        |name: &str, state| Topic { name: format!("{node} {name}"), key: key.clone(), node: node.clone(), state };
     [topic("problem", problem(status)), topic("change", change(status, now))]
 }
 
@@ -104,8 +108,13 @@ impl News {
         &self.sent
     }
 
-    /// The message that is due. It stays due until [`Self::confirm`].
-    pub(super) fn next(&mut self, topics: &[Topic], now: Timestamp) -> Option<Message> {
+    /// The message that is due. It stays due until [`Self::confirm`]. `resource` returns a node's resource, whose secrets it must not quote.
+    pub(super) fn next(
+        &mut self,
+        topics: &[Topic],
+        now: Timestamp,
+        resource: impl Fn(&NodeKey) -> Option<Value>,
+    ) -> Option<Message> {
         let names: BTreeSet<&str> = topics.iter().map(|topic| &*topic.name).collect();
         self.sent.retain(|name, _| names.contains(&**name));
         let before = std::mem::take(&mut self.waiting);
@@ -130,7 +139,10 @@ impl News {
         news.sort_by_key(|(topic, state, _)| (state.health, &state.group, &topic.node));
         let paragraphs = news.chunk_by(|one, other| one.1.group == other.1.group).map(|group| {
             let nodes: Vec<&str> = group.iter().map(|(topic, ..)| &*topic.node).collect();
-            paragraph(&nodes, &group[0].1.sentence)
+            let (topic, state, _) = group[0];
+            let mut redactor = Redactor::new(false);
+            redactor.strip(&mut resource(&topic.key).unwrap_or_default());
+            paragraph(&nodes, &redactor.text(&state.sentence))
         });
         let values = news.iter().map(|(topic, state, _)| (topic.name.clone(), state.value.clone())).collect();
         Some(Message { text: paragraphs.collect::<Vec<_>>().join("\n\n"), values })

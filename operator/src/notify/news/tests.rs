@@ -24,7 +24,7 @@ fn play(
     for second in seconds.step_by(15) {
         let now = Timestamp::from_second(second).unwrap();
         let of = |node| topics(&NodeKey { name: format!("v{node:02}"), ..key() }, &status(node, second), now);
-        if let Some(message) = news.next(&(0..nodes).flat_map(of).collect::<Vec<_>>(), now) {
+        if let Some(message) = news.next(&(0..nodes).flat_map(of).collect::<Vec<_>>(), now, |_| None) {
             messages.push((second, message.text.clone()));
             news.confirm(message);
         }
@@ -86,4 +86,17 @@ async fn stored_record_keeps_a_restart_from_repeating_a_message() {
 
     play(&mut news, 0, 300..301, status);
     assert!(news.sent().is_empty(), "the node is deleted");
+}
+
+#[test]
+fn message_has_no_output_and_no_secret_of_the_spec() {
+    let resource = json!({ "spec": { "source": { "install": "export API_TOKEN=planted-a" } } });
+    let fault = crds::redact::container_fault("main", "CrashLoopBackOff", "planted-c");
+    let mut status = failing("PodFailing");
+    status.problems[0].message = format!("planted-a at https://host/planted-b: {fault}");
+    let (mut news, start) = (News::new(Sent::new()), Timestamp::UNIX_EPOCH);
+    let topics = topics(&key(), &status, start);
+    let [_, message] = [start, start + WAIT].map(|now| news.next(&topics, now, |_| Some(resource.clone())));
+    let text = message.unwrap().text;
+    assert!(text.ends_with("[hidden] at https://host: container `main`: CrashLoopBackOff: [hidden]"), "{text}");
 }
