@@ -11,6 +11,8 @@ use anyhow::{Context as _, Error, Result, anyhow, ensure};
 
 /// The size limit of a Secret. Real files have a few kilobytes.
 pub(super) const MAX_BYTES: usize = 1 << 20;
+/// The output of `pm2 jlist` has all processes of a machine, with about 7 KB each.
+const LIST_BYTES_MAX: usize = 16 << 20;
 /// Real files have fewer than 10 levels. The limit protects the stack.
 pub(super) const MAX_DEPTH: usize = 32;
 
@@ -128,8 +130,15 @@ pub(super) fn read(path: &Path) -> Result<String> {
 /// Text in UTF-8 or UTF-16, without byte order mark, and with Unix line ends.
 pub(super) fn decode(input: impl Read) -> Result<String> {
     let mut bytes = Vec::new();
-    input.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
-    ensure!(bytes.len() <= MAX_BYTES, "it is larger than 1 MiB: remove what the program does not need");
+    input.take(LIST_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    // Without its zeros, UTF-16 has the same bytes.
+    let start: Vec<u8> = bytes.iter().copied().filter(|byte| *byte != 0).take(MAX_BYTES).collect();
+    if String::from_utf8_lossy(&start).contains("\"pm2_env\"") {
+        let fix = "keep only the apps of one subnet, such as with `jq`";
+        ensure!(bytes.len() <= LIST_BYTES_MAX, "the list of pm2 is larger than 16 MiB: {fix}");
+    } else {
+        ensure!(bytes.len() <= MAX_BYTES, "it is larger than 1 MiB: remove what the program does not need");
+    }
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         String::from_utf16(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).ok()
     };
@@ -146,4 +155,18 @@ pub(super) fn decode(input: impl Read) -> Result<String> {
 
 fn is_key_file(text: &str) -> bool {
     ["\"secretSeed\"", "\"secretPhrase\""].iter().any(|field| text.contains(field))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_of_pm2_may_be_larger_than_other_files() {
+        let read = |bytes: u64| decode(br#"[{"pm2_env":{}}]"#.chain(std::io::repeat(b' ')).take(bytes));
+        assert_eq!(read(16 << 20).unwrap().len(), 16 << 20);
+        for bytes in [(16 << 20) + 1, 160 << 20] {
+            assert!(read(bytes).unwrap_err().to_string().contains("larger than 16 MiB"));
+        }
+    }
 }
