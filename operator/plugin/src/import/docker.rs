@@ -82,7 +82,8 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
     let paths = Vec::from_iter(paths).join(", ");
     let machine = args.machine.clone().map_or_else(host_name, Ok)?;
     for message in [
-        "with Docker, the pod can read all keys on its machine: keep the hotkey on another one, in a remote signer (docs/hotkey.md)".into(),
+        "with Docker, the pod can read all keys on its machine: give this subnet its own hotkey on a machine without others (docs/child-hotkey.md), \
+         or keep the hotkey in a remote signer (docs/hotkey.md)".into(),
         format!(
             "the pod stays on the machine `{machine}` (--machine), whose files it uses for {paths} (--host-path). \
              It is in none of Docker's networks, so its containers reach no service by name, and need a route to an opened port"

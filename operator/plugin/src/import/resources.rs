@@ -76,7 +76,8 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
 
     let mode = args.mount_hotkey.is_some().then_some("Mounted");
     if mode.is_some() {
-        let message = "the program gets the hotkey in a read-only wallet: turn off any script that writes the key there, or pass --wallet with other names";
+        let message = "the program gets the hotkey in a read-only wallet: turn off any script that writes the key there, or pass --wallet with other names. \
+                       Each release can steal that key, so give this subnet its own hotkey (docs/child-hotkey.md)";
         context.report.warn(&services[0].place, message);
     }
     let (source, login) = source(&prefix, context)?;
