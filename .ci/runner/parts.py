@@ -7,7 +7,7 @@ from runner import cluster, python, rust
 from runner.step import Step
 
 SHORT_JUDGES = ["etcdctl", "history", "scans", "tokens", "group", "planted", "roles", "clients", "outages"]
-SHORT_JUDGES += ["upkeep", "replicas", "owners", "joining"]
+SHORT_JUDGES += ["upkeep", "replicas", "owners", "joining", "miners"]
 
 STEPS: dict[str, Callable[[Step], object]] = {
     "rust": rust.quick,

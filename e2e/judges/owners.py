@@ -22,6 +22,8 @@ from session import Session
 ROUND_TRIP_S = 0.1
 FOUNDER = [1]
 PARTNER = [2, 3]
+# One of each owner.
+MINERS = [4, 5]
 # The end of all links between the owners.
 BETWEEN = 0
 
@@ -56,7 +58,8 @@ class Owners:
 
     def __init__(self, stack: contextlib.ExitStack) -> None:
         self.links = Links(ROUND_TRIP_S)
-        self.chain = stack.enter_context(devchain({ALL[number]: 5000 for number in FOUNDER + PARTNER}))
+        stakes = {ALL[number]: 5000 for number in FOUNDER + PARTNER} | {ALL[number]: 0 for number in MINERS}
+        self.chain = stack.enter_context(devchain(stakes))
         self.ports = {number: free_port() for number in FOUNDER + PARTNER}
         self.public = {number: self.links.relay(("127.0.0.1", port), {BETWEEN}) for number, port in self.ports.items()}
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="judges-")))
@@ -134,6 +137,43 @@ def owners(session: Session) -> None:
         session.expect("two owners: the founder has its write", call(both.founder, "get", "a"), 0, "a\n1")
         if not session.is_short:
             until("reason of the removal", lambda: "group.external" in (group_status(removed)["problem"] or ""))
+
+
+def miners(session: Session) -> None:
+    """Lets a miner of each owner answer a partner's job: while the partner has no vote, and with each voter down."""
+    with two_owners() as both, tempfile.TemporaryDirectory(prefix="judges-") as folder, contextlib.ExitStack() as stack:
+        # The rules of the guide, in place of one that lets everybody do everything.
+        store = {"bindings": [{"to": ALL[number], "read": ["miners/"], "write": ["shared/"]} for number in PARTNER]}
+        edit(both.founder, both.of_founder(dict.fromkeys(PARTNER, False)) | {"store": store})
+        voting = both.of_founder(dict.fromkeys(PARTNER, True)) | {"store": store}
+        # A miner starts at any address of its list. That of the partner has only learners at first.
+        learners = both.of_partner(shared={})
+        urls = {
+            number: sidecar(stack, Path(folder) / str(number), number, network, "--kind=miner")[0]
+            for number, network in zip(MINERS, [voting, learners], strict=True)
+        }
+        partner = urls[MINERS[1]]
+        until("job", lambda: call(both.partner[0], "put", "shared/job", "first").returncode == 0)
+        until("job at a learner", lambda: "first" in call(partner, "get", "shared/job").stdout)
+        refused = call(partner, "put", f"miners/{ALL[MINERS[1]]}/a", "1")
+        session.add("miners: a learner denies no write", refused.stderr if "denied" in refused.stderr else None)
+        edit(partner, both.of_partner())
+
+        def answer(job: str, validator: str) -> None:
+            until("job", lambda: call(validator, "put", "shared/job", job).returncode == 0)
+            for number, miner in urls.items():
+                key, name = f"miners/{ALL[number]}/{job}", f"miners: miner {number}, {job}"
+                session.expect(f"{name}: reads the job", call(miner, "get", "shared/job"), 0, job)
+                session.expect(f"{name}: answers", call(miner, "put", key, "9"), 0, "OK")
+                session.expect(f"{name}: the partner has the answer", call(validator, "get", key), 0, "\n9")
+
+        answer("learners", both.partner[0])
+        edit(both.founder, voting)
+        both.until_group(3, 0)
+        for job, down in [("founder-down", both.founder), ("partner-down", both.partner[1])]:
+            with ended(both.running, down, signal.SIGKILL):
+                answer(job, both.partner[0])
+            until_leader(both.running)
 
 
 def joining(session: Session) -> None:

@@ -10,6 +10,7 @@
                    frozen, cut off and stopped, and while a disk is full
     replicas       does the same with three sidecars of one hotkey
     owners         does the same with two owners at a round trip of 100 ms, while votes and members change
+    miners         lets a miner of each owner answer a job, also while a voter is down
     joining        joins the group of another owner with wrong settings, and uses its store as a client
     clusters       runs the two owners on two clusters, with an operator each. It needs root, and `--only clusters`
     perf           runs `etcdctl check perf` on three validators
@@ -43,7 +44,7 @@ from crate import etcd_client
 from histories import group, history, planted, update
 from load import perf, scans
 from outages import outages
-from owners import joining, owners, replicas
+from owners import joining, miners, owners, replicas
 from programs import BEFORE, SIDECAR, JudgeError
 from rights import outside, roles, tokens
 from session import Session
@@ -54,7 +55,7 @@ def main() -> int:
     """Runs the command line."""
     judges: dict[str, Callable[[Session], None]] = {"etcdctl": etcdctl, "access": access, "etcd-client": etcd_client}
     judges |= {"history": history, "planted": planted, "group": group}
-    judges |= {"replicas": replicas, "owners": owners, "joining": joining}
+    judges |= {"replicas": replicas, "owners": owners, "joining": joining, "miners": miners}
     judges |= {"perf": perf, "scans": scans, "roles": roles, "outside": outside, "tokens": tokens}
     judges |= {"clients": clients, "outages": outages, "upkeep": upkeep}
     judges |= {"update": update} if BEFORE else {}

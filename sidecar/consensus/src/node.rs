@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
+use sidecar_store::charter::Trust;
 use sidecar_store::{Command, KeysReply, Reply, access, keyspace};
 use sidecar_util::config::{GroupConfig, NetworkConfig};
 use sidecar_util::consensus::{ConsensusBody, ElectionReason};
@@ -207,6 +208,11 @@ impl Consensus {
     /// Number of elections that this member has won since its start, by reason.
     pub fn elections_won(&self) -> BTreeMap<ElectionReason, u64> {
         self.inner.won.lock().by_reason.clone()
+    }
+
+    /// Whether the leader accepts the writes and renewals of other hotkeys from this member. A member of another owner needs a vote for that.
+    pub fn may_forward(&self) -> bool {
+        self.inner.trust(&self.inner.id.hotkey) > Trust::Learner
     }
 
     /// Number of commands that this member has proposed for its clients since its start.

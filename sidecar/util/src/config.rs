@@ -69,9 +69,11 @@ impl NetworkConfig {
     /// The store that the miners use. `None` until there is one.
     pub fn store_of_miners(&self) -> Option<RemoteStore> {
         let of_group = |group: &GroupConfig| {
-            // Members without a vote do not pass on the writes of others.
-            let validators = if group.shared.join.is_empty() { &group.members } else { &group.shared.join };
-            RemoteStore { group: group.cluster_id.clone(), validators: validators.clone(), for_validators: false }
+            // Only the founder's file says who votes. A member without a vote sends its clients on to the next one.
+            let SharedGroup { external, join, .. } = &group.shared;
+            let voters = external.iter().filter(|member| member.vote).map(Member::from);
+            let validators = join.iter().chain(&group.members).cloned().chain(voters).collect();
+            RemoteStore { group: group.cluster_id.clone(), validators, for_validators: false }
         };
         self.remote_store.clone().or_else(|| self.group.as_ref().map(of_group))
     }

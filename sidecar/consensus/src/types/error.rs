@@ -32,8 +32,8 @@ pub enum ConsensusError {
     )]
     Damaged { file: PathBuf, offset: usize },
     #[error(
-        "`{}` contains the data of group `{found}`, and the Network has group `{expected}`: delete this folder to join the \
-         group of the Network", folder.display()
+        "`{}` contains the data of group `{found}`, and the Network has group `{expected}`: to join the group of the Network, \
+         add `{found}` to `group.previous`, which keeps that data, or delete this folder", folder.display()
     )]
     ForeignCluster { folder: PathBuf, found: String, expected: String },
     #[error(

@@ -110,10 +110,19 @@ impl Api {
         Ok(())
     }
 
+    /// Sends a client outside the group on to another member, if the leader would refuse its changes from this one.
+    pub(crate) fn check_forwarding(&self) -> Result<(), Status> {
+        if self.1.is_some() && !self.0.may_forward() {
+            return Err(Status::unavailable("this member has no vote, so it passes on no changes: use a voter"));
+        }
+        Ok(())
+    }
+
     /// Executes commands that the client has signed.
     pub(crate) async fn submit(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
         let client =
             self.1.as_ref().ok_or_else(|| Status::unimplemented("this call is for clients outside the group"))?;
+        self.check_forwarding()?;
         self.caller(request.metadata()).await?;
         let (bytes, splits) = (request.get_ref().len(), request.metadata().contains_key(SPLITS));
         // Few requests have their turn at the same time, so only few are decoded.

@@ -40,6 +40,7 @@ impl Lease for Api {
             let (api, caller) = (api.clone(), caller.clone());
             async move {
                 let LeaseKeepAliveRequest { id } = request?;
+                api.check_forwarding()?;
                 api.pace(&caller).await;
                 // Before the renewal, so that no client sees a revision at which the lease was already gone.
                 let revision = api.0.read(Keyspace::revision);

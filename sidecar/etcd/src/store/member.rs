@@ -314,6 +314,14 @@ impl Member {
         }
     }
 
+    /// Whether this member can pass on the changes of clients outside the group.
+    pub(crate) fn may_forward(&self) -> bool {
+        match &self.log {
+            Log::Standalone(_) => true,
+            Log::Group(consensus) => consensus.may_forward(),
+        }
+    }
+
     /// Remaining time of a lease in seconds.
     pub(crate) async fn lease_remaining(&self, id: i64) -> Result<Option<i64>, Status> {
         match &self.log {
