@@ -13,8 +13,11 @@ use crate::protocol::errors::is_above_rate;
 /// Number of refused requests that are repeated at the same time. Several are needed to reach the rate over a slow link.
 const REPEATED_MAX: usize = 8;
 
-/// Pause before each repetition. All repetitions together are then somewhat faster than a miner's default of 50 per second.
+/// Pause before the first repetition. All repetitions together are then somewhat faster than a miner's default of 50 per second.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause doubles up to this. A large request can leave a debt of many seconds, and the member reads each repetition in full.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The same for an urgent request: the time of one request at this rate.
 const URGENT_PAUSE: Duration = Duration::from_millis(20);
@@ -44,6 +47,7 @@ impl RateQueue {
         send: impl Fn() -> F,
     ) -> Result<T, Status> {
         let mut place = None;
+        let mut pause = PAUSE;
         loop {
             let refusal = match send().await {
                 Err(error) if is_above_rate(&error) => error,
@@ -52,7 +56,10 @@ impl RateQueue {
             let turn = async {
                 match (priority, &place) {
                     (Priority::Urgent, _) => sleep(URGENT_PAUSE).await,
-                    (Priority::Normal, Some(_)) => sleep(PAUSE).await,
+                    (Priority::Normal, Some(_)) => {
+                        sleep(pause).await;
+                        pause = PAUSE_MAX.min(pause * 2);
+                    }
                     (Priority::Normal, None) => place = self.0.acquire().await.ok(),
                 }
             };
@@ -60,5 +67,26 @@ impl RateQueue {
                 return Err(refusal);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use sidecar_consensus::RequestError;
+
+    use super::*;
+    use crate::protocol::errors::failure;
+
+    #[tokio::test(start_paused = true)]
+    async fn long_debt_costs_few_repetitions() {
+        let (start, count) = (Instant::now(), Cell::new(0));
+        let send = || async {
+            count.set(count.get() + 1);
+            if start.elapsed() < Duration::from_secs(15) { Err(failure(RequestError::TooManyRequests)) } else { Ok(()) }
+        };
+        RateQueue::default().send(start + Duration::from_secs(20), Priority::Normal, send).await.unwrap();
+        assert!(count.get() < 15, "{}", count.get());
     }
 }
