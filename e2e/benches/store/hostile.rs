@@ -1,6 +1,7 @@
 //! 256 miners use the store within their rights, as expensively as they can, while a validator works.
 //!
-//! Each miner is a process of `store connect`. They have the lowest priority, because real miners use the processors of other machines.
+//! Each miner is a process of `store connect`. Real miners use the processors of other machines, so these share one cgroup with the lowest
+//! weight. A priority would not do: 256 processes with the lowest one together outweigh a validator. The thread that sends their requests has that priority.
 
 use std::cell::Cell;
 use std::os::unix::net::UnixStream;
@@ -25,7 +26,7 @@ use sidecar_etcd_api::etcdserverpb::{
 use sidecar_util::Hotkey;
 use sp_core::{Pair as _, sr25519};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
@@ -81,22 +82,23 @@ pub(crate) fn measure() -> anyhow::Result<Vec<Measured>> {
         Ok(cgroup) => cgroups.push(cgroup),
         Err(error) => eprintln!("a member runs without a memory limit: {error:#}"),
     };
+    let background = Cgroup::lowest_weight()?;
     wait(async {
         let group = Group::sidecars_with(&chain.endpoint(), limit).await?;
         let mut miners = Vec::new();
         for number in 0..MINERS {
-            miners.push(Miner::start(number, folder.path(), &group).await?);
+            let miner = Miner::start(number, folder.path(), &group).await?;
+            background.add(miner.process.id())?;
+            miners.push(miner);
         }
         let quiet = put_p99_ms(&group, QUIET).await?;
 
-        let accepted = ATTACKS.map(|_| Cell::new(0));
-        let kinds = ATTACKS.iter().zip(&accepted).cycle();
-        let attacks = join_all(miners.iter().zip(kinds).map(|(miner, (kind, count))| miner.attack(*kind, count)));
-        let hostile = tokio::select! {
-            p99 = put_p99_ms(&group, HOSTILE) => p99?,
-            _ = attacks => anyhow::bail!("the miners have stopped"),
-        };
-        let accepted = accepted.map(Cell::into_inner);
+        let attacks = spawn_blocking(move || attack(&miners));
+        let before = longest_wait(&group)?;
+        let hostile = put_p99_ms(&group, HOSTILE).await?;
+        let waited = longest_wait(&group)?.saturating_sub(before);
+        eprintln!("a thread of a validator has waited for a processor for {waited:.1?} of {HOSTILE:?}");
+        let accepted = attacks.await??;
         eprintln!("requests of miners that the store has accepted: {ATTACKS:?}: {accepted:?}");
         ensure!(!accepted.contains(&0), "an attack has not reached the store");
 
@@ -108,6 +110,33 @@ pub(crate) fn measure() -> anyhow::Result<Vec<Measured>> {
             Measured { name: ratio, unit: "ms", ours: hostile, baseline, bar: Some((Good::Below, 8.0)) },
         ])
     })
+}
+
+/// Sends the requests of all miners from this thread. Returns how many of each attack the store has accepted.
+fn attack(miners: &[Miner]) -> anyhow::Result<[u64; 4]> {
+    // Linux has a priority for each thread, so this one must not return to a pool.
+    let run = || {
+        setpriority_process(Some(rustix::thread::gettid()), 19)?;
+        let accepted = ATTACKS.map(|_| Cell::new(0));
+        let kinds = ATTACKS.iter().zip(&accepted).cycle();
+        let attacks = miners.iter().zip(kinds).map(|(miner, (kind, count))| miner.attack(*kind, count));
+        wait(async { Ok(timeout(HOSTILE, join_all(attacks)).await.is_ok()) })?;
+        Ok(accepted.map(Cell::into_inner))
+    };
+    std::thread::scope(|scope| scope.spawn(run).join().expect("the attacks do not panic"))
+}
+
+/// The longest time that any thread of a validator has waited for a processor since its start.
+fn longest_wait(group: &Group) -> anyhow::Result<Duration> {
+    let mut longest = 0;
+    for member in &group.members {
+        for thread in std::fs::read_dir(format!("/proc/{}/task", member.pid()))? {
+            // A thread can end meanwhile.
+            let Ok(times) = std::fs::read_to_string(thread?.path().join("schedstat")) else { continue };
+            longest = longest.max(times.split(' ').nth(1).context("schedstat has no waiting time")?.parse()?);
+        }
+    }
+    Ok(Duration::from_nanos(longest))
 }
 
 /// Starts a chain on which the validators and all miners are registered.
@@ -180,7 +209,7 @@ struct Miner {
     number: u16,
     /// A key that the miner may write.
     key: String,
-    channel: Channel,
+    url: String,
     process: Child,
 }
 
@@ -190,37 +219,38 @@ impl Miner {
         let (file, socket) = (folder.join(number.to_string()), folder.join(format!("{number}.sock")));
         std::fs::write(&file, format!("0x{}", hex::encode(seed(number))))?;
         let url = format!("unix://{}", socket.display());
-        let channel = Endpoint::from_shared(url.clone())?.connect_lazy();
         let mut command = Command::new(std::env::var_os("MYCELIUM_SIDECAR").context("MYCELIUM_SIDECAR is not set")?);
         command.args(["store", "connect", "--group=store", "--listen", &url, "--hotkey-file"]).arg(file);
         command.args(HOTKEYS.iter().zip(&group.peers).map(|(hotkey, peer)| format!("--validator={hotkey}@{peer}")));
         let process = command.stdin(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        let miner = Self { number, key: format!("miners/{}/a", hotkey(number)), channel, process };
+        let miner = Self { number, key: format!("miners/{}/a", hotkey(number)), url, process };
 
         let started = Instant::now();
         while UnixStream::connect(&socket).is_err() {
             ensure!(started.elapsed() < HOSTILE, "miner {number} has not started");
             sleep(Duration::from_millis(2)).await;
         }
-        KvClient::new(miner.channel.clone()).put(put(miner.key.clone(), 0)).await.context("a miner cannot write")?;
-        // Linux has a priority for each thread.
-        for thread in std::fs::read_dir(format!("/proc/{}/task", miner.process.id()))? {
-            setpriority_process(Pid::from_raw(thread?.file_name().to_string_lossy().parse()?), 19)?;
-        }
+        KvClient::new(miner.connect()).put(put(miner.key.clone(), 0)).await.context("a miner cannot write")?;
         Ok(miner)
+    }
+
+    /// The runtime of the caller drives the connection.
+    fn connect(&self) -> Channel {
+        Endpoint::from_shared(self.url.clone()).expect("the path of a socket is a URL").connect_lazy()
     }
 
     /// Never returns. Counts the requests that the store accepts.
     async fn attack(&self, kind: Attack, accepted: &Cell<u64>) {
+        let channel = self.connect();
         for round in 0_u64.. {
-            let is_accepted = self.request(kind, round, accepted).await.is_ok();
+            let is_accepted = self.request(&channel, kind, round, accepted).await.is_ok();
             accepted.set(accepted.get() + u64::from(is_accepted));
             sleep(if is_accepted { PAUSE } else { REFUSED_PAUSE }).await;
         }
     }
 
-    async fn request(&self, kind: Attack, round: u64, accepted: &Cell<u64>) -> Result<(), Status> {
-        let mut keys = KvClient::new(self.channel.clone());
+    async fn request(&self, channel: &Channel, kind: Attack, round: u64, accepted: &Cell<u64>) -> Result<(), Status> {
+        let mut keys = KvClient::new(channel.clone());
         match kind {
             Attack::LargeValues => keys.put(put(self.key.clone(), LARGE_BYTES)).await.map(drop),
             Attack::NestedTransactions => {
@@ -238,18 +268,18 @@ impl Miner {
                 keys.delete_range(old).await?;
                 keys.put(put(format!("{}/{round}{}", self.key, "x".repeat(LARGE_BYTES)), 0)).await.map(drop)
             }
-            Attack::Watches => self.watch_without_reading(accepted).await,
+            Attack::Watches => self.watch_without_reading(channel, accepted).await,
         }
     }
 
     /// Returns only if a watch cannot be created.
-    async fn watch_without_reading(&self, accepted: &Cell<u64>) -> Result<(), Status> {
+    async fn watch_without_reading(&self, channel: &Channel, accepted: &Cell<u64>) -> Result<(), Status> {
         let mut watches = Vec::new();
         for _ in 0..WATCHES {
             let create = WatchCreateRequest { key: "shared/job".into(), prev_kv: true, ..<_>::default() };
             let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
             let requests = futures::StreamExt::chain(futures::stream::iter([request]), futures::stream::pending());
-            let mut watch = WatchClient::new(self.channel.clone()).watch(requests).await?.into_inner();
+            let mut watch = WatchClient::new(channel.clone()).watch(requests).await?.into_inner();
             watch.message().await?;
             watches.push(watch);
             accepted.set(accepted.get() + 1);
