@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::types::performance::Flushes;
 use crate::types::type_config::NodeId;
 
-/// Time over which flushes are averaged. A period without a flush says nothing.
+/// Time over which flushes are averaged. A period without a flush says nothing, but one that never ends counts.
 pub(crate) const PERIOD: Duration = Duration::from_secs(10);
 /// A faster disk is never slow. Clients hardly notice the difference.
 const FLUSH_FLOOR: Duration = Duration::from_millis(50);
@@ -103,6 +103,17 @@ mod tests {
         assert_eq!(group.pass(500, [0, 0, 0]), [1], "an idle group keeps its verdicts");
         assert_eq!(group.pass(59, [5, 5, 5]), [1]);
         assert!(group.pass(1, [5, 5, 5]).is_empty());
+    }
+
+    #[test]
+    fn flush_that_never_ends_is_slow() {
+        let mut group = Group::default();
+        for _ in 0..=PERIODS_TO_FALL {
+            let hanging = group.flushes.entry(1).or_default();
+            *hanging = hanging.with_time(PERIOD);
+            group.pass(1, [0, 5, 5]);
+        }
+        assert_eq!(group.slow, [1].into());
     }
 
     #[test]

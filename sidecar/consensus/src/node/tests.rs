@@ -252,12 +252,17 @@ async fn hanging_disk_does_not_separate_a_member_from_its_leader() {
     let (leader, [slow, _]) = group.leader_and_followers().await;
     let link = group.get(slow).link().unwrap();
     link.disk.log.hang_for_test(true);
+    let real_deadline = std::time::Instant::now() + std::time::Duration::from_mins(1);
     let before = group.status(leader).term;
     let end = Instant::now() + link.timing.lease * 6;
     while Instant::now() < end {
         group.members[&leader].1.execute(put("a", "1")).await.unwrap().unwrap();
         let status = group.status(slow);
         assert_eq!((status.leader, status.term), (Some(hotkey(leader)), before));
+    }
+    let start = link.disk.log.flushes();
+    while link.disk.log.flushes().mean_since(start).is_none() {
+        assert!(std::time::Instant::now() < real_deadline, "the flush that hangs has no time");
     }
     link.disk.log.hang_for_test(false);
     group.until(|group| group.status(slow).state_hash == group.status(leader).state_hash).await;

@@ -72,9 +72,8 @@ struct Shared {
     /// Whether the volume has less free space than `reserve_bytes`.
     is_full: watch::Sender<bool>,
     reserve_bytes: AtomicU64,
-    /// Number of flushes, and their time in microseconds.
-    flushes: AtomicU64,
-    flush_us: AtomicU64,
+    /// The flushes that have ended, and the start of one that has not.
+    flushes: Mutex<(Flushes, Option<std::time::Instant>)>,
     simulated: Arc<SimulatedDisk>,
     #[cfg(test)]
     hangs: std::sync::atomic::AtomicBool,
@@ -182,9 +181,8 @@ impl Log {
 
     /// Number of flushes since the start, and the time that they took together.
     pub(crate) fn flushes(&self) -> Flushes {
-        let [count, time_us] =
-            [&self.shared.flushes, &self.shared.flush_us].map(|counter| counter.load(Ordering::Relaxed));
-        Flushes { count, time_us }
+        let (ended, started) = *self.shared.flushes.lock();
+        ended.with_time(started.map(|start| start.elapsed()).unwrap_or_default())
     }
 
     pub(crate) fn simulated_disk(&self) -> Arc<SimulatedDisk> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::type_config::NodeId;
 
-/// What is wrong with a member. The greater value is worse: a slow leader delays every write.
+/// What is wrong with a member. The greater value ranks lower. Members of all releases must agree on this order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Faults {
     pub(crate) has_slow_disk: bool,
@@ -31,7 +31,7 @@ impl Faults {
 /// The members that have a fault.
 pub(crate) type FaultTable = BTreeMap<NodeId, Faults>;
 
-/// The flushes of a member's log since its start.
+/// The flushes of a member's log since its start. The time includes that of a flush which has not ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Flushes {
     pub(crate) count: u64,
@@ -39,10 +39,16 @@ pub(crate) struct Flushes {
 }
 
 impl Flushes {
-    /// Mean time of the flushes after `earlier`. `None` without any, and after a restart.
+    pub(crate) fn with_time(self, more: Duration) -> Self {
+        Self { time_us: self.time_us.saturating_add(more.as_micros().try_into().unwrap_or(u64::MAX)), ..self }
+    }
+
+    /// Mean time of the flushes after `earlier`. If none has ended, the time that one has taken so far. `None` without any, and after
+    /// a restart.
     pub(crate) fn mean_since(self, earlier: Self) -> Option<Duration> {
         let time_us = self.time_us.checked_sub(earlier.time_us)?;
-        time_us.checked_div(self.count.checked_sub(earlier.count)?).map(Duration::from_micros)
+        let count = self.count.checked_sub(earlier.count)?;
+        (count > 0 || time_us > 0).then(|| Duration::from_micros(time_us / count.max(1)))
     }
 }
 

@@ -7,7 +7,6 @@ use std::mem::take;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -16,6 +15,7 @@ use openraft::entry::RaftEntry as _;
 use super::{Place, Shared, State, Work};
 use crate::storage::segment::{HEAD_BYTES, Kind, Mark, SEGMENT_BYTES, Segment};
 use crate::storage::space::{FULL_PAUSE, is_full};
+use crate::types::performance::Flushes;
 use crate::types::type_config::Entry;
 
 /// Size of a record of the kind [`Kind::End`], and maximum size of one of the kind [`Kind::Mark`].
@@ -128,16 +128,18 @@ impl Writer {
     }
 
     fn sync(&self) -> io::Result<()> {
+        let start = Instant::now();
+        self.shared.flushes.lock().1 = Some(start);
         #[cfg(test)]
-        while self.shared.hangs.load(Ordering::Relaxed) {
+        while self.shared.hangs.load(std::sync::atomic::Ordering::Relaxed) {
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
-        let start = Instant::now();
         self.segment.sync()?;
         let time = self.shared.simulated.flush().unwrap_or_else(|| start.elapsed());
-        let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        self.shared.flushes.fetch_add(1, Ordering::Relaxed);
-        self.shared.flush_us.fetch_add(time_us, Ordering::Relaxed);
+        let mut flushes = self.shared.flushes.lock();
+        let ended = flushes.0.with_time(time);
+        *flushes = (Flushes { count: ended.count + 1, ..ended }, None);
+        drop(flushes);
         self.synced.write(self.segment.number, self.end)
     }
 
