@@ -3,6 +3,7 @@
 mod bad_input;
 mod edits;
 mod lease;
+mod limits;
 pub(crate) mod networks;
 mod reservations;
 
