@@ -107,15 +107,15 @@ pub struct NeuronStatus {
     pub incentive: String,
     /// Dividends, 0 to 1.
     pub dividends: String,
-    /// Alpha earned in the last epoch.
+    /// The chain's value for the alpha of the last epoch. With several mechanisms, it is less than the pay.
     pub emission: String,
-    /// That emission as alpha a day. For a validator, it includes the part of its delegators.
+    /// The pay of the last epoch as alpha a day. For a validator, it includes the part of its delegators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alpha_per_day: Option<String>,
     /// Its value in TAO, at the moving price of the subnet. Absent while the subnet has no such price.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tao_per_day: Option<String>,
-    /// Place among the paid miners by emission, from 1. Absent if the neuron is not one of them.
+    /// Place among the paid miners by pay, from 1. Absent if the neuron is not one of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rank: Option<u32>,
     /// Number of miners that the last epoch has paid, without those of the subnet's owner.

@@ -81,7 +81,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 }
 
 fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
-    let sentence = output::line(&format!("{} {}", node.reference(), verdict(node, &answer.summary)));
+    let sentence = output::line(&format!("{} {}", node.reference(), verdict(&answer.summary)));
     let colour = match answer.summary.health {
         Health::Failing => 31,
         Health::Warning | Health::Suspended => 33,
@@ -115,16 +115,16 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
     Ok(text)
 }
 
-fn verdict(node: &Node, summary: &Summary) -> String {
+fn verdict(summary: &Summary) -> String {
     let Some(problem) = &summary.problem else {
-        return match (summary.weights_age_seconds, &summary.vtrust, &node.status.neuron) {
+        return match (summary.weights_age_seconds, &summary.vtrust, summary.alpha_per_day) {
             _ if summary.phase == Some(Phase::OnTrial) => {
                 "is on trial: its new pod has yet to show that it works".into()
             }
             (Some(age), Some(vtrust), _) => {
                 format!("works: it set weights {} ago, and its vtrust is {vtrust}", output::duration(age))
             }
-            (_, _, Some(neuron)) => format!("works: it earned {} alpha in the last epoch", neuron.emission),
+            (_, _, Some(alpha)) => format!("works: it earns {alpha:.2} alpha a day"),
             _ => "works".into(),
         };
     };

@@ -22,6 +22,7 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let immune_until = neuron.registered_at.saturating_add(metagraph.limits.immunity_period);
     let oldest = metagraph.oldest_weights(neuron);
+    let earnings = metagraph.earnings(neuron);
     NeuronStatus {
         uid: neuron.uid.0,
         coldkey: neuron.coldkey.to_string(),
@@ -36,10 +37,10 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
         incentive: share(neuron.incentive),
         dividends: share(neuron.dividends),
         emission: neuron.emission.to_string(),
-        alpha_per_day: Some(metagraph.alpha_per_day(neuron).to_string()),
-        tao_per_day: metagraph.tao_per_day(neuron).map(|tao| tao.to_string()),
-        rank: metagraph.rank(neuron).map(count),
-        paid_miners: Some(count(metagraph.paid_miners().count())),
+        alpha_per_day: Some(earnings.alpha_per_day.to_string()),
+        tao_per_day: earnings.tao_per_day.map(|tao| tao.to_string()),
+        rank: earnings.rank.map(count),
+        paid_miners: Some(count(earnings.paid_miners)),
         newly_registered: metagraph.last_step < neuron.registered_at + (NEW_EPOCHS - 1) * u64::from(metagraph.tempo),
         immune_until_block: (immune_until > metagraph.block).then_some(immune_until),
         replaced_after_registrations: metagraph.replaced_after(neuron).map(count),
@@ -77,7 +78,7 @@ mod tests {
             neuron.emission = emission.parse().unwrap();
         }
         (chain.neurons[0].coldkey, chain.neurons[1].dividends) = ([7; 32].into(), Score(1));
-        chain.market = Market { price: "0.01".parse().unwrap(), owner: Some([7; 32].into()) };
+        chain.market = Market { price: "0.01".parse().unwrap(), owner: Some([7; 32].into()), ..Market::default() };
         let all: Vec<_> = chain.neurons.iter().map(|neuron| neuron_status(neuron, &chain)).collect();
         assert_eq!(all.iter().map(|one| one.rank).collect::<Vec<_>>(), [None, None, Some(1), Some(2), None]);
         // A day has 180 epochs of 40 blocks.

@@ -264,8 +264,7 @@ impl ChainConnection {
             mechanisms.map(|(of_type, value)| u8::decode_as_type(&mut &*value, of_type, storage.metadata.types()));
         let count = count.transpose().map_err(undecodable("the number of mechanisms"))?;
         let block = Block { connection: self.clone(), head, runtimes: runtimes.clone() };
-        let other_mechanisms = block.other_mechanisms(netuid, count.unwrap_or(1)).await?;
-        Ok(Some(Metagraph { other_mechanisms, ..metagraph }))
+        block.with_mechanisms(metagraph, count.unwrap_or(1)).await.map(Some)
     }
 
     async fn subnet_once(

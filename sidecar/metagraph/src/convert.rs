@@ -73,7 +73,11 @@ pub(crate) fn to_metagraph(
         last_step: raw.last_step.ok_or(ConvertError::Missing("last_step"))?,
         blocks_since_last_step: raw.blocks_since_last_step.ok_or(ConvertError::Missing("blocks_since_last_step"))?,
         other_mechanisms: Vec::new(),
-        market: Market { price: to_price(raw.moving_price.unwrap_or(0)), owner: raw.owner_coldkey.map(Into::into) },
+        market: Market {
+            price: to_price(raw.moving_price.unwrap_or(0)),
+            owner: raw.owner_coldkey.map(Into::into),
+            block_emission: Alpha::ZERO,
+        },
         epoch_consensus,
         limits: SubnetLimits {
             activity_cutoff: raw.activity_cutoff.ok_or(ConvertError::Missing("activity_cutoff"))?,
@@ -251,7 +255,10 @@ mod tests {
             min_non_immune_uids: 0,
         };
         assert_eq!(new.limits, limits);
-        assert_eq!(new.market, Market { price: "0.25".parse().unwrap(), owner: Some([3; 32].into()) });
+        assert_eq!(
+            new.market,
+            Market { price: "0.25".parse().unwrap(), owner: Some([3; 32].into()), ..Market::default() }
+        );
         let [first, second] = &new.neurons[..] else { panic!("{new:?}") };
         assert_eq!((first.uid, first.hotkey), (Uid(0), [1; 32].into()));
         assert_eq!((first.total_stake, first.alpha_stake), (Tao::from_rao(1_090), Alpha::from_rao(1_000)));

@@ -1,9 +1,12 @@
-//! What a neuron earns. The values are rates of the last epoch, and no forecast.
+//! What a neuron is paid. The values are rates of the last epoch, and no forecast.
+//!
+//! With several mechanisms, the chain's `Emission` is no income: it has the amount of each mechanism times that mechanism's share once
+//! more. So the pay is computed from the total of the epoch, of which miners get half by incentive and validators half by dividends.
 
-use crate::{Alpha, Coldkey, Metagraph, Neuron, RAO_PER_TAO, Score, Tao};
+use crate::{Alpha, Coldkey, EpochConsensus, Metagraph, Neuron, RAO_PER_TAO, Score, Tao};
 
 /// With the block time of the public chain.
-const BLOCKS_PER_DAY: u128 = 7200;
+const BLOCKS_PER_DAY: f64 = 7200.0;
 
 /// The price of a subnet's alpha, and its owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -12,33 +15,111 @@ pub struct Market {
     pub price: Tao,
     /// The chain burns the incentive of this coldkey's hotkeys.
     pub owner: Option<Coldkey>,
+    /// What a block emits for all neurons, without the owner's cut. It is only read for a subnet with several mechanisms.
+    pub block_emission: Alpha,
+}
+
+/// The income of a neuron.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Earnings {
+    /// That of a validator includes the parts of its delegators and parents. That of the subnet's owner lacks its cut.
+    pub alpha_per_day: Alpha,
+    /// Its value. `None` without a price.
+    pub tao_per_day: Option<Tao>,
+    /// Place among the paid miners, from 1. Miners with the same pay share a place.
+    pub rank: Option<usize>,
+    /// Number of miners that the last epoch has paid.
+    pub paid_miners: usize,
 }
 
 impl Metagraph {
-    /// The neuron's emission in a day. That of a validator includes the part of its delegators.
-    pub fn alpha_per_day(&self, neuron: &Neuron) -> Alpha {
-        let rao = u128::from(neuron.emission.rao) * BLOCKS_PER_DAY / u128::from(self.tempo.max(1));
-        Alpha::from_rao(rao.try_into().unwrap_or(u64::MAX))
+    /// The income of a neuron.
+    pub fn earnings(&self, neuron: &Neuron) -> Earnings {
+        let payout = Payout::of(self);
+        let pay = payout.pay(neuron);
+        let (mut paid_miners, mut ahead) = (0, 0);
+        for other in self.neurons.iter().filter(|other| payout.is_paid_miner(other)) {
+            paid_miners += 1;
+            ahead += usize::from(payout.pay(other) > pay);
+        }
+        let per_day = pay * BLOCKS_PER_DAY / f64::from(self.tempo.max(1));
+        let value = per_day * float(self.market.price.rao) / float(RAO_PER_TAO);
+        Earnings {
+            alpha_per_day: Alpha::from_rao(whole(per_day)),
+            tao_per_day: (self.market.price > Tao::ZERO).then(|| Tao::from_rao(whole(value))),
+            rank: payout.is_paid_miner(neuron).then_some(1 + ahead),
+            paid_miners,
+        }
+    }
+}
+
+/// How the last epoch has divided its emission. Amounts are in rao.
+struct Payout<'a> {
+    metagraph: &'a Metagraph,
+    /// Share of each mechanism in the emission.
+    shares: Vec<f64>,
+    /// The total of the epoch. `None` if each neuron's `Emission` is its pay.
+    total: Option<f64>,
+    emission: f64,
+    dividends: f64,
+}
+
+impl<'a> Payout<'a> {
+    fn of(metagraph: &'a Metagraph) -> Self {
+        let mut shares: Vec<f64> = metagraph.other_mechanisms.iter().map(|other| other.share.as_f64()).collect();
+        shares.insert(0, (1.0 - shares.iter().sum::<f64>()).max(0.0));
+        let emission: f64 = metagraph.neurons.iter().map(|neuron| float(neuron.emission.rao)).sum();
+        let dividends = metagraph.neurons.iter().map(|neuron| neuron.dividends.as_f64()).sum();
+
+        let mut total = None;
+        if shares.len() > 1 && metagraph.epoch_consensus == EpochConsensus::Yuma {
+            let unweighted = emission / shares.iter().map(|share| share * share).sum::<f64>();
+            // No epoch pays more than its blocks have emitted. That keeps the result right on a chain that weights only once.
+            let emitted = float(metagraph.market.block_emission.rao) * f64::from(metagraph.tempo);
+            total = Some(unweighted.min(emitted).max(emission));
+        }
+        Self { metagraph, shares, total, emission, dividends }
     }
 
-    /// The value of [`Self::alpha_per_day`]. `None` without a price.
-    pub fn tao_per_day(&self, neuron: &Neuron) -> Option<Tao> {
-        let price = u128::from(self.market.price.rao);
-        let rao = u128::from(self.alpha_per_day(neuron).rao) * price / u128::from(RAO_PER_TAO);
-        (price > 0).then(|| Tao::from_rao(rao.try_into().unwrap_or(u64::MAX)))
+    /// The neuron's share of what miners get in all mechanisms.
+    fn incentive(&self, neuron: &Neuron) -> f64 {
+        let mechanisms = self.metagraph.mechanisms_of(neuron).zip(&self.shares);
+        mechanisms.map(|(values, share)| values.incentive.as_f64() * share).sum()
     }
 
-    /// The miners that the last epoch has paid. `incentive` is that of one mechanism, so emission without dividends counts too.
-    pub fn paid_miners(&self) -> impl Iterator<Item = &Neuron> {
-        self.neurons.iter().filter(|neuron| {
-            let mines = neuron.incentive > Score(0) || neuron.dividends == Score(0);
-            mines && neuron.emission > Alpha::ZERO && Some(neuron.coldkey) != self.market.owner
-        })
+    fn is_owner(&self, neuron: &Neuron) -> bool {
+        Some(neuron.coldkey) == self.metagraph.market.owner
     }
 
-    /// Place among the paid miners by emission, from 1. Miners with the same emission share a place.
-    pub fn rank(&self, neuron: &Neuron) -> Option<usize> {
-        self.paid_miners().find(|paid| paid.uid == neuron.uid)?;
-        Some(1 + self.paid_miners().filter(|other| other.emission > neuron.emission).count())
+    fn pay(&self, neuron: &Neuron) -> f64 {
+        let (emission, incentive, dividends) =
+            (float(neuron.emission.rao), self.incentive(neuron), neuron.dividends.as_f64());
+        let is_burnt = self.is_owner(neuron) && incentive > 0.0;
+        match self.total {
+            None if is_burnt => emission * dividends / (incentive + dividends),
+            None => emission,
+            Some(total) if self.dividends > 0.0 => {
+                let mined = if is_burnt { 0.0 } else { incentive };
+                total / 2.0 * (mined + dividends / self.dividends)
+            }
+            // Before the first weights, the stake decides, and it is the same in each mechanism.
+            Some(total) => total * emission / self.emission.max(1.0),
+        }
     }
+
+    /// An incentive below 1/65535 is stored as 0, so emission without dividends counts too.
+    fn is_paid_miner(&self, neuron: &Neuron) -> bool {
+        let mines = neuron.dividends == Score(0) || self.incentive(neuron) > 0.0;
+        mines && neuron.emission > Alpha::ZERO && !self.is_owner(neuron)
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "the amounts of a day are far below 2^53 rao")]
+fn float(rao: u64) -> f64 {
+    rao as f64
+}
+
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
+fn whole(rao: f64) -> u64 {
+    rao.round() as u64
 }

@@ -31,7 +31,7 @@ pub mod wallet;
 pub use account::{AccountId, Coldkey, Hotkey, SS58_PREFIX};
 pub use amount::{Alpha, RAO_PER_TAO, Tao};
 pub use axon::{Axon, AxonProtocol, check_port, check_public_ip, ip_from_chain, ip_to_chain};
-pub use earnings::Market;
+pub use earnings::{Earnings, Market};
 pub use endpoint::Endpoint;
 pub use error::ValueError;
 pub use files::{NewerVersion, check_version, rename_durably, without_bom, write_durably};

@@ -11,6 +11,8 @@ pub struct MechanismColumns {
     pub last_update: Vec<u64>,
     /// Shares of the miners' emission.
     pub incentive: Vec<Score>,
+    /// Share of the mechanism in the emission of the subnet. Mechanism 0 has the rest.
+    pub share: Score,
 }
 
 /// The values of one neuron in one mechanism.

@@ -436,7 +436,7 @@ mod tests {
     #[test]
     fn each_mechanism_has_its_own_age_and_lost_commit() {
         let mut metagraph = metagraph(&[(1, 1000)]);
-        metagraph.other_mechanisms = vec![MechanismColumns { last_update: vec![40], incentive: Vec::new() }];
+        metagraph.other_mechanisms = vec![MechanismColumns { last_update: vec![40], ..MechanismColumns::default() }];
         let lost_commits = vec![LostCommitStatus { mechanism: 1, ..LostCommitStatus::default() }];
         let status = NodeStatus { lost_commits, ..NodeStatus::default() };
         let neuron = &metagraph.neurons[0];

@@ -76,7 +76,6 @@ impl Block {
     }
 
     /// Whether the runtime has this storage entry.
-    #[cfg(feature = "signing")]
     pub(crate) fn has_entry(&self, name: Name<'_>) -> bool {
         self.runtimes.storage.storage_entry(name).is_some()
     }

@@ -1,7 +1,7 @@
 //! The values of the mechanisms after the first one, which the response with the metagraph does not contain.
 
 use serde_json::{Value as Json, json};
-use sidecar_util::{MechanismColumns, NetUid, Score};
+use sidecar_util::{Alpha, MechanismColumns, Metagraph, Score};
 
 use super::block::{Block, Encoded};
 use super::{PALLET, index_of};
@@ -10,26 +10,50 @@ use crate::ChainError;
 const WHAT: &str = "the mechanisms";
 
 impl Block {
-    /// Reads the mechanisms from 1 up to `count` with one call. A subnet with one mechanism needs no call.
-    pub(crate) async fn other_mechanisms(
-        &self,
-        netuid: NetUid,
-        count: u8,
-    ) -> Result<Vec<MechanismColumns>, ChainError> {
+    /// Adds the mechanisms from 1 up to `count`, and the emission that they share, with one call. A subnet with one mechanism needs no call.
+    pub(crate) async fn with_mechanisms(&self, mut metagraph: Metagraph, count: u8) -> Result<Metagraph, ChainError> {
         if count < 2 {
-            return Ok(Vec::new());
+            return Ok(metagraph);
         }
+        let netuid = metagraph.netuid;
+        let subnet = [json!(netuid)];
         let key = |mechanism| Ok([json!(index_of(netuid, mechanism)?)]);
         let keys: Vec<[Json; 1]> = (1..count).map(key).collect::<Result<_, ChainError>>()?;
-        let entries = keys.iter().flat_map(|key| ["LastUpdate", "Incentive"].map(|entry| ((PALLET, entry), &key[..])));
-        let values = self.values(WHAT, &entries.collect::<Vec<_>>()).await?;
-        let columns = |[last_update, incentive]: &[Option<Encoded>; 2]| {
+        let columns = keys.iter().flat_map(|key| ["LastUpdate", "Incentive"].map(|entry| ((PALLET, entry), &key[..])));
+        let of_emission = [
+            ((PALLET, "MechanismEmissionSplit"), &subnet[..]),
+            ((PALLET, "SubnetAlphaOutEmission"), &subnet[..]),
+            ((PALLET, "SubnetOwnerCut"), &[][..]),
+            ((PALLET, "OwnerCutEnabled"), &subnet[..]),
+        ];
+        // Only the earnings need these, so a runtime that lacks or changes one of them still has a metagraph.
+        let of_emission: Vec<_> = of_emission.into_iter().filter(|(name, _)| self.has_entry(*name)).collect();
+        let entries: Vec<_> = of_emission.iter().copied().chain(columns).collect();
+        let values = self.values(WHAT, &entries).await?;
+        let (emission_values, columns) = values.split_at(of_emission.len());
+        let value = |entry: &str| {
+            let index = of_emission.iter().position(|((_, name), _)| *name == entry)?;
+            emission_values[index].as_ref()
+        };
+
+        let emitted: u64 = Encoded::or_default(value("SubnetAlphaOutEmission"), WHAT).unwrap_or(0);
+        let has_cut = value("OwnerCutEnabled").is_none_or(|enabled| enabled.decode(WHAT).unwrap_or(true));
+        let cut: u16 = Encoded::or_default(value("SubnetOwnerCut"), WHAT).unwrap_or(0);
+        // An owner of zeros is none.
+        let has_owner = metagraph.market.owner.is_some_and(|owner| owner != [0; 32].into());
+        let cut = if has_cut && has_owner { emitted.saturating_mul(cut.into()) / u64::from(u16::MAX) } else { 0 };
+        metagraph.market.block_emission = Alpha::from_rao(emitted - cut);
+
+        let split: Option<Vec<u16>> = value("MechanismEmissionSplit").and_then(|split| split.decode(WHAT).ok());
+        for ([last_update, incentive], mechanism) in columns.as_chunks().0.iter().zip(1..) {
             let incentive: Vec<u16> = Encoded::or_default(incentive.as_ref(), WHAT)?;
-            Ok(MechanismColumns {
+            let even = u16::MAX / u16::from(count);
+            metagraph.other_mechanisms.push(MechanismColumns {
                 last_update: Encoded::or_default(last_update.as_ref(), WHAT)?,
                 incentive: incentive.into_iter().map(Score).collect(),
-            })
-        };
-        values.as_chunks().0.iter().map(columns).collect()
+                share: Score(split.as_ref().map_or(even, |split| split.get::<usize>(mechanism).copied().unwrap_or(0))),
+            });
+        }
+        Ok(metagraph)
     }
 }

@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats test helpers as production code")]
 
 mod chain;
+mod earnings;
 mod null;
 mod reads;
 

@@ -16,7 +16,8 @@ fn with_updates(first: u64, second: u64) -> Observed {
     let mut metagraph = metagraph(&[(1, 1000)]);
     metagraph.limits.activity_cutoff = 50;
     metagraph.neurons[0].last_update = first;
-    metagraph.other_mechanisms = vec![MechanismColumns { last_update: vec![second], incentive: vec![Score(u16::MAX)] }];
+    metagraph.other_mechanisms =
+        vec![MechanismColumns { last_update: vec![second], incentive: vec![Score(u16::MAX)], share: Score(0) }];
     let mut observed = observed();
     observed.chain.metagraph = Some(Arc::new(metagraph));
     observed
