@@ -122,6 +122,7 @@ pub(crate) fn status_body() -> StatusBody {
         wallet: None,
         checkpoint: None,
         serving: None,
+        disk: None,
     }
 }
 

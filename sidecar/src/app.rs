@@ -2,6 +2,8 @@
 
 mod gauges;
 
+mod disk;
+
 use std::sync::{Arc, OnceLock};
 
 use sidecar_metagraph::{ChainProblem, QuerierHandle};
@@ -10,6 +12,7 @@ use sidecar_util::Hotkey;
 use sidecar_util::http::NodeKind;
 use tokio::sync::watch;
 
+pub(crate) use self::disk::Disk;
 use crate::axon::requests::Requests;
 use crate::axon::serving::Serving;
 use crate::chain::node_status::NodeStatus;
@@ -41,6 +44,8 @@ pub(crate) struct App {
     pub(crate) wallet: OnceLock<Arc<Wallet>>,
     /// Set at startup, if the program is a miner with an axon.
     pub(crate) serving: OnceLock<Arc<Serving>>,
+    /// Set at startup.
+    pub(crate) disk: OnceLock<Arc<Disk>>,
     /// Kept current by [`crate::chain::node_status::run`].
     pub(crate) node: watch::Sender<NodeStatus>,
     /// Whether a `state save` has reported, and has yet to report its last checkpoint.
@@ -77,6 +82,7 @@ impl App {
             signer: OnceLock::new(),
             wallet: OnceLock::new(),
             serving: OnceLock::new(),
+            disk: OnceLock::new(),
             reads,
             node,
             is_saving: watch::Sender::new(false),

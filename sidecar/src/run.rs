@@ -18,7 +18,7 @@ use tokio_stream::wrappers::{TcpListenerStream, UnixListenerStream};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::app::App;
+use crate::app::{App, Disk};
 use crate::axon::requests::Requests;
 use crate::axon::serving::Serving;
 use crate::axon::{self, AxonConfig, AxonParts};
@@ -104,6 +104,7 @@ impl Sidecar {
         let querier = start_querier(&config, chain, &subnet_file);
         let (member, group) = watch::channel(GroupMember::default());
         let app = Arc::new(App::new(config.kind, keys.hotkey(), file, querier.handle(), group));
+        app.disk.get_or_init(|| Disk::new(config.data_dir.clone()));
 
         let probe_interval = config.probe_interval.unwrap_or(axon::probe::INTERVAL_MIN);
         let requests = Arc::new(Requests::new(keys.hotkey.clone(), config.receiver, probe_interval));

@@ -158,7 +158,9 @@ impl Upstream {
         strip_own(&mut parts.headers);
         // The request is open until the server drops the body of its response.
         let body = body.map_err(move |error| {
-            let _open = &open;
+            if let Some(open) = &mut open {
+                open.break_off();
+            }
             BrokenOff::from(error)
         });
         Ok(http::Response::from_parts(parts, body.boxed_unsync()))

@@ -98,6 +98,14 @@ impl Gate {
             Err(Denied::Refused(scheme, refusal)) => {
                 debug!(%ip, scheme = scheme.name(), reason = refusal.reason(), "request rejected");
                 self.subnet.metrics.axon_request(scheme.name(), refusal.reason());
+                let is_for_program = ![PUBLIC_ENCRYPTION_KEY_PATH, record::PATH].contains(&parts.uri.path());
+                // `verified` counts a large request, because it knows whether the sender is proved.
+                if let Some(serving) = self.upstream.as_ref().and_then(Upstream::serving)
+                    && is_for_program
+                    && !matches!(refusal, AuthError::TooLarge { .. })
+                {
+                    serving.note_refusal(refusal.reason());
+                }
                 refused(scheme, &refusal)
             }
             Err(Denied::Failed(scheme, status, detail)) => {

@@ -77,7 +77,7 @@ impl Serving {
     /// Starts a verified request.
     pub(crate) fn begin(self: &Arc<Self>, validator: Uid) -> OpenRequest {
         self.open.send_modify(|open| *open += 1);
-        OpenRequest { serving: self.clone(), validator, started: Instant::now(), has_outcome: false }
+        OpenRequest { serving: self.clone(), validator, started: Instant::now(), outcome: None }
     }
 
     /// Counts a request above the limit of the gate. Most schemes sign the body, so their sender is not known.
@@ -86,7 +86,15 @@ impl Serving {
         record.requests.last_too_large_s = Some(now_s());
         if let Some(validator) = validator {
             record.note_request(validator, Outcome::TooLarge, now_s());
+            record.note_end(validator, Outcome::TooLarge);
+        } else {
+            record.note_refusal("body_too_large");
         }
+    }
+
+    /// Counts a request that the gate has refused. That has no influence on the verdict.
+    pub(crate) fn note_refusal(&self, reason: &str) {
+        self.record.lock().note_refusal(reason);
     }
 
     /// Waits until the program has no open request. Without the gate, each connection to its port can be one.
@@ -119,20 +127,28 @@ pub(crate) struct OpenRequest {
     serving: Arc<Serving>,
     validator: Uid,
     started: Instant,
-    has_outcome: bool,
+    outcome: Option<Outcome>,
 }
 
 impl OpenRequest {
     pub(crate) fn set_outcome(&mut self, outcome: Outcome) {
-        self.has_outcome = true;
+        self.outcome = Some(outcome);
         self.serving.record.lock().note_request(self.validator, outcome, now_s());
+    }
+
+    /// The program has closed the connection during its response.
+    pub(crate) fn break_off(&mut self) {
+        self.outcome = Some(Outcome::Unreachable);
     }
 }
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        if !self.has_outcome && self.started.elapsed() >= ABANDONED_AFTER {
+        if self.outcome.is_none() && self.started.elapsed() >= ABANDONED_AFTER {
             self.set_outcome(Outcome::Timeout);
+        }
+        if let Some(outcome) = self.outcome {
+            self.serving.record.lock().note_end(self.validator, outcome);
         }
         self.serving.open.send_modify(|open| *open -= 1);
     }

@@ -12,6 +12,7 @@ use super::parameters::{Query, Segment};
 use super::principal::Role;
 use super::recent::MetagraphBody;
 use super::{Call, Problem, held, json, typed, unread};
+use crate::app::Disk;
 
 /// Response of `GET /v1/status`.
 #[derive(Serialize, ToSchema)]
@@ -69,6 +70,7 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         wallet: app.wallet.get().map(|wallet| wallet.status()),
         checkpoint: node.checkpoint.clone(),
         serving: app.serving.get().map(|serving| serving.status()),
+        disk: app.disk.get().and_then(Disk::status),
     };
     Ok(Status { body, network_file_error: app.network_error.borrow().clone() })
 }

@@ -350,6 +350,16 @@ fn only_the_requests_of_validators_change_the_verdict_on_serving() {
     assert_eq!((ask("dendrite", 1, "/"), serving().state), (200, ServingState::Answering));
     (0..3).for_each(|_| announce("dendrite"));
     assert!(serving().detail.contains("maxBodyMiB"), "{:?}", serving());
+
+    let results = json!({
+        "answered": 1, "500": 3, "too_large": 3,
+        "gate_body_too_large": 3, "gate_missing_headers": 3, "gate_below_minimum_stake": 3,
+    });
+    until("the end of the requests", || {
+        (serving().requests.unwrap().results.values().sum::<u64>() >= 16).then_some(())
+    });
+    assert_eq!(json!(serving().requests.unwrap().results), results);
+    assert!(subnet.miner.status().unwrap().disk.unwrap().used_bytes > 0);
 }
 
 #[test]

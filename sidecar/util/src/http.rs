@@ -22,10 +22,11 @@ pub use registry::{
     EntryEvent, EntryReason, EntryState, NodeBody, NodeKind, NodesBody, RegistryStatus, ValidatorBody, ValidatorsBody,
     VerifyBody,
 };
-pub use serving::{RequestsStatus, ServingState, ServingStatus};
+pub use serving::{RequestsStatus, ServingState, ServingStatus, request_result};
 pub use signer::{AcknowledgeRequest, PreviousPodStatus, SignBody, SignRequest, SignerBody, SignerState, SignerStatus};
 pub use status::{
-    ChainStatus, CheckpointStatus, HotkeySwapped, LimitsStatus, SnapshotsStatus, StatusBody, SubmissionsStatus,
+    ChainStatus, CheckpointStatus, DiskStatus, HotkeySwapped, LimitsStatus, SnapshotsStatus, StatusBody,
+    SubmissionsStatus,
 };
 pub use submission::{
     AxonRequest, CommitmentRequest, SubmissionBody, SubmissionState, SubmissionsBody, WaitFor, WeightsRequest,

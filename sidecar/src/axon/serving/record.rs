@@ -1,9 +1,9 @@
 //! The checks of the port and the results of requests, and the verdict that follows from them. Pure. Times are seconds since 1970.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 
 use sidecar_util::Uid;
-use sidecar_util::http::{RequestsStatus, ServingState};
+use sidecar_util::http::{RequestsStatus, ServingState, request_result as result};
 
 /// A server that restarts itself is back within this time.
 const CLOSED_MAX_S: u64 = 30;
@@ -11,6 +11,11 @@ const CLOSED_MAX_S: u64 = 30;
 const FAILURES_MIN: u64 = 3;
 /// Failures expire this long after the last one, because the next request may be hours away.
 const FAILURE_TTL_S: u64 = 30 * 60;
+
+/// Responses by which a trial compares two pods. Errors of a warm-up leave them soon.
+const LATEST_MAX: usize = 50;
+/// Different results that are counted for the program, and for the gate. A program can use hundreds of statuses.
+const RESULTS_MAX: usize = 12;
 
 /// The result of a verified request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +53,8 @@ pub(super) struct Record {
     failures: Option<Failures>,
     /// The validators that have got an answer.
     served: HashSet<Uid>,
+    /// Whether each of the last responses was a server error.
+    latest: VecDeque<bool>,
     pub(super) requests: RequestsStatus,
 }
 
@@ -57,7 +64,8 @@ impl Record {
             port: Port::NeverOpen(now_s),
             failures: None,
             served: HashSet::new(),
-            requests: RequestsStatus::default(),
+            latest: VecDeque::new(),
+            requests: RequestsStatus { started_s: now_s, ..RequestsStatus::default() },
         }
     }
 
@@ -74,8 +82,7 @@ impl Record {
         if let Outcome::Status(_) = outcome {
             self.note_port(true, now_s);
         }
-        // Some blacklists refuse with a server error.
-        let serves_only_others = !self.served.is_empty() && !self.served.contains(&validator);
+        let serves_only_others = self.serves_only_others(validator);
         let requests = &mut self.requests;
         match outcome {
             Outcome::Status(..400) => {
@@ -95,6 +102,58 @@ impl Record {
                 self.failures = Some(Failures { count, first_s, last_s: now_s, last: outcome });
             }
         }
+    }
+
+    /// Some blacklists refuse with a server error.
+    fn serves_only_others(&self, validator: Uid) -> bool {
+        !self.served.is_empty() && !self.served.contains(&validator)
+    }
+
+    /// Counts a request at its end. A response can break off after its status.
+    pub(super) fn note_end(&mut self, validator: Uid, outcome: Outcome) {
+        let name = match outcome {
+            Outcome::Status(status) if status < 400 => result::ANSWERED.into(),
+            Outcome::Status(401 | 403) if !self.served.contains(&validator) => result::BLACKLIST.into(),
+            Outcome::Status(500..) if self.serves_only_others(validator) => result::BLACKLIST.into(),
+            Outcome::Status(status) => status.to_string(),
+            Outcome::Unreachable if matches!(self.port, Port::Open(_)) => result::CLOSED.into(),
+            Outcome::Unreachable => result::NOT_LISTENING.into(),
+            Outcome::Timeout => result::TIMEOUT.into(),
+            Outcome::TooLarge => result::TOO_LARGE.into(),
+        };
+        let is_error = matches!(outcome, Outcome::Status(500..) | Outcome::Unreachable) && name != result::BLACKLIST;
+        if !self.served.is_empty() && (is_error || name == result::ANSWERED) {
+            if self.latest.len() == LATEST_MAX {
+                self.requests.latest_errors -= u32::from(self.latest.pop_front() == Some(true));
+            } else {
+                self.requests.latest_responses += 1;
+            }
+            self.latest.push_back(is_error);
+            self.requests.latest_errors += u32::from(is_error);
+        }
+        match outcome {
+            Outcome::Status(status @ 400..) if name != result::BLACKLIST && self.has_no_room_for(&name) => {
+                self.count(if status < 500 { "400" } else { "500" }.into());
+            }
+            _ => self.count(name),
+        }
+    }
+
+    /// Counts a request that the gate has refused.
+    pub(super) fn note_refusal(&mut self, reason: &str) {
+        let name = format!("{}{reason}", result::GATE_PREFIX);
+        self.count(if self.has_no_room_for(&name) { format!("{}other", result::GATE_PREFIX) } else { name });
+    }
+
+    fn has_no_room_for(&self, name: &str) -> bool {
+        let is_of_gate = |name: &str| name.starts_with(result::GATE_PREFIX);
+        let results = &self.requests.results;
+        let alike = results.keys().filter(|other| is_of_gate(other) == is_of_gate(name));
+        !results.contains_key(name) && alike.count() >= RESULTS_MAX
+    }
+
+    fn count(&mut self, name: String) {
+        *self.requests.results.entry(name).or_default() += 1;
     }
 
     fn current_failures(&self, now_s: u64) -> Option<Failures> {
@@ -150,6 +209,7 @@ mod tests {
         record.note_port(true, 0);
         for (validator, outcome) in requests {
             record.note_request(Uid(*validator), *outcome, 0);
+            record.note_end(Uid(*validator), *outcome);
         }
         record
     }
@@ -181,6 +241,29 @@ mod tests {
         record.note_port(false, 1);
         record.note_port(true, 2);
         assert_eq!(state(&record, 2), Answering);
+    }
+
+    #[test]
+    fn results_tell_a_blacklist_from_lost_requests() {
+        let [forbidden, unknown] = [403, 404].map(Outcome::Status);
+        let record =
+            after(&[(1, forbidden), (0, ERROR), (0, OK), (1, ERROR), (1, unknown), (0, forbidden), (0, ERROR)]);
+        let results = serde_json::json!({ "answered": 1, "blacklist": 2, "403": 1, "404": 1, "500": 2 });
+        assert_eq!(serde_json::json!(record.requests.results), results);
+        assert_eq!(
+            (record.requests.latest_errors, record.requests.latest_responses),
+            (1, 2),
+            "not those of the warm-up"
+        );
+    }
+
+    #[test]
+    fn counts_have_a_fixed_size() {
+        let errors = (500..600).map(|status| (0, Outcome::Status(status)));
+        let requests: Vec<_> = [(0, OK)].into_iter().chain(errors).chain([(0, OK); 40]).collect();
+        let requests = after(&requests).requests;
+        assert_eq!((requests.results.len(), requests.results.values().sum::<u64>()), (RESULTS_MAX, 141));
+        assert_eq!((requests.latest_errors, requests.latest_responses), (10, 50));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Whether a miner's program serves validators.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -51,4 +53,30 @@ pub struct RequestsStatus {
     pub last_failure_s: Option<u64>,
     /// Time of the last request above the size limit of the gate. It names a validator, but may not be verified.
     pub last_too_large_s: Option<u64>,
+    /// Start of the sidecar, since which all numbers count.
+    #[serde(default)]
+    pub started_s: u64,
+    /// Number of requests that have ended, by their result: `answered`, the status of an error such as `404`, `closed`, `timeout`,
+    /// `too_large`, `not_listening`, `blacklist` for a refusal of a validator that has never got an answer, or `gate_` and the reason
+    /// for which the gate has refused a request. Anybody can cause the last kind.
+    #[serde(default)]
+    pub results: BTreeMap<String, u64>,
+    /// Number of the last 50 responses, without those before the first answer.
+    #[serde(default)]
+    pub latest_responses: u32,
+    /// Number of server errors among them.
+    #[serde(default)]
+    pub latest_errors: u32,
+}
+
+/// The keys of [`RequestsStatus::results`] that are no status.
+#[expect(missing_docs, reason = "the field describes them")]
+pub mod request_result {
+    pub const ANSWERED: &str = "answered";
+    pub const CLOSED: &str = "closed";
+    pub const TIMEOUT: &str = "timeout";
+    pub const TOO_LARGE: &str = "too_large";
+    pub const NOT_LISTENING: &str = "not_listening";
+    pub const BLACKLIST: &str = "blacklist";
+    pub const GATE_PREFIX: &str = "gate_";
 }

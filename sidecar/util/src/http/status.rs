@@ -55,6 +55,18 @@ pub struct StatusBody {
     /// Whether the program serves validators; absent for a validator, and without `--axon-program` or `--axon-upstream`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving: Option<ServingStatus>,
+    /// The file system of the data directory, at an earlier request for the status; absent in the first response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskStatus>,
+}
+
+/// Space of a file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiskStatus {
+    /// Bytes in use.
+    pub used_bytes: u64,
+    /// Bytes that a user other than root can still write.
+    pub free_bytes: u64,
 }
 
 /// Connection of a sidecar to the chain.
