@@ -10,6 +10,7 @@ pub mod files;
 mod miner;
 mod network;
 pub mod problems;
+pub mod requests;
 mod reservation;
 mod revision;
 mod signer;
@@ -20,9 +21,10 @@ mod updates;
 mod validator;
 mod wallet;
 mod watchdog;
+pub mod week;
 
 pub use amount::TaoAmount;
-pub use axon::{AxonExposure, AxonGateSpec, AxonSpec, RequestScheme, RequestsStatus};
+pub use axon::{AxonExposure, AxonGateSpec, AxonSpec, RequestScheme};
 pub use common::{
     KeyRef, NetworkRef, PodTemplate, PodTemplateMeta, PullPolicy, SecretKeyRef, SidecarOverrides, StorageRetention,
     StorageSpec,
@@ -34,6 +36,7 @@ pub use network::{
     Network, NetworkChainStatus, NetworkGroupStatus, NetworkSpec, NetworkStatus, RemoteStoreSpec, RemoteValidatorSpec,
     RolloutSpec, SidecarSpec, StoreSpec, TierSpec, VoterStatus,
 };
+pub use requests::RequestsStatus;
 pub use reservation::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder};
 pub use revision::{Change, Outcome, Phase, RevisionStatus};
 pub use signer::{

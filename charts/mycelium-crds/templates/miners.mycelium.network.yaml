@@ -5040,8 +5040,8 @@ spec:
                     type: integer
                   alphaPerDay:
                     description: >-
-                      That emission as alpha a day. For a validator, it includes the part of its
-                      delegators.
+                      The pay of the last epoch as alpha a day. For a validator, it includes the part
+                      of its delegators.
                     nullable: true
                     type: string
                   alphaStake:
@@ -5084,7 +5084,9 @@ spec:
                     description: Dividends, 0 to 1.
                     type: string
                   emission:
-                    description: Alpha earned in the last epoch.
+                    description: >-
+                      The chain's value for the alpha of the last epoch. With several mechanisms, it
+                      is less than the pay.
                     type: string
                   immuneUntilBlock:
                     description: Block at which the immunity of the neuron ends. Absent afterwards.
@@ -5159,8 +5161,8 @@ spec:
                     type: integer
                   rank:
                     description: >-
-                      Place among the paid miners by emission, from 1. Absent if the neuron is not
-                      one of them.
+                      Place among the paid miners by pay, from 1. Absent if the neuron is not one of
+                      them.
                     format: uint32
                     minimum: 0.0
                     nullable: true
@@ -5325,6 +5327,10 @@ spec:
                 items:
                   description: A problem of a node.
                   properties:
+                    cause:
+                      description: Tells apart the causes that one reason can have, for programs.
+                      nullable: true
+                      type: string
                     health:
                       description: "How urgent it is: `failing`, `warning` or `suspended`."
                       enum:
@@ -5402,6 +5408,57 @@ spec:
                     format: date-time
                     nullable: true
                     type: string
+                  loss:
+                    description: Present while the miner answers nothing, or much less than it did.
+                    nullable: true
+                    properties:
+                      answered:
+                        description: Answers among the last verified requests.
+                        properties:
+                          part:
+                            description: Number of the requests that are meant.
+                            format: uint32
+                            minimum: 0.0
+                            type: integer
+                          total:
+                            description: Number of all requests.
+                            format: uint32
+                            minimum: 0.0
+                            type: integer
+                        required:
+                        - part
+                        - total
+                        type: object
+                      cause:
+                        description: The main result of the lost requests, such as `404`.
+                        type: string
+                      since:
+                        description: Time at which the operator has found the loss.
+                        format: date-time
+                        type: string
+                      usual:
+                        description: Answers among the requests before the loss. Absent if there were too few.
+                        nullable: true
+                        properties:
+                          part:
+                            description: Number of the requests that are meant.
+                            format: uint32
+                            minimum: 0.0
+                            type: integer
+                          total:
+                            description: Number of all requests.
+                            format: uint32
+                            minimum: 0.0
+                            type: integer
+                        required:
+                        - part
+                        - total
+                        type: object
+                    required:
+                    - answered
+                    - cause
+                    - since
+                    type: object
                   reachable:
                     description: >-
                       Whether the operator can connect to the address on the chain. Absent without
@@ -5411,6 +5468,34 @@ spec:
                   refuses:
                     description: Whether a working pod has refused a validator. Refusals then fail no trial.
                     type: boolean
+                  results:
+                    description: |-
+                      What became of the requests of a week, oldest first. Each period has its end in seconds since 1970 and its counts, such as
+                      `1767225600,answered=24,500=2`. A semicolon ends it. The keys are those of `serving.requests.results` in the sidecar's status.
+                    type: string
+                  seen:
+                    description: Start of the sidecar, and its counts that `results` has, in the same format.
+                    type: string
+                  serverErrors:
+                    description: >-
+                      Server errors among the last responses of the last working pod. A trial
+                      compares the new pod with them.
+                    nullable: true
+                    properties:
+                      part:
+                        description: Number of the requests that are meant.
+                        format: uint32
+                        minimum: 0.0
+                        type: integer
+                      total:
+                        description: Number of all requests.
+                        format: uint32
+                        minimum: 0.0
+                        type: integer
+                    required:
+                    - part
+                    - total
+                    type: object
                 type: object
               revision:
                 description: Number of the revision in `history` that the pod runs.
@@ -5670,6 +5755,97 @@ spec:
                     type: integer
                   warmUpBlocks:
                     description: Blocks from the start of a pod to its first weights.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
+              week:
+                description: >-
+                  Earnings, vtrust or rank, and restarts of the last week. Absent until the
+                  hotkey is registered.
+                nullable: true
+                properties:
+                  diskFilling:
+                    description: Whether the disk of the sidecar's volume will soon be full.
+                    type: boolean
+                  earningsFall:
+                    description: Present for up to a day after a large loss of earnings.
+                    nullable: true
+                    properties:
+                      since:
+                        description: Time of the first epoch with low earnings.
+                        format: date-time
+                        type: string
+                      usualAlphaPerDay:
+                        description: Median of the alpha a day before it.
+                        type: string
+                    required:
+                    - since
+                    - usualAlphaPerDay
+                    type: object
+                  epochBlock:
+                    default: 0
+                    description: Block of the last epoch in `epochs`.
+                    format: uint64
+                    minimum: 0.0
+                    type: integer
+                  epochs:
+                    default: ""
+                    description: |-
+                      At most 180 rows, oldest first, each with a semicolon at its end. Commas separate the columns: time in seconds since 1970, number
+                      of epochs, restarts, alpha a day, TAO a day, percent of the disk in use, rank, vtrust, the other validators' vtrust, and stake.
+                    type: string
+                  lowVtrust:
+                    description: Present while the vtrust is well below that of the other validators.
+                    nullable: true
+                    properties:
+                      epochs:
+                        description: Their number.
+                        format: uint32
+                        minimum: 0.0
+                        type: integer
+                      others:
+                        description: Median vtrust of the other validators in the last one.
+                        type: string
+                      since:
+                        description: Time of the first one.
+                        format: date-time
+                        type: string
+                    required:
+                    - epochs
+                    - others
+                    - since
+                    type: object
+                  pod:
+                    description: The pod whose restarts are counted.
+                    nullable: true
+                    properties:
+                      restarts:
+                        description: Restarts of the program's containers in it.
+                        format: uint32
+                        minimum: 0.0
+                        type: integer
+                      revision:
+                        description: Number of its revision.
+                        format: uint32
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      startedTime:
+                        description: Last start of the program. Absent while it does not run.
+                        format: date-time
+                        nullable: true
+                        type: string
+                      uid:
+                        description: Uid of the pod.
+                        type: string
+                    required:
+                    - restarts
+                    - uid
+                    type: object
+                  vtrustJudgedFromBlock:
+                    description: Block from which the vtrust is judged. A new validator needs some epochs.
                     format: uint64
                     minimum: 0.0
                     nullable: true

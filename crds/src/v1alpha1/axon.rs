@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -186,28 +185,4 @@ pub enum RequestScheme {
     Dendrite,
     /// Epistula.
     Epistula,
-}
-
-/// The requests of validators to a miner. The condition `Serving` has the verdict. The times can be two minutes behind.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RequestsStatus {
-    /// Whether the sidecar sees the requests. Only the axon gate does.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub counted: bool,
-    /// Time of the last answer to a validator.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_answer_time: Option<Time>,
-    /// Time at which the program last refused a validator, such as with status 403.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_refusal_time: Option<Time>,
-    /// Time of the last request above `axon.gate.maxBodyMiB`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_too_large_time: Option<Time>,
-    /// Whether a working pod has refused a validator. Refusals then fail no trial.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub refuses: bool,
-    /// Whether the operator can connect to the address on the chain. Absent without such an address.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reachable: Option<bool>,
 }

@@ -5,6 +5,7 @@
 //! status that no operator of this release keeps up to date.
 
 mod miner;
+mod week;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -36,7 +37,18 @@ pub const PROBE_FAILING: &str = "ProbeFailing";
 /// The validators gave the miner no weight in the last epoch.
 pub const NO_INCENTIVE: &str = "NoIncentive";
 
-/// An unpaid miner gets no known request, and the operator cannot connect to its address on the chain.
+/// The vtrust has been well below that of the other validators for [`LOW_EPOCHS`].
+pub const VTRUST_LOW: &str = "VtrustLow";
+/// The earnings have been far below the usual ones for [`LOW_EPOCHS`].
+pub const EARNINGS_FELL: &str = "EarningsFell";
+/// Fewer bad epochs in a row are noise.
+pub const LOW_EPOCHS: u32 = 3;
+/// The disk of the sidecar's volume will soon be full.
+pub const DISK_FILLING: &str = "DiskFilling";
+
+/// The miner answers no verified request, or much fewer than it did.
+pub const REQUESTS_LOST: &str = "RequestsLost";
+/// A miner gets no known request, and the operator cannot connect to its address on the chain.
 pub const AXON_UNREACHABLE: &str = "AxonUnreachable";
 /// The axon gate has recently refused a request for its size.
 pub const REQUESTS_TOO_LARGE: &str = "RequestsTooLarge";
@@ -68,12 +80,19 @@ pub struct Problem {
     pub message: String,
     /// How urgent it is: `failing`, `warning` or `suspended`.
     pub health: Health,
+    /// Tells apart the causes that one reason can have, for programs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
 }
 
 impl Problem {
     /// A problem with a reason and a message.
     pub fn new(health: Health, reason: &str, message: impl Into<String>) -> Self {
-        Self { reason: reason.into(), message: message.into(), health }
+        Self { reason: reason.into(), message: message.into(), health, cause: None }
+    }
+
+    fn with_cause(self, cause: &str) -> Self {
+        Self { cause: Some(cause.into()), ..self }
     }
 
     /// What follows the name of a node with this health, in `why` and in a notification.
@@ -161,6 +180,8 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
         only(c::AXON_PUBLISHED, Warning, &[reason::AXON_NOT_PUBLISHED]).filter(|_| miner::needs_axon(node)),
         only(c::AXON_EXPOSED, Warning, &[reason::PORT_CLOSED]),
         miner::too_large(node, now),
+        miner::lost_requests(node),
+        miner::unreachable(node, now),
         if is_validator { None } else { miner::no_incentive(node, now) },
         close_to_pruning(node),
         with_status(c::INVALID_SPEC, "True", Warning),
@@ -177,6 +198,9 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
         ),
         unmet(c::IMAGE_CURRENT, Warning)
             .filter(|problem| ![reason::UPDATE_PENDING, reason::UPDATING].contains(&problem.reason.as_str())),
+        week::low_vtrust(node),
+        week::earnings_fell(node, is_validator),
+        week::disk_filling(node),
         unmet(c::STANDBYS_READY, Warning),
         unmet(c::STATE_COPIED, Warning),
         with_status(c::DATA_LEFT_BEHIND, "True", Warning),

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::problems::Problem;
+use super::week::WeekStatus;
 use super::{
     CheckpointStatus, Phase, ReplicaStatus, RequestsStatus, RevisionStatus, UpdatesStatus, WalletStatus, WatchdogStatus,
 };
@@ -77,6 +78,9 @@ pub struct NodeStatus {
     /// Wallet of the program. Absent without `spec.wallet`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wallet: Option<WalletStatus>,
+    /// Earnings, vtrust or rank, and restarts of the last week. Absent until the hotkey is registered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub week: Option<WeekStatus>,
 }
 
 /// A neuron on the chain.

@@ -198,7 +198,8 @@ impl Judge<'_> {
             return Some((self.facts.now, Proof::Weights));
         }
         let ready = self.since() + PROVEN_AFTER;
-        let axon = serving::works_from(self.facts, self.required, self.awaits_work() || self.phase == Phase::Kept);
+        let axon =
+            serving::works_from(self.facts, self.phase, self.required, self.awaits_work() || self.phase == Phase::Kept);
         pod_health::is_ready(self.pod)
             .then(|| axon.map_or((ready, Proof::Ready), |time| (ready.max(time), Proof::Axon)))
     }
@@ -214,7 +215,7 @@ impl Judge<'_> {
         }
         let idle = match facts.node.key.kind {
             Kind::Validator => "it has set no weights in time (if it needs longer, raise watchdog.trialEpochs)",
-            Kind::Miner => serving::shortfall(facts)?,
+            Kind::Miner => serving::shortfall(facts, self.phase)?,
         };
         Some((self.late()?, with_restarts(idle, self.pod)))
     }

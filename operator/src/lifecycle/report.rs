@@ -211,7 +211,7 @@ fn standing(facts: &Facts<'_>, history: &History, target: &Target, assessment: &
     };
     let does_its_job = match assessment.required {
         Proof::Weights => sets_weights,
-        Proof::Axon => serving::works_from(facts, Proof::Axon, false).is_some(),
+        Proof::Axon => serving::works_from(facts, assessment.phase, Proof::Axon, false).is_some(),
         Proof::Ready => true,
     };
     let health = if !facts.pod.is_some_and(pod_health::is_ready) {

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use crds::v1alpha1::{Proof, WatchdogStatus};
+use crds::v1alpha1::requests::Share;
+use crds::v1alpha1::{Phase, Proof, WatchdogStatus};
 use jiff::Timestamp;
 use sidecar_util::http::{ServingState, ServingStatus};
 
@@ -17,6 +18,11 @@ const REQUEST_WAIT: Duration = Duration::from_mins(10);
 const FAILURE_WAIT: Duration = Duration::from_mins(30);
 /// The operator sees a failure within this time.
 const FAILURE_FRESH: Duration = Duration::from_mins(2);
+/// A pod on trial answers for this time before it is compared with the old one, however few requests it gets.
+const COMPARISON: Duration = Duration::from_mins(1);
+/// A share of server errors is clearly larger with this many errors, and by this much.
+const ERRORS_MIN: u32 = 3;
+const ERRORS_MARGIN: f64 = 0.2;
 
 fn time(seconds: u64) -> Timestamp {
     Timestamp::from_second(seconds.try_into().unwrap_or(0)).unwrap_or_default()
@@ -31,8 +37,19 @@ fn last_failure(facts: &Facts<'_>, serving: &ServingStatus) -> Option<Timestamp>
     requests.last_failure_s.max(refusal).map(time)
 }
 
+/// The server errors of the last working pod, and those of a new one. A rollback is not compared, because a service of the program may be down.
+fn server_errors(facts: &Facts<'_>, serving: &ServingStatus, phase: Phase) -> Option<(Share, Share)> {
+    let requests = serving.requests.as_ref().filter(|_| phase == Phase::OnTrial)?;
+    let old = facts.node.status.requests.as_ref()?.server_errors?;
+    Some((old, Share { part: requests.latest_errors, total: requests.latest_responses }))
+}
+
+fn is_clearly_larger((old, new): (Share, Share)) -> bool {
+    new.part >= ERRORS_MIN && new.ratio() >= old.ratio() + ERRORS_MARGIN && new.bounds().0 > old.bounds().1
+}
+
 /// The time from which the axon counts as working. `is_trial` lets it wait for a request.
-pub(super) fn works_from(facts: &Facts<'_>, required: Proof, is_trial: bool) -> Option<Timestamp> {
+pub(super) fn works_from(facts: &Facts<'_>, phase: Phase, required: Proof, is_trial: bool) -> Option<Timestamp> {
     let Some(serving) = facts.sidecar.serving(facts.node) else {
         // A rollback can bring back a pod whose sidecar has no verdict.
         return (required == Proof::Axon && facts.sidecar.body().is_some()).then_some(Timestamp::UNIX_EPOCH);
@@ -42,22 +59,29 @@ pub(super) fn works_from(facts: &Facts<'_>, required: Proof, is_trial: bool) -> 
             let after_failure = last_failure(facts, serving).map(|failure| failure + FAILURE_WAIT);
             after_failure.max(Some(time(serving.since_s) + REQUEST_WAIT))
         }
+        ServingState::Answering if is_trial => match server_errors(facts, serving, phase) {
+            Some(errors) if is_clearly_larger(errors) => {
+                last_failure(facts, serving).map(|failure| failure + FAILURE_WAIT).or(Some(facts.now))
+            }
+            Some(_) => Some(time(serving.since_s) + COMPARISON),
+            None => Some(Timestamp::UNIX_EPOCH),
+        },
         ServingState::Listening | ServingState::Answering => Some(Timestamp::UNIX_EPOCH),
         ServingState::Starting | ServingState::NotListening | ServingState::Failing => None,
     }
 }
 
 /// Why a pod fails its trial, if its deadline has passed.
-pub(super) fn shortfall(facts: &Facts<'_>) -> Option<&'static str> {
+pub(super) fn shortfall(facts: &Facts<'_>, phase: Phase) -> Option<&'static str> {
     let serving = facts.sidecar.serving(facts.node)?;
-    match serving.state {
-        ServingState::Answering => None,
-        ServingState::Starting | ServingState::NotListening => Some("its axon has not answered in time"),
-        ServingState::Listening | ServingState::Failing => {
-            let is_fresh = facts.now < last_failure(facts, serving)? + FAILURE_FRESH;
-            is_fresh.then_some("it does not answer the requests of validators")
-        }
-    }
+    let has_more_errors = server_errors(facts, serving, phase).is_some_and(is_clearly_larger);
+    let cause = match serving.state {
+        ServingState::Starting | ServingState::NotListening => return Some("its axon has not answered in time"),
+        _ if has_more_errors => "it fails clearly more requests of validators than the old pod did",
+        ServingState::Answering => return None,
+        ServingState::Listening | ServingState::Failing => "it does not answer the requests of validators",
+    };
+    (facts.now < last_failure(facts, serving)? + FAILURE_FRESH).then_some(cause)
 }
 
 /// The time of the restart of `watchdog.restartAfterSeconds`.

@@ -1,7 +1,7 @@
 //! Computes the status of a node from the observation and the outcome of the plan. Pure.
 //!
 //! Values of the chain change with every block, so a status is written when something that people wait for changes
-//! ([`worth_writing`]), and otherwise once a tempo.
+//! ([`worth_writing`]), and otherwise with each epoch.
 
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::{
@@ -26,12 +26,14 @@ use crate::probes::sidecars::PollResult;
 
 mod axon;
 pub(crate) mod checkpoint;
+pub(crate) mod losses;
 mod ready;
 mod replicas;
 pub(crate) mod serving;
 mod unregistered;
 mod updates;
 pub(crate) mod wallet;
+pub(crate) mod week;
 mod weights;
 
 /// The status of a node.
@@ -41,7 +43,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
     let verdicts = verdicts(node, observed, outcome, neuron, wallet.as_ref(), now);
     let up_to_date = verdicts.iter().find(|(type_, _)| *type_ == c::UP_TO_DATE).map(|(_, verdict)| verdict.clone());
     let lifecycle = &outcome.lifecycle;
-    let status = NodeStatus {
+    let mut status = NodeStatus {
         observed_generation: node.generation,
         phase: lifecycle.phase,
         revision: lifecycle.revision,
@@ -59,7 +61,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
             None => node.status.neuron.clone(),
         },
         lost_commits: weights::lost_commits(node, observed, neuron),
-        requests: serving::requests(node, observed),
+        requests: serving::requests(node, observed, now),
         updates: updates::status(node, outcome),
         watchdog: lifecycle.watchdog.clone(),
         sidecar: match &observed.sidecar {
@@ -82,7 +84,9 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
         checkpoint: checkpoint::status(node, observed, now),
         outdated_start: checkpoint::outdated_start(node, observed),
         wallet,
+        week: None,
     };
+    status.week = week::status(node, observed, &status, now);
     NodeStatus { problems: problems::rank(&status, node.key.kind == Kind::Validator, now), ..status }
 }
 
@@ -502,7 +506,8 @@ pub(crate) fn chain_changed(
     });
     let deadline = node.watchdog.as_ref().and_then(|watchdog| watchdog.deadline_block);
     let is_late = deadline.is_some_and(|deadline| metagraph.block >= deadline);
-    is_late || stake_turned || worth_writing(node, &after, Some(metagraph.tempo))
+    let is_new_epoch = neuron.is_some() && week::has_new_epoch(node.week.as_ref(), metagraph);
+    is_late || is_new_epoch || stake_turned || worth_writing(node, &after, Some(metagraph.tempo))
 }
 
 /// A status without the values that move by themselves from block to block.

@@ -186,7 +186,9 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
     let serving = body.serving.as_ref().map(|serving| {
         let all = serving.requests.clone().unwrap_or_default();
         let times = [all.last_answer_s, all.last_refusal_s, all.last_failure_s, all.last_too_large_s];
-        (serving.detail.clone(), times.map(|time_s| Some(time_s? / 60)))
+        // Requests that have no time, such as those of strangers, cause a reconcile whenever their number has doubled.
+        let number = all.results.values().fold(0_u64, |sum, count| sum.saturating_add(*count)).checked_ilog2();
+        (serving.detail.clone(), times.map(|time_s| Some(time_s? / 60)), number)
     });
     (
         body.version.clone(),

@@ -1,10 +1,11 @@
-//! Why a miner that serves earns nothing. On the public chain, that is the usual case.
+//! Why a miner that serves loses requests, or earns nothing. On the public chain, most miners earn nothing.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::{AXON_UNREACHABLE, Health, NO_INCENTIVE, Problem, REQUESTS_TOO_LARGE};
+use super::{AXON_UNREACHABLE, Health, NO_INCENTIVE, Problem, REQUESTS_LOST, REQUESTS_TOO_LARGE};
 use crate::v1alpha1::conditions::{SERVING, reason};
+use crate::v1alpha1::requests::{Fate, explain_result};
 use crate::v1alpha1::{NeuronStatus, NodeStatus};
 
 /// Validators ask at least once in this time, or the miner cannot expect weights from them. It has five epochs.
@@ -16,7 +17,7 @@ fn is_recent(time: Option<&Time>, now: Timestamp) -> bool {
     time.is_some_and(|time| now.duration_since(time.0) < RECENT)
 }
 
-fn is_paid(neuron: &NeuronStatus) -> bool {
+pub(super) fn is_paid(neuron: &NeuronStatus) -> bool {
     !neuron.emission.chars().all(|digit| matches!(digit, '0' | '.'))
 }
 
@@ -33,42 +34,99 @@ pub(super) fn too_large(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
         .then(|| Problem::new(Health::Warning, REQUESTS_TOO_LARGE, message))
 }
 
+fn listens(node: &NodeStatus) -> bool {
+    node.condition(SERVING).is_some_and(|serving| serving.status == "True")
+}
+
+pub(super) fn lost_requests(node: &NodeStatus) -> Option<Problem> {
+    let loss = node.requests.as_ref()?.loss.as_ref()?;
+    let state = match loss.usual {
+        // `Ready` has that problem already.
+        _ if loss.answered.part == 0 && !listens(node) => return None,
+        _ if loss.answered.part == 0 => {
+            format!("has answered none of the last {} requests of validators", loss.answered.total)
+        }
+        Some(usual) => format!(
+            "answers {:.0}% of the requests of validators, and used to answer {:.0}%",
+            loss.answered.ratio() * 100.0,
+            usual.ratio() * 100.0
+        ),
+        None => format!("answers {:.0}% of the requests of validators", loss.answered.ratio() * 100.0),
+    };
+    let message =
+        format!("the miner {state}, mostly because {}: check its log and its release", explain_result(&loss.cause));
+    Some(Problem::new(Health::Warning, REQUESTS_LOST, message).with_cause(&loss.cause))
+}
+
+pub(super) fn unreachable(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
+    let (neuron, requests) = (node.neuron.as_ref()?, node.requests.as_ref()?);
+    let is_asked = requests.since(now - RECENT).answered().total > 0
+        || is_recent(requests.last_answer_time.as_ref(), now)
+        || is_recent(requests.last_refusal_time.as_ref(), now);
+    // Without the gate, pay is the only sign that requests arrive.
+    let is_paid_unseen = is_paid(neuron) && !requests.counted;
+    if requests.reachable != Some(false) || !listens(node) || is_asked || is_paid_unseen {
+        return None;
+    }
+    let sign = if is_paid(neuron) { "gets no requests" } else { "earns nothing" };
+    let message = format!(
+        "the miner {sign}, and the operator cannot connect to its address {}: try that port from another network, \
+         and check firewall, axon.address and axon.externalPort. A router without hairpin NAT fails this check too",
+        neuron.axon.as_ref()?.endpoint
+    );
+    Some(Problem::new(Health::Warning, AXON_UNREACHABLE, message))
+}
+
 pub(super) fn no_incentive(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
     let neuron = node.neuron.as_ref().filter(|neuron| !is_paid(neuron))?;
+    if unreachable(node, now).is_some() {
+        return None;
+    }
     let requests = node.requests.clone().unwrap_or_default();
     let has_answered = is_recent(requests.last_answer_time.as_ref(), now);
     let has_refused = is_recent(requests.last_refusal_time.as_ref(), now);
-    let listens = node.condition(SERVING).is_some_and(|serving| serving.status == "True");
-    if let Some(axon) = &neuron.axon
-        && listens
-        && requests.reachable == Some(false)
-        && !(has_answered || has_refused)
-    {
-        let message = format!(
-            "the miner earns nothing, and the operator cannot connect to its address {}: try that port from another network, \
-             and check firewall, axon.address and axon.externalPort. A router without hairpin NAT fails this check too",
-            axon.endpoint
-        );
-        return Some(Problem::new(Health::Warning, AXON_UNREACHABLE, message));
-    }
-
-    let cause = match neuron.paid_miners {
-        _ if neuron.newly_registered => "its hotkey is new, and the first weights can take three epochs: wait".into(),
+    let recent = requests.since(now - RECENT);
+    let (cause, text) = match (neuron.paid_miners, recent.main_result(Fate::RefusedByGate)) {
+        _ if neuron.newly_registered => {
+            ("New", "its hotkey is new, and the first weights can take three epochs: wait".into())
+        }
         _ if has_refused && !has_answered => {
-            "its program refuses all validators: check its blacklist and its log".into()
+            ("Refuses", "its program refuses all validators: check its blacklist and its log".into())
         }
-        Some(paid @ ..=WINNERS_MAX) => {
-            format!("the subnet pays almost nobody (paid miners: {paid}): read its rules before you change anything")
+        _ if requests.loss.is_some() || (!has_answered && recent.with_fate(Fate::Failed) > 0) => {
+            ("Losses", "it loses the requests of validators: check its log".into())
         }
-        _ if has_answered => "it answers validators, and they give it no weight: improve its answers".into(),
+        (Some(paid @ ..=WINNERS_MAX), refusal) if has_answered || refusal.is_none() => {
+            let text = format!(
+                "the subnet pays almost nobody (paid miners: {paid}): read its rules before you change anything"
+            );
+            (if has_answered || !requests.counted { "NoWeight" } else { "NotAsked" }, text)
+        }
+        _ if has_answered => {
+            ("NoWeight", "it answers validators, and they give it no weight: improve its answers".into())
+        }
+        // Strangers come and go, so this is the same cause as silence.
+        (_, Some(refusal)) => {
+            let text = format!(
+                "the gate has refused each request, mostly because {}. Strangers cause that too, \
+                 but if the subnet signs in its own way, remove axon.gate",
+                explain_result(refusal)
+            );
+            ("NotAsked", text)
+        }
         _ if requests.counted => {
-            "no request of a validator has reached it for hours: check its address on the chain, and the subnet's rules"
-                .into()
+            let text = "no request of a validator has reached it lately: check its address on the chain, and the subnet's rules";
+            ("NotAsked", text.into())
         }
-        _ if listens => "it gets no weight: its log shows whether requests reach it, and so would axon.gate".into(),
-        _ => "it gets no weight: check its log".to_owned(),
+        _ if listens(node) => {
+            ("NoWeight", "it gets no weight: its log shows whether requests reach it, and so would axon.gate".into())
+        }
+        _ => ("NoWeight", "it gets no weight: check its log".to_owned()),
     };
-    Some(Problem::new(Health::Warning, NO_INCENTIVE, format!("the miner earns nothing, because {cause}")))
+    Some(
+        Problem::new(Health::Warning, NO_INCENTIVE, format!("the miner earns nothing, because {text}"))
+            .with_cause(cause),
+    )
 }
 
 #[cfg(test)]
@@ -97,13 +155,28 @@ mod tests {
             (unpaid.clone(), &answers, "improve its answers"),
             (unpaid.clone(), &json!({ "counted": true, "lastAnswerTime": NOW - RECENT }), "no request"),
             (unpaid.clone(), &json!({ "counted": true, "lastRefusalTime": NOW }), "refuses all"),
-            (unpaid.clone(), &json!({ "reachable": false }), "cannot connect"),
+            (unpaid.clone(), &json!({ "counted": true, "results": "0,gate_missing_headers=142;" }), "remove axon.gate"),
             (unpaid.clone(), &json!({}), "axon.gate"),
         ] {
             let message = no_incentive(&miner(neuron, requests), NOW).unwrap().message;
             assert!(message.contains(part), "{part}: {message}");
         }
-        let paid = NeuronStatus { emission: "0.001".into(), ..unpaid };
-        assert_eq!(no_incentive(&miner(paid, &json!({ "reachable": false })), NOW), None);
+    }
+
+    #[test]
+    fn unreachable_miner_without_requests_has_a_problem_also_while_it_is_paid() {
+        let axon = Some(crate::v1alpha1::AxonStatus::default());
+        for (emission, requests, has_problem) in [
+            ("0", json!({ "reachable": false }), true),
+            ("0.001", json!({ "reachable": false }), false),
+            ("0.001", json!({ "reachable": false, "counted": true }), true),
+            ("0.001", json!({ "reachable": false, "counted": true, "lastAnswerTime": NOW }), false),
+            ("0.001", json!({ "reachable": true, "counted": true }), false),
+        ] {
+            let node =
+                miner(NeuronStatus { emission: emission.into(), axon: axon.clone(), ..<_>::default() }, &requests);
+            assert_eq!(unreachable(&node, NOW).is_some(), has_problem, "{emission} {requests}");
+            assert_eq!(no_incentive(&node, NOW), None);
+        }
     }
 }

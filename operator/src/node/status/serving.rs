@@ -1,16 +1,17 @@
 //! The condition `Serving` and `status.requests`, from the verdict of a miner's sidecar. Pure.
 
 use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::requests::Share;
 use crds::v1alpha1::{Proof, RequestsStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use sidecar_util::http::ServingState;
 
-use super::{NodeObject, Observed, Verdict};
+use super::{NodeObject, Observed, Verdict, losses};
 use crate::model::pod_health;
 
-/// A busy miner must not cause a write of its status with each request.
-const TIME_STEP_S: i64 = 120;
+/// A working pod with fewer responses does not replace the server errors on record.
+const RESPONSES_MIN: u32 = 10;
 
 /// `None` without an axon.
 pub(crate) fn verdict(node: &NodeObject, observed: &Observed) -> Option<Verdict> {
@@ -53,7 +54,7 @@ pub(crate) fn serves(node: &NodeObject, observed: &Observed) -> Option<bool> {
 }
 
 /// The times outlive the pod, so that a trial knows the habits of the last one.
-pub(super) fn requests(node: &NodeObject, observed: &Observed) -> Option<RequestsStatus> {
+pub(super) fn requests(node: &NodeObject, observed: &Observed, now: Timestamp) -> Option<RequestsStatus> {
     if !node.serves_axon() {
         return None;
     }
@@ -63,19 +64,29 @@ pub(super) fn requests(node: &NodeObject, observed: &Observed) -> Option<Request
     if let Some(seen) = observed.sidecar.serving(node).and_then(|serving| serving.requests.as_ref()) {
         advance(&mut status.last_answer_time, seen.last_answer_s);
         advance(&mut status.last_refusal_time, seen.last_refusal_s);
-        status.refuses |= seen.refused > 0 && observed.pod.as_ref().is_some_and(|pod| observed.history.is_working(pod));
+        let is_working = observed.pod.as_ref().is_some_and(|pod| observed.history.is_working(pod));
+        status.refuses |= seen.refused > 0 && is_working;
+        let has_counted = losses::count(&mut status, seen, now);
+        let responses_min = if status.server_errors.is_some() { RESPONSES_MIN } else { 1 };
+        if is_working && (has_counted || status.server_errors.is_none()) && seen.latest_responses >= responses_min {
+            status.server_errors = Some(Share { part: seen.latest_errors, total: seen.latest_responses });
+        }
         // A higher limit comes with a new pod.
         if seen.last_too_large_s.is_none() {
             status.last_too_large_time = None;
         }
         advance(&mut status.last_too_large_time, seen.last_too_large_s);
     }
+    losses::expire(&mut status, now);
+    if !status.counted {
+        status.loss = None;
+    }
     Some(status)
 }
 
 fn advance(known: &mut Option<Time>, seen_s: Option<u64>) {
     if let Some(seen) = seen_s.and_then(|seconds| Timestamp::from_second(seconds.try_into().ok()?).ok())
-        && known.as_ref().is_none_or(|known| seen.as_second() >= known.0.as_second() + TIME_STEP_S)
+        && known.as_ref().is_none_or(|known| seen >= known.0 + losses::STEP)
     {
         *known = Some(Time(seen));
     }

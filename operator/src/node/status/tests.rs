@@ -342,7 +342,8 @@ fn a_refused_edit_leaves_a_running_validator_ready() {
 
 #[test]
 fn blocks_alone_are_written_once_a_tempo() {
-    let node = validator(|_| {});
+    let mut node = validator(|_| {});
+    node.status = status_of(&node, &observed());
     let at = |block: u64, stake: u64, axon: bool| {
         let mut observed = observed();
         let mut metagraph = metagraph(&[(1, stake)]);
@@ -378,6 +379,8 @@ fn only_relevant_chain_changes_trigger_a_node() {
         chain_changed(&node.status, metagraph.by_hotkey(&hotkey(1)), &metagraph, minimum)
     };
     assert!(!wakes(101, &[(1, 1000)]));
+    let next_epoch = Metagraph { block: 101, last_step: 101, ..metagraph(&[(1, 1000)]) };
+    assert!(chain_changed(&node.status, next_epoch.neurons.first(), &next_epoch, minimum), "the week needs each epoch");
     assert!(wakes(101, &[(1, 99)]), "below the minimum");
     assert!(wakes(101, &[(2, 1000)]), "no longer registered");
     assert!(wakes(140, &[(1, 1000)]), "a tempo later");

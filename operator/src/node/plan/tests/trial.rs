@@ -360,6 +360,31 @@ fn a_miner_that_answered_must_answer_again() {
 }
 
 #[test]
+fn a_miner_with_clearly_more_server_errors_fails_its_trial() {
+    use crds::v1alpha1::requests::Share;
+
+    let run = |old_errors: u32, (latest_errors, latest_responses): (u32, u32)| {
+        let mut run = Run::new("example/validator:2", Proof::Axon, &json!({}));
+        run.node = miner();
+        let server_errors = Some(Share { part: old_errors, total: 50 });
+        run.node.status.requests = Some(crds::v1alpha1::RequestsStatus { server_errors, ..<_>::default() });
+        let last_failure_s = Some(now().as_second().unsigned_abs());
+        let requests =
+            sidecar_util::http::RequestsStatus { latest_errors, latest_responses, last_failure_s, ..<_>::default() };
+        let state = ServingState::Answering;
+        let serving =
+            Some(ServingStatus { state, detail: String::new(), since_s: 0, port: 8091, requests: Some(requests) });
+        run.observed.sidecar = PollResult::Status(Arc::new(StatusBody { serving, ..status_body() }));
+        run.observed.pod = Some(ready_pod(&run.node));
+        [100, 175].map(|block| run.at(block))
+    };
+    assert_eq!(run(0, (8, 12)), ["", "it fails clearly more requests of validators than the old pod did"]);
+    for (old, new) in [(0, (2, 3)), (0, (5, 50)), (30, (8, 12))] {
+        assert_eq!(run(old, new), ["Axon", ""], "{old} {new:?}");
+    }
+}
+
+#[test]
 fn the_recorded_digest_returns_if_the_tag_moves_to_a_broken_image() {
     let mut run = Run::new("example/validator:1", Proof::Ready, &json!({}));
     let good = format!("docker.io/example/validator@{DIGEST}");

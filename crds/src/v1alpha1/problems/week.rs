@@ -1,0 +1,48 @@
+//! The problems that the operator finds in the week of a node.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::{DISK_FILLING, EARNINGS_FELL, Health, LOW_EPOCHS, Problem, VTRUST_LOW, miner};
+use crate::v1alpha1::NodeStatus;
+use crate::v1alpha1::week::four_digits;
+
+fn minute(time: &Time) -> String {
+    time.0.strftime("%Y-%m-%d %H:%M UTC").to_string()
+}
+
+pub(super) fn low_vtrust(node: &NodeStatus) -> Option<Problem> {
+    let low = node.week.as_ref()?.low_vtrust.as_ref().filter(|low| low.epochs >= LOW_EPOCHS)?;
+    let message = format!(
+        "since {}, its weights have disagreed with the consensus, which lowers its dividends: \
+         its vtrust is {}, and that of the other validators is {}",
+        minute(&low.since),
+        node.neuron.as_ref()?.vtrust,
+        low.others
+    );
+    Some(Problem::new(Health::Warning, VTRUST_LOW, message))
+}
+
+pub(super) fn earnings_fell(node: &NodeStatus, is_validator: bool) -> Option<Problem> {
+    let fall = node.week.as_ref()?.earnings_fall.as_ref()?;
+    // `NoIncentive` has the cause for a miner that earns nothing.
+    let neuron = node.neuron.as_ref().filter(|neuron| is_validator || miner::is_paid(neuron))?;
+    let message = format!(
+        "since {}, its earnings have fallen from {} to {} alpha a day",
+        minute(&fall.since),
+        fall.usual_alpha_per_day,
+        four_digits(neuron.alpha_per_day.as_ref()?.parse().ok()?)
+    );
+    Some(Problem::new(Health::Warning, EARNINGS_FELL, message))
+}
+
+pub(super) fn disk_filling(node: &NodeStatus) -> Option<Problem> {
+    if !node.week.as_ref()?.disk_filling {
+        return None;
+    }
+    let machine = node.pod.as_ref().and_then(|pod| pod.node.as_deref()).unwrap_or("its machine");
+    let message = format!(
+        "the disk of its volume on {machine} is almost full, or will be within a day: \
+         free some space, before writes fail or Kubernetes evicts the pods"
+    );
+    Some(Problem::new(Health::Warning, DISK_FILLING, message))
+}

@@ -1,0 +1,279 @@
+//! What has become of the requests of validators to a miner.
+//!
+//! The counts are in a text, because the operator keeps the status of each node in memory. Parts that cannot be read are left out.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use sidecar_util::http::request_result as result;
+
+/// A node chooses the image of its sidecar, so results have a limit in number and length.
+const RESULTS_MAX: usize = 40;
+const NAME_BYTES_MAX: usize = 32;
+
+/// The requests of validators to a miner. The condition `Serving` has the verdict. The times can be two minutes behind.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RequestsStatus {
+    /// Whether the sidecar sees the requests. Only the axon gate does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub counted: bool,
+    /// Time of the last answer to a validator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_answer_time: Option<Time>,
+    /// Time at which the program last refused a validator, such as with status 403.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_refusal_time: Option<Time>,
+    /// Time of the last request above `axon.gate.maxBodyMiB`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_too_large_time: Option<Time>,
+    /// Whether a working pod has refused a validator. Refusals then fail no trial.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refuses: bool,
+    /// Whether the operator can connect to the address on the chain. Absent without such an address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reachable: Option<bool>,
+    /// What became of the requests of a week, oldest first. Each period has its end in seconds since 1970 and its counts, such as
+    /// `1767225600,answered=24,500=2`. A semicolon ends it. The keys are those of `serving.requests.results` in the sidecar's status.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub results: String,
+    /// Start of the sidecar, and its counts that `results` has, in the same format.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub seen: String,
+    /// Present while the miner answers nothing, or much less than it did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss: Option<RequestLoss>,
+    /// Server errors among the last responses of the last working pod. A trial compares the new pod with them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server_errors: Option<Share>,
+}
+
+/// A miner's loss of requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RequestLoss {
+    /// Time at which the operator has found the loss.
+    pub since: Time,
+    /// Answers among the last verified requests.
+    pub answered: Share,
+    /// Answers among the requests before the loss. Absent if there were too few.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usual: Option<Share>,
+    /// The main result of the lost requests, such as `404`.
+    pub cause: String,
+}
+
+/// Some of a number of requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Share {
+    /// Number of the requests that are meant.
+    pub part: u32,
+    /// Number of all requests.
+    pub total: u32,
+}
+
+impl Share {
+    /// From 0 to 1.
+    pub fn ratio(self) -> f64 {
+        f64::from(self.part) / f64::from(self.total.max(1))
+    }
+
+    /// The ratios that chance can explain: Wilson's interval for two standard deviations.
+    pub fn bounds(self) -> (f64, f64) {
+        let (part, total) = (f64::from(self.part), f64::from(self.total));
+        let centre = (part + 2.0) / (total + 4.0);
+        let spread = 2.0 * (part * (1.0 - self.ratio()) + 1.0).sqrt() / (total + 4.0);
+        (centre - spread, centre + spread)
+    }
+}
+
+/// Who has decided the result of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Fate {
+    /// The program has sent a whole answer.
+    Answered,
+    /// A server error, or no whole response.
+    Failed,
+    /// The program has refused it.
+    RefusedByProgram,
+    /// The gate has refused it. Its sender can be anybody.
+    RefusedByGate,
+}
+
+impl Fate {
+    fn of(name: &str) -> Self {
+        match name {
+            result::ANSWERED => Self::Answered,
+            _ if name == result::BLACKLIST || name.starts_with('4') => Self::RefusedByProgram,
+            _ if name.starts_with(result::GATE_PREFIX) => Self::RefusedByGate,
+            _ => Self::Failed,
+        }
+    }
+}
+
+/// A result in words.
+pub fn explain_result(name: &str) -> String {
+    match name {
+        result::CLOSED => "the program closes the connection".into(),
+        result::TIMEOUT => "the program does not respond in time".into(),
+        result::TOO_LARGE | "gate_body_too_large" => "the request is larger than axon.gate.maxBodyMiB".into(),
+        result::NOT_LISTENING => "the program does not listen".into(),
+        result::BLACKLIST => "the program's blacklist has the validator".into(),
+        "404" => "the program responds with status 404, as it does to a request of a newer release".into(),
+        "gate_missing_headers" => "the request has no signature that the gate knows".into(),
+        _ => match name.strip_prefix(result::GATE_PREFIX) {
+            Some(reason) => format!("the gate's reason is `{reason}`"),
+            None => format!("the program responds with status {name}"),
+        },
+    }
+}
+
+/// Numbers of requests by their result.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Counts(BTreeMap<String, u64>);
+
+impl Counts {
+    /// Adds requests with one result.
+    pub fn add(&mut self, name: &str, count: u64) {
+        let is_name =
+            name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        if let Some(sum) = self.0.get_mut(name) {
+            *sum = sum.saturating_add(count);
+        } else if count > 0 && is_name && self.0.len() < RESULTS_MAX {
+            self.0.insert(name.into(), count);
+        }
+    }
+
+    /// Adds all requests of `other`.
+    pub fn merge(&mut self, other: &Self) {
+        for (name, count) in &other.0 {
+            self.add(name, *count);
+        }
+    }
+
+    /// Whether it has no request.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Number of requests with a result.
+    pub fn get(&self, name: &str) -> u64 {
+        self.0.get(name).copied().unwrap_or(0)
+    }
+
+    fn sum(&self, is_meant: impl Fn(&str) -> bool) -> u32 {
+        let meant = self.0.iter().filter(|(name, _)| is_meant(name));
+        meant.fold(0, |sum, (_, count)| sum.saturating_add(u32::try_from(*count).unwrap_or(u32::MAX)))
+    }
+
+    fn most_frequent(&self, is_meant: impl Fn(&str) -> bool) -> Option<&str> {
+        self.0.iter().filter(|(name, _)| is_meant(name)).max_by_key(|(_, count)| **count).map(|(name, _)| &**name)
+    }
+
+    /// Number of requests with a fate.
+    pub fn with_fate(&self, fate: Fate) -> u32 {
+        self.sum(|name| Fate::of(name) == fate)
+    }
+
+    /// The most frequent result among them.
+    pub fn main_result(&self, fate: Fate) -> Option<&str> {
+        self.most_frequent(|name| Fate::of(name) == fate)
+    }
+
+    /// The answers among the requests by which a miner is judged.
+    pub fn answered(&self) -> Share {
+        Share { part: self.with_fate(Fate::Answered), total: self.sum(is_judged) }
+    }
+
+    /// The most frequent result of the other ones.
+    pub fn main_loss(&self) -> Option<&str> {
+        self.most_frequent(|name| is_judged(name) && name != result::ANSWERED)
+    }
+}
+
+/// Strangers can cause refusals of the gate, a blacklist is on purpose, and the condition `Serving` reports a closed port.
+fn is_judged(name: &str) -> bool {
+    Fate::of(name) != Fate::RefusedByGate && ![result::BLACKLIST, result::NOT_LISTENING].contains(&name)
+}
+
+/// The requests up to a time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Period {
+    /// End of the period.
+    pub time: Timestamp,
+    /// Its requests.
+    pub counts: Counts,
+}
+
+impl Period {
+    /// Reads the format of [`RequestsStatus::results`].
+    pub fn parse_all(text: &str) -> Vec<Self> {
+        let parse = |period: &str| {
+            let mut fields = period.split(',');
+            let time = Timestamp::from_second(fields.next()?.parse().ok()?).ok()?;
+            let mut counts = Counts::default();
+            for (name, count) in fields.filter_map(|field| field.split_once('=')) {
+                counts.add(name, count.parse().ok()?);
+            }
+            Some(Self { time, counts })
+        };
+        text.split_terminator(';').filter_map(parse).collect()
+    }
+
+    /// Writes that format.
+    pub fn print_all(periods: &[Self]) -> String {
+        let mut text = String::new();
+        for period in periods {
+            text += &period.time.as_second().to_string();
+            for (name, count) in &period.counts.0 {
+                write!(text, ",{name}={count}").expect("a string accepts all text");
+            }
+            text.push(';');
+        }
+        text
+    }
+}
+
+impl RequestsStatus {
+    /// The requests of the periods that have ended after a time.
+    pub fn since(&self, time: Timestamp) -> Counts {
+        let mut counts = Counts::default();
+        for period in Period::parse_all(&self.results).iter().filter(|period| period.time > time) {
+            counts.merge(&period.counts);
+        }
+        counts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_results_open_and_damaged_parts_are_left_out() {
+        let stored = "1767225600,500=2,answered=24;1767225720,404=1,blacklist=9,gate_missing_headers=7;";
+        let periods = Period::parse_all(&format!("later;7,a=b;{stored}"));
+        assert_eq!(Period::print_all(&periods), stored);
+        let all = RequestsStatus { results: stored.into(), ..RequestsStatus::default() }.since(Timestamp::UNIX_EPOCH);
+        assert_eq!((all.answered(), all.main_loss()), (Share { part: 24, total: 27 }, Some("500")));
+        assert_eq!([Fate::RefusedByProgram, Fate::RefusedByGate].map(|fate| all.with_fate(fate)), [10, 7]);
+    }
+
+    #[test]
+    fn sidecar_cannot_add_text_or_many_results() {
+        let mut counts = Counts::default();
+        for name in ["a;1,b", "<b>", &"x".repeat(33)] {
+            counts.add(name, 1);
+        }
+        assert!(counts.is_empty());
+        for status in 400..600 {
+            counts.add(&status.to_string(), u64::MAX);
+        }
+        assert_eq!((counts.0.len(), counts.answered().total), (RESULTS_MAX, u32::MAX));
+    }
+}

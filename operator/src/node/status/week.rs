@@ -1,0 +1,245 @@
+//! Adds each epoch and restart to `status.week`, and judges vtrust, earnings and disk by it. Pure.
+//!
+//! The results are only warnings. No decision about a pod reads them, because whoever updates first loses trust too.
+
+use crds::v1alpha1::NodeStatus;
+use crds::v1alpha1::problems::LOW_EPOCHS;
+use crds::v1alpha1::week::{CountedPod, EarningsFall, Epoch, LowVtrust, Week, WeekStatus, four_digits};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use sidecar_util::http::DiskStatus;
+use sidecar_util::{Metagraph, Neuron, Score};
+
+use crate::model::conditions::whole_seconds;
+use crate::model::node::{Kind, NodeObject};
+use crate::model::pod_health;
+use crate::node::observe::{Observed, neuron};
+
+const HOUR: SignedDuration = SignedDuration::from_hours(1);
+const DAY: SignedDuration = SignedDuration::from_hours(24);
+const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
+/// A week has 140 epochs of the usual length. Shorter ones are merged into hours, and the newest stay apart.
+const ROWS_MAX: usize = 180;
+
+/// A new validator's scores need this many epochs.
+const NEW_EPOCHS: u64 = 10;
+/// Vtrust is low below the first part of the other validators', and stays so until it reaches the second.
+const VTRUST_LOW: f64 = 0.8;
+const VTRUST_RECOVERED: f64 = 0.9;
+
+/// Earnings are usual after this many epochs.
+const USUAL_EPOCHS_MIN: usize = 10;
+/// They have fallen below this part of the bad epochs of their week. So a miner that wins only some epochs has no fall.
+const EARNINGS_LOW: f64 = 0.5;
+const EARNINGS_RECOVERED: f64 = 0.6;
+
+/// Percent of a disk. k3s evicts pods at the last one.
+const DISK_RECOVERED: f64 = 88.0;
+const DISK_HIGH: f64 = 90.0;
+const DISK_FULL: f64 = 95.0;
+/// A disk must grow in two such times in a row, so that one download is no trend.
+const DISK_TREND: SignedDuration = SignedDuration::from_hours(3);
+
+/// The week of `status`, which is the node's new status without it.
+pub(super) fn status(
+    node: &NodeObject,
+    observed: &Observed,
+    status: &NodeStatus,
+    now: Timestamp,
+) -> Option<WeekStatus> {
+    fn differs<T: PartialEq>(old: Option<&T>, new: Option<&T>) -> bool {
+        old.zip(new).is_some_and(|(old, new)| old != new)
+    }
+    let old = &node.status;
+    let is_other_neuron =
+        differs(old.hotkey.as_ref(), status.hotkey.as_ref()) || differs(old.netuid.as_ref(), status.netuid.as_ref());
+    let mut week = if is_other_neuron { None } else { old.week.clone() };
+
+    let disk = observed.sidecar.body().and_then(|body| percent(body.disk?));
+    if let (Some(metagraph), Some(neuron)) = (&observed.chain.metagraph, neuron(node, observed))
+        && has_new_epoch(week.as_ref(), metagraph)
+    {
+        add_epoch(week.get_or_insert_default(), node.key.kind, (metagraph, neuron), disk, now);
+    }
+    let mut week = week?;
+    if let Some(pod) = &observed.pod {
+        let programs = node.spec.programs(&node.spec.template.spec.read());
+        count_restarts(&mut week, counted(pod, &programs, status.revision));
+    }
+    Some(week)
+}
+
+pub(super) fn has_new_epoch(week: Option<&WeekStatus>, metagraph: &Metagraph) -> bool {
+    week.is_none_or(|week| week.epoch_block != metagraph.last_step)
+}
+
+/// As `df` computes it.
+fn percent(disk: DiskStatus) -> Option<f64> {
+    let permille =
+        (u128::from(disk.used_bytes) * 1000).checked_div(u128::from(disk.used_bytes) + u128::from(disk.free_bytes))?;
+    Some(f64::from(u16::try_from(permille).ok()?) / 10.0)
+}
+
+pub(crate) fn add_epoch(
+    week: &mut WeekStatus,
+    kind: Kind,
+    (metagraph, neuron): (&Metagraph, &Neuron),
+    disk: Option<f64>,
+    now: Timestamp,
+) {
+    let number = |text: String| text.parse::<f64>().ok();
+    let earnings = metagraph.earnings(neuron);
+    let mut epoch = Epoch {
+        time: whole_seconds(now).0,
+        count: 1,
+        alpha_per_day: number(earnings.alpha_per_day.to_string()).unwrap_or(0.0),
+        tao_per_day: earnings.tao_per_day.and_then(|tao| number(tao.to_string())),
+        disk_percent: disk,
+        ..Epoch::default()
+    };
+    if kind == Kind::Validator {
+        epoch.vtrust = Some(neuron.vtrust.as_f64());
+        epoch.others_vtrust = others_vtrust(metagraph, neuron);
+        epoch.stake = number(neuron.total_stake.to_string());
+        judge_vtrust(week, metagraph, neuron, &epoch);
+    } else {
+        epoch.rank = earnings.rank.and_then(|rank| u32::try_from(rank).ok()).map(f64::from);
+    }
+
+    let mut rows = Week::parse(&week.epochs);
+    rows.0.push(epoch);
+    rows.0.retain(|row| row.time > now - WEEK);
+    while rows.0.len() > ROWS_MAX {
+        shorten(&mut rows.0);
+    }
+    week.earnings_fall = earnings_fall(week.earnings_fall.take(), &rows.0, now);
+    if let Some(used) = disk {
+        week.disk_filling = is_disk_filling(week.disk_filling, used, &rows, now);
+    }
+    week.epochs = rows.print();
+    week.epoch_block = metagraph.last_step;
+}
+
+/// Merges the oldest two rows of one hour, or else drops the oldest row.
+fn shorten(rows: &mut Vec<Epoch>) {
+    let Some(index) = rows.windows(2).position(|pair| pair[1].time < pair[0].time + HOUR) else {
+        rows.remove(0);
+        return;
+    };
+    let later = rows.remove(index + 1);
+    let row = &mut rows[index];
+    let part = f64::from(later.count) / f64::from(row.count.saturating_add(later.count).max(1));
+    let mean = |old: f64, new: f64| old + (new - old) * part;
+    let either = |old: Option<f64>, new: Option<f64>| old.zip(new).map(|(old, new)| mean(old, new)).or(old).or(new);
+    *row = Epoch {
+        time: row.time,
+        count: row.count.saturating_add(later.count),
+        restarts: row.restarts.saturating_add(later.restarts),
+        alpha_per_day: mean(row.alpha_per_day, later.alpha_per_day),
+        tao_per_day: either(row.tao_per_day, later.tao_per_day),
+        disk_percent: either(row.disk_percent, later.disk_percent),
+        rank: either(row.rank, later.rank),
+        vtrust: either(row.vtrust, later.vtrust),
+        others_vtrust: either(row.others_vtrust, later.others_vtrust),
+        stake: either(row.stake, later.stake),
+    };
+}
+
+/// The median of the validators whose weights count. The stake does not weight it: one with half of the stake always has a vtrust of 1.
+fn others_vtrust(metagraph: &Metagraph, own: &Neuron) -> Option<f64> {
+    let counts =
+        |other: &&Neuron| other.uid != own.uid && other.validator_permit && other.active && other.vtrust > Score(0);
+    let mut values: Vec<Score> = metagraph.neurons.iter().filter(counts).map(|other| other.vtrust).collect();
+    values.sort_unstable();
+    Some(values.get(values.len().checked_sub(1)? / 2)?.as_f64())
+}
+
+fn judge_vtrust(week: &mut WeekStatus, metagraph: &Metagraph, neuron: &Neuron, epoch: &Epoch) {
+    let has_weights = neuron.validator_permit && metagraph.oldest_weights(neuron).is_some();
+    let new_at = if has_weights { neuron.registered_at } else { metagraph.last_step };
+    let judged_from = week.vtrust_judged_from_block.unwrap_or(0).max(new_at + NEW_EPOCHS * u64::from(metagraph.tempo));
+    let is_judged = metagraph.last_step >= judged_from;
+    week.vtrust_judged_from_block = (!is_judged).then_some(judged_from);
+
+    let before = week.low_vtrust.take();
+    let is_problem = before.as_ref().is_some_and(|low| low.epochs >= LOW_EPOCHS);
+    let limit = if is_problem { VTRUST_RECOVERED } else { VTRUST_LOW };
+    // Weights that have expired are another problem.
+    if let Some(others) = epoch.others_vtrust
+        && is_judged
+        && neuron.active
+        && neuron.vtrust.as_f64() < others * limit
+    {
+        let (since, epochs) = before.map_or((whole_seconds(epoch.time), 0), |low| (low.since, low.epochs));
+        week.low_vtrust = Some(LowVtrust { since, epochs: epochs.saturating_add(1), others: format!("{others:.4}") });
+    }
+}
+
+/// After a day, the new earnings are the usual ones.
+fn earnings_fall(before: Option<EarningsFall>, rows: &[Epoch], now: Timestamp) -> Option<EarningsFall> {
+    let (earlier, last) = rows.split_at(rows.len().checked_sub(LOW_EPOCHS as usize)?);
+    let is_below = |limit: f64| last.iter().all(|row| row.alpha_per_day < limit);
+    if let Some(fall) = before {
+        let usual: f64 = fall.usual_alpha_per_day.parse().ok()?;
+        return (now < fall.since.0 + DAY && is_below(usual * EARNINGS_RECOVERED)).then_some(fall);
+    }
+    if earlier.len() < USUAL_EPOCHS_MIN {
+        return None;
+    }
+    let mut amounts: Vec<f64> = earlier.iter().map(|row| row.alpha_per_day).collect();
+    amounts.sort_by(f64::total_cmp);
+    let (bad, median) = (amounts[(amounts.len() - 1) / 10], amounts[amounts.len() / 2]);
+    is_below(bad * EARNINGS_LOW)
+        .then(|| EarningsFall { since: whole_seconds(last[0].time), usual_alpha_per_day: four_digits(median) })
+}
+
+fn is_disk_filling(was_filling: bool, used: f64, rows: &Week, now: Timestamp) -> bool {
+    let at = |time: Timestamp| {
+        rows.0.iter().rev().filter(|row| row.time <= time).find_map(|row| Some((row.time, row.disk_percent?)))
+    };
+    let growth_per_day = || {
+        let (middle_time, middle) = at(now - DISK_TREND)?;
+        let (first_time, first) = at(middle_time - DISK_TREND)?;
+        let late = (used - middle) * DAY.div_duration_f64(now.duration_since(middle_time));
+        let early = (middle - first) * DAY.div_duration_f64(middle_time.duration_since(first_time));
+        Some(late.min(early))
+    };
+    let (high, days) = if was_filling { (DISK_RECOVERED, 2.0) } else { (DISK_HIGH, 1.0) };
+    used >= high || growth_per_day().is_some_and(|growth| used + growth * days >= DISK_FULL)
+}
+
+fn counted(pod: &Pod, programs: &[String], revision: Option<u32>) -> CountedPod {
+    let containers = pod_health::all_containers(pod).filter(|container| programs.contains(&container.name));
+    CountedPod {
+        uid: pod.uid().unwrap_or_default(),
+        revision,
+        restarts: containers.map(|container| container.restart_count.unsigned_abs()).fold(0, u32::saturating_add),
+        started_time: pod_health::program_started(pod).map(whole_seconds),
+    }
+}
+
+/// A new pod of the same revision is a restart too. One of another revision is an update.
+fn count_restarts(week: &mut WeekStatus, mut pod: CountedPod) {
+    let added = match &week.pod {
+        Some(before) if before.uid == pod.uid => {
+            pod.restarts = pod.restarts.max(before.restarts);
+            pod.revision = pod.revision.or(before.revision);
+            pod.restarts - before.restarts
+        }
+        Some(before) => pod.restarts.saturating_add((before.revision == pod.revision).into()),
+        // The time of those restarts is not known.
+        None => 0,
+    };
+    week.pod = Some(pod);
+    if added > 0 {
+        let mut rows = Week::parse(&week.epochs);
+        if let Some(last) = rows.0.last_mut() {
+            last.restarts = last.restarts.saturating_add(added);
+        }
+        week.epochs = rows.print();
+    }
+}
+
+#[cfg(test)]
+mod tests;
