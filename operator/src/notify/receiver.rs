@@ -1,7 +1,8 @@
 //! Sends a text to Discord, Slack or Telegram, and a heartbeat to any URL.
 //!
 //! The path of a URL shows its service, so a proxy of one's own works too. Each format keeps the text from mentioning or formatting
-//! anything. No error has the URL or the response, which can repeat it.
+//! anything. A status of 200 is not always a success, so the answer is read. An error quotes only
+//! the field in which a service explains it, and no part of the URL.
 
 use std::time::Duration;
 
@@ -17,6 +18,11 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 const TEXT_UNITS_MAX: usize = 1900;
 /// Limits what a receiver can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
+/// The answers with an error are short. That of a success can repeat the message.
+const ANSWER_BYTES_MAX: usize = 32 << 10;
+const QUOTE_CHARS_MAX: usize = 200;
+/// Shorter parts of a URL are no secret, and occur in words by chance.
+const SECRET_BYTES_MIN: usize = 5;
 /// The flag `SUPPRESS_EMBEDS` of Discord.
 const NO_PREVIEWS: u8 = 4;
 
@@ -77,6 +83,10 @@ fn request(mut url: Url, text: &str) -> Result<(Url, Value), Failure> {
     let body = if path.starts_with("/api/") && path.contains("/webhooks/") {
         // Guides for other tools add this ending, whose format cannot turn mentions off.
         url.set_path(path.trim_end_matches("/slack"));
+        // Without this, Discord reports no error for a message that it does not save.
+        if url.query_pairs().all(|(name, _)| name != "wait") {
+            url.query_pairs_mut().append_pair("wait", "true");
+        }
         let block = format!("```\n{}\n```", text.replace('`', "'"));
         json!({ "content": block, "allowed_mentions": { "parse": [] }, "flags": NO_PREVIEWS })
     } else if path.starts_with("/bot") {
@@ -94,22 +104,49 @@ fn request(mut url: Url, text: &str) -> Result<(Url, Value), Failure> {
 }
 
 async fn check(mut response: Response) -> Result<(), Failure> {
+    let mut bytes = Vec::new();
+    while bytes.len() < ANSWER_BYTES_MAX
+        && let Ok(Some(chunk)) = response.chunk().await
+    {
+        bytes.extend(chunk);
+    }
+    let text = String::from_utf8_lossy(&bytes);
+    let body: Value = serde_json::from_str(&text).unwrap_or_default();
+
     let status = response.status().as_u16();
-    let cause = match status {
-        200..300 => return Ok(()),
-        429 => "the receiver limits its rate".into(),
-        500.. => format!("the receiver fails with status {status}"),
+    let mut cause = match (status, text.trim(), body["parameters"]["migrate_to_chat_id"].as_i64()) {
+        (_, _, Some(chat)) => format!("the group has become a supergroup: enter chat_id={chat} in the URL"),
+        // These two are from Healthchecks.io.
+        (200, "OK (not found)", _) => "the service does not know this check: copy its URL again".into(),
+        (200, "OK (rate limited)", _) | (429, ..) => "the receiver limits its rate".into(),
+        (200..300, ..) if body["ok"] != false => return Ok(()),
+        (500.., ..) => format!("the receiver fails with status {status}"),
         _ => format!(
             "the receiver refuses the request with status {status}: check the URL, and that its channel still exists"
         ),
     };
+    // Telegram and Discord explain an error in a field, and Slack in one word.
+    let is_word = text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+    let explanation = body["description"].as_str().or(body["message"].as_str()).or(is_word.then_some(&*text));
+    if let Some(explanation) = explanation.filter(|explanation| !explanation.is_empty()) {
+        cause = format!("{cause}. Its answer is `{}`", quote(explanation, response.url()));
+    }
+
     // Slack has a header, Discord also a field, and Telegram only a nested field.
     let header = response.headers().get("retry-after").and_then(|value| value.to_str().ok()?.parse().ok());
-    let body: Value =
-        response.chunk().await.ok().flatten().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
     let seconds = header.or(body["retry_after"].as_f64()).or(body["parameters"]["retry_after"].as_f64());
     let retry_after = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     Err(Failure { cause, retry_after: retry_after.map(|wait| wait.min(RETRY_AFTER_MAX)) })
+}
+
+fn quote(answer: &str, url: &Url) -> String {
+    let mut answer = answer.to_owned();
+    // Telegram's token follows the word `bot`.
+    let parts = url.as_str().split(['/', ':', '@', '?', '&', '=']).map(|part| part.trim_start_matches("bot"));
+    for part in parts.filter(|part| part.len() >= SECRET_BYTES_MIN && *part != "chat_id") {
+        answer = answer.replace(part, "…");
+    }
+    answer.chars().take(QUOTE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 #[cfg(test)]

@@ -27,6 +27,17 @@ fn answer(path: &str, body: &Value) -> (u16, Value) {
         "/api/webhooks/1/hidden" if fits("content", 2000) => (204, Value::Null),
         "/bothidden/sendMessage" if fits("text", 4096) && body["chat_id"] == "-100" => (200, json!({ "ok": true })),
         "/services/T/B/hidden" if fits("text", 40_000) => (200, json!("ok")),
+        "/botmoved/sendMessage" => {
+            let description = "Bad Request: group chat was upgraded to a supergroup chat";
+            (400, json!({ "ok": false, "description": description, "parameters": { "migrate_to_chat_id": -1007 } }))
+        }
+        "/bothidden/sendMessage" => {
+            (400, json!({ "ok": false, "description": "Bad Request: chat not found (hidden)" }))
+        }
+        "/api/webhooks/2/hidden" => (404, json!({ "message": "Unknown Webhook", "code": 10_015 })),
+        "/services/T/gone/hidden" => (410, json!("channel_is_archived")),
+        "/ping/known" => (200, json!("OK")),
+        "/ping/hidden" => (200, json!("OK (not found)")),
         _ => (404, json!(format!("{path} is unknown"))),
     }
 }
@@ -35,13 +46,17 @@ fn answer(path: &str, body: &Value) -> (u16, Value) {
 async fn server() -> (String, Arc<Mutex<Value>>) {
     let (listener, last) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(Mutex::default()));
     let (url, seen) = (format!("http://{}", listener.local_addr().unwrap()), Arc::clone(&last));
-    let route =
-        warp::post().and(warp::path::full()).and(warp::body::json()).map(move |path: warp::path::FullPath, body| {
-            let (status, text) = answer(path.as_str(), &body);
-            *seen.lock() = body;
-            let header = if path.as_str().starts_with("/services") { "retry-after" } else { "x-other" };
-            Reply::builder().status(status).header(header, "30").body(text.to_string()).unwrap()
-        });
+    let body = warp::get().map(|| Value::Null).or(warp::post().and(warp::body::json())).unify();
+    let route = warp::path::full().and(body).map(move |path: warp::path::FullPath, body| {
+        let (status, text) = answer(path.as_str(), &body);
+        *seen.lock() = body;
+        let header = if path.as_str().starts_with("/services") { "retry-after" } else { "x-other" };
+        Reply::builder()
+            .status(status)
+            .header(header, "30")
+            .body(text.as_str().map_or_else(|| text.to_string(), String::from))
+            .unwrap()
+    });
     tokio::spawn(warp::serve(route).incoming(listener).run());
     (url, last)
 }
@@ -85,7 +100,7 @@ async fn each_service_names_its_pause() {
 }
 
 #[tokio::test]
-async fn no_failure_shows_the_url() {
+async fn failure_has_the_answer_of_the_service_but_not_the_url() {
     let (url, _) = server().await;
     // The system gives the port of a bound socket to no other test.
     let socket = TcpSocket::new_v4().unwrap();
@@ -96,9 +111,29 @@ async fn no_failure_shows_the_url() {
         (format!("{url}/bothidden/sendMessage"), "chat_id=NUMBER"),
         (format!("http://hidden@{closed}/hidden"), "cannot reach"),
         ("hidden".into(), "no URL"),
+        (format!("{url}/bothidden/sendMessage?chat_id=1"), "chat not found"),
+        (format!("{url}/botmoved/sendMessage?chat_id=1"), "enter chat_id=-1007"),
+        (format!("{url}/api/webhooks/2/hidden"), "Unknown Webhook"),
+        (format!("{url}/services/T/gone/hidden"), "channel_is_archived"),
     ] {
         let failure = format!("{:?}", send(&url, "a").await.unwrap_err());
         assert!(failure.contains(part) && !failure.contains("hidden"), "{failure}");
+    }
+}
+
+#[tokio::test]
+async fn unknown_check_is_a_failure_despite_its_status() {
+    let (url, _) = server().await;
+    beat(&format!("{url}/ping/known")).await.unwrap();
+    assert!(beat(&format!("{url}/ping/hidden")).await.unwrap_err().cause.contains("does not know this check"));
+}
+
+#[test]
+fn discord_is_asked_for_the_result() {
+    for (query, expected) in [("", "wait=true"), ("?thread_id=7", "thread_id=7&wait=true"), ("?wait=true", "wait=true")]
+    {
+        let url = parse(&format!("https://chat.example/api/webhooks/1/a{query}")).unwrap();
+        assert_eq!(request(url, "a").unwrap().0.query(), Some(expected));
     }
 }
 
