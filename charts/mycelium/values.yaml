@@ -13,6 +13,8 @@ operator:
   namespaces: []
   # Secret in the release's namespace with the URLs for notifications. It can be created later. Empty turns notifications off.
   notificationSecret: mycelium-notifications
+  # Time in UTC of the daily message with the earnings and changes. Empty turns it off.
+  dailyMessage: "06:00"
   # Log filter, such as `info` or `info,operator=debug`.
   log: info
   resources:

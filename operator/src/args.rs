@@ -56,6 +56,10 @@ pub(crate) struct Args {
     #[arg(long, env = "MYCELIUM_NOTIFICATION_SECRET")]
     pub(crate) notification_secret: Option<String>,
 
+    /// Time in UTC of the daily message with the earnings and changes, as HH:MM. Empty turns it off.
+    #[arg(long, env = "MYCELIUM_DAILY_MESSAGE", default_value = "06:00", value_name = "TIME")]
+    pub(crate) daily_message: TimeOfDay,
+
     /// Send a test message and a heartbeat, and exit.
     #[arg(long)]
     pub(crate) test_notifications: bool,
@@ -89,4 +93,20 @@ pub(crate) enum LogFormat {
     Json,
     /// Text for people.
     Text,
+}
+
+/// A time of the day, or none.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TimeOfDay(pub(crate) Option<jiff::civil::Time>);
+
+impl std::str::FromStr for TimeOfDay {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.is_empty() {
+            return Ok(Self(None));
+        }
+        let time = jiff::civil::Time::strptime("%H:%M", text);
+        time.map(|time| Self(Some(time))).map_err(|_| "enter a time in UTC such as 06:00, or nothing")
+    }
 }

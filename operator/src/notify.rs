@@ -1,10 +1,14 @@
-//! Tells people of problems, updates and rollbacks, and sends a heartbeat.
+//! Tells people of problems, updates, rollbacks and the last day, and sends a heartbeat.
 //!
 //! The task reads the statuses that the reconciles have written, so a slow receiver delays none of them. It has no queue: [`news`]
 //! compares the statuses with what was sent, which a ConfigMap keeps across restarts. The URLs are secrets, and appear in no message.
 
+mod daily;
+#[cfg(test)]
+mod month;
 mod news;
 mod receiver;
+mod sent;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -12,6 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use crds::v1alpha1::conditions::CHAIN_SYNCED;
+use jiff::civil::Time;
 use k8s_openapi::api::core::v1::{ConfigMap, ObjectReference, Secret};
 use kube::api::{Api, Patch};
 use kube::{Client, Resource as _};
@@ -20,8 +25,10 @@ use serde_json::json;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use self::news::{News, Sent};
+use self::daily::Daily;
+use self::news::{Message, News};
 use self::receiver::Failure;
+use self::sent::Sent;
 use crate::args::Args;
 use crate::clock;
 use crate::cluster::events::{self, EventMessage};
@@ -41,7 +48,6 @@ const FAILURES_MAX: u32 = 5;
 
 const URL: &str = "url";
 const HEARTBEAT_URL: &str = "heartbeatUrl";
-const SENT_FILE: &str = "sent.v1.json";
 
 /// The content of the Secret. It has no `Debug`.
 #[derive(Clone, Default)]
@@ -55,6 +61,8 @@ pub(crate) struct Notifier {
     secret: String,
     /// Name of the ConfigMap.
     record: String,
+    /// Time of the daily message in UTC.
+    daily: Option<Time>,
     urls: Mutex<Urls>,
     /// Failed messages in a row.
     failures: Mutex<u32>,
@@ -65,7 +73,14 @@ impl Notifier {
     pub(crate) fn new(args: &Args) -> Option<Self> {
         let secret = args.notification_secret.clone().filter(|name| !name.is_empty())?;
         let (namespace, record) = (args.lease_namespace.clone(), format!("{}-notifications", args.lease_name));
-        Some(Self { namespace, secret, record, urls: Mutex::default(), failures: Mutex::default() })
+        Some(Self {
+            namespace,
+            secret,
+            record,
+            daily: args.daily_message.0,
+            urls: Mutex::default(),
+            failures: Mutex::default(),
+        })
     }
 
     /// Runs until `stop`. A message that is on its way is finished and recorded.
@@ -126,9 +141,7 @@ impl Notifier {
             }
             let Some((news, stored)) = &mut state else { continue };
 
-            let mut topics = Vec::new();
-            ctx.stores.visit_nodes(|key, _, status| topics.extend(news::topics(key, status, clock::now())));
-            if let Some(message) = news.next(&topics, clock::now(), |key| ctx.stores.node_json(key)) {
+            if let Some(message) = self.next_message(ctx, news) {
                 match receiver::send(&url, &message.text).await {
                     Ok(()) => {
                         *self.failures.lock() = 0;
@@ -146,6 +159,18 @@ impl Notifier {
         }
     }
 
+    fn next_message(&self, ctx: &Context, news: &mut News) -> Option<Message> {
+        let (now, mut topics) = (clock::now(), Vec::new());
+        ctx.stores.visit_nodes(|key, _, status| topics.push(news::topics(key, status, now)));
+        let message = news.next(&topics, now, |key| ctx.stores.node_json(key));
+        if message.is_some() || !daily::is_due(self.daily?, news.sent(), now) {
+            return message;
+        }
+        let mut daily = Daily::default();
+        ctx.stores.visit_nodes(|key, _, status| daily.add(key, status, now));
+        daily.message(now)
+    }
+
     /// Returns the backoff.
     fn count_failure(&self) -> Duration {
         let mut failures = self.failures.lock();
@@ -153,16 +178,16 @@ impl Notifier {
         NEWS_INTERVAL.saturating_mul(2_u32.saturating_pow(*failures)).min(BACKOFF_MAX)
     }
 
-    /// `None` if the API server fails. A damaged record costs one repeated message, and must not cost all others.
+    /// `None` if the API server fails.
     async fn load(&self, client: &Client) -> Option<Sent> {
         let found = Api::<ConfigMap>::namespaced(client.clone(), &self.namespace).get_opt(&self.record).await;
         let found =
             found.inspect_err(|error| tracing::warn!(error = chain(error), "cannot read what was sent")).ok()?;
-        Some(found.and_then(|record| serde_json::from_str(record.data?.get(SENT_FILE)?).ok()).unwrap_or_default())
+        Some(sent::read(&found.and_then(|record| record.data).unwrap_or_default(), clock::now()))
     }
 
     async fn store(&self, client: &Client, sent: &Sent) -> bool {
-        let data = json!({ SENT_FILE: json!(sent).to_string() });
+        let data = json!({ sent::FILE: json!(sent).to_string() });
         let record =
             json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": self.record }, "data": data });
         let api = Api::<ConfigMap>::namespaced(client.clone(), &self.namespace);

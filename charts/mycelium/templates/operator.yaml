@@ -56,6 +56,8 @@ spec:
             {{- end }}
             - name: MYCELIUM_NOTIFICATION_SECRET
               value: {{ include "mycelium.notificationSecret" . | quote }}
+            - name: MYCELIUM_DAILY_MESSAGE
+              value: {{ dig "dailyMessage" "06:00" .Values.operator | quote }}
             - name: MYCELIUM_LOG
               value: {{ .Values.operator.log | quote }}
             - name: MYCELIUM_LEASE

@@ -1,23 +1,29 @@
 //! Decides what is worth a message. Pure.
 //!
-//! Each node has two topics: its first problem, and the result of its last change. A topic is news while it differs from what was sent.
-//! News waits for some minutes, so that short problems cause no message, and the nodes of one outage share one.
+//! Each problem of a node is a topic, and so is the result of its last change. A topic is news while it differs from what was sent.
+//! News waits for some minutes, so that short problems cause no message, and the nodes of one outage share one. Nodes share a paragraph
+//! only if the same sentence is true for each of them.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 
 use crds::redact::Redactor;
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::problems::{self, Health, Problem};
+use crds::v1alpha1::week::Week;
 use crds::v1alpha1::{NodeStatus, Outcome, RevisionStatus};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
+use super::sent::{DAILY, Record, Sent};
 use crate::model::node::NodeKey;
 
 /// With the time until a sidecar notices a dead server, a message takes less than five minutes.
 const WAIT: SignedDuration = SignedDuration::from_mins(3);
 /// News of this age goes along with a message about something else.
 const WAIT_TO_JOIN: SignedDuration = SignedDuration::from_mins(1);
+/// A failure is repeated after this time. After the shorter one, it goes along with another message.
+const REPEAT: SignedDuration = SignedDuration::from_hours(4);
+const REPEAT_TO_JOIN: SignedDuration = SignedDuration::from_hours(3);
 /// An older result is history, as at the first start with a Secret.
 const RESULT_MAX: SignedDuration = SignedDuration::from_hours(1);
 /// Further nodes with the same news that a message names.
@@ -25,52 +31,69 @@ const NAMES_MAX: usize = 5;
 /// Leaves room for other news in the same message.
 const SENTENCE_CHARS_MAX: usize = 500;
 
-/// The last value of each topic that was sent. A node without a problem has no entry for it. This is the stored format.
-pub(super) type Sent = BTreeMap<String, String>;
+const WORKS_AGAIN: &str = "works again";
 
-pub(super) struct Topic {
-    /// Such as `miner default/a problem`.
-    name: String,
+/// What can be said about a node.
+pub(super) struct Topics {
     key: NodeKey,
+    /// Such as `miner default/a`.
     node: String,
-    /// `None` leaves the topic as it was sent.
-    state: Option<State>,
+    /// The problems that are worth a message.
+    problems: Vec<Problem>,
+    /// The reasons of all problems that have not ended.
+    open: Vec<String>,
+    /// Whether the node starts, fails or is suspended. Then it is too early to say that a problem is over.
+    is_unsettled: bool,
+    change: Option<Change>,
 }
 
-#[derive(Clone)]
-struct State {
-    value: Option<String>,
-    /// Nodes with the same one share a paragraph.
-    group: String,
+struct Change {
+    revision: u32,
+    result: &'static str,
     health: Health,
-    /// It follows the name of the node.
     sentence: String,
 }
 
-pub(super) fn topics(key: &NodeKey, status: &NodeStatus, now: Timestamp) -> [Topic; 2] {
-    let node = format!("{} {}/{}", key.kind.as_str(), key.namespace, key.name);
-    let topic =
-        |name: &str, state| Topic { name: format!("{node} {name}"), key: key.clone(), node: node.clone(), state };
-    [topic("problem", problem(status)), topic("change", change(status, now))]
+pub(super) fn name(key: &NodeKey) -> String {
+    format!("{} {}/{}", key.kind.as_str(), key.namespace, key.name)
 }
 
-fn problem(status: &NodeStatus) -> Option<State> {
-    // The other topic reports a rollback.
-    let is_rollback = |problem: &&Problem| [reason::ROLLED_BACK, reason::UPDATE_FAILED].contains(&&*problem.reason);
-    let Some(first) = status.problems.iter().find(|problem| !is_rollback(problem)) else {
-        return Some(State { value: None, group: "works".into(), health: Health::Ok, sentence: "works again".into() });
-    };
-    // Each start has these for a while.
-    let of_start = [reason::POD_STARTING, reason::REPLACING, reason::INSTALLING, problems::NO_OWN_WEIGHTS];
-    if first.health == Health::Suspended || (first.health == Health::Warning && of_start.contains(&&*first.reason)) {
-        return None;
+pub(super) fn topics(key: &NodeKey, status: &NodeStatus, now: Timestamp) -> Topics {
+    let (mut news, mut is_starting, mut is_unsettled) = (Vec::new(), false, false);
+    for problem in &status.problems {
+        match (problem.health, &*problem.reason) {
+            // The change has that news.
+            (_, reason::ROLLED_BACK | reason::UPDATE_FAILED) => {}
+            (Health::Suspended, _)
+            | (Health::Warning, reason::POD_STARTING | reason::REPLACING | reason::INSTALLING) => {
+                (is_starting, is_unsettled) = (true, true);
+            }
+            (Health::Warning, problems::NO_OWN_WEIGHTS) => is_unsettled = true,
+            (_, problems::NO_INCENTIVE) if was_just_paid(status) => {}
+            // The start causes the other problems that follow it.
+            (_, reason) if is_starting && ![problems::CLOSE_TO_PRUNING, problems::DISK_FILLING].contains(&reason) => {}
+            (health, _) => {
+                is_unsettled |= health == Health::Failing;
+                news.push(problem.clone());
+            }
+        }
     }
-    let health = problems::health(&status.problems);
-    let value = format!("{} {health:?}", first.reason);
-    Some(State { value: Some(value.clone()), group: value, health, sentence: first.sentence(health) })
+    let mut open: Vec<String> = status.problems.iter().map(|problem| problem.reason.clone()).collect();
+    // An epoch without any pay hides this problem.
+    if status.week.as_ref().is_some_and(|week| week.earnings_fall.is_some()) {
+        open.push(problems::EARNINGS_FELL.into());
+    }
+    Topics { key: key.clone(), node: name(key), problems: news, open, is_unsettled, change: change(status, now) }
 }
 
-fn change(status: &NodeStatus, now: Timestamp) -> Option<State> {
+/// Many miners miss an epoch now and then.
+fn was_just_paid(status: &NodeStatus) -> bool {
+    let rows = status.week.as_ref().map_or("", |week| &week.epochs);
+    let last: Vec<&str> = rows.split_inclusive(';').rev().take(problems::LOW_EPOCHS as usize).collect();
+    Week::parse(&last.concat()).0.iter().any(|epoch| epoch.alpha_per_day > 0.0)
+}
+
+fn change(status: &NodeStatus, now: Timestamp) -> Option<Change> {
     let is_update = |entry: &RevisionStatus| entry.result == Outcome::Proven && entry.change.has_release();
     let results = status.history.iter().filter(|entry| entry.result.is_barred() || is_update(entry));
     let (time, entry) =
@@ -79,24 +102,38 @@ fn change(status: &NodeStatus, now: Timestamp) -> Option<State> {
         return None;
     }
     let image = entry.images.first().map_or("", String::as_str);
-    let (group, health, sentence) = if is_update(entry) {
+    let (result, health, sentence) = if is_update(entry) {
         ("Updated", Health::Ok, format!("works with the new release {image}"))
     } else {
         let cause = entry.cause.as_deref().unwrap_or_default();
         ("RolledBack", Health::Warning, format!("was rolled back from revision {} ({image}): {cause}", entry.revision))
     };
-    Some(State { value: Some(format!("{} {group}", entry.revision)), group: group.into(), health, sentence })
+    Some(Change { revision: entry.revision, result, health, sentence })
+}
+
+/// A topic that differs from what was sent.
+struct Item<'a> {
+    topics: &'a Topics,
+    /// Its key in [`Sent`], and its entry after the message.
+    name: String,
+    record: Option<Record>,
+    /// When one item of a group is due, all are.
+    group: String,
+    health: Health,
+    /// It follows the name of the node.
+    sentence: String,
+    age: SignedDuration,
 }
 
 pub(super) struct Message {
     pub(super) text: String,
-    values: Vec<(String, Option<String>)>,
+    pub(super) records: Vec<(String, Option<Record>)>,
 }
 
 pub(super) struct News {
     sent: Sent,
-    /// Since when each topic has been news, and whether it has a value. A change between two problems does not restart the wait.
-    waiting: HashMap<String, (bool, Timestamp)>,
+    /// Since when each topic has been news. The new problems of a node share an entry, so a change between two does not restart the wait.
+    waiting: HashMap<String, Timestamp>,
 }
 
 impl News {
@@ -111,52 +148,131 @@ impl News {
     /// The message that is due. It stays due until [`Self::confirm`]. `resource` returns a node's resource, whose secrets it must not quote.
     pub(super) fn next(
         &mut self,
-        topics: &[Topic],
+        nodes: &[Topics],
         now: Timestamp,
         resource: impl Fn(&NodeKey) -> Option<Value>,
     ) -> Option<Message> {
-        let names: BTreeSet<&str> = topics.iter().map(|topic| &*topic.name).collect();
-        self.sent.retain(|name, _| names.contains(&**name));
+        self.forget(nodes);
         let before = std::mem::take(&mut self.waiting);
-        let mut news = Vec::new();
-        for topic in topics {
-            let Some(state) = topic.state.as_ref().filter(|state| state.value.as_ref() != self.sent.get(&topic.name))
-            else {
-                continue;
-            };
-            let has_value = state.value.is_some();
-            let since = before.get(&topic.name).filter(|(had, _)| *had == has_value).map_or(now, |(_, since)| *since);
-            self.waiting.insert(topic.name.clone(), (has_value, since));
-            news.push((topic, state, now.duration_since(since)));
+        let mut age = |name: &str| {
+            let since = before.get(name).copied().unwrap_or(now);
+            self.waiting.insert(name.to_owned(), since);
+            now.duration_since(since)
+        };
+        let mut items = Vec::new();
+        for topics in nodes {
+            items.extend(new_problems(topics, &self.sent, now, &mut age));
+            items.extend(ended_problems(topics, &self.sent, &mut age));
+            items.extend(new_change(topics, &self.sent, now, &mut age));
         }
 
-        let due: BTreeSet<&str> =
-            news.iter().filter(|(.., age)| *age >= WAIT).map(|(_, state, _)| &*state.group).collect();
+        let due: BTreeSet<String> =
+            items.iter().filter(|item| item.age >= WAIT).map(|item| item.group.clone()).collect();
         if due.is_empty() {
             return None;
         }
-        news.retain(|(_, state, age)| *age >= WAIT_TO_JOIN || due.contains(&*state.group));
-        news.sort_by_key(|(topic, state, _)| (state.health, &state.group, &topic.node));
-        let paragraphs = news.chunk_by(|one, other| one.1.group == other.1.group).map(|group| {
-            let nodes: Vec<&str> = group.iter().map(|(topic, ..)| &*topic.node).collect();
-            let (topic, state, _) = group[0];
+        items.retain(|item| item.age >= WAIT_TO_JOIN || due.contains(&item.group));
+        for item in &mut items {
             let mut redactor = Redactor::new(false);
-            redactor.strip(&mut resource(&topic.key).unwrap_or_default());
-            paragraph(&nodes, &redactor.text(&state.sentence))
+            redactor.strip(&mut resource(&item.topics.key).unwrap_or_default());
+            item.sentence = redactor.text(&item.sentence);
+        }
+        items.sort_by_cached_key(|item| (item.health, item.sentence.clone(), item.topics.node.clone()));
+        let paragraphs = items.chunk_by(|one, other| one.sentence == other.sentence).map(|same| {
+            let mut nodes: Vec<&str> = same.iter().map(|item| &*item.topics.node).collect();
+            nodes.dedup();
+            paragraph(&nodes, &same[0].sentence)
         });
-        let values = news.iter().map(|(topic, state, _)| (topic.name.clone(), state.value.clone())).collect();
-        Some(Message { text: paragraphs.collect::<Vec<_>>().join("\n\n"), values })
+        let text = paragraphs.collect::<Vec<_>>().join("\n\n");
+        Some(Message { text, records: items.into_iter().map(|item| (item.name, item.record)).collect() })
+    }
+
+    /// Forgets the nodes that are gone, and falls of earnings that have ended. Those can end because they have become usual.
+    fn forget(&mut self, nodes: &[Topics]) {
+        let by_name: HashMap<&str, &Topics> = nodes.iter().map(|topics| (&*topics.node, topics)).collect();
+        self.sent.retain(|name, _| {
+            let Some((end, _)) = name.match_indices(' ').nth(1) else { return name == DAILY };
+            let is_fall = name.ends_with(problems::EARNINGS_FELL);
+            by_name
+                .get(&name[..end])
+                .is_some_and(|topics| !is_fall || topics.open.iter().any(|open| open == problems::EARNINGS_FELL))
+        });
     }
 
     pub(super) fn confirm(&mut self, message: Message) {
-        for (name, value) in message.values {
+        for (name, record) in message.records {
+            if let Some((node, _)) = name.split_once(" problem ") {
+                self.waiting.remove(node);
+            }
             self.waiting.remove(&name);
-            match value {
-                Some(value) => self.sent.insert(name, value),
+            match record {
+                Some(record) => self.sent.insert(name, record),
                 None => self.sent.remove(&name),
             };
         }
     }
+}
+
+/// The problems that are new, worse or have another cause, and the first failure if it is time to repeat it.
+fn new_problems<'a>(
+    topics: &'a Topics,
+    sent: &Sent,
+    now: Timestamp,
+    age: &mut impl FnMut(&str) -> SignedDuration,
+) -> Vec<Item<'a>> {
+    let first_failure = topics.problems.iter().find(|problem| problem.health == Health::Failing);
+    let mut items = Vec::new();
+    for problem in &topics.problems {
+        let name = format!("{} problem {}", topics.node, problem.reason);
+        let value = format!("{:?}", problem.health);
+        let is_same = |told: &&Record| {
+            (told.value == value || told.is_failure()) && (told.cause.is_none() || told.cause == problem.cause)
+        };
+        let mut sentence = problem.sentence(problem.health);
+        let age = match sent.get(&name).filter(is_same) {
+            None => age(&topics.node),
+            Some(told) if first_failure == Some(problem) && now >= told.time + REPEAT_TO_JOIN => {
+                sentence = format!("is still failing ({}): {}", problem.reason, problem.message);
+                if now >= told.time + REPEAT { WAIT } else { WAIT_TO_JOIN }
+            }
+            Some(_) => continue,
+        };
+        let record = Some(Record { value, cause: problem.cause.clone(), time: now });
+        items.push(Item { topics, name, record, group: problem.reason.clone(), health: problem.health, sentence, age });
+    }
+    items
+}
+
+fn ended_problems<'a>(topics: &'a Topics, sent: &Sent, age: &mut impl FnMut(&str) -> SignedDuration) -> Vec<Item<'a>> {
+    if topics.is_unsettled {
+        return Vec::new();
+    }
+    let prefix = format!("{} problem ", topics.node);
+    let told =
+        sent.range(prefix.clone()..).map_while(|(name, record)| Some((name, name.strip_prefix(&prefix)?, record)));
+    let ended: Vec<_> = told.filter(|(_, reason, _)| topics.open.iter().all(|open| open != reason)).collect();
+    let has_failed = ended.iter().any(|(.., record)| record.is_failure());
+    let item = |(name, reason, _): (&String, &str, _)| {
+        let sentence = if has_failed { WORKS_AGAIN.into() } else { format!("no longer has the problem {reason}") };
+        let age = age(name);
+        Item { topics, name: name.clone(), record: None, group: sentence.clone(), health: Health::Ok, sentence, age }
+    };
+    ended.into_iter().map(item).collect()
+}
+
+fn new_change<'a>(
+    topics: &'a Topics,
+    sent: &Sent,
+    now: Timestamp,
+    age: &mut impl FnMut(&str) -> SignedDuration,
+) -> Option<Item<'a>> {
+    let Change { revision, result, health, sentence } = topics.change.as_ref()?;
+    let (name, value) = (format!("{} change", topics.node), format!("{revision} {result}"));
+    if sent.get(&name).is_some_and(|told| told.value == value) {
+        return None;
+    }
+    let (age, record) = (age(&name), Some(Record { value, cause: None, time: now }));
+    Some(Item { topics, name, record, group: (*result).into(), health: *health, sentence: sentence.clone(), age })
 }
 
 /// A line break in the text of a log could forge the news of another node.

@@ -5,9 +5,10 @@ use super::*;
 use crate::args::Args;
 use crate::fixtures::api_server::ApiServer;
 use crate::fixtures::key;
-use crate::notify::Notifier;
+use crate::notify::{Notifier, sent};
 
 const SENT_V1: &str = include_str!("../../../../e2e/compatibility/b397633/sent.v1.json");
+const SENT_V2: &str = include_str!("sent.v2.json");
 
 fn failing(reason: &str) -> NodeStatus {
     NodeStatus { problems: vec![Problem::new(Health::Failing, reason, "a\nb")], ..NodeStatus::default() }
@@ -24,7 +25,7 @@ fn play(
     for second in seconds.step_by(15) {
         let now = Timestamp::from_second(second).unwrap();
         let of = |node| topics(&NodeKey { name: format!("v{node:02}"), ..key() }, &status(node, second), now);
-        if let Some(message) = news.next(&(0..nodes).flat_map(of).collect::<Vec<_>>(), now, |_| None) {
+        if let Some(message) = news.next(&(0..nodes).map(of).collect::<Vec<_>>(), now, |_| None) {
             messages.push((second, message.text.clone()));
             news.confirm(message);
         }
@@ -55,6 +56,55 @@ fn short_problem_is_no_news_but_one_that_changes_its_reason_is() {
     assert_eq!(play(&mut News::new(Sent::new()), 1, 0..3000, changing).len(), 1);
 }
 
+fn with(problems: &[(Health, &str, &str)]) -> NodeStatus {
+    let problem = |(health, reason, cause): &(Health, &str, &str)| Problem {
+        cause: Some((*cause).into()),
+        ..Problem::new(*health, reason, *cause)
+    };
+    NodeStatus { problems: problems.iter().map(problem).collect(), ..NodeStatus::default() }
+}
+
+fn texts(messages: Vec<(i64, String)>) -> Vec<String> {
+    messages.into_iter().map(|(_, text)| text.replace("validator default/", "")).collect()
+}
+
+#[test]
+fn second_problem_and_another_cause_are_news() {
+    let unpaid = |cause| (Health::Warning, problems::NO_INCENTIVE, cause);
+    let status = |_, second| match second {
+        ..600 => with(&[unpaid("new")]),
+        600..1200 => with(&[unpaid("new"), (Health::Warning, problems::CLOSE_TO_PRUNING, "next")]),
+        1200..1800 => with(&[unpaid("refuses"), (Health::Warning, problems::CLOSE_TO_PRUNING, "next")]),
+        _ => with(&[unpaid("refuses")]),
+    };
+    let expected = [
+        "v00 needs attention (NoIncentive): new",
+        "v00 needs attention (CloseToPruning): next",
+        "v00 needs attention (NoIncentive): refuses",
+        "v00 no longer has the problem CloseToPruning",
+    ];
+    assert_eq!(texts(play(&mut News::new(Sent::new()), 1, 0..90_000, status)), expected);
+}
+
+#[test]
+fn nodes_share_a_paragraph_only_if_they_share_the_cause() {
+    let status = |node, _| {
+        let cause = if node == 1 { "it crashes" } else { "it is silent" };
+        let entry = json!({ "revision": 2, "change": "Release", "result": "RolledBack", "time": Timestamp::UNIX_EPOCH, "cause": cause, "images": ["a:2"] });
+        NodeStatus { history: vec![serde_json::from_value(entry).unwrap()], ..NodeStatus::default() }
+    };
+    let expected = "v01 was rolled back from revision 2 (a:2): it crashes\n\nv00 was rolled back from revision 2 (a:2): it is silent\nAlso: v02";
+    assert_eq!(texts(play(&mut News::new(Sent::new()), 3, 0..900, status)), [expected]);
+}
+
+#[test]
+fn open_failures_are_repeated_together() {
+    let status = |node: i64, second| if second >= node * 1800 { failing("PodFailing") } else { NodeStatus::default() };
+    let messages = play(&mut News::new(Sent::new()), 2, 0..30_000, status);
+    assert_eq!(messages.iter().map(|(second, _)| *second).collect::<Vec<_>>(), [180, 1980, 14_580, 28_980]);
+    assert_eq!(texts(messages)[2], "v00 is still failing (PodFailing): a b\nAlso: v01");
+}
+
 /// What an operator reads from the `ConfigMap` of b397633.
 async fn load_released() -> Sent {
     let (server, client) = ApiServer::start();
@@ -78,10 +128,12 @@ async fn stored_record_keeps_a_restart_from_repeating_a_message() {
         |_, _| NodeStatus { history: vec![serde_json::from_value(entry.clone()).unwrap()], ..failing("PodFailing") };
     let mut news = News::new(Sent::new());
     assert!(play(&mut news, 1, 0..300, status)[0].1.contains("was rolled back from revision 2"));
-    assert_eq!(json!(news.sent()).to_string(), SENT_V1.trim_end());
-    let stored = load_released().await;
-    assert_eq!(&stored, news.sent());
-    assert_eq!(play(&mut News::new(stored), 1, 300..9000, status), []);
+    assert_eq!(json!(news.sent()).to_string(), SENT_V2.trim_end());
+    let current = sent::read(&[(sent::FILE.into(), SENT_V2.into())].into(), Timestamp::UNIX_EPOCH);
+    for stored in [load_released().await, current] {
+        assert!(stored.keys().eq(news.sent().keys()));
+        assert_eq!(play(&mut News::new(stored), 1, 300..9000, status), []);
+    }
     assert!(!play(&mut News::new(Sent::new()), 1, 9000..9300, status)[0].1.contains("rolled back"), "that is history");
 
     play(&mut news, 0, 300..301, status);
@@ -95,7 +147,7 @@ fn message_has_no_output_and_no_secret_of_the_spec() {
     let mut status = failing("PodFailing");
     status.problems[0].message = format!("planted-a at https://host/planted-b: {fault}");
     let (mut news, start) = (News::new(Sent::new()), Timestamp::UNIX_EPOCH);
-    let topics = topics(&key(), &status, start);
+    let topics = [topics(&key(), &status, start)];
     let [_, message] = [start, start + WAIT].map(|now| news.next(&topics, now, |_| Some(resource.clone())));
     let text = message.unwrap().text;
     assert!(text.ends_with("[hidden] at https://host: container `main`: CrashLoopBackOff: [hidden]"), "{text}");

@@ -1,0 +1,132 @@
+//! The message of each morning: what the nodes have earned in the last day, and what has changed. Pure.
+//!
+//! It has only names, reasons and numbers, and so nothing to redact.
+
+use std::collections::BTreeMap;
+
+use crds::v1alpha1::problems::{self, Health};
+use crds::v1alpha1::week::{Epoch, four_digits};
+use crds::v1alpha1::{Change, NodeStatus, Outcome};
+use jiff::civil::Time;
+use jiff::tz::Offset;
+use jiff::{SignedDuration, Timestamp};
+
+use super::news::{self, Message};
+use super::sent::{DAILY, Record, Sent};
+use crate::model::node::NodeKey;
+
+const DAY: SignedDuration = SignedDuration::from_hours(24);
+/// After an outage, the morning is over this much later.
+const LATE_MAX: SignedDuration = SignedDuration::from_hours(6);
+/// A new installation has nothing to tell.
+const KNOWN_MIN: SignedDuration = SignedDuration::from_hours(12);
+/// A smaller change of one node's earnings is noise.
+const CHANGE_MIN: f64 = 0.2;
+
+/// Whether the message for this time of the day in UTC has yet to be sent.
+pub(super) fn is_due(time: Time, sent: &Sent, now: Timestamp) -> bool {
+    let late = Offset::UTC.to_datetime(now).time().duration_since(time);
+    let late = if late.is_negative() { late + DAY } else { late };
+    late < LATE_MAX && sent.get(DAILY).is_none_or(|last| last.time < now - late)
+}
+
+/// Mean amounts a day, in the last day and in the day before.
+#[derive(Default)]
+struct Sum {
+    today: f64,
+    /// Only of the nodes that have both.
+    compared: (f64, f64),
+}
+
+impl Sum {
+    fn add(&mut self, [today, before]: [Option<f64>; 2]) {
+        self.today += today.unwrap_or(0.0);
+        if let Some((today, before)) = today.zip(before) {
+            self.compared = (self.compared.0 + today, self.compared.1 + before);
+        }
+    }
+
+    fn text(&self, unit: &str) -> String {
+        let change = change(self.compared).map(|change| format!(" ({:+.0}%)", change * 100.0));
+        format!("{} {unit}{}", four_digits(self.today), change.unwrap_or_default())
+    }
+}
+
+fn change((today, before): (f64, f64)) -> Option<f64> {
+    (before > 0.0).then(|| today / before - 1.0)
+}
+
+#[derive(Default)]
+pub(super) struct Daily {
+    nodes: usize,
+    knows_a_day: bool,
+    tao: Option<Sum>,
+    alpha: BTreeMap<u16, Sum>,
+    lines: Vec<(Health, String)>,
+}
+
+impl Daily {
+    pub(super) fn add(&mut self, key: &NodeKey, status: &NodeStatus, now: Timestamp) {
+        let week = status.epochs();
+        // A hotkey without a UID earns nothing.
+        let days = |column: fn(&Epoch) -> Option<f64>| {
+            let [today, before] = [now - DAY, now - 2 * DAY].map(|start| week.mean(start..start + DAY, column));
+            [if status.neuron.is_some() { today } else { before.map(|_| 0.0) }, before]
+        };
+        let (alpha, tao) = (days(|epoch| Some(epoch.alpha_per_day)), days(|epoch| epoch.tao_per_day));
+        self.nodes += 1;
+        self.knows_a_day |= week.0.first().is_some_and(|first| first.time <= now - KNOWN_MIN);
+        if tao[0].is_some() {
+            self.tao.get_or_insert_default().add(tao);
+        }
+        if let Some(netuid) = status.netuid {
+            self.alpha.entry(netuid).or_default().add(alpha);
+        }
+
+        let mut parts = Vec::new();
+        let health = problems::health(&status.problems);
+        if let Some(problem) = status.problems.first().filter(|_| health != Health::Suspended) {
+            parts.push(format!("has the problem {}", problem.reason));
+        }
+        if let [Some(today), Some(before)] = alpha
+            && change((today, before)).map_or(today > 0.0, |change| change.abs() >= CHANGE_MIN)
+        {
+            parts.push(format!("earned {} instead of {} alpha", four_digits(today), four_digits(before)));
+        }
+        let today = || status.history.iter().filter(|entry| entry.time.as_ref().is_some_and(|time| time.0 > now - DAY));
+        if today().any(|entry| entry.result == Outcome::Proven && entry.change != Change::First) {
+            parts.push("was updated".into());
+        }
+        if today().any(|entry| entry.result.is_barred() || entry.result == Outcome::Failed) {
+            parts.push("had a failed update".into());
+        }
+        match week.restarts(now) {
+            0 => {}
+            1 => parts.push("restarted once".into()),
+            count => parts.push(format!("restarted {count} times")),
+        }
+        if !parts.is_empty() {
+            self.lines.push((health, format!("{} {}", news::name(key), parts.join(", "))));
+        }
+    }
+
+    pub(super) fn message(mut self, now: Timestamp) -> Option<Message> {
+        if !self.knows_a_day {
+            return None;
+        }
+        // The alpha of two subnets has no common sum.
+        let mut sums = Vec::from_iter(self.tao.map(|tao| tao.text("TAO")));
+        if self.alpha.len() == 1 || sums.is_empty() {
+            sums.extend(self.alpha.iter().map(|(netuid, alpha)| alpha.text(&format!("alpha of subnet {netuid}"))));
+        }
+        let nodes = if self.nodes == 1 { "1 node".into() } else { format!("{} nodes", self.nodes) };
+        let mut lines = vec![format!("Earnings of {nodes} in the last day: {}", sums.join(", "))];
+        if self.lines.is_empty() {
+            lines.push("No problems, updates or restarts.".into());
+        }
+        self.lines.sort();
+        lines.extend(self.lines.into_iter().map(|(_, line)| line));
+        let record = Record { value: String::new(), cause: None, time: now };
+        Some(Message { text: lines.join("\n"), records: vec![(DAILY.into(), Some(record))] })
+    }
+}

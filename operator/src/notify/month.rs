@@ -1,0 +1,207 @@
+//! A fleet of ten validators and ten miners with ordinary noise, from the chain's values and the sidecars' counts to the messages.
+
+use crds::v1alpha1::{NodeStatus, problems};
+use jiff::civil::time;
+use jiff::{SignedDuration, Timestamp};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use sidecar_util::{Alpha, Metagraph, Score, http};
+
+use super::daily::{self, Daily};
+use super::news::{self, News};
+use super::sent::Sent;
+use crate::fixtures::{condition, key, metagraph};
+use crate::model::neuron::neuron_status;
+use crate::model::node::{Kind, NodeKey};
+use crate::node::status::{losses, week};
+
+const STEP: SignedDuration = SignedDuration::from_mins(4);
+const STEPS_OF_EPOCH: u32 = 18;
+const EPOCHS_OF_DAY: u32 = 20;
+
+struct Node {
+    key: NodeKey,
+    status: NodeStatus,
+    sidecar: http::RequestsStatus,
+    /// Epochs for which its vtrust stays down after an update.
+    dip: u32,
+}
+
+struct Fleet {
+    rng: StdRng,
+    chain: Metagraph,
+    nodes: Vec<Node>,
+    news: News,
+    now: Timestamp,
+    /// Epochs for which the vtrust of all validators stays down.
+    shared_dip: u32,
+    messages: Vec<String>,
+    mornings: Vec<String>,
+}
+
+impl Fleet {
+    fn new(seed: u64) -> Self {
+        let mut chain = metagraph(&(0..20).map(|number| (number, 1000)).collect::<Vec<_>>());
+        (chain.tempo, chain.last_step, chain.market.price) = (360, 100_000, "0.01".parse().unwrap());
+        let node = |number| Node {
+            key: NodeKey {
+                kind: if number < 10 { Kind::Validator } else { Kind::Miner },
+                name: format!("n{number}"),
+                ..key()
+            },
+            status: NodeStatus {
+                conditions: vec![condition("Ready", "True", ""), condition("Serving", "True", "")],
+                netuid: Some(1),
+                ..NodeStatus::default()
+            },
+            sidecar: http::RequestsStatus::default(),
+            dip: 0,
+        };
+        let (rng, nodes, news) = (StdRng::seed_from_u64(seed), (0..20).map(node).collect(), News::new(Sent::new()));
+        Self {
+            rng,
+            chain,
+            nodes,
+            news,
+            now: Timestamp::UNIX_EPOCH,
+            shared_dip: 0,
+            messages: Vec::new(),
+            mornings: Vec::new(),
+        }
+    }
+
+    /// Vtrust is from 0.8 to 1. Once in five days, it halves for two epochs for each validator, and for ten for all of them.
+    /// A miner's pay varies by half, and it misses one epoch in 30.
+    fn chain_noise(&mut self) {
+        let rng = &mut self.rng;
+        let mut next_dip = |dip: u32, epochs: u32| {
+            if dip == 0 && rng.random_ratio(1, 100) { epochs + 1 } else { dip.saturating_sub(1) }
+        };
+        self.shared_dip = next_dip(self.shared_dip, 10);
+        for node in &mut self.nodes {
+            node.dip = next_dip(node.dip, 2);
+        }
+        for (node, neuron) in self.nodes.iter().zip(&mut self.chain.neurons) {
+            let percent: u32 = if node.key.kind == Kind::Validator {
+                let own = rng.random_range(80..=100) / if node.dip > 1 { 2 } else { 1 };
+                neuron.vtrust = Score::from_f64(f64::from(own) / if self.shared_dip > 1 { 200.0 } else { 100.0 });
+                neuron.dividends = neuron.vtrust;
+                own
+            } else {
+                neuron.vtrust = Score(0);
+                if rng.random_ratio(1, 30) { 0 } else { rng.random_range(50..=150) }
+            };
+            neuron.emission = Alpha::from_rao(u64::from(percent) * 250_000_000);
+        }
+    }
+
+    /// Miners get from 0.1 to 40 requests in a step. They fail up to a fifth of them, and all of them in one step a day.
+    /// Each has a blacklist, and visits of strangers.
+    fn requests(&mut self) {
+        for (node, number) in self.nodes[10..].iter_mut().zip(0_u32..) {
+            let has_fault = self.rng.random_ratio(1, STEPS_OF_EPOCH * EPOCHS_OF_DAY);
+            let requests = if number < 3 {
+                self.rng.random_ratio(1, 10).into()
+            } else {
+                self.rng.random_range(0..=number * number)
+            };
+            let mut add = |name: &str| *node.sidecar.results.entry(name.into()).or_default() += 1;
+            for _ in 0..requests {
+                add(if has_fault || self.rng.random_ratio(number % 5, 20) { "500" } else { "answered" });
+            }
+            if requests > 0 {
+                add(if self.rng.random() { "blacklist" } else { "gate_missing_headers" });
+            }
+            losses::count(node.status.requests.get_or_insert_default(), &node.sidecar, self.now);
+        }
+    }
+
+    /// `fault` changes the chain's values.
+    fn epoch(&mut self, fault: impl Fn(&mut Metagraph)) {
+        self.chain.last_step += 360;
+        self.chain_noise();
+        fault(&mut self.chain);
+        for (node, neuron) in self.nodes.iter_mut().zip(&self.chain.neurons) {
+            node.status.neuron = Some(neuron_status(neuron, &self.chain));
+            week::add_epoch(
+                node.status.week.get_or_insert_default(),
+                node.key.kind,
+                (&self.chain, neuron),
+                Some(40.0),
+                self.now,
+            );
+        }
+        for _ in 0..STEPS_OF_EPOCH {
+            self.requests();
+            self.tell();
+            self.now += STEP;
+        }
+    }
+
+    fn tell(&mut self) {
+        let (now, mut topics) = (self.now, Vec::new());
+        for node in &mut self.nodes {
+            node.status.problems = problems::rank(&node.status, node.key.kind == Kind::Validator, now);
+            topics.push(news::topics(&node.key, &node.status, now));
+        }
+        if let Some(message) = self.news.next(&topics, now, |_| None) {
+            self.messages.push(message.text.clone());
+            self.news.confirm(message);
+        }
+        if daily::is_due(time(6, 0, 0, 0), self.news.sent(), now) {
+            let mut daily = Daily::default();
+            for node in &self.nodes {
+                daily.add(&node.key, &node.status, now);
+            }
+            if let Some(message) = daily.message(now) {
+                self.mornings.push(message.text.clone());
+                self.news.confirm(message);
+            }
+        }
+    }
+
+    fn days(mut self, days: u32) -> Self {
+        for _ in 0..days * EPOCHS_OF_DAY {
+            self.epoch(|_| {});
+        }
+        self
+    }
+}
+
+/// The target is a rate, which a rare seed exceeds. So this test keeps its seed, unless `SEED` names another one.
+#[test]
+fn healthy_month_has_a_message_each_morning_and_at_most_one_other() {
+    let seed = std::env::var("SEED").map_or(0, |seed| seed.parse().unwrap());
+    let fleet = Fleet::new(seed).days(30);
+    let alarms: Vec<_> = fleet.messages.iter().filter(|text| !text.contains("no longer")).collect();
+    assert!(alarms.len() <= 1, "seed {seed}: {alarms:#?}");
+    eprintln!("seed {seed}: {} false messages", alarms.len());
+    assert_eq!(fleet.mornings.len(), 29);
+    assert!(fleet.mornings[28].starts_with("Earnings of 20 nodes in the last day: 9"), "{}", fleet.mornings[28]);
+}
+
+#[test]
+fn lasting_falls_are_told_in_their_third_epoch_and_the_next_morning() {
+    let mut fleet = Fleet::new(0).days(2);
+    let mut counts = Vec::new();
+    for _ in 0..EPOCHS_OF_DAY + 10 {
+        fleet.epoch(|chain| {
+            chain.neurons[0].vtrust = Score::from_f64(0.2);
+            chain.neurons[19].emission = "1.35".parse().unwrap();
+        });
+        counts.push(fleet.messages.iter().filter(|text| !text.contains(problems::NO_INCENTIVE)).count());
+    }
+    assert_eq!((&counts[..3], counts.last()), (&[0, 0, 1][..], Some(&1)), "{:#?}", fleet.messages);
+    let text = &fleet.messages[0];
+    assert!(
+        text.contains("n0 needs attention (VtrustLow): since 1970-01-03 00:00 UTC")
+            && text.contains("its vtrust is 0.2000"),
+        "{text}"
+    );
+    assert!(text.contains("n19 needs attention (EarningsFell)") && text.contains("to 27 alpha a day"), "{text}");
+    let morning = fleet.mornings.last().unwrap();
+    assert!(
+        morning.contains("n0 has the problem VtrustLow") && morning.contains("n19 earned 27 instead of"),
+        "{morning}"
+    );
+}

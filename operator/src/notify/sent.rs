@@ -1,0 +1,47 @@
+//! What was sent, as the operator's `ConfigMap` keeps it.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+pub(super) const FILE: &str = "sent.v2.json";
+/// The file of b397633 has only a text for each key, and only the first problem of a node: `"NODE problem": "REASON HEALTH"`.
+const FILE_V1: &str = "sent.v1.json";
+
+/// The keys are `NODE problem REASON`, `NODE change` and [`DAILY`].
+pub(super) type Sent = BTreeMap<String, Record>;
+
+pub(super) const DAILY: &str = "daily";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    /// The health of a problem, or the number and result of a revision.
+    pub(super) value: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cause: Option<String>,
+    pub(super) time: Timestamp,
+}
+
+impl Record {
+    pub(super) fn is_failure(&self) -> bool {
+        self.value == "Failing"
+    }
+}
+
+/// A damaged record costs one repeated message, and must not cost all others.
+pub(super) fn read(data: &BTreeMap<String, String>, now: Timestamp) -> Sent {
+    if let Some(text) = data.get(FILE) {
+        return serde_json::from_str(text).unwrap_or_default();
+    }
+    let old: BTreeMap<String, String> =
+        data.get(FILE_V1).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let migrate = |(key, value): (String, String)| {
+        let (key, value) = match value.split_once(' ') {
+            Some((reason, health)) if key.ends_with(" problem") => (format!("{key} {reason}"), health.to_owned()),
+            _ => (key, value),
+        };
+        (key, Record { value, cause: None, time: now })
+    };
+    old.into_iter().map(migrate).collect()
+}
