@@ -6,7 +6,6 @@
 mod browser;
 mod cache;
 mod cluster;
-mod plot;
 mod server;
 
 use std::net::Ipv4Addr;

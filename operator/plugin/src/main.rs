@@ -9,10 +9,13 @@ mod import;
 mod keys;
 mod kubectl;
 mod last_lines;
+mod logs;
 mod node;
 mod notify;
 mod output;
+mod plot;
 mod problems;
+mod requests;
 mod state_gate;
 mod status;
 mod summary;
@@ -41,6 +44,7 @@ enum Command {
     Import(Box<import::Args>),
     Status(status::Args),
     Why(why::Args),
+    Logs(logs::Args),
     Doctor(doctor::Args),
     History(history::Args),
     Dashboard(dashboard::Args),
@@ -54,6 +58,7 @@ fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
         Command::Import(args) => import::run(&kubectl, &args),
         Command::Status(args) => status::run(&kubectl, &args),
         Command::Why(args) => why::run(&kubectl, &args),
+        Command::Logs(args) => logs::run(&kubectl, &args),
         Command::Doctor(args) => doctor::run(&kubectl, &args),
         Command::History(args) => history::run(&kubectl, &args),
         Command::Dashboard(args) => dashboard::run(&kubectl, &args),

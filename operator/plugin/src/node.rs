@@ -1,9 +1,10 @@
 //! Validators and Miners, as the commands read them.
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use crds::v1alpha1::{GROUP, NodeStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::kubectl::{Kubectl, List};
@@ -76,6 +77,14 @@ impl Node {
     /// Name of the pod that runs the program.
     pub(crate) fn pod(&self) -> Option<&str> {
         self.status.pod.as_ref().map(|pod| pod.name.as_str())
+    }
+
+    /// Runs a command of `mycelium-sidecar` in that pod. `kubectl` has the node's namespace.
+    pub(crate) fn ask_sidecar<T: DeserializeOwned>(&self, kubectl: &Kubectl, args: &[&str]) -> Result<T> {
+        let pod = self.pod().context("the node has no pod, and only its sidecar has this data")?;
+        let text = kubectl.sidecar(pod, &[args, &["--output=json"]].concat())?;
+        serde_json::from_str(&text)
+            .with_context(|| format!("cannot read the output of `mycelium-sidecar {}`", args.join(" ")))
     }
 
     pub(crate) fn condition(&self, type_: &str) -> Option<&Condition> {

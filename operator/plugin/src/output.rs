@@ -104,6 +104,12 @@ pub(crate) fn duration(seconds: u64) -> String {
     }
 }
 
+/// A change such as `+12%`.
+pub(crate) fn change(ratio: f64) -> String {
+    let percent = (ratio * 100.0).round();
+    if percent == 0.0 { "0%".into() } else { format!("{percent:+}%") }
+}
+
 /// A line for a shell, with quotes around the words that need them. `shlex` alone would also quote each `--flag=value`.
 pub(crate) fn shell<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     let is_plain =

@@ -47,6 +47,12 @@ pub(crate) struct Summary {
     pub(crate) image: Option<String>,
     /// Time for which a newer release has waited.
     pub(crate) update_waiting_seconds: Option<u64>,
+    /// Mean of the epochs around this time yesterday, and the change since then. 0.1 is a tenth more.
+    pub(crate) alpha_per_day_yesterday: Option<f64>,
+    pub(crate) change: Option<f64>,
+    /// Restarts of the program since yesterday, and the time since its last start.
+    pub(crate) restarts: Option<u32>,
+    pub(crate) uptime_seconds: Option<u64>,
 }
 
 impl Summary {
@@ -66,11 +72,19 @@ impl Summary {
         let immune_blocks = neuron.and_then(|neuron| neuron.immune_until_block?.checked_sub(neuron.block));
         let immunity_seconds = immune_blocks.map(|blocks| blocks.saturating_mul(BLOCK_SECONDS));
         let replaced_after_registrations = neuron.and_then(|neuron| neuron.replaced_after_registrations);
+        let alpha_per_day = neuron.and_then(|neuron| neuron.alpha_per_day.as_ref()?.parse::<f64>().ok());
+        let week = status.epochs();
+        let yesterday = week.yesterday(now, |epoch| Some(epoch.alpha_per_day));
+        let started = status.pod.as_ref().and_then(|_| status.week.as_ref()?.pod.as_ref()?.started_time.as_ref());
         Self {
+            alpha_per_day_yesterday: yesterday,
+            change: yesterday.filter(|amount| *amount > 0.0).map(|amount| alpha_per_day.unwrap_or(0.0) / amount - 1.0),
+            restarts: status.week.as_ref().map(|_| week.restarts(now)),
+            uptime_seconds: started.map(|time| output::seconds_since(time.0, now)),
             answer_age_seconds: answer.map(|time| output::seconds_since(time.0, now)),
             rank: neuron.and_then(|neuron| neuron.rank),
             paid_miners: neuron.and_then(|neuron| neuron.paid_miners),
-            alpha_per_day: neuron.and_then(|neuron| neuron.alpha_per_day.as_ref()?.parse().ok()),
+            alpha_per_day,
             tao_per_day: neuron.and_then(|neuron| neuron.tao_per_day.as_ref()?.parse().ok()),
             immunity_seconds,
             replaced_after_registrations,

@@ -2,6 +2,7 @@
 
 mod evidence;
 mod fix;
+mod trust;
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -18,11 +19,15 @@ use self::evidence::Evidence;
 use crate::kubectl::Kubectl;
 use crate::node::Node;
 use crate::output::{self, Format};
+use crate::plot::{Difference, Plot};
 use crate::problems::{self, Health, Problem};
+use crate::requests::Requests;
 use crate::summary::Summary;
 
 /// Number of submissions in the answer.
 const SUBMISSIONS: usize = 5;
+/// Number of miners whose weight it compares with the consensus.
+const DIFFERENCES: usize = 5;
 /// Time for all requests to the pod. Its machine may be frozen, and the status alone has an answer.
 const EVIDENCE_MAX: Duration = Duration::from_secs(7);
 
@@ -51,6 +56,11 @@ struct Answer {
     submissions: Vec<SubmissionBody>,
     /// End of the program's log, if the cause is in the program.
     log: Vec<String>,
+    /// What has become of a miner's requests.
+    requests: Option<Requests>,
+    /// What could explain a low vtrust, and the weights that differ most from the consensus.
+    possible_causes: Vec<String>,
+    differences: Vec<Difference>,
     /// What could not be read, and why.
     missing: Vec<String>,
 }
@@ -63,6 +73,12 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     let now = Timestamp::now();
     let mut problems = evidence.explain(&node, problems::of(&node, now), now);
     let health = problems::health(&problems);
+    let (mut possible_causes, mut differences) = (Vec::new(), Vec::new());
+    if problems.iter().any(|problem| problem.reason == problems::VTRUST_LOW) {
+        possible_causes = trust::causes(&node, now);
+        differences = Plot::differences(&evidence.keep("weights", Plot::read(&limited, &node)).unwrap_or_default());
+        differences.truncate(DIFFERENCES);
+    }
     let problem = (!problems.is_empty()).then(|| problems.remove(0));
     let answer = Answer {
         fix: problem.as_ref().map(|problem| fix::command(&kubectl, &node, &evidence, problem)),
@@ -71,6 +87,9 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         other_problems: problems,
         deadline: deadline(&node),
         submissions: evidence.submissions.split_off(evidence.submissions.len().saturating_sub(SUBMISSIONS)),
+        requests: Requests::of(&node, now),
+        possible_causes,
+        differences,
         missing: evidence.missing,
     };
     match args.output {
@@ -93,9 +112,13 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
     let others = answer.other_problems.iter().map(|problem| format!("{}: {}", problem.reason, problem.message));
     let change =
         node.condition(IMAGE_CURRENT).filter(|it| [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*it.reason));
+    let has_mechanisms = node.status.neuron.as_ref().is_some_and(|neuron| !neuron.mechanisms.is_empty());
     let sections = [
         ("Run", answer.fix.iter().cloned().collect()),
+        ("Possible causes of the low vtrust", answer.possible_causes.clone()),
+        ("Largest differences from the consensus", trust::table(&answer.differences, has_mechanisms)),
         ("Earnings", figures(node, &answer.summary)),
+        ("Requests", answer.requests.as_ref().map(Requests::lines).unwrap_or_default()),
         ("Last submissions", submissions(&answer.submissions, now)),
         ("Last error of the chain", newest_error.into_iter().collect()),
         ("End of the log", answer.log.clone()),
@@ -140,7 +163,7 @@ fn deadline(node: &Node) -> Option<String> {
     Some(format!("{when}: {}", watchdog.deadline_rule?.explanation()))
 }
 
-/// What a miner's owner asks first. A validator has only earnings.
+/// What the owner of a node asks first.
 fn figures(node: &Node, summary: &Summary) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(alpha) = summary.alpha_per_day {
@@ -148,7 +171,16 @@ fn figures(node: &Node, summary: &Summary) -> Vec<String> {
         let whose = if summary.is_miner() { "" } else { ", with the part of its delegators" };
         lines.push(format!("a day, at the rate of the last epoch: {alpha:.2} alpha{tao}{whose}"));
     }
+    if let Some(alpha) = summary.alpha_per_day_yesterday {
+        let change = summary.change.map(|change| format!(" ({} since)", output::change(change))).unwrap_or_default();
+        lines.push(format!("yesterday: {alpha:.2} alpha{change}"));
+    }
+    if let Some(restarts) = summary.restarts.filter(|restarts| *restarts > 0) {
+        lines.push(format!("restarts since yesterday: {restarts}"));
+    }
     if !summary.is_miner() {
+        let others = node.status.epochs().0.last().and_then(|epoch| epoch.others_vtrust);
+        lines.extend(others.map(|vtrust| format!("median vtrust of the other validators: {vtrust:.4}")));
         return lines;
     }
     match (summary.rank, summary.paid_miners) {

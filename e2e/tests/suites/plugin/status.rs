@@ -85,7 +85,7 @@ fn kubectl_completes_commands_flags_and_names() -> Result<()> {
     let cases: [(&[&str], &[&str]); 6] = [
         (&["wh"], &["why"]),
         (&["status", "--all"], &["--all-namespaces"]),
-        (&["status", "-o", ""], &["json", "yaml"]),
+        (&["status", "-o", ""], &["json", "yaml", "wide"]),
         (&["why", "-n", "quicks"], &[NAMESPACE]),
         (&["why", "-n", NAMESPACE, "val-s"], &["val-sn2", "val-sn3"]),
         (&["--namespace=quickstart", "why", "miner-s"], &["miner-sn2", "miner-sn3"]),

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use jiff::Timestamp;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use super::cache::{Cache, Reading};
-use super::plot::{Matrix, Neurons, Plot};
 use crate::kubectl::{Kubectl, List};
+use crate::logs;
 use crate::node::Node;
 use crate::output::shell;
+use crate::plot::Plot;
+use crate::requests::Requests;
 use crate::summary::Summary;
 
 /// Less than the five seconds between two requests of a page, so that each of them gets a new list.
@@ -23,6 +24,7 @@ const LIST_INTERVAL: Duration = Duration::from_secs(4);
 const DETAIL_INTERVAL: Duration = Duration::from_secs(12);
 /// Weights come from the chain endpoint, which has a rate limit. The consensus changes once in an epoch.
 const PLOT_INTERVAL: Duration = Duration::from_mins(1);
+const LOG_LINES: u32 = 20;
 
 pub(super) struct Cluster {
     kubectl: Kubectl,
@@ -42,6 +44,7 @@ struct Details {
     submissions: Arc<Cache<Value>>,
     group: Arc<Cache<Value>>,
     plots: Arc<Cache<Vec<Plot>>>,
+    log: Arc<Cache<Vec<String>>>,
 }
 
 impl Cluster {
@@ -90,15 +93,17 @@ impl Cluster {
             submissions: Cache::new(DETAIL_INTERVAL),
             group: Cache::new(DETAIL_INTERVAL),
             plots: Cache::new(PLOT_INTERVAL),
+            log: Cache::new(DETAIL_INTERVAL),
         };
         let details = self.details.lock().await.entry(node.metadata.uid.clone()).or_insert_with(new).clone();
         let source = Arc::new(Source { kubectl: self.kubectl.in_namespace(node.namespace()), node: node.clone() });
         let is_validator = node.is_validator();
-        let (events, submissions, group, plots) = tokio::join!(
+        let (events, submissions, group, plots, log) = tokio::join!(
             source.read(true, &details.events, Source::events),
-            source.read(true, &details.submissions, |source| source.sidecar(&["submissions"])),
-            source.read(is_validator, &details.group, |source| source.sidecar(&["consensus"])),
-            source.read(is_validator, &details.plots, Source::plots),
+            source.read(true, &details.submissions, |source| source.sidecar("submissions")),
+            source.read(is_validator, &details.group, |source| source.sidecar("consensus")),
+            source.read(is_validator, &details.plots, |source| Plot::read(&source.kubectl, &source.node)),
+            source.read(true, &details.log, |source| logs::last(&source.kubectl, &source.node, LOG_LINES)),
         );
 
         // One hotkey runs on many subnets, so it names a validator only within a Network.
@@ -115,6 +120,9 @@ impl Cluster {
             "submissions": submissions,
             "group": group,
             "plots": plots,
+            "log": log,
+            "epochs": node.status.epochs(),
+            "requests": Requests::of(node, Timestamp::now()),
         })
     }
 }
@@ -146,24 +154,7 @@ impl Source {
         Ok(self.kubectl.get::<List<Value>>(&["events", &selector])?.items)
     }
 
-    fn sidecar<T: DeserializeOwned>(&self, args: &[&str]) -> Result<T> {
-        let pod = self.node.pod().context("the node has no pod, and only its sidecar has this data")?;
-        let text = self.kubectl.sidecar(pod, &[args, &["--output=json"]].concat())?;
-        serde_json::from_str(&text)
-            .with_context(|| format!("cannot read the output of `mycelium-sidecar {}`", args.join(" ")))
-    }
-
-    fn plots(&self) -> Result<Vec<Plot>> {
-        let neuron = self.node.status.neuron.as_ref().context("the hotkey has no UID on the subnet")?;
-        let neurons: Neurons = self.sidecar(&["nodes"])?;
-        if neuron.mechanisms.is_empty() {
-            let matrix: Matrix = self.sidecar(&["weights", &format!("--uid={}", neuron.uid)])?;
-            return Ok(vec![Plot::with_consensus(neuron.uid, &matrix, &neurons)]);
-        }
-        let plot = |mechanism: u8| {
-            let matrix: Matrix = self.sidecar(&["weights", &format!("--mechanism={mechanism}")])?;
-            Ok(Plot::with_median(neuron.uid, &matrix, &neurons))
-        };
-        neuron.mechanisms.iter().map(|one| plot(one.mechanism)).collect()
+    fn sidecar(&self, command: &str) -> Result<Value> {
+        self.node.ask_sidecar(&self.kubectl, &[command])
     }
 }

@@ -17,7 +17,7 @@ use super::cluster::Cluster;
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, type and content.
-const FILES: [(&str, &str, &str); 9] = [
+const FILES: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
@@ -27,6 +27,7 @@ const FILES: [(&str, &str, &str); 9] = [
     ("/node.js", SCRIPT, include_str!("page/node.js")),
     ("/plot.js", SCRIPT, include_str!("page/plot.js")),
     ("/timeline.js", SCRIPT, include_str!("page/timeline.js")),
+    ("/week.js", SCRIPT, include_str!("page/week.js")),
 ];
 
 /// With Trusted Types and no policy, the browser refuses to parse any string as HTML.

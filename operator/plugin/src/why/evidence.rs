@@ -4,7 +4,6 @@ use anyhow::Result;
 use crds::v1alpha1::conditions::{self as c, reason};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
-use serde::de::DeserializeOwned;
 use sidecar_util::Hotkey;
 use sidecar_util::chain::is_weights_call;
 use sidecar_util::http::{StatusBody, SubmissionBody, SubmissionState, SubmissionsBody};
@@ -34,22 +33,19 @@ pub(super) struct Evidence {
 
 impl Evidence {
     pub(super) fn collect(kubectl: &Kubectl, node: &Node) -> Self {
-        fn ask<T: DeserializeOwned>(kubectl: &Kubectl, pod: &str, command: &str) -> Result<T> {
-            Ok(serde_json::from_str(&kubectl.sidecar(pod, &[command, "--output=json"])?)?)
-        }
-
         let mut evidence = Self::default();
         let Some(pod) = node.pod() else { return evidence };
         evidence.pod = evidence.keep("pod", kubectl.get(&[&format!("pod/{pod}")]));
-        evidence.sidecar = evidence.keep("sidecar", ask(kubectl, pod, "status"));
+        evidence.sidecar = evidence.keep("sidecar", node.ask_sidecar(kubectl, &["status"]));
         if evidence.sidecar.is_some() {
-            let list: Option<SubmissionsBody> = evidence.keep("submissions", ask(kubectl, pod, "submissions"));
+            let list: Option<SubmissionsBody> =
+                evidence.keep("submissions", node.ask_sidecar(kubectl, &["submissions"]));
             evidence.submissions = list.map(|list| list.submissions).unwrap_or_default();
         }
         evidence
     }
 
-    fn keep<T>(&mut self, what: &str, result: Result<T>) -> Option<T> {
+    pub(super) fn keep<T>(&mut self, what: &str, result: Result<T>) -> Option<T> {
         let first_line = |error: anyhow::Error| format!("{error:#}").lines().next().unwrap_or_default().to_owned();
         result.map_err(|error| self.missing.push(format!("{what}: {}", first_line(error)))).ok()
     }
@@ -154,7 +150,7 @@ impl Evidence {
         }
         let is_in_program = problem.is_symptom()
             || [reason::POD_FAILING, reason::HOOK_NOT_LOADED, reason::ROLLBACK_FAILED].contains(&&*problem.reason)
-            || [reason::NOT_LISTENING, reason::REQUESTS_FAILING].contains(&&*problem.reason);
+            || [reason::NOT_LISTENING, reason::REQUESTS_FAILING, problems::REQUESTS_LOST].contains(&&*problem.reason);
         let Some(pod) = node.pod().filter(|_| is_in_program) else { return Vec::new() };
         let args = self.log_args(pod, now);
         let args: Vec<&str> = args.iter().map(String::as_str).chain(["--tail=10", "--limit-bytes=8192"]).collect();

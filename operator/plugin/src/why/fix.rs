@@ -44,16 +44,8 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         with_flags(&evidence.log_args(pod, Timestamp::now()).iter().map(String::as_str).collect::<Vec<_>>())
     };
 
-    let is_starting = problem.reason == reason::POD_STARTING && state_gate::is_mounted(node);
-    if is_starting && state_gate::is_closed(kubectl, node).unwrap_or(false) {
-        return format!(
-            "{} # it waits for its data: then stop the old program, and run `copy` and `start`",
-            with_flags(&["mycelium", "prepare", &name])
-        );
-    }
-    // The kubelet names the ConfigMap that is missing.
-    if state_gate::of(node).is_some_and(|gate| problem.message.contains(&gate)) {
-        return with_flags(&["mycelium", "restore", "state", &name, "ARCHIVE"]);
+    if let Some(command) = for_data(kubectl, node, problem, with_flags) {
+        return command;
     }
     match (cause(node, problem), node.pod()) {
         (reason::NOT_REGISTERED, _) => {
@@ -111,6 +103,13 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
             other_endpoint(kubectl, network)
                 .unwrap_or_else(|| with_flags(&["edit", &format!("network.{GROUP}"), network]))
         }
+        (problems::VTRUST_LOW, _) if has(c::IMAGE_CURRENT, reason::UPDATE_PENDING) => {
+            with_flags(&["mycelium", "update", &name])
+        }
+        (problems::VTRUST_LOW | problems::REQUESTS_LOST | problems::EARNINGS_FELL, _) => {
+            with_flags(&["mycelium", "logs", &name])
+        }
+        (problems::DISK_FILLING, _) => "df -h # on the machine of the pod".into(),
         (reason::NOT_LISTENING, _) => with_flags(&["mycelium", "restart", &name]),
         (cause, Some(pod)) if has(c::SERVING, cause) => log(pod),
         (
@@ -133,6 +132,26 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         (_, Some(pod)) if problem.is_symptom() => log(pod),
         _ => with_flags(&["describe", &name]),
     }
+}
+
+/// The command for a pod that waits for its data.
+fn for_data(
+    kubectl: &Kubectl,
+    node: &Node,
+    problem: &Problem,
+    with_flags: impl Fn(&[&str]) -> String,
+) -> Option<String> {
+    let name = node.reference();
+    let is_starting = problem.reason == reason::POD_STARTING && state_gate::is_mounted(node);
+    if is_starting && state_gate::is_closed(kubectl, node).unwrap_or(false) {
+        let prepare = with_flags(&["mycelium", "prepare", &name]);
+        return Some(format!(
+            "{prepare} # it waits for its data: then stop the old program, and run `copy` and `start`"
+        ));
+    }
+    // The kubelet names the ConfigMap that is missing.
+    let lacks_state = state_gate::of(node).is_some_and(|gate| problem.message.contains(&gate));
+    lacks_state.then(|| with_flags(&["mycelium", "restore", "state", &name, "ARCHIVE"]))
 }
 
 /// The upgrade of the chart that sets other endpoints, unless they are a field of the user's own Network.

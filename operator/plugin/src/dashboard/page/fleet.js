@@ -6,16 +6,25 @@ export const pathOf = (row) => `${row.namespace}/${row.kind.toLowerCase()}/${row
 
 const amount = (value, digits) => value?.toLocaleString("en", { minimumFractionDigits: digits, maximumFractionDigits: digits });
 const ago = (seconds) => (seconds == null ? null : `${duration(seconds)} ago`);
+const change = (ratio) => ratio?.toLocaleString("en", { style: "percent", signDisplay: "exceptZero" });
 
-/** The figures of a row, by their headings. */
+/** The figures of a row, by their headings. Change and restarts are since yesterday. */
 export function figures(row) {
   return {
     Subnet: row.netuid,
     ...(row.kind === "Miner" ? ofMiner(row) : ofValidator(row)),
     "Alpha a day": amount(row.alphaPerDay, 2),
     "TAO a day": amount(row.taoPerDay, 4),
+    Change: change(row.change),
+    Restarts: row.restarts,
     Active: row.machine && (row.activeReplica == null ? row.machine : `${row.activeReplica}@${row.machine}`),
   };
+}
+
+/** The page of a node also has its machine. */
+function columns(row) {
+  const { Active, ...others } = figures(row);
+  return others;
 }
 
 function ofValidator(row) {
@@ -50,7 +59,7 @@ export function fleetView({ fleet: { data: rows }, namespace }, query) {
   };
   const card = (kind) => {
     const own = shown.filter((row) => row.kind === kind);
-    const heads = ["Status", kind, ...Object.keys(figures(own[0])), "Problem"];
+    const heads = ["Status", kind, ...Object.keys(columns(own[0])), "Problem"];
     return h("div.card", { "data-key": kind }, table(heads, own.map((row) => line(row, !namespace))));
   };
   // The kind of the worst node comes first.
@@ -87,8 +96,8 @@ function line(row, withNamespace) {
     "tr",
     { "data-key": pathOf(row) },
     h("td.status", badge(row.health)),
-    h("td.name", h("a", { href: `#/${pathOf(row)}` }, row.name), " ", h("small", withNamespace ? `${kind} in ${row.namespace}` : kind)),
-    Object.entries(figures(row)).map(cell),
+    h("td.name", h("a", { href: `#/${pathOf(row)}`, title: row.name }, row.name), " ", h("small", withNamespace && `${kind} in ${row.namespace}`)),
+    Object.entries(columns(row)).map(cell),
     row.problem ? h("td.problem", h("strong", row.problem.reason), " ", h("small", row.problem.message)) : h("td.none", "–"),
   );
 }

@@ -4,6 +4,7 @@ import { badge, duration, h, notice, secondsSince, table } from "./dom.js";
 import { figures, pathOf } from "./fleet.js";
 import { plot } from "./plot.js";
 import { timeline } from "./timeline.js";
+import { week } from "./week.js";
 
 /** Padding and border of a card, and the gap between two. */
 const CARD_EDGES = 34;
@@ -29,20 +30,20 @@ export function nodeView({ fleet, now }, path, node, width) {
   const stake = neuron && `${Number(neuron.stake).toLocaleString("en", { maximumFractionDigits: 0 })} α`;
   // With spaces, a long name wraps between its words.
   const Phase = row.phase?.replace(/\B[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
-  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: stake, Active, Phase };
+  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: stake, Active, Phase, Uptime: row.uptimeSeconds == null ? null : duration(row.uptimeSeconds) };
   return h(
     "div.node",
     { "data-key": path },
     back,
     h("div.heading", h("h1", { tabindex: -1 }, row.name), badge(row.health)),
-    h("p.muted", `${row.kind} in ${row.namespace}`, hotkey && [", hotkey ", h("code", hotkey)]),
+    h("p.muted", `${row.kind} in ${row.namespace}`, hotkey && [", hotkey ", h("code", hotkey)], neuron?.axon && [", address ", h("code", neuron.axon.endpoint)]),
     row.problem && notice(row.health, h("strong", row.problem.reason), h("p", row.problem.message), node && h("code", node.why)),
     h("dl.card.facts", Object.entries(facts).map(([name, value]) => h("div", h("dt", name), h("dd", value ?? "–")))),
-    node ? cards(node, now, width) : h("p.empty", "Loading…"),
+    node ? cards(node, row.kind === "Miner", now, width) : h("p.empty", "Loading…"),
   );
 }
 
-function cards(node, now, width) {
+function cards(node, isMiner, now, width) {
   const isWide = width >= WIDE;
   const inner = Math.max(NARROWEST_CHART, Math.floor(isWide ? (width - GAP) / 2 : width) - CARD_EDGES);
   const card = (id, title, ...content) => h("section.card", { id, "data-key": id }, h("h2", title), content);
@@ -55,6 +56,9 @@ function cards(node, now, width) {
   const weights = node.plots && card("weights", "Weights and consensus", gap("weights", node.plots, now), plots);
   const gaps = [gap("submissions", node.submissions, now), gap("Events", node.events, now)];
   const history = card("timeline", "Timeline", gaps, timeline(node, now, inner, member));
+  const past = card("week", "Last week", week(node, isMiner, now, inner));
+  const requests = isMiner && card("requests", "Requests", requestTable(node));
+  const log = card("log", "Log", gap("last lines", node.log, now), node.log.data && h("pre", node.log.data.join("\n") || "The log is empty."));
   const { replicas, updates } = node.status;
   const others = [
     node.group && card("group", "Group", group(node, member), gap("members", node.group, now)),
@@ -63,8 +67,8 @@ function cards(node, now, width) {
     updates && card("updates", "Updates", images(updates)),
     card("conditions", "Conditions", conditions(node.status)),
   ];
-  if (!isWide) return h("div.column", weights, history, others);
-  return h("div.columns", h("div.column", weights, others), h("div.column", history));
+  if (!isWide) return h("div.column", past, requests, weights, log, history, others);
+  return h("div.columns", h("div.column", past, weights, others), h("div.column", requests, log, history));
 }
 
 /** Says why a part is missing or old. */
@@ -74,6 +78,14 @@ function gap(name, { data, readAt, error }, now) {
   if (!error && age < OLD_SECONDS) return null;
   const title = data ? `The ${name} are from ${duration(age)} ago.` : `The ${name} cannot be read.`;
   return notice("warning", h("strong", title), h("p", error ?? "The dashboard waits for newer ones."));
+}
+
+function requestTable({ requests, status }) {
+  const reach = status.requests?.reachable === false && h("p.note", "The operator cannot connect to the address on the chain.");
+  if (!requests) return [h("p.muted", "Only the ", h("code", "axon.gate"), " can count requests."), reach];
+  const line = ({ label, hour, day, cause }) =>
+    h("tr", h("td.figure", label), [hour, day].map((count) => h("td.figure", count.toLocaleString("en"))), h("td", h("small", cause)));
+  return [table(["Result", "Hour", "Day", "Main cause"], requests.rows.map(line)), requests.hint && h("p.note", requests.hint), reach];
 }
 
 function group({ status, group }, member) {

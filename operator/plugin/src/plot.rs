@@ -4,11 +4,18 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
+
+use crate::kubectl::Kubectl;
+use crate::node::Node;
+
+/// The chain rounds shares to 1/65535.
+const NOISE: f64 = 0.0001;
 
 /// The output of `mycelium-sidecar weights`.
 #[derive(Deserialize)]
-pub(super) struct Matrix {
+struct Matrix {
     block: u64,
     mechanism: u8,
     rows: Vec<Row>,
@@ -28,7 +35,7 @@ struct Weight {
 
 /// The output of `mycelium-sidecar nodes`.
 #[derive(Deserialize)]
-pub(super) struct Neurons {
+struct Neurons {
     nodes: Vec<Neuron>,
 }
 
@@ -47,7 +54,7 @@ type Shares = BTreeMap<u16, f64>;
 /// The weights of one mechanism.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Plot {
+pub(crate) struct Plot {
     block: u64,
     mechanism: u8,
     /// Whether the consensus is computed here, and is not the chain's.
@@ -63,15 +70,54 @@ struct Miner {
     consensus: f64,
 }
 
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct Difference {
+    pub(crate) mechanism: u8,
+    pub(crate) uid: u16,
+    pub(crate) weight: f64,
+    pub(crate) consensus: f64,
+}
+
 impl Plot {
+    /// Reads the weights of each mechanism through the node's sidecar. That costs calls to the chain endpoint.
+    pub(crate) fn read(kubectl: &Kubectl, node: &Node) -> Result<Vec<Self>> {
+        let neuron = node.status.neuron.as_ref().context("the hotkey has no UID on the subnet")?;
+        let neurons: Neurons = node.ask_sidecar(kubectl, &["nodes"])?;
+        if neuron.mechanisms.is_empty() {
+            let matrix: Matrix = node.ask_sidecar(kubectl, &["weights", &format!("--uid={}", neuron.uid)])?;
+            return Ok(vec![Self::with_consensus(neuron.uid, &matrix, &neurons)]);
+        }
+        let plot = |mechanism: u8| {
+            let matrix: Matrix = node.ask_sidecar(kubectl, &["weights", &format!("--mechanism={mechanism}")])?;
+            Ok(Self::with_median(neuron.uid, &matrix, &neurons))
+        };
+        neuron.mechanisms.iter().map(|one| plot(one.mechanism)).collect()
+    }
+
+    /// The miners whose weight differs from the consensus in any of these mechanisms, the largest difference first.
+    pub(crate) fn differences(plots: &[Self]) -> Vec<Difference> {
+        let mut all = Vec::new();
+        for plot in plots {
+            let differing = plot.miners.iter().filter(|miner| (miner.weight - miner.consensus).abs() > NOISE);
+            all.extend(differing.map(|&Miner { uid, weight, consensus }| Difference {
+                mechanism: plot.mechanism,
+                uid,
+                weight,
+                consensus,
+            }));
+        }
+        all.sort_by(|a, b| (b.weight - b.consensus).abs().total_cmp(&(a.weight - a.consensus).abs()));
+        all
+    }
+
     /// For a subnet with one mechanism: compares with the consensus of the last epoch.
-    pub(super) fn with_consensus(uid: u16, matrix: &Matrix, neurons: &Neurons) -> Self {
+    fn with_consensus(uid: u16, matrix: &Matrix, neurons: &Neurons) -> Self {
         Self::new(uid, matrix, &neurons.nodes.iter().map(|neuron| (neuron.uid, neuron.consensus)).collect(), false)
     }
 
     /// For one of several mechanisms. The metagraph's consensus mixes all of them, so this compares with the stake-weighted median
     /// of the active validators.
-    pub(super) fn with_median(uid: u16, matrix: &Matrix, neurons: &Neurons) -> Self {
+    fn with_median(uid: u16, matrix: &Matrix, neurons: &Neurons) -> Self {
         let validators = neurons.nodes.iter().filter(|neuron| neuron.active && neuron.validator_permit);
         let votes: Vec<(f64, Shares)> = validators
             .map(|neuron| (neuron.total_stake.parse().unwrap_or(0.0), matrix.shares(neuron.uid)))
