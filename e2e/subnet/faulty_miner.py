@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import itertools
 import os
 import threading
 import time
@@ -11,16 +12,17 @@ from miner import Miner
 from protocol import Square, configure, log
 
 SLOW_S = 9
+REQUESTS = itertools.count()
 
 
 class FaultyMiner(Miner):
-    """`slow` needs most of a validator's timeout, and `errors` fails each request."""
+    """`slow` needs most of a validator's timeout. `errors` fails each request, and `flaky` two of three."""
 
     async def forward(self, synapse: Square) -> Square:
         """Solve a task, if the fault allows it."""
         log("asked")
         fault = os.environ.get("FAULT")
-        if fault == "errors":
+        if fault == "errors" or (fault == "flaky" and next(REQUESTS) % 3):
             message = "the model is not loaded"
             raise RuntimeError(message)
         if fault == "slow":
@@ -38,5 +40,8 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.set_defaults(commitment="square/1")
     miner = FaultyMiner(configure(parser))
+    if os.environ.get("FAULT") == "outdated":
+        # The validators have changed their Synapse.
+        miner.axon.forward_class_types.clear()
     threading.Thread(target=miner.end_server, daemon=True).start()
     miner.run()

@@ -2,5 +2,6 @@
 
 mod dead_server;
 mod fleet;
+mod income;
 pub(crate) mod program;
 mod serving;

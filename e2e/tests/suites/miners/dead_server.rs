@@ -25,10 +25,10 @@ HTTPServer(('', 8000), Handler).serve_forever()
 ";
 
 /// The operator's Secret with the URLs of a receiver in the namespace of a test.
-struct Notifications<'a>(&'a Subnet);
+pub(super) struct Notifications<'a>(&'a Subnet);
 
 impl<'a> Notifications<'a> {
-    fn start(subnet: &'a Subnet, image: &str) -> Result<Self> {
+    pub(super) fn start(subnet: &'a Subnet, image: &str) -> Result<Self> {
         let container = json!({ "name": "receiver", "image": image, "args": ["python3", "-c", RECEIVER] });
         let address = subnet.serve("receiver", json!({ "containers": [container] }), 8000)?;
         let secret = json!({
@@ -39,7 +39,7 @@ impl<'a> Notifications<'a> {
         Ok(Self(subnet))
     }
 
-    fn until(&self, parts: &[&str]) -> Result<()> {
+    pub(super) fn until(&self, parts: &[&str]) -> Result<()> {
         wait_until(MESSAGE_PATIENCE, &format!("a request with {parts:?}"), || {
             let log = self.0.run(&["logs", "receiver"])?;
             ensure!(log.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{log}");

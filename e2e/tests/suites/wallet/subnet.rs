@@ -41,6 +41,8 @@ pub(crate) struct Chain<'a> {
     pub(crate) hotkey_fees: bool,
     /// Further miners, whose names start with `miner`.
     pub(crate) miners: &'a [&'a str],
+    /// Further validators, with as much stake as `second`.
+    pub(crate) validators: &'a [&'a str],
     /// Seconds a block of a chain that is behind a gateway, and allows 12 calls a block as the public endpoints do.
     pub(crate) limited_block_s: Option<u32>,
 }
@@ -65,7 +67,9 @@ impl Subnet {
         let world = World { kubectl: Kubectl::of_running_cluster()? };
         let subnet = Self { namespace: world.kubectl.namespace(test)?, world };
         let (mut neurons, mut accounts) = (Vec::new(), Vec::new());
-        for (name, stake) in NEURONS.into_iter().chain(chain.miners.iter().map(|name| (*name, "0"))) {
+        let miners = chain.miners.iter().map(|name| (*name, "0"));
+        let validators = chain.validators.iter().map(|name| (*name, "2000"));
+        for (name, stake) in NEURONS.into_iter().chain(miners).chain(validators) {
             let hotkey = subnet.hotkey(name)?;
             neurons.push(json!({ "hotkey": hotkey, "coldkey": "//Alice", "stake": stake }));
             // The chain would accept a transfer from the hotkey.

@@ -74,6 +74,12 @@ def fits_a_phone(page: Page) -> None:
     page.set_viewport_size({"width": 1280, "height": 700})
 
 
+def names_have_one_line(page: Page) -> None:
+    page.set_viewport_size({"width": 1366, "height": 700})
+    heights = page.locator("tbody a").evaluate_all("links => links.map(link => link.offsetHeight)")
+    assert len(set(heights)) == 1, heights
+
+
 def validator(page: Page, _namespace: str, folder: Path) -> None:
     """A validator of the quickstart, with a kubectl that records its calls and can lose the cluster."""
     calls, flags = folder / "calls", folder / "flags"
@@ -100,6 +106,8 @@ def validator(page: Page, _namespace: str, folder: Path) -> None:
         # The second miner of the quickstart answers half of the questions.
         miners = [r"UID 3: weight 6\d.*, consensus 6\d", r"UID 4: weight 3\d.*, consensus 3\d"]
         expect(page.locator("#weights .miner title")).to_have_text([re.compile(miner) for miner in miners])
+        expect(page.locator("#week .series.vtrust")).to_have_attribute("d", re.compile("L"))
+        expect(page.locator("#log pre")).to_contain_text("weights")
         fits_a_phone(page)
 
         # Many tabs cost no more than one, and the other nodes cost nothing.
@@ -164,6 +172,7 @@ def access(page: Page, namespace: str, folder: Path) -> None:
         tab.close()
         expect(page.locator("#weights")).to_contain_text(re.compile("The weights cannot be read.*forbidden"))
         expect(page.locator("#timeline")).to_contain_text(re.compile("The Events cannot be read.*forbidden"))
+        expect(page.locator("#log")).to_contain_text(re.compile("The last lines cannot be read.*forbidden", re.I))
         expect(page.locator("#group")).to_contain_text("Leader: val-")
         # The spec can hold secrets.
         assert "validator.py" not in get(address, f"/data/{VAL_1}", Authorization=token)[1]
@@ -200,6 +209,7 @@ def fleet(page: Page, namespace: str, _folder: Path) -> None:
         expect(page.get_by_role("heading")).to_have_text(f"No validators or miners in the namespace {namespace}")
         create(namespace, *[idle_validator(f"sn-{number:02}") for number in range(59)], idle_validator("z" * 40))
         expect(page.locator("tbody tr")).to_have_count(60)
+        names_have_one_line(page)
         fits_a_phone(page)
 
         sort_rows(page, reverse=False)
