@@ -11,7 +11,7 @@ use e2e::bench::chain::{Chain, genesis, rss_mb};
 use e2e::bench::{Measured, free_ports, ms};
 use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, Secret};
-use kube::api::{Api, DynamicObject, ListParams, PostParams};
+use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams, PostParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
@@ -93,7 +93,11 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
     fleet.create(FEW + SAMPLES..SOME).await?;
     fleet.wait_for_pods(SOME).await?;
     server.wait_for_silence(OPERATOR, SILENCE, patience(SOME))?;
-    results.push(below("operator_rss_2k_mb", "MB", rss_mb(operator.0.id())?, 75.0));
+    let without_weeks = rss_mb(operator.0.id())?;
+    results.push(below("operator_rss_2k_mb", "MB", without_weeks, 75.0));
+    fleet.fill_weeks(0..SOME).await?;
+    server.wait_for_silence(OPERATOR, SILENCE, patience(SOME))?;
+    results.push(below("operator_week_2k_mb", "MB", rss_mb(operator.0.id())? - without_weeks, 18.0));
 
     fleet.wait_for_equal_files().await?;
     server.wait_for_silence(OPERATOR, SILENCE, patience(SOME))?;
@@ -198,6 +202,10 @@ fn namespace(node: usize) -> String {
     format!("bench-{}", node % NAMESPACES)
 }
 
+fn kind(node: usize) -> &'static str {
+    if node.is_multiple_of(VALIDATORS_EVERY) { "Validator" } else { "Miner" }
+}
+
 fn name(node: usize) -> String {
     format!("node-{node}")
 }
@@ -262,13 +270,12 @@ impl Fleet {
     }
 
     async fn create_node(&self, node: usize) -> anyhow::Result<()> {
-        let kind = if node.is_multiple_of(VALIDATORS_EVERY) { "Validator" } else { "Miner" };
         let container = json!({ "name": "main", "image": "example/miner:1", "args": ["--port", "8091"] });
         let spec = json!({
             "hotkeySecretRef": { "name": name(node) },
             "template": { "spec": { "containers": [container] } },
         });
-        self.put(kind, Some(&namespace(node)), &name(node), &spec).await
+        self.put(kind(node), Some(&namespace(node)), &name(node), &spec).await
     }
 
     async fn create(&self, nodes: impl Iterator<Item = usize>) -> anyhow::Result<()> {
@@ -277,6 +284,23 @@ impl Fleet {
             self.create_node(node).await
         };
         futures::stream::iter(nodes.map(create)).buffer_unordered(16).try_collect().await
+    }
+
+    /// Gives each node the rows of a validator's week.
+    async fn fill_weeks(&self, nodes: std::ops::Range<usize>) -> anyhow::Result<()> {
+        let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
+        let rows: Vec<_> = (0..140)
+            .rev()
+            .map(|age| format!("{},1,0,525.3,5.253,41.5,,0.9812,0.9734,123400;", now - age * 4320))
+            .collect();
+        let patch = &Patch::Merge(json!({ "status": { "week": { "epochs": rows.concat() } } }));
+        let fill = |node| async move {
+            self.api(kind(node), Some(&namespace(node)))
+                .patch_status(&name(node), &PatchParams::default(), patch)
+                .await?;
+            anyhow::Ok(())
+        };
+        futures::stream::iter(nodes.map(fill)).buffer_unordered(4).try_collect().await
     }
 
     async fn wait_for_pods(&self, wanted: usize) -> anyhow::Result<()> {

@@ -12,12 +12,13 @@ use std::process::ExitCode;
 
 use e2e::bench::{Bench, Good, Measured, run};
 
-const NAMES: [&str; 6] = [
+const NAMES: [&str; 7] = [
     "operator_event_to_applied_p50_ms",
     "operator_event_to_applied_p99_ms",
     "operator_restart_writes",
     "api_requests_per_idle_node_per_min",
     "operator_rss_2k_mb",
+    "operator_week_2k_mb",
     "operator_rss_10k_mb",
 ];
 
