@@ -1,11 +1,11 @@
 //! The manifest of `docs/git.md` follows a private repository, with `git http-backend` and a package index in the cluster.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;
 use serde_json::json;
 
 use super::repository::{create_login, push, serve, spec};
-use super::subnet::{PATIENCE, Subnet, image};
+use super::subnet::{Chain, PATIENCE, Subnet, image};
 use crate::plugin::actions::succeeds;
 use crate::world::condition_of;
 
@@ -22,7 +22,11 @@ fn until_reason(subnet: &Subnet, type_: &str, reason: &str) -> Result<String> {
 
 /// Waits until a commit has found the files of these runs, and has set weights.
 fn until_proven(subnet: &Subnet, commit: &str, runs: &str) -> Result<()> {
-    subnet.until_logged(POD, &json!({ "runs": [runs] }))?;
+    subnet.until_logged(POD, &json!({ "runs": [runs] })).with_context(|| {
+        let status = subnet.get(NODE).unwrap_or_default()["status"].take();
+        let installation = subnet.run(&["logs", POD, "--container=mycelium-install", "--tail=20"]);
+        format!("the node has the status {status}, and its installation has printed {installation:?}")
+    })?;
     wait_until(PATIENCE, &format!("weights of {commit}"), || {
         let status = subnet.get(NODE)?["status"].take();
         let is_running = status["updates"]["image"].to_string().contains(&format!(":main@{commit}"));
@@ -31,11 +35,24 @@ fn until_proven(subnet: &Subnet, commit: &str, runs: &str) -> Result<()> {
     })
 }
 
+fn until_empty_environment(subnet: &Subnet) -> Result<()> {
+    wait_until(PATIENCE, "the try in an empty environment", || {
+        let annotations = subnet.get(&format!("pod/{POD}"))?["metadata"]["annotations"].take();
+        ensure!(annotations["mycelium.network/empty-environment"] == "true", "{annotations}");
+        Ok(())
+    })
+}
+
+fn start(test: &str) -> Result<Subnet> {
+    let rules = json!({ "tempo": 10, "weights_rate_limit": 1, "commit_reveal": false });
+    Subnet::start_chain(test, &rules, &Chain { is_slow: true, ..Chain::default() })
+}
+
 #[test]
 #[ignore = "needs a cluster"]
 fn manifest_of_the_page_follows_its_branch_and_goes_back_without_servers() -> Result<()> {
     let python = image("python")?;
-    let subnet = &Subnet::start_with("git", &json!({ "tempo": 40, "weights_rate_limit": 1, "commit_reveal": false }))?;
+    let subnet = &start("git")?;
     let servers = serve(subnet, &python)?;
 
     let first = push(subnet, "NAME = 'a'", "bittensor")?;
@@ -51,11 +68,7 @@ fn manifest_of_the_page_follows_its_branch_and_goes_back_without_servers() -> Re
     subnet.until_logged(POD, &json!({ "broken": true }))?;
     subnet.run(&["delete", "pod", "forge"])?;
     until_reason(subnet, "ImageCurrent", "RegistryUnreachable")?;
-    wait_until(PATIENCE, "the try in an empty environment", || {
-        let annotations = subnet.get(&format!("pod/{POD}"))?["metadata"]["annotations"].take();
-        ensure!(annotations["mycelium.network/empty-environment"] == "true", "{annotations}");
-        Ok(())
-    })?;
+    until_empty_environment(subnet)?;
     until_proven(subnet, &good, "abcc")?;
     let history = succeeds(subnet, &["history", "validator"])?;
     ensure!(
@@ -70,8 +83,7 @@ fn manifest_of_the_page_follows_its_branch_and_goes_back_without_servers() -> Re
 #[ignore = "needs a cluster"]
 fn commit_is_installed_before_the_stop_and_keeps_nothing_that_harms_it() -> Result<()> {
     let python = image("python")?;
-    let subnet =
-        &Subnet::start_with("clean", &json!({ "tempo": 40, "weights_rate_limit": 1, "commit_reveal": false }))?;
+    let subnet = &start("clean")?;
     let mut spec = spec(&python, &serve(subnet, &python)?)?;
     spec["updates"]["paths"] = json!(["requirements.txt"]);
     create_login(subnet)?;
@@ -89,6 +101,8 @@ fn commit_is_installed_before_the_stop_and_keeps_nothing_that_harms_it() -> Resu
     // It crashes beside the library that it has dropped.
     let conflict = "import importlib.util; assert not importlib.util.find_spec('scoring'); NAME = 'b'";
     let second = push(subnet, conflict, "bittensor")?;
+    until_reason(subnet, "Ready", "PodFailing")?;
+    until_empty_environment(subnet)?;
     until_proven(subnet, &second, "ab")?;
 
     let hostile = "import glob; NAME = 'c'

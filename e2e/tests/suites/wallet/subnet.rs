@@ -43,6 +43,9 @@ pub(crate) struct Chain<'a> {
     pub(crate) miners: &'a [&'a str],
     /// Further validators, with as much stake as `second`.
     pub(crate) validators: &'a [&'a str],
+    /// Whether a block takes two seconds, and not half of one. Then a busy machine is no outage of the chain, after which a failing pod
+    /// gets five more minutes.
+    pub(crate) is_slow: bool,
     /// Seconds a block of a chain that is behind a gateway, and allows 12 calls a block as the public endpoints do.
     pub(crate) limited_block_s: Option<u32>,
 }
@@ -88,6 +91,7 @@ impl Subnet {
         };
         let flags = match chain.limited_block_s {
             Some(seconds) => format!("--block-time={seconds}s --fault=rate_limit:per_second={},burst=20", 12 / seconds),
+            None if chain.is_slow => "--block-time=2s".to_owned(),
             None => "--block-time=500ms".to_owned(),
         };
         let flags = format!("--listen=0.0.0.0:9944 --netuid-type=newtype --genesis=/etc/chain/genesis.json {flags}");
