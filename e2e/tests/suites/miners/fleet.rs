@@ -39,7 +39,8 @@ impl Fleet {
     fn look(&mut self, release: &str) -> Result<usize> {
         std::thread::sleep(LOOK_INTERVAL);
         let pods = self.subnet.get("pods")?;
-        let (mut up, mut answering) = (0, 0);
+        let listed_s = std::time::UNIX_EPOCH.elapsed()?.as_secs();
+        let (mut up, mut answering, mut seen) = (0, 0, Vec::new());
         for pod in pods["items"].as_array().context("no pods")? {
             let name = pod["metadata"]["name"].as_str().context("no name")?;
             let mut env = pod["spec"]["containers"][0]["env"].as_array().into_iter().flatten();
@@ -50,10 +51,17 @@ impl Fleet {
             let status = self.subnet.fetch(name, 28471, "/v1/status").unwrap_or_default();
             let status: Value = serde_json::from_str(&status).unwrap_or_default();
             let state = status["serving"]["state"].as_str().unwrap_or_default().to_lowercase();
-            // A pod of this list that has stopped since then was up when the list was made.
-            let was_up = state.is_empty() && pod["metadata"]["deletionTimestamp"].is_null() && is_ready(pod);
+            // A pod of this list that has stopped since then was up when the list was made. On a busy machine, the next pod can
+            // respond in its place.
+            let is_next_pod = status["serving"]["requests"]["started_s"].as_u64() >= Some(listed_s);
+            let was_up =
+                (state.is_empty() || is_next_pod) && pod["metadata"]["deletionTimestamp"].is_null() && is_ready(pod);
             up += usize::from(was_up || ["listening", "answering"].contains(&&*state));
             answering += usize::from(state == "answering" && fault["value"] == release);
+            seen.push(format!("{name}: {state}"));
+        }
+        if MINERS.len() - up > self.most_down {
+            eprintln!("with `{release}`, {up} miners are up: {seen:?}");
         }
         self.most_down = self.most_down.max(MINERS.len() - up);
         Ok(answering)
