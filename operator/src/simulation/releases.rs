@@ -157,10 +157,17 @@ fn each_bad_release_costs_at_most_one_epoch_and_the_spec_stays() {
         fleet.until(6, "the good release", || all_have("AsExpected")).await;
         assert_eq!(fleet.missed(), [0, 0]);
         *world.faults.lock() = Faults { refused: 0.02, lost: 0.02, killed: 0.02 };
+        // Several kills in a row are an outage of the operator, after which a trial of up to two epochs starts again.
+        let outages = Mutex::new(BTreeSet::new());
         for (tag, digit, missed) in [("broken", "2", 0), ("idle", "3", 1)] {
             release(tag, digit);
-            let has_failed = |name: &str| fleet.status(name)["updates"]["failed"].to_string().contains(tag);
-            fleet.until(4, "the rollback", || has_failed("v1") && has_failed("w1")).await;
+            let has_failed = |name: &str| {
+                let status = fleet.status(name);
+                outages.lock().extend(status["watchdog"]["resumedTime"].as_str().map(String::from));
+                status["updates"]["failed"].to_string().contains(tag)
+            };
+            fleet.until(8, "the rollback", || ["v1", "w1"].map(has_failed) == [true; 2]).await;
+            let missed = missed + 2 * outages.lock().len();
             fleet.pass(2).await;
             assert!(all_have("UpdateFailed") && fleet.pod("v1").to_string().contains("weights:good@"));
             assert!(fleet.missed().iter().all(|found| *found <= missed), "{tag}: {:?}", fleet.missed());
