@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+import mycelium_devchain
 from mycelium import Keypair, set_weights
 from mycelium.chain.chain_utils import load_hotkey_keypair
 from mycelium.chain.interface import get_substrate
@@ -35,12 +36,15 @@ def subnet(netuid: int, commit_reveal: bool, **rules: int) -> dict[str, Any]:
     return {"netuid": netuid, "hyperparameters": RULES | {"commit_reveal": commit_reveal} | rules, "neurons": neurons}
 
 
+def genesis(*subnets: dict[str, Any]) -> dict[str, Any]:
+    accounts = [{"account": PAYER.ss58_address, "balance": "1000000"}]
+    return {"stake_threshold": "1000", "accounts": accounts, "subnets": list(subnets)}
+
+
 @pytest.fixture(scope="module")
 def chain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Devchain]:
     subnets = [subnet(netuid, commit_reveal) for netuid, commit_reveal, _ in CASES.values()]
-    accounts = [{"account": PAYER.ss58_address, "balance": "1000000"}]
-    genesis = {"stake_threshold": "1000", "accounts": accounts, "subnets": [*subnets, subnet(5, True, tempo=100)]}
-    with Devchain(tmp_path_factory.mktemp("errors"), genesis) as chain:
+    with Devchain(tmp_path_factory.mktemp("errors"), genesis(*subnets)) as chain:
         query = partial(get_substrate(subtensor_address=chain.url).query, "SubtensorModule", "ValidatorPermit")
         until("validator permits", lambda: all(any(query([netuid])) for netuid in range(1, 5)) or None)
         yield chain
@@ -89,13 +93,16 @@ def test_weights_that_cannot_count_raise(
 
 
 @pytest.mark.slow
-def test_newly_staked_hotkey_commits_with_a_warning(chain: Devchain, caplog: pytest.LogCaptureFixture) -> None:
-    substrate, newcomer = get_substrate(subtensor_address=chain.url), Keypair.create_from_uri("//Newcomer5")
-    permits = partial(substrate.query, "SubtensorModule", "ValidatorPermit", [5])
-    epoch = partial(substrate.query, "SubtensorModule", "BlocksSinceLastStep", [5])
-    until("the start of an epoch", lambda: (any(permits()) and int(epoch()) < 30) or None)
-    stake = {"hotkey": newcomer.ss58_address, "netuid": 5, "amount_staked": 500_000 * 10**9}
-    substrate.submit_call(PAYER, "SubtensorModule", "add_stake", stake, wait_for_finalization=True)
-    set_weights(newcomer, netuid=5, url=chain.url, **VALID)
-    assert "has no validator permit" in caplog.text
-    until("the reveal", lambda: get_weights(substrate, 5).get(3))
+def test_newly_staked_hotkey_commits_with_a_warning(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("MYCELIUM_LOCAL_CHAIN", "1")
+    # The reveal is aimed at the third block after the epoch. Faster blocks would share a beacon round with the epoch's
+    # own block, which opens commits before it gives permits.
+    with mycelium_devchain.Devchain(genesis=genesis(subnet(5, True, tempo=15)), block_time="2s") as chain:
+        substrate, newcomer = get_substrate(subtensor_address=chain.url), Keypair.create_from_uri("//Newcomer5")
+        stake = {"hotkey": newcomer.ss58_address, "netuid": 5, "amount_staked": 500_000 * 10**9}
+        substrate.submit_call(PAYER, "SubtensorModule", "add_stake", stake, wait_for_finalization=True)
+        set_weights(newcomer, netuid=5, url=chain.url, **VALID)
+        assert "has no validator permit" in caplog.text
+        until("the reveal", lambda: get_weights(substrate, 5).get(3))
