@@ -16,3 +16,4 @@ mod signing_lease;
 mod spec_check;
 pub(crate) mod status;
 mod step;
+mod taken_ports;

@@ -28,3 +28,6 @@ pub const SETTINGS_HASH: &str = "mycelium.network/settings-hash";
 pub const SIDECAR_IMAGE: &str = "mycelium.network/sidecar-image";
 /// Of a pod: its commit of `spec.source`, as `URL:REF@COMMIT`.
 pub const SOURCE: &str = "mycelium.network/source";
+
+/// Name of the volume with which an imported pod waits for its data.
+pub const FIRST_START_VOLUME: &str = "first-start";

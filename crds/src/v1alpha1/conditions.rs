@@ -84,6 +84,8 @@ pub mod reason {
     /// The API server rejected an object that the operator creates from the spec: an invalid value, a quota, a missing right,
     /// or a webhook that is down.
     pub const REJECTED: &str = "RejectedByApiServer";
+    /// Another program answers on a port of the machine that the node would open for the first time.
+    pub const PORT_IN_USE: &str = "PortInUse";
 
     /// A hostile program could take the funds of the hotkey's own account with a signed limit order.
     pub const FUNDS_EXPOSED: &str = "FundsExposed";

@@ -192,6 +192,7 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
                 reason::ROLLED_BACK,
                 reason::HELD_BACK,
                 reason::REJECTED,
+                reason::PORT_IN_USE,
                 reason::DOWNLOAD_FAILED,
                 reason::SOURCE_UNRESOLVED,
             ],

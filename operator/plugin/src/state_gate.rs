@@ -7,12 +7,11 @@
 //! takes connections from the old program, and no database starts empty. With `--wait-for-state`, only the program's variables need it.
 
 use anyhow::Result;
+pub(crate) use crds::v1alpha1::annotations::FIRST_START_VOLUME as VOLUME;
 use serde_json::{Value, json};
 
 use crate::kubectl::Kubectl;
 use crate::node::Node;
-
-pub(crate) const VOLUME: &str = "first-start";
 
 /// The ConfigMap for the pod with this name.
 pub(crate) fn name(pod: &str) -> String {

@@ -35,6 +35,7 @@ impl DryRuns {
         let name = wanted.name_any();
         let key = format!("{namespace}/{name}");
         if let Some(result) = self.0.lock().get(&key)
+            && result.is_of_api_server
             && result.pod == *wanted
             && result.at.elapsed() < RESULT_TTL
         {
@@ -51,9 +52,17 @@ impl DryRuns {
             }
             other => other.map(|_| None).during(|| format!("check the new Pod {key}"))?,
         };
-        let result = DryRun { pod: wanted.clone(), at: Instant::now(), refusal: refusal.clone() };
+        let result =
+            DryRun { pod: wanted.clone(), at: Instant::now(), refusal: refusal.clone(), is_of_api_server: true };
         self.0.lock().insert(key, result);
         Ok(refusal)
+    }
+
+    /// Records a refusal of the operator itself, so that the lifecycle knows that the pod cannot start.
+    pub(crate) fn refuse(&self, node: &NodeKey, wanted: &Pod, message: String) {
+        let result =
+            DryRun { pod: wanted.clone(), at: Instant::now(), refusal: Some(message), is_of_api_server: false };
+        self.0.lock().insert(key_of(node), result);
     }
 
     /// The refusal that a node has got in its last reconcile. Such a node is reconciled once in [`RESULT_TTL`].
@@ -78,6 +87,7 @@ struct DryRun {
     pod: Pod,
     at: Instant,
     refusal: Option<String>,
+    is_of_api_server: bool,
 }
 
 /// Whether the real request would be refused, too.

@@ -114,7 +114,7 @@ fn is_bad(condition: &Condition) -> bool {
         // Another validator sets the weights, as the subnet wants it.
         _ if condition.reason == reason::NULL_CONSENSUS => false,
         // Most pods that do not match the spec wait for their turn.
-        c::UP_TO_DATE => [reason::REJECTED, reason::DOWNLOAD_FAILED].contains(&&*condition.reason),
+        c::UP_TO_DATE => [reason::REJECTED, reason::PORT_IN_USE, reason::DOWNLOAD_FAILED].contains(&&*condition.reason),
         c::IMAGE_CURRENT if [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*condition.reason) => false,
         c::SERVING if condition.reason == reason::POD_STARTING => false,
         c::AXON_EXPOSED => condition.reason == reason::PORT_CLOSED,

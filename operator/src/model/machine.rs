@@ -1,9 +1,10 @@
 //! What the operator needs to know of a Kubernetes node. Pure.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, Pod};
+use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, Pod, PodSpec};
 use kube::ResourceExt as _;
 
 /// Taints that an administrator or a cloud gives to a machine that is switched off.
@@ -26,6 +27,7 @@ pub(crate) struct Machine {
     /// Time since which it has not reported that it works. Its containers may still run.
     pub(crate) silent_since: Option<Timestamp>,
     pub(crate) ready_since: Option<Timestamp>,
+    pub(crate) addresses: Vec<IpAddr>,
 }
 
 impl Machine {
@@ -36,6 +38,7 @@ impl Machine {
         let ready = conditions.find(|condition| condition.type_ == "Ready");
         let is_ready = ready.is_some_and(|ready| ready.status == "True");
         let since = ready.and_then(|ready| ready.last_transition_time.as_ref()).map(|time| time.0);
+        let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
         Self {
             name: node.name_any(),
             labels: node.labels().clone(),
@@ -44,6 +47,7 @@ impl Machine {
             is_off: has_taint(&OFF),
             silent_since: if is_ready { None } else { since },
             ready_since: if is_ready { since } else { None },
+            addresses: addresses.filter_map(|one| one.address.parse().ok()).collect(),
         }
     }
 
@@ -60,6 +64,20 @@ impl Machine {
     /// Whether a new pod can start on it, if the scheduler agrees.
     pub(crate) fn is_available(&self) -> bool {
         !self.is_down() && !self.is_cordoned
+    }
+
+    /// The load balancer of k3s opens its ports on the machines.
+    pub(crate) fn is_k3s(&self) -> bool {
+        self.labels.get("node.kubernetes.io/instance-type").is_some_and(|kind| kind == "k3s")
+    }
+
+    /// Whether the selectors of a pod allow it. The scheduler also checks taints and resources.
+    pub(crate) fn is_selected_by(&self, pod: &PodSpec) -> bool {
+        let affinity = pod.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
+        let required = affinity.and_then(|own| own.required_during_scheduling_ignored_during_execution.as_ref());
+        pod.node_name.as_ref().is_none_or(|name| *name == self.name)
+            && pod.node_selector.iter().flatten().all(|(key, value)| self.labels.get(key) == Some(value))
+            && required.is_none_or(|selector| self.matches(selector))
     }
 
     /// Whether it can mount a volume with this node affinity.

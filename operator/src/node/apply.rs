@@ -26,12 +26,13 @@ use crate::lifecycle::{Report, Transition};
 use crate::model::node::NodeObject;
 use crate::model::replicas::Placement;
 use crate::model::{labels, machine};
-use crate::node::last_lines;
 use crate::node::observe::Observed;
 use crate::node::plan::Plan;
 use crate::node::step::{ApplyPhase, Disruption, DisruptionMethod, Step};
+use crate::node::{last_lines, taken_ports};
 use crate::probes::sidecars::PollResult;
 use crate::resources::record::Record;
+use crate::resources::service;
 use crate::rollout::decide::{Decision, DisruptionReason};
 
 /// The result of applying a plan.
@@ -39,6 +40,8 @@ use crate::rollout::decide::{Decision, DisruptionReason};
 pub(crate) struct Outcome {
     /// The API server's message for an object that it refused as the spec asks for it.
     pub(crate) rejected: Option<String>,
+    /// Why a pod or a Service waits for a port of the machine.
+    pub(crate) port_in_use: Option<String>,
     /// Reason and message of why the running pod is not the one that the spec asks for.
     pub(crate) behind: Option<(&'static str, String)>,
     /// Why the pod has not left a machine that is not available.
@@ -71,7 +74,20 @@ pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed,
         ctx.writer().patch_claim(&node.key.namespace, claim, &patch).await?;
     }
 
-    let mut steps = plan.steps;
+    let mut steps = Vec::new();
+    for step in plan.steps {
+        match Box::pin(port_in_use(ctx, observed, &step)).await {
+            None => steps.push(step),
+            Some(message) => {
+                outcome.port_in_use = Some(message);
+                if let Step::CreatePod(_) = step
+                    && let Some(Step::Fallback(pod)) = steps.pop_if(|last| matches!(last, Step::Fallback(_)))
+                {
+                    steps.push(Step::CreatePod(pod));
+                }
+            }
+        }
+    }
     for phase in [ApplyPhase::Objects, ApplyPhase::RoleBinding] {
         let objects = steps.extract_if(.., |step| step.phase() == phase);
         for written in join_all(objects.map(|step| apply_object(ctx, node, observed, step))).await {
@@ -100,6 +116,17 @@ pub(crate) async fn apply(ctx: &Context, node: &NodeObject, observed: &Observed,
         }
     }
     Ok(outcome)
+}
+
+/// Why a step has to wait for a port. [`disrupt`] checks a pod that replaces another one.
+async fn port_in_use(ctx: &Context, observed: &Observed, step: &Step) -> Option<String> {
+    match step {
+        Step::CreatePod(pod) => taken_ports::of_pod(&ctx.caches, observed, pod).await,
+        Step::Service(desired) if service::is_of_axon(&desired.name_any()) => {
+            taken_ports::of_service(&ctx.caches, observed.axon_service.as_ref(), desired).await
+        }
+        _ => None,
+    }
 }
 
 /// Stores the history, and returns whether that needed a write.
@@ -280,6 +307,11 @@ async fn disrupt(
     let Some(live) = &observed.pod else { return Ok(()) };
     let Disruption { reason: cause, revision, method } = disruption;
     if let DisruptionMethod::ReplacePod { pod, reserve } = &method {
+        if let Some(message) = Box::pin(taken_ports::of_pod(&ctx.caches, observed, pod)).await {
+            ctx.dry_runs.refuse(&node.key, pod, message.clone());
+            outcome.port_in_use = Some(message);
+            return Ok(());
+        }
         if let Some(message) = ctx.dry_runs.refusal(&ctx.client, live, pod).await? {
             outcome.rejected.get_or_insert(message);
             return Ok(());

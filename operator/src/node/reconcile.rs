@@ -104,7 +104,8 @@ fn requeue_delay(
         blocked,
         Some(BlockedReason::Invalid { .. } | BlockedReason::Taken(_) | BlockedReason::WaitingForChain)
     );
-    let recheck = (waits_for_unwatched || outcome.rejected.is_some()).then(|| recheck(status, now));
+    let is_refused = outcome.rejected.is_some() || outcome.port_in_use.is_some();
+    let recheck = (waits_for_unwatched || is_refused).then(|| recheck(status, now));
     let rollout = outcome.waits.then(|| ctx.disruptions.recheck());
     let wallet = status::wallet::recheck(status);
     let resync = RESYNC.mul_f64(rand::random_range(1.0 - RESYNC_JITTER..=1.0 + RESYNC_JITTER));

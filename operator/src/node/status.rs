@@ -449,6 +449,7 @@ fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedRe
             Verdict::unknown("the operator waits for the chain: see the condition ChainSynced")
         }
         (_, _, Some(message)) => Verdict::no(reason::REJECTED, message.clone()),
+        _ if let Some(message) = &outcome.port_in_use => Verdict::no(reason::PORT_IN_USE, message.clone()),
         (None, Some(BlockedReason::Suspended), _) => Verdict::yes("the node is suspended and has no pod"),
         (None, None, _) => match &outcome.behind {
             Some((reason::SOURCE_UNRESOLVED, message)) => Verdict::no(reason::SOURCE_UNRESOLVED, message.clone()),

@@ -1,11 +1,16 @@
 //! `start`: opens the gate of a node that waits for its data.
 
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::time::Duration;
+
 use anyhow::{Result, bail, ensure};
 use crds::v1alpha1::conditions::READY;
+use serde_json::{Value, json};
 
 use super::first_start::{self, COPIED, COPYING};
 use super::prepare;
-use super::target::Target;
+use super::target::{Target, machine};
+use super::volume_pod::{containers, items};
 use super::wait::Wait;
 use crate::kubectl::Kubectl;
 use crate::state_gate;
@@ -17,7 +22,7 @@ use crate::state_gate;
 pub(crate) struct Args {
     /// NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Start although a copy is incomplete, or there was none.
+    /// Start although a copy is incomplete, there was none, or another program answers on a port of the pod.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -35,6 +40,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
             bail!("the copy to `{path}` is incomplete: repeat it, or pass --force");
         }
         ensure!(annotations.contains_key(COPIED), "no data was copied: run `kubectl mycelium copy`, or pass --force");
+        refuse_taken_ports(&target)?;
     }
     prepare::remove_pod(&target)?;
     first_start::allow(&target)?;
@@ -44,4 +50,26 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         target.until_ready(&args.wait.timeout, READY, |_, pod| Ok(target.is_other(pod)))?;
     }
     target.say("started")
+}
+
+/// A host port would take the connections of the old program, without an error.
+fn refuse_taken_ports(target: &Target) -> Result<()> {
+    let Some(pod) = target.pod.as_ref().filter(|_| state_gate::is_mounted(&target.node)) else { return Ok(()) };
+    let fields = json!(pod);
+    let Some(ip) = fields["status"]["hostIP"].as_str().and_then(|ip| ip.parse::<IpAddr>().ok()) else { return Ok(()) };
+    let ports = containers(&fields).flat_map(|container| items(&container["ports"]));
+    for port in ports.filter(|port| port["protocol"] == "TCP" && is_on(port, ip)) {
+        let Some(number) = port["hostPort"].as_u64().and_then(|number| number.try_into().ok()) else { continue };
+        ensure!(
+            TcpStream::connect_timeout(&SocketAddr::new(ip, number), Duration::from_secs(1)).is_err(),
+            "another program answers on port {number} of {}, and would lose its connections: stop it, or pass --force",
+            machine(pod)
+        );
+    }
+    Ok(())
+}
+
+fn is_on(port: &Value, ip: IpAddr) -> bool {
+    let own = port["hostIP"].as_str().and_then(|own| own.parse::<IpAddr>().ok());
+    own.is_none_or(|own| own.is_unspecified() || own == ip)
 }

@@ -109,6 +109,7 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         (problems::VTRUST_LOW | problems::REQUESTS_LOST | problems::EARNINGS_FELL, _) => {
             with_flags(&["mycelium", "logs", &name])
         }
+        (reason::PORT_IN_USE, _) => "sudo ss --listening --tcp --numeric --processes # on that machine".into(),
         (problems::DISK_FILLING, _) => "df -h # on the machine of the pod".into(),
         (reason::NOT_LISTENING, _) => with_flags(&["mycelium", "restart", &name]),
         (cause, Some(pod)) if has(c::SERVING, cause) => log(pod),

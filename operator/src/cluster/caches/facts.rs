@@ -45,7 +45,8 @@ impl Cached for Pod {
             spec.volumes.iter_mut().for_each(|volumes| volumes.retain(|volume| read(&volume.name)));
             for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
                 let Container { name, image, resources, ports, restart_policy, .. } = std::mem::take(container);
-                let ports = ports.filter(|_| name == labels::SIDECAR);
+                let has_host_port = ports.iter().flatten().any(|port| port.host_port.is_some());
+                let ports = if has_host_port || name == labels::SIDECAR { ports } else { None };
                 *container = Container { name, image, resources, ports, restart_policy, ..Container::default() };
             }
         }

@@ -30,6 +30,7 @@ use crate::rollout::disruptions::Disruptions;
 use crate::rollout::ended_pods::EndedPods;
 use crate::telemetry::metrics::Metrics;
 
+mod ports;
 mod subnets;
 
 const VALIDATOR: &str = "/apis/mycelium.network/v1alpha1/namespaces/default/validators/v1";

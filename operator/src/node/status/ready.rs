@@ -38,9 +38,9 @@ pub(super) fn ready(
     if let Some(invalid) = by_type.get(c::INVALID_SPEC).filter(|invalid| invalid.holds() && !pod.holds()) {
         return copy(invalid);
     }
-    let refused = by_type
-        .get(c::UP_TO_DATE)
-        .filter(|verdict| [reason::REJECTED, reason::SOURCE_UNRESOLVED].contains(&&*verdict.reason));
+    let refused = by_type.get(c::UP_TO_DATE).filter(|verdict| {
+        [reason::REJECTED, reason::PORT_IN_USE, reason::SOURCE_UNRESOLVED].contains(&&*verdict.reason)
+    });
     if let Some(refused) = refused.filter(|_| observed.pod.is_none()) {
         return copy(refused);
     }
