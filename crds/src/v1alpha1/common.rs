@@ -82,11 +82,11 @@ impl KeyRef {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)")
     .message("storage.storageClassName cannot be changed: recreate the resource and its PersistentVolumeClaim"))]
-#[x_kube(validation = Rule::new("!isQuantity(string(oldSelf.size)) || (isQuantity(string(self.size)) && quantity(string(self.size)).compareTo(quantity(string(oldSelf.size))) >= 0)")
-    .message("storage.size cannot be reduced: enter the old size or a larger one, such as 10Gi"))]
+#[x_kube(validation = Rule::new("!isQuantity(string(oldSelf.size)) || isQuantity(string(self.size))")
+    .message("storage.size is no quantity: enter a size such as 10Gi"))]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
-    /// Size of the volume. The volume can only grow, and only if the storage class supports expansion. Default: `1Gi`.
+    /// Size of the volume. An existing volume grows if its storage class supports expansion, and never shrinks. Default: `1Gi`.
     #[schemars(extend("nullable" = false))]
     #[serde(default = "StorageSpec::default_size")]
     pub size: Quantity,

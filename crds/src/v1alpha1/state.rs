@@ -12,8 +12,8 @@ use super::CheckpointSpec;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)")
     .message("state.storageClassName cannot be changed: remove state, delete its PersistentVolumeClaim, and add state again"))]
-#[x_kube(validation = Rule::new("!isQuantity(string(oldSelf.size)) || (isQuantity(string(self.size)) && quantity(string(self.size)).compareTo(quantity(string(oldSelf.size))) >= 0)")
-    .message("state.size cannot be reduced: enter the old size or a larger one, such as 10Gi"))]
+#[x_kube(validation = Rule::new("!isQuantity(string(oldSelf.size)) || isQuantity(string(self.size))")
+    .message("state.size is no quantity: enter a size such as 10Gi"))]
 #[serde(rename_all = "camelCase")]
 pub struct StateSpec {
     /// Directory of the volume in your container. Starts with `/` or `~/`. `~` is the variable `HOME` of the container in
@@ -21,7 +21,7 @@ pub struct StateSpec {
     #[serde(default = "StateSpec::default_path")]
     #[schemars(length(min = 1, max = 512))]
     pub path: String,
-    /// Size of the volume. The volume can only grow, and only if the storage class supports expansion. Default: `1Gi`, which
+    /// Size of the volume. An existing volume grows if its storage class supports expansion, and never shrinks. Default: `1Gi`, which
     /// stands for `30Gi` with `source`.
     #[schemars(extend("nullable" = false))]
     #[serde(default = "StateSpec::default_size")]
