@@ -7,6 +7,7 @@
 #![expect(clippy::duplicated_attributes, reason = "printer columns repeat their type")]
 
 mod json;
+pub mod quantity;
 pub mod redact;
 pub mod v1alpha1;
 

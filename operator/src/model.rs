@@ -12,6 +12,7 @@ pub(crate) mod machine;
 pub(crate) mod neuron;
 pub(crate) mod node;
 pub(crate) mod pod_health;
-pub(crate) mod quantity;
 pub(crate) mod replicas;
 pub(crate) mod revision;
+
+pub(crate) use crds::quantity;

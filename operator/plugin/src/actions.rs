@@ -20,7 +20,6 @@ mod target;
 mod undo;
 mod update;
 mod volume_pod;
-mod wait;
 
 use std::process::ExitCode;
 

@@ -19,6 +19,7 @@ mod requests;
 mod state_gate;
 mod status;
 mod summary;
+mod wait;
 mod why;
 
 use std::io::{self, Write as _};

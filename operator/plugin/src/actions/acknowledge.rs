@@ -6,9 +6,9 @@ use crds::v1alpha1::conditions::reason::PREVIOUS_POD_ACTIVE;
 use sidecar_util::http::{SignerState, SignerStatus};
 
 use super::target::Target;
-use super::wait::{Progress, Wait};
 use crate::kubectl::Kubectl;
 use crate::output;
+use crate::wait::{Progress, Wait};
 
 /// Continue to sign after another process has signed with the hotkey on the same subnet.
 ///

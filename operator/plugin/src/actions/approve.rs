@@ -6,9 +6,9 @@ use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
 use serde_json::json;
 
 use super::target::{Target, annotation};
-use super::wait::{Progress, Wait};
 use crate::kubectl::Kubectl;
 use crate::output;
+use crate::wait::{Progress, Wait};
 
 /// An update waits for its download, which can have gigabytes.
 pub(super) const TIMEOUT: &str = "2h";

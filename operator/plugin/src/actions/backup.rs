@@ -12,9 +12,9 @@ use sha2::{Digest as _, Sha256};
 use super::local_file::LocalFile;
 use super::target::Target;
 use super::volume_pod::VolumePod;
-use super::wait::Timeout;
 use crate::kubectl::Kubectl;
 use crate::output;
+use crate::wait::Timeout;
 
 /// Save the files of spec.state, or the keys of the store, to a local file. The program keeps running.
 ///

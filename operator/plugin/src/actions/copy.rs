@@ -21,9 +21,9 @@ use super::first_start::{self, COPIED, COPYING};
 use super::prepare;
 use super::target::Target;
 use super::volume_pod::{DIRECTORY, containers, items, state_volume};
-use super::wait::Timeout;
 use crate::kubectl::Kubectl;
 use crate::output;
+use crate::wait::Timeout;
 
 /// Copy a directory of the old program to an imported node, before its first start. `import --with-data` prints these commands.
 ///

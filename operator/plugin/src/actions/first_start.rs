@@ -9,11 +9,11 @@ use flate2::read::MultiGzDecoder;
 use serde_json::json;
 
 use super::target::{Target, machine};
-use super::wait::{Progress, Timeout};
 use crate::keys::{self, Kind};
 use crate::kubectl::Kubectl;
 use crate::output::shell;
 use crate::state_gate;
+use crate::wait::{Progress, Timeout};
 
 /// Prefix of the node's annotations that name an unfinished `copy`.
 pub(super) const COPYING: &str = "mycelium.network/copying-";

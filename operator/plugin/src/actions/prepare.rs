@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use super::first_start;
 use super::target::Target;
 use super::volume_pod::{self, VolumePod, containers, items};
-use super::wait::{Progress, Timeout};
 use crate::kubectl::Kubectl;
 use crate::state_gate;
+use crate::wait::{Progress, Timeout};
 
 /// The init containers of `spec.source`.
 const INSTALLATION: [&str; 2] = [source::FETCH, source::INSTALL];

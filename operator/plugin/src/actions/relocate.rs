@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::{
 use serde_json::json;
 
 use super::target::{Target, machine};
-use super::wait::Wait;
 use crate::kubectl::{Kubectl, List};
+use crate::wait::Wait;
 
 /// Move the program to a standby, or its pod to another Kubernetes node.
 ///

@@ -6,8 +6,8 @@ use crds::v1alpha1::conditions::UP_TO_DATE;
 
 use super::files;
 use super::target::Target;
-use super::wait::Wait;
 use crate::kubectl::Kubectl;
+use crate::wait::Wait;
 
 /// Replace the pod of a validator or miner, as soon as that does no harm.
 ///

@@ -11,8 +11,8 @@ use super::backup::{Data, Transfer, exec, store_pod};
 use super::first_start;
 use super::target::Target;
 use super::volume_pod::{VolumePod, state_volume};
-use super::wait::Progress;
 use crate::kubectl::Kubectl;
+use crate::wait::Progress;
 use crate::{output, state_gate};
 
 /// Put a backup into the directory of spec.state, or into the store.

@@ -6,8 +6,8 @@ use crds::v1alpha1::conditions::{IMAGE_CURRENT, UP_TO_DATE, reason};
 
 use super::approve;
 use super::target::{Target, fingerprint, images};
-use super::wait::Wait;
 use crate::kubectl::Kubectl;
+use crate::wait::Wait;
 
 /// Try a change again that was rolled back: an edit, a moved tag, or an image of spec.updates.
 ///

@@ -11,9 +11,9 @@ use super::first_start::{self, COPIED, COPYING};
 use super::prepare;
 use super::target::{Target, machine};
 use super::volume_pod::{containers, items};
-use super::wait::Wait;
 use crate::kubectl::Kubectl;
 use crate::state_gate;
+use crate::wait::Wait;
 
 /// Start an imported node for the first time. Stop the old program and copy its data first.
 #[derive(clap::Args)]

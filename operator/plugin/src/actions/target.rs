@@ -11,10 +11,10 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
-use super::wait::{Progress, Timeout};
 use crate::kubectl::{Kubectl, List};
 use crate::node::Node;
 use crate::output;
+use crate::wait::{Progress, Timeout};
 
 /// A program may fail while its chain or its database starts. After this many restarts, the wait for it ends.
 const RESTARTS_MAX: i32 = 3;

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::files;
 use super::target::{Target, annotation, fingerprint, images};
-use super::wait::{Progress, Wait};
 use crate::kubectl::Kubectl;
+use crate::wait::{Progress, Wait};
 
 /// Return to the pod that worked before the last edit or image update.
 ///

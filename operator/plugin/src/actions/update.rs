@@ -6,8 +6,8 @@ use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
 
 use super::approve;
 use super::target::{Target, annotation, fingerprint, images};
-use super::wait::{Progress, Wait};
 use crate::kubectl::Kubectl;
+use crate::wait::{Progress, Wait};
 
 /// Install the newest release of spec.updates now.
 ///

@@ -12,9 +12,9 @@ use sidecar_util::random;
 
 use super::backup::exec;
 use super::target::{Target, fault};
-use super::wait::{Progress, Timeout};
 use crate::kubectl::Kubectl;
 use crate::output;
+use crate::wait::{Progress, Timeout};
 
 const VOLUME: &str = "mycelium-data";
 pub(super) const DIRECTORY: &str = "/var/lib/mycelium-state";

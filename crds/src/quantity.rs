@@ -22,7 +22,7 @@ const SUFFIXES: [(&str, f64); 15] = [
 ];
 
 /// The amount as a number; `None` if the text is not an amount.
-pub(crate) fn value(quantity: &Quantity) -> Option<f64> {
+pub fn value(quantity: &Quantity) -> Option<f64> {
     let text = quantity.0.trim();
     let scaled = |(suffix, factor): &(&str, f64)| Some(text.strip_suffix(suffix)?.parse::<f64>().ok()? * factor);
     text.parse().ok().or_else(|| SUFFIXES.iter().find_map(scaled))

@@ -12,7 +12,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// The result of one check.
-pub(super) enum Progress<T> {
+pub(crate) enum Progress<T> {
     Done(T),
     /// What the command waits for.
     Pending(String),
@@ -20,17 +20,17 @@ pub(super) enum Progress<T> {
 
 /// The flags of a command whose work continues in the cluster.
 #[derive(clap::Args)]
-pub(super) struct Wait {
+pub(crate) struct Wait {
     /// Wait for the result. With --wait=false, the command ends after its request.
     #[arg(long = "wait", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub(super) is_on: bool,
+    pub(crate) is_on: bool,
     #[command(flatten)]
-    pub(super) timeout: Timeout,
+    pub(crate) timeout: Timeout,
 }
 
 #[derive(clap::Args)]
-pub(super) struct Timeout {
+pub(crate) struct Timeout {
     /// Time after which a wait fails, such as `90s` or `1h30m`. 0 waits for ever.
     #[arg(id = "timeout", long, value_name = "DURATION", default_value = "10m", value_parser = parse)]
     limit: Duration,
@@ -43,7 +43,7 @@ fn parse(text: &str) -> Result<Duration, &'static str> {
 
 impl Timeout {
     /// Repeats `check` until it is done or fails, and shows each new state.
-    pub(super) fn until<T>(&self, mut check: impl FnMut() -> Result<Progress<T>>) -> Result<T> {
+    pub(crate) fn until<T>(&self, mut check: impl FnMut() -> Result<Progress<T>>) -> Result<T> {
         let begun = Instant::now();
         let (mut shown, mut pause) = (String::new(), PAUSE_MIN);
         loop {
