@@ -175,7 +175,7 @@ impl Cluster {
                 control_plane::volumes(site, &pki)?,
             ];
             for (name, number) in site.nodes.iter().zip(1..) {
-                rest.push(node::kubelet(site, &pki, name, number)?);
+                rest.push(node::kubelet(site, &pki, name, name, number)?);
             }
             self.ensure(step, &rest)
         })?;

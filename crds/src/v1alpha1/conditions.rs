@@ -150,6 +150,8 @@ pub mod reason {
     pub const POD_UNSCHEDULABLE: &str = "PodUnschedulable";
     /// The pod's Kubernetes node is silent, off or drained, and the pod has not moved yet.
     pub const WAITING_FOR_MACHINE: &str = "WaitingForMachine";
+    /// The pod's server works under a new name, and its volumes are bound to the old one.
+    pub const MACHINE_RENAMED: &str = "MachineRenamed";
     /// A volume could not follow its pod to another Kubernetes node.
     pub const VOLUME_CANNOT_MOVE: &str = "VolumeCannotMove";
     /// The program has started from an outdated checkpoint, and another volume has newer files.

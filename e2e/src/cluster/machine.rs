@@ -9,8 +9,8 @@ use anyhow::{Context as _, Result, bail};
 use clap::ValueEnum;
 use rustix::process::Signal;
 
-use super::{Cluster, daemon, node::CGROUP_MOUNT, teardown};
-use crate::{command, layout::Layout};
+use super::{Cluster, daemon, node, node::CGROUP_MOUNT, pki::Pki, teardown};
+use crate::{command, layout::Layout, progress::Progress};
 
 /// Chains of the table `mangle` that see each packet after its Service address was translated.
 const HOOKS: [&str; 2] = ["INPUT", "POSTROUTING"];
@@ -70,6 +70,14 @@ impl Machine<'_> {
         set_frozen(&self.cluster.site.layout, self.name, false)?;
         self.signal_kubelet(Signal::CONT);
         Ok(())
+    }
+
+    /// Restarts the kubelet under this name, with the same disk. The next start of the cluster restores the first name.
+    pub fn rename(&self, name: &str) -> Result<()> {
+        let site = &self.cluster.site;
+        let (_, number) = site.nodes.iter().zip(1..).find(|(node, _)| *node == self.name).context("no such node")?;
+        let kubelet = node::kubelet(site, &Pki::new(site.layout.pki()), self.name, name, number)?;
+        Progress::new().step("kubelet", |step| self.cluster.ensure(step, &[kubelet]))
     }
 
     /// Resident memory of all processes in the pod with this uid.

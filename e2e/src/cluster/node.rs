@@ -42,14 +42,14 @@ pub(super) fn containerd(site: &Site, node: &str, pause_image: &str) -> Result<M
     Ok(Member { daemon, health: Health::Containerd(socket) })
 }
 
-/// Node numbers start at 1.
-pub(super) fn kubelet(site: &Site, pki: &Pki, node: &str, number: u8) -> Result<Member> {
+/// Node numbers start at 1. `name` is that of the Node, and differs from `node` only after a rename.
+pub(super) fn kubelet(site: &Site, pki: &Pki, node: &str, name: &str, number: u8) -> Result<Member> {
     let address = site.addresses.node(number).to_string();
     let folder = site.layout.node(node);
     let authority = pki.authority("ca")?;
-    let file = format!("kubelet-{node}");
-    let user = format!("system:node:{node}");
-    let serves = [address.clone(), node.to_owned()];
+    let file = format!("kubelet-{name}");
+    let user = format!("system:node:{name}");
+    let serves = [address.clone(), name.to_owned()];
     let pair =
         pki.issue(&authority, &Subject { file: &file, user: &user, group: Some("system:nodes"), serves: &serves })?;
     let kubeconfig = control_plane::write_kubeconfig(site, pki, &file, &pair)?;
@@ -90,10 +90,10 @@ pub(super) fn kubelet(site: &Site, pki: &Pki, node: &str, number: u8) -> Result<
     });
     let config = site.write_config(&format!("kubelet-{node}.json"), &config)?;
     let mut daemon = site
-        .program(&file, "kubelet")
+        .program(&format!("kubelet-{node}"), "kubelet")
         .file("config", config)
         .file("kubeconfig", kubeconfig)
-        .flag("hostname-override", node)
+        .flag("hostname-override", name)
         .flag("node-ip", &address)
         .flag("root-dir", folder.join("kubelet"))
         .flag("cert-dir", folder.join("certificates"));

@@ -79,7 +79,11 @@ impl Caches {
 
     /// A machine by name, also if its Node was deleted.
     pub(crate) fn machine(&self, name: &str) -> Machine {
-        self.machines.get("", name).unwrap_or_else(|| Machine::deleted(name))
+        let mut machine = self.machines.get("", name).unwrap_or_else(|| Machine::deleted(name));
+        if machine.is_down() {
+            machine.renamed_to = self.machines.select(|other| other.succeeds(&machine)).pop().map(|new| new.name);
+        }
+        machine
     }
 }
 

@@ -28,6 +28,17 @@ pub(crate) struct Machine {
     pub(crate) silent_since: Option<Timestamp>,
     pub(crate) ready_since: Option<Timestamp>,
     pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) identity: Identity,
+    /// The name under which it works now, if it is down under this one.
+    pub(crate) renamed_to: Option<String>,
+}
+
+/// What a kubelet reports about its computer. Each field can be empty.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Identity {
+    machine_id: String,
+    system_uuid: String,
+    boot_id: String,
 }
 
 impl Machine {
@@ -39,6 +50,7 @@ impl Machine {
         let is_ready = ready.is_some_and(|ready| ready.status == "True");
         let since = ready.and_then(|ready| ready.last_transition_time.as_ref()).map(|time| time.0);
         let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+        let info = node.status.as_ref().and_then(|status| status.node_info.clone()).unwrap_or_default();
         Self {
             name: node.name_any(),
             labels: node.labels().clone(),
@@ -48,6 +60,8 @@ impl Machine {
             silent_since: if is_ready { None } else { since },
             ready_since: if is_ready { since } else { None },
             addresses: addresses.filter_map(|one| one.address.parse().ok()).collect(),
+            identity: Identity { machine_id: info.machine_id, system_uuid: info.system_uuid, boot_id: info.boot_id },
+            renamed_to: None,
         }
     }
 
@@ -64,6 +78,16 @@ impl Machine {
     /// Whether a new pod can start on it, if the scheduler agrees.
     pub(crate) fn is_available(&self) -> bool {
         !self.is_down() && !self.is_cordoned
+    }
+
+    /// Whether it is the computer of a silent Node, under a new name.
+    pub(crate) fn succeeds(&self, old: &Self) -> bool {
+        let (own, other) = (&self.identity, &old.identity);
+        let is_same_computer =
+            !own.machine_id.is_empty() && own.machine_id == other.machine_id && own.system_uuid == other.system_uuid;
+        // Test clusters run several kubelets on one computer at the same time, each with its own address.
+        let is_neighbour = own.boot_id == other.boot_id && self.addresses != old.addresses;
+        is_same_computer && !is_neighbour && !self.is_down()
     }
 
     /// The load balancer of k3s opens its ports on the machines.
@@ -105,4 +129,36 @@ fn allows(rule: &NodeSelectorRequirement, value: Option<&String>) -> bool {
 /// Name of the machine that the scheduler has chosen for a pod.
 pub(crate) fn name_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn machine([machine_id, uuid, boot, address]: [&str; 4], ready: &str) -> Machine {
+        let status = json!({
+            "nodeInfo": { "machineID": machine_id, "systemUUID": uuid, "bootID": boot },
+            "addresses": [{ "type": "InternalIP", "address": address }],
+            "conditions": [{ "type": "Ready", "status": ready, "lastTransitionTime": "2026-01-01T00:00:00Z" }],
+        });
+        Machine::of(&serde_json::from_value(json!({ "status": status })).unwrap())
+    }
+
+    #[test]
+    fn only_the_same_computer_counts_as_renamed() {
+        let old = machine(["m", "u", "b", "10.0.0.1"], "Unknown");
+        for (case, new, ready, is_renamed) in [
+            ("restart of the kubelet", ["m", "u", "b", "10.0.0.1"], "True", true),
+            ("reboot with DHCP", ["m", "u", "c", "10.0.0.2"], "True", true),
+            ("clone of the disk", ["m", "v", "c", "10.0.0.2"], "True", false),
+            ("new system on the same hardware", ["n", "u", "c", "10.0.0.1"], "True", false),
+            ("second kubelet", ["m", "u", "b", "10.0.0.2"], "True", false),
+            ("down under both names", ["m", "u", "c", "10.0.0.1"], "Unknown", false),
+        ] {
+            assert_eq!(machine(new, ready).succeeds(&old), is_renamed, "{case}");
+        }
+        assert!(!machine(["", "", "c", "10.0.0.2"], "True").succeeds(&machine(["", "", "b", "10.0.0.1"], "Unknown")));
+    }
 }

@@ -44,8 +44,8 @@ pub(crate) struct Outcome {
     pub(crate) port_in_use: Option<String>,
     /// Reason and message of why the running pod is not the one that the spec asks for.
     pub(crate) behind: Option<(&'static str, String)>,
-    /// Why the pod has not left a machine that is not available.
-    pub(crate) waits_for_machine: Option<String>,
+    /// Reason and message of why the pod has not left a machine that is not available.
+    pub(crate) waits_for_machine: Option<(&'static str, String)>,
     /// Whether the node waits for other nodes.
     pub(crate) waits: bool,
     /// Whether a write has outdated the observation, so that the node must be requeued at once.

@@ -40,8 +40,8 @@ pub(crate) struct Plan {
     /// Changes that bring the node nearer to its spec. Nothing is to be done if there are none.
     pub(crate) steps: Vec<Step>,
     pub(crate) lifecycle: Box<Report>,
-    /// Why the pod has not left a machine that is not available.
-    pub(crate) waits_for_machine: Option<String>,
+    /// Reason and message of why the pod has not left a machine that is not available.
+    pub(crate) waits_for_machine: Option<(&'static str, String)>,
     /// Requeue delay, for decisions that depend on time.
     pub(crate) requeue_after: Option<Duration>,
 }

@@ -159,7 +159,7 @@ fn verdicts(
     keep_what_is_not_known_yet(&mut verdicts, node, observed);
     verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, blocked.as_ref())));
     verdicts.extend(updates::verdict(node, outcome));
-    let waiting = outcome.waits_for_machine.clone().map(|message| Verdict::no(reason::WAITING_FOR_MACHINE, message));
+    let waiting = outcome.waits_for_machine.clone().map(|(reason, message)| Verdict::no(reason, message));
     let ready = waiting.unwrap_or_else(|| ready::ready(&verdicts, node, observed, now));
     verdicts.insert(0, (c::READY, ready));
     verdicts

@@ -42,8 +42,8 @@ pub(super) struct Failover {
     pub(super) steps: Vec<Step>,
     /// Whether nothing else may create, change or remove the pod now.
     pub(super) holds_pod: bool,
-    /// Why the pod has not left its machine.
-    pub(super) waits: Option<String>,
+    /// Reason and message of why the pod has not left its machine.
+    pub(super) waits: Option<(&'static str, String)>,
     pub(super) recheck: Option<Duration>,
 }
 
@@ -53,13 +53,22 @@ impl Failover {
     }
 
     fn wait(machine: &Machine, detail: &str) -> Self {
+        if let Some(new) = &machine.renamed_to {
+            let old = &machine.name;
+            let message = format!(
+                "the server `{old}` now has the name `{new}`, and its volumes are bound to the old name: start it as `{old}` again, \
+                 and then run `kubectl delete node {new}`. Otherwise: {detail}"
+            );
+            return Self { waits: Some((reason::MACHINE_RENAMED, message)), recheck: Some(RECHECK), ..Self::default() };
+        }
         let state = match machine {
             Machine { is_off: true, .. } => "is off",
             Machine { silent_since: Some(_), .. } => "does not respond",
             Machine { is_disk_full: true, .. } => "has a full disk (DiskPressure): free space on it. Otherwise",
             _ => "takes no pods",
         };
-        let waits = Some(format!("the Kubernetes node `{}` {state}: {detail}", machine.name));
+        let waits =
+            Some((reason::WAITING_FOR_MACHINE, format!("the Kubernetes node `{}` {state}: {detail}", machine.name)));
         Self { waits, recheck: Some(RECHECK), ..Self::default() }
     }
 
