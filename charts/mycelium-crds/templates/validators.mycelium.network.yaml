@@ -1168,7 +1168,7 @@ spec:
                   size:
                     default: 1Gi
                     description: |-
-                      Size of the volume. The volume can only grow, and only if the storage class supports expansion. Default: `1Gi`, which
+                      Size of the volume. An existing volume grows if its storage class supports expansion, and never shrinks. Default: `1Gi`, which
                       stands for `30Gi` with `source`.
                     nullable: false
                     x-kubernetes-int-or-string: true
@@ -1182,8 +1182,8 @@ spec:
                   rule: >-
                     has(self.storageClassName) == has(oldSelf.storageClassName) &&
                     (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
-                - message: "state.size cannot be reduced: enter the old size or a larger one, such as 10Gi"
-                  rule: "!isQuantity(string(oldSelf.size)) || (isQuantity(string(self.size)) && quantity(string(self.size)).compareTo(quantity(string(oldSelf.size))) >= 0)"
+                - message: "state.size is no quantity: enter a size such as 10Gi"
+                  rule: "!isQuantity(string(oldSelf.size)) || isQuantity(string(self.size))"
               storage:
                 default:
                   retention: Retain
@@ -1207,7 +1207,7 @@ spec:
                     type: string
                   size:
                     default: 1Gi
-                    description: "Size of the volume. The volume can only grow, and only if the storage class supports expansion. Default: `1Gi`."
+                    description: "Size of the volume. An existing volume grows if its storage class supports expansion, and never shrinks. Default: `1Gi`."
                     nullable: false
                     x-kubernetes-int-or-string: true
                   storageClassName:
@@ -1220,8 +1220,8 @@ spec:
                   rule: >-
                     has(self.storageClassName) == has(oldSelf.storageClassName) &&
                     (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
-                - message: "storage.size cannot be reduced: enter the old size or a larger one, such as 10Gi"
-                  rule: "!isQuantity(string(oldSelf.size)) || (isQuantity(string(self.size)) && quantity(string(self.size)).compareTo(quantity(string(oldSelf.size))) >= 0)"
+                - message: "storage.size is no quantity: enter a size such as 10Gi"
+                  rule: "!isQuantity(string(oldSelf.size)) || isQuantity(string(self.size))"
               suspend:
                 default: false
                 description: "Stop the pod and keep everything else, including the status. Default: false."

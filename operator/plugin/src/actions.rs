@@ -15,6 +15,7 @@ mod report;
 mod restart;
 mod restore;
 mod retry;
+mod space;
 mod start;
 mod target;
 mod undo;

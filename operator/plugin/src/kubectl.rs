@@ -3,6 +3,7 @@
 //! A client library would know only some of kubectl's logins, proxies and flags, and the commands need `kubectl exec` anyway.
 
 use std::env;
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 
@@ -24,7 +25,7 @@ pub(crate) struct Kubectl {
     kubeconfig: Option<String>,
     /// User to impersonate.
     #[arg(long = "as", global = true, value_name = "USER")]
-    impersonate: Option<String>,
+    pub(crate) impersonate: Option<String>,
     /// Time after which a request fails, such as `5s`. 0 waits for ever.
     #[arg(long, global = true, value_name = "DURATION")]
     request_timeout: Option<String>,
@@ -37,6 +38,19 @@ impl Kubectl {
     /// The same cluster and user with another namespace.
     pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
         Self { namespace: Some(namespace.into()), ..self.clone() }
+    }
+
+    pub(crate) fn with_context(&self, context: &str) -> Self {
+        Self { context: Some(context.into()), ..self.clone() }
+    }
+
+    pub(crate) fn with_kubeconfig(&self, file: &Path) -> Self {
+        Self { kubeconfig: Some(file.display().to_string()), ..self.clone() }
+    }
+
+    /// Whether the user has chosen a cluster with a flag.
+    pub(crate) fn names_cluster(&self) -> bool {
+        self.context.is_some() || self.kubeconfig.is_some()
     }
 
     /// The same with an end for all commands of [`Self::run`].

@@ -1,11 +1,14 @@
-//! `kubectl mycelium`: imports, inspects and repairs validators and miners.
+//! `kubectl mycelium`: installs Mycelium, and imports, inspects and repairs validators and miners.
 
 mod actions;
 mod complete;
 mod dashboard;
+mod disk;
 mod doctor;
 mod history;
+mod host;
 mod import;
+mod install;
 mod keys;
 mod kubectl;
 mod last_lines;
@@ -30,7 +33,7 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::kubectl::Kubectl;
 
-/// Import, inspect and repair the validators and miners of Mycelium.
+/// Install Mycelium, and import, inspect and repair its validators and miners.
 #[derive(Parser)]
 #[command(bin_name = "kubectl mycelium", version)]
 struct Args {
@@ -42,6 +45,7 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Command {
+    Install(Box<install::Args>),
     Import(Box<import::Args>),
     Status(status::Args),
     Why(why::Args),
@@ -56,6 +60,7 @@ enum Command {
 
 fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
     match command {
+        Command::Install(args) => install::run(&kubectl, &args),
         Command::Import(args) => import::run(&kubectl, &args),
         Command::Status(args) => status::run(&kubectl, &args),
         Command::Why(args) => why::run(&kubectl, &args),

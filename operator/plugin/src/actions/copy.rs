@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use self::archive::{Packer, Rules};
 use super::first_start::{self, COPIED, COPYING};
 use super::prepare;
+use super::space::Space;
 use super::target::Target;
 use super::volume_pod::{DIRECTORY, containers, items, state_volume};
 use crate::kubectl::Kubectl;
@@ -27,7 +28,7 @@ use crate::wait::Timeout;
 
 /// Copy a directory of the old program to an imported node, before its first start. `import --with-data` prints these commands.
 ///
-/// The copy has no size limit. It leaves out wallets, files with keys and virtual environments, and lists them. Of a clone, it takes
+/// Only the free space limits the size of a copy. It leaves out wallets, files with keys and virtual environments, and lists them. Of a clone, it takes
 /// only the files that git does not track or that differ from the commit.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
@@ -54,6 +55,8 @@ pub(crate) struct Args {
     #[arg(long)]
     merge: bool,
     #[command(flatten)]
+    space: Space,
+    #[command(flatten)]
     timeout: Timeout,
 }
 
@@ -77,12 +80,18 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
 }
 
 fn send(target: &Target, from: Option<&Path>, to: &Path, container: &Value, args: &Args) -> Result<()> {
-    if !args.merge {
-        refuse_used_volume(target, &json!(target.pod()?))?;
+    let pod = json!(target.pod()?);
+    let claim = state_volume(&pod).and_then(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
+    if let Some(claim) = claim.filter(|_| !args.merge) {
+        refuse_used_volume(target, claim)?;
     }
     let mut rules = Rules::new(&args.exclude, &args.not_a_key, !target.node.spec["source"].is_null());
     if let Some(clone) = from.filter(|from| to == Path::new(WORK_TREE) && from.join(".git").exists()) {
         rules.leave_commit(clone)?;
+    }
+    rules.room = claim.and_then(|claim| args.space.of_claim(target, claim));
+    if let Some((room, from)) = rules.room.as_ref().zip(from) {
+        room.check(rules.size_of(from))?;
     }
 
     let volumes = prepare::start_pod(target, &BTreeSet::new(), container, &args.timeout)?;
@@ -165,10 +174,7 @@ fn destination(pod: &Value, args: &Args) -> Result<(PathBuf, Value)> {
 }
 
 /// A node that was deleted and applied again waits again, although its volumes have newer data than the old machine.
-fn refuse_used_volume(target: &Target, pod: &Value) -> Result<()> {
-    let Some(name) = state_volume(pod).and_then(|volume| volume["persistentVolumeClaim"]["claimName"].as_str()) else {
-        return Ok(());
-    };
+fn refuse_used_volume(target: &Target, name: &str) -> Result<()> {
     let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", name])?;
     ensure!(
         claim.metadata.creation_timestamp >= target.node.metadata.creation_timestamp,

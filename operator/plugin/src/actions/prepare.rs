@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::first_start;
+use super::space::Space;
 use super::target::Target;
 use super::volume_pod::{self, VolumePod, containers, items};
 use crate::kubectl::Kubectl;
@@ -31,6 +32,8 @@ pub(crate) struct Args {
     /// NAME, validator/NAME or miner/NAME.
     name: String,
     #[command(flatten)]
+    space: Space,
+    #[command(flatten)]
     timeout: Timeout,
 }
 
@@ -45,6 +48,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
             target.kubectl.run(&["get", "secret", name, "--output=name"])?;
         }
     }
+    args.space.check_download(&target)?;
     let images = containers(&pod).filter_map(|container| container["image"].as_str()).collect();
     start_pod(
         &target,

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::evidence::{Evidence, STATUS_OUTDATED};
+use crate::install::k3s;
 use crate::kubectl::Kubectl;
 use crate::node::Node;
 use crate::output::shell;
@@ -108,6 +109,10 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         }
         (problems::VTRUST_LOW | problems::REQUESTS_LOST | problems::EARNINGS_FELL, _) => {
             with_flags(&["mycelium", "logs", &name])
+        }
+        (reason::MACHINE_RENAMED, _) => {
+            let old = node.status.pod.as_ref().and_then(|pod| pod.node.as_deref());
+            format!("{} # on that server, for k3s", k3s::command_for_name(old.unwrap_or("OLD_NAME")))
         }
         (reason::PORT_IN_USE, _) => "sudo ss --listening --tcp --numeric --processes # on that machine".into(),
         (problems::DISK_FILLING, _) => "df -h # on the machine of the pod".into(),

@@ -11,6 +11,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use tar::{EntryType, Header};
 
+use crate::actions::space::Room;
 use crate::keys::{self, Kind};
 use crate::output::{self, shell};
 
@@ -20,6 +21,7 @@ pub(super) struct Rules {
     not_a_key: Vec<PathBuf>,
     /// Whether the old program ran on the machine itself. Its user and its absolute paths then mean nothing in the pod.
     is_of_machine: bool,
+    pub(super) room: Option<Room>,
 }
 
 impl Rules {
@@ -28,7 +30,25 @@ impl Rules {
             excluded: excluded.iter().map(plain).collect(),
             not_a_key: not_a_key.iter().map(plain).collect(),
             is_of_machine,
+            room: None,
         }
+    }
+
+    /// The bytes that a copy would write. What cannot be read fails the copy itself.
+    pub(super) fn size_of(&self, from: &Path) -> u64 {
+        let (mut bytes, mut waiting) = (0, vec![from.to_owned()]);
+        while let Some(local) = waiting.pop() {
+            let Ok(metadata) = fs::symlink_metadata(&local) else { continue };
+            if local.strip_prefix(from).is_ok_and(|path| self.is_excluded(path)) {
+                continue;
+            }
+            if metadata.is_file() {
+                bytes += metadata.len();
+            } else if metadata.is_dir() && !is_environment(&local) {
+                waiting.extend(fs::read_dir(local).into_iter().flatten().flatten().map(|entry| entry.path()));
+            }
+        }
+        bytes
     }
 
     /// The pod has a commit of its own, which can be newer.
@@ -66,6 +86,10 @@ impl Rules {
     fn is_overruled(&self, path: &Path) -> bool {
         self.not_a_key.iter().any(|allowed| path.starts_with(allowed))
     }
+}
+
+fn is_environment(directory: &Path) -> bool {
+    ["pyvenv.cfg", "conda-meta"].iter().any(|mark| directory.join(mark).exists())
 }
 
 /// The path without `/`, `.` and `..`.
@@ -127,7 +151,7 @@ impl<W: Write> Packer<W> {
         } else if metadata.is_file() {
             self.add(path, header, None, File::open(local)?)?;
             ensure!(fs::metadata(local)?.modified()? == metadata.modified()?, "it has changed during the copy");
-        } else if ["pyvenv.cfg", "conda-meta"].iter().any(|mark| local.join(mark).exists()) {
+        } else if is_environment(local) {
             self.leave_out(path, "note", "it is a virtual environment");
         } else if metadata.is_dir() {
             self.add(path, header, None, io::empty())?;
@@ -213,6 +237,10 @@ impl<W: Write> Packer<W> {
                 let (mut start, mut rest) = (Vec::new(), content.take(header.size()?));
                 rest.by_ref().take(keys::SEARCHED_BYTES).read_to_end(&mut start)?;
                 if self.has_no_key(path, &start) {
+                    // The size of a stream is not known before.
+                    if let Some(room) = &self.rules.room {
+                        room.check(self.bytes + header.size()?)?;
+                    }
                     self.archive.append_data(&mut header, name, start.chain(&mut rest))?;
                     ensure!(rest.limit() == 0, "`{}` ends early: repeat the copy", path.display());
                     self.files += 1;

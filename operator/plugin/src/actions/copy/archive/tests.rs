@@ -85,3 +85,17 @@ fn stream_that_is_cut_off_fails() {
     assert_eq!(pack(stream.len()).unwrap(), (2, 701));
     assert!((0..stream.len()).step_by(128).all(|size| pack(size).is_err()));
 }
+
+#[test]
+fn copy_ends_before_it_fills_the_disk() {
+    let root = tempfile::tempdir().unwrap();
+    fs::create_dir(root.path().join("env")).unwrap();
+    for (name, bytes) in [("scores", 600), ("db", 400), ("logs", 5000), ("env/pyvenv.cfg", 5000)] {
+        fs::write(root.path().join(name), vec![b'.'; bytes]).unwrap();
+    }
+    let rules = |room| Rules { room: Some(Room::of(room)), ..Rules::new(&["logs".into()], &[], true) };
+    assert_eq!(rules(0).size_of(root.path()), 1000);
+    let pack = |room| Packer::new(io::sink(), Path::new("/to"), rules(room)).pack_local(root.path());
+    assert_eq!(pack(1000).unwrap(), (2, 1000));
+    assert!(format!("{:#}", pack(999).unwrap_err()).contains("--skip-disk-check"));
+}

@@ -1,0 +1,67 @@
+//! A disk that a copy or a download fills would cost all pods of its machine. So the commands look at the free space first.
+
+use anyhow::{Result, ensure};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+
+use super::target::{Target, machine};
+use crate::disk::{Disk, GIB, size};
+
+/// What a copy leaves to logs and to the other programs.
+const RESERVE: u64 = GIB;
+/// The size of an image or an environment is not known before its download. Few are smaller than this.
+const DOWNLOAD: u64 = GIB;
+
+#[derive(clap::Args, Default)]
+pub(super) struct Space {
+    /// Continue although the machine's disk seems too full.
+    #[arg(long)]
+    skip_disk_check: bool,
+}
+
+/// The bytes that may be written to the disk of a machine.
+#[derive(Clone)]
+pub(super) struct Room {
+    machine: String,
+    disk: Disk,
+}
+
+impl Space {
+    /// `None` if it is not known, or the user does not care.
+    fn room(&self, target: &Target) -> Option<Room> {
+        if self.skip_disk_check {
+            return None;
+        }
+        let machine = machine(target.pod.as_ref()?);
+        Some(Room { machine: machine.into(), disk: Disk::of_machine(&target.kubectl, machine)? })
+    }
+
+    pub(super) fn check_download(&self, target: &Target) -> Result<()> {
+        self.room(target).map_or(Ok(()), |room| room.check(DOWNLOAD))
+    }
+
+    /// `None` also for a volume with a disk of its own.
+    pub(super) fn of_claim(&self, target: &Target, claim: &str) -> Option<Room> {
+        let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", claim]).ok()?;
+        let volume: PersistentVolume = target.kubectl.get(&["persistentvolume", &claim.spec?.volume_name?]).ok()?;
+        volume.spec.filter(|spec| spec.local.is_some() || spec.host_path.is_some())?;
+        self.room(target)
+    }
+}
+
+impl Room {
+    #[cfg(test)]
+    pub(super) fn of(bytes: u64) -> Self {
+        Self { machine: "server".into(), disk: Disk { free: bytes + RESERVE, limit: 0, is_share: false } }
+    }
+
+    pub(super) fn check(&self, bytes: u64) -> Result<()> {
+        ensure!(
+            bytes + RESERVE <= self.disk.room(),
+            "the disk of {} is too full for {}: {}. Free some space, or pass --skip-disk-check",
+            self.machine,
+            size(bytes),
+            self.disk.describe()
+        );
+        Ok(())
+    }
+}

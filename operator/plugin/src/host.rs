@@ -1,0 +1,62 @@
+//! Programs and files of the machine on which the plugin runs.
+
+use std::env;
+use std::ffi::OsStr;
+use std::io::{self, BufRead as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use crate::kubectl::own_errors;
+
+/// The path of a program in PATH.
+pub(crate) fn find(name: &str) -> Option<PathBuf> {
+    env::split_paths(&env::var_os("PATH")?).map(|directory| directory.join(name)).find(|path| path.is_file())
+}
+
+pub(crate) fn home() -> Result<PathBuf> {
+    env::home_dir().context("HOME is not set: set it to your home directory")
+}
+
+/// Runs a program and returns its output. A failure has the program's message.
+pub(crate) fn run(command: &mut Command) -> Result<String> {
+    let name = Path::new(command.get_program()).file_name().unwrap_or_default().display().to_string();
+    let output = command.stdin(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot run {name}: install it, and add its directory to PATH"))?;
+    if !output.status.success() {
+        let message = own_errors(&output.stderr);
+        ensure!(!message.is_empty(), "{name} has ended with {}", output.status);
+        bail!("{}", message.trim_start_matches("Error: "));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+pub(crate) fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
+/// A command of root, with sudo if necessary.
+pub(crate) fn as_root(program: impl AsRef<OsStr>) -> Command {
+    if is_root() {
+        return Command::new(program);
+    }
+    let mut sudo = Command::new("sudo");
+    sudo.arg("--").arg(program);
+    sudo
+}
+
+/// Asks whether the plan that was just shown may run. `is_given` stands for `--yes`.
+pub(crate) fn confirm(is_given: bool) -> Result<()> {
+    if is_given {
+        return Ok(());
+    }
+    write!(io::stderr(), "Continue? [y/N] ")?;
+    let mut answer = String::new();
+    ensure!(
+        io::stdin().lock().read_line(&mut answer)? > 0,
+        "no answer, so nothing was changed: pass --yes in a script"
+    );
+    ensure!(["y", "yes"].contains(&&*answer.trim().to_lowercase()), "nothing was changed");
+    Ok(())
+}

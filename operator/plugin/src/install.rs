@@ -1,0 +1,214 @@
+//! `install`: checks, shows one plan, asks once, and then runs k3s's installer and Helm.
+//!
+//! Everything before the question happens in a temporary directory. The plan follows from what exists, and not from a record of
+//! earlier runs, so the same command continues an interrupted one.
+
+mod check;
+mod cluster;
+mod helm;
+mod images;
+pub(crate) mod k3s;
+mod release;
+mod server;
+mod values;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result, ensure};
+
+use self::check::Check;
+use self::cluster::Cluster;
+use self::helm::{Helm, Release};
+use self::images::Images;
+use self::k3s::PodNetwork;
+use self::server::Server;
+use self::values::Values;
+use crate::kubectl::Kubectl;
+use crate::wait::Timeout;
+use crate::{disk, host, output};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The images, packed and unpacked, and Helm.
+const SCRATCH_BYTES: u64 = disk::GIB;
+
+/// Install or upgrade Mycelium. Without a cluster, install k3s on this machine first.
+///
+/// The command checks everything, shows its plan, and asks once. It keeps the values of an earlier installation, and restarts none
+/// of your programs. Before kubectl exists, run it as `kubectl-mycelium install`.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  kubectl mycelium install --check
+  kubectl mycelium install --endpoint wss://my-node.example --yes")]
+pub(crate) struct Args {
+    /// Show the checks and the plan, and change nothing.
+    #[arg(long)]
+    check: bool,
+    /// Do not ask.
+    #[arg(short, long)]
+    yes: bool,
+    /// Chain endpoint that all subnets share. Repeat it for fallbacks. Default: the installed ones, or the public ones.
+    #[arg(long, value_name = "URL")]
+    endpoint: Vec<String>,
+    /// Values of the chart, as for `helm --set`.
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
+    /// File with values of the chart.
+    #[arg(long, value_name = "FILE")]
+    values: Vec<PathBuf>,
+    /// Address or directory of the files of this release. Default: where `install.sh` got this program.
+    #[arg(long, value_name = "URL|DIRECTORY")]
+    from: Option<String>,
+    /// Archive with images that you have built, in place of those of the release.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "registry"])]
+    images: Vec<PathBuf>,
+    /// Pull the images of this release from a registry. Default: the release's registry, unless the cluster is kind or k3s on this machine.
+    #[arg(long, value_name = "HOST/PATH")]
+    registry: Option<String>,
+    /// Private /15 network for the pods and Services of a new k3s.
+    #[arg(long, value_name = "CIDR", default_value = k3s::POD_NETWORK)]
+    pod_network: PodNetwork,
+    /// Install this version over a newer one, whose data it may not be able to read.
+    #[arg(long)]
+    allow_downgrade: bool,
+    /// What `helm history` shows for this installation.
+    #[arg(long, value_name = "TEXT", default_value = VERSION)]
+    description: String,
+    #[command(flatten)]
+    timeout: Timeout,
+}
+
+/// What exists, and what the user asks for.
+struct Plan {
+    /// `None` if k3s has to be installed.
+    cluster: Option<Cluster>,
+    new_k3s: Option<k3s::Installation>,
+    helm: Helm,
+    crds: Release,
+    main: Release,
+    images: Images,
+    values: Values,
+}
+
+pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
+    ensure!(kubectl.namespace.is_none(), "--namespace: the installation has a namespace of its own: remove the flag");
+    let scratch = tempfile::Builder::new().prefix("mycelium-install-").permissions(private()).tempdir();
+    let scratch = scratch.context("cannot create a temporary directory: free some space, or set TMPDIR")?;
+    let plan = Plan::make(kubectl, args, scratch.path())?;
+
+    let steps = plan.steps()?;
+    if steps.is_empty() {
+        output::print(&format!("\nMycelium {VERSION} is installed with these values. Nothing has to change.\n"))?;
+    } else {
+        let lines = (1..).zip(&steps).map(|(number, step)| format!("  {number}. {}\n", output::line(step)));
+        output::print(&format!("\nPlan:\n{}\n", lines.collect::<String>()))?;
+    }
+    if let Some(new) = &plan.new_k3s {
+        output::print(&new.firewall_rules())?;
+    }
+    if args.check {
+        return Ok(ExitCode::SUCCESS);
+    }
+    host::confirm(args.yes || steps.is_empty())?;
+    plan.run(kubectl, args, scratch.path())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The directory gets the credentials of the cluster.
+fn private() -> std::fs::Permissions {
+    std::os::unix::fs::PermissionsExt::from_mode(0o700)
+}
+
+impl Plan {
+    /// Prints the checks, and fails if one of them does.
+    fn make(kubectl: &Kubectl, args: &Args, scratch: &Path) -> Result<Self> {
+        values::check_endpoints(&args.endpoint)?;
+        let cluster = Cluster::find(kubectl, scratch)?;
+        let server = if cluster.is_none() { Some(Server::read()?) } else { None };
+        let mut checks = server.as_ref().map(|server| server.checks(args.pod_network)).unwrap_or_default();
+        checks.extend(cluster.iter().flat_map(Cluster::checks));
+        let free = disk::free_at(scratch)?;
+        if free < SCRATCH_BYTES {
+            let text = format!("the temporary directory has {} free: free 1 GiB, or set TMPDIR", disk::size(free));
+            checks.push(Check::failed("downloads", text));
+        }
+        check::report(&checks)?;
+
+        let images = Images::get(args, cluster.as_ref(), scratch)?;
+        let helm = Helm::get(scratch)?;
+        let (mut crds, mut main) = helm.releases(cluster.as_ref())?;
+        let is_k3s = cluster.as_ref().is_none_or(Cluster::is_k3s);
+        let values = Values::merge(&helm, args, &main, &images, is_k3s)?;
+        let kubernetes = cluster.as_ref().map_or(k3s::VERSION, |cluster| &cluster.version);
+        helm.compare(cluster.as_ref(), &mut crds, &Values::default(), kubernetes)?;
+        helm.compare(cluster.as_ref(), &mut main, &values, kubernetes)
+            .context("Helm refuses the values: correct --set or --values")?;
+
+        let mut checks = vec![main.version_check(args.allow_downgrade)];
+        checks.extend(values.endpoint_checks());
+        if images.needs_root() && !main.is_current {
+            checks.push(server::root_check());
+        }
+        check::report(&checks)?;
+        let new_k3s =
+            server.map(|server| k3s::Installation::download(server, args.pod_network, scratch)).transpose()?;
+        Ok(Self { cluster, new_k3s, helm, crds, main, images, values })
+    }
+
+    fn steps(&self) -> Result<Vec<String>> {
+        let mut steps: Vec<String> = self.new_k3s.iter().map(k3s::Installation::describe).collect();
+        if self.new_k3s.is_some() || self.cluster.as_ref().is_some_and(Cluster::lacks_kubeconfig) {
+            steps.push(format!("Copy the kubeconfig to {}, with mode 0600", k3s::copy_of_kubeconfig()?.display()));
+        }
+        if let Some(path) = self.helm.destination(self.keeps_helm_as_root()) {
+            steps.push(format!("Keep Helm {} as {}", helm::VERSION, path.display()));
+        }
+        if !self.main.is_current {
+            steps.push(self.images.describe());
+        }
+        steps.extend([&self.crds, &self.main].into_iter().filter(|release| !release.is_current).map(Release::describe));
+        Ok(steps)
+    }
+
+    /// A copy of Helm alone is no reason to ask for a password.
+    fn keeps_helm_as_root(&self) -> bool {
+        self.images.needs_root() && !self.main.is_current
+    }
+
+    fn run(self, kubectl: &Kubectl, args: &Args, scratch: &Path) -> Result<()> {
+        let is_root_needed = self.keeps_helm_as_root();
+        if is_root_needed {
+            host::run(&mut host::as_root("true")).context("k3s needs root, and nothing was changed")?;
+        }
+        let cluster = match (self.cluster, &self.new_k3s) {
+            (Some(cluster), _) => cluster,
+            (None, new) => {
+                new.iter().try_for_each(k3s::Installation::run)?;
+                Cluster::until_new_k3s(kubectl, scratch, &args.timeout)?
+            }
+        };
+        if self.new_k3s.is_some() || cluster.lacks_kubeconfig() {
+            k3s::copy_kubeconfig()?;
+        }
+        self.helm.keep(is_root_needed)?;
+        if !self.main.is_current {
+            self.images.load()?;
+        }
+        if !self.crds.is_current {
+            self.helm.upgrade(&cluster, &self.crds, &Values::default(), &args.description)?;
+        }
+        if !self.main.is_current {
+            cluster.until_crds()?;
+            self.helm.upgrade(&cluster, &self.main, &self.values, &args.description)?;
+        }
+        cluster.until_ready(&self.main, &args.timeout)?;
+
+        output::print(&format!("The operator runs in namespace {}.\n", self.main.namespace))?;
+        if cluster.is_without_context && !host::is_root() {
+            let export =
+                format!("export KUBECONFIG={}", output::shell([&*k3s::copy_of_kubeconfig()?.to_string_lossy()]));
+            output::print(&format!("kubectl needs this line, also in ~/.bashrc:\n  {export}\n"))?;
+        }
+        Ok(())
+    }
+}

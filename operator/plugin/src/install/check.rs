@@ -1,0 +1,48 @@
+//! The result of a check: one line, with its fix.
+
+use anyhow::{Result, ensure};
+
+use crate::output;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Level {
+    Ok,
+    Warning,
+    Failed,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Check {
+    pub(super) level: Level,
+    pub(super) name: &'static str,
+    pub(super) text: String,
+}
+
+impl Check {
+    pub(super) fn ok(name: &'static str, text: impl Into<String>) -> Self {
+        Self { level: Level::Ok, name, text: text.into() }
+    }
+
+    pub(super) fn warning(name: &'static str, text: impl Into<String>) -> Self {
+        Self { level: Level::Warning, name, text: text.into() }
+    }
+
+    pub(super) fn failed(name: &'static str, text: impl Into<String>) -> Self {
+        Self { level: Level::Failed, name, text: text.into() }
+    }
+}
+
+/// Prints the checks, and fails if one of them has.
+pub(super) fn report(checks: &[Check]) -> Result<()> {
+    for Check { level, name, text } in checks {
+        let word = match level {
+            Level::Ok => output::paint("ok     ", 32),
+            Level::Warning => output::paint("warning", 33),
+            Level::Failed => output::paint("FAILED ", 31),
+        };
+        output::print(&format!("{word}  {name:<10}  {}\n", output::line(text)))?;
+    }
+    let failed: Vec<_> = checks.iter().filter(|check| check.level == Level::Failed).map(|check| check.name).collect();
+    ensure!(failed.is_empty(), "nothing was changed, because a check has failed: {}", failed.join(", "));
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! The files of a release, from a web server or a directory. `make dist` writes them.
+//!
+//! curl downloads them, because it knows the proxy and the certificates of the machine. `install.sh` and k3s need it too.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use anyhow::{Context as _, Result, ensure};
+use sha2::{Digest as _, Sha256};
+
+use super::VERSION;
+use crate::{host, output};
+
+/// What `install.sh` has recorded beside the program: `url` or `registry`.
+pub(super) fn recorded(name: &str) -> Option<String> {
+    let prefix = env::current_exe().ok()?.parent()?.parent()?.to_owned();
+    let text = fs::read_to_string(prefix.join("share/mycelium").join(name)).ok()?;
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+}
+
+/// Gets a file of the release at `from`, and checks its sum.
+pub(super) fn fetch(from: &str, name: &str, scratch: &Path) -> Result<PathBuf> {
+    let get = |name: &str| {
+        if !from.contains("://") {
+            return Ok(Path::new(from).join(name));
+        }
+        let path = scratch.join(name);
+        download(&format!("{}/{name}", from.trim_end_matches('/')), &path).map(|()| path)
+    };
+    let sums = fs::read_to_string(get("SHA256SUMS")?);
+    let sums =
+        sums.with_context(|| format!("cannot read SHA256SUMS in `{from}`: name the files of a release with --from"))?;
+    let sum = sums.lines().find_map(|line| line.strip_suffix(name)?.strip_suffix("  "));
+    let sum =
+        sum.with_context(|| format!("`{from}` has no {name}: name the files of version {VERSION} with --from"))?;
+    let path = get(name)?;
+    verify(&path, sum)?;
+    Ok(path)
+}
+
+pub(super) fn download(url: &str, to: &Path) -> Result<()> {
+    output::note(&format!("downloading {url}"));
+    let mut curl = Command::new("curl");
+    curl.args(["--fail", "--silent", "--show-error", "--location", "--proto-redir", "=https", "--retry", "2"]);
+    curl.args(["--connect-timeout", "30", "--speed-limit", "1000", "--speed-time", "60", "--url", url, "--output"]);
+    host::run(curl.arg(to)).map(drop).with_context(|| format!("cannot download {url}, and nothing was changed"))
+}
+
+pub(super) fn verify(path: &Path, sum: &str) -> Result<()> {
+    let content = fs::read(path).with_context(|| format!("cannot read `{}`", path.display()))?;
+    let found = format!("{:x}", Sha256::digest(content));
+    ensure!(
+        found == sum,
+        "{} has the SHA-256 sum {found}, and not {sum}: get the file again. Nothing was changed",
+        path.file_name().unwrap_or_default().display()
+    );
+    Ok(())
+}
+
+/// The architecture of this program, as Go and Kubernetes name it.
+pub(super) fn architecture() -> &'static str {
+    match env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}

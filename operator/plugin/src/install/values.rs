@@ -1,0 +1,137 @@
+//! The values of the chart. From the weakest: our defaults, the installed values, `--values`, `--set`, `--endpoint`, the images.
+
+use std::ffi::OsString;
+use std::fs;
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use sidecar_util::Endpoint;
+
+use super::Args;
+use super::check::Check;
+use super::helm::{Helm, Release};
+use super::images::Images;
+use crate::host;
+
+const PUBLIC_ENDPOINTS: [&str; 2] = ["wss://entrypoint-finney.opentensor.ai:443", "wss://lite.chain.opentensor.ai:443"];
+/// The kubelet evicts no pod of this class.
+const PRIORITY_CLASS: &str = "system-cluster-critical";
+
+#[derive(Default)]
+pub(super) struct Values {
+    /// For Helm.
+    pub(super) flags: Vec<OsString>,
+    /// What Helm makes of these flags, without the defaults of the chart.
+    pub(super) merged: Value,
+}
+
+impl Values {
+    pub(super) fn merge(helm: &Helm, args: &Args, release: &Release, images: &Images, is_k3s: bool) -> Result<Self> {
+        let file = |name: &str, values: &Value| -> Result<[OsString; 2]> {
+            let path = helm.scratch.join(name);
+            fs::write(&path, if values.is_null() { String::new() } else { values.to_string() })?;
+            Ok(["--values".into(), path.into()])
+        };
+        let mut flags = Vec::from(file("installed.json", &release.values)?);
+        flags.extend(args.values.iter().flat_map(|path| ["--values".into(), path.into()]));
+        flags.extend(args.set.iter().map(|text| format!("--set={text}").into()));
+        let own = merged(helm, &flags)?;
+
+        if !args.endpoint.is_empty() {
+            let escaped: Vec<String> = args.endpoint.iter().map(|url| url.replace(',', "\\,")).collect();
+            flags.push(format!("--set-string=gateway.endpoints={{{}}}", escaped.join(",")).into());
+        }
+        let has_devchain = own["devchain"]["enabled"] == true;
+        ensure!(
+            !has_devchain || images.names.contains_key("devchain"),
+            "--images: devchain.enabled needs an image `devchain`: add its archive"
+        );
+        for (part, (repository, tag)) in &images.names {
+            flags.push(format!("--set-string={part}.image.repository={repository},{part}.image.tag={tag}").into());
+        }
+        flags.splice(..0, file("defaults.json", &defaults(&own, release.is_new(), is_k3s))?);
+        Ok(Self { merged: merged(helm, &flags)?, flags })
+    }
+
+    /// An endpoint can be open only to the cluster, so this is never a failure.
+    pub(super) fn endpoint_checks(&self) -> Vec<Check> {
+        let lists = ["gateway", "network"].map(|section| self.merged[section]["endpoints"].as_array());
+        let urls = lists.into_iter().flatten().flatten().filter_map(Value::as_str);
+        urls.map(|url| endpoint_check(&Endpoint::from(url))).collect()
+    }
+}
+
+pub(super) fn check_endpoints(urls: &[String]) -> Result<()> {
+    urls.iter().try_for_each(|url| Endpoint::from(url.as_str()).check().context("--endpoint"))
+}
+
+/// `own` has the values of the user.
+fn defaults(own: &Value, is_new: bool, is_k3s: bool) -> Value {
+    let mut defaults = json!({});
+    if is_k3s {
+        defaults["operator"]["priorityClassName"] = json!(PRIORITY_CLASS);
+        defaults["gateway"]["priorityClassName"] = json!(PRIORITY_CLASS);
+    }
+    let chains = [&own["gateway"]["endpoints"], &own["gateway"]["endpointsSecret"], &own["network"]["endpoints"]];
+    if is_new && chains.iter().all(|value| value.is_null()) && own["devchain"]["enabled"] != true {
+        defaults["gateway"]["endpoints"] = json!(PUBLIC_ENDPOINTS);
+        // `import` creates a Network for each subnet.
+        if own["network"].is_null() {
+            defaults["network"]["create"] = json!(false);
+        }
+    }
+    defaults
+}
+
+/// Only Helm knows its syntax of `--set`, so a chart that prints its values does the merge.
+fn merged(helm: &Helm, flags: &[OsString]) -> Result<Value> {
+    let chart = helm.scratch.join("values");
+    fs::create_dir_all(chart.join("templates"))?;
+    fs::write(chart.join("Chart.yaml"), "apiVersion: v2\nname: values\nversion: 1.0.0\n")?;
+    fs::write(chart.join("templates/values.yaml"), "values: {{ toJson .Values }}\n")?;
+    let text =
+        host::run(helm.template("values", "values").args(flags)).context("Helm cannot read --set or --values")?;
+    let values = text.lines().find_map(|line| line.strip_prefix("values: "));
+    Ok(serde_json::from_str(values.context("Helm has printed no values")?)?)
+}
+
+fn endpoint_check(endpoint: &Endpoint) -> Check {
+    let uri: Option<axum::http::Uri> = endpoint.url().parse().ok();
+    let host = uri.as_ref().and_then(|uri| uri.host()).unwrap_or_default().trim_matches(['[', ']']);
+    if host.split('.').any(|label| label == "svc") {
+        return Check::ok("endpoint", format!("{endpoint} is inside the cluster"));
+    }
+    let port = uri.as_ref().and_then(axum::http::Uri::port_u16).unwrap_or(if endpoint.has_tls() { 443 } else { 80 });
+    let addresses: Vec<_> = (host, port).to_socket_addrs().into_iter().flatten().take(4).collect();
+    if !addresses.is_empty() && addresses.iter().all(|address| address.ip().is_loopback()) {
+        return Check::warning(
+            "endpoint",
+            format!("{endpoint} would be the pod itself: use the address of the machine"),
+        );
+    }
+    if addresses.iter().any(|address| TcpStream::connect_timeout(address, Duration::from_secs(3)).is_ok()) {
+        return Check::ok("endpoint", format!("{endpoint} accepts connections"));
+    }
+    Check::warning(
+        "endpoint",
+        format!("{endpoint} cannot be reached from here: check it, or name another one with --endpoint"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn public_chain_is_the_default_only_for_a_new_release_without_a_chain() {
+        let public = |own: Value, is_new| !defaults(&own, is_new, false)["gateway"]["endpoints"].is_null();
+        assert!(public(json!({ "operator": { "replicas": 1 } }), true));
+        assert!(!public(json!({}), false));
+        assert!(!public(json!({ "devchain": { "enabled": true } }), true));
+        assert!(!public(json!({ "gateway": { "endpointsSecret": { "name": "a" } } }), true));
+        assert_eq!(defaults(&json!({}), true, false)["network"], json!({ "create": false }));
+        assert!(defaults(&json!({ "network": { "netuid": 7 } }), true, false)["network"].is_null());
+    }
+}
