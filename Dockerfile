@@ -1,6 +1,6 @@
 # The images, for Docker, Podman and buildah: `docker build --target operator --tag localhost/mycelium/operator:dev .`, and in the same
 # way `sidecar`, `devchain`, `example` and `bittensor-11`. `make install` and `make up CLUSTER=kind` use this file. `make release` does not.
-# The target `programs` is no image: with `--output DIRECTORY`, it writes the plugin and the sidecar there.
+# The targets `plugin` and `programs` are no images: with `--output DIRECTORY`, they write the plugin there, and the second one the sidecar too.
 #
 # Both base images must have the same version of Debian.
 ARG RUST=1.95.0
@@ -36,8 +36,10 @@ RUN --mount=type=cache,id=mycelium,target=/cache,sharing=locked compile plugin
 FROM source AS build-wheel
 RUN --mount=type=cache,id=mycelium,target=/cache,sharing=locked compile wheel
 
-FROM scratch AS programs
+FROM scratch AS plugin
 COPY --from=build-plugin /out/kubectl-mycelium /
+
+FROM plugin AS programs
 COPY --from=build-sidecar /out/mycelium-sidecar /
 
 # The user and the certificates are copied, because a command would need the processor of the image.

@@ -6,6 +6,7 @@ export CRANE := $(TOOLS)/crane/0.21.6/bin/crane
 export DOCKER_REGISTRY := $(MYCELIUM_HOME)/docker-registry/usr/bin/docker-registry
 # The files of a release on GitHub: folders `programs` and `python`.
 export ASSETS := $(CARGO_TARGET_DIR)/assets
+export DIST ?= $(CARGO_TARGET_DIR)/dist
 
 check: check-ci
 
@@ -55,17 +56,40 @@ check-tag: ## Check that Cargo.toml and the charts have the version of a tag (GI
 
 PROGRAMS := operator/plugin sidecar
 
+# A release is optimised, unless the command line has PROFILE=dev.
+DIST_PROFILE := $(if $(filter command line,$(origin PROFILE)),$(PROFILE),release)
+DIST_BIN := $(CARGO_TARGET_DIR)/$(DIST_PROFILE:dev=debug)
+
+.PHONY: dist
+dist: ## Write the programs, images, charts, sums and install.sh of a release to target/dist (DIST_URL=, REGISTRY=)
+	@mkdir -p $(DIST) && rm -f $(DIST)/{kubectl-mycelium-*.tar.gz,mycelium-*gz}
+ifeq ($(DIST_PROFILE),dev)
+	@$(MAKE) --no-print-directory build package
+	@.ci/publish pack $(DIST_BIN)/kubectl-mycelium $(DIST_BIN)/mycelium-sidecar
+else
+	@[ "$$(uname)" != Linux ] || $(REPRODUCIBLE) $(MAKE) --no-print-directory build package PROFILE=release
+	@$(MAKE) --no-print-directory program-assets
+endif
+	@MYCELIUM_CLUSTER=$(DIST_BIN)/mycelium-cluster .ci/publish dist
+
+# Install the files of `make dist` on this machine, with k3s, and wait for weights on the development chain.
+.PHONY: first-weights
+first-weights:
+	@e2e/first-weights.sh $(DIST)
+
+# The release gets the sums of all systems in one file.
 .PHONY: assets
-assets: program-assets wheel-assets ## Build the programs and wheels of a release for this system, in target/assets
+assets: dist wheel-assets ## Build the files of `make dist` and the wheels for this system, in target/assets
+	@rm -rf $(ASSETS)/programs && cp -R $(DIST) $(ASSETS)/programs && rm $(ASSETS)/programs/SHA256SUMS
 
 # maturin links a program for old versions of glibc, and checks the result. Its wheel is only the wrapping.
 .PHONY: program-assets
 program-assets: $(VENV)/.build
-	@rm -rf $(CARGO_TARGET_DIR)/programs
+	@rm -rf $(CARGO_TARGET_DIR)/program-wheels
 	@for folder in $(PROGRAMS); do \
-	  $(REPRODUCIBLE) $(MATURIN) $$folder/Cargo.toml --locked --bindings bin --strip $(patsubst %/wheels,%/programs,$(PORTABLE)) || exit; \
+	  $(REPRODUCIBLE) $(MATURIN) $$folder/Cargo.toml --locked --bindings bin --strip $(patsubst %/wheels,%/program-wheels,$(PORTABLE)) || exit; \
 	done
-	@.ci/publish pack $(CARGO_TARGET_DIR)/programs/*.whl
+	@.ci/publish pack $(CARGO_TARGET_DIR)/program-wheels/*.whl
 
 .PHONY: wheel-assets
 wheel-assets:

@@ -1,6 +1,9 @@
 #!/usr/bin/env bash
 # `make install`: builds the images with the Dockerfile, pushes them, and installs or upgrades both charts in the current cluster.
 # docs/reference/install.md describes the variables. The script must also run with the bash 3.2 of macOS.
+#
+# For k3s on this machine, it only builds, and `kubectl mycelium install` does the rest. Elsewhere that program is not at hand: a Mac
+# cannot run what its Docker builds, and neither can a Linux with an older C library than the Dockerfile's.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 
@@ -33,11 +36,8 @@ check_registry() {
 # The command `docker` can be a client without an engine, or another name of Podman.
 docker_works() { docker info >/dev/null 2>&1 && [[ $(docker --version) == Docker* ]]; }
 
-check_tools() {
-  local tool field processor
-  for tool in kubectl helm; do
-    have $tool || fail "$tool is not installed: install it, and add it to PATH"
-  done
+check_builder() {
+  local field processor
   builder=${BUILDER:-}
   if [ -z "$builder" ]; then
     if docker_works; then builder=docker
@@ -49,7 +49,7 @@ check_tools() {
     docker)
       docker buildx version >/dev/null 2>&1 || fail 'Docker has no buildx: install Docker 23 or newer with its buildx plugin'
       # An attestation would give an unchanged image a new id.
-      build=(docker buildx build --load --provenance=false)
+      build=(docker buildx build --provenance=false) load=yes
       field=.Architecture
       ;;
     podman) field=.Host.Arch ;;
@@ -68,7 +68,10 @@ check_tools() {
 kube() { kubectl --context "$context" --request-timeout=30s "$@"; }
 
 check_cluster() {
-  local format='"gitVersion": *"v(1\.([0-9]+))' version
+  local format='"gitVersion": *"v(1\.([0-9]+))' version tool
+  for tool in kubectl helm; do
+    have $tool || fail "$tool is not installed: install it, and add it to PATH"
+  done
   context=$(kubectl config current-context) || fail 'kubectl has no cluster: choose one with kubectl config use-context, or set KUBECONFIG'
   [[ $registry != kind || $context == kind-* ]] || fail "REGISTRY=kind needs a cluster of kind, but the context is \`$context\`: name a registry"
   version=$(kube get --raw /version) || fail "the cluster \`$context\` does not respond: check it with kubectl cluster-info"
@@ -143,24 +146,72 @@ check_values() {
   [[ $manifest != *"$prefix/devchain:"* ]] || parts+=(devchain)
 }
 
+# save IMAGE FILE
+save() { if [ "$builder" = buildah ]; then buildah push "$1" "docker-archive:$2:$1"; else "$builder" save --output "$2" "$1"; fi; }
+
 # load_into_k3s IMAGE FILE: the kubelet deletes unused images when the disk fills, and nothing could pull these again.
 # k3s protects the images whose archives are in its directory. It reads new ones only after a delay.
 load_into_k3s() {
   local archive=$scratch/$2
-  if [ "$builder" = buildah ]; then buildah push "$1" "docker-archive:$archive:$1"; else "$builder" save --output "$archive" "$1"; fi &&
+  save "$1" "$archive" &&
     as_root "$k3s" ctr --namespace k8s.io images import "$archive" &&
     as_root install -D -m 644 "$archive" "${K3S_DATA_DIR:-/var/lib/rancher/k3s}/agent/images/$2"
 }
 
-# publish PART: the tag comes from the content, so exactly the changed images replace pods, also in a checkout with local changes.
-publish() {
-  local name=$prefix/$1 flags id
+# build_target TARGET FLAGS...
+build_target() {
+  local flags
   read -r -a flags <<<"--platform=$platform ${BUILD_FLAGS:-}"
-  say "Building $name"
-  "${build[@]}" "${flags[@]}" --target "$1" --tag "$name:build" --iidfile "$scratch/id" "$root" >&2 ||
-    fail "cannot build $name: see the output above. The cluster was not changed"
+  say "Building $1"
+  "${build[@]}" "${flags[@]}" --target "$@" "$root" >&2 || fail "cannot build $1: see the output above. The cluster was not changed"
+}
+
+# build_image PART: the tag comes from the content, so exactly the changed images replace pods, also in a checkout with local changes.
+build_image() {
+  name=$prefix/$1
+  build_target "$1" ${load:+--load} --tag "$name:build" --iidfile "$scratch/id"
   id=$(sed 's/^sha256://' "$scratch/id" | cut -c1-12)
   "$builder" tag "$name:build" "$name:$id"
+}
+
+commit() { git -C "$root" describe --always --dirty 2>/dev/null || echo checkout; }
+
+# Leaves both programs in target/programs. Returns if the plugin cannot run here.
+hand_over() {
+  local programs=${CARGO_TARGET_DIR:-$root/target}/programs plugin options part
+  plugin=$programs/kubectl-mycelium
+  case $(uname -sm 2>/dev/null) in
+    'Linux x86_64') platform=linux/amd64 ;;
+    'Linux aarch64') platform=linux/arm64 ;;
+    *) return 0 ;;
+  esac
+  say 'The first build takes long. The machine changes only after it.'
+  build_target plugin --output "$programs"
+  "$plugin" --version >/dev/null 2>&1 || return 0
+  options=(install ${VALUES:+--values "$VALUES"} ${SET:+--set "$SET"} "--description=$(commit)")
+  # Finds mistakes before the long part of the build. This name needs no images, and is never installed.
+  "$plugin" "${options[@]}" --check --registry "$prefix" | sed '/^$/,$d'
+  # The values that are installed can need the development chain too.
+  parts=(operator sidecar)
+  if [[ ${SET:-} == *devchain* ]] || grep -qs devchain "${VALUES:-/dev/null}" ||
+    kubectl get deployments --all-namespaces --output=name --selector=app.kubernetes.io/component=devchain 2>/dev/null | grep -q .; then
+    parts+=(devchain)
+  fi
+  for part in "${parts[@]}"; do
+    build_image "$part"
+    save "$name:$id" "$scratch/$part.tar" >&2
+    options+=(--images "$scratch/$part.tar")
+  done
+  build_target programs --output "$programs"
+  # Only a new k3s is a question.
+  ! have k3s || options+=(--yes)
+  "$plugin" "${options[@]}"
+  exit
+}
+
+# publish PART
+publish() {
+  build_image "$1"
   if [ "$registry" = kind ]; then
     kind load docker-image --name "${context#kind-}" "$name:$id" >&2
   elif [ "$registry" = k3s ]; then
@@ -174,7 +225,10 @@ publish() {
 }
 
 check_registry
-check_tools
+check_builder
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+[ "$registry" != k3s ] || hand_over
 check_cluster
 [ "$registry" != k3s ] || check_k3s
 find_releases
@@ -185,8 +239,6 @@ say "Release: ${action:-install} $release in the namespace $namespace"
 say "Images:  ${parts[*]} for $platform, with $builder, to $registry"
 say 'The first build takes long. The cluster changes only after it.'
 
-scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
 images=()
 for part in "${parts[@]}"; do
   publish "$part"
@@ -195,7 +247,7 @@ done
 upgrade=(upgrade --install --create-namespace --wait --timeout "$TIMEOUT")
 helm "${upgrade[@]}" "$crds_release" "$root/charts/mycelium-crds" --kube-context "$context" --namespace "$crds_namespace" >/dev/null
 say "Waiting up to $TIMEOUT for the pods in $namespace"
-if ! chart "${upgrade[@]}" --description "$(git -C "$root" describe --always --dirty 2>/dev/null || echo checkout)"; then
+if ! chart "${upgrade[@]}" --description "$(commit)"; then
   kube get pods --namespace "$namespace" >&2
   fail "the release $release is not ready. If a gateway runs but is not ready, check gateway.endpoints. If pods cannot pull their image, see docs/reference/install.md"
 fi

@@ -24,6 +24,7 @@ def publish(tmp_path):
         (tmp_path / "Cargo.toml").write_text(f'[workspace.package]\nversion = "{version}"\n')
         (tmp_path / "charts/one/Chart.yaml").write_text(chart or f"version: {version}\nappVersion: {version}\n")
         defaults = {"GIT_TAG": f"v{version}", "GITHUB_REPOSITORY": "Owner/Mycelium", "ASSETS": f"{tmp_path}/assets"}
+        defaults["DIST"] = f"{tmp_path}/assets/programs"
         variables = {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}"} | defaults | variables
         command = [tmp_path / ".ci/publish", *arguments]
         return subprocess.run(command, env=variables, capture_output=True, text=True, check=False)

@@ -69,6 +69,8 @@ pub enum Command {
     },
     /// Publish the images and charts of the checkout to an OCI registry.
     Release(ReleaseArgs),
+    /// Write the images as one archive, and the charts, for `make dist`.
+    Dist(DistArgs),
     /// Show the processes of the local cluster and their memory.
     Status,
     /// Print the path of the cluster's kubeconfig.
@@ -101,6 +103,10 @@ pub struct ClusterArgs {
     )]
     network: Option<String>,
 
+    /// Image of the nodes of a new kind cluster. Default: that of kind-config.yaml.
+    #[arg(long, env = "KIND_IMAGE")]
+    pub kind_image: Option<String>,
+
     /// Where a local cluster keeps its objects: `mycelium` is the store of three sidecars. Default: etcd
     #[arg(long, env = "STORE")]
     store: Option<StoreKind>,
@@ -116,6 +122,17 @@ pub struct ReleaseArgs {
     /// Version of the release, such as `0.1.0`.
     #[arg(long, env = "TAG", default_value = "")]
     pub tag: String,
+}
+
+/// Where the files of a release go.
+#[derive(ClapArgs, Debug)]
+pub struct DistArgs {
+    /// Directory for the files.
+    pub directory: PathBuf,
+
+    /// Registry and path of the images that the charts name. Default: none.
+    #[arg(long, default_value = "")]
+    pub registry: String,
 }
 
 /// Arguments for kubectl or helm.

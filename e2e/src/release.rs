@@ -7,14 +7,15 @@
 mod artifact;
 mod registry;
 
-use std::{fmt::Write as _, path::Path};
+use std::{fmt::Write as _, fs, path::Path};
 
 use anyhow::{Context as _, Result, bail};
+use flate2::{Compression, write::GzEncoder};
 
 pub use self::artifact::{Artifact, Layers};
 use self::registry::{Published, Registry};
 use crate::{
-    image::Image,
+    image::{Image, archive},
     progress::{Progress, megabytes},
 };
 
@@ -61,6 +62,25 @@ pub fn artifacts(root: &Path, images: &[Image], target: &Target) -> Result<Vec<A
     let images = images.iter().map(|image| Artifact::image(image, &mut compressed));
     let charts = CHARTS.iter().map(|name| Artifact::chart(&root.join("charts").join(name), name, target));
     images.chain(charts).collect()
+}
+
+/// Writes the images as one archive, and the charts. With an empty `registry`, the charts name no images.
+///
+/// # Errors
+/// When a file cannot be read or written.
+pub fn write(root: &Path, images: &[Image], registry: &str, directory: &Path) -> Result<()> {
+    let version = env!("CARGO_PKG_VERSION");
+    let path = directory.join(format!("mycelium-images-{version}-linux-{}.tar.gz", archive::architecture()));
+    let file = fs::File::create(&path).with_context(|| format!("cannot create `{}`", path.display()))?;
+    let mut compressed = GzEncoder::new(file, Compression::default());
+    archive::write(images, &mut compressed)?;
+    compressed.finish()?;
+    let target = Target { registry: registry.into(), tag: version.into() };
+    for name in CHARTS {
+        let chart = Artifact::chart(&root.join("charts").join(name), name, &target)?;
+        fs::write(directory.join(format!("{name}-{version}.tgz")), &chart.blobs[0].content)?;
+    }
+    Ok(())
 }
 
 /// Checks that the registry responds and accepts uploads of this user.

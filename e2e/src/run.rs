@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 
 use crate::{
-    args::{Args, ClusterArgs, Command, ReleaseArgs},
+    args::{Args, ClusterArgs, Command, DistArgs, ReleaseArgs},
     cluster::choice::{Facts, Kind, choose, docker_answers},
     cluster::kind::KindCluster,
     cluster::programs::{self, Programs},
@@ -47,6 +47,7 @@ pub fn run(args: Args) -> Result<()> {
         Command::Fail { node, failure } => session.running_as_root()?.machine(&node)?.fail(failure),
         Command::Resume { node } => session.running_as_root()?.machine(&node)?.resume(),
         Command::Release(args) => session.release(&args),
+        Command::Dist(args) => session.dist(&args),
         Command::Status => print(&status_table(&Cluster::status(&session.layout)?)),
         Command::Kubeconfig => print(&format!("{}\n", session.kubeconfig()?.display())),
         Command::Kubectl(args) => session.tool("kubectl", &args.arguments),
@@ -97,7 +98,7 @@ impl Session {
             Kind::Kind => {
                 let kubectl = self.tools_for_kind()?;
                 let kind = KindCluster::new(self.workspace.root.clone(), self.layout.clone());
-                let images = kind.up(&self.progress, args.nodes.unwrap_or(1), &kubectl)?;
+                let images = kind.up(&self.progress, args.nodes.unwrap_or(1), args.kind_image.as_deref(), &kubectl)?;
                 let deployment = self.deployment(kubectl, self.layout.kind_kubeconfig(), images);
                 let weights = deployment.run(&self.progress)?;
                 self.finish(&deployment, &weights)
@@ -151,6 +152,11 @@ impl Session {
             self.progress.step("compress", |_| release::artifacts(&self.workspace.root, &images, &target))?;
         release::publish(&self.progress, &artifacts, &target)?;
         print(&release::table(&artifacts, &target))
+    }
+
+    fn dist(&self, args: &DistArgs) -> Result<()> {
+        let images = self.progress.step("images", |step| image::workspace(step, &self.layout, &self.workspace))?;
+        self.progress.step("files", |_| release::write(&self.workspace.root, &images, &args.registry, &args.directory))
     }
 
     fn down(&self) -> Result<()> {

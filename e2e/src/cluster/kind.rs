@@ -38,11 +38,11 @@ impl KindCluster {
 
     /// Creates the cluster if it does not exist, then builds and loads the images. Returns the references of the
     /// images.
-    pub fn up(&self, progress: &Progress, nodes: u8, kubectl: &Kubectl) -> Result<References> {
+    pub fn up(&self, progress: &Progress, nodes: u8, image: Option<&str>, kubectl: &Kubectl) -> Result<References> {
         if packages::find("kind").is_none() {
             bail!("`kind` is not installed: run `go install sigs.k8s.io/kind@v0.33.0`, or use CLUSTER=local");
         }
-        progress.step("kind cluster", |step| self.create(step, nodes, kubectl))?;
+        progress.step("kind cluster", |step| self.create(step, nodes, image, kubectl))?;
         let references = progress.step("docker images", |step| self.build(step))?;
         progress.step("images into kind", |step| self.load(step, &references))?;
         Ok(references)
@@ -58,7 +58,7 @@ impl KindCluster {
         })
     }
 
-    fn create(&self, step: &Step, nodes: u8, kubectl: &Kubectl) -> Result<()> {
+    fn create(&self, step: &Step, nodes: u8, image: Option<&str>, kubectl: &Kubectl) -> Result<()> {
         let clusters = command::run(Command::new("kind").args(["get", "clusters"]))?;
         let kubeconfig = self.layout.kind_kubeconfig();
         if clusters.lines().any(|name| name == self.layout.name()) {
@@ -77,6 +77,7 @@ impl KindCluster {
         let mut kind = Command::new("kind");
         kind.args(["create", "cluster", "--name", self.layout.name(), WAIT]);
         kind.arg(format!("--config={}", grown.display())).arg(format!("--kubeconfig={}", kubeconfig.display()));
+        kind.args(image.filter(|image| !image.is_empty()).map(|image| format!("--image={image}")));
         command::stream(&mut kind, |line| step.say(line))?;
         step.changed("created");
         Ok(())

@@ -84,7 +84,9 @@ impl Artifact {
             files.add(&path, 0o644, text.clone().into());
             Ok(text)
         };
-        edit("values.yaml", &|text| with_repositories(text, &target.registry))?;
+        if !target.registry.is_empty() {
+            edit("values.yaml", &|text| with_repositories(text, &target.registry))?;
+        }
         let description = edit("Chart.yaml", &|text| {
             let line = |line: &str| match line.split_once(": ") {
                 Some((field @ ("version" | "appVersion"), _)) => format!("{field}: {}\n", target.tag),

@@ -37,7 +37,7 @@ create_server() (
   set -e
   mkdir -p "$HOME/bin" "$HOME/forge/public/subnet.git"
   ln -s "$PM2" "$HOME/bin/pm2"
-  # The two commands of k3s that `make install` uses.
+  # The command of k3s that the installer uses.
   cat >"$HOME/bin/k3s" <<SCRIPT
 #!/bin/sh
 export KUBECONFIG=$KUBECONFIG CONTAINERD_ADDRESS=$CONTAINERD

@@ -49,7 +49,7 @@ fn calls_with(machine: &Machine, part: &str) -> Vec<String> {
 fn assert_refused(machine: &Machine, variables: &[&str], words: &str) {
     let (ok, text) = install(machine, variables);
     assert!(!ok && text.contains(words), "{words} in\n{text}");
-    assert!(calls_with(machine, "--target").is_empty() && calls_with(machine, "helm upgrade").is_empty());
+    assert!(calls_with(machine, "--iidfile").is_empty() && calls_with(machine, "helm upgrade").is_empty());
 }
 
 #[test]
@@ -57,7 +57,8 @@ fn images_are_built_for_the_processor_of_the_named_cluster() {
     let machine = laptop("");
     let (ok, text) = install(&machine, &[REGISTRY, ENDPOINTS]);
     assert!(ok && text.contains("Cluster: production at https://cluster.example, Kubernetes 1.33"), "{text}");
-    assert_eq!(calls_with(&machine, "buildx build --load --provenance=false --platform=linux/arm64").len(), 2);
+    assert_eq!(calls_with(&machine, "buildx build --provenance=false --platform=linux/arm64").len(), 2);
+    assert_eq!(calls_with(&machine, "--load --tag").len(), 2);
     let pushed = ["operator", "sidecar"].map(|part| format!("docker push registry.example/me/{part}:0123456789ab"));
     assert_eq!(calls_with(&machine, " push "), pushed);
     let upgrades = calls_with(&machine, "helm upgrade");
@@ -151,7 +152,7 @@ fn kind_needs_no_registry() {
 }
 
 #[test]
-fn k3s_gets_the_images_only_if_it_is_the_whole_cluster() {
+fn without_the_plugin_k3s_gets_the_images_only_if_it_is_the_whole_cluster() {
     let server = |nodes: &str| {
         let machine = laptop(&format!("*metadata.uid*) printf '{nodes}';;"));
         machine.link("env");
@@ -174,4 +175,32 @@ fn k3s_gets_the_images_only_if_it_is_the_whole_cluster() {
     assert_refused(&server("own other"), &variables, "has several: name a registry");
     assert_refused(&server("other"), &variables, "is not the k3s of this machine");
     assert_refused(&laptop(""), &variables, "needs k3s on this machine");
+}
+
+#[test]
+fn plugin_installs_on_k3s_without_kubectl_and_helm() {
+    let server = |plugin: &str| {
+        let machine = laptop("");
+        for tool in ["kubectl", "helm"] {
+            fs::remove_file(machine.bin().join(tool)).unwrap();
+        }
+        machine.record("plugin", plugin);
+        let programs = machine.folder.path().join("target/programs");
+        fs::create_dir_all(&programs).unwrap();
+        fs::rename(machine.bin().join("plugin"), programs.join("kubectl-mycelium")).unwrap();
+        machine
+    };
+    let machine = server("");
+    let (ok, text) = install(&machine, &["REGISTRY=k3s", ENDPOINTS]);
+    let last = machine.calls().pop().unwrap();
+    assert!(ok && last.starts_with("plugin install --set gateway.endpoints={ws://a.example,"), "{text}{last}");
+    assert!(last.matches("--images").count() == 2 && !last.contains("--yes"), "a new k3s needs an answer: {last}");
+
+    machine.record("k3s", "");
+    let (ok, text) = install(&machine, &["REGISTRY=k3s", "SET=devchain.enabled=true"]);
+    let last = machine.calls().pop().unwrap();
+    assert!(ok && last.ends_with("/devchain.tar --yes"), "{text}{last}");
+
+    let machine = server(r#"case "$*" in *--check*) echo 'FAILED memory'; exit 1;; esac"#);
+    assert_refused(&machine, &["REGISTRY=k3s"], "FAILED memory");
 }

@@ -74,11 +74,11 @@ impl Reader {
         let machine = node["metadata"]["name"].as_str().context("the cluster has no machine")?;
         let public_address =
             node["status"]["addresses"][0]["address"].as_str().context("the machine has no address")?;
+        let values = format!("gateway.endpoints={{{CHAIN},{CHAIN}/second}},network.create=false");
         let own = vec![
-            ("wss://entrypoint-finney.opentensor.ai:443", CHAIN.to_owned()),
-            ("wss://lite.chain.opentensor.ai:443", format!("{CHAIN}/second")),
             ("--endpoint finney", format!("--endpoint {CHAIN}")),
-            ("docker buildx build", "buildah build --layers $BUILD_FLAGS".to_owned()),
+            ("target/programs", "$CARGO_TARGET_DIR/programs".to_owned()),
+            ("make install REGISTRY=k3s\n", format!("make install REGISTRY=k3s SET='{values}'\n")),
             ("sudo install", "install".to_owned()),
             ("/usr/local/bin", "~/bin".to_owned()),
             ("server-1", machine.to_owned()),
