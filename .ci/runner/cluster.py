@@ -8,7 +8,7 @@ import subprocess
 from dataclasses import dataclass
 from enum import Enum
 
-from runner.step import BIN, HOME, LOGS, Step
+from runner.step import BIN, HOME, LOGS, PROFILE, Step
 
 CLUSTER = BIN / "mycelium-cluster"
 PM2 = HOME / "pm2/node_modules/.bin/pm2"
@@ -20,6 +20,7 @@ class On(Enum):
     QUICKSTART = "the cluster of `make up`"
     MACHINES = "that cluster with three machines, and without its validators and miners"
     NOTHING = "no cluster: the tests start their own"
+    RELEASE_FILES = "no cluster, and the files of `make dist`"
 
 
 @dataclass(frozen=True)
@@ -69,6 +70,7 @@ STEPS = {
         Batch(["failover::validator_that_is_cut_off", "failover::standby_continues_with_all_files"], on=On.MACHINES),
     ],
     "release": [Batch(["empty_cluster::release::", "empty_cluster::helm::"], on=On.NOTHING)],
+    "install": [Batch(["empty_cluster::install::"], on=On.RELEASE_FILES)],
     "images": [Batch(["empty_cluster::dockerfile::make_install"], on=On.NOTHING)],
     "cluster-long": [
         Batch(["wallet::"], threads=2),
@@ -79,6 +81,8 @@ STEPS = {
     ],
     "failover-long": [Batch(["failover::"], on=On.MACHINES)],
     "failover-releases": [Batch(["failover::releases::", "failover::diagnosis::"], on=On.MACHINES)],
+    "server": [Batch(["empty_cluster::install::in_use::"], on=On.RELEASE_FILES)],
+    "kind-install": [Batch(["empty_cluster::kind::"], on=On.RELEASE_FILES)],
     "dockerfile-long": [Batch(["empty_cluster::dockerfile::"], on=On.NOTHING)],
 }
 
@@ -93,6 +97,8 @@ def prepare(step: Step, on: On) -> bool:
     if on is On.NOTHING:
         # The first pages of the manual start from pm2.
         return step.make(str(PM2))
+    if on is On.RELEASE_FILES:
+        return step.make("dist", f"PROFILE={PROFILE}")
     if on is On.QUICKSTART:
         return step.make("up")
     # The validators and miners of the quickstart would only take processor time.
@@ -115,4 +121,13 @@ def run(step: Step) -> None:
         logs = HOME / "cluster-mycelium-test/logs"
         if logs.exists():
             subprocess.run(["cp", "-rT", logs, LOGS / step.name], check=False)
+        step.run(CLUSTER, "down")
+
+
+def kind(step: Step) -> None:
+    """Run `make up CLUSTER=kind` from nothing. It ends when the chain has revealed the weights."""
+    step.run(CLUSTER, "down")
+    try:
+        step.check("up", "CLUSTER=kind")
+    finally:
         step.run(CLUSTER, "down")

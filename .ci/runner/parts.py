@@ -40,10 +40,11 @@ STEPS: dict[str, Callable[[Step], object]] = {
     "upgrade": lambda step: step.pytest("e2e/compatibility", "upgrade.py"),
     "installs": lambda step: step.pytest(".ci/tests", "installs.py"),
     "publish": lambda step: step.make("test-publish"),
+    "kind-up": cluster.kind,
     **dict.fromkeys(cluster.STEPS, cluster.run),
 }
 # These need root, and the packages of `make test-packages`.
-PRIVILEGED = {*cluster.STEPS, "judges-all", "two-clusters", "upgrade", "installs", "publish"}
+PRIVILEGED = {*cluster.STEPS, "judges-all", "two-clusters", "upgrade", "installs", "publish"} - {"kind-install"}
 
 # The parts of `make test-all`. `.ci/run` runs the first four, and has a fixed budget: a test that enters them pushes
 # another one out.
@@ -60,6 +61,7 @@ ALL = {
     "plugin": ["plugin"],
     "machines": ["machines"],
     "release": ["release"],
+    "install": ["install"],
     "images": ["images"],
 }
 # The parts that `make test-long` adds.
@@ -76,6 +78,8 @@ LONG = {
     "failover-long": ["failover-long"],
     "failover-releases": ["failover-releases"],
     "dockerfile-long": ["dockerfile-long"],
+    "server": ["server"],
+    "kind": ["kind-up", "kind-install"],
 }
 PARTS = ALL | LONG
 # The time that a part may take on two cores, once the programs and tests are compiled.

@@ -40,8 +40,12 @@ def test_jobs_have_a_timeout_and_only_read_by_default():
 )
 def test_workflow_runs_each_part_as_a_job(workflow, target, names):
     job = WORKFLOWS[workflow]["jobs"]["test"]
-    assert job["strategy"]["matrix"]["part"] == list(names)
+    assert job["strategy"]["matrix"]["part"] == [name for name in names if name != "kind"]
     assert {"run": f"make {target}", "env": {"ONLY": "${{ matrix.part }}"}} in job["steps"]
+
+
+def test_kind_runs_outside_a_container():
+    assert "container" not in WORKFLOWS["long.yml"]["jobs"]["kind"]
 
 
 def earlier(job):

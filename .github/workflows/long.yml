@@ -30,6 +30,7 @@ jobs:
           - plugin
           - machines
           - release
+          - install
           - images
           - fuzz
           - simulate
@@ -43,6 +44,7 @@ jobs:
           - failover-long
           - failover-releases
           - dockerfile-long
+          - server
     runs-on: ${{ vars.TEST_RUNNER || 'ubuntu-24.04' }}
     # As in checks.yml.
     container:
@@ -68,6 +70,16 @@ jobs:
           name: ${{ matrix.part }}-logs-${{ github.run_attempt }}
           path: target/test-logs
           retention-days: 14
+
+  # The runner has Docker and kind, which a container has not.
+  kind:
+    runs-on: ${{ vars.TEST_RUNNER || 'ubuntu-24.04' }}
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: make test-long ONLY=kind-up
 
   dependencies:
     runs-on: ubuntu-24.04

@@ -2,5 +2,7 @@
 
 mod dockerfile;
 mod helm;
+mod install;
+mod kind;
 mod reader;
 mod release;

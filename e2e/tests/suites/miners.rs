@@ -1,6 +1,6 @@
 //! Miners of the SDK under faults and changes, with a validator that sends signed requests. Each test has a chain of its own.
 
-mod dead_server;
+pub(crate) mod dead_server;
 mod fleet;
 mod income;
 pub(crate) mod program;

@@ -11,9 +11,9 @@ use crate::wallet::subnet::{PATIENCE, Subnet, image};
 use crate::world::SYSTEM;
 
 /// A message waits for three minutes.
-const MESSAGE_PATIENCE: Duration = Duration::from_mins(8);
+pub(crate) const MESSAGE_PATIENCE: Duration = Duration::from_mins(8);
 /// Prints the body of each request, and responds as Discord does.
-const RECEIVER: &str = "
+pub(crate) const RECEIVER: &str = "
 from http.server import BaseHTTPRequestHandler, HTTPServer
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
