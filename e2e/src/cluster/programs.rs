@@ -39,11 +39,11 @@ pub struct Programs {
 impl Programs {
     /// The set that the last `up` selected. It works without the sources.
     pub fn chosen(layout: &Layout) -> Result<Self> {
-        let kubectl = layout.bin().join("kubectl");
-        let target = fs::read_link(&kubectl)
-            .with_context(|| format!("`{}` does not exist: run `make up` first", kubectl.display()))?;
-        let folder = target.parent().and_then(Path::parent);
-        let folder = folder.context("the link to kubectl has no valid target: run `make up`")?.to_owned();
+        // Only drafts have an extension, and `ensure` keeps one complete set.
+        let mut folders = fs::read_dir(layout.programs()).into_iter().flatten().flatten().map(|entry| entry.path());
+        let folder = folders.find(|folder| folder.extension().is_none() && folder.join("bin").is_dir());
+        let folder =
+            folder.with_context(|| format!("`{}` is empty: run `make up` first", layout.programs().display()))?;
         Ok(Self { folder })
     }
 
