@@ -18,7 +18,7 @@ const KERNEL_MIN: (u32, u32) = (4, 18);
 const PORTS: [u16; 10] = [6443, 6444, 10010, 10248, 10249, 10250, 10256, 10257, 10258, 10259];
 /// k3s with its images, and those of Mycelium.
 const DISK_MIN: u64 = 3 * GIB;
-/// A subnet with PyTorch takes about half of this.
+/// A subnet with `torch` takes about half of this.
 const DISK_COMFORTABLE: u64 = 20 * GIB;
 
 /// Files and outputs of the machine, as text.

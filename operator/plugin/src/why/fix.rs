@@ -45,7 +45,7 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         with_flags(&evidence.log_args(pod, Timestamp::now()).iter().map(String::as_str).collect::<Vec<_>>())
     };
 
-    if let Some(command) = for_data(kubectl, node, problem, with_flags) {
+    if let Some(command) = for_data(kubectl, node, problem, with_flags).or_else(|| on_machine(node, problem)) {
         return command;
     }
     match (cause(node, problem), node.pod()) {
@@ -110,12 +110,6 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         (problems::VTRUST_LOW | problems::REQUESTS_LOST | problems::EARNINGS_FELL, _) => {
             with_flags(&["mycelium", "logs", &name])
         }
-        (reason::MACHINE_RENAMED, _) => {
-            let old = node.status.pod.as_ref().and_then(|pod| pod.node.as_deref());
-            format!("{} # on that server, for k3s", k3s::command_for_name(old.unwrap_or("OLD_NAME")))
-        }
-        (reason::PORT_IN_USE, _) => "sudo ss --listening --tcp --numeric --processes # on that machine".into(),
-        (problems::DISK_FILLING, _) => "df -h # on the machine of the pod".into(),
         (reason::NOT_LISTENING, _) => with_flags(&["mycelium", "restart", &name]),
         (cause, Some(pod)) if has(c::SERVING, cause) => log(pod),
         (
@@ -137,6 +131,19 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         }
         (_, Some(pod)) if problem.is_symptom() => log(pod),
         _ => with_flags(&["describe", &name]),
+    }
+}
+
+/// The command for a problem that only the machine itself shows or repairs.
+fn on_machine(node: &Node, problem: &Problem) -> Option<String> {
+    match problem.reason.as_str() {
+        reason::MACHINE_RENAMED => {
+            let old = node.status.pod.as_ref().and_then(|pod| pod.node.as_deref());
+            Some(format!("{} # on that server, for k3s", k3s::command_for_name(old.unwrap_or("OLD_NAME"))))
+        }
+        reason::PORT_IN_USE => Some("sudo ss --listening --tcp --numeric --processes # on that machine".into()),
+        problems::DISK_FILLING => Some("df -h # on the machine of the pod".into()),
+        _ => None,
     }
 }
 
