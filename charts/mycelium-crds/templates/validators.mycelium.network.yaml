@@ -1063,6 +1063,13 @@ spec:
                   Example: `{repository: "https://git.example/owner/subnet.git"}`
                 nullable: true
                 properties:
+                  initialCommit:
+                    description: |-
+                      Full hash of the commit that the first pod runs, in place of the newest one of `ref`. It gets exactly the versions of
+                      `initialRequirements`, and later commits keep packages that their lock file does not name. `adopt` enters the commit of your clone.
+                    nullable: true
+                    pattern: ^([0-9a-f]{40}|[0-9a-f]{64})$
+                    type: string
                   initialRequirements:
                     description: |-
                       Python packages that an empty virtual environment gets before the installation, at most 1000. They keep their versions unless
@@ -4665,6 +4672,11 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  waitForFirstPod:
+                    description: |-
+                      Start no update until the first pod has set weights or served, has failed, or has been silent for five epochs, or until the
+                      subnet raises its version key. So the first update has a working pod to go back to. Default: false.
+                    type: boolean
                   window:
                     description: "Time of the week in which updates start. A rollback does not wait for it. Default: any time."
                     nullable: true

@@ -30,6 +30,11 @@ pub struct SourceSpec {
     #[serde(rename = "ref", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200))]
     pub git_ref: Option<String>,
+    /// Full hash of the commit that the first pod runs, in place of the newest one of `ref`. It gets exactly the versions of
+    /// `initialRequirements`, and later commits keep packages that their lock file does not name. `adopt` enters the commit of your clone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^([0-9a-f]{40}|[0-9a-f]{64})$"))]
+    pub initial_commit: Option<String>,
     /// Shell commands that install a commit into the virtual environment. Default: `uv.lock` or `poetry.lock`, or else
     /// `requirements.txt` and the project itself.
     ///

@@ -53,6 +53,10 @@ pub struct UpdatesSpec {
     /// Time of the week in which updates start. A rollback does not wait for it. Default: any time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<UpdateWindow>,
+    /// Start no update until the first pod has set weights or served, has failed, or has been silent for five epochs, or until the
+    /// subnet raises its version key. So the first update has a working pod to go back to. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wait_for_first_pod: bool,
     /// Update only to the image with `approvedDigest`. The condition `ImageCurrent` names the digest that waits. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_approval: bool,

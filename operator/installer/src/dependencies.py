@@ -119,6 +119,9 @@ def install(settings: Settings, release: Release, env: dict[str, str]) -> None:
     if _has_uv_lock(settings):
         # Owners forget to lock a new dependency. The locked versions stay in both cases.
         sync = ["uv", "sync", python, "--all-packages"]
+        if "SOURCE_INITIAL_COMMIT" in env:
+            # The old environment may have extras of the lock file.
+            sync.append("--inexact")
         run(sync, otherwise=[*sync, "--frozen"])
     elif (tree / "poetry.lock").exists():
         run(["uv", "tool", "run", f"--python={sys.executable}", POETRY, "install", "--no-interaction"])

@@ -150,6 +150,9 @@ def _install_with_old(settings: Settings, release: Release, base: Path | None) -
         else:
             _create(settings, _initial_requirements())
         _install(settings, release)
+        if not base and release.commit == os.environ.get("SOURCE_INITIAL_COMMIT"):
+            # This commit has worked with these versions, whatever its files ask for.
+            dependencies.seed(settings, _initial_requirements(), variables(settings))
     except (commands.ServerError, commands.FullVolumeError):
         raise
     except commands.InstallError as error:

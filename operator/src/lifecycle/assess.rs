@@ -195,7 +195,14 @@ impl Judge<'_> {
     /// The best that the pod has shown, and the time from which it counts.
     fn proof(&self) -> Option<(Timestamp, Proof)> {
         if self.has_weights() && !pod_health::is_in_crash_loop(self.pod, self.facts.now) {
-            return Some((self.facts.now, Proof::Weights));
+            if self.phase != Phase::Starting || watchdog::has_sent_weights(self.facts, self.status) {
+                return Some((self.facts.now, Proof::Weights));
+            }
+            // These can be the last weights before a move, and the new program may yet fail to load.
+            if pod_health::program_runs(self.pod) {
+                let started = pod_health::program_started(self.pod).unwrap_or(self.since());
+                return Some((started + PROVEN_AFTER, Proof::Weights));
+            }
         }
         let ready = self.since() + PROVEN_AFTER;
         let axon =

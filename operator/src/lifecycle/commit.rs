@@ -7,7 +7,7 @@ use crds::v1alpha1::conditions::reason;
 
 use super::facts::Facts;
 use super::history::{History, Update};
-use crate::model::feed::Followed;
+use crate::model::feed::{Followed, HEAD, Release};
 
 /// The commit for the spec, which is `None` without a source. An error is reason and message of `UpToDate`.
 pub(super) fn resolve(facts: &Facts<'_>, history: &History) -> Result<Option<Update>, (&'static str, String)> {
@@ -21,6 +21,11 @@ pub(super) fn resolve(facts: &Facts<'_>, history: &History) -> Result<Option<Upd
     }
     if let Some(known) = history.commit_of(source) {
         return Ok(Some(known));
+    }
+    // After a change of the ref, the first commit would be a step back.
+    if let (Some(digest), Ok(feed), None) = (source.initial_commit.clone(), &followed.feed, &history.working) {
+        let tag = source.git_ref.clone().unwrap_or(HEAD.into());
+        return Ok(Some(Update { image: feed.image(&Release { tag, digest }), template: followed.template }));
     }
     match (followed.feed, facts.registry.answers.get(&followed.container)) {
         (Ok(feed), Some(Ok(release))) => Ok(Some(Update { template: followed.template, image: feed.image(release) })),

@@ -27,6 +27,8 @@ use crate::resources::preparation;
 
 /// Requeue delay of a release that waits for its window, or for a block.
 const WAIT_RECHECK: Duration = Duration::from_secs(20);
+/// Enough for a warm-up and a reveal, and less than half of the usual activity cutoff.
+const FIRST_POD_EPOCHS: u64 = 5;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) enum ReleaseState {
@@ -45,6 +47,7 @@ pub(super) enum ReleaseState {
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Wait {
+    FirstPod,
     Approval,
     Delay(Timestamp),
     Download(Progress),
@@ -129,7 +132,7 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
         Some(Wait::Delay(due)) => facts.until(due),
         _ => Some(WAIT_RECHECK),
     };
-    if matches!(wait, Some(Wait::Approval | Wait::Delay(_))) {
+    if matches!(wait, Some(Wait::FirstPod | Wait::Approval | Wait::Delay(_))) {
         images.clear();
     }
     let recheck = recheck.into_iter().chain(unchanged.recheck).min();
@@ -249,6 +252,9 @@ fn wait(
     if !timing::is_approved(spec, &waiting.updates) {
         return Some(Wait::Approval);
     }
+    if spec.wait_for_first_pod && !is_urgent && awaits_first_pod(facts, history, assessment) {
+        return Some(Wait::FirstPod);
+    }
     let due = waiting.since + Duration::from_secs(spec.delay_seconds.unwrap_or(0).into());
     if facts.now < due && !is_urgent {
         return Some(Wait::Delay(due));
@@ -279,6 +285,21 @@ fn wait(
         return Some(Wait::Pod);
     }
     awaits_weights(facts, history, assessment).then_some(Wait::Weights)
+}
+
+/// Whether the first pod may still show that the program works here as it did before its move.
+fn awaits_first_pod(facts: &Facts<'_>, history: &History, assessment: &Assessment) -> bool {
+    let has_worked = history.working.as_ref().is_some_and(|working| working.proof != Proof::Ready);
+    if has_worked || history.entries.len() > 1 {
+        return false;
+    }
+    let Some(pod) = facts.live() else { return true };
+    if pod_health::cannot_pull(pod) || pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) {
+        return false;
+    }
+    let status = &assessment.watchdog;
+    let Some(started) = status.started_block else { return true };
+    facts.block() < started + facts.epochs(FIRST_POD_EPOCHS) && !watchdog::is_version_key_raised(status)
 }
 
 /// Commits can come faster than weights, and would then keep them away. So some pods on trial get the time for their first ones.

@@ -186,6 +186,9 @@ fn waits(images: &str, wait: &Wait, digest: &str) -> Verdict {
         Wait::Download(_) => (reason::UPDATE_PENDING, "for its download".into()),
         Wait::Delay(due) => (reason::UPDATE_PENDING, format!("until {due:.0}, as updates.delaySeconds asks")),
         Wait::Window => (reason::UPDATE_PENDING, "for updates.window".into()),
+        Wait::FirstPod => {
+            (reason::UPDATE_PENDING, "until the first pod has worked, as updates.waitForFirstPod asks".into())
+        }
         Wait::Pod => (reason::UPDATE_PENDING, "until the pod has started".into()),
         Wait::Weights => (reason::UPDATE_PENDING, "for the first weights of the pod on trial".into()),
     };

@@ -222,6 +222,11 @@ fn sidecar_signs(pod: &Pod) -> bool {
     wallet::mode_of(pod) != Some(WalletMode::Mounted)
 }
 
+/// Whether the sidecar of the running pod has sent weights itself.
+pub(super) fn has_sent_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
+    is_own(status, facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()?.weights_block))
+}
+
 /// Block of the newest weights of the running pod that the chain has applied. The metagraph tells them neither from a commit nor from
 /// those of another program, so the sidecar must confirm them, as far as its release can.
 pub(super) fn applied_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> Option<u64> {

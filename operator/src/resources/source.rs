@@ -115,6 +115,9 @@ fn fetch(source: &SourceSpec, program: &Container) -> Container {
 fn install(source: &SourceSpec, program: &Container) -> Container {
     let mut container = step(labels::INSTALL, command("install", source, ROOT), program);
     set(&mut container, "SOURCE_REQUIREMENTS", &source.initial_requirements.join(" "));
+    if let Some(commit) = &source.initial_commit {
+        set(&mut container, "SOURCE_INITIAL_COMMIT", commit);
+    }
     let own = container.volume_mounts.get_or_insert_default();
     // git cannot replace a mounted file.
     own.retain(|mount| !Path::new(&mount.mount_path).starts_with(WORK_TREE));

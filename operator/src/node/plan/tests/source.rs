@@ -65,6 +65,58 @@ fn commits_get_trial_rollback_and_undo_and_the_volume_keeps_those_to_go_back_to(
     assert_eq!(run.next_commits()[0], "main@b");
 }
 
+/// A first pod with the commit `a`, whose branch has `b`. It starts at block 100.
+fn adopted() -> Run {
+    let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
+    let change = |spec: &mut Value| {
+        spec["source"]["initialCommit"] = json!("a");
+        spec["updates"] = json!({ "waitForFirstPod": true });
+    };
+    run.node.spec = with_source(change).spec;
+    run.observed.history = History::default();
+    let old = run.observed.pod.take();
+    run.push("b");
+    assert_eq!(run.next_commits()[0], "HEAD@a");
+    run.observed.pod = old;
+    run.start_next_pod();
+    run.at(100);
+    run
+}
+
+#[test]
+fn first_pod_keeps_its_commit_until_it_has_worked_or_cannot() {
+    let ends: [fn(&mut Run) -> String; 4] = [
+        |run| run.weights_at(150),
+        |run| run.at(310),
+        |run| {
+            run.observed.pod = Some(aged(run.observed.pod.take().unwrap(), 120, false, Some("CrashLoopBackOff")));
+            run.at(150)
+        },
+        |run| {
+            run.observed.registry.version_key = Some(2);
+            run.at(150)
+        },
+    ];
+    for (index, end) in ends.into_iter().enumerate() {
+        let mut run = adopted();
+        run.observed.registry.version_key = Some(1);
+        assert_eq!(run.at(145), "");
+        run.expect(0, "UpdatePending", "until the first pod has worked");
+        end(&mut run);
+        assert_eq!(run.next_commits()[0], "main@b", "case {index}");
+    }
+}
+
+#[test]
+fn weights_of_the_old_program_do_not_prove_one_that_has_just_started() {
+    let mut run = adopted();
+    run.observed.history.working = None;
+    run.observed.pod = Some(aged(run.observed.pod.take().unwrap(), 5, true, None));
+    assert_eq!(run.weights_at(110), "");
+    run.settle(60);
+    assert_eq!(run.observed.history.working.as_ref().map(|working| working.proof), Some(Proof::Weights));
+}
+
 #[test]
 fn a_busy_branch_ends_only_every_other_trial() {
     let mut run = proven(json!({}));
