@@ -20,6 +20,7 @@ mod state;
 mod status;
 mod store;
 mod submissions;
+mod subnets;
 mod verify;
 mod watch;
 mod weights;
@@ -80,6 +81,8 @@ pub(crate) enum Command {
     /// Your present validator can keep running. The command takes no lease, submits nothing, and signs only extrinsics that have
     /// already expired.
     Doctor(doctor::DoctorArgs),
+    /// List the subnets on which a hotkey is registered. It signs nothing, and needs no running sidecar
+    Subnets(subnets::SubnetsArgs),
     /// Check whether a hotkey is a validator with sufficient stake. The exit code is 2 if it is not
     Verify(verify::VerifyArgs),
     /// List the validators and miners of the subnet
@@ -132,6 +135,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::CanI(args) => return block_on(can_i::run(&args)),
         Command::Author(args) => return block_on(author::run(&args)),
         Command::Run(args) => run::run(&args)?,
+        Command::Subnets(args) => block_on(Box::pin(subnets::run(&args)))?,
         Command::Nodes(args) => block_on(nodes::run(&args))?,
         Command::Weights(args) => block_on(weights::run(&args))?,
         Command::Status(args) => block_on(status::run(&args))?,

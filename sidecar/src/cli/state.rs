@@ -1,5 +1,6 @@
 //! `state`: copies the program's directory to the store and back. [`crate::checkpoint`] has the design.
 
+mod pack;
 mod restore;
 mod save;
 mod switch;
@@ -32,6 +33,8 @@ pub(crate) enum StateCommand {
     Import(transfer::ImportArgs),
     /// Add the files of a .tar.gz of any size from the standard input to the directory. The program must not run
     Unpack(unpack::UnpackArgs),
+    /// Write the files that have changed since a time to the standard output, as .tar.gz of any size. The program must not run
+    Pack(pack::PackArgs),
     /// Copy the files before newer code starts, or give the copy back to the old code. The program must not run
     Switch(switch::SwitchArgs),
 }
@@ -66,6 +69,7 @@ pub(super) async fn run(command: StateCommand) -> anyhow::Result<()> {
         StateCommand::Export(args) => transfer::export(&args),
         StateCommand::Import(args) => transfer::import(&args),
         StateCommand::Unpack(args) => unpack::run(&args),
+        StateCommand::Pack(args) => pack::run(&args),
         StateCommand::Switch(args) => switch::run(&args),
     }
 }
