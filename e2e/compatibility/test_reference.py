@@ -18,6 +18,7 @@ def test_each_flag_is_described() -> None:
     page = reference.text_of("commands")
     flags = {name.split()[-1] for name in names.commands() if " --" in name and "mycelium-devchain" not in name}
     hidden = names.hidden_flags(names.rust_source(names.ROOT / "sidecar/src"))
+    hidden |= names.hidden_flags(names.rust_source(names.ROOT / "operator/plugin/src"))
     assert {flag for flag in flags - hidden if not re.search(rf"\| `(-\w, )?{flag}[ `\[]", page)} == {"--version"}
 
 

@@ -242,6 +242,46 @@ def test_first_environment_has_the_versions_of_the_old_one(node):
     assert node.run(VERSION) == "2"
 
 
+def test_initial_commit_gets_the_old_versions_and_later_ones_keep_the_extras(node):
+    for name in ("scoring", "extra"):
+        forge.publish(node.directory, name, 2)
+    (node.owner / "pyproject.toml").write_text('[project]\nname = "s"\nversion = "1"\ndependencies = ["scoring"]\n')
+    first = node.commit("uv lock --quiet --default-index $PIP_INDEX_URL")
+    node.env |= {"SOURCE_REQUIREMENTS": "extra==2 scoring==1", "SOURCE_INITIAL_COMMIT": first}
+    node.start(first)
+    assert node.packages() == ["extra==2", "scoring==1"]
+    node.start(node.commit("touch next"), first)
+    assert node.packages() == ["extra==2", "scoring==2"]
+
+
+@pytest.mark.parametrize("command", ["python3 neurons/main.py --netuid 7", "python -m neurons.main", "bash run.sh"])
+def test_check_loads_the_libraries_and_never_the_program(node, command):
+    files = {
+        "neurons/main.py": "import os, config\nfrom own import parts\nopen('started', 'w')\nif os: import optional",
+        "own/__init__.py": "open('started', 'w')",
+        "own/parts.py": "from . import deep",
+        "own/deep.py": "from scoring import VERSION",
+        "run.sh": "# python other.py\npython neurons/main.py",
+        "requirements.txt": "scoring",
+    }
+    for name, text in files.items():
+        (node.owner / name).parent.mkdir(exist_ok=True)
+        (node.owner / name).write_text(text)
+    node.start(node.commit("true"))
+    script = (ROOT / "operator/plugin/src/actions/load_check.py").read_text()
+
+    def check(copied):
+        return node.step("run", "python", "-c", script, copied, *command.split())
+
+    check("config")
+    with pytest.raises(RuntimeError, match="`import config`"):
+        check("")
+    node.run("echo 'from scoring import REMOVED' >own/deep.py")
+    with pytest.raises(RuntimeError, match="cannot import name 'REMOVED'"):
+        check("config")
+    assert not (node.tree / "started").exists()
+
+
 def test_volume_has_the_layout_of_version_1(node):
     """A later release must find these files, or each restart needs the servers."""
     first = node.start(node.commit("touch a"))

@@ -8,6 +8,7 @@ mod backup;
 mod copy;
 mod files;
 mod first_start;
+mod load_check;
 mod local_file;
 mod prepare;
 mod relocate;
@@ -17,15 +18,17 @@ mod restore;
 mod retry;
 mod space;
 mod start;
-mod target;
+pub(crate) mod target;
 mod undo;
 mod update;
 mod volume_pod;
+pub(crate) mod written;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 
+pub(crate) use self::copy::size_of;
 use crate::kubectl::Kubectl;
 
 #[derive(clap::Subcommand)]

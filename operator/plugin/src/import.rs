@@ -7,17 +7,20 @@
 mod args;
 mod chain;
 mod compose;
+mod decided;
 mod docker;
 mod flags;
 mod git;
 mod guard;
 mod javascript;
+mod machine;
 mod order;
 mod pm2;
 mod pod;
 mod ports;
 mod python;
 mod resources;
+mod running;
 mod selection;
 mod service;
 mod settings;
@@ -38,14 +41,20 @@ use std::{env, io};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use serde_json::json;
 
-pub(crate) use self::args::Args;
+pub(crate) use self::args::{Args, Role};
+pub(crate) use self::git::root as clone_of;
 use self::guard::Guard;
+pub(crate) use self::machine::CHAIN_PORTS;
 use self::resources::Output;
+pub(crate) use self::running::{Imported, Running};
 use self::service::Service;
 use self::source::{Place, Report};
+pub(crate) use self::steps::Transfer;
+pub(crate) use self::text::slug;
 use self::text::{Origin, Text};
 use self::tree::Node;
 use self::variables::{Environment, Variable, Variables};
+pub(crate) use self::volumes::Origin as DataOrigin;
 use crate::kubectl::Kubectl;
 use crate::output;
 
@@ -55,6 +64,8 @@ struct Context<'a> {
     variables: Variables,
     report: Report,
     is_compose: bool,
+    /// Whether `adopt` has read the input from what runs.
+    is_running: bool,
     repository: Option<git::Repository>,
 }
 
@@ -68,7 +79,8 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 }
 
 fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode> {
-    let (text, start) = input(&args.input)?;
+    let (text, start) = input(args.input.as_deref().context("name the file to import")?)?;
+    ensure!(args.with_data || args.keep_path.is_empty(), "--keep-path needs --with-data: add that flag");
     let (services, context) = read(&text, &start, args, guard)?;
     let miners = selection::miners(&services, &context);
     let (mut report, mut outputs) = (Report::default(), Vec::new());
@@ -82,7 +94,9 @@ fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode
         let (services, context) = read(&text, &start, &args, guard)?;
         outputs.push(build(kubectl, services, (context, &start), guard, &mut report)?);
     }
-    if outputs.len() > 1 && outputs[0].services > 1 {
+    let errors = errors(&report, guard);
+    ensure!(errors.is_empty(), "{}", errors.join("\nerror: "));
+    if outputs.len() > 1 && outputs[0].decided.services.len() > 1 {
         report.warn(
             &start,
             "each miner gets its own copy of the other services: to share one, run it elsewhere and pass --skip",
@@ -90,10 +104,11 @@ fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode
     }
 
     for (level, text) in report.lines(args.verbose) {
-        output::note(&output::line(&format!("{level}: {}", guard.redact(&text))));
+        output::note(&output::line(&format!("{level}: {}", guard.redact(&text).replace(".\n", ". "))));
     }
     let (mut objects, mut steps) = (Vec::new(), Vec::new());
     for output in outputs {
+        output::note(&output::line(&guard.redact(&decided::line(&output))));
         // The miners share their Network.
         let new: Vec<_> = output.objects.into_iter().filter(|object| !objects.contains(object)).collect();
         objects.extend(new);
@@ -106,14 +121,19 @@ fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
+/// All that is missing, each once.
+fn errors(report: &Report, guard: &Guard) -> Vec<String> {
+    let mut texts = Vec::new();
+    for text in report.errors.iter().map(|error| guard.redact(&format!("{error:#}"))) {
+        if !texts.contains(&text) {
+            texts.push(text);
+        }
+    }
+    texts
+}
+
 fn read<'a>(text: &str, start: &Place, args: &'a Args, guard: &mut Guard) -> Result<(Vec<Service>, Context<'a>)> {
-    let mut context = Context {
-        args,
-        variables: Variables::default(),
-        report: Report::default(),
-        is_compose: false,
-        repository: None,
-    };
+    let mut context = Context::new(args);
     let services = context.services(text, start);
     // A script adds variables, and its error may quote them.
     guard.remember(&context.variables.known);
@@ -132,16 +152,30 @@ fn build(
     guard: &Guard,
     report: &mut Report,
 ) -> Result<Output> {
-    let mut selection = selection::select(services, start, &mut context)?;
+    let built = convert_services(kubectl, services, (&mut context, start), guard);
+    report.add_new(context.report);
+    built.map_err(|last| {
+        report.errors.push(last);
+        anyhow!(errors(report, guard).join("\nerror: "))
+    })
+}
+
+fn convert_services(
+    kubectl: &Kubectl,
+    services: Vec<Service>,
+    (context, start): (&mut Context, &Place),
+    guard: &Guard,
+) -> Result<Output> {
+    let mut selection = selection::select(services, start, context)?;
     let flags = selection::flags_of(&selection.services[..selection.programs]);
     for (index, service) in selection.services.iter_mut().enumerate() {
         guard.check(service, index < selection.programs, &flags)?;
+        context.report.errors.append(&mut service.report.errors);
     }
-    let output = resources::build(&mut selection, kubectl, &mut context)?;
+    let output = resources::build(&mut selection, kubectl, context)?;
     for service in selection.services {
         context.report.messages.extend(service.report.messages);
     }
-    report.add_new(context.report);
     Ok(output)
 }
 
@@ -166,7 +200,17 @@ fn document(text: &str, start: &Place) -> Result<Node> {
     if is_javascript { javascript::parse(text, start) } else { yaml::parse(text, start) }
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    fn new(args: &'a Args) -> Self {
+        let (variables, report) = (Variables::default(), Report::default());
+        Self { args, variables, report, is_compose: false, is_running: false, repository: None }
+    }
+
+    /// The input, for a message.
+    fn input(&self) -> &'static str {
+        if self.is_running { "the command" } else { "the file" }
+    }
+
     fn read_variables(&mut self, default: &Path) -> Result<()> {
         for flag in &self.args.env {
             let (name, value) =

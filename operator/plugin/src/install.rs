@@ -21,6 +21,7 @@ use self::check::Check;
 use self::cluster::Cluster;
 use self::helm::{Helm, Release};
 use self::images::Images;
+pub(crate) use self::images::Loader;
 use self::k3s::PodNetwork;
 use self::server::Server;
 use self::values::Values;

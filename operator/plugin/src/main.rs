@@ -1,6 +1,7 @@
 //! `kubectl mycelium`: installs Mycelium, and imports, inspects and repairs validators and miners.
 
 mod actions;
+mod adopt;
 mod complete;
 mod dashboard;
 mod disk;
@@ -18,6 +19,7 @@ mod notify;
 mod output;
 mod plot;
 mod problems;
+mod processes;
 mod requests;
 mod state_gate;
 mod status;
@@ -46,6 +48,7 @@ struct Args {
 #[derive(Subcommand)]
 enum Command {
     Install(Box<install::Args>),
+    Adopt(Box<adopt::Args>),
     Import(Box<import::Args>),
     Status(status::Args),
     Why(why::Args),
@@ -61,6 +64,7 @@ enum Command {
 fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
     match command {
         Command::Install(args) => install::run(&kubectl, &args),
+        Command::Adopt(args) => adopt::run(&kubectl, &args),
         Command::Import(args) => import::run(&kubectl, &args),
         Command::Status(args) => status::run(&kubectl, &args),
         Command::Why(args) => why::run(&kubectl, &args),

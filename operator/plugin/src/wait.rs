@@ -42,6 +42,10 @@ fn parse(text: &str) -> Result<Duration, &'static str> {
 }
 
 impl Timeout {
+    pub(crate) const fn new(limit: Duration) -> Self {
+        Self { limit }
+    }
+
     /// Repeats `check` until it is done or fails, and shows each new state.
     pub(crate) fn until<T>(&self, mut check: impl FnMut() -> Result<Progress<T>>) -> Result<T> {
         let begun = Instant::now();

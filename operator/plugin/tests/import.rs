@@ -14,6 +14,8 @@ mod git;
 mod jlist;
 #[path = "import/keys.rs"]
 mod keys;
+#[path = "import/machine.rs"]
+mod machine;
 #[path = "import/miners.rs"]
 mod miners;
 #[path = "import/pm2.rs"]

@@ -54,6 +54,12 @@ pub(crate) struct Args {
     /// Write into the volumes of an earlier node with this name. Files with other names stay, which can damage a database.
     #[arg(long)]
     merge: bool,
+    /// Accept files that change during the copy, because other programs use FROM too.
+    #[arg(long)]
+    in_use: bool,
+    /// Take only the files that were written at this Unix time or later, to complete an earlier copy.
+    #[arg(long, value_name = "SECONDS")]
+    since: Option<i64>,
     #[command(flatten)]
     space: Space,
     #[command(flatten)]
@@ -67,12 +73,15 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     // A script that ignores a failure must not pass `start`.
     annotate(json!({ &key: args.to }))?;
     let scheduled = first_start::until_scheduled(&target, &args.timeout)?;
-    let (to, container) = match destination(&json!(scheduled.pod()?), args) {
+    let (to, container) = match destination(&json!(scheduled.pod()?), &args.to, &args.exclude, args.from.is_file()) {
         Ok(found) => found,
         // No later attempt with this path could remove the annotation.
         Err(error) => return annotate(json!({ &key: null })).and(Err(error)),
     };
     match source(&args.from) {
+        Err(_) if args.optional && args.from == Path::new("-") => {
+            output::note(&output::line(&format!("note: nothing is copied to {}: the input is empty", args.to)));
+        }
         Err(error) if args.optional => output::note(&format!("note: nothing is copied: {error:#}")),
         from => send(&scheduled, from?.as_deref(), &to, &container, args)?,
     }
@@ -86,15 +95,22 @@ fn send(target: &Target, from: Option<&Path>, to: &Path, container: &Value, args
         refuse_used_volume(target, claim)?;
     }
     let mut rules = Rules::new(&args.exclude, &args.not_a_key, !target.node.spec["source"].is_null());
-    if let Some(clone) = from.filter(|from| to == Path::new(WORK_TREE) && from.join(".git").exists()) {
-        rules.leave_commit(clone)?;
+    rules.is_in_use = args.in_use;
+    rules.since = args.since;
+    if let Some(clone) = from.filter(|from| is_clone(from, to)) {
+        for path in rules.leave_commit(clone)? {
+            output::note(&output::line(&format!(
+                "note: your version of `{}` replaces that of the commit",
+                path.display()
+            )));
+        }
     }
     rules.room = claim.and_then(|claim| args.space.of_claim(target, claim));
     if let Some((room, from)) = rules.room.as_ref().zip(from) {
         room.check(rules.size_of(from))?;
     }
 
-    let volumes = prepare::start_pod(target, &BTreeSet::new(), container, &args.timeout)?;
+    let volumes = prepare::start_pod(target, &BTreeSet::new(), container, None, &args.timeout)?;
     let (reader, writer) = io::pipe()?;
     let (packed, unpacked) = thread::scope(|scope| {
         let unpacking = scope.spawn(|| volumes.state(&["unpack"], Some(reader.into()), Stdio::null()));
@@ -116,6 +132,19 @@ fn send(target: &Target, from: Option<&Path>, to: &Path, container: &Value, args
     target.say(&format!("has the copy in {} (files: {files}, bytes: {bytes})", args.to))
 }
 
+fn is_clone(from: &Path, to: &Path) -> bool {
+    to == Path::new(WORK_TREE) && from.join(".git").exists()
+}
+
+/// The bytes that a copy would write.
+pub(crate) fn size_of(from: &Path, to: &str, excluded: &[PathBuf]) -> Result<u64> {
+    let mut rules = Rules::new(excluded, &[], true);
+    if is_clone(from, Path::new(to)) {
+        rules.leave_commit(from)?;
+    }
+    Ok(rules.size_of(from))
+}
+
 /// `None` for standard input.
 fn source(from: &Path) -> Result<Option<PathBuf>> {
     if from == Path::new("-") {
@@ -129,8 +158,7 @@ fn source(from: &Path) -> Result<Option<PathBuf>> {
 }
 
 /// The path in the archive, and the user and the mounts of the temporary pod.
-fn destination(pod: &Value, args: &Args) -> Result<(PathBuf, Value)> {
-    let text = args.to.as_str();
+pub(super) fn destination(pod: &Value, text: &str, excluded: &[PathBuf], is_file: bool) -> Result<(PathBuf, Value)> {
     let named = text.split_once(':').filter(|(name, _)| !name.contains('/'));
     let container = containers(pod).find(|one| named.is_none_or(|(name, _)| one["name"] == name));
     let container =
@@ -151,11 +179,11 @@ fn destination(pod: &Value, args: &Args) -> Result<(PathBuf, Value)> {
         // The kubelet would create a directory for a mounted file that does not exist yet.
         if let Some(file) = mount["subPath"].as_str()
             && path == Path::new(own)
-            && args.from.is_file()
+            && is_file
         {
             return Ok((file.into(), with(vec![json!({ "name": mount["name"], "mountPath": DIRECTORY })])));
         }
-        let is_excluded = |below: &Path| args.exclude.iter().any(|excluded| below.starts_with(excluded));
+        let is_excluded = |below: &Path| excluded.iter().any(|excluded| below.starts_with(excluded));
         if path.starts_with(own) || Path::new(own).strip_prefix(&path).is_ok_and(|below| !is_excluded(below)) {
             mounts.push(
                 json!({ "name": mount["name"], "subPath": mount["subPath"], "mountPath": format!("{DIRECTORY}{own}") }),

@@ -7,10 +7,10 @@ use crds::v1alpha1::source;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use super::first_start;
 use super::space::Space;
 use super::target::Target;
 use super::volume_pod::{self, VolumePod, containers, items};
+use super::{first_start, load_check};
 use crate::kubectl::Kubectl;
 use crate::state_gate;
 use crate::wait::{Progress, Timeout};
@@ -24,13 +24,16 @@ const MEMORY_MIB: u32 = 256;
 
 /// Download the images of an imported node, and install its repository, while the old program still runs.
 ///
-/// The node must come from `import --with-data`. It stays stopped, uses no hotkey, and opens no port.
+/// The node must come from `import --with-data`. It stays stopped, uses no hotkey, and opens no port. The command fails if the
+/// libraries that the program imports do not load. It never starts the program.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium prepare val-1 --timeout=2h")]
 pub(crate) struct Args {
     /// NAME, validator/NAME or miner/NAME.
     name: String,
+    #[command(flatten)]
+    check: load_check::Flags,
     #[command(flatten)]
     space: Space,
     #[command(flatten)]
@@ -50,12 +53,9 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     }
     args.space.check_download(&target)?;
     let images = containers(&pod).filter_map(|container| container["image"].as_str()).collect();
-    start_pod(
-        &target,
-        &images,
-        &json!({ "securityContext": pod["spec"]["containers"][0]["securityContext"] }),
-        &args.timeout,
-    )?;
+    let like = json!({ "securityContext": pod["spec"]["containers"][0]["securityContext"] });
+    let prepared = start_pod(&target, &images, &like, Some(&args.check), &args.timeout)?;
+    args.check.report(&prepared.get()?)?;
     target.say("is prepared: stop the old program, and copy its data")
 }
 
@@ -71,15 +71,24 @@ pub(super) fn start_pod(
     target: &Target,
     images: &BTreeSet<&str>,
     like: &Value,
+    check: Option<&load_check::Flags>,
     timeout: &Timeout,
 ) -> Result<VolumePod> {
-    let manifest = manifest(&json!(target.pod()?), images, like)?;
+    let pod = json!(target.pod()?);
+    let mut steps: Vec<_> =
+        containers(&pod).filter(|one| INSTALLATION.iter().any(|name| one["name"] == *name)).cloned().collect();
+    steps.extend(check.and_then(|check| check.container(&pod)));
+    run_pod(target, manifest(&pod, images, like, steps)?, timeout)
+}
+
+pub(super) fn run_pod(target: &Target, manifest: Value, timeout: &Timeout) -> Result<VolumePod> {
     let started = VolumePod::create(target, remove_pod(target)?, manifest)?;
     timeout.until(|| progress(started.get()?))?;
     Ok(started)
 }
 
-fn manifest(pod: &Value, images: &BTreeSet<&str>, like: &Value) -> Result<Value> {
+/// `steps` are its init containers.
+pub(super) fn manifest(pod: &Value, images: &BTreeSet<&str>, like: &Value, mut steps: Vec<Value>) -> Result<Value> {
     let mut made = volume_pod::beside(pod, like, MEMORY_MIB)?;
     let spec = &mut made["spec"];
     let mut sidecar = spec["containers"][0].take();
@@ -92,8 +101,6 @@ fn manifest(pod: &Value, images: &BTreeSet<&str>, like: &Value) -> Result<Value>
             "securityContext": sidecar["securityContext"], "resources": sidecar["resources"],
         }));
     }
-    let mut steps: Vec<_> =
-        containers(pod).filter(|one| INSTALLATION.iter().any(|name| one["name"] == *name)).cloned().collect();
     for step in &mut steps {
         // The waiting pod has reserved the program's share of the machine.
         step["resources"] = json!({ "requests": sidecar["resources"]["requests"] });

@@ -20,14 +20,14 @@ use crate::wait::{Progress, Timeout};
 const RESTARTS_MAX: i32 = 3;
 
 #[derive(Clone)]
-pub(super) struct Target {
-    pub(super) kubectl: Kubectl,
-    pub(super) node: Node,
-    pub(super) pod: Option<Pod>,
+pub(crate) struct Target {
+    pub(crate) kubectl: Kubectl,
+    pub(crate) node: Node,
+    pub(crate) pod: Option<Pod>,
 }
 
 impl Target {
-    pub(super) fn find(kubectl: &Kubectl, name: &str) -> Result<Self> {
+    pub(crate) fn find(kubectl: &Kubectl, name: &str) -> Result<Self> {
         let node = Node::find(kubectl, name)?;
         let found = Self { kubectl: kubectl.in_namespace(node.namespace()), node, pod: None };
         found.reload()?.with_context(|| format!("`{name}` was deleted"))
@@ -77,7 +77,7 @@ impl Target {
     }
 
     /// A condition, unless it describes an earlier spec.
-    pub(super) fn current(&self, type_: &str) -> Option<&Condition> {
+    pub(crate) fn current(&self, type_: &str) -> Option<&Condition> {
         self.node.condition(type_).filter(|_| self.node.status.observed_generation == self.node.metadata.generation)
     }
 
@@ -144,7 +144,7 @@ impl Target {
     }
 
     /// Waits until `check` accepts the state of the node. An API server that fails for a moment does not end the wait.
-    pub(super) fn until<T>(&self, timeout: &Timeout, mut check: impl FnMut(Self) -> Result<Progress<T>>) -> Result<T> {
+    pub(crate) fn until<T>(&self, timeout: &Timeout, mut check: impl FnMut(Self) -> Result<Progress<T>>) -> Result<T> {
         timeout.until(|| match self.reload() {
             Ok(now) => check(now.with_context(|| format!("{} was deleted", self.node.reference()))?),
             Err(error) => Ok(Progress::Pending(format!("{error:#}"))),
@@ -197,7 +197,7 @@ impl Target {
 }
 
 /// Why a pod is not ready. A container that keeps crashing is an error.
-pub(super) fn fault(pod: &Pod) -> Result<Option<String>> {
+pub(crate) fn fault(pod: &Pod) -> Result<Option<String>> {
     let status = pod.status.clone().unwrap_or_default();
     let condition = |type_: &str| status.conditions.iter().flatten().find(|condition| condition.type_ == type_);
     if condition("Ready").is_some_and(|ready| ready.status == "True") {

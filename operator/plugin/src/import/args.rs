@@ -9,7 +9,7 @@ use super::{git, service, settings, text};
 use crate::output::Format;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Role {
+pub(crate) enum Role {
     Validator,
     Miner,
 }
@@ -18,6 +18,7 @@ pub(super) enum Role {
 pub(super) enum Lack {
     NoDocker,
     NoDockerNetwork,
+    NoLocalhost,
     NoPm2,
 }
 
@@ -41,21 +42,21 @@ pub(super) enum Lack {
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
     /// A Compose file, the output of `pm2 jlist`, a pm2 file, a script with `pm2 start`, such a command in quotes, or `-` for standard input.
-    #[arg(value_name = "FILE")]
-    pub(super) input: PathBuf,
+    #[arg(value_name = "FILE", required = true)]
+    pub(crate) input: Option<PathBuf>,
     /// Id of the subnet, if the file does not name it.
     #[arg(long)]
-    pub(super) netuid: Option<u16>,
+    pub(crate) netuid: Option<u16>,
     /// What the program is, if the file does not show it.
     #[arg(long)]
-    pub(super) role: Option<Role>,
+    pub(crate) role: Option<Role>,
     /// The service or app that is the program. Repeat the flag for others that need the wallet too. Default for several miners
     /// with different hotkeys: each becomes a Miner.
     #[arg(long, value_name = "NAME")]
-    pub(super) service: Vec<String>,
+    pub(crate) service: Vec<String>,
     /// Leave out a service.
     #[arg(long, value_name = "NAME")]
-    pub(super) skip: Vec<String>,
+    pub(crate) skip: Vec<String>,
     /// Turn on a profile of Compose, or the section `env_NAME` of pm2.
     #[arg(long, value_name = "NAME")]
     pub(super) profile: Vec<String>,
@@ -70,7 +71,7 @@ pub(crate) struct Args {
     pub(super) env: Vec<String>,
     /// Image of the program, or of another service.
     #[arg(long, value_name = "[SERVICE=]IMAGE")]
-    pub(super) image: Vec<String>,
+    pub(crate) image: Vec<String>,
     /// Install each new image of this service's tag, as Watchtower would.
     #[arg(long, value_name = "NAME")]
     pub(super) follow: Vec<String>,
@@ -82,13 +83,13 @@ pub(crate) struct Args {
     pub(super) git_ref: Option<String>,
     /// Full hash of a commit to run, without updates.
     #[arg(long, value_name = "HASH", value_parser = git::revision)]
-    pub(super) revision: Option<String>,
+    pub(crate) revision: Option<String>,
     /// Name of the Validator or Miner. Default: `snNETUID`, with the names of wallet and hotkey unless they are `default`.
     #[arg(long, value_parser = name::<47>)]
     pub(super) name: Option<String>,
     /// Use this existing Network. Default: the output has the Network `netuid-NETUID`, which uses the gateway.
     #[arg(long, value_name = "NAME", value_parser = name::<54>)]
-    pub(super) network: Option<String>,
+    pub(crate) network: Option<String>,
     /// Secret with the hotkey. Default: `hotkey-WALLET-HOTKEY`.
     #[arg(long, value_name = "NAME", value_parser = name::<253>)]
     pub(super) hotkey_secret: Option<String>,
@@ -110,7 +111,7 @@ pub(crate) struct Args {
     pub(super) mount_hotkey: Option<Vec<String>>,
     /// Keep a variable or file that import mistakes for the key of a wallet.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
-    pub(super) not_a_key: Vec<String>,
+    pub(crate) not_a_key: Vec<String>,
     /// Names of wallet and hotkey, if import does not find them.
     #[arg(long, value_name = "WALLET/HOTKEY", value_parser = wallet)]
     pub(super) wallet: Option<(String, String)>,
@@ -130,7 +131,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(super) keep_env: Vec<String>,
     /// Copy and keep a directory that the program writes in its Compose container, outside its volumes. `docker diff` lists them.
-    #[arg(long, value_name = "PATH", requires = "with_data", value_parser = container_directory)]
+    #[arg(long, value_name = "PATH", value_parser = container_directory)]
     pub(super) keep_path: Vec<String>,
     /// Run this command in place of the program's own, such as the one that its start script would run.
     #[arg(long, value_name = "LINE")]

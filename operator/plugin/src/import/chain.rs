@@ -20,8 +20,7 @@ pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool, 
     let endpoint = Text::new(ENDPOINT, Origin::Reference);
     for flag in flags::of(service).into_iter().rev() {
         let name = format!("--{}", flag.name);
-        let is_known = matches!(flag.name.as_str(), "subtensor.network" | "subtensor.chain.endpoint");
-        let Some((is_replaced, level, message)) = judge(&name, &flag.value, is_known) else { continue };
+        let Some((is_replaced, level, message)) = judge(&name, &flag.value, is_known(&name)) else { continue };
         service.report.add(level, &service.args_place, format!("the chain in the command {message}"));
         if let Some(word) =
             service.entrypoint.iter_mut().chain(&mut service.args).nth(flag.word).filter(|_| is_replaced)
@@ -30,9 +29,9 @@ pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool, 
         }
     }
     for (name, variable) in &mut service.environment {
-        let is_known =
-            VARIABLES.contains(&name.as_str()) || name.ends_with("CHAIN_ENDPOINT") && name.starts_with("BT_");
-        let Some((is_replaced, level, message)) = judge(name, &variable.text.reveal(), is_known) else { continue };
+        let Some((is_replaced, level, message)) = judge(name, &variable.text.reveal(), is_known(name)) else {
+            continue;
+        };
         let level = if !is_program && of_program.contains(&variable.place) { Level::Harmless } else { level };
         let owner = if is_program { "the program" } else { "the other services" };
         service.report.add(level, &variable.place, format!("`{name}` of {owner} {message}"));
@@ -40,6 +39,21 @@ pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool, 
             variable.text = endpoint.clone();
         }
     }
+}
+
+/// The values of the settings that name the program's chain.
+pub(super) fn endpoints(program: &Service) -> Vec<String> {
+    let is_chain = |(name, value): &(String, String)| {
+        judge(name, value, is_known(name), true).is_some_and(|(is_replaced, ..)| is_replaced)
+    };
+    program.settings().filter(is_chain).map(|(_, value)| value).collect()
+}
+
+/// Whether the SDKs read this flag or variable.
+fn is_known(name: &str) -> bool {
+    matches!(name, "--subtensor.network" | "--subtensor.chain.endpoint")
+        || VARIABLES.contains(&name)
+        || (name.ends_with("CHAIN_ENDPOINT") && name.starts_with("BT_"))
 }
 
 /// For a setting that names a chain: whether it is replaced, and the message.

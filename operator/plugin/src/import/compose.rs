@@ -115,11 +115,11 @@ impl Reader<'_, '_> {
             "stdin_open" => self.service.container["stdin"] = json!(self.flag(node)?),
             "stop_grace_period" => self.service.grace_seconds = Some(self.seconds(node)?),
             "profiles" => self.service.profiles = self.strings(node)?,
-            "environment" => self.environment(node)?,
+            "environment" => self.environment(node),
             "env_file" => node.items().iter().try_for_each(|file| self.env_file(file))?,
             "depends_on" => self.depends_on(node)?,
             "healthcheck" => self.healthcheck(node)?,
-            "labels" => self.labels(node)?,
+            "labels" => self.labels(node),
             "pull_policy" => match self.string(node)?.as_str() {
                 "always" => self.service.container["imagePullPolicy"] = json!("Always"),
                 "never" => self.service.container["imagePullPolicy"] = json!("Never"),
@@ -158,8 +158,8 @@ impl Reader<'_, '_> {
         Ok(words)
     }
 
-    fn environment(&mut self, node: &Node) -> Result<()> {
-        for (name, text, place) in self.pairs(node)? {
+    fn environment(&mut self, node: &Node) {
+        for (name, text, place) in self.pairs(node) {
             let own = text.map(|text| Variable { text, place: place.clone() });
             if let Some(variable) = own.or_else(|| self.context.variables.known.get(&name).cloned()) {
                 self.service.environment.insert(name, variable);
@@ -168,7 +168,6 @@ impl Reader<'_, '_> {
                 self.service.report.left_out(&place, &name, &reason);
             }
         }
-        Ok(())
     }
 
     fn env_file(&mut self, node: &Node) -> Result<()> {
@@ -232,14 +231,13 @@ impl Reader<'_, '_> {
         }
     }
 
-    fn labels(&mut self, node: &Node) -> Result<()> {
-        for (name, value, place) in self.pairs(node)? {
+    fn labels(&mut self, node: &Node) {
+        for (name, value, place) in self.pairs(node) {
             if let Some(name) = name.strip_prefix(WATCHTOWER_LABEL) {
                 self.service.watchtower.insert(name.into(), value.unwrap_or_default().reveal());
             } else {
                 self.service.report.needless(&place, &format!("labels.{name}"), "only tools for Docker read it");
             }
         }
-        Ok(())
     }
 }

@@ -53,6 +53,14 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
     }
     for path in &shared {
         let is_mounted = |mount: &Mount| Path::new(&mount.target) == path;
+        for program in &mut services[..selection.programs] {
+            program.mounts.retain(|mount| !(is_mounted(mount) && matches!(mount.source, Source::Memory(_))));
+            if program.mounts.iter().any(|mount| is_mounted(mount) && matches!(mount.source, Source::Volume(_))) {
+                let message =
+                    format!("--host-path has no effect on `{}`, which is a volume: remove the flag", path.display());
+                program.report.obstacle(&program.place, message);
+            }
+        }
         for program in services[..selection.programs].iter_mut().filter(|one| !one.mounts.iter().any(is_mounted)) {
             program.mounts.push(Mount::new(
                 &program.place,

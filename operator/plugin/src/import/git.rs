@@ -67,11 +67,12 @@ pub(super) fn find(args: &Args, start: &Place, directory: &Path) -> Result<Optio
 
 impl Repository {
     /// Takes the versions of Python and its packages from the first of these environments that exists, or from that of the clone.
-    pub(super) fn adopt(&mut self, environments: &[PathBuf]) {
-        let Some(clone) = &self.clone else { return };
+    /// Returns whether there is one.
+    pub(super) fn take_versions(&mut self, environments: &[PathBuf]) -> bool {
+        let Some(clone) = &self.clone else { return false };
         let usual = [".venv", "venv"].map(|name| clone.join(name));
         let Some((minor, packages)) = environments.iter().chain(&usual).find_map(|path| python::installed(path)) else {
-            return;
+            return false;
         };
         self.image = format!("python:3.{minor}");
         // `uv run` leaves a lock file with one entry in a project that has only `requirements.txt`.
@@ -82,11 +83,12 @@ impl Repository {
         if !locks("uv.lock") && !locks("poetry.lock") {
             self.source.initial_requirements = packages;
         }
+        true
     }
 }
 
 /// The top directory of the clone in which a directory is.
-pub(super) fn root(directory: &Path) -> Option<PathBuf> {
+pub(crate) fn root(directory: &Path) -> Option<PathBuf> {
     git(directory, &["rev-parse", "--show-toplevel"]).map(PathBuf::from)
 }
 

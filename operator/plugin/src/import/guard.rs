@@ -65,16 +65,22 @@ impl<'a> Guard<'a> {
         for mount in &service.mounts {
             let Some(path) = volumes::uploaded(mount, service) else { continue };
             if on_disk(path).exists() {
-                self.upload(path, mount, is_program)?;
+                service.report.defer(self.upload(path, mount, is_program));
             } else {
                 let message = format!("`{}` is missing: check that it has no key before you upload it", path.display());
                 service.report.warn(&mount.place, message);
             }
         }
         let command = service.entrypoint.iter_mut().chain(&mut service.args).collect();
-        self.command("command", command, &service.args_place, is_program)?;
-        self.command("healthcheck", service.health.test.iter_mut().collect(), &service.place, is_program)?;
-        self.variables(service, is_program, programs)
+        service.report.defer(self.command("command", command, &service.args_place, is_program));
+        service.report.defer(self.command(
+            "healthcheck",
+            service.health.test.iter_mut().collect(),
+            &service.place,
+            is_program,
+        ));
+        self.variables(service, is_program, programs);
+        Ok(())
     }
 
     /// These fields cannot refer to a Secret.
@@ -99,7 +105,7 @@ impl<'a> Guard<'a> {
         Ok(())
     }
 
-    fn variables(&self, service: &mut Service, is_program: bool, programs: &str) -> Result<()> {
+    fn variables(&self, service: &mut Service, is_program: bool, programs: &str) {
         for (name, mut variable) in std::mem::take(&mut service.environment) {
             let value = variable.text.reveal();
             if let Some(key) = self.find(&name, keys::find(&name, value.as_bytes()), &value) {
@@ -116,12 +122,17 @@ impl<'a> Guard<'a> {
                     service.report.left_out(&variable.place, &name, &reason);
                     continue;
                 }
-                self.permit(&key, &name, &variable.place, is_program, &format!("pass `--env {name}=`"))?;
+                service.report.defer(self.permit(
+                    &key,
+                    &name,
+                    &variable.place,
+                    is_program,
+                    &format!("pass `--env {name}=`"),
+                ));
                 conceal(&mut variable.text);
             }
             service.environment.insert(name, variable);
         }
-        Ok(())
     }
 
     fn command(&self, name: &str, words: Vec<&mut Text>, place: &Place, is_program: bool) -> Result<()> {

@@ -7,6 +7,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::args::{Args, Role};
+use super::machine;
 use super::service::{Port, Service};
 use super::settings::AXON_PORT;
 use super::source::Place;
@@ -66,9 +67,17 @@ pub(super) fn open(services: &mut [Service], role: Role, args: &Args) -> Result<
     {
         add(program, &format!("{axon}:{axon}"), &place)?;
     }
+    for number in &args.close_port {
+        let is_published =
+            services.iter().flat_map(|service| &service.ports).any(|port| port.published == Some(*number));
+        if !is_published && !machine::listens_on(services, *number) {
+            services[0].report.obstacle(&place, format!("--close-port has no effect on {number}, which is not open"));
+        }
+    }
     for service in &mut *services {
         tidy(service, args);
     }
+    machine::check(services, args);
     warn_of_host_network(services);
 
     let (program, Some(axon)) = (&mut services[0], axon) else { return Ok(None) };
@@ -135,7 +144,9 @@ fn warn_of_host_network(services: &mut [Service]) {
             }
         }
     }
-    let Some(service) = services.iter_mut().find(|service| service.is_on_host_network) else { return };
+    // The sockets of a running program show what it uses.
+    let is_unseen = |service: &&mut Service| service.is_on_host_network && service.pid.is_none();
+    let Some(service) = services.iter_mut().find(is_unseen) else { return };
     if open.is_empty() {
         named.push(format!("an axon on {DEFAULT_AXON_PORT}"));
     }

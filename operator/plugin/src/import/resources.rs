@@ -4,12 +4,13 @@ use anyhow::{Result, bail, ensure};
 use serde_json::{Value, json};
 
 use super::args::Role;
+use super::decided::Decided;
 use super::selection::Selection;
-use super::service::Service;
+use super::service::{Life, Service};
 use super::settings::NETUID;
 use super::steps::{self, OldProgram, Steps};
 use super::text::slug;
-use super::volumes::{self, Volumes};
+use super::volumes::{self, State, Volumes};
 use super::wallet::{self, Wallet};
 use super::{Args, Context, chain, docker, pod, ports};
 use crate::kubectl::Kubectl;
@@ -19,45 +20,26 @@ const API_VERSION: &str = "mycelium.network/v1alpha1";
 pub(super) struct Output {
     pub(super) objects: Vec<Value>,
     pub(super) steps: Steps,
-    /// Number of services in the pod.
-    pub(super) services: usize,
+    pub(super) decided: Decided,
 }
 
 pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut Context) -> Result<Output> {
     let state = volumes::choose_state(&selection.services);
-    let machine = docker::connect(selection, context)?;
+    let machine = docker::connect(selection, context);
+    let machine = context.report.defer(machine).flatten();
     let old = OldProgram::of(selection, context);
     let (args, services) = (context.args, &mut selection.services);
     let netuid = netuid(&services[0], args)?;
     let network = args.network.clone().or(netuid.map(|netuid| format!("netuid-{netuid}")));
-    let Some(network) = network else {
-        bail!("{}: the file does not name the subnet: pass --netuid", services[0].place)
-    };
+    if network.is_none() {
+        let message = format!("{} does not name the subnet: pass --netuid", context.input());
+        context.report.errors.push(services[0].place.error(message));
+    }
+    let network = network.unwrap_or_default();
+    let endpoints = chain::endpoints(&services[0]);
     let wallet = wallet::find(&mut services[0], args)?;
     let axon = ports::open(services, selection.role, args)?;
-    let of_program: Vec<_> = services[0].environment.values().map(|variable| variable.place.clone()).collect();
-    for (index, service) in services.iter_mut().enumerate() {
-        let is_program = index < selection.programs;
-        chain::redirect(service, is_program, is_program && args.mount_hotkey.is_none(), &of_program);
-        if is_program {
-            wallet::set_home(service);
-            wallet::set_python_path(service, args, context.is_compose);
-        }
-        if !context.is_compose && context.repository.is_none() {
-            volumes::keep_home(service, selection.role);
-        }
-    }
-    ensure!(
-        context.is_compose || args.keep_path.is_empty(),
-        "--keep-path is for Compose: to keep all files of a pm2 app, run it from git"
-    );
-    volumes::keep_paths(&mut services[0], state.as_ref(), &args.keep_path);
-    if context.is_compose && args.with_data {
-        volumes::keep_scores(&mut services[0], state.as_ref());
-    }
-    if context.is_compose && selection.role == Role::Miner {
-        volumes::mention_cache(&mut services[0]);
-    }
+    adapt(services, (selection.programs, selection.role), state.as_ref(), context)?;
 
     let name = args.name.clone().unwrap_or_else(|| default_name(netuid, &network, &wallet));
     let kind = if selection.role == Role::Validator { "Validator" } else { "Miner" };
@@ -118,14 +100,58 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
 
     let steps = Steps {
         node: format!("{}/{name}", kind.to_lowercase()),
-        hotkey: (hotkey_secret, wallet.file),
+        hotkey: (hotkey_secret, wallet.file.clone()),
         ports: ports::opened(services),
         data: steps::data(&volumes, &services[0], context),
         state: volumes.old_state(&services[0], context.is_compose),
         files: volumes.files,
         old,
     };
-    Ok(Output { objects, steps, services: services.len() })
+    let decided = Decided {
+        role: selection.is_role_known.then_some(selection.role),
+        netuid,
+        network,
+        wallet: format!("{}/{}", wallet.name, wallet.hotkey),
+        endpoints,
+        clone: context.repository.as_ref().and_then(|repository| repository.clone.clone()),
+        services: services.iter().map(|service| service.name.clone()).zip(pod.names).collect(),
+        updaters: selection.updaters.iter().map(|app| (app.name.clone(), app.life == Life::Supervises)).collect(),
+    };
+    Ok(Output { objects, steps, decided })
+}
+
+/// Gives the services the chain of the Network, and volumes for the files that they had outside of mounts.
+fn adapt(
+    services: &mut [Service],
+    (programs, role): (usize, Role),
+    state: Option<&State>,
+    context: &Context,
+) -> Result<()> {
+    let args = context.args;
+    let of_program: Vec<_> = services[0].environment.values().map(|variable| variable.place.clone()).collect();
+    for (index, service) in services.iter_mut().enumerate() {
+        let is_program = index < programs;
+        chain::redirect(service, is_program, is_program && args.mount_hotkey.is_none(), &of_program);
+        if is_program {
+            wallet::set_home(service);
+            wallet::set_python_path(service, args, context.is_compose);
+        }
+        if !context.is_compose && context.repository.is_none() {
+            volumes::keep_home(service, role);
+        }
+    }
+    ensure!(
+        context.is_compose || args.keep_path.is_empty(),
+        "--keep-path is for Compose: to keep all files of a pm2 app, run it from git"
+    );
+    volumes::keep_paths(&mut services[0], state, &args.keep_path);
+    if context.is_compose && args.with_data {
+        volumes::keep_scores(&mut services[0], state);
+    }
+    if context.is_compose && role == Role::Miner {
+        volumes::mention_cache(&mut services[0]);
+    }
+    Ok(())
 }
 
 fn default_name(netuid: Option<u16>, network: &str, wallet: &Wallet) -> String {

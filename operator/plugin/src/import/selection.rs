@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 use super::args::{Lack, Role};
 use super::service::{Life, Mount, Service, Source};
 use super::settings::{self, HOTKEY, NETUID, WALLET, WalletMount};
-use super::source::Place;
+use super::source::{Level, Place};
 use super::text::Text;
 use super::watchtower::{Followed, Watchtower};
 use super::{Args, Context, flags, pm2};
@@ -22,6 +22,7 @@ pub(super) struct Selection {
     /// The number of services at the start of the list that get the wallet.
     pub(super) programs: usize,
     pub(super) role: Role,
+    pub(super) is_role_known: bool,
     pub(super) followed: Followed,
     /// The services that are left out, and could start the old program again.
     pub(super) updaters: Vec<Service>,
@@ -46,14 +47,22 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
     for program in &services {
         activate(program, &mut others, &mut profiles);
     }
-    set_command(&mut services[0], context)?;
-    if let Some(repository) = &mut context.repository {
-        repository.adopt(&services[0].pythons);
+    // An error in the file comes first, because other errors can follow from it.
+    for program in &mut services {
+        context.report.errors.append(&mut program.report.errors);
     }
-    let role = args.role.or_else(|| role(&services[0]));
-    let role = role.ok_or_else(|| {
-        services[0].place.error("the file does not show what the program is: pass `--role validator` or `--role miner`")
-    })?;
+    let command = set_command(&mut services[0], context);
+    context.report.defer(command);
+    if let Some(repository) = &mut context.repository
+        && !repository.take_versions(&services[0].pythons)
+        && !context.is_running
+    {
+        let message =
+            "import has found no virtual environment, so the pod gets the newest packages that the repository allows";
+        context.report.add(Level::Notice, &services[0].place, message);
+    }
+    let known_role = args.role.or_else(|| role(&services[0]));
+    let role = known_role.unwrap_or(Role::Validator);
 
     let (mut watchtowers, mut updaters) = (Vec::new(), Vec::new());
     for service in others {
@@ -74,15 +83,19 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
             report.left_out(place, name, "the program uses the chain of its Network");
         } else if uses_wallet(&service) || (service.image.is_none() && service.build.is_none()) {
             let both = format!("`{} --service {name}`", flags_of(&services[..programs]));
-            ensure!(
-                !services[..programs].iter().any(|program| program.dependencies.contains_key(name)),
-                "{place}: the program depends on `{name}`, which needs a wallet too.\n\
-                 To share the hotkey, pass {both}.\n\
-                 If the program works without it, pass `--skip {name}`"
-            );
-            if !context.is_compose && may_restart(&service, &services[0], role) {
+            if services[..programs].iter().any(|program| program.dependencies.contains_key(name)) {
+                report.errors.push(place.error(format!(
+                    "the program depends on `{name}`, which needs a wallet too.\n\
+                     To share the hotkey, pass {both}.\n\
+                     If the program works without it, pass `--skip {name}`"
+                )));
+            } else if !context.is_compose && may_restart(&service, &services[0], role) {
                 let reason = format!("the steps stop it as an updater. If the program needs it, pass {both}");
-                report.left_out(place, name, &reason);
+                if context.is_running {
+                    report.needless(place, name, "it may be an updater");
+                } else {
+                    report.left_out(place, name, &reason);
+                }
                 updaters.push(service);
             } else if shares_data(&service, &services[0]) {
                 report.left_out(place, name, &format!("it will not see the program's volume. To keep it, pass {both}"));
@@ -95,10 +108,14 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
         }
     }
     for (index, service) in services.iter_mut().enumerate() {
-        if !service.report.errors.is_empty() {
-            return Err(service.report.errors.remove(0));
-        }
-        set_image(service, index < programs, context)?;
+        context.report.errors.append(&mut service.report.errors);
+        let image = set_image(service, index < programs, context);
+        context.report.defer(image);
+    }
+    if known_role.is_none() {
+        let message =
+            format!("{} does not show what the program is: pass `--role validator` or `--role miner`", context.input());
+        context.report.errors.push(services[0].place.error(message));
     }
     mark_written(services.iter_mut().flat_map(|service| &mut service.mounts).collect());
     ensure!(
@@ -109,7 +126,7 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
     if context.repository.is_none() {
         followed.mention_program(&mut services[0]);
     }
-    Ok(Selection { services, programs, role, followed, updaters })
+    Ok(Selection { services, programs, role, is_role_known: known_role.is_some(), followed, updaters })
 }
 
 fn profiles(context: &Context) -> Vec<String> {

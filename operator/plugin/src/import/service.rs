@@ -8,10 +8,12 @@ use serde_json::{Value, json};
 
 use super::flags;
 use super::source::{Place, Report};
-use super::text::{Text, slug};
+use super::text::{Origin, Text, slug};
 use super::variables::Environment;
 
 pub(super) const GPU: &str = "nvidia.com/gpu";
+/// Shorter values, such as the name of a wallet, occur in arguments by chance.
+const MIN_SECRET_LENGTH: usize = 12;
 
 pub(super) struct Service {
     pub(super) name: String,
@@ -44,6 +46,8 @@ pub(super) struct Service {
     pub(super) cron: Option<String>,
     /// Directories of the machine that may be its virtual environment, the likeliest first.
     pub(super) pythons: Vec<PathBuf>,
+    /// Its first process, if it runs on this machine.
+    pub(super) pid: Option<u32>,
     pub(super) grace_seconds: Option<u32>,
     /// Fields of its container that need no further conversion.
     pub(super) container: Value,
@@ -77,6 +81,7 @@ impl Service {
             life: Life::Restarts,
             cron: None,
             pythons: Vec::new(),
+            pid: None,
             grace_seconds: None,
             container: json!({}),
             host_namespaces: Vec::new(),
@@ -100,6 +105,16 @@ impl Service {
     /// The words of its command, and the values of its variables.
     pub(super) fn values(&self) -> impl Iterator<Item = String> {
         self.words().chain(self.environment.values().map(|variable| &variable.text)).map(Text::reveal)
+    }
+
+    /// A start script or Compose has expanded variables in the command. The words with these values go to a Secret.
+    pub(super) fn conceal(&mut self, values: impl Iterator<Item = String>) {
+        for value in values.filter(|value| value.len() >= MIN_SECRET_LENGTH) {
+            let words = self.entrypoint.iter_mut().chain(&mut self.args).chain(&mut self.health.test);
+            for word in words.filter(|word| word.reveal().contains(&value)) {
+                *word = Text::new(&word.reveal(), Origin::Secret);
+            }
+        }
     }
 
     /// The numbers that its flags and variables with `port` at their end name.

@@ -16,6 +16,9 @@ const LIST_BYTES_MAX: usize = 16 << 20;
 /// Real files have fewer than 10 levels. The limit protects the stack.
 pub(super) const MAX_DEPTH: usize = 32;
 
+/// Starts the place of a running app, which has a name and no lines. No path has this character.
+const RUNNING: char = '\0';
+
 /// A line of an input.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
@@ -26,6 +29,10 @@ pub(super) struct Place {
 impl Place {
     pub(super) fn start(file: impl AsRef<Path>) -> Self {
         Self { file: file.as_ref().into(), line: 1 }
+    }
+
+    pub(super) fn of_running(name: &str) -> Self {
+        Self::start(format!("{RUNNING}{name}"))
     }
 
     pub(super) fn at_line(&self, line: usize) -> Self {
@@ -49,12 +56,17 @@ impl Place {
 
 impl Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.file.display(), self.line)
+        match self.file.to_str().and_then(|name| name.strip_prefix(RUNNING)) {
+            Some(name) => f.write_str(name),
+            None => write!(f, "{}:{}", self.file.display(), self.line),
+        }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {
+    /// The program will not work as before, or a flag has no effect. `import` warns, and `adopt` stops.
+    Obstacle,
     /// The program may not work as before.
     Warning,
     Notice,
@@ -78,6 +90,15 @@ impl Report {
         self.add(Level::Warning, place, message);
     }
 
+    pub(super) fn obstacle(&mut self, place: &Place, message: impl Display) {
+        self.add(Level::Obstacle, place, message);
+    }
+
+    /// Keeps an error for the end, so that one run names all that is missing.
+    pub(super) fn defer<T>(&mut self, result: Result<T>) -> Option<T> {
+        result.map_err(|error| self.errors.push(error)).ok()
+    }
+
     pub(super) fn left_out(&mut self, place: &Place, what: &str, reason: &str) {
         self.warn(place, format!("`{what}` is left out: {reason}"));
     }
@@ -91,6 +112,7 @@ impl Report {
     pub(super) fn add_new(&mut self, other: Self) {
         let known: BTreeSet<String> = self.messages.iter().map(|(.., text)| text.clone()).collect();
         self.messages.extend(other.messages.into_iter().filter(|(.., text)| !known.contains(text)));
+        self.errors.extend(other.errors);
     }
 
     /// The label and the text of each message.
@@ -98,7 +120,7 @@ impl Report {
         let (mut lines, mut hidden) = (Vec::new(), 0);
         for (level, place, message) in &self.messages {
             match level {
-                Level::Warning => lines.push(("warning", format!("{place}: {message}"))),
+                Level::Obstacle | Level::Warning => lines.push(("warning", format!("{place}: {message}"))),
                 Level::Harmless if !is_verbose => hidden += 1,
                 Level::Notice | Level::Harmless => lines.push(("note", format!("{place}: {message}"))),
             }

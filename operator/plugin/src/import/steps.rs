@@ -42,8 +42,8 @@ impl OldProgram {
             return Self { compose: String::new(), diff: None, stop, start };
         }
         let mut words = vec!["docker compose".to_owned()];
-        if args.input != Path::new("-") {
-            words.push(format!("--file {}", local(&args.input)));
+        if let Some(file) = args.input.as_deref().filter(|file| *file != Path::new("-")) {
+            words.push(format!("--file {}", local(file)));
         }
         words.extend(args.project_name.iter().map(|name| shell(["--project-name", name])));
         words.extend(args.env_file.iter().map(|file| format!("--env-file {}", local(file))));
@@ -88,6 +88,16 @@ pub(super) struct Steps {
     pub(super) old: OldProgram,
 }
 
+/// The arguments of one `copy`.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Transfer {
+    pub(crate) from: Origin,
+    pub(crate) to: String,
+    pub(crate) excluded: Vec<String>,
+    /// Not every program has the directory.
+    pub(crate) is_optional: bool,
+}
+
 /// A title with its commands.
 type Step = (&'static str, Vec<String>);
 
@@ -126,6 +136,8 @@ impl Steps {
         let run = |words: &str| format!("kubectl {words} {flags}").trim_end().to_owned();
         let stop = ("Stop the old program and its updater. Keep its files and the wallet:", self.old.stop.clone());
 
+        let apply = run(&format!("apply --filename={}", output_file()));
+
         let mut steps = vec![(
             "While the old program runs, read the output. Create these Secrets, unless they exist:",
             self.secrets(kubectl),
@@ -140,7 +152,7 @@ impl Steps {
             _ if args.with_data => steps.extend([
                 (
                     "Apply the output, which starts nothing yet. Download and install:",
-                    vec![run(&format!("mycelium prepare {node} --timeout=2h"))],
+                    vec![apply, run(&format!("mycelium prepare {node} --timeout=2h"))],
                 ),
                 stop,
                 ("Copy its data:", self.copies(&run)),
@@ -157,10 +169,10 @@ impl Steps {
                 ),
                 (
                     "Apply the output. Copy the scores, and start:",
-                    vec![run(&format!("mycelium restore state {node} {ARCHIVE}"))],
+                    vec![apply, run(&format!("mycelium restore state {node} {ARCHIVE}"))],
                 ),
             ]),
-            _ => steps.extend([stop, ("Apply the output.", Vec::new())]),
+            _ => steps.extend([stop, ("Apply the output:", vec![apply])]),
         }
         if node.starts_with("validator/") {
             let wait = run(&format!("wait {node} --for='jsonpath={{.status.watchdog.appliedBlock}}' --timeout=6h"));
@@ -170,7 +182,10 @@ impl Steps {
 
         let suspend = run(&format!(r#"patch {node} --type=merge --patch='{{"spec":{{"suspend":true}}}}'"#));
         let wait = run(&format!("wait pod/{} --for=delete --timeout=10m", node.replace('/', "-")));
-        steps.push((GO_BACK, [suspend, wait].into_iter().chain(self.old.start.clone()).collect()));
+        let old_scores =
+            "# This returns the scores of the day of the move. `kubectl cp` fetches newer ones from the running pod."
+                .into();
+        steps.push((GO_BACK, [old_scores, suspend, wait].into_iter().chain(self.old.start.clone()).collect()));
         steps
     }
 
@@ -189,18 +204,28 @@ impl Steps {
         commands
     }
 
-    fn copies(&self, run: &dyn Fn(&str) -> String) -> Vec<String> {
-        let mut commands = Vec::new();
-        for (origin, to) in &self.data {
+    pub(super) fn transfers(&self) -> Vec<Transfer> {
+        let transfer = |(from, to): &(Origin, String)| {
             // The old container did not see the files below another mount.
             let nested = self.data.iter().filter_map(|(_, other)| other.strip_prefix(to)?.strip_prefix('/'));
-            let is_cache = matches!(origin, Origin::Machine(path) if path == Path::new(CACHE));
+            let is_cache = matches!(from, Origin::Machine(path) if path == Path::new(CACHE));
             let excluded = if is_cache { vec!["pip", "uv", "pypoetry"] } else { nested.collect() };
-            let rest =
-                shell([to.as_str()].into_iter().chain(excluded.into_iter().flat_map(|path| ["--exclude", path])));
-            // Not every program has these directories.
-            let optional =
-                if is_cache || to.starts_with('~') || to.ends_with(&SCORES[1..]) { " --optional" } else { "" };
+            let is_optional = is_cache || to.starts_with('~') || to.ends_with(&SCORES[1..]);
+            Transfer {
+                from: from.clone(),
+                to: to.clone(),
+                excluded: excluded.into_iter().map(Into::into).collect(),
+                is_optional,
+            }
+        };
+        self.data.iter().map(transfer).collect()
+    }
+
+    fn copies(&self, run: &dyn Fn(&str) -> String) -> Vec<String> {
+        let mut commands = Vec::new();
+        for Transfer { from: origin, to, excluded, is_optional } in &self.transfers() {
+            let rest = shell([to.as_str()].into_iter().chain(excluded.iter().flat_map(|path| ["--exclude", path])));
+            let optional = if *is_optional { " --optional" } else { "" };
             let copy = |from: &str| run(&format!("mycelium copy {} {from} {rest}{optional}", self.node));
             commands.push(match origin {
                 Origin::Machine(path) => copy(&local(path)),
@@ -220,6 +245,12 @@ impl Steps {
             Origin::Container { service, path } => format!("{} | gzip > {ARCHIVE}", self.old.archive(service, path)),
         }
     }
+}
+
+/// The file to which the shell sends the output, for a shell.
+fn output_file() -> String {
+    let file = std::fs::read_link("/proc/self/fd/1").ok().filter(|file| file.is_file());
+    file.map_or("OUTPUT".into(), |file| local(&file))
 }
 
 /// A path on the user's machine, for a shell.

@@ -113,7 +113,7 @@ impl fmt::Display for Text {
 }
 
 /// A name that Kubernetes accepts, of at most `length` characters.
-pub(super) fn slug(text: &str, length: usize) -> String {
+pub(crate) fn slug(text: &str, length: usize) -> String {
     let words: Vec<_> = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     let mut name = words.join("-").to_ascii_lowercase();
     name.truncate(length);

@@ -22,11 +22,11 @@ pub(super) const SCORES: &str = "~/.bittensor/miners";
 pub(super) const CACHE: &str = "~/.cache";
 
 /// `state.path`, with the source that it replaces.
-type State = (String, Option<Source>);
+pub(super) type State = (String, Option<Source>);
 
 /// Where the old program has a directory.
-#[derive(Clone)]
-pub(super) enum Origin {
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+pub(crate) enum Origin {
     Machine(PathBuf),
     Container { service: String, path: String },
 }
@@ -285,14 +285,16 @@ pub(super) fn keep_paths(program: &mut Service, state: Option<&State>, paths: &[
     // Sorted, so that the order of the flags cannot move data to another directory of the claim.
     for path in BTreeSet::from_iter(paths) {
         let mut mounted = program.mounts.iter().map(|mount| &mount.target).chain(&state);
-        let message = if let Some(target) = mounted.find(|target| Path::new(path).starts_with(target)) {
-            format!("--keep-path has no effect on `{path}`, which belongs to the mount `{target}`")
+        if let Some(target) = mounted.find(|target| Path::new(path).starts_with(target)) {
+            let message = format!("--keep-path has no effect on `{path}`, which belongs to the mount `{target}`");
+            program.report.obstacle(&program.place, message);
         } else {
             let source = Source::Volume(format!("{}{path}", program.name));
             program.mounts.push(Mount::new(&program.place, source, path, false));
-            format!("`{path}` becomes a volume, so no update changes its files: it must not contain code")
-        };
-        program.report.warn(&program.place, message);
+            let message =
+                format!("`{path}` becomes a volume, so no update changes its files: it must not contain code");
+            program.report.warn(&program.place, message);
+        }
     }
 }
 

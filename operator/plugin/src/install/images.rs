@@ -12,16 +12,44 @@ use serde::Deserialize;
 
 use super::cluster::Cluster;
 use super::{Args, VERSION, k3s, release};
+use crate::kubectl::Kubectl;
 use crate::{host, output};
 
 /// The sections of the chart's values that have an image.
 const PARTS: [&str; 3] = ["operator", "sidecar", "devchain"];
+
+/// Puts an image into a cluster that has no registry.
+pub(crate) struct Loader(Way);
+
+impl Loader {
+    /// `None` if the cluster is neither kind nor k3s on this machine alone.
+    pub(crate) fn find(kubectl: &Kubectl) -> Result<Option<Self>> {
+        let scratch = tempfile::tempdir()?;
+        Ok(Cluster::find(kubectl, scratch.path())?.as_ref().and_then(local_way).map(Self))
+    }
+
+    pub(crate) fn load(&self, archive: &Path) -> Result<()> {
+        self.0.load(archive)
+    }
+}
 
 enum Way {
     Registry(String),
     K3s,
     /// With the name of the cluster.
     Kind(String),
+}
+
+impl Way {
+    fn load(&self, archive: &Path) -> Result<()> {
+        match self {
+            Self::Registry(_) => Ok(()),
+            Self::K3s => k3s::import(archive),
+            Self::Kind(name) => {
+                host::run(Command::new("kind").args(["load", "image-archive", "--name", name]).arg(archive)).map(drop)
+            }
+        }
+    }
 }
 
 pub(super) struct Images {
@@ -102,18 +130,17 @@ impl Images {
     pub(super) fn load(&self) -> Result<()> {
         for archive in &self.archives {
             output::note("importing images");
-            let loaded = match &self.way {
-                Way::Registry(_) => Ok(()),
-                Way::K3s => k3s::import(archive),
-                Way::Kind(name) => {
-                    host::run(Command::new("kind").args(["load", "image-archive", "--name", name]).arg(archive))
-                        .map(drop)
-                }
-            };
-            loaded.context("cannot import the images: correct the cause, and repeat the command")?;
+            self.way.load(archive).context("cannot import the images: correct the cause, and repeat the command")?;
         }
         Ok(())
     }
+}
+
+fn local_way(cluster: &Cluster) -> Option<Way> {
+    if let Some(name) = cluster.name_in_kind() {
+        return Some(Way::Kind(name.into()));
+    }
+    cluster.is_this_machine_alone().then_some(Way::K3s)
 }
 
 fn way(args: &Args, cluster: Option<&Cluster>) -> Result<Way> {
@@ -128,11 +155,8 @@ fn way(args: &Args, cluster: Option<&Cluster>) -> Result<Way> {
         return Ok(Way::Registry(registry.into()));
     }
     let Some(cluster) = cluster else { return Ok(Way::K3s) };
-    if let Some(name) = cluster.name_in_kind() {
-        return Ok(Way::Kind(name.into()));
-    }
-    if cluster.is_this_machine_alone() {
-        return Ok(Way::K3s);
+    if let Some(way) = local_way(cluster) {
+        return Ok(way);
     }
     match release::recorded("registry") {
         Some(registry) if args.images.is_empty() && args.from.is_none() => Ok(Way::Registry(registry)),

@@ -151,7 +151,7 @@ fn directory_of_the_container_is_copied_and_kept_on_request() {
     mounts.insert(0, json!({ "name": "volumes", "mountPath": "/app/db", "subPath": "validator+app+db" }));
     assert_eq!(imported.container("validator")["volumeMounts"], json!(mounts));
     assert_eq!(imported.spec()["state"], before.spec()["state"]);
-    assert_order(&imported.notes, &["Stop the old", ":/app/db/. - |", "validator:/app/db", "mycelium start"]);
+    assert_order(&imported.notes, &["Stop the old", ":/app/db/. - |", "- validator:/app/db", "mycelium start"]);
     imported.warns("compose.yaml:2", "no effect on `/logs/today`");
 }
 

@@ -1,8 +1,9 @@
 //! Packs the files that may go to the cluster into a `.tar.gz` stream. At most the start of one file is in memory.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
@@ -22,6 +23,10 @@ pub(super) struct Rules {
     /// Whether the old program ran on the machine itself. Its user and its absolute paths then mean nothing in the pod.
     is_of_machine: bool,
     pub(super) room: Option<Room>,
+    /// Whether a file may change or disappear during the copy.
+    pub(super) is_in_use: bool,
+    /// Files from before this Unix time are left out.
+    pub(super) since: Option<i64>,
 }
 
 impl Rules {
@@ -31,6 +36,8 @@ impl Rules {
             not_a_key: not_a_key.iter().map(plain).collect(),
             is_of_machine,
             room: None,
+            is_in_use: false,
+            since: None,
         }
     }
 
@@ -42,7 +49,7 @@ impl Rules {
             if local.strip_prefix(from).is_ok_and(|path| self.is_excluded(path)) {
                 continue;
             }
-            if metadata.is_file() {
+            if metadata.is_file() && !self.is_old(&metadata) {
                 bytes += metadata.len();
             } else if metadata.is_dir() && !is_environment(&local) {
                 waiting.extend(fs::read_dir(local).into_iter().flatten().flatten().map(|entry| entry.path()));
@@ -51,8 +58,13 @@ impl Rules {
         bytes
     }
 
-    /// The pod has a commit of its own, which can be newer.
-    pub(super) fn leave_commit(&mut self, clone: &Path) -> Result<()> {
+    /// A rename changes only the second time.
+    fn is_old(&self, file: &Metadata) -> bool {
+        self.since.is_some_and(|since| file.mtime().max(file.ctime()) < since)
+    }
+
+    /// The pod has a commit of its own, which can be newer. Returns the edited files, which are copied.
+    pub(super) fn leave_commit(&mut self, clone: &Path) -> Result<BTreeSet<PathBuf>> {
         let list = |args: &[&str]| -> Result<BTreeSet<PathBuf>> {
             let output =
                 Command::new("git").args(args).current_dir(clone).output().context("cannot run git: install it")?;
@@ -64,15 +76,9 @@ impl Rules {
             Ok(String::from_utf8_lossy(&output.stdout).split_terminator('\0').map(PathBuf::from).collect())
         };
         let edited = list(&["diff", "-z", "--name-only", "--ignore-submodules", "--diff-filter=d", "HEAD", "--"])?;
-        for path in &edited {
-            output::note(&output::line(&format!(
-                "note: your version of `{}` replaces that of the commit",
-                path.display()
-            )));
-        }
         self.excluded.extend(list(&["ls-files", "-z", "--recurse-submodules"])?.difference(&edited).cloned());
         self.excluded.insert(".git".into());
-        Ok(())
+        Ok(edited)
     }
 
     fn is_excluded(&self, path: &Path) -> bool {
@@ -86,6 +92,10 @@ impl Rules {
     fn is_overruled(&self, path: &Path) -> bool {
         self.not_a_key.iter().any(|allowed| path.starts_with(allowed))
     }
+}
+
+fn is_gone(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
 fn is_environment(directory: &Path) -> bool {
@@ -132,6 +142,9 @@ impl<W: Write> Packer<W> {
         let mut waiting = vec![from.to_owned()];
         while let Some(local) = waiting.pop() {
             let children = self.add_local(&local, local.strip_prefix(from)?);
+            if self.rules.is_in_use && children.as_ref().is_err_and(is_gone) {
+                continue;
+            }
             let fix = "stop the old program, and read the files of other users with sudo or `docker cp`";
             waiting.extend(children.with_context(|| format!("cannot copy `{}` ({fix})", local.display()))?);
         }
@@ -148,6 +161,11 @@ impl<W: Write> Packer<W> {
         }
         if metadata.is_symlink() {
             self.add(path, header, Some(&fs::read_link(local)?), io::empty())?;
+        } else if metadata.is_file() && self.rules.is_old(&metadata) {
+            return Ok(Vec::new());
+        } else if metadata.is_file() && self.rules.is_in_use {
+            // The header has the size, so a file that shrinks is filled up.
+            self.add(path, header, None, File::open(local)?.chain(io::repeat(0)))?;
         } else if metadata.is_file() {
             self.add(path, header, None, File::open(local)?)?;
             ensure!(fs::metadata(local)?.modified()? == metadata.modified()?, "it has changed during the copy");

@@ -75,17 +75,19 @@ impl Reader<'_, '_> {
     }
 
     /// The entries of a mapping, or of a list of `NAME=VALUE`.
-    pub(super) fn pairs(&mut self, node: &Node) -> Result<Vec<(String, Option<Text>, Place)>> {
+    pub(super) fn pairs(&mut self, node: &Node) -> Vec<(String, Option<Text>, Place)> {
         let mut pairs = Vec::new();
         for (name, node) in node.entries().unwrap_or_default() {
-            pairs.push((name.clone(), (!node.is_null()).then(|| self.text(node)).transpose()?, node.place.clone()));
+            let text = (!node.is_null()).then(|| self.text(node)).transpose();
+            pairs.extend(self.service.report.defer(text).map(|text| (name.clone(), text, node.place.clone())));
         }
         for item in node.items().iter().filter(|_| !node.is_map()) {
-            let text = self.text(item)?;
+            let text = self.text(item);
+            let Some(text) = self.service.report.defer(text) else { continue };
             let (name, value) = text.assignment().map_or((text.to_string(), None), |(name, value)| (name, Some(value)));
             pairs.push((name, value, item.place.clone()));
         }
-        Ok(pairs)
+        pairs
     }
 
     /// The entries of a mapping, or the names in a list.

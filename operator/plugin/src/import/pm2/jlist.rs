@@ -16,6 +16,7 @@ use crate::import::source::{Level, Place};
 use crate::import::text::{Origin, Text};
 use crate::import::variables::{Variable, is_name};
 use crate::import::{Args, Context, git};
+use crate::processes;
 
 /// Variables of the machine, of a login and of pm2. `*` stands for any text.
 const OF_MACHINE: &str = "_ _CE_* BASH* COLORTERM CONDA_* CUDA_HOME CUDA_VISIBLE_DEVICES DBUS_* DISPLAY DOCKER_HOST EDITOR HOME HOSTNAME \
@@ -25,16 +26,17 @@ const OF_MACHINE: &str = "_ _CE_* BASH* COLORTERM CONDA_* CUDA_HOME CUDA_VISIBLE
 /// Fields of a process, which become variables of the apps that it starts.
 const OF_PARENT: &str = "pm_* axm_* exec_* kill_retry_time restart_time args automation autorestart autostart created_at cwd env exit_code filter_env instance_var \
     instances km_link merge_logs name namespace node_args pmx status treekill unstable_restarts username version vizion* watch windowsHide";
-/// Shorter values, such as the name of a wallet, occur in arguments by chance.
-const MIN_SECRET_LENGTH: usize = 12;
 
 #[derive(Deserialize)]
 struct Entry {
+    pid: Option<u32>,
     pm2_env: Process,
 }
 
 #[derive(Deserialize)]
 struct Process {
+    #[serde(skip)]
+    pid: Option<u32>,
     name: String,
     pm_cwd: PathBuf,
     pm_exec_path: PathBuf,
@@ -65,7 +67,7 @@ impl Processes {
         let list = Vec::<Entry>::deserialize(&mut serde_json::Deserializer::from_str(&text[begin..])).ok();
         let list =
             list.ok_or_else(|| start.error("the list of pm2 is incomplete: save the whole output of `pm2 jlist`"))?;
-        let mut all: Vec<_> = list.into_iter().map(|entry| entry.pm2_env).collect();
+        let mut all: Vec<_> = list.into_iter().map(|entry| Process { pid: entry.pid, ..entry.pm2_env }).collect();
 
         narrow(&mut all, |process| process.fields["pmx_module"] != true);
         let root = choose(&all, start, args)?;
@@ -170,15 +172,10 @@ impl Process {
         self.add_variables(&mut service, context);
 
         let mut service = app.finish(service, context)?;
-        // The start script has expanded its variables in the arguments.
         let of_files = context.variables.known.values().map(|variable| variable.text.reveal());
-        for value in
-            self.env.values().filter_map(scalar).chain(of_files).filter(|value| value.len() >= MIN_SECRET_LENGTH)
-        {
-            for word in service.entrypoint.iter_mut().filter(|word| word.reveal().contains(&value)) {
-                *word = Text::new(&word.reveal(), Origin::Secret);
-            }
-        }
+        service.conceal(self.env.values().filter_map(scalar).chain(of_files));
+        // The list can be old, or from another machine.
+        service.pid = self.pid.filter(|pid| processes::environment(*pid).get("name") == Some(&self.name));
         Ok(service)
     }
 
@@ -227,6 +224,7 @@ impl Process {
             if !is_kept && (!is_name(name) || is_listed(OF_MACHINE, name) || is_listed(OF_PARENT, name)) {
                 of_machine.push(name.as_str());
             } else if !is_kept
+                && !context.is_running
                 && env::var(name).is_ok_and(|own| own == value)
                 && !service.environment.contains_key(name)
             {

@@ -1,0 +1,59 @@
+//! The last step of `prepare` for a repository: the new environment loads the program's libraries. `load_check.py` has the design.
+
+use anyhow::{Result, ensure};
+use crds::v1alpha1::source;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::{Value, json};
+
+use super::volume_pod::{containers, items};
+use crate::output;
+
+const NAME: &str = "mycelium-check";
+const SCRIPT: &str = include_str!("load_check.py");
+
+#[derive(clap::Args)]
+pub(super) struct Flags {
+    /// Do not load the libraries, such as one that needs the GPU.
+    #[arg(long)]
+    skip_libraries: bool,
+    /// A module of the program that git does not track, and that `copy` will bring.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    copied_module: Vec<String>,
+    /// Fail if a package has another version than in source.initialRequirements.
+    #[arg(long)]
+    same_packages: bool,
+}
+
+impl Flags {
+    /// It is the installation's container, which has neither wallet nor socket, with the program's launcher.
+    pub(super) fn container(&self, pod: &Value) -> Option<Value> {
+        let mut check = containers(pod).find(|one| one["name"] == source::INSTALL)?.clone();
+        let installer: Vec<&Value> = items(&check["command"]).collect();
+        let has_launcher = |one: &&Value| items(&one["command"]).take(3).eq(installer.iter().copied().take(3));
+        let program = items(&pod["spec"]["containers"]).find(has_launcher)?;
+        let mut words: Vec<Value> = items(&program["command"]).chain(items(&program["args"])).cloned().collect();
+        let mut own = words.split_off(installer.len());
+        if self.skip_libraries {
+            own.clear();
+        }
+        // The kubelet expands `$(NAME)`.
+        words.extend(["python", "-c", &SCRIPT.replace('$', "$$"), &self.copied_module.join(",")].map(Value::from));
+        words.extend(own);
+        check["name"] = json!(NAME);
+        check["command"] = words.into();
+        check["workingDir"] = program["workingDir"].clone();
+        Some(check)
+    }
+
+    /// Shows the packages that the check has found to differ.
+    pub(super) fn report(&self, pod: &Pod) -> Result<()> {
+        let mut steps = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
+        let message = steps.find(|step| step.name == NAME).and_then(|step| step.state.clone()?.terminated?.message);
+        let differences = message.unwrap_or_default();
+        for line in differences.lines() {
+            output::note(&output::line(&format!("warning: {line}")));
+        }
+        ensure!(!self.same_packages || differences.is_empty(), "the pod has other packages than the old program");
+        Ok(())
+    }
+}

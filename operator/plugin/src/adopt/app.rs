@@ -1,0 +1,101 @@
+//! The two ways in which a program runs before its move.
+
+use anyhow::Result;
+use serde::{Deserialize, Serialize};
+
+use super::plan::Sheet;
+use super::{Args, compose, pm2};
+use crate::import::{Imported, Running};
+
+/// A program that could be adopted.
+pub(super) enum App {
+    Pm2(pm2::App),
+    Compose(compose::Service),
+}
+
+/// All that a move stops, and that the way back starts.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Old {
+    Pm2(pm2::Stopped),
+    Compose(Vec<compose::Stopped>),
+}
+
+impl App {
+    pub(super) fn all() -> Result<Vec<Self>> {
+        let apps = pm2::App::all()?.into_iter().map(Self::Pm2);
+        Ok(apps.chain(compose::Service::all()?.into_iter().map(Self::Compose)).collect())
+    }
+
+    /// The first one is unique.
+    pub(super) fn names(&self) -> &[String] {
+        match self {
+            Self::Pm2(app) => std::slice::from_ref(&app.name),
+            Self::Compose(service) => &service.names,
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.names()[0]
+    }
+
+    pub(super) fn manager(&self) -> &'static str {
+        match self {
+            Self::Pm2(_) => "pm2",
+            Self::Compose(_) => "Compose",
+        }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        match self {
+            Self::Pm2(app) => app.describe(),
+            Self::Compose(service) => service.describe(),
+        }
+    }
+
+    pub(super) fn running(&self, args: &Args) -> Result<Running> {
+        match self {
+            Self::Pm2(app) => app.running(),
+            Self::Compose(service) => service.running(args),
+        }
+    }
+
+    /// Pins the code that runs, and adds what only this machine shows to the plan.
+    pub(super) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<Old> {
+        Ok(match self {
+            Self::Pm2(app) => Old::Pm2(app.examine(imported, sheet)?),
+            Self::Compose(service) => Old::Compose(service.examine(imported, sheet)?),
+        })
+    }
+}
+
+impl Old {
+    pub(super) fn names(&self) -> Vec<&str> {
+        match self {
+            Self::Pm2(apps) => apps.names(),
+            Self::Compose(containers) => containers.iter().map(|container| container.name.as_str()).collect(),
+        }
+    }
+
+    /// Fails if an updater has changed the code since the plan.
+    pub(super) fn check_unchanged(&self) -> Result<()> {
+        match self {
+            Self::Pm2(apps) => apps.check_unchanged(),
+            Self::Compose(containers) => compose::check_unchanged(containers),
+        }
+    }
+
+    /// Afterwards, no reboot starts them.
+    pub(super) fn stop(&self) -> Result<()> {
+        match self {
+            Self::Pm2(apps) => apps.stop(),
+            Self::Compose(containers) => compose::stop(containers),
+        }
+    }
+
+    pub(super) fn start(&self) -> Result<()> {
+        match self {
+            Self::Pm2(apps) => apps.start(),
+            Self::Compose(containers) => compose::start(containers),
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Describes running containers as a Compose file, for `import`.
+//!
+//! The files of a project may have changed since its start, and may need overlays and variables of a shell that has ended. The
+//! containers have the result. What a container has from its image is left out, so that an update can change it.
+
+use anyhow::{Result, ensure};
+use serde_json::{Map, Value, json};
+
+use super::{Container, inspect, items, text};
+
+/// Docker's default.
+const SHARED_MEMORY: u64 = 64 << 20;
+
+pub(super) fn of(project: &[&Container]) -> Result<Value> {
+    let (mut services, mut networks) = (Map::new(), Map::new());
+    for container in project {
+        let mut service = service(container, &inspect("image", text(&container.0["Image"]))?["Config"], project);
+        escape(&mut service);
+        for name in service["networks"].as_object().into_iter().flat_map(Map::keys) {
+            networks.insert(name.clone(), json!({ "name": name }));
+        }
+        let name = container.service();
+        ensure!(
+            services.insert(name.into(), service).is_none(),
+            "`{name}` has several containers, and a pod only one: scale it to 1"
+        );
+    }
+    Ok(json!({ "services": services, "networks": networks }))
+}
+
+/// No value has a variable any more.
+fn escape(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = text.replace('$', "$$"),
+        Value::Array(items) => items.iter_mut().for_each(escape),
+        Value::Object(fields) => fields.values_mut().for_each(escape),
+        _ => {}
+    }
+}
+
+fn entries(map: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    map.as_object().into_iter().flatten()
+}
+
+fn is_empty(value: &Value) -> bool {
+    value.is_null() || [json!(false), json!(0), json!(""), json!([]), json!({})].contains(value)
+}
+
+fn service(container: &Container, image: &Value, project: &[&Container]) -> Value {
+    let (config, host) = (&container.0["Config"], &container.0["HostConfig"]);
+    let own = |field: &str| if config[field] == image[field] { &Value::Null } else { &config[field] };
+    let if_host = |field: &str| host[field].as_str().filter(|mode| *mode == "host");
+    let is_there = |name: &str| project.iter().any(|one| one.service() == name);
+    let dependencies = container.dependencies().filter(|(name, _)| is_there(name));
+    let is_awaited =
+        project.iter().any(|one| one.dependencies().any(|found| found == (container.service(), "service_healthy")));
+    let labels = entries(&config["Labels"]).filter(|(name, _)| name.contains("watchtower"));
+    let networks = entries(&container.0["NetworkSettings"]["Networks"]).filter(|(name, _)| *name != "host");
+    let gpus = items(&host["DeviceRequests"]).map(|request| {
+        json!({ "count": request["Count"].as_u64().filter(|count| *count > 0), "device_ids": request["DeviceIDs"] })
+    });
+    without_empty(json!({
+        "image": config["Image"],
+        "container_name": container.name(),
+        "entrypoint": own("Entrypoint"),
+        // An entrypoint removes the image's command.
+        "command": if own("Entrypoint").is_null() { own("Cmd") } else { &config["Cmd"] },
+        "working_dir": own("WorkingDir"),
+        "user": own("User"),
+        "environment": items(&config["Env"]).filter(|entry| !items(&image["Env"]).any(|own| own == *entry)).collect::<Vec<_>>(),
+        "healthcheck": health(if is_awaited { &config["Healthcheck"] } else { own("Healthcheck") }),
+        "labels": labels.map(|(name, value)| (name.clone(), value.clone())).collect::<Map<_, _>>(),
+        "depends_on": dependencies.map(|(name, condition)| (name.to_owned(), json!({ "condition": condition }))).collect::<Map<_, _>>(),
+        "restart": if container.runs() { "always" } else { "no" },
+        "stop_grace_period": config["StopTimeout"].as_u64().map(|seconds| format!("{seconds}s")),
+        "tty": config["Tty"],
+        "stdin_open": config["OpenStdin"],
+        "volumes": items(&container.0["Mounts"]).filter_map(|mount| volume(mount, container)).collect::<Vec<_>>(),
+        "tmpfs": entries(&host["Tmpfs"]).map(|(path, options)| format!("{path}:{}", text(options))).collect::<Vec<_>>(),
+        "shm_size": host["ShmSize"].as_u64().filter(|size| *size != SHARED_MEMORY),
+        "ports": ports(&host["PortBindings"]),
+        "network_mode": if_host("NetworkMode"),
+        "networks": networks.map(|(name, network)| (name.clone(), json!({ "aliases": aliases(network, container) }))).collect::<Map<_, _>>(),
+        "extra_hosts": host["ExtraHosts"],
+        "mem_limit": host["Memory"],
+        "mem_reservation": host["MemoryReservation"],
+        "cpus": host["NanoCpus"].as_f64().filter(|cpus| *cpus > 0.0).map(|cpus| cpus / 1e9),
+        "gpus": gpus.map(without_empty).collect::<Vec<_>>(),
+        "runtime": host["Runtime"].as_str().filter(|runtime| *runtime == "nvidia"),
+        "devices": items(&host["Devices"]).map(|device| &device["PathOnHost"]).collect::<Vec<_>>(),
+        "sysctls": host["Sysctls"],
+        "privileged": host["Privileged"],
+        "read_only": host["ReadonlyRootfs"],
+        "cap_add": host["CapAdd"],
+        "cap_drop": host["CapDrop"],
+        "pid": if_host("PidMode"),
+        "ipc": if_host("IpcMode"),
+    }))
+}
+
+fn without_empty(mut value: Value) -> Value {
+    if let Some(fields) = value.as_object_mut() {
+        fields.retain(|_, field| !is_empty(field));
+    }
+    value
+}
+
+/// Older versions of Docker add the start of the id.
+fn aliases<'a>(network: &'a Value, container: &Container) -> Vec<&'a str> {
+    items(&network["Aliases"])
+        .map(text)
+        .filter(|alias| alias.len() != 12 || !text(&container.0["Id"]).starts_with(alias))
+        .collect()
+}
+
+fn health(check: &Value) -> Value {
+    if check["Test"][0].is_null() || check["Test"][0] == "NONE" {
+        return Value::Null;
+    }
+    let time = |field: &str| check[field].as_u64().map(|nanoseconds| format!("{}ms", nanoseconds / 1_000_000));
+    without_empty(
+        json!({ "test": check["Test"], "interval": time("Interval"), "timeout": time("Timeout"), "retries": check["Retries"] }),
+    )
+}
+
+fn volume(mount: &Value, container: &Container) -> Option<Value> {
+    let name = text(&mount["Name"]);
+    let is_anonymous = name.len() == 64 && name.chars().all(|c| c.is_ascii_hexdigit());
+    let source = match text(&mount["Type"]) {
+        "bind" => text(&mount["Source"]),
+        "volume" if !is_anonymous => name.strip_prefix(&format!("{}_", container.label("project"))).unwrap_or(name),
+        "volume" | "tmpfs" => "",
+        _ => return None,
+    };
+    let fields = json!({ "type": mount["Type"], "source": source, "target": mount["Destination"], "read_only": mount["RW"] == false });
+    Some(without_empty(fields))
+}
+
+fn ports(bindings: &Value) -> Vec<String> {
+    let mut ports = Vec::new();
+    for (target, bindings) in entries(bindings) {
+        ports.extend(
+            items(bindings)
+                .map(|binding| format!("{}:{}:{target}", text(&binding["HostIp"]), text(&binding["HostPort"]))),
+        );
+    }
+    ports
+}

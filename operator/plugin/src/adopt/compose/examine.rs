@@ -1,0 +1,246 @@
+//! What the containers of the machine add to the plan: digests, files outside of volumes, neighbours and updaters.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use serde_json::{Value, json};
+
+use super::{Container, Moved, Service, Stopped, docker, inspect, items, text};
+use crate::adopt::Check;
+use crate::adopt::plan::Sheet;
+use crate::import::{CHAIN_PORTS, DataOrigin, Imported, slug};
+use crate::install::Loader;
+use crate::processes::Sockets;
+
+/// These directories of a container have no data of the program.
+const SYSTEM: &str =
+    "/dev /etc /run /tmp /usr/bin /usr/lib /usr/local/bin /usr/local/lib /usr/share /var/cache /var/tmp";
+/// Nor do those with these names. bittensor 11 fills its caches again.
+const TEMPORARY: &str = "log logs wandb wallets runtime-cache __pycache__ .venv .bash_history";
+
+impl Service {
+    pub(in crate::adopt) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<Vec<Stopped>> {
+        let project = self.project();
+        let mut moved = Vec::new();
+        for (service, name) in imported.decided.services.clone() {
+            let container =
+                *project.iter().find(|one| one.service() == service).context("a service has no container")?;
+            let image = pin(container, &name, imported, sheet)?;
+            moved.push((container, Moved { container: name, image }));
+        }
+        moved.sort_by_key(|(container, _)| std::cmp::Reverse(depth(container, &project, project.len())));
+        let in_pod: Vec<&Container> = moved.iter().map(|(container, _)| *container).collect();
+        let is_public = |port: &String| !port.contains("127.0.0.1");
+        sheet.serves = imported.ports.iter().any(is_public);
+        check_files(self.own(), imported, sheet)?;
+
+        let mut stopped = Vec::new();
+        for name in &sheet.args.stop {
+            let is_meant = |one: &&Container| {
+                one.name() == name || (one.service() == name && one.label("project") == self.own().label("project"))
+            };
+            stopped.push(
+                self.all.iter().find(is_meant).with_context(|| format!("--stop: Docker has no container `{name}`"))?,
+            );
+        }
+        let is_taken = |one: &Container| in_pod.iter().chain(&stopped).any(|other| other.name() == one.name());
+        let (watchtowers, staying): (Vec<&Container>, Vec<&Container>) = self
+            .all
+            .iter()
+            .filter(|one| one.runs() && !is_taken(one))
+            .partition(|one| text(&one.0["Config"]["Image"]).contains("watchtower"));
+        for watchtower in watchtowers {
+            let (name, settings) =
+                (watchtower.name(), watchtower.0["Config"].to_string().to_lowercase().replace('_', "-"));
+            if staying.is_empty() && watchtower.label("project") == self.own().label("project") {
+                stopped.push(watchtower);
+            } else if settings.contains("revive-stopped") {
+                let question = format!(
+                    "`{name}` starts stopped containers: remove its setting revive-stopped, or pass `--stop {name}`"
+                );
+                sheet.check(Check::Updaters, &question, "If it leaves this program alone");
+            } else {
+                sheet.row("keeps", format!("{name}, which other containers may need. It starts no stopped container"));
+            }
+        }
+        for neighbour in staying {
+            check_neighbour(neighbour, &in_pod, sheet);
+        }
+        let updaters = stopped.into_iter().map(|container| entry(container, None));
+        Ok(updaters.chain(moved.into_iter().map(|(container, moved)| entry(container, Some(moved)))).collect())
+    }
+}
+
+fn entry(container: &Container, moved: Option<Moved>) -> Stopped {
+    let policy = &container.0["HostConfig"]["RestartPolicy"];
+    let restart = match (text(&policy["Name"]), policy["MaximumRetryCount"].as_u64()) {
+        ("", _) => "no".into(),
+        (name, Some(retries @ 1..)) => format!("{name}:{retries}"),
+        (name, _) => name.into(),
+    };
+    let (name, id, service) = (container.name().into(), text(&container.0["Id"]).into(), container.service().into());
+    Stopped { name, id, service, restart, runs: container.runs(), moved }
+}
+
+/// The length of its longest chain of dependencies.
+fn depth(container: &Container, project: &[&Container], limit: usize) -> usize {
+    let needed =
+        project.iter().filter(|one| limit > 0 && container.dependencies().any(|(name, _)| name == one.service()));
+    needed.map(|one| depth(one, project, limit - 1) + 1).max().unwrap_or(0)
+}
+
+/// The name without tag and digest, as Docker writes it.
+fn repository(image: &str) -> &str {
+    let image = image.split('@').next().unwrap_or(image);
+    let image = image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(image, |(name, _)| name);
+    image.trim_start_matches("docker.io/").trim_start_matches("library/")
+}
+
+/// Gives the container `name` of the pod the image that runs now, and returns that.
+fn pin(container: &Container, name: &str, imported: &mut Imported, sheet: &mut Sheet) -> Result<String> {
+    let spec = &mut imported.objects.last_mut().context("import has made no node")?["spec"];
+    let is_followed = spec["updates"].is_object();
+    let lists = spec["template"]["spec"].as_object_mut().into_iter().flat_map(|fields| fields.values_mut());
+    let own =
+        lists.filter_map(Value::as_array_mut).flatten().find(|one| one["name"] == name && one["image"].is_string());
+    let own = own.context("the pod lacks a service")?;
+    let (named, service) = (text(&container.0["Config"]["Image"]), container.service());
+    if own["image"] != named {
+        sheet.row("code", format!("{} for `{service}`, in place of {named}", text(&own["image"])));
+        return Ok(text(&own["image"]).into());
+    }
+    let (id, image) = (text(&container.0["Image"]), inspect("image", text(&container.0["Image"]))?);
+    // With containerd's store, an image that Compose has built has a digest too.
+    let is_built = image["Config"]["Labels"]["com.docker.compose.project"].is_string() && !named.contains('/');
+    let mut digests =
+        items(&image["RepoDigests"]).map(text).filter(|digest| !is_built && repository(digest) == repository(named));
+    let pinned = match digests.next().and_then(|digest| digest.split_once('@')) {
+        _ if named.contains('@') => named.to_owned(),
+        Some((_, digest)) if named.rsplit('/').next().is_some_and(|name| name.contains(':')) => {
+            format!("{named}@{digest}")
+        }
+        Some((_, digest)) => format!("{named}:latest@{digest}"),
+        None => {
+            let local = format!("localhost/adopted/{}:{:.12}", slug(service, 60), id.trim_start_matches("sha256:"));
+            if is_followed || Loader::find(&sheet.kubectl)?.is_none() {
+                sheet.ask(format!("no registry has the image {named} of `{service}`: push it to one, and pass `--image {service}=IMAGE`"));
+            }
+            sheet.local_images.push((id.into(), local.clone()));
+            own["imagePullPolicy"] = json!("Never");
+            local
+        }
+    };
+    own["image"] = json!(pinned);
+    sheet.row("code", format!("{pinned} for `{service}`"));
+    Ok(pinned)
+}
+
+/// Docker keeps the files of a container when it restarts, and Kubernetes does not.
+fn check_files(program: &Container, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
+    let mut kept: Vec<&str> = items(&program.0["Mounts"]).map(|mount| text(&mount["Destination"])).collect();
+    for transfer in &imported.transfers {
+        if let DataOrigin::Container { service, path } = &transfer.from
+            && service == program.service()
+        {
+            kept.push(path);
+        }
+    }
+    let changes = docker(&["diff", "--", program.name()])?;
+    let directories = lost_directories(&changes, &kept);
+    if !directories.is_empty() {
+        let flags: Vec<_> =
+            directories.iter().take(10).map(|directory| format!("--keep-path {}", directory.display())).collect();
+        let question = format!(
+            "the program has written files outside its volumes, which `docker diff {}` lists, and which a pod loses.\n\
+             Keep each directory that has scores or models and no code: {}",
+            program.name(),
+            flags.join(" ")
+        );
+        sheet.check(Check::Files, &question, "If it needs none of the others");
+    }
+    Ok(())
+}
+
+/// The directories of the added and changed files, without those that are below another one.
+fn lost_directories<'a>(changes: &'a str, kept: &[&str]) -> BTreeSet<&'a Path> {
+    let all: BTreeSet<&Path> = changes.lines().filter_map(|line| line.get(2..)).map(Path::new).collect();
+    let parents: BTreeSet<&Path> = all.iter().filter_map(|path| path.parent()).collect();
+    let is_lost = |path: &&Path| {
+        !parents.contains(path)
+            && !kept.iter().any(|kept| path.starts_with(kept) || Path::new(kept).starts_with(path))
+            && !path.iter().any(|part| TEMPORARY.split(' ').any(|name| part == name))
+            && !SYSTEM.split(' ').any(|system| path.starts_with(system))
+            && !path.to_string_lossy().contains("/.bittensor/btcli_")
+            && path.extension().is_none_or(|end| end != "log" && end != "pyc")
+    };
+    let written = changes.lines().filter(|line| !line.starts_with('D')).filter_map(|line| line.get(2..)).map(Path::new);
+    let directories: BTreeSet<&Path> = written.filter(is_lost).filter_map(Path::parent).collect();
+    let is_top =
+        |path: &&Path| !path.ancestors().skip(1).any(|above| above.parent().is_some() && directories.contains(above));
+    directories.iter().copied().filter(is_top).collect()
+}
+
+/// The pod is in none of Docker's networks.
+fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut Sheet) {
+    let calls = |client: &Container, server: &Container| {
+        let networks = server.0["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
+        let addresses: Vec<&str> = networks.map(|(_, network)| text(&network["IPAddress"])).collect();
+        let is_on_machine = client.0["HostConfig"]["NetworkMode"] == "host";
+        let sockets = client
+            .pid()
+            .map(|pid| if is_on_machine { Sockets::of(pid) } else { Sockets::beside(pid) })
+            .unwrap_or_default();
+        sockets
+            .called()
+            .iter()
+            .any(|called| addresses.contains(&&*called.ip().to_string()) && !CHAIN_PORTS.contains(&called.port()))
+    };
+    let name = neighbour.name();
+    for own in in_pod {
+        let service = own.service();
+        let is_needed = neighbour.label("project") == own.label("project")
+            && neighbour.dependencies().any(|(name, _)| name == service);
+        if calls(own, neighbour) {
+            let question = format!(
+                "`{service}` is connected to the container `{name}`, which stays in Docker's network: \
+                 publish its port and give the program that address, or keep this program where it is"
+            );
+            sheet.check(Check::Neighbours, &question, "If it works without that container");
+        } else if is_needed || calls(neighbour, own) {
+            let question = format!(
+                "`{name}` stays, and uses `{service}`, which moves: move it too with --service, or pass `--stop {name}`"
+            );
+            sheet.check(Check::Neighbours, &question, "If it works without that service");
+        }
+    }
+    let project = in_pod.first().map_or("", |own| own.label("project.working_dir"));
+    let sources: Vec<&str> = items(&neighbour.0["Mounts"]).map(|mount| text(&mount["Source"])).collect();
+    let has_files =
+        sources.iter().any(|source| Path::new(project).starts_with(source) || Path::new(source).starts_with(project));
+    if !project.is_empty() && has_files && sources.iter().any(|source| source.ends_with("docker.sock")) {
+        let question = format!(
+            "`{name}` has Docker and the project's files, so it may start the program again: pass `--stop {name}`"
+        );
+        sheet.check(Check::Updaters, &question, "If it does not");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_data_outside_of_volumes_is_lost() {
+        let changes = "C /app\nA /app/state\nA /app/state/a\nA /app/state/a/b.db\nA /app/state/c.json\nA /app/out.log\nD /app/old\n\
+                       C /tmp\nA /tmp/x\nC /root\nA /root/.bittensor\nA /data\n";
+        assert_eq!(lost_directories(changes, &["/data", "/root/.bittensor/wallets"]), [Path::new("/app/state")].into());
+        assert!(lost_directories(changes, &["/data", "/root/.bittensor", "/app/state"]).is_empty());
+    }
+
+    #[test]
+    fn names_of_one_repository_are_equal() {
+        assert_eq!(["redis:7", "docker.io/library/redis", "redis@sha256:0"].map(repository), ["redis"; 3]);
+        assert_eq!(repository("registry.example:5000/a"), "registry.example:5000/a");
+    }
+}

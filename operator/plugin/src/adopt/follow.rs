@@ -1,0 +1,52 @@
+//! Starts the worker unless it runs, and shows its log until it ends.
+
+use std::fs;
+use std::io::{self, Seek as _, SeekFrom};
+use std::process::{ExitCode, Stdio};
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::record::{self, INTERRUPTED, LOG, Move, Stage};
+use super::worker;
+use crate::kubectl::Kubectl;
+use crate::output;
+
+const POLL: Duration = Duration::from_millis(200);
+
+/// Succeeds if the move has reached `goal`.
+pub(super) fn run(kubectl: &Kubectl, record: &Move, goal: Stage) -> Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let _context = runtime.enter();
+    let mut interrupts = signal(SignalKind::interrupt())?;
+    let name = record.name();
+    let mut log = record::open(name, LOG)?;
+    log.seek(SeekFrom::End(0))?;
+
+    let mut child = None;
+    if record::lock(name)?.is_some() {
+        fs::remove_file(record.path(INTERRUPTED)?).ok();
+        let mut command = worker::plugin(&record.kubectl(kubectl), &["adopt", "--worker", "--", name])?;
+        let output = record::open(name, LOG)?;
+        child = Some(command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?);
+    }
+    loop {
+        let has_ended = match &mut child {
+            Some(child) => child.try_wait()?.is_some(),
+            None => record::lock(name)?.is_some(),
+        };
+        io::copy(&mut log, &mut io::stderr())?;
+        if has_ended {
+            return Ok(if record.reload()?.stage == goal { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        }
+        if runtime.block_on(tokio::time::timeout(POLL, interrupts.recv())).is_err() {
+            continue;
+        }
+        if !matches!(record.reload()?.stage, Stage::Switching | Stage::Starting) {
+            output::note("The move continues in the background. The same command shows where it stands.");
+            return Ok(ExitCode::FAILURE);
+        }
+        record::open(name, INTERRUPTED)?;
+    }
+}

@@ -1,0 +1,89 @@
+//! The hotkey of a move: its address, its subnet and role on the chain, and its Secret.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Value, json};
+use sidecar_util::{Neuron, Score};
+
+use super::chain::{Chain, Registration};
+use super::plan::find;
+use crate::import::Role;
+use crate::keys::{self, Kind};
+use crate::kubectl::Kubectl;
+
+pub(super) struct Hotkey {
+    pub(super) file: PathBuf,
+    pub(super) address: String,
+    pub(super) subnets: Vec<Registration>,
+    /// The file as it was when its address was read. Only this goes to the cluster.
+    content: Vec<u8>,
+}
+
+impl Hotkey {
+    /// Fails unless it is registered as a hotkey, which a coldkey under another name is not.
+    pub(super) fn read(file: &Path, chain: &Chain, netuid: Option<u16>) -> Result<Self> {
+        let name = file.display();
+        let unreadable = || format!("cannot read the hotkey `{name}`: pass `--wallet WALLET/HOTKEY` or --hotkey-file");
+        let real = fs::canonicalize(file).with_context(unreadable)?;
+        let is_coldkey = keys::at_path(&real) == Some(Kind::Coldkey) && !real.ends_with("hotkeys/coldkey");
+        ensure!(!is_coldkey, "`{name}` is a coldkey, which never goes to the cluster: use a hotkey");
+        let mut content = Vec::new();
+        File::open(&real)
+            .and_then(|file| file.take(keys::SEARCHED_BYTES).read_to_end(&mut content))
+            .with_context(unreadable)?;
+        ensure!(
+            !content.starts_with(b"$"),
+            "the hotkey `{name}` is encrypted: use `import`, and add its password to the output"
+        );
+
+        let found = chain.registrations(&real, netuid);
+        let found = found.with_context(|| format!("cannot look up the hotkey `{name}` at {}", chain.description))?;
+        let address = found.hotkey;
+        if found.subnets.is_empty() {
+            let subnet = netuid.map_or("any subnet".into(), |netuid| format!("subnet {netuid}"));
+            bail!(
+                "{address} of `{name}` is not registered on {subnet} at {}: check --wallet, --netuid and --network",
+                chain.description
+            );
+        }
+        ensure!(
+            found.subnets.iter().all(|subnet| subnet.neuron.coldkey.to_string() != address),
+            "{address} of `{name}` is also its own coldkey, which never goes to the cluster: swap it for a new hotkey"
+        );
+        Ok(Self { file: real, address, subnets: found.subnets, content })
+    }
+
+    /// The Secret to create. `None` if the cluster has it.
+    pub(super) fn secret(&self, kubectl: &Kubectl, name: &str) -> Result<Option<Value>> {
+        let existing = find(kubectl, &format!("secret/{name}"))?;
+        if existing.is_null() {
+            let data = json!({ "hotkey": BASE64_STANDARD.encode(&self.content) });
+            return Ok(Some(
+                json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "data": data }),
+            ));
+        }
+        let content = BASE64_STANDARD.decode(existing["data"]["hotkey"].as_str().unwrap_or_default())?;
+        let address = serde_json::from_slice::<Value>(&content).unwrap_or_default()["ss58Address"].take();
+        ensure!(
+            content == self.content || address == self.address,
+            "the Secret `{name}` has another key than {}: choose another name with --hotkey-secret",
+            self.address
+        );
+        Ok(None)
+    }
+}
+
+/// On a small subnet, miners have permits too.
+pub(super) fn role(neuron: &Neuron) -> Option<Role> {
+    if neuron.vtrust > Score(0) {
+        Some(Role::Validator)
+    } else if neuron.validator_permit {
+        None
+    } else {
+        Some(Role::Miner)
+    }
+}

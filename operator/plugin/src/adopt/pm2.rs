@@ -1,0 +1,210 @@
+//! The apps of the user's pm2: what they run, and how they leave pm2 and return.
+
+mod code;
+mod updaters;
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::rc::Rc;
+use std::{env, fs};
+
+use anyhow::{Context as _, Result, ensure};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub(super) use self::code::git;
+use super::plan::Sheet;
+use super::{Check, record};
+use crate::host;
+use crate::import::{DataOrigin, Imported, Running};
+use crate::processes::{self, Sockets};
+
+const DUMP: &str = "dump.pm2";
+
+pub(super) struct App {
+    pub(super) name: String,
+    index: usize,
+    /// The output of `pm2 jlist`.
+    all: Rc<[Value]>,
+}
+
+/// The apps that a move stops. Updaters come first.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Stopped {
+    definitions: Vec<Value>,
+    /// Their entries in the file that pm2 reads at a reboot.
+    dumped: Vec<Value>,
+    /// The clone, and its commit.
+    pub(super) code: Option<(PathBuf, String)>,
+}
+
+fn home() -> Result<PathBuf> {
+    env::var_os("PM2_HOME").map_or_else(|| Ok(host::home()?.join(".pm2")), |path| Ok(path.into()))
+}
+
+fn list() -> Result<Vec<Value>> {
+    let text = host::run(Command::new("pm2").arg("jlist"))?;
+    // pm2 can print messages around the list.
+    let list = text.lines().find_map(|line| serde_json::from_str(line).ok());
+    list.context("`pm2 jlist` has printed no list: run `pm2 update`")
+}
+
+/// By its id, because pm2 takes some names for a pattern, a file, or all apps.
+fn delete(entry: &Value) -> Result<()> {
+    host::run(Command::new("pm2").args(["delete", &entry["pm_id"].to_string()])).map(drop)
+}
+
+fn name(definition: &Value) -> &str {
+    definition["name"].as_str().unwrap_or_default()
+}
+
+fn read_dump() -> Result<Vec<Value>> {
+    let path = home()?.join(DUMP);
+    if !path.exists() {
+        return Ok(Vec::new());
+    }
+    serde_json::from_slice(&fs::read(&path)?)
+        .with_context(|| format!("cannot read `{}`: run `pm2 save`", path.display()))
+}
+
+impl App {
+    pub(super) fn all() -> Result<Vec<Self>> {
+        // Each command of pm2 would start its daemon.
+        if !home()?.join("pm2.pid").exists() {
+            return Ok(Vec::new());
+        }
+        let all: Rc<[Value]> = list()?.into_iter().filter(|entry| entry["pm2_env"]["pmx_module"] != true).collect();
+        Ok(all
+            .iter()
+            .enumerate()
+            .map(|(index, entry)| Self { name: name(entry).into(), index, all: all.clone() })
+            .collect())
+    }
+
+    fn definition(&self) -> &Value {
+        &self.all[self.index]["pm2_env"]
+    }
+
+    fn pid(&self) -> Result<u32> {
+        let pid = self.all[self.index]["pid"].as_u64().and_then(|pid| pid.try_into().ok()).filter(|pid| *pid > 0);
+        pid.with_context(|| {
+            format!(
+                "`{}` does not run, so its packages and connections are not known: start it, or use `import`",
+                self.name
+            )
+        })
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let field = |name: &str| self.definition()[name].as_str().unwrap_or_default();
+        format!("{}: {}", field("status"), field("pm_exec_path"))
+    }
+
+    pub(super) fn running(&self) -> Result<Running> {
+        self.pid()?;
+        Ok(Running { name: self.name.clone(), text: serde_json::to_string(&*self.all)?, project: None })
+    }
+
+    pub(super) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<Stopped> {
+        let pid = self.pid()?;
+        sheet.serves = Sockets::of(pid).fixed_servers().any(|server| !server.ip().is_loopback());
+        let code = code::pin(pid, imported, sheet)?;
+        check_files(pid, imported, sheet)?;
+
+        let mut names = updaters::to_stop(&self.all, imported, sheet);
+        names.extend(imported.decided.services.iter().map(|(name, _)| name.clone()));
+        let mut definitions = Vec::new();
+        for wanted in &names {
+            let mut found = self.all.iter().filter(|entry| name(entry) == wanted);
+            let mut definition =
+                found.next().with_context(|| format!("--stop: pm2 has no app `{wanted}`"))?["pm2_env"].clone();
+            ensure!(found.next().is_none(), "pm2 has several apps with the name `{wanted}`: give each its own");
+            // As `pm2 save` does.
+            if let Some(fields) = definition.as_object_mut() {
+                fields.retain(|field, _| !["instances", "pm_id", "prev_restart_delay"].contains(&field.as_str()));
+            }
+            definitions.push(definition);
+        }
+        let dumped = read_dump()?.into_iter().filter(|entry| names.iter().any(|own| own == name(entry))).collect();
+        Ok(Stopped { definitions, dumped, code })
+    }
+}
+
+/// A database that the program has open, and that no copy takes, would start empty.
+fn check_files(pid: u32, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
+    let mut known = vec![home()?];
+    known.extend(["/dev", "/proc", "/run", "/sys", "/tmp", "/var/log", "/var/tmp"].map(PathBuf::from));
+    for transfer in &imported.transfers {
+        if let DataOrigin::Machine(path) = &transfer.from {
+            known.push(path.clone());
+        }
+    }
+    let is_lost = |file: &PathBuf| {
+        file.is_file()
+            && file.extension().is_none_or(|end| end != "log")
+            && !known.iter().any(|known| file.starts_with(known))
+    };
+    let mut directories: Vec<_> = processes::written(pid)
+        .into_iter()
+        .filter(is_lost)
+        .filter_map(|file| Some(file.parent()?.to_owned()))
+        .collect();
+    directories.dedup();
+    for directory in directories.iter().map(|directory| directory.display()) {
+        let question =
+            format!("the program writes files in `{directory}`, which is not copied: pass `--copy {directory}`");
+        sheet.check(Check::Files, &question, "If it does not need them");
+    }
+    Ok(())
+}
+
+impl Stopped {
+    pub(super) fn names(&self) -> Vec<&str> {
+        self.definitions.iter().map(name).collect()
+    }
+
+    pub(super) fn check_unchanged(&self) -> Result<()> {
+        let Some((clone, commit)) = &self.code else { return Ok(()) };
+        ensure!(
+            git(clone, &["rev-parse", "HEAD"])? == *commit,
+            "the clone has got another commit since the plan: repeat the command"
+        );
+        Ok(())
+    }
+
+    /// `pm2 save` would also save changes of other apps, which the user may not want at a reboot.
+    fn change_dump(&self, entries: &[Value]) -> Result<()> {
+        let before = read_dump()?;
+        let others = before.iter().filter(|entry| !self.names().contains(&name(entry)));
+        let after: Vec<Value> = others.chain(entries).cloned().collect();
+        if after == before { Ok(()) } else { record::write(&home()?.join(DUMP), &after) }
+    }
+
+    pub(super) fn stop(&self) -> Result<()> {
+        self.change_dump(&[])?;
+        for own in self.names() {
+            for entry in list()?.iter().filter(|entry| name(entry) == own) {
+                delete(entry)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn start(&self) -> Result<()> {
+        // This also starts the daemon, which must not get the variable below.
+        for entry in list()?.iter().filter(|entry| self.names().contains(&name(entry))) {
+            // pm2 restores no app whose name it has, such as one that an updater has added since.
+            if entry["pm2_env"]["status"] != "online" {
+                delete(entry)?;
+            }
+        }
+        let file = tempfile::NamedTempFile::new()?;
+        serde_json::to_writer(&file, &self.definitions.iter().rev().collect::<Vec<_>>())?;
+        host::run(Command::new("pm2").arg("resurrect").env("PM2_DUMP_FILE_PATH", file.path()))?;
+        let listed = list()?;
+        for own in self.names() {
+            ensure!(listed.iter().any(|entry| name(entry) == own), "pm2 has not started `{own}`");
+        }
+        self.change_dump(&self.dumped)
+    }
+}

@@ -1,0 +1,172 @@
+//! The commit and the packages of a running app, which its first pod gets too.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+use crds::v1alpha1::source::MAX_REQUIREMENTS;
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::adopt::Check;
+use crate::adopt::plan::Sheet;
+use crate::import::Imported;
+use crate::{host, processes};
+
+/// The output of `packages.py`.
+#[derive(Deserialize)]
+struct Environment {
+    minor: u32,
+    executable: PathBuf,
+    packages: Vec<Package>,
+}
+
+#[derive(Deserialize)]
+struct Package {
+    name: String,
+    version: String,
+    /// A URL or a directory, unless it is from an index.
+    origin: Option<String>,
+}
+
+pub(in crate::adopt) fn git(clone: &Path, args: &[&str]) -> Result<String> {
+    Ok(host::run(Command::new("git").args(args).current_dir(clone).env("GIT_TERMINAL_PROMPT", "0"))?.trim().into())
+}
+
+/// Returns the clone and its commit, unless the pod runs an image.
+pub(super) fn pin(pid: u32, imported: &mut Imported, sheet: &mut Sheet) -> Result<Option<(PathBuf, String)>> {
+    let spec = &mut imported.objects.last_mut().context("import has made no node")?["spec"];
+    let Some(clone) = imported.decided.clone.clone() else {
+        if let Some(image) = spec["template"]["spec"]["containers"][0]["image"].as_str() {
+            sheet.row("code", format!("{image}, in place of the code that runs today"));
+        }
+        return Ok(None);
+    };
+    let commit = git(&clone, &["rev-parse", "HEAD"])?;
+    if sheet.args.import.revision.as_ref().is_some_and(|revision| *revision != commit) {
+        sheet.ask(format!("the clone has another commit than --revision: pass `--revision {commit}`"));
+    }
+    spec["source"]["initialCommit"] = json!(commit);
+    let field = |name: &str| spec["source"][name].as_str().unwrap_or_default();
+    sheet.row("code", format!("commit {commit:.7} of {}, which follows {}", field("repository"), field("ref")));
+    sheet.untracked_modules = untracked_modules(&clone)?;
+
+    if let Some(environment) = environment(pid)? {
+        take_packages(&environment, &clone, spec, sheet);
+    } else {
+        let question =
+            "no process of the app is Python, so its packages are not known: repeat the command while it runs";
+        sheet.check(Check::Packages, question, "If the repository's own requirements will do");
+    }
+    Ok(Some((clone, commit)))
+}
+
+fn untracked_modules(clone: &Path) -> Result<Vec<String>> {
+    let listed = git(clone, &["ls-files", "-z", "--others", "--directory"])?;
+    let paths = listed
+        .split('\0')
+        .filter(|path| path.ends_with('/') || Path::new(path).extension().is_some_and(|end| end == "py"));
+    let stems = paths.filter_map(|path| Path::new(path).file_stem()?.to_str());
+    let names: BTreeSet<&str> =
+        stems.filter(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')).collect();
+    // The list is one argument in the pod.
+    Ok(names.into_iter().take(200).map(String::from).collect())
+}
+
+/// Asks the first Python among the app's processes, which a script or `uv run` may have started.
+fn environment(root: u32) -> Result<Option<Environment>> {
+    let is_python = |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("python"));
+    let found = processes::tree(root)
+        .into_iter()
+        .find_map(|pid| Some((pid, processes::link(pid, "exe").filter(|path| is_python(path))?)));
+    let Some((pid, binary)) = found else { return Ok(None) };
+    let (variables, directory) = (processes::environment(pid), processes::link(pid, "cwd").unwrap_or_default());
+    // Only the path by which it was started shows a virtual environment. A program can overwrite that with its title.
+    let started = processes::words(pid, "cmdline").into_iter().next().map(PathBuf::from).filter(|path| is_python(path));
+    let candidates: Vec<PathBuf> = match started {
+        Some(path) if path.components().count() > 1 => vec![directory.join(path)],
+        other => {
+            let name = other.unwrap_or("python3".into());
+            variables
+                .get("PATH")
+                .into_iter()
+                .flat_map(env::split_paths)
+                .map(|path| directory.join(path).join(&name))
+                .collect()
+        }
+    };
+    let python = candidates.into_iter().find(|path| path.is_file()).unwrap_or(binary);
+    let mut command = Command::new(&python);
+    command.args(["-c", include_str!("packages.py")]).env_clear().envs(variables).current_dir("/");
+    let text = host::run(&mut command).with_context(|| format!("`{}` cannot list its packages", python.display()))?;
+    Ok(Some(serde_json::from_str(text.lines().last().unwrap_or_default())?))
+}
+
+fn take_packages(environment: &Environment, clone: &Path, spec: &mut Value, sheet: &mut Sheet) {
+    let (mut same, mut differences) = (Vec::new(), Vec::new());
+    for Package { name, version, origin } in &environment.packages {
+        let (public, build) = version.split_once('+').unwrap_or((version, ""));
+        match origin
+            .as_deref()
+            .map(|origin| percent_decode_str(origin.trim_start_matches("file://")).decode_utf8_lossy())
+        {
+            Some(origin) if Path::new(&*origin).starts_with(clone) => {}
+            // Conda names the directory of its build, and the index has the same release.
+            Some(origin) if origin.contains("://") || Path::new(&*origin).exists() => {
+                if git(
+                    clone,
+                    &["grep", "--quiet", "--fixed-strings", "-e", origin.trim_end_matches(".git"), "--", ":!*.md"],
+                )
+                .is_err()
+                {
+                    differences.push(format!(
+                        "{name} {version} is from no package index, and the repository does not install it"
+                    ));
+                }
+            }
+            _ => {
+                // The build for the processor does nothing that the usual one cannot do.
+                if !matches!(build, "" | "cpu") {
+                    differences.push(format!("{name} {version} becomes {public}"));
+                }
+                same.push(format!("{name}=={public}"));
+            }
+        }
+    }
+    if same.len() > MAX_REQUIREMENTS {
+        differences
+            .push(format!("{} packages are above the limit of {MAX_REQUIREMENTS}", same.len() - MAX_REQUIREMENTS));
+        same.truncate(MAX_REQUIREMENTS);
+    }
+    sheet.row(
+        "packages",
+        format!(
+            "Python 3.{} and {} packages, as in {}",
+            environment.minor,
+            same.len(),
+            environment.executable.display()
+        ),
+    );
+    for difference in &differences {
+        sheet.row("packages", difference);
+    }
+    if !differences.is_empty() {
+        let question = format!(
+            "the pod cannot get {} of the packages by their versions: name their source in --install",
+            differences.len()
+        );
+        sheet.check(Check::Packages, &question, "If you have done that, or the program works anyway");
+    }
+    spec["source"]["initialRequirements"] = json!(same);
+    for container in spec["template"]["spec"]["containers"].as_array_mut().into_iter().flatten() {
+        if container["image"].as_str().is_some_and(|image| image.starts_with("python:3."))
+            && sheet.args.import.image.is_empty()
+        {
+            container["image"] = json!(format!("python:3.{}", environment.minor));
+        }
+    }
+    sheet.python = Some(environment.executable.clone());
+}

@@ -1,0 +1,46 @@
+//! What import has concluded, so that the user can check it.
+
+use std::path::PathBuf;
+
+use serde_json::Value;
+
+use super::args::Role;
+use super::resources::Output;
+use crate::output;
+
+pub(crate) struct Decided {
+    pub(crate) role: Option<Role>,
+    pub(crate) netuid: Option<u16>,
+    /// Name of the Network. It is empty if neither it nor the netuid is known.
+    pub(crate) network: String,
+    /// `WALLET/HOTKEY`.
+    pub(crate) wallet: String,
+    /// The chains that the program names. They can contain API keys.
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) clone: Option<PathBuf>,
+    /// Each service in the pod, with the name of its container. The first one is the program.
+    pub(crate) services: Vec<(String, String)>,
+    /// Each service that could start the old program again, and whether its script shows that.
+    pub(crate) updaters: Vec<(String, bool)>,
+}
+
+pub(super) fn line(output: &Output) -> String {
+    let (decided, spec) = (&output.decided, output.objects.last().map_or(&Value::Null, |node| &node["spec"]));
+    let image = spec["template"]["spec"]["containers"][0]["image"].as_str().unwrap_or_default();
+    let mut parts = vec![
+        output.steps.node.clone(),
+        decided.netuid.map_or(format!("Network {}", decided.network), |netuid| format!("subnet {netuid}")),
+        format!("hotkey {}", decided.wallet),
+        format!("image {}", output::short_image(image)),
+    ];
+    if spec["source"].is_object() {
+        let packages = spec["source"]["initialRequirements"].as_array().map_or(0, Vec::len);
+        parts.push(format!("newest commit of {}", spec["source"]["ref"].as_str().unwrap_or("the default branch")));
+        parts.push(format!("{packages} package versions of the old environment"));
+    }
+    let paths: Vec<&str> = output.steps.data.iter().map(|(_, path)| path.as_str()).collect();
+    if !paths.is_empty() {
+        parts.push(format!("data in {}", paths.join(" ")));
+    }
+    format!("decided: {}", parts.join(", "))
+}

@@ -1,0 +1,87 @@
+//! What the sockets of a running program show that its pod will lack.
+
+use std::collections::BTreeSet;
+
+use super::Args;
+use super::args::Lack;
+use super::chain;
+use super::service::Service;
+use crate::processes::Sockets;
+
+/// The ports of a chain node, which the Network's endpoint replaces.
+pub(crate) const CHAIN_PORTS: [u16; 2] = [9944, 9933];
+
+/// All sockets in the network of a container are its own.
+fn sockets(service: &Service) -> Sockets {
+    match service.pid {
+        None => Sockets::default(),
+        Some(pid) if service.is_on_host_network => Sockets::of(pid),
+        Some(pid) => Sockets::beside(pid),
+    }
+}
+
+pub(super) fn listens_on(services: &[Service], port: u16) -> bool {
+    services.iter().any(|service| sockets(service).servers().any(|server| server.port() == port))
+}
+
+pub(super) fn check(services: &mut [Service], args: &Args) {
+    let all: Vec<Sockets> = services.iter().map(sockets).collect();
+    let own: BTreeSet<u16> = all.iter().flat_map(Sockets::servers).map(|server| server.port()).collect();
+    for index in 0..services.len() {
+        let (earlier, [service, ..]) = services.split_at_mut(index) else { continue };
+        let mut messages = Vec::new();
+        for (other, theirs) in earlier.iter().zip(&all) {
+            for port in fixed_ports(theirs).intersection(&fixed_ports(&all[index])) {
+                let (name, other) = (&service.name, &other.name);
+                messages.push(format!(
+                    "`{name}` and `{other}` listen on port {port}, which a pod has only once: give one of them another port, or keep this program where it is"
+                ));
+            }
+        }
+        if service.is_on_host_network {
+            if !args.accept.contains(&Lack::NoLocalhost) {
+                messages.extend(local_servers(service, &all[index]).difference(&own).map(|port| format!(
+                    "`{}` uses a server on port {port} of localhost, which in a pod is the pod itself.\n\
+                     Let that server listen on an address of the machine and give the program that address, or keep this program where it is.\n\
+                     If the program works without that server, pass --accept=no-localhost",
+                    service.name
+                )));
+            }
+            messages.extend(closed_ports(service, &all[index], args).into_iter().map(|port| format!(
+                "`{}` listens on port {port}: if others call it, pass `--port {port}`, and otherwise `--close-port {port}`",
+                service.name
+            )));
+        }
+        for message in messages {
+            service.report.obstacle(&service.place, message);
+        }
+    }
+}
+
+fn fixed_ports(sockets: &Sockets) -> BTreeSet<u16> {
+    sockets.fixed_servers().map(|server| server.port()).collect()
+}
+
+/// The servers to which it is connected, and those that run and that a setting names: HTTP clients connect only for moments.
+fn local_servers(service: &Service, sockets: &Sockets) -> BTreeSet<u16> {
+    let Some(pid) = service.pid else { return BTreeSet::new() };
+    let connected = sockets.called().into_iter().filter(|server| server.ip().is_loopback()).map(|server| server.port());
+    let named: BTreeSet<u16> = service.values().flat_map(|value| local_ports(&value)).collect();
+    let running: Vec<u16> = Sockets::beside(pid).servers().map(|server| server.port()).collect();
+    let of_chain: Vec<u16> =
+        chain::endpoints(service).iter().flat_map(|url| local_ports(url)).chain(CHAIN_PORTS).collect();
+    let used = connected.chain(named.into_iter().filter(|port| running.contains(port)));
+    used.filter(|port| !of_chain.contains(port)).collect()
+}
+
+fn local_ports(text: &str) -> Vec<u16> {
+    let rests = ["localhost:", "127.0.0.1:"].into_iter().flat_map(|host| text.split(host).skip(1));
+    rests.filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()).collect()
+}
+
+/// The ports that others can reach today, and that the pod would not open.
+fn closed_ports(service: &Service, sockets: &Sockets, args: &Args) -> BTreeSet<u16> {
+    let public = sockets.fixed_servers().filter(|server| !server.ip().is_loopback()).map(|server| server.port());
+    let is_decided = |port: &u16| args.close_port.contains(port) || service.ports.iter().any(|own| own.target == *port);
+    public.filter(|port| !is_decided(port)).collect()
+}

@@ -1,0 +1,90 @@
+//! What Linux shows of a running program: its processes, sockets and open files. What cannot be read counts as absent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+
+use procfs_core::net::{TcpNetEntries, TcpNetEntry, TcpState};
+use procfs_core::process::Stat;
+use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI as _};
+
+/// The kernel chooses ports from this one on. Libraries listen there for their own processes.
+const EPHEMERAL: u16 = 32768;
+
+/// A process and its descendants, parents first.
+pub(crate) fn tree(root: u32) -> Vec<u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let all: Vec<Stat> = entries.filter_map(|entry| Stat::from_file(entry.path().join("stat")).ok()).collect();
+    let (mut found, mut next) = (vec![root], 0);
+    while let Some(&parent) = found.get(next) {
+        let children = all.iter().filter(|stat| stat.ppid.unsigned_abs() == parent);
+        found.extend(children.map(|stat| stat.pid.unsigned_abs()));
+        next += 1;
+    }
+    found
+}
+
+/// The entries of a file such as `cmdline`.
+pub(crate) fn words(pid: u32, file: &str) -> Vec<String> {
+    let bytes = fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    String::from_utf8_lossy(&bytes).split_terminator('\0').map(String::from).collect()
+}
+
+pub(crate) fn environment(pid: u32) -> BTreeMap<String, String> {
+    let all = words(pid, "environ");
+    all.iter().filter_map(|entry| entry.split_once('=')).map(|(name, value)| (name.into(), value.into())).collect()
+}
+
+pub(crate) fn link(pid: u32, name: &str) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{pid}/{name}")).ok()
+}
+
+/// What a program and its children have open for writing. A socket has the form `socket:[INODE]`.
+pub(crate) fn written(root: u32) -> BTreeSet<PathBuf> {
+    let lists = tree(root).into_iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok());
+    let is_written = |entry: &fs::DirEntry| entry.metadata().is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
+    lists.flatten().flatten().filter(is_written).filter_map(|entry| fs::read_link(entry.path()).ok()).collect()
+}
+
+/// TCP sockets.
+#[derive(Default, Clone)]
+pub(crate) struct Sockets(Vec<TcpNetEntry>);
+
+impl Sockets {
+    /// All those in the network namespace of a process. Each user may read them.
+    pub(crate) fn beside(pid: u32) -> Self {
+        let is_little_endian = cfg!(target_endian = "little");
+        let system = ExplicitSystemInfo { boot_time_secs: 0, ticks_per_second: 0, page_size: 0, is_little_endian };
+        let read = |name| TcpNetEntries::from_file(format!("/proc/{pid}/net/{name}"), &system).ok();
+        Self(["tcp", "tcp6"].into_iter().filter_map(read).flat_map(|table| table.0).collect())
+    }
+
+    /// Those of a program and its children.
+    pub(crate) fn of(root: u32) -> Self {
+        let (open, mut all) = (written(root), Self::beside(root));
+        all.0.retain(|socket| open.contains(&PathBuf::from(format!("socket:[{}]", socket.inode))));
+        all
+    }
+
+    pub(crate) fn servers(&self) -> impl Iterator<Item = SocketAddr> {
+        self.0.iter().filter(|socket| socket.state == TcpState::Listen).map(|socket| plain(socket.local_address))
+    }
+
+    /// The servers whose port the program has chosen.
+    pub(crate) fn fixed_servers(&self) -> impl Iterator<Item = SocketAddr> {
+        self.servers().filter(|server| server.port() < EPHEMERAL)
+    }
+
+    /// The servers to which it has connections.
+    pub(crate) fn called(&self) -> BTreeSet<SocketAddr> {
+        let own: Vec<u16> = self.servers().map(|server| server.port()).collect();
+        let outgoing = self.0.iter().filter(|socket| !own.contains(&socket.local_address.port()));
+        outgoing.map(|socket| plain(socket.remote_address)).filter(|server| server.port() != 0).collect()
+    }
+}
+
+fn plain(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
