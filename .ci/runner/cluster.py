@@ -65,6 +65,7 @@ STEPS = {
             threads=3,
         ),
     ],
+    "adopt": [Batch(["plugin::adopt::"], threads=3)],
     "machines": [
         Batch(["updates::long_warm_ups"]),
         Batch(["failover::validator_that_is_cut_off", "failover::standby_continues_with_all_files"], on=On.MACHINES),
@@ -100,7 +101,7 @@ def prepare(step: Step, on: On) -> bool:
     if on is On.RELEASE_FILES:
         return step.make("dist", f"PROFILE={PROFILE}")
     if on is On.QUICKSTART:
-        return step.make("up")
+        return step.make("up", *([str(PM2)] if step.name == "adopt" else []))
     # The validators and miners of the quickstart would only take processor time.
     nodes = ["validators,miners", "--all", "--namespace=quickstart"]
     return step.make("up", "NODES=3") and step.run(CLUSTER, "kubectl", "delete", *nodes)

@@ -59,6 +59,7 @@ ALL = {
     "docs": ["docs"],
     "operator": ["operator"],
     "plugin": ["plugin"],
+    "adopt": ["adopt"],
     "machines": ["machines"],
     "release": ["release"],
     "install": ["install"],

@@ -32,7 +32,7 @@ jobs:
       fail-fast: false
       matrix:
         # The parts of `make test-all`.
-        part: [quick, runner, weights, day, slow, clients, store, docs, operator, plugin, machines, release, install, images]
+        part: [quick, runner, weights, day, slow, clients, store, docs, operator, plugin, adopt, machines, release, install, images]
     runs-on: ${{ vars.TEST_RUNNER || 'ubuntu-24.04' }}
     # The local cluster needs Debian and root. It creates namespaces, cgroups and mounts, and somebody must reap its processes.
     container:

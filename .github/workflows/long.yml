@@ -28,6 +28,7 @@ jobs:
           - docs
           - operator
           - plugin
+          - adopt
           - machines
           - release
           - install

@@ -1,6 +1,7 @@
 //! `kubectl mycelium`, started by kubectl as a plugin. The tests change only their own objects.
 
 pub(crate) mod actions;
+mod adopt;
 mod dashboard;
 mod import;
 mod status;

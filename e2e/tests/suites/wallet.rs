@@ -3,5 +3,5 @@
 mod git;
 mod pods;
 pub(crate) mod programs;
-mod repository;
+pub(crate) mod repository;
 pub(crate) mod subnet;
