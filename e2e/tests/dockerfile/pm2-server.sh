@@ -20,6 +20,11 @@ release() {
     owner commit --quiet --all --message='Second release'
 }
 
+start_app() {
+  pm2 start neurons/validator.py --name "sn$1" --interpreter .venv/bin/python -- \
+    --netuid "$1" --wallet.name owner --wallet.hotkey hot --subtensor.network "$CHAIN" --interval 4
+}
+
 start_validator() {
   local directory=$HOME/.bittensor/miners/owner/hot/netuid$1/validator
   mkdir -p "$directory"
@@ -29,8 +34,7 @@ start_validator() {
   ln -s "${PYTHON%/bin/*}" .venv
   # The cluster has no package index, so the image has the wheels.
   echo UV_OFFLINE=1 >.env
-  pm2 start neurons/validator.py --name "sn$1" --interpreter .venv/bin/python -- \
-    --netuid "$1" --wallet.name owner --wallet.hotkey hot --subtensor.network "$CHAIN" --interval 4
+  start_app "$1"
 }
 
 create_server() (

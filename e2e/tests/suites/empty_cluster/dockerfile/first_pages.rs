@@ -76,7 +76,7 @@ impl Reader {
             node["status"]["addresses"][0]["address"].as_str().context("the machine has no address")?;
         let values = format!("gateway.endpoints={{{CHAIN},{CHAIN}/second}},network.create=false");
         let own = vec![
-            ("--endpoint finney", format!("--endpoint {CHAIN}")),
+            ("$ kubectl mycelium adopt sn7", "$ kubectl mycelium adopt sn7 --yes".to_owned()),
             ("target/programs", "$CARGO_TARGET_DIR/programs".to_owned()),
             ("make install REGISTRY=k3s\n", format!("make install REGISTRY=k3s SET='{values}'\n")),
             ("sudo install", "install".to_owned()),
@@ -184,8 +184,8 @@ fn pm2_validator_moves_with_its_scores_through_an_update_and_back() -> Result<()
     reader.follow("docs/backup.md", "# Back up", "")?;
     reader.follow("docs/subnets.md", "# Add subnets", "")?;
 
-    // A reboot starts the old program again.
-    reader.run("pm2 restart sn7")?;
+    // A script starts the old program again.
+    reader.run("(cd ~/subnet-7 && start_app 7)")?;
     reader.follow("docs/plugin.md", "# No weights", "")?;
     reader.follow("docs/import.md", "## Go back", "")?;
     ensure!(reader.saved_points(7)? >= updated, "pm2 has not got the newer scores");
