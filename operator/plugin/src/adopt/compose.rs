@@ -72,8 +72,13 @@ impl Container {
         text(&self.0["Config"]["Labels"][format!("com.docker.compose.{name}")])
     }
 
+    /// A Watchtower need not be a service, and each project can have one.
     fn service(&self) -> &str {
-        self.label("service")
+        if self.is_watchtower() { self.name() } else { self.label("service") }
+    }
+
+    fn is_watchtower(&self) -> bool {
+        text(&self.0["Config"]["Image"]).rsplit('/').next().is_some_and(|name| name.contains("watchtower"))
     }
 
     /// Images that Compose has built have its labels too, but no number.
@@ -145,6 +150,9 @@ impl Service {
     pub(super) fn running(&self, args: &Args) -> Result<Running> {
         let mut project = self.project();
         project.retain(|one| !args.stop.iter().any(|name| name == one.name() || name == one.service()));
+        // A Watchtower decides which images the pod follows, also one of another project and one that stops.
+        project.retain(|one| !one.is_watchtower());
+        project.extend(self.all.iter().filter(|one| one.runs() && one.is_watchtower()));
         // A container in the network of another one has no sockets of its own.
         let with_network =
             project.iter().filter(|one| !text(&one.0["HostConfig"]["NetworkMode"]).starts_with("container:"));

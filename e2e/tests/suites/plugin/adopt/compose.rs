@@ -111,7 +111,14 @@ fn services_move_with_their_files_and_return() -> Result<()> {
     let states =
         "docker inspect --format='{{.State.Status}} {{.HostConfig.RestartPolicy}}' subnet-validator-1 subnet-redis-1";
 
-    server.adopt("validator --yes", false, &["--keep-path /state"])?;
+    // This container shows adopt what a Watchtower of another project would.
+    server.run("docker tag $REDIS_IMAGE watchtower; docker run --detach --name=shared --network=none --entrypoint=redis-server watchtower")?;
+    server.adopt(
+        "validator --yes",
+        false,
+        &["--keep-path /state", "start when the first pod has worked", "shared, which other"],
+    )?;
+    server.run("docker rm --force shared")?;
     server.adopt("validator --yes --keep-path /state", true, &["subnet-validator-1, subnet-redis-1", "has moved"])?;
     subnet.until_logged(POD, &json!({ "runs": [2, 2, 2] }))?;
     server.until_output(states, "exited {no 0}\nexited {no 0}")?;

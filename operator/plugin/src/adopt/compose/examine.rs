@@ -45,11 +45,8 @@ impl Service {
             );
         }
         let is_taken = |one: &Container| in_pod.iter().chain(&stopped).any(|other| other.name() == one.name());
-        let (watchtowers, staying): (Vec<&Container>, Vec<&Container>) = self
-            .all
-            .iter()
-            .filter(|one| one.runs() && !is_taken(one))
-            .partition(|one| text(&one.0["Config"]["Image"]).contains("watchtower"));
+        let (watchtowers, staying): (Vec<&Container>, Vec<&Container>) =
+            self.all.iter().filter(|one| one.runs() && !is_taken(one)).partition(|one| one.is_watchtower());
         for watchtower in watchtowers {
             let (name, settings) =
                 (watchtower.name(), watchtower.0["Config"].to_string().to_lowercase().replace('_', "-"));
@@ -153,7 +150,7 @@ fn check_files(program: &Container, imported: &Imported, sheet: &mut Sheet) -> R
             directories.iter().take(10).map(|directory| format!("--keep-path {}", directory.display())).collect();
         let question = format!(
             "the program has written files outside its volumes, which `docker diff {}` lists, and which a pod loses.\n\
-             Keep each directory that has scores or models and no code: {}",
+             Keep each directory that has scores or models and no code: `{}`",
             program.name(),
             flags.join(" ")
         );
