@@ -21,8 +21,11 @@ use crate::page::{Shell, examples};
 use crate::wallet::subnet::image;
 
 const CHAIN: &str = "ws://my-node.example:9944";
+/// Only a terminal gets the short table.
+const STATUS_IN_TERMINAL: &str = r"NO_COLOR=1 script -qec 'kubectl mycelium status' /dev/null </dev/null | tr -d '\r'";
 /// Commands that only read. The reader repeats them until they show the state on the page.
-const READS: [&str; 4] = ["kubectl get", "kubectl mycelium status", "kubectl mycelium why", "kubectl mycelium history"];
+const READS: [&str; 5] =
+    [STATUS_IN_TERMINAL, "kubectl get", "kubectl mycelium status", "kubectl mycelium why", "kubectl mycelium history"];
 /// The scores on the first day. The program cannot earn as many during the test.
 const POINTS: u64 = 1000;
 const OTHER_MINER_PORT: u16 = 8092;
@@ -77,6 +80,7 @@ impl Reader {
         let values = format!("gateway.endpoints={{{CHAIN},{CHAIN}/second}},network.create=false");
         let own = vec![
             ("$ kubectl mycelium adopt sn7", "$ kubectl mycelium adopt sn7 --yes".to_owned()),
+            ("kubectl mycelium status\nVALIDATOR", format!("{STATUS_IN_TERMINAL}\nVALIDATOR")),
             ("target/programs", "$CARGO_TARGET_DIR/programs".to_owned()),
             ("make install REGISTRY=k3s\n", format!("make install REGISTRY=k3s SET='{values}'\n")),
             ("sudo install", "install".to_owned()),
