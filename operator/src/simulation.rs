@@ -91,6 +91,8 @@ struct Faults {
     refused: f64,
     lost: f64,
     killed: f64,
+    /// The next write whose path ends with this is refused.
+    refused_once: Option<&'static str>,
 }
 
 /// A source of random decisions.
@@ -231,7 +233,11 @@ impl World {
         let writes = parts.method != Method::GET;
         let text = format!("{operator} {} {}", parts.method, parts.uri.path());
         sleep(Duration::from_millis(self.chance.draw(1..20))).await;
-        let Faults { refused, lost, killed: kills } = *self.faults.lock();
+        let Faults { mut refused, lost, killed: kills, refused_once } = *self.faults.lock();
+        if writes && refused_once.is_some_and(|end| parts.uri.path().ends_with(end)) {
+            self.faults.lock().refused_once = None;
+            refused = 1.0;
+        }
         if writes && self.chance.happens(kills) {
             self.log(format!("{text}: the operator is killed before"));
             killed.cancel();
@@ -738,6 +744,7 @@ async fn play(world: Arc<World>) -> Result<(), String> {
         refused: world.events.pick(&[0.0, 0.02, 0.1]),
         lost: world.events.pick(&[0.0, 0.02]),
         killed: world.events.pick(&[0.0, 0.01, 0.05]),
+        refused_once: None,
     };
     world.cluster.lock().keys = world.events.draw(0..2);
     let until = Instant::now() + Duration::from_secs(world.events.draw(10..600));

@@ -177,6 +177,20 @@ fn every_subnet_continues_when_machines_fail() {
 }
 
 #[test]
+fn wait_for_a_drained_machine_does_not_begin_again_if_one_claim_cannot_be_left_behind() {
+    for claim in ["/state-validator-v1", "/data-validator-v1"] {
+        play(0, async |world| {
+            let setups = [Setup::State, Setup::Plain];
+            world.start_fleet(setups).await;
+            world.faults.lock().refused_once = Some(claim);
+            world.round(setups, &world.works_on("v1").unwrap(), None).await?;
+            assert_eq!(world.faults.lock().refused_once, None);
+            Ok(())
+        });
+    }
+}
+
+#[test]
 fn condition_names_the_data_left_behind_and_its_command_brings_it_back() {
     play(0, async |world| {
         let setups = [Setup::State, Setup::Plain];

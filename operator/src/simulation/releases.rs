@@ -156,7 +156,7 @@ fn each_bad_release_costs_at_most_one_epoch_and_the_spec_stays() {
         release("good", "1");
         fleet.until(6, "the good release", || all_have("AsExpected")).await;
         assert_eq!(fleet.missed(), [0, 0]);
-        *world.faults.lock() = Faults { refused: 0.02, lost: 0.02, killed: 0.02 };
+        *world.faults.lock() = Faults { refused: 0.02, lost: 0.02, killed: 0.02, refused_once: None };
         // Several kills in a row are an outage of the operator, after which a trial of up to two epochs starts again.
         let outages = Mutex::new(BTreeSet::new());
         for (tag, digit, missed) in [("broken", "2", 0), ("idle", "3", 1)] {

@@ -41,7 +41,8 @@ async fn upgrade(world: Arc<World>) -> Result<(), String> {
     let before = signers();
     assert_eq!(before.len(), FLEET.len() - 1);
     *world.sidecar_image.lock() = "example/sidecar:2";
-    *world.faults.lock() = Faults { refused: 0.02, lost: 0.02, killed: world.events.pick(&[0.0, 0.05]) };
+    *world.faults.lock() =
+        Faults { refused: 0.02, lost: 0.02, killed: world.events.pick(&[0.0, 0.05]), refused_once: None };
     tokio::spawn(Arc::clone(&world).keep_operator("b"));
     // Shorter than the resync, so the waiting node needs a trigger.
     let start = Instant::now();

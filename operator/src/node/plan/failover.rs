@@ -231,7 +231,8 @@ fn plan_stranded(node: &NodeObject, observed: &Observed, now: Timestamp) -> Fail
             _ => Vec::new(),
         };
     }
-    Failover::act(leave_behind(left, now))
+    // The program's volume goes first. If only the other step succeeded, the next pod would begin the wait for it again.
+    Failover::act(leave_behind(left.into_iter().rev(), now))
 }
 
 /// The standby that can run the program. Without a majority of the group none is ready, and signing does not wait for that.
