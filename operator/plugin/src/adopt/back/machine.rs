@@ -98,10 +98,10 @@ mod tests {
         };
         shell(
             "mkdir -p outside old/keys/owner/hotkeys old/env old/.git; cd old; ln -s ../outside link; ln -s ../outside/file alias
-             for name in scores.db scores.db-wal live keys/owner/coldkeypub.txt env/pyvenv.cfg code.py; do echo old >$name; touch -d @100 $name; done
+             for name in scores.db scores.db-wal hotkeys live keys/owner/coldkeypub.txt env/pyvenv.cfg code.py; do echo old >$name; touch -d @100 $name; done
              touch -d @300 live; cd ..
              mkdir -p pod/data/link pod/data/keys/owner/hotkeys pod/data/env pod/data/.git pod/data/new; cd pod/data; ln -s /etc escape
-             for name in scores.db live alias link/a keys/owner/hotkeys/a keys/owner/coldkeypub.txt env/a .git/config new/a code.py ../beside; do
+             for name in scores.db hotkeys live alias link/a keys/owner/hotkeys/a keys/owner/coldkeypub.txt env/a .git/config new/a code.py ../beside; do
                echo new >$name; touch -d @200 $name
              done
              cd ..; tar -czPf ../archive data beside data/../beside",
@@ -109,10 +109,10 @@ mod tests {
         let archive = home.path().join("archive");
         let returned = Returned { archive: &archive, prefix: "data".into(), excluded: vec!["code.py".into()] };
         let put = || put(&returned, &home.path().join("old"), &home.path().join("aside")).unwrap();
-        assert_eq!([put(), put()], [2, 0]);
+        assert_eq!([put(), put()], [3, 0]);
         assert_eq!(
             shell("grep -rl new old outside | sort; find old -name escape; ls"),
-            "old/new/a\nold/scores.db\narchive\naside\nold\noutside\npod\n"
+            "old/hotkeys\nold/new/a\nold/scores.db\narchive\naside\nold\noutside\npod\n"
         );
         assert_eq!(shell("cat old/scores.db-wal aside/old/scores.db aside/old/scores.db-wal"), "old\nold\n");
     }

@@ -97,11 +97,13 @@ fn refusal(root: &Path, path: &Path, existing: &dyn Fn(&Path) -> Existing) -> Op
         names.iter().any(|name| existing(&directory.join(name)) != Existing::Nothing)
     };
     let whole = root.join(path);
-    let is_wallet = whole.ancestors().any(|part| part.ends_with(".bittensor/wallets") || part.ends_with("hotkeys"));
-    if is_wallet
-        || keys::at_path(&whole).is_some()
-        || path.ancestors().any(|part| has(part, ["hotkeys", "coldkeypub.txt"]))
-    {
+    let is_wallet =
+        whole.ancestors().skip(1).any(|part| part.ends_with(".bittensor/wallets") || part.ends_with("hotkeys"));
+    // Programs also save the subnet's hotkeys beside their scores, in a file with that name.
+    let has_keys = |directory: &Path| {
+        existing(&directory.join("hotkeys")) == Existing::Directory || has(directory, ["coldkey", "coldkeypub.txt"])
+    };
+    if is_wallet || keys::at_path(&whole).is_some() || path.ancestors().any(has_keys) {
         return Some("it is in a wallet");
     }
     if path.ancestors().any(|part| existing(part) == Existing::Link) {
