@@ -1,11 +1,14 @@
 //! What import has concluded, so that the user can check it.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use sidecar_util::Hotkey;
 
 use super::args::Role;
 use super::resources::Output;
+use super::source::on_disk;
 use crate::output;
 
 pub(crate) struct Decided {
@@ -24,13 +27,24 @@ pub(crate) struct Decided {
     pub(crate) updaters: Vec<(String, bool)>,
 }
 
+/// From the public file that newer wallets have beside a hotkey. The hotkey itself is never opened.
+fn address(hotkey: &Path) -> Option<Hotkey> {
+    let mut file = on_disk(hotkey).into_os_string();
+    file.push("pub.txt");
+    let public: Value = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
+    public["ss58Address"].as_str()?.parse().ok()
+}
+
 pub(super) fn line(output: &Output) -> String {
     let (decided, spec) = (&output.decided, output.objects.last().map_or(&Value::Null, |node| &node["spec"]));
     let image = spec["template"]["spec"]["containers"][0]["image"].as_str().unwrap_or_default();
     let mut parts = vec![
         output.steps.node.clone(),
         decided.netuid.map_or(format!("Network {}", decided.network), |netuid| format!("subnet {netuid}")),
-        format!("hotkey {}", decided.wallet),
+        match output.steps.hotkey.1.as_deref().and_then(address) {
+            Some(address) => format!("hotkey {} ({address})", decided.wallet),
+            None => format!("hotkey {}", decided.wallet),
+        },
         format!("image {}", output::short_image(image)),
     ];
     if spec["source"].is_object() {

@@ -29,6 +29,16 @@ fn decisions_are_printed() {
 }
 
 #[test]
+fn address_is_from_the_public_file_of_the_hotkey() {
+    let address = "5GrwvaEF5zXb26Fz9rcQpDWS57CtERHpNehXCPcNoHGKutQY";
+    let compose = "services:\n  validator:\n    image: subnet\n    command: --netuid 7 --wallet.name w --wallet.hotkey h\n    \
+                   volumes: ['./keys:/root/.bittensor/wallets']\n";
+    let public = json!({ "ss58Address": address }).to_string();
+    let notes = Project::new(&[("compose.yaml", compose), ("keys/w/hotkeys/hpub.txt", &public)]).compose().notes;
+    assert!(notes.contains(&format!("hotkey w/h ({address})")), "{notes}");
+}
+
+#[test]
 fn flag_works_or_is_named() {
     let line = "pm2 start validator.py -- --netuid 7";
     let flags = ["--image=subnet", "--allow-host-access", "--machine=m", "--host-path=/dev/shm", "--close-port=9000"];
