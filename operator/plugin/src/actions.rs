@@ -29,6 +29,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 pub(crate) use self::copy::size_of;
+pub(crate) use self::volume_pod::items;
 use crate::kubectl::Kubectl;
 
 #[derive(clap::Subcommand)]

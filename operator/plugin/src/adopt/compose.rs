@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Args;
+use crate::actions::items;
 use crate::import::Running;
 use crate::{host, output};
 
@@ -57,10 +58,6 @@ pub(super) fn inspect(kind: &str, name: &str) -> Result<Value> {
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 impl Container {
@@ -170,6 +167,12 @@ impl Service {
 pub(super) fn container_of<'a>(containers: &'a [Stopped], service: &str) -> Result<&'a Stopped> {
     let found = containers.iter().find(|one| one.moved.is_some() && one.service == service);
     found.with_context(|| format!("the move has no service `{service}`"))
+}
+
+/// The bytes of a directory. Only root could measure Docker's own files, so this needs `du` in the image.
+pub(super) fn size_of(container: &Stopped, path: &str) -> Option<u64> {
+    let line = docker(&["exec", "--user=0", "--", &container.name, "du", "-sk", "--", path]).ok()?;
+    line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
 pub(super) fn check_unchanged(containers: &[Stopped]) -> Result<()> {

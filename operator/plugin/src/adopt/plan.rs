@@ -8,11 +8,11 @@ use clap::ValueEnum as _;
 use serde_json::{Value, json};
 use sidecar_util::Endpoint;
 
-use super::app::App;
+use super::app::{App, Old};
 use super::chain::Chain;
 use super::hotkey::{self, Hotkey};
 use super::record::{self, Move, Stage};
-use super::{Args, Check};
+use super::{Args, Check, compose};
 use crate::actions::size_of;
 use crate::import::{DataOrigin, Imported, Running, Transfer};
 use crate::kubectl::Kubectl;
@@ -122,7 +122,7 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     describe_node(&imported, hotkey.as_ref(), &chain, &mut sheet);
     add_directories(&mut imported.transfers, app, args)?;
     let old = app.examine(&mut imported, &mut sheet)?;
-    describe_pod(&mut imported, &mut sheet)?;
+    describe_pod(&mut imported, &old, &mut sheet)?;
     sheet.row("stops", old.names().join(", "));
 
     let mut objects = imported.objects;
@@ -255,7 +255,7 @@ fn add_directories(transfers: &mut Vec<Transfer>, app: &App, args: &Args) -> Res
     Ok(())
 }
 
-fn describe_pod(imported: &mut Imported, sheet: &mut Sheet) -> Result<()> {
+fn describe_pod(imported: &mut Imported, old: &Old, sheet: &mut Sheet) -> Result<()> {
     for port in &imported.ports {
         sheet.row("opens", port);
     }
@@ -270,7 +270,14 @@ fn describe_pod(imported: &mut Imported, sheet: &mut Sheet) -> Result<()> {
                     sheet.ask(format!("`{}` would contain the record of this move, with its secrets: set XDG_STATE_HOME to another directory", path.display()));
                 }
             }
-            DataOrigin::Container { service, path } => sheet.row("copies", format!("{path} of `{service}`")),
+            DataOrigin::Container { service, path } => {
+                let size = match old {
+                    Old::Compose(containers) => compose::size_of(compose::container_of(containers, service)?, path),
+                    Old::Pm2(_) => None,
+                };
+                let size = size.map(|bytes| format!(" ({})", disk::size(bytes))).unwrap_or_default();
+                sheet.row("copies", format!("{path} of `{service}`{size}"));
+            }
         }
     }
     match imported.objects.last_mut().and_then(|node| node["spec"].get_mut("updates")) {

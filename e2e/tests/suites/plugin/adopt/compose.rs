@@ -119,7 +119,11 @@ fn services_move_with_their_files_and_return() -> Result<()> {
         &["--keep-path /state", "start when the first pod has worked", "shared, which other"],
     )?;
     server.run("docker rm --force shared")?;
-    server.adopt("validator --yes --keep-path /state", true, &["subnet-validator-1, subnet-redis-1", "has moved"])?;
+    server.adopt(
+        "validator --yes --keep-path /state",
+        true,
+        &["/data of `redis` (", "subnet-validator-1, subnet-redis-1", "has moved"],
+    )?;
     subnet.until_logged(POD, &json!({ "runs": [2, 2, 2] }))?;
     server.until_output(states, "exited {no 0}\nexited {no 0}")?;
     let node = subnet.get(NODE)?.to_string();
