@@ -75,8 +75,13 @@ impl Server {
         Ok(())
     }
 
-    /// Sends a signal as a terminal does, when the command has printed a text. Returns the rest of its output.
+    /// Sends a signal as a terminal does, when the command has printed a text. Returns its output.
     fn interrupt(&self, arguments: &str, text: &str, signal: &str) -> Result<String> {
+        self.interrupt_with(arguments, text, &format!("kill -{signal} -- -$GROUP"))
+    }
+
+    /// `script` has the process group of the command in `GROUP`.
+    fn interrupt_with(&self, arguments: &str, text: &str, script: &str) -> Result<String> {
         let mut shell = self.shell(&format!("adopt {arguments} 2>&1"))?;
         let mut child = shell.process_group(0).stdout(Stdio::piped()).spawn()?;
         let lines = BufReader::new(child.stdout.take().context("there is no output")?).lines();
@@ -84,7 +89,7 @@ impl Server {
         for line in lines {
             seen += &(line? + "\n");
             if !is_sent && seen.contains(text) {
-                self.run(&format!("kill -{signal} -- -{}", child.id()))?;
+                self.run(&format!("GROUP={}\n{script}", child.id()))?;
                 is_sent = true;
             }
         }

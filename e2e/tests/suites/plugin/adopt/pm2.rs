@@ -29,6 +29,11 @@ const LISTS: &str = r#"for list in "pm2 jlist" "cat .pm2/dump.pm2"; do
 done"#;
 const RUNS: &str = "sort -u subnet/runs .cache/runs .bittensor/runs .bittensor/miners/runs";
 
+/// Kills each process of the worker's session. The worker is the only child of `adopt` that has one.
+const REBOOT: &str = r#"for parent in $(pgrep --pgroup "$GROUP"); do
+  for child in $(pgrep --parent "$parent" --full 'adopt --worker'); do pkill -KILL --session "$child"; done
+done"#;
+
 struct Pm2(Server);
 
 impl Drop for Pm2 {
@@ -108,7 +113,10 @@ fn validator_moves_without_its_terminal_takes_an_update_and_returns() -> Result<
     subnet.until_logged(POD, &json!({ "runs": ["aab"] }))?;
     let lines = "wc -l <.bittensor/miners/other";
     let before: u32 = server.run(lines)?.parse()?;
-    server.adopt(&format!("{QUOTED} --back --yes"), true, &["runs on this machine again"])?;
+    // A reboot on the way back ends the worker. The pod is suspended by then.
+    let back = format!("{QUOTED} --back --yes");
+    server.interrupt_with(&back, "the pod stops", REBOOT)?;
+    server.adopt(&back, true, &["on its way back", "runs on this machine again"])?;
     ensure!(
         !server.has_pod()? && server.run("git -C subnet rev-parse HEAD")? == second,
         "the pod runs, or the clone is old"
@@ -146,12 +154,18 @@ server = socket.create_server(('', 18195)); NAME = 'a'";
     ensure!(server.run(&pid)? == before, "the old program was stopped");
 
     let flags = format!("{flags} --skip-check=libraries,doctor");
+    server.interrupt(&flags, "waiting:", "INT")?;
+    ensure!(server.run(&pid)? == before, "the old program was stopped in the preparation");
+
     let output = server.interrupt(&flags, "has the copy in /code/subnet", "INT")?;
     ensure!(output.contains("you have interrupted it"), "{output}");
     pm2.check_apps(true)?;
     server.until_output(RUNS, "aa")?;
 
-    server.adopt(&flags, false, &["deletes", "this is no server", "the move was undone"])?;
+    let output = server.interrupt_with(&flags, "has the copy in /code/subnet", REBOOT)?;
+    ensure!(output.contains("deletes"), "{output}");
+    pm2.check_apps(false)?;
+    server.adopt(&flags, false, &["is being stopped and copied", "this is no server", "the move was undone"])?;
     ensure!(!server.has_pod()?, "the pod runs beside the old program");
     pm2.check_apps(true)?;
     server.until_output(RUNS, "aaa")
