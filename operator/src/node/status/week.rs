@@ -63,9 +63,9 @@ pub(super) fn status(
         add_epoch(week.get_or_insert_default(), node.key.kind, (metagraph, neuron), disk, now);
     }
     let mut week = week?;
-    if let Some(pod) = &observed.pod {
-        let programs = node.spec.programs(&node.spec.template.spec.read());
-        count_restarts(&mut week, counted(pod, &programs, status.revision));
+    let programs = node.spec.programs(&node.spec.template.spec.read());
+    if let Some(pod) = observed.pod.as_ref().and_then(|pod| counted(pod, &programs, status.revision)) {
+        count_restarts(&mut week, pod);
     }
     Some(week)
 }
@@ -209,14 +209,18 @@ fn is_disk_filling(was_filling: bool, used: f64, rows: &Week, now: Timestamp) ->
     used >= high || growth_per_day().is_some_and(|growth| used + growth * days >= DISK_FULL)
 }
 
-fn counted(pod: &Pod, programs: &[String], revision: Option<u32>) -> CountedPod {
+/// `None` until the program has run. A pod that only waits for its data is replaced, and that is no restart.
+fn counted(pod: &Pod, programs: &[String], revision: Option<u32>) -> Option<CountedPod> {
+    if !pod_health::program_has_run(pod) {
+        return None;
+    }
     let containers = pod_health::all_containers(pod).filter(|container| programs.contains(&container.name));
-    CountedPod {
+    Some(CountedPod {
         uid: pod.uid().unwrap_or_default(),
         revision,
         restarts: containers.map(|container| container.restart_count.unsigned_abs()).fold(0, u32::saturating_add),
         started_time: pod_health::program_started(pod).map(whole_seconds),
-    }
+    })
 }
 
 /// A new pod of the same revision is a restart too. One of another revision is an update.

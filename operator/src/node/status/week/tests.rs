@@ -102,6 +102,16 @@ fn week_has_a_fixed_size_and_keeps_its_restarts() {
 }
 
 #[test]
+fn pod_whose_program_has_not_run_is_not_counted() {
+    let is_counted = ["waiting", "running"].map(|state| {
+        let status = serde_json::json!({ "containerStatuses": [{ "name": "app", "state": { state: {} } }] });
+        let pod = serde_json::from_value(serde_json::json!({ "status": status })).unwrap();
+        counted(&pod, &["app".into()], Some(1)).is_some()
+    });
+    assert_eq!(is_counted, [false, true]);
+}
+
+#[test]
 fn new_pod_is_a_restart_unless_it_is_an_update() {
     let mut run = Run::new();
     run.epoch();
