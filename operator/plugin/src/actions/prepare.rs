@@ -124,7 +124,13 @@ pub(super) fn manifest(pod: &Value, images: &BTreeSet<&str>, like: &Value, mut s
 }
 
 fn progress(pod: Pod) -> Result<Progress<()>> {
+    // The pod of a copy has only the sidecar. It seldom has anything left to install, so its steps are not news.
+    let is_preparation = pod.spec.is_some_and(|spec| spec.containers.len() > 1);
     let (name, status) = (pod.metadata.name.unwrap_or_default(), pod.status.unwrap_or_default());
+    let starting = || {
+        let work = if is_preparation { "downloads its images" } else { "mounts its volumes" };
+        format!("pod {name} {work}")
+    };
     for step in status.init_container_statuses.into_iter().flatten() {
         let state = step.state.unwrap_or_default();
         match state.terminated {
@@ -133,7 +139,11 @@ fn progress(pod: Pod) -> Result<Progress<()>> {
                 bail!("`{}` has failed:\n{}", step.name, ended.message.or(ended.reason).unwrap_or_default().trim())
             }
             None => {
-                let log = format!("`kubectl logs {name} -c {}` shows the installation", step.name);
+                let log = if is_preparation {
+                    format!("`kubectl logs {name} -c {}` shows the installation", step.name)
+                } else {
+                    starting()
+                };
                 return Ok(Progress::Pending(state.waiting.and_then(|waiting| waiting.message).unwrap_or(log)));
             }
         }
@@ -141,7 +151,6 @@ fn progress(pod: Pod) -> Result<Progress<()>> {
     if status.phase.as_deref() == Some("Failed") {
         bail!("the temporary pod has failed: {}", status.message.or(status.reason).unwrap_or_default());
     }
-    let starting = || format!("pod {name} downloads its images and mounts its volumes");
     let Some(containers) = status.container_statuses else { return Ok(Progress::Pending(starting())) };
     Ok(match containers.into_iter().find_map(|container| container.state?.waiting) {
         Some(waiting) => Progress::Pending(waiting.message.unwrap_or_else(starting)),

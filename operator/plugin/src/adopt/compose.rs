@@ -121,7 +121,8 @@ impl Service {
                 vec![format!("{}/{}", one.label("project"), one.service()), one.service().into(), one.name().into()];
             Self { names, index, all: all.clone() }
         };
-        Ok(all.iter().enumerate().filter(|(_, one)| one.is_service() && one.runs()).map(service).collect())
+        let is_program = |one: &Container| one.is_service() && one.runs() && !one.is_watchtower();
+        Ok(all.iter().enumerate().filter(|(_, one)| is_program(one)).map(service).collect())
     }
 
     fn own(&self) -> &Container {

@@ -1,5 +1,6 @@
 //! The plan of a move, with all its questions. Making it changes nothing.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -210,10 +211,8 @@ fn describe_node(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, sh
         };
         sheet.row("hotkey", format!("{} ({}): {holder}", hotkey.address, decided.wallet));
     }
-    let before = decided
-        .endpoints
-        .first()
-        .map_or("the program's default".into(), |url| Endpoint::from(url.as_str()).to_string());
+    let named: BTreeSet<_> = decided.endpoints.iter().map(|url| Endpoint::from(url.as_str()).to_string()).collect();
+    let before = if named.is_empty() { "the program's default".into() } else { Vec::from_iter(named).join(" or ") };
     sheet.row("chain", format!("{before} today, and then {}", chain.description));
 }
 

@@ -11,7 +11,7 @@ use super::plan::Plan;
 use super::record::{self, Stage};
 use super::{Args, Check, worker};
 use crate::install::Loader;
-use crate::kubectl::Kubectl;
+use crate::kubectl::{Kubectl, own_errors};
 use crate::{host, output};
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()> {
@@ -28,7 +28,12 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()>
     plan.record.enter(Stage::Preparing)?;
     load_images(kubectl, plan)?;
     if let Some(secret) = &plan.secret {
-        create(kubectl, secret)?;
+        create(kubectl, secret).or_else(|error| {
+            // The move of another subnet can have created it since the plan.
+            let (hotkey, _) = plan.hotkey.as_ref().context("the plan has no hotkey")?;
+            let missing = hotkey.secret(kubectl, secret["metadata"]["name"].as_str().unwrap_or_default())?;
+            if missing.is_some() { Err(error) } else { Ok(()) }
+        })?;
     }
     output::print(&kubectl.run(&["apply", &format!("--filename={}", resources.display())])?)?;
 
@@ -86,9 +91,7 @@ fn create(kubectl: &Kubectl, secret: &Value) -> Result<()> {
     let mut input = tempfile::tempfile()?;
     input.write_all(secret.to_string().as_bytes())?;
     input.rewind()?;
-    ensure!(
-        kubectl.command(&["create", "--filename=-"]).stdin(input).status()?.success(),
-        "cannot create the hotkey's Secret"
-    );
-    Ok(())
+    let created = kubectl.command(&["create", "--filename=-"]).stdin(input).output()?;
+    ensure!(created.status.success(), "cannot create the hotkey's Secret: {}", own_errors(&created.stderr));
+    output::print(&String::from_utf8_lossy(&created.stdout))
 }

@@ -150,7 +150,11 @@ server = socket.create_server(('', 18195)); NAME = 'a'";
     let flags = format!("{QUOTED} --yes --hotkey-file=.bittensor/wallets/owner/coldkey");
     server.adopt(&flags, false, &["is a coldkey", "--close-port 18195"])?;
     let flags = format!("{QUOTED} --yes --close-port=18195");
-    server.adopt(&flags, false, &["`import helper`", "the old program keeps running"])?;
+    // The move of another subnet creates the hotkey's Secret while `doctor` runs.
+    let secret = "hotkey-owner-validator --from-file=hotkey=.bittensor/wallets/owner/hotkeys/validator";
+    let create = format!("kubectl --namespace={} create secret generic {secret}", server.subnet.name());
+    let output = server.interrupt_with(&flags, "Plan:", &create)?;
+    ensure!(output.contains("`import helper`") && output.contains("the old program keeps running"), "{output}");
     ensure!(server.run(&pid)? == before, "the old program was stopped");
 
     let flags = format!("{flags} --skip-check=libraries,doctor");
