@@ -27,6 +27,7 @@ use crate::actions::written;
 use crate::host;
 use crate::import::{DataOrigin, Transfer};
 use crate::kubectl::Kubectl;
+use crate::output::shell;
 use crate::wait::Timeout;
 
 /// For the start of the pod that reads the volumes.
@@ -155,10 +156,14 @@ fn check_images(containers: &[compose::Stopped], pod: &Value, sheet: &mut Sheet)
         let present = compose::inspect("image", container["Image"].as_str().unwrap_or_default())?;
         let is_first = digest(image) == digest(&moved.image) && container["Id"] == old.id;
         if !is_first && !present["RepoDigests"].to_string().contains(&digest(image)) {
-            let (tag, service) = (container["Config"]["Image"].as_str().unwrap_or_default(), &old.service);
+            let tag = &container["Config"]["Image"].as_str().unwrap_or_default().to_owned();
+            let commands =
+                [shell(["docker", "pull", image]), shell(["docker", "tag", image, tag]), compose::recreate(container)];
             let question = format!(
-                "the pod runs another image for `{service}`. In the project's directory, run:\n\
-                 docker pull {image} && docker tag {image} {tag} && docker compose up --no-start --no-deps {service}"
+                "the pod runs another image for `{}`, so run:\n{}\n\
+                 That command needs the variables with which the project was started",
+                old.service,
+                commands.join(" && ")
             );
             sheet.check(Check::Code, &question, "To start the image that the container has");
         }

@@ -170,6 +170,22 @@ pub(super) fn container_of<'a>(containers: &'a [Stopped], service: &str) -> Resu
     found.with_context(|| format!("the move has no service `{service}`"))
 }
 
+/// The command that creates a container again, without starting it. It names the project's files, whatever their names are.
+pub(super) fn recreate(inspected: Value) -> String {
+    let container = Container(inspected);
+    let mut words = vec!["docker", "compose"];
+    for (flag, label) in [("--project-name", "project"), ("--project-directory", "project.working_dir")] {
+        words.extend([flag, container.label(label)]);
+    }
+    for (flag, label) in [("--file", "project.config_files"), ("--env-file", "project.environment_file")] {
+        for file in container.label(label).split_terminator(',') {
+            words.extend([flag, file]);
+        }
+    }
+    words.extend(["up", "--no-start", "--no-deps", container.label("service")]);
+    output::shell(words)
+}
+
 /// The bytes of a directory. Only root could measure Docker's own files, so this needs `du` in the image.
 pub(super) fn size_of(container: &Stopped, path: &str) -> Option<u64> {
     let line = docker(&["exec", "--user=0", "--", &container.name, "du", "-sk", "--", path]).ok()?;
@@ -221,4 +237,23 @@ pub(super) fn read_directory<T>(
     }
     ensure!(has_succeeded, "cannot read `{path}` of `{container}`: {}", message.trim());
     Ok(Some(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn container_is_created_from_the_files_of_its_project() {
+        let labels = serde_json::json!({
+            "com.docker.compose.project": "sn7", "com.docker.compose.service": "validator",
+            "com.docker.compose.project.working_dir": "/my subnet",
+            "com.docker.compose.project.config_files": "/my subnet/a.yml,/b.yml",
+        });
+        assert_eq!(
+            recreate(serde_json::json!({ "Config": { "Labels": labels } })),
+            "docker compose --project-name sn7 --project-directory '/my subnet' --file '/my subnet/a.yml' --file /b.yml \
+             up --no-start --no-deps validator"
+        );
+    }
 }
