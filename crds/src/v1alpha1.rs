@@ -51,7 +51,7 @@ pub use status::{
 };
 pub use updates::{AdditionalImage, Day, UpdateWindow, UpdatesSpec, UpdatesStatus};
 pub use validator::{Validator, ValidatorSpec};
-pub use wallet::{WalletLibrary, WalletMode, WalletRefusal, WalletSpec, WalletStatus};
+pub use wallet::{PYTHON_PREFIXES, WalletLibrary, WalletMode, WalletRefusal, WalletSpec, WalletStatus};
 pub use watchdog::{DeadlineRule, Proof, WatchdogSpec, WatchdogStatus};
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;

@@ -4,6 +4,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The prefixes that always get the hook: those of Python's official images, of Linux distributions, and of conda and `PyTorch`.
+pub const PYTHON_PREFIXES: [&str; 3] = ["/usr/local", "/usr", "/opt/conda"];
+
 /// The wallet that your program finds in its container, and the variables that point the Bittensor SDK and Fiber to the
 /// wallet, the chain and the subnet.
 ///

@@ -32,7 +32,7 @@ use crate::{host, import, output};
 enum Check {
     /// The chain accepts weights of this hotkey.
     Doctor,
-    /// The new environment loads the program's libraries.
+    /// The new environment loads the program's libraries, and the hook.
     Libraries,
     /// The pod gets the same packages.
     Packages,

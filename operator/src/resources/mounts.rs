@@ -34,8 +34,6 @@ pub(crate) const DATA_VOLUME: &str = "mycelium-data";
 pub(super) const SOURCE_SUB_PATH: &str = ".mycelium-state/source";
 pub(super) const SOURCE_HOME: &str = crds::v1alpha1::source::HOME;
 
-/// Prefixes of Python in its official images, in Linux distributions, and in the images of conda and `PyTorch`.
-const PYTHON_PREFIXES: [&str; 3] = ["/usr/local", "/usr", "/opt/conda"];
 /// Minor versions of Python 3 that the hook supports.
 const PYTHON_VERSIONS: std::ops::RangeInclusive<u8> = 9..=14;
 
@@ -201,7 +199,7 @@ fn home_volume(path: &Path) -> String {
 fn hook_mounts(spec: &NodeSpec) -> Vec<Mount> {
     let Some(wallet) = spec.wallet.as_ref().filter(|_| has_hook(spec)) else { return Vec::new() };
     let own = wallet.python_prefixes.iter().map(|prefix| (prefix.as_str(), "wallet.pythonPrefixes"));
-    let prefixes = PYTHON_PREFIXES.map(|prefix| (prefix, "wallet")).into_iter().chain(own);
+    let prefixes = crds::v1alpha1::PYTHON_PREFIXES.map(|prefix| (prefix, "wallet")).into_iter().chain(own);
     let in_python = prefixes.flat_map(|(prefix, field)| {
         PYTHON_VERSIONS.map(move |minor| Mount::new(format!("{prefix}/lib/python3{minor}.zip"), HOOK_VOLUME, field))
     });

@@ -2,6 +2,7 @@
 
 mod document;
 mod examine;
+mod hook;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _};

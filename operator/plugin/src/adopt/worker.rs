@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::Proof;
-use crds::v1alpha1::conditions::{READY, SERVING};
+use crds::v1alpha1::conditions::SERVING;
+use crds::v1alpha1::problems::Health;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -50,7 +51,10 @@ pub(super) fn run(kubectl: &Kubectl, name: &str) -> Result<ExitCode> {
                     Ok(())
                 }
                 Outcome::Fails(error) => Err(error),
-                Outcome::Interrupted => return Ok(ExitCode::FAILURE),
+                Outcome::Interrupted => {
+                    say("The wait was interrupted.");
+                    return Ok(ExitCode::FAILURE);
+                }
             },
             Stage::Undoing => {
                 stop_pod(kubectl, record)?;
@@ -249,8 +253,8 @@ fn wait_for_work(kubectl: &Kubectl, record: &Move) -> Result<Outcome> {
         Ok(match live(&now).map(fault) {
             _ if works => Progress::Done(Outcome::Works),
             Some(Err(error)) => Progress::Done(Outcome::Fails(error)),
-            _ => Progress::Pending(match now.current(READY).filter(|ready| ready.status == "False") {
-                Some(ready) => format!("for {awaited}, but the node has the problem {}. {why}", ready.reason),
+            _ => Progress::Pending(match now.node.status.problems.iter().find(|one| one.health == Health::Failing) {
+                Some(problem) => format!("for {awaited}, but the node has the problem {}. {why}", problem.reason),
                 None => format!("for {awaited}. {why}"),
             }),
         })

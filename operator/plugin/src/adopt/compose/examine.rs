@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::{Container, Moved, Service, Stopped, docker, inspect, items, text};
+use super::{Container, Moved, Service, Stopped, docker, hook, inspect, items, text};
 use crate::adopt::Check;
 use crate::adopt::plan::Sheet;
 use crate::import::{CHAIN_PORTS, DataOrigin, Imported, slug};
@@ -34,6 +34,7 @@ impl Service {
         let is_public = |port: &String| !port.contains("127.0.0.1");
         sheet.serves = imported.ports.iter().any(is_public);
         check_files(self.own(), imported, sheet)?;
+        hook::reach(self.own(), &mut imported.objects.last_mut().context("import has made no node")?["spec"], sheet)?;
 
         let mut stopped = Vec::new();
         for name in &sheet.args.stop {
