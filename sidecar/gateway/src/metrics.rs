@@ -1,4 +1,4 @@
-//! Metrics for Prometheus. `docs/reference/gateway.md` lists them.
+//! Metrics for Prometheus. `docs/gateway.md` lists them.
 
 mod clients;
 

@@ -1,6 +1,6 @@
 //! A signer on another machine: the hotkey stays there, and the sidecar sends what it wants to have signed.
 //!
-//! `docs/reference/signers.md` describes the protocol. Both sides know each other's TLS key, as with SSH. The server does not
+//! `docs/hotkey.md` describes the protocol. Both sides know each other's TLS key, as with SSH. The server does not
 //! trust its clients: it recognises what it signs, and applies the same policy as a sidecar.
 
 mod chain;
