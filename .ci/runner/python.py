@@ -97,7 +97,7 @@ def sdk(step: Step) -> None:
     for name in ["substrate-interface", "bittensor-10", "bittensor-11"]:
         step.run(library(name), "python/tests/foreign_keypairs.py", PYTHONPATH=f"{unpacked}:{DEVCHAIN}")
     for name in ["bittensor-10", "bittensor-11"]:
-        step.run(library(name), "python/tests/guides.py", f"from-{name}.md", PYTHONPATH=DEVCHAIN)
+        step.run(library(name), "python/tests/guides.py", name, PYTHONPATH=DEVCHAIN)
 
 
 def schemathesis(step: Step) -> None:

@@ -96,6 +96,6 @@ def page() -> Iterator[str]:
     for name in OWN:
         yield from module_entry(package[name] if name else package, shown)
     yield "## Fiber's interface"
-    yield "The modules below are for code that was written for Fiber. [From Fiber](../from-fiber.md) lists all of them."
+    yield "The modules below are for code that was written for Fiber. [From Fiber](../from-fiber.md) describes them."
     for name in FIBER:
         yield from module_entry(package[name], shown)

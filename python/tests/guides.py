@@ -1,6 +1,6 @@
 """Runs the columns of the tables in `docs/from-*.md`. Each cell contains statements, and the columns do the same.
 
-`guides.py from-bittensor-11.md` runs the column of the SDK. `.ci/test` calls it in the environment of that SDK. pytest
+`guides.py bittensor-11` runs the column of the SDK. `.ci/test` calls it in the environment of that SDK. pytest
 runs the column of Mycelium.
 """
 
@@ -52,6 +52,6 @@ if __name__ == "__main__":
         os.environ["HOME"] = folder
         create_wallet(Path(folder))
         assert run(sys.argv[1], OTHER) == {0: {2: 65535, 3: 28086}}
-        if sys.argv[1] == "from-bittensor-10.md":
+        if sys.argv[1] == "bittensor-10":
             run_example_of_the_fixture()
         print("1 passed in 0.00s")

@@ -10,7 +10,13 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 
-# Columns of the tables in `docs/from-*.md`.
+# The page and the section with the table for each other library.
+TABLES = {
+    "fiber": ("from-fiber.md", "Native calls"),
+    "bittensor-10": ("from-bittensor.md", "bittensor 10"),
+    "bittensor-11": ("from-bittensor.md", "bittensor 11"),
+}
+# Columns of these tables.
 OTHER, MYCELIUM = 2, 3
 
 
@@ -24,18 +30,22 @@ def section(page: str, heading: str) -> str:
     return (DOCS / page).read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
 
 
-def statements(guide: str, column: int) -> list[str]:
-    """Return the statements in a column of the table in a guide."""
-    rows = [line.split("|") for line in (DOCS / guide).read_text().splitlines() if line.count("|") == 4]
+def statements(library: str, column: int) -> list[str]:
+    """Return the statements in a column of the table for a library."""
+    rows = [line.split("|") for line in section(*TABLES[library]).splitlines() if line.count("|") == 4]
     return [code for row in rows for code in re.findall("`(.+?)`", row[column])]
 
 
 README = (ROOT / "README.md").read_text()
-# The first part is for programs with a wallet, and the second one for programs in a pod.
-OUTSIDE, INSIDE = (ROOT / "python/README.md").read_text().split("\n## In the pod of a Validator or Miner\n")
-START = (DOCS / "python.md").read_text()
+START = (ROOT / "python/README.md").read_text()
+SCORES = section("python.md", "Scores")
+CHAIN_DATA = section("python.md", "Results of a query") + section("python.md", "Commitments")
+INSIDE = section("python.md", "In the pod of a Validator or Miner")
+# The rest of the guide is for programs with a wallet.
+OUTSIDE = (DOCS / "python.md").read_text().replace(SCORES, "").replace(INSIDE, "")
+for heading in ("Results of a query", "Commitments"):
+    OUTSIDE = OUTSIDE.replace(section("python.md", heading), "")
 REQUESTS = (DOCS / "requests.md").read_text()
-SCORES = (DOCS / "python-scores.md").read_text()
 STORE = section("store.md", "From Python")
 # A validator publishes a job, a miner answers, and the validator scores.
 PUBLISH, ANSWER, SCORE = blocks(section("store.md", "From job to score"))
@@ -50,9 +60,9 @@ def main() -> None:
     code |= {"store_validator": [PUBLISH, SCORE], "store_miner": [ANSWER]}
     # The SDK is not installed where the types are checked.
     code["devchain"] = [block for block in code["devchain"] if "bittensor" not in block]
-    for guide in DOCS.glob("from-*.md"):
-        code[guide.stem.replace("-", "_")] = statements(guide.name, MYCELIUM)
-    code["fiber"] = [line.replace("fiber", "mycelium") for line in statements("from-fiber.md", OTHER)]
+    for library in TABLES:
+        code["from_" + library.replace("-", "_")] = statements(library, MYCELIUM)
+    code["fiber"] = [line.replace("fiber", "mycelium") for line in statements("fiber", OTHER)]
     folder = Path(sys.argv[1])
     folder.mkdir(parents=True, exist_ok=True)
     for name, parts in code.items():

@@ -132,5 +132,5 @@ def test_wrong_field_is_named(substrate: SubstrateInterface, fields: list[Commit
 
 
 def test_examples_of_the_guide(substrate: SubstrateInterface) -> None:
-    results, commitment = snippets.blocks((snippets.DOCS / "python-chain.md").read_text())
+    results, commitment = snippets.blocks(snippets.CHAIN_DATA)
     exec(results + commitment, {"substrate": substrate, "keypair": HOTKEY})  # noqa: S102

@@ -1,7 +1,4 @@
-"""Fiber's functions, called as 15 public subnets call them.
-
-Each test is a row of the table in `docs/reference/fiber.md`. `UPDATE_GOLDEN=1` writes the table.
-"""
+"""Fiber's functions, called as 15 public subnets call them."""
 
 import asyncio
 import os
@@ -10,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
 
 import httpx
@@ -52,32 +49,7 @@ from peers import MINER, VALIDATOR, node
 from peers import client as http_client
 from processes import ALICE, ALICE_SEED, BOB, SidecarProcess, network_config, until, write_wallet
 
-TABLE = Path(__file__).parents[2] / "docs/reference/fiber.md"
-
 logger = get_logger(__name__)
-_Test = TypeVar("_Test", bound=Callable[..., None])
-_rows: list[tuple[int, str, str]] = []
-
-
-def users(repositories: int, *names: str) -> Callable[[_Test], _Test]:
-    """Make a test a row of the table: the number of repositories, the names, and the calls in the docstring."""
-
-    def add(test: _Test) -> _Test:
-        _rows.append((repositories, ", ".join(f"`{name}`" for name in names), test.__doc__ or ""))
-        return test
-
-    return add
-
-
-def test_table_in_the_documentation_is_current() -> None:
-    lines = ["# Tested names of Fiber", "", "The tests call each name [as public subnets do](../from-fiber.md)."]
-    lines += ["The number counts the repositories that use the first name of its row.", ""]
-    lines += ["| name in `fiber` | repositories | calls that work |", "|---|---|---|"]
-    lines += [f"| {names} | {count} | {calls} |" for count, names, calls in sorted(_rows, key=lambda row: -row[0])]
-    table = "\n".join(lines) + "\n"
-    if os.environ.get("UPDATE_GOLDEN"):
-        TABLE.write_text(table)
-    assert TABLE.read_text() == table, "run this test with UPDATE_GOLDEN=1"
 
 
 # ---- the chain
@@ -104,7 +76,6 @@ def hotkey(
         yield chain_utils.load_hotkey_keypair("default", "default")
 
 
-@users(14, "chain.interface.get_substrate")
 def test_get_substrate(devchain: Devchain, monkeypatch: pytest.MonkeyPatch) -> None:
     """Network and address, by name or by position; only one of them; none."""
     for substrate in (
@@ -120,14 +91,12 @@ def test_get_substrate(devchain: Devchain, monkeypatch: pytest.MonkeyPatch) -> N
     assert interface.get_substrate(subtensor_network="test").url == cst.FINNEY_TEST_SUBTENSOR_ADDRESS
 
 
-@users(13, "chain.chain_utils.load_hotkey_keypair")
 def test_load_hotkey_keypair(hotkey: Keypair) -> None:
     """Names of wallet and hotkey, by name or by position."""
     keypair = chain_utils.load_hotkey_keypair(wallet_name="default", hotkey_name="default")
     assert keypair.ss58_address == hotkey.ss58_address == ALICE
 
 
-@users(12, "chain.weights.set_node_weights")
 def test_set_node_weights(devchain: Devchain, substrate: SubstrateInterface, hotkey: Keypair) -> None:
     """All nodes with zeros, by name and with `max_attempts`; an array of numpy; nine arguments by position."""
     devchain.make_blocks(361)
@@ -154,14 +123,12 @@ def test_set_node_weights(devchain: Devchain, substrate: SubstrateInterface, hot
     assert devchain.weights() == {0: {3: 65535, 4: 65535}}
 
 
-@users(9, "logging_utils.get_logger")
 def test_get_logger(capsys: pytest.CaptureFixture[str]) -> None:
     """The name of the module."""
     get_logger(__name__).info("Setting weights")
     assert "Setting weights" in capsys.readouterr().out
 
 
-@users(9, "chain.fetch_nodes.get_nodes_for_netuid")
 def test_get_nodes_for_netuid(substrate: SubstrateInterface) -> None:
     """Connection and subnet, by name or by position; a connection of another library."""
     nodes = get_nodes_for_netuid(substrate, 1)
@@ -170,7 +137,6 @@ def test_get_nodes_for_netuid(substrate: SubstrateInterface) -> None:
     assert next(node.node_id for node in nodes if node.hotkey == BOB) == 1
 
 
-@users(8, "chain.metagraph.Metagraph")
 def test_metagraph(substrate: SubstrateInterface, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """`sync_nodes`; `periodically_sync_nodes` in a thread; changes of `substrate` and `nodes`; `shutdown`."""
     monkeypatch.chdir(tmp_path)
@@ -186,7 +152,6 @@ def test_metagraph(substrate: SubstrateInterface, tmp_path: Path, monkeypatch: p
     assert BOB not in Metagraph(substrate=None, netuid="1", load_old_nodes=True).nodes
 
 
-@users(7, "Keypair")
 def test_keypair() -> None:
     """`create_from_uri`, `create_from_seed`, `create_from_mnemonic`; `sign` and `verify`; only an address."""
     keypair = Keypair.create_from_uri("//Alice")
@@ -196,14 +161,12 @@ def test_keypair() -> None:
     assert Keypair(ss58_address=ALICE).verify("message", signature)
 
 
-@users(6, "chain.chain_utils.load_coldkeypub_keypair")
 @pytest.mark.usefixtures("hotkey")
 def test_load_coldkeypub_keypair() -> None:
     """The name of the wallet."""
     assert chain_utils.load_coldkeypub_keypair(wallet_name="default").ss58_address == ALICE
 
 
-@users(6, "chain.chain_utils.query_substrate")
 def test_query_substrate(substrate: SubstrateInterface) -> None:
     """`substrate, value = query_substrate(substrate, ...)`; `return_value` by name."""
     substrate, uid = chain_utils.query_substrate(substrate, "SubtensorModule", "Uids", [1, BOB], return_value=True)
@@ -211,7 +174,6 @@ def test_query_substrate(substrate: SubstrateInterface) -> None:
     assert (uid, int(block.value)) == (1, 0)
 
 
-@users(6, "SubstrateInterface")
 def test_substrate_interface(devchain: Devchain) -> None:
     """As a type; `query(...)` in `int()`, in a loop and in a condition; `get_block_number(None)`."""
     substrate = SubstrateInterface(url=devchain.url, ss58_format=42, use_remote_preset=True)
@@ -223,7 +185,6 @@ def test_substrate_interface(devchain: Devchain) -> None:
     substrate.close()
 
 
-@users(5, "chain.models.Node")
 def test_node() -> None:
     """`Node(**fields)`, `model_dump(mode="json")`, `dict(node)`, `model_copy`; `MagicMock(spec=Node)`."""
     first = node(BOB)
@@ -232,7 +193,6 @@ def test_node() -> None:
     assert mock.MagicMock(spec=Node, hotkey=BOB).hotkey == BOB
 
 
-@users(4, "chain.post_ip_to_chain.post_node_ip_to_chain")
 def test_post_node_ip_to_chain(substrate: SubstrateInterface, hotkey: Keypair) -> None:
     """The address of the miner and that of its coldkey, by name or by position."""
     coldkey = chain_utils.load_coldkeypub_keypair(wallet_name="default").ss58_address
@@ -253,11 +213,6 @@ def test_post_node_ip_to_chain(substrate: SubstrateInterface, hotkey: Keypair) -
     until("the address", lambda: address() == "http://10.0.0.2:8091" or None)
 
 
-@users(
-    3,
-    *["chain.weights.blocks_since_last_update", "min_interval_to_set_weights", "can_set_weights"],
-    *["_normalize_and_quantize_weights", "_set_weights_with_commit_reveal", "_set_weights_without_commit_reveal"],
-)
 def test_rate_limit_of_weights(devchain: Devchain, substrate: SubstrateInterface, hotkey: Keypair) -> None:
     """The steps of `set_node_weights` as separate calls."""
     number = devchain.make_blocks(361)
@@ -269,11 +224,6 @@ def test_rate_limit_of_weights(devchain: Devchain, substrate: SubstrateInterface
         assert send(substrate, hotkey, node_ids, values, 1, 0, True, False)
 
 
-@users(
-    3,
-    *["chain.signatures.sign_message", "get_hash", "verify_signature", "chain.chain_utils.sign_message"],
-    *["utils.construct_header_signing_message", "validator.generate_nonce.generate_nonce"],
-)
 def test_signatures(hotkey: Keypair) -> None:
     """The text of a signed header, with the arguments by name."""
     text = futils.construct_header_signing_message
@@ -288,11 +238,6 @@ def test_signatures(hotkey: Keypair) -> None:
         assert signatures.verify_signature(message=message, signer_ss58_address=ALICE, signature=signature)
 
 
-@users(
-    1,
-    *["chain.commitments.publish_raw_commitment", "get_raw_commitment", "set_commitment", "query_commitment"],
-    *["_deserialize_commitment_field", "chain.fetch_nodes._get_nodes_for_uid"],
-)
 def test_commitments(substrate: SubstrateInterface, hotkey: Keypair) -> None:
     """A commitment of one field; the fields of a stored commitment; the nodes through the given connection."""
     assert commitments.publish_raw_commitment(substrate, hotkey, 1, b"model", wait_for_finalization=True)
@@ -349,11 +294,6 @@ def encrypted_miner() -> FastAPI:
     return app
 
 
-@users(
-    3,
-    *["encrypted.miner.dependencies.verify_request", "blacklist_low_stake", "get_config"],
-    *["encrypted.miner.security.encryption.decrypt_general_payload", "encrypted.miner.server.factory_app"],
-)
 @pytest.mark.usefixtures("environment")
 def test_encrypted_miner() -> None:
     """`Depends(partial(decrypt_general_payload, Model))` in a route with both checks."""
@@ -369,11 +309,6 @@ def test_encrypted_miner() -> None:
     talk(encrypted_miner(), validator)
 
 
-@users(
-    3,
-    *["encrypted.validator.client.make_non_streamed_post", "make_streamed_post", "make_non_streamed_get"],
-    "construct_server_address",
-)
 @pytest.mark.usefixtures("environment")
 def test_encrypted_client() -> None:
     """All arguments by name; `async for` over the lines; a GET request without a signature, as in Fiber 2.3."""
@@ -392,11 +327,6 @@ def test_encrypted_client() -> None:
     talk(encrypted_miner(), validator)
 
 
-@users(
-    3,
-    *["encrypted.validator.handshake.perform_handshake", "get_public_encryption_key", "send_symmetric_key_to_server"],
-    "validator.handshake.perform_handshake",
-)
 @pytest.mark.usefixtures("environment")
 def test_handshake() -> None:
     """The whole handshake by name, also with the path of Fiber 1; its two halves."""
@@ -420,7 +350,6 @@ def test_handshake() -> None:
     talk(encrypted_miner(), validator)
 
 
-@users(2, "encrypted.miner.endpoints.handshake.get_public_key", "exchange_symmetric_key", "factory_router")
 @pytest.mark.usefixtures("environment")
 def test_endpoints_of_the_handshake() -> None:
     """Both functions as routes of the miner's own application; the router."""
@@ -441,12 +370,6 @@ def test_endpoints_of_the_handshake() -> None:
     talk(routed, validator)
 
 
-@users(
-    3,
-    *["miner.server.factory_app", "miner.dependencies.verify_request", "verify_get_request", "blacklist_low_stake"],
-    *["miner.core.configuration.factory_config", "miner.security.nonce_management.NonceManager"],
-    *["validator.client.make_non_streamed_post", "make_non_streamed_get", "construct_server_address"],
-)
 @pytest.mark.usefixtures("environment")
 def test_signed_requests() -> None:
     """Routes with `Depends`; a `Config` that the miner creates itself; requests with all arguments by name."""
@@ -483,11 +406,6 @@ def test_signed_requests() -> None:
     talk(app, validator)
 
 
-@users(
-    4,
-    *["networking.models.NodeWithFernet", "encrypted.networking.models.NodeWithFernet"],
-    "utils.fernet_to_symmetric_key",
-)
 def test_node_with_fernet() -> None:
     """Fields of a `Node`, and a `Fernet`; its key as text. With cryptography 51, create it with `new_fernet(key)`."""
     for kind in (NodeWithFernet, EncryptedNode):
@@ -497,7 +415,6 @@ def test_node_with_fernet() -> None:
         assert connected.model_dump(exclude={"fernet"})["symmetric_key_uuid"] == "uuid"
 
 
-@users(4, "constants")
 def test_constants() -> None:
     """`from fiber import constants as cst`, with the names of the headers."""
     names = (cst.VALIDATOR_HOTKEY, cst.MINER_HOTKEY, cst.NONCE, cst.SIGNATURE, cst.SYMMETRIC_KEY_UUID)

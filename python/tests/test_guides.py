@@ -12,10 +12,10 @@ import snippets
 @pytest.mark.parametrize(
     ("guide", "column"),
     [
-        ("from-fiber.md", snippets.OTHER),
-        ("from-fiber.md", snippets.MYCELIUM),
-        ("from-bittensor-10.md", snippets.MYCELIUM),
-        ("from-bittensor-11.md", snippets.MYCELIUM),
+        ("fiber", snippets.OTHER),
+        ("fiber", snippets.MYCELIUM),
+        ("bittensor-10", snippets.MYCELIUM),
+        ("bittensor-11", snippets.MYCELIUM),
     ],
 )
 def test_statements_of_a_guide(guide: str, column: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

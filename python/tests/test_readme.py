@@ -1,4 +1,4 @@
-"""Runs the examples of the READMEs: those for programs with a wallet, and those for pods."""
+"""Runs the examples of the READMEs and of the guide: those for programs with a wallet, and those for pods."""
 
 import json
 from pathlib import Path
@@ -27,11 +27,11 @@ def test_examples_with_a_wallet(
     (hotkeys / "my-hotkey").write_text(json.dumps({"secretSeed": ALICE_SEED, "ss58Address": ALICE}))
     # Alice pays for her remark.
     genesis = GENESIS | {"accounts": [{"account": ALICE, "balance": "10"}]}
-    for text in (START, OUTSIDE):
+    for text in (OUTSIDE, START):
         with Devchain(tmp_path, genesis) as chain:
             run(text, chain)
     output = capsys.readouterr().out
-    devchain, start, weights, *_ = output.splitlines()
+    devchain, weights, *_, start = output.splitlines()
     assert "{0: {2: 65535, 3: 28086}}" in devchain
     assert "True" in start
     assert "weights" in weights

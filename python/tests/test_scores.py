@@ -40,7 +40,7 @@ from processes import (
     until,
     write_wallet,
 )
-from snippets import DOCS, blocks
+from snippets import blocks, section
 from stores import ValidatorStore, store_in_memory, wait_for_store
 
 # A table of version 1. Every later release must read these bytes.
@@ -288,7 +288,7 @@ def test_examples_of_the_documentation(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MYCELIUM_STATE_DIR", str(tmp_path / "journal"))
-    keep, choose, in_pod = blocks((DOCS / "python-scores.md").read_text())
+    keep, choose, in_pod = blocks(section("python.md", "Scores"))
     names: dict[str, Any] = {}
     with mycelium_devchain.Devchain() as chain:
         exec(keep.replace("ws://127.0.0.1:9944", chain.url) + choose, names)  # noqa: S102
