@@ -408,7 +408,7 @@ async fn large_requests_and_unknown_calls_fail_with_a_reason() {
 
 #[tokio::test]
 async fn users_need_a_token_and_have_the_rights_of_their_role() {
-    let guide = include_str!("../../../docs/store-access.md");
+    let guide = include_str!("../../../docs/reference/store.md");
     let example = guide.split("```json").nth(1).unwrap().split("```").next().unwrap();
     let users = Users::new(serde_json::from_str(example).unwrap()).unwrap();
     let mut client = Client::new(Settings { clients: Clients::Users(users), ..settings() });
