@@ -1,4 +1,4 @@
-//! A user of pm2 follows the manual: installation, the move with its scores, an update, a backup, a mistake, the way back, a miner and a chain node.
+//! A user of pm2 follows the manual: installation, the move with its scores, the daily look, an update, a backup, a mistake, the way back, a miner and a chain node.
 //!
 //! The same hotkey has a second subnet, which stays under pm2. `pm2-server.sh` creates that server. The local cluster stands for k3s,
 //! and a gateway for the image of the chain node.
@@ -173,6 +173,7 @@ fn pm2_validator_moves_with_its_scores_through_an_update_and_back() -> Result<()
 
     reader.follow("docs/install.md", "# Install", "")?;
     reader.follow("docs/import.md", "# Move a validator", "## Updates")?;
+    reader.follow("docs/daily.md", "# The daily look", "")?;
     reader.follow("README.md", "# Mycelium", "")?;
     let moved = reader.saved_points(7)?;
     ensure!(moved > POINTS && reader.points_at_start()? == moved, "the pod has started without the {moved} points");
