@@ -1,6 +1,6 @@
-"""Upgrades a group and a running cluster from the release f280815, in which a hotkey could sign on one subnet only.
+"""Upgrades a group and a running cluster from each earlier release that has them.
 
-`make test-long ONLY=upgrade` runs these tests. They compile the release from the history of the repository.
+`make test-long ONLY=upgrade` runs these tests. They compile each release from the history of the repository.
 """
 
 import json
@@ -15,10 +15,11 @@ from typing import Any
 
 import pytest
 
-RELEASE = "f280815"
+# In this release, a hotkey could sign on one subnet only.
+FIRST = "f280815"
+LATER = ["328bdb4", "b397633"]
 ROOT = Path(__file__).resolve().parents[2]
 BUILT = Path(os.environ["MYCELIUM_SIDECAR"]).parent
-EARLIER = BUILT.parent / RELEASE
 DEADLINE_S = 600
 ENDPOINT = "ws://mycelium-devchain.mycelium-system.svc:9944"
 # Nodes of one hotkey, with their Networks. Only the first one signs before the upgrade.
@@ -32,6 +33,20 @@ connection.sock.connect(os.environ["MYCELIUM_SOCKET"])
 headers = {"Content-Type": "application/json", "Idempotency-Key": sys.argv[1]}
 connection.request("POST", "/v1/commitments", '{"text": "%s"}' % sys.argv[1], headers)
 print(connection.getresponse().read().decode())
+"""
+# Counts its starts in the directory of its scores, and sets weights.
+VALIDATOR = """
+import contextlib, http.client, os, socket, time
+with open("/scores/starts", "a") as starts:
+    starts.write("x")
+while True:
+    with contextlib.suppress(OSError, http.client.HTTPException):
+        connection = http.client.HTTPConnection("sidecar")
+        connection.sock = socket.socket(socket.AF_UNIX)
+        connection.sock.connect(os.environ["MYCELIUM_SOCKET"])
+        connection.request("POST", "/v1/weights", '{"uids": [3], "weights": [1]}', {"Content-Type": "application/json"})
+        print(connection.getresponse().status, flush=True)
+    time.sleep(5)
 """
 
 
@@ -62,27 +77,30 @@ def until(what: str, probe: Callable[[], bool]) -> None:
     raise TimeoutError(f"{what}: {problem}\n{cluster('kubectl', 'describe', 'validators')}")
 
 
-def build_release() -> None:
-    """Compile the operator and the sidecar of the release. The chain and the Python package are those of today."""
-    if not (EARLIER / "Cargo.toml").exists():
-        EARLIER.mkdir(exist_ok=True)
-        run("git", "archive", f"--output={EARLIER}.tar", RELEASE)
-        run("tar", "--extract", f"--file={EARLIER}.tar", f"--directory={EARLIER}")
-    # The release has no profile that compiles fast. Our `.cargo` replaces the one with its patch of a dependency.
-    shutil.copytree(ROOT / ".cargo", EARLIER / ".cargo", dirs_exist_ok=True)
-    manifest = run("git", "show", f"{RELEASE}:Cargo.toml")
-    sections = r"\[patch\.crates-io\].*?\n\n|\[profile\.dev\].*?(?=\[profile\.release\])"
-    ours = re.findall(sections, (ROOT / "Cargo.toml").read_text(), re.DOTALL)
-    (EARLIER / "Cargo.toml").write_text(manifest + "".join(ours))
+def build_release(release: str) -> Path:
+    """Compile the operator and the sidecar of a release. The chain and the Python package are those of today."""
+    source = BUILT.parent / release
+    if not (source / "Cargo.toml").exists():
+        source.mkdir(exist_ok=True)
+        run("git", "archive", f"--output={source}.tar", release)
+        run("tar", "--extract", f"--file={source}.tar", f"--directory={source}")
+    if release == FIRST:
+        # It has no profile that compiles fast. Our `.cargo` replaces the one with its patch of a dependency.
+        shutil.copytree(ROOT / ".cargo", source / ".cargo", dirs_exist_ok=True)
+        manifest = run("git", "show", f"{release}:Cargo.toml")
+        sections = r"\[patch\.crates-io\].*?\n\n|\[profile\.dev\].*?(?=\[profile\.release\])"
+        ours = re.findall(sections, (ROOT / "Cargo.toml").read_text(), re.DOTALL)
+        (source / "Cargo.toml").write_text(manifest + "".join(ours))
     build = ["cargo", "build", "--workspace", "--bin=mycelium-operator", "--bin=mycelium-sidecar"]
-    run("env", f"--chdir={EARLIER}", *build, "--target-dir=target")
+    run("env", f"--chdir={source}", *build, "--target-dir=target")
     for name in ("mycelium-devchain", "wheels"):
-        link = EARLIER / "target/debug" / name
+        link = source / "target/debug" / name
         link.unlink(missing_ok=True)
         link.symlink_to(BUILT / name)
+    return source
 
 
-def install(source: Path, target: Path) -> str:
+def install(source: Path, target: Path, *, has_gateway: bool = False) -> str:
     """Install or upgrade the charts of a checkout, and return the tag of its sidecar."""
     tags = dict(re.findall(r"^localhost/mycelium/(\w+):(\S+)", cluster("images", "--target-dir", target), re.MULTILINE))
     helm = ["helm", "upgrade", "--install", "--create-namespace", "--namespace=mycelium-system"]
@@ -91,7 +109,9 @@ def install(source: Path, target: Path) -> str:
     parts = ("operator", "sidecar", "devchain")
     values = [f"--set-string={part}.image.tag={tags[part]}" for part in parts]
     values += [f"--set={part}.image.repository=localhost/mycelium/{part}" for part in parts]
-    values += ["--set=devchain.enabled=true", f"--set=network.endpoints={{{ENDPOINT}}}"]
+    values += ["--set=devchain.enabled=true"]
+    if not has_gateway:
+        values += [f"--set=network.endpoints={{{ENDPOINT}}}"]
     values += [f"--set-file=devchain.genesis={ROOT}/e2e/quickstart.genesis.json"]
     cluster(*helm, "mycelium", source / "charts/mycelium", *values)
     return str(tags["sidecar"])
@@ -132,26 +152,26 @@ def commit(node: str, key: str) -> tuple[object, object]:
     return json.loads(answer).get("state"), json.loads(answer).get("extrinsic")
 
 
-def test_group_upgrades_under_load() -> None:
-    build_release()
-    earlier = EARLIER / "target/debug/mycelium-sidecar"
+@pytest.mark.parametrize("release", [FIRST, *LATER])
+def test_group_upgrades_under_load(release: str) -> None:
+    earlier = build_release(release) / "target/debug/mycelium-sidecar"
     run("env", f"MYCELIUM_SIDECAR_BEFORE={earlier}", "e2e/judges/run.py", "--short", "--only", "update")
 
 
 @pytest.fixture
 def _empty_cluster() -> Iterator[None]:
-    build_release()
     cluster("down")
     cluster("start")
+    hotkey = re.findall(r'{"accountId.*', (ROOT / "e2e/quickstart.yaml").read_text())[0]
+    cluster("kubectl", "create", "secret", "generic", "hotkey", f"--from-literal=hotkey={hotkey}")
     yield
     cluster("down")
 
 
 @pytest.mark.usefixtures("_empty_cluster")
 def test_upgrade_never_has_two_signers_and_keeps_the_journal() -> None:
-    earlier_tag = install(EARLIER, EARLIER / "target")
-    hotkey = re.findall(r'{"accountId.*', (ROOT / "e2e/quickstart.yaml").read_text())[0]
-    cluster("kubectl", "create", "secret", "generic", "hotkey", f"--from-literal=hotkey={hotkey}")
+    earlier = build_release(FIRST)
+    earlier_tag = install(earlier, earlier / "target")
     apply("Network", "second", {"netuid": 2, "chain": {"endpoints": [ENDPOINT]}, "allowPrivateAddresses": True})
     create("first")
     until("the first signer", lambda: signer("first") == "held")
@@ -176,3 +196,107 @@ def test_upgrade_never_has_two_signers_and_keeps_the_journal() -> None:
     for node in NODES:
         assert commit(node, "after")[0] == "finalized"
     assert [signer(node) for node in NODES] == ["held", "held"]
+
+
+@pytest.fixture
+def publish(_empty_cluster: None) -> Iterator[Callable[[str], str]]:
+    """Start a registry in the cluster's network. The function gives its tag to an image, and returns the digest."""
+    run("make", os.environ["DOCKER_REGISTRY"])
+    home = Path(cluster("kubeconfig").strip()).parent
+    address = registry_address()
+    settings = home / "config/registries" / address
+    settings.mkdir(parents=True)
+    (settings / "hosts.toml").write_text(f'server = "http://{address}"\n[host."http://{address}"]\n')
+    config = {
+        "version": "0.1",
+        "http": {"addr": address},
+        "storage": {"filesystem": {"rootdirectory": f"{home}/blobs"}},
+    }
+    (home / "registry.json").write_text(json.dumps(config))
+    command = ["nsenter", f"--net={home}/network", os.environ["DOCKER_REGISTRY"], "serve", f"{home}/registry.json"]
+    ctr = ["ctr", f"--address={next(home.glob('run/*/containerd.sock'))}", "--namespace=k8s.io", "images"]
+
+    def push(image: str) -> str:
+        until("the registry", lambda: bool(run(*ctr, "push", "--plain-http", f"{address}/subnet:latest", image)))
+        return str(re.findall(r"sha256:\w{64}", run(*ctr, "list", f"name=={image}"))[0])
+
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+        yield push
+        server.terminate()
+
+
+def registry_address() -> str:
+    """The address of the cluster's machine, with a free port."""
+    return cluster("kubectl", "get", "nodes", "--output=jsonpath={.items[0].status.addresses[0].address}") + ":5000"
+
+
+def status() -> Any:  # noqa: ANN401 - JSON
+    """The status of the validator with updates."""
+    return json.loads(cluster("kubectl", "get", "validator", "first", "--output=json")).get("status", {})
+
+
+def revisions(history: list[dict[str, Any]]) -> set[tuple[int, str, str]]:
+    """Number, images and result of each revision."""
+    return {(one["revision"], str(one["images"]), one["result"]) for one in history}
+
+
+def in_program(code: str) -> str:
+    """The output of Python code in the validator's container."""
+    return cluster("kubectl", "exec", "validator-first", "--container=main", "--", "python3", "-c", code).strip()
+
+
+def has_set_weights_with(digest: str) -> bool:
+    """Whether the pod has this image, and its trial has ended."""
+    current = {one["type"] for one in status().get("conditions", []) if one["status"] == "True"}
+    running = pod("first")["status"].get("containerStatuses", [{}])[0].get("imageID", "")
+    return (
+        digest in running + pod("first")["spec"]["containers"][0]["image"]
+        and current >= {"Ready", "ImageCurrent", "UpToDate"}
+        and status().get("watchdog", {}).get("proof") == "Weights"
+    )
+
+
+@pytest.mark.parametrize("release", LATER)
+def test_validator_keeps_its_pod_scores_and_history_and_takes_an_update(
+    release: str, publish: Callable[[str], str]
+) -> None:
+    earlier = build_release(release)
+    earlier_tag = install(earlier, earlier / "target", has_gateway=True)
+    first, second, third = (
+        cluster("subnet-image", name).strip() for name in ("bittensor-10", "python", "bittensor-11")
+    )
+    digest = publish(first)
+    container = {
+        "name": "main",
+        "image": f"{registry_address()}/subnet:latest",
+        "command": ["python3", "-c", VALIDATOR],
+    }
+    spec: dict[str, object] = {
+        "hotkeySecretRef": {"name": "hotkey"},
+        "state": {"path": "/scores"},
+        "updates": {"intervalSeconds": 10, "plainHttp": True},
+        "template": {"spec": {"containers": [container], "terminationGracePeriodSeconds": 1}},
+    }
+    apply("Validator", "first", spec)
+    until("the first weights", lambda: has_set_weights_with(digest))
+    digest = publish(second)
+    until("an update by the earlier operator", lambda: has_set_weights_with(digest))
+    starts = "print(len(open('/scores/starts').read()))"
+    uid, history, starts_before = pod("first")["metadata"]["uid"], status().get("history"), int(in_program(starts))
+
+    install(ROOT, BUILT.parent, has_gateway=True)
+    until("the new sidecar", lambda: earlier_tag not in pod("first")["status"]["initContainerStatuses"][0]["image"])
+    block = status()["neuron"]["lastWeightsBlock"]
+    until("new weights", lambda: status()["neuron"]["lastWeightsBlock"] > block and has_set_weights_with(digest))
+    assert (pod("first")["metadata"]["uid"], int(in_program(starts))) == (uid, starts_before)
+    kept = status()["history"]
+    assert any(digest in json.dumps(revision) and revision["result"] == "Proven" for revision in kept)
+    # 328bdb4 has recorded only the last working pod.
+    if release != "328bdb4":
+        assert history
+        assert revisions(history) <= revisions(kept)
+
+    digest = publish(third)
+    until("an update by the new operator", lambda: has_set_weights_with(digest))
+    assert int(in_program(starts)) == starts_before + 1
+    assert revisions(status()["history"]) > revisions(kept)
