@@ -3,6 +3,7 @@
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -90,6 +91,20 @@ def test_chain_restarts_at_the_same_address() -> None:
             chain.make_blocks()
         chain.reset()
         assert (chain.url, chain.genesis_hash, chain.block) == (url, genesis_hash, 0)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets the chain listen beside the reservation")
+def test_stopped_chain_keeps_its_port_until_the_end_of_its_block() -> None:
+    with socket.socket() as other:
+        with Devchain(neurons=1) as chain:
+            address = ("127.0.0.1", int(chain.url.rpartition(":")[2]))
+            chain.stop()
+            with pytest.raises(OSError, match="in use"):
+                other.bind(address)
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection(address)
+            chain.start()
+        other.bind(address)
 
 
 def test_examples_of_the_documentation(capsys: pytest.CaptureFixture[str]) -> None:

@@ -5,7 +5,9 @@ import contextlib
 import http.client
 import json
 import os
+import socket
 import subprocess
+import sys
 import sysconfig
 import tempfile
 import time
@@ -126,6 +128,7 @@ class Devchain:
         self._first = 0
         self._process: subprocess.Popen[bytes] | None = None
         self._output: BinaryIO | None = None
+        self._reservation: socket.socket | None = None
         self.genesis_hash = ""
         """Hash of block 0."""
         self.start()
@@ -198,11 +201,25 @@ class Devchain:
             if self._process.stdin is not None:
                 self._process.stdin.close()
             self._process = None
+            self._reserve_port()
         if self._output is not None:
             self._output.close()
             self._output = None
         self._first = 0
         _RUNNING.discard(self)
+
+    def _reserve_port(self) -> None:
+        """Keep the system from giving the port to another socket before the next start. This one never listens."""
+        # On other systems, the chain could not listen beside it.
+        if self._reservation is not None or not self.genesis_hash or sys.platform != "linux":
+            return
+        host, _, port = self._listen.rpartition(":")
+        self._reservation = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
+        weakref.finalize(self, self._reservation.close)
+        self._reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        # If another program has the port already, `start` reports that.
+        with contextlib.suppress(OSError):
+            self._reservation.bind((host.strip("[]"), int(port)))
 
     def __enter__(self: _Chain) -> _Chain:
         """Start the process, unless it runs."""
@@ -214,6 +231,9 @@ class Devchain:
     ) -> None:
         """Stop the process."""
         self.stop()
+        if self._reservation is not None:
+            self._reservation.close()
+            self._reservation = None
 
     def __repr__(self) -> str:
         return f"<Devchain {self.url}{'' if self.running else ', stopped'}>"
