@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(at("/usr/local"), json!([null, null]));
         assert_eq!(at("/opt/conda/envs/subnet"), json!([["/opt/conda/envs/subnet"], null]));
         let variables = json!([{ "name": "PYTHONPATH", "value": "/app" }]);
-        assert_eq!(at("/root/.local/share/uv/python/cpython-3.12.9-linux-x86_64-gnu"), json!([null, variables]));
+        assert_eq!(at("/opt/uv/python/cpython-3.12.9-linux-x86_64-gnu"), json!([null, variables]));
     }
 
     #[test]
