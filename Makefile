@@ -249,7 +249,7 @@ REPORT := $(CURDIR)/target/bench/report.json
 bench: ## Measure the optimised programs, and write the tables of docs/benchmarks.md. ONLY=prefix,prefix measures others, and leaves the page alone
 ifeq ($(ONLY),)
 	@rm -f $(REPORT)
-	@# A missed target is written too. The page has no row for 10,000 nodes.
+	@# A missed limit is written too. The page has no row for 10,000 nodes.
 	@status=0; NODES_MAX=2000 $(MAKE) --no-print-directory measure PROFILE=release ONLY="$$(e2e/benches/page.py names)" || status=$$?; \
 	e2e/benches/page.py write $(REPORT) && exit $$status
 else

@@ -9,12 +9,12 @@ ALONE = {"unit": "s", "ours": 93.4, "baseline": None, "bar": 120.0, "bar_is_maxi
 COMPARED = {"unit": "ms", "ours": 0.314, "baseline": 0.21, "baseline_name": "etcd", "bar": 1.15}
 
 
-def test_rows_show_figure_other_side_and_missed_target():
+def test_rows_show_figure_other_side_and_missed_limit():
     page = "| a <!-- a --> | | | |\n| b <!-- b --> | 1 | 2 | 3 |\n| short <!-- a --> | 5 s |\n| text | 7 |\n"
     results = {"a": ALONE, "b": COMPARED | {"bar_is_maximum": False, "pass": False}}
     assert PAGE["filled"](page, results).splitlines() == [
-        "| a <!-- a --> | 93 s |  | at most 120 s |",
-        "| b <!-- b --> | 0.31 ms | 0.21 ms (etcd) | **missed:** at least 1.15 times as fast |",
+        "| a <!-- a --> | 93 s |  | above 120 s |",
+        "| b <!-- b --> | 0.31 ms | 0.21 ms (etcd) | **missed:** below 1.15 times as fast |",
         "| short <!-- a --> | 93 s |",
         "| text | 7 |",
     ]

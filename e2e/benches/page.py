@@ -2,7 +2,7 @@
 """Connects `make bench` to the tables of the manual: `page.py names`, or `page.py write REPORT`.
 
 A row whose first cell ends with `<!-- NAME -->` shows the result with that name. Its other cells are Mycelium's
-figure and, as far as the table has columns for them, the other side and the target. A row with several
+figure and, as far as the table has columns for them, the other side and the limit. A row with several
 names has one cell for each, with the figures of both sides.
 """
 
@@ -34,27 +34,27 @@ def figure(value: float, unit: str) -> str:
     return with_unit(f"{value:,.0f}" if abs(value) >= 10 else f"{value:.2g}", unit)
 
 
-def target(result: dict[str, Any]) -> str:
-    """The limit of a result, and whether it was missed."""
+def fails_at(result: dict[str, Any]) -> str:
+    """The values at which a result fails, and whether this one has."""
     if result["bar"] is None:
         return ""
-    bound = "at most" if result["bar_is_maximum"] else "at least"
+    side = "above" if result["bar_is_maximum"] else "below"
     limit = f"{round(result['bar'], 2):,g}"
     if result["baseline"] is None:
-        text = f"{bound} {with_unit(limit, result['unit'])}"
+        text = f"{side} {with_unit(limit, result['unit'])}"
     else:
-        text = f"{bound} {limit} times as {'much' if result['bar_is_maximum'] else 'fast'}"
+        text = f"{side} {limit} times as {'much' if result['bar_is_maximum'] else 'fast'}"
     return text if result["pass"] else f"**missed:** {text}"
 
 
 def cells(result: dict[str, Any] | None) -> list[str]:
-    """Mycelium's figure, the other side and the target."""
+    """Mycelium's figure, the other side and the limit."""
     if result is None:
         return ["**the measurement failed**", "", ""]
     other = ""
     if result["baseline"] is not None:
         other = f"{figure(result['baseline'], result['unit'])} ({result['baseline_name']})"
-    return [figure(result["ours"], result["unit"]), other, target(result)]
+    return [figure(result["ours"], result["unit"]), other, fails_at(result)]
 
 
 def pair(result: dict[str, Any] | None) -> str:
