@@ -42,7 +42,7 @@ const MARGIN: Duration = Duration::from_secs(3);
 /// pool that is full.
 pub(crate) const ERA_BLOCKS: u64 = 16;
 
-/// Number of extrinsics in a lease, the newest ones. Each has about 250 bytes, and every renewal writes all of them.
+/// Number of extrinsics in a lease: those of open requests, and the newest ones. Each has about 250 bytes, and every renewal writes all of them.
 pub(crate) const ATTEMPTS_MAX: usize = 16;
 
 impl Rules {
@@ -77,7 +77,7 @@ pub(crate) struct LeaseRecord {
     pub(crate) duration: Duration,
     /// Counts the holders: a larger one came later.
     pub(crate) epoch: u64,
-    /// The last extrinsics of all holders, oldest first.
+    /// The last extrinsics of all holders. The first one is the next to be removed.
     pub(crate) attempts: Vec<AttemptRecord>,
     /// The open requests of the holder that has released it. See [`super::handover`].
     pub(crate) handover: Option<String>,
@@ -369,6 +369,12 @@ impl Guard {
     /// Leaves an extrinsic that no pool has out of the next write.
     pub(crate) fn forget(&mut self, extrinsic: ExtrinsicHash) {
         self.attempts.retain(|attempt| attempt.hash != extrinsic);
+    }
+
+    /// Moves these extrinsics behind the others, so that newer ones do not push out a request whose client still waits.
+    pub(crate) fn keep(&mut self, extrinsics: &[ExtrinsicHash]) {
+        // The sort is stable, so the attempts of a request stay in their order.
+        self.attempts.sort_by_key(|attempt| extrinsics.contains(&attempt.hash));
     }
 
     /// The open requests of the previous holder, once. The write that has acquired the lease has removed them there.

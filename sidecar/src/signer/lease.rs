@@ -178,6 +178,11 @@ impl Lease {
         self.guard.lock().forget(extrinsic);
     }
 
+    /// See [`Guard::keep`].
+    pub(crate) fn keep_attempts(&self, extrinsics: &[ExtrinsicHash]) {
+        self.guard.lock().keep(extrinsics);
+    }
+
     /// See [`Guard::take_handover`].
     pub(crate) fn take_handover(&self) -> Option<String> {
         self.guard.lock().take_handover()

@@ -145,6 +145,10 @@ impl Gate for SimulatedGate {
     fn forget(&self, extrinsic: ExtrinsicHash) {
         self.lease.forget(extrinsic);
     }
+
+    fn keep(&self, extrinsics: &[ExtrinsicHash]) {
+        self.lease.keep_attempts(extrinsics);
+    }
 }
 
 /// Ends a process after a step.
@@ -477,6 +481,12 @@ fn schedules_of_submissions_include_each_request_once_or_report_that_it_failed()
         "seeds {seeds:?}"
     );
     assert!(schedules < 100 || kills.iter().all(|kills| kills.load(Ordering::Relaxed) > 0), "seeds {seeds:?}");
+}
+
+/// Six holders end before they find the result of one request. They send 20 other extrinsics, and both disks are lost.
+#[test]
+fn request_that_stays_open_through_many_holders_is_included_once() {
+    play(2_136_934_350, Mistake::None, &Arc::default()).unwrap_or_else(|error| panic!("{error}"));
 }
 
 #[test]

@@ -143,6 +143,12 @@ impl Gate for LeaseGate {
             signer.lease.forget(extrinsic);
         }
     }
+
+    fn keep(&self, extrinsics: &[ExtrinsicHash]) {
+        if let Some(signer) = self.0.upgrade() {
+            signer.lease.keep_attempts(extrinsics);
+        }
+    }
 }
 
 impl Signer {

@@ -370,6 +370,20 @@ async fn extrinsics_are_recorded_before_they_are_permitted_and_the_next_holder_i
 }
 
 #[tokio::test(start_paused = true)]
+async fn extrinsics_of_open_requests_stay_in_a_full_lease() {
+    let (server, client) = ApiServer::start();
+    let sidecar = Sidecar::start(&client, "first");
+    sidecar.held().await;
+    let all: Vec<AttemptRecord> = (0..40).map(attempt).collect();
+    for attempt in &all {
+        sidecar.lease.keep_attempts(&[all[3].hash, all[1].hash]);
+        sidecar.lease.permit_extrinsic(attempt).await.unwrap();
+    }
+    assert_eq!(server.attempts().len(), ATTEMPTS_MAX);
+    assert_eq!(server.attempts()[ATTEMPTS_MAX - 4..], [attempt(38), attempt(1), attempt(3), attempt(39)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn holder_writes_its_extrinsics_into_a_deleted_or_restored_lease_again() {
     let (server, client) = ApiServer::start();
     let sidecar = Sidecar::start(&client, "a");

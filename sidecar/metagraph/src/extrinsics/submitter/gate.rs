@@ -35,6 +35,9 @@ pub trait Gate: Send + Sync {
     /// Removes the record of an extrinsic that no pool has.
     fn forget(&self, _extrinsic: ExtrinsicHash) {}
 
+    /// Names the extrinsics of the open requests. If a new record needs room, their records go last.
+    fn keep(&self, _extrinsics: &[ExtrinsicHash]) {}
+
     /// Whether a request fails if the journal cannot be written. A gate with its own records does not need that.
     fn needs_journal(&self) -> bool {
         true

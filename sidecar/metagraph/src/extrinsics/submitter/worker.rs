@@ -875,6 +875,10 @@ impl Worker {
 
     /// Queries the gate.
     async fn permitted(&self, job: &Job, call: &str, attempt: Option<&AttemptRecord>) -> Result<(), SubmitError> {
+        if attempt.is_some() {
+            let open = self.queue.iter().chain([job]).flat_map(|job| &job.entry.attempts);
+            self.gate.keep(&open.map(|attempt| attempt.hash).collect::<Vec<_>>());
+        }
         let permit = timeout(GATE_DEADLINE, self.gate.permit(call, job.entry.request.netuid(), attempt));
         let source = match permit.await {
             Ok(Ok(())) => return Ok(()),
