@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
 
 use crate::world::{NAMESPACE, SYSTEM, World};
 
@@ -69,5 +70,31 @@ fn operator_cannot_change_the_lease_of_a_kubernetes_node() -> Result<()> {
     ensure!(text.contains("may only write signing Leases"), "{text}");
     let signing = world.run(&["--namespace", NAMESPACE, "get", "leases", "--output=name"])?;
     annotate(NAMESPACE, signing.lines().next().context("no validator has a Lease")?)?;
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn operator_gateway_and_sidecar_run_without_privileges() -> Result<()> {
+    let world = World::at_rest()?;
+    let programs = [
+        (SYSTEM, "app.kubernetes.io/component=operator", "operator"),
+        (SYSTEM, "app.kubernetes.io/component=gateway", "gateway"),
+        (NAMESPACE, "mycelium.network/node=val-1", "sidecar"),
+    ];
+    for (namespace, selector, name) in programs {
+        let pods = world.kubectl.json(&["--namespace", namespace, "get", "pods", "--selector", selector])?;
+        let pod = &pods["items"][0]["spec"];
+        let mut containers = ["initContainers", "containers"].iter().filter_map(|key| pod[key].as_array()).flatten();
+        let container = containers.find(|container| container["name"] == name).context(name)?;
+        let own = &container["securityContext"];
+        let non_root = own.get("runAsNonRoot").unwrap_or(&pod["securityContext"]["runAsNonRoot"]);
+        ensure!(*non_root == true, "{name} may run as root");
+        ensure!(own["readOnlyRootFilesystem"] == true && own["allowPrivilegeEscalation"] == false, "{name}: {own}");
+        ensure!(own["capabilities"] == json!({ "drop": ["ALL"] }), "{name}: {own}");
+        if name != "operator" {
+            ensure!(pod["automountServiceAccountToken"] == false, "each container beside the {name} has a token");
+        }
+    }
     Ok(())
 }
