@@ -701,7 +701,7 @@ spec:
                         type: string
                       secretRef:
                         description: |-
-                          Secret that contains the key file of the account. Each node needs its own account. Default key:
+                          Secret that contains the key file of the account. Several subnets can share it. Default key:
                           `hotkey`.
                         properties:
                           key:
@@ -4779,7 +4779,7 @@ spec:
               watchdog:
                 description: |-
                   When a changed pod that sets no weights is rolled back, and when a pod without weights restarts. Default: rollback
-                  after one and a half times the usual time between weights, and no restart.
+                  when the last weights are about to expire, and no restart.
                 nullable: true
                 properties:
                   copyFiles:
@@ -5318,8 +5318,14 @@ spec:
                 type: object
               phase:
                 description: |-
-                  Phase of the pod: `Absent`, `Stopping`, `Lost`, `Starting`, `OnTrial`, `Working`, `RollingBack`,
-                  `RollbackOnTrial` or `Kept`.
+                  Phase of the pod:
+                  - `Starting`: it is the first one, so there is nothing to go back to.
+                  - `Working`: it has the last revision that has worked. `problems` says whether it still does.
+                  - `OnTrial`: it has a new revision.
+                  - `RollingBack`: it has failed or was undone, and is about to be replaced.
+                  - `RollbackOnTrial`: it has the old revision again, and must show that it still works.
+                  - `Kept`: it has failed, and stays because a rollback does not help.
+                  - `Absent`, `Stopping`, `Lost`: it does not exist, is ending, or waits for its Kubernetes node.
                 nullable: true
                 type: string
               pod:

@@ -50,7 +50,7 @@ pub struct SignerSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DelegateSpec {
-    /// Secret that contains the key file of the account. Each node needs its own account. Default key:
+    /// Secret that contains the key file of the account. Several subnets can share it. Default key:
     /// `hotkey`.
     pub secret_ref: KeyRef,
     /// Permission that the hotkey has given to the account:

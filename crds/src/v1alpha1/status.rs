@@ -22,8 +22,14 @@ pub struct NodeStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// Phase of the pod: `Absent`, `Stopping`, `Lost`, `Starting`, `OnTrial`, `Working`, `RollingBack`,
-    /// `RollbackOnTrial` or `Kept`.
+    /// Phase of the pod:
+    /// - `Starting`: it is the first one, so there is nothing to go back to.
+    /// - `Working`: it has the last revision that has worked. `problems` says whether it still does.
+    /// - `OnTrial`: it has a new revision.
+    /// - `RollingBack`: it has failed or was undone, and is about to be replaced.
+    /// - `RollbackOnTrial`: it has the old revision again, and must show that it still works.
+    /// - `Kept`: it has failed, and stays because a rollback does not help.
+    /// - `Absent`, `Stopping`, `Lost`: it does not exist, is ending, or waits for its Kubernetes node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub phase: Option<Phase>,

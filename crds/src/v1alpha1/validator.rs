@@ -109,7 +109,7 @@ pub struct ValidatorSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StateSpec>,
     /// When a changed pod that sets no weights is rolled back, and when a pod without weights restarts. Default: rollback
-    /// after one and a half times the usual time between weights, and no restart.
+    /// when the last weights are about to expire, and no restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogSpec>,
     /// Update the image of a container from its registry, or the commit of `source`, and go back if the new one does not work.
