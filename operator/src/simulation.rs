@@ -607,14 +607,16 @@ impl World {
     /// Watches an operator that has nothing to do.
     async fn idle(&self, time: Duration) -> Result<(), String> {
         self.server.take_writes();
+        let before = self.server.all_with_paths("/apis/mycelium.network/");
         sleep(time).await;
         let mut writes = self.server.take_writes();
         writes.retain(|write| !write.contains("/leases/mycelium-operator") && !write.ends_with("/leases"));
         if writes.is_empty() {
-            self.check()
-        } else {
-            Err(format!("the operator has nothing to do and writes: {writes:#?}"))
+            return self.check();
         }
+        let after = self.server.all_with_paths("/apis/mycelium.network/");
+        let changed = difference(&before.into_iter().collect(), &after.into_iter().collect()).unwrap_or_default();
+        Err(format!("the operator has nothing to do and writes: {writes:#?}\n{changed}"))
     }
 }
 
@@ -735,6 +737,8 @@ fn on_paused_clock<T>(seed: u64, play: impl AsyncFnOnce(Arc<World>) -> T) -> (Ar
 
 /// Plays one schedule.
 async fn play(world: Arc<World>) -> Result<(), String> {
+    // This chain has no activity cutoff, so the weights of block 1 are late from block 2 on. An idle operator would write that.
+    world.chain.advance();
     world.apply_manifests();
     tokio::spawn(Arc::clone(&world).keep_operator("a"));
     if world.events.happens(0.5) {
