@@ -80,22 +80,27 @@ impl ObjectWriter<'_> {
             .during(|| format!("add ephemeral containers to Pod {namespace}/{name}"))
     }
 
-    /// Releases an expired signing Lease as its holder would, so that the next sidecar need not wait for it again. Returns false if
-    /// the Lease has changed: then its holder lives.
+    /// Releases an expired signing Lease as its holder would, so that the next sidecar need not wait for it again. Returns its new
+    /// version, or `None` if the Lease has changed: then its holder lives.
     ///
     /// A holder that is cut off still sets weights. The next sidecar must know of it, or would stop at them.
-    pub(crate) async fn release_lease(&self, namespace: &str, name: &str, version: &str) -> Result<bool, Error> {
+    pub(crate) async fn release_lease(
+        &self,
+        namespace: &str,
+        name: &str,
+        version: &str,
+    ) -> Result<Option<String>, Error> {
         let api: Api<Lease> = Api::namespaced(self.client.clone(), namespace);
         let lease = api.get_opt(name).await.during(|| format!("read Lease {namespace}/{name}"))?;
         let holder = lease.and_then(|lease| lease.spec?.holder_identity).filter(|holder| !holder.is_empty());
-        let Some(holder) = holder else { return Ok(false) };
+        let Some(holder) = holder else { return Ok(None) };
         let patch = json!({
             "metadata": { "resourceVersion": version, "annotations": { labels::PREDECESSOR: holder } },
             "spec": { "holderIdentity": "", "leaseDurationSeconds": 1 },
         });
         let released = api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
-        let is_released = released.is_ok();
-        ignore_missing(released).map(|()| is_released).during(|| format!("release Lease {namespace}/{name}"))
+        let next_version = released.as_ref().ok().and_then(Lease::resource_version);
+        ignore_missing(released).map(|()| next_version).during(|| format!("release Lease {namespace}/{name}"))
     }
 
     /// Deletes this pod and no later one of the same name.

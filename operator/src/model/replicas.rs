@@ -163,6 +163,8 @@ pub(crate) struct LeaseState {
     /// Name and version. `None` if the pod has no Lease.
     pub(crate) object: Option<(String, String)>,
     pub(crate) has_holder: bool,
+    /// Whether the operator has just taken it from its holder.
+    pub(crate) is_released: bool,
     /// Whether nobody renews it.
     pub(crate) is_expired: bool,
 }

@@ -268,10 +268,10 @@ async fn fail_over(
     let Some(live) = &observed.pod else { return Ok(()) };
     // The deletion triggers the next reconcile. This one is for a Lease that has changed.
     outcome.requeue_after = Some(Placement::LEASE_RECHECK);
-    if let Some((name, version)) = lease
-        && !ctx.writer().release_lease(&node.key.namespace, &name, &version).await?
-    {
-        return Ok(());
+    if let Some((name, version)) = lease {
+        let released = ctx.writer().release_lease(&node.key.namespace, &name, &version).await?;
+        let Some(version) = released else { return Ok(()) };
+        ctx.leases.note_release(&node.key, version);
     }
     if let Some(replica) = successor {
         activate(ctx, node, replica, outcome).await?;

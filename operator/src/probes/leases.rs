@@ -25,6 +25,8 @@ struct Sighting {
     version: Option<String>,
     last_read: Instant,
     unchanged_for: Duration,
+    /// Whether the operator has written this version, to take the Lease from its holder.
+    is_released: bool,
 }
 
 impl Leases {
@@ -33,9 +35,13 @@ impl Leases {
         let version = lease.and_then(kube::ResourceExt::resource_version);
         let mut sightings = self.0.lock();
         let before = sightings.remove(node).filter(|before| before.version == version);
+        let is_released = before.as_ref().is_some_and(|before| before.is_released);
         let unchanged_for =
             before.map_or(Duration::ZERO, |before| before.unchanged_for + before.last_read.elapsed().min(GAP_MAX));
-        sightings.insert(node.clone(), Sighting { version: version.clone(), last_read: Instant::now(), unchanged_for });
+        sightings.insert(
+            node.clone(),
+            Sighting { version: version.clone(), last_read: Instant::now(), unchanged_for, is_released },
+        );
 
         let spec = lease.and_then(|lease| lease.spec.clone()).unwrap_or_default();
         let duration = spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
@@ -44,7 +50,17 @@ impl Leases {
         LeaseState {
             object: lease.map(Lease::name_any).zip(version),
             has_holder: spec.holder_identity.is_some_and(|holder| !holder.is_empty()),
+            is_released,
             is_expired: unchanged_for >= RENEWED_WITHIN && age.as_secs() >= duration.unwrap_or_default(),
+        }
+    }
+
+    /// Records the version that the operator's own release has written. It is no renewal, so the wait does not begin again if the
+    /// next step of the failover fails.
+    pub(crate) fn note_release(&self, node: &NodeKey, version: String) {
+        if let Some(sighting) = self.0.lock().get_mut(node) {
+            sighting.version = Some(version);
+            sighting.is_released = true;
         }
     }
 

@@ -191,6 +191,30 @@ fn wait_for_a_drained_machine_does_not_begin_again_if_one_claim_cannot_be_left_b
 }
 
 #[test]
+fn wait_for_the_lease_does_not_begin_again_if_the_step_after_its_release_is_refused() {
+    for (setup, path) in [(Setup::Plain, "/pods/validator-v1"), (Setup::Standbys, "/validators/v1")] {
+        play(0, async |world| {
+            world.start_fleet([setup, Setup::Plain]).await;
+            let lost = world.pod("v1")["metadata"]["uid"].clone();
+            world.strike(&world.works_on("v1").unwrap(), Some(Failure::Frozen));
+            world.faults.lock().refused_once = Some(path);
+            for _ in 0..100 {
+                sleep(Duration::from_secs(1)).await;
+                if world.faults.lock().refused_once.is_none() {
+                    break;
+                }
+            }
+            assert_eq!(world.faults.lock().refused_once, None);
+            sleep(Duration::from_secs(3)).await;
+            if world.pod("v1")["metadata"]["uid"] == lost {
+                return Err(format!("the pod with {setup:?} is still there"));
+            }
+            world.check()
+        });
+    }
+}
+
+#[test]
 fn condition_names_the_data_left_behind_and_its_command_brings_it_back() {
     play(0, async |world| {
         let setups = [Setup::State, Setup::Plain];

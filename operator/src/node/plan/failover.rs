@@ -172,7 +172,7 @@ fn plan_lost(node: &NodeObject, observed: &Observed, pod: &Pod, now: Timestamp) 
         _ if machine.is_off => true,
         (after, Some(since)) => age(since, now) >= after.unwrap_or_default(),
         // A sidecar that never got its Lease would fail on the next standby too.
-        (after, None) => after.is_none() && lease.has_holder,
+        (after, None) => after.is_none() && (lease.has_holder || lease.is_released),
     };
     if !lease.is_expired || !is_due {
         let recheck = Some(if lease.is_expired { RECHECK } else { Placement::LEASE_RECHECK });
