@@ -54,6 +54,14 @@ def test_many_values_are_read_with_one_request(substrate: SubstrateInterface, ch
     assert [value.value for _, value in values] == [1, None, 0]
 
 
+def test_repeated_key_has_its_value_each_time(substrate: SubstrateInterface) -> None:
+    uid = substrate.create_storage_key("SubtensorModule", "Uids", [NETUID, BOB])
+    # This entry has a default, which a missing value would turn into.
+    owner = substrate.create_storage_key("SubtensorModule", "Owner", [BOB])
+    values = substrate.query_multi([uid, owner, uid, owner])
+    assert [value.value for _, value in values] == [1, BOB, 1, BOB]
+
+
 def test_blocks_contain_extrinsics_and_events(substrate: SubstrateInterface) -> None:
     call = substrate.compose_call("System", "remark", {"remark": "0x1234"})
     extrinsic = substrate.create_signed_extrinsic(call, PAYER)

@@ -199,7 +199,7 @@ impl Rpc {
         self.call(operation, "state_call", params).await.map(|HexBytes(bytes)| bytes)
     }
 
-    /// Reads storage values at a block with one call, in the order of the keys.
+    /// Reads storage values at a block with one call, in the order of the keys. A key may occur several times.
     pub(crate) async fn storage(
         &self,
         operation: &'static str,
@@ -211,8 +211,8 @@ impl Rpc {
         params.insert(&keys).expect("strings are always JSON");
         params.insert(at).expect("a string is always JSON");
         let sets: Vec<StorageValues> = self.call(operation, "state_queryStorageAt", params).await?;
-        let mut values: BTreeMap<_, _> = sets.into_iter().flat_map(|set| set.changes).collect();
-        let value = |key: &String| values.remove(key).flatten().map(|HexBytes(bytes)| bytes);
+        let values: BTreeMap<_, _> = sets.into_iter().flat_map(|set| set.changes).collect();
+        let value = |key: &String| values.get(key)?.as_ref().map(|HexBytes(bytes)| bytes.clone());
         Ok(keys.iter().map(value).collect())
     }
 
