@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from mycelium_devchain import Devchain
-from world import BLOCK_TIME, TESTS, Key, Node, World, python, until
+from world import TESTS, Key, Node, World, python, until
 
 long = pytest.mark.long
 
@@ -116,7 +116,7 @@ def test_receipt_needs_no_block_on_a_node_that_is_behind(
     world: World, validator: Node, environment: str, library: str
 ) -> None:
     program = validator.driver(environment, library)
-    with Devchain(genesis=world.genesis, block_time=BLOCK_TIME, program=world.devchain) as behind:
+    with world.start_chain() as behind:
         receipt = program(f"submit(weights(url='{behind.url}'), url='{behind.url}')")
     assert (receipt["success"], receipt["has_events"]) == (True, False)
     assert world.chain.weights()[0] == {1: 65535}

@@ -15,7 +15,7 @@ import subprocess
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -322,7 +322,11 @@ class World:
         }
         self.devchain = os.environ.get("MYCELIUM_DEVCHAIN", ROOT / "target/debug/mycelium-devchain")
         flags = ["--netuid-type", netuid_type]
-        self.chain = Devchain(genesis=self.genesis, block_time=block_time, program=self.devchain, arguments=flags)
+        # Each chain that this starts has the same genesis hash.
+        self.start_chain = partial(
+            Devchain, genesis=self.genesis, block_time=block_time, program=self.devchain, arguments=flags
+        )
+        self.chain = self.start_chain()
         # The first epoch gives the validator its permit.
         self.chain.make_blocks(tempo + 2)
         self.gateway: str | None = None
