@@ -175,6 +175,7 @@ class Devchain:
             )
             _RUNNING.add(self)
             self._wait_for_start(path)
+        self._release_port()
         if not self._first:
             self._first = self.snapshot()
 
@@ -221,6 +222,11 @@ class Devchain:
         with contextlib.suppress(OSError):
             self._reservation.bind((host.strip("[]"), int(port)))
 
+    def _release_port(self) -> None:
+        if self._reservation is not None:
+            self._reservation.close()
+            self._reservation = None
+
     def __enter__(self: _Chain) -> _Chain:
         """Start the process, unless it runs."""
         self.start()
@@ -231,9 +237,7 @@ class Devchain:
     ) -> None:
         """Stop the process."""
         self.stop()
-        if self._reservation is not None:
-            self._reservation.close()
-            self._reservation = None
+        self._release_port()
 
     def __repr__(self) -> str:
         return f"<Devchain {self.url}{'' if self.running else ', stopped'}>"
