@@ -4,11 +4,12 @@
 //! server with one worker. Each verification is complete: read the headers, hash a body of 1 KiB, check the request
 //! nonce, verify the signature, store the nonce. `single_*` has only one client.
 use std::cell::Cell;
+use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use e2e::bench::{Good, Measured};
+use e2e::bench::{Baseline, Good, Measured, median};
 use futures::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use rand::SeedableRng;
@@ -24,6 +25,7 @@ use sidecar_util::{Alpha, BlockHash, Hotkey, Metagraph, NetUid, Neuron, Score, T
 const REQUESTS: usize = 20_000;
 const CLIENTS: usize = 64;
 const VALIDATORS: usize = 64;
+const TURNS: usize = 5;
 
 struct Key(Keypair);
 
@@ -43,16 +45,30 @@ fn key(id: u8) -> Key {
 }
 
 /// Results of [`verification`].
-pub(crate) const NAMES: [&str; 4] =
-    ["signed_request_verify_per_s", "plain_request_verify_per_s", "single_request_verify_per_s", "verify_cached_us"];
+pub(crate) const NAMES: [&str; 5] = [
+    "signed_request_verify_per_s",
+    "signed_request_verify_ratio",
+    "plain_request_verify_per_s",
+    "single_request_verify_per_s",
+    "verify_cached_us",
+];
 
 pub(crate) fn verification() -> anyhow::Result<Vec<Measured>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let [signed, plain, single, cached] = NAMES;
+    let [signed, ratio, plain, single, cached] = NAMES;
     let figure = |name, unit, ours, bar| Measured { name, unit, ours, baseline: None, bar };
     runtime.block_on(async {
+        // The rate depends on the processor, so the limit is on a ratio. Its sides take turns, because a machine can become slower.
+        let (mut rates, mut signatures) = (Vec::new(), Vec::new());
+        for _ in 0..TURNS {
+            rates.push(requests_per_s(Scheme::Btauth, CLIENTS).await);
+            signatures.push(signature_us());
+        }
+        let rate = median(rates);
+        let baseline = Some(Baseline { name: "schnorrkel, only the signature", value: median(signatures) });
         Ok(vec![
-            figure(signed, "1/s", requests_per_s(Scheme::Btauth, CLIENTS).await, Some((Good::Above, 13_000.0))),
+            figure(signed, "1/s", rate, None),
+            Measured { name: ratio, unit: "us", ours: 1e6 / rate, baseline, bar: Some((Good::Below, 1.0)) },
             figure(plain, "1/s", requests_per_s(Scheme::Plain, CLIENTS).await, None),
             figure(single, "1/s", requests_per_s(Scheme::Btauth, 1).await, None),
             figure(cached, "us", verify_cached_us().await, Some((Good::Below, 20.0))),
@@ -101,6 +117,17 @@ async fn requests_per_s(scheme: Scheme, clients: usize) -> f64 {
     let start = cpu_s();
     futures::future::join_all((0..clients).map(|_| client())).await;
     REQUESTS as f64 / (cpu_s() - start)
+}
+
+/// CPU time to verify one signature without a batch, in microseconds.
+fn signature_us() -> f64 {
+    let (key, message, rounds) = (key(0).0, [b'x'; 200], 20_000_u32);
+    let signature = key.sign_simple(b"substrate", &message);
+    let start = cpu_s();
+    for _ in 0..rounds {
+        key.verify_simple(b"substrate", black_box(&message), &signature).unwrap();
+    }
+    (cpu_s() - start) * 1e6 / f64::from(rounds)
 }
 
 /// Chain data that is always fresh.
