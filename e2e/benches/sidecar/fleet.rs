@@ -95,15 +95,25 @@ pub(crate) fn behind_a_limit() -> anyhow::Result<Vec<Measured>> {
 
 /// Programs of SDK 10.5 with the rhythms of real validators, behind the same limit. The gateway may use half of the memory that
 /// the chart allows.
-pub(crate) fn loaded() -> anyhow::Result<Vec<Measured>> {
+fn loaded() -> anyhow::Result<Vec<Measured>> {
     let all = ("subnets", Some((Good::Above, f64::from(SUBNETS))));
     let (errors, memory) = (("", Some((Good::Below, 0.0))), ("MB", Some((Good::Below, 268.0))));
     measure("validators.py", LOADED, [all, ("blocks", None), errors, ("s", None), ("s", None), memory])
 }
 
 /// A gateway whose endpoint allows 100 calls in a rolling minute, and then demands a pause of a minute.
-pub(crate) fn window() -> anyhow::Result<Vec<Measured>> {
+fn window() -> anyhow::Result<Vec<Measured>> {
     measure("validators.py", WINDOW, [("", Some((Good::Below, 0.0))), ("", None)])
+}
+
+/// [`loaded`] and [`window`], side by side. Each has its own chain, and mostly waits for its rate limit.
+pub(crate) fn loaded_and_window() -> anyhow::Result<Vec<Measured>> {
+    std::thread::scope(|scope| {
+        let window = scope.spawn(window);
+        let mut results = loaded()?;
+        results.extend(window.join().expect("the measurement does not panic")?);
+        Ok(results)
+    })
 }
 
 /// Calls that the endpoint gets from a program of SDK 10.5 through a new gateway, divided by those without it.

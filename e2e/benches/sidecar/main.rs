@@ -22,6 +22,7 @@ use std::process::ExitCode;
 use e2e::bench::{Bench, run};
 
 fn main() -> ExitCode {
+    let loaded_and_window = [fleet::LOADED.as_slice(), &fleet::WINDOW].concat();
     run(vec![
         Bench::new(&client::NAMES, client::metagraph),
         Bench::new(&client::LARGE, client::large_metagraph),
@@ -34,8 +35,7 @@ fn main() -> ExitCode {
         Bench::new(&submission::NAMES, submission::overhead),
         Bench::new(&faults::NAMES, faults::extra_blocks),
         Bench::new(&fleet::NAMES, fleet::submit_at_once),
-        Bench::new(&fleet::LOADED, fleet::loaded),
-        Bench::new(&fleet::WINDOW, fleet::window),
+        Bench::new(&loaded_and_window, fleet::loaded_and_window),
         Bench::new(&fleet::LIMITED, fleet::behind_a_limit),
         Bench::new(&fleet::SDK_CALLS, fleet::sdk_calls),
         Bench::new(&doctor::NAMES, doctor::behind_a_limit),
