@@ -35,6 +35,12 @@ fn name(row: &str, measure: &str) -> &'static str {
 fn costs() -> Result<Vec<Measured>> {
     let mut test = Command::new("cargo");
     test.args(["test", "--quiet", "--workspace", "--lib", "--", "--nocapture", "simulation::watchtower::"]);
+    // Cargo has set these for this program. The build script of ring watches them, so half of the workspace would be compiled again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            test.env_remove(name);
+        }
+    }
     let output = command::run(test.env("SEEDS", SEEDS).env("TEST_SEED", "0").env_remove("SEED"))?;
     let line = output.lines().find_map(|line| line.strip_prefix("costs: ")).context("the simulation has no result")?;
     let report: BTreeMap<String, Vec<[[f64; 3]; 2]>> = serde_json::from_str(line)?;
