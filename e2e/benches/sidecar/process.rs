@@ -93,7 +93,7 @@ impl Sidecar {
         let flag = |name: &str, path: &Path| format!("--{name}={}", path.display());
         let child = Command::new(program("MYCELIUM_SIDECAR")?)
             .args(["run", "--kind=validator", "--listen", &address, "--peer-listen", &peer, "--log=warn"])
-            // The axon addresses in the genesis file do not exist, so probes are off.
+            // Nothing listens at the axons of the genesis file, so probes are off.
             .arg("--probe-interval-s=0")
             .args([flag("config", &at("network.json")), flag("hotkey-file", &at("hotkey"))])
             .arg(flag("signer-policy", &at("policy.json")))

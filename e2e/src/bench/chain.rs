@@ -19,7 +19,8 @@ pub fn genesis(folder: &Path, neurons: usize, tempo: u16) -> anyhow::Result<Path
         let mut neuron = json!({
             "hotkey": format!("//Bench//hot{uid}"),
             "coldkey": format!("//Bench//cold{}", uid % 64),
-            "axon": { "ip": format!("8.8.{}.{}", uid / 256, uid % 256), "port": 8091 },
+            // The operator and the sidecar connect to axons, so no address may be that of another machine.
+            "axon": { "ip": format!("127.8.{}.{}", uid / 256, uid % 256), "port": 8091 },
         });
         if uid < validators {
             neuron["stake"] = json!(format!("{}", 1000 + uid));
@@ -160,4 +161,24 @@ pub fn cpu_s(pid: u32) -> anyhow::Result<f64> {
     let mut times = fields.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
     let (user, system) = (times.next().context("no user time")??, times.next().context("no system time")??);
     Ok((user + system) / TICKS_PER_SECOND)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use super::*;
+
+    #[test]
+    fn all_axons_are_on_this_machine() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = std::fs::read(genesis(folder.path(), 300, 360).unwrap()).unwrap();
+        let file: Value = serde_json::from_slice(&file).unwrap();
+        let neurons = file["subnets"][0]["neurons"].as_array().unwrap();
+        assert_eq!(neurons.len(), 300);
+        for neuron in neurons {
+            let ip: IpAddr = neuron["axon"]["ip"].as_str().unwrap().parse().unwrap();
+            assert!(ip.is_loopback(), "{ip}");
+        }
+    }
 }
