@@ -179,7 +179,7 @@ test-all: $(TESTED) $(GO) ## Also test other clients, and Kubernetes as root. A 
 	@.ci/test $(or $(ONLY),$(TESTS))
 
 test-long: TESTS := long
-test-long: $(TESTED) $(GO) ## Run all tests, with a new seed. A part takes at most 90 minutes (ONLY=parts in CONTRIBUTING.md)
+test-long: $(TESTED) $(GO) ## Run all tests, with a new seed. A part takes up to two hours (ONLY=parts in CONTRIBUTING.md)
 	@.ci/test --new-seed $(or $(ONLY),$(TESTS))
 
 # The steps of `.ci/test` call most of the following targets. Contributors call them to select single cases.

@@ -71,7 +71,8 @@ LONG = {
     "simulate": ["simulate"],
     "store-long": ["judges-all", "two-clusters"],
     "clients-long": ["conformance-gateway", "subnets", "newest", "behaviour"],
-    "python-long": ["soak", "python-versions"],
+    "python-long": ["python-versions"],
+    "soak": ["soak"],
     "wheels": ["wheels"],
     "packages": ["installs", "publish"],
     "upgrade": ["upgrade"],
@@ -85,6 +86,8 @@ LONG = {
 PARTS = ALL | LONG
 # The time that a part may take on two cores, once the programs and tests are compiled.
 MINUTES_MAX = dict.fromkeys(ALL, 15) | dict.fromkeys(LONG, 90)
+# Each of its two chains goes through 666 epochs, which mostly wait for the end of a fault.
+MINUTES_MAX["soak"] = 120
 
 # Further names for `ONLY`, which stand for several parts or steps.
 GROUPS = {
@@ -99,7 +102,7 @@ GROUPS = {
     "dockerfile": ["images", "dockerfile-long"],
     "long-unit": ["unit", "conformance", "fuzz", "conformance-gateway", "simulate", "judges-all"],
     "long-cluster": ["e2e", "upgrade", "two-clusters", "publish", "dockerfile"],
-    "long-packages": ["subnets", "newest", "behaviour", "python-long", "wheels", "installs"],
+    "long-packages": ["subnets", "newest", "behaviour", "python-long", "soak", "wheels", "installs"],
 }
 
 

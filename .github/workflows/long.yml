@@ -38,6 +38,7 @@ jobs:
           - store-long
           - clients-long
           - python-long
+          - soak
           - wheels
           - packages
           - upgrade
