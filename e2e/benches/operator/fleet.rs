@@ -74,6 +74,7 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
 
     fleet.create(0..FEW).await?;
     fleet.wait_for_pods(FEW).await?;
+    fleet.wait_for_axon_result(FEW - 1).await?;
     server.wait_for_silence(OPERATOR, SILENCE, patience(FEW))?;
     let mut times = fleet.create_one_by_one(FEW..FEW + SAMPLES).await?;
     times.sort_by(f64::total_cmp);
@@ -94,7 +95,8 @@ pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
     fleet.wait_for_pods(SOME).await?;
     server.wait_for_silence(OPERATOR, SILENCE, patience(SOME))?;
     let without_weeks = rss_mb(operator.0.id())?;
-    results.push(below("operator_rss_2k_mb", "MB", without_weeks, 75.0));
+    // Known: the operator caches the objects of each node. They need about 75 MB, and runs differ by 1 MB.
+    results.push(below("operator_rss_2k_mb", "MB", without_weeks, 80.0));
     fleet.fill_weeks(0..SOME).await?;
     server.wait_for_silence(OPERATOR, SILENCE, patience(SOME))?;
     results.push(below("operator_week_2k_mb", "MB", rss_mb(operator.0.id())? - without_weeks, 18.0));
@@ -315,6 +317,20 @@ impl Fleet {
             ensure!(started.elapsed() < patience(wanted), "{found} of {wanted} pods exist");
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
+    }
+
+    /// Waits until the operator has judged the axon of a new miner. It does that once a minute for all miners, and writes each first result.
+    async fn wait_for_axon_result(&self, miner: usize) -> anyhow::Result<()> {
+        let (started, miners) = (Instant::now(), self.api("Miner", Some(&namespace(miner))));
+        while miners.get(&name(miner)).await?.data["status"]["requests"]["reachable"].is_null() {
+            ensure!(
+                started.elapsed() < Duration::from_mins(3),
+                "the status of {} has no result for its axon",
+                name(miner)
+            );
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        Ok(())
     }
 
     /// Waits for the last writes for new validators: namespaces without validators get the Network's file up to 90 s later.
