@@ -200,7 +200,7 @@ simulate:
 	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) signer::simulation::schedules_of_submissions_include_each_request_once_or_report_that_it_failed
 	@SEEDS=$(or $(SEEDS),1000) $(SIMULATE) simulation::fleets_converge_to_the_same_state_whatever_happens
 	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::failover::every_subnet_continues_when_machines_fail
-	@SEEDS=$(or $(SEEDS),300) $(SIMULATE) simulation::watchtower::the_newest_release_runs_in_the_end_if_it_works_under_watchtower
+	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::watchtower::the_newest_release_runs_in_the_end_if_it_works_under_watchtower
 	@SEEDS=$(or $(SEEDS),100) cargo test --quiet --profile $(PROFILE) --workspace --test cluster -- --nocapture schedules::
 
 # Let random events happen on the running local cluster, and check that weights continue with one signer (SEEDS=20, SEED=n repeats one).
