@@ -10,6 +10,7 @@
 //! 3. After an error that excludes a submission, nothing of the request gets into a block.
 //! 4. After the faults, requests succeed again on every subnet.
 
+mod burst;
 mod cut_off;
 
 use std::collections::BTreeSet;

@@ -56,6 +56,13 @@ pub(super) enum Command {
     Check { watched: Watched, reply: Reply<SubnetCheck> },
 }
 
+impl Command {
+    /// A client that polls for its result must not cause calls to the chain.
+    pub(super) fn needs_chain(&self) -> bool {
+        !matches!(self, Self::Find { .. } | Self::List { .. })
+    }
+}
+
 /// Sends requests to a submitter. Clones share the submitter.
 #[derive(Debug, Clone)]
 pub struct SubmitterHandle {

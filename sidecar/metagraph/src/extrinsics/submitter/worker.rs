@@ -297,6 +297,14 @@ impl Worker {
         let (mut last_work, mut new_block_at) = (Instant::now(), Instant::now());
         let mut is_due = true;
         loop {
+            // A tick can take long. A request that waits outside the queue has no time limit, and the gate may drop its records.
+            for _ in 0..self.commands.len() {
+                let Ok(command) = self.commands.try_recv() else { break };
+                is_due |= command.needs_chain();
+                if self.accept(command).is_err() {
+                    return End::Stop;
+                }
+            }
             if std::mem::replace(&mut is_due, true)
                 && let Err(end) = self.tick(link).await
             {
@@ -315,8 +323,7 @@ impl Worker {
                 biased;
                 command = self.commands.recv() => {
                     let Some(command) = command else { return End::Stop };
-                    // A client that polls for its result must not cause calls to the chain.
-                    is_due = !matches!(command, Command::Find { .. } | Command::List { .. });
+                    is_due = command.needs_chain();
                     if self.accept(command).is_err() {
                         return End::Stop;
                     }
