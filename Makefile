@@ -195,12 +195,18 @@ unit e2e: $(TESTED) $(GO)
 SIMULATE := cargo test --quiet --profile $(PROFILE) --workspace --lib -- --exact --nocapture
 
 # Simulate one hotkey on several subnets, the whole operator, and groups under faults (SEEDS=1000, SEED=n repeats one).
-.PHONY: simulate
-simulate:
+SIMULATIONS := $(addprefix simulate-,signer fleet failover watchtower raft)
+.PHONY: simulate $(SIMULATIONS)
+simulate: $(SIMULATIONS)
+simulate-signer:
 	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) signer::simulation::schedules_of_submissions_include_each_request_once_or_report_that_it_failed
+simulate-fleet:
 	@SEEDS=$(or $(SEEDS),1000) $(SIMULATE) simulation::fleets_converge_to_the_same_state_whatever_happens
+simulate-failover:
 	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::failover::every_subnet_continues_when_machines_fail
+simulate-watchtower:
 	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::watchtower::the_newest_release_runs_in_the_end_if_it_works_under_watchtower
+simulate-raft:
 	@SEEDS=$(or $(SEEDS),100) cargo test --quiet --profile $(PROFILE) --workspace --test cluster -- --nocapture schedules::
 
 # Let random events happen on the running local cluster, and check that weights continue with one signer (SEEDS=20, SEED=n repeats one).

@@ -8,6 +8,8 @@ from runner.step import Step
 
 SHORT_JUDGES = ["etcdctl", "history", "scans", "tokens", "group", "planted", "roles", "clients", "outages"]
 SHORT_JUDGES += ["upkeep", "replicas", "owners", "joining", "miners"]
+# Each is a target of the Makefile.
+SIMULATIONS = ["simulate-signer", "simulate-fleet", "simulate-failover", "simulate-watchtower", "simulate-raft"]
 
 STEPS: dict[str, Callable[[Step], object]] = {
     "rust": rust.quick,
@@ -34,7 +36,7 @@ STEPS: dict[str, Callable[[Step], object]] = {
     "conformance-gateway": lambda step: step.make("conformance", "GATEWAY=1"),
     "oldest-python": lambda step: step.make("python-versions", "PYTHONS=python/3.10", "QUICK=1"),
     "python-versions": lambda step: step.make("python-versions"),
-    "simulate": lambda step: step.make("simulate"),
+    **dict.fromkeys(SIMULATIONS, lambda step: step.make(step.name)),
     "subnets": lambda step: step.make("subnets"),
     "newest": lambda step: step.pytest("e2e/subnet", "tests/newest.py"),
     "upgrade": lambda step: step.pytest("e2e/compatibility", "upgrade.py"),
@@ -68,7 +70,10 @@ ALL = {
 # The parts that `make test-long` adds.
 LONG = {
     "fuzz": ["fuzz"],
-    "simulate": ["simulate"],
+    "simulate-signer": ["simulate-signer"],
+    "simulate-fleet": ["simulate-fleet"],
+    "simulate-lifecycle": ["simulate-failover", "simulate-watchtower"],
+    "simulate-raft": ["simulate-raft"],
     "store-long": ["judges-all", "two-clusters"],
     "clients-long": ["conformance-gateway", "subnets", "newest", "behaviour"],
     "python-long": ["python-versions"],
@@ -100,6 +105,7 @@ GROUPS = {
     "cluster-all": ["cluster", "machines", "cluster-long"],
     "failover": ["day", "machines", "failover-long", "failover-releases"],
     "dockerfile": ["images", "dockerfile-long"],
+    "simulate": SIMULATIONS,
     "long-unit": ["unit", "conformance", "fuzz", "conformance-gateway", "simulate", "judges-all"],
     "long-cluster": ["e2e", "upgrade", "two-clusters", "publish", "dockerfile"],
     "long-packages": ["subnets", "newest", "behaviour", "python-long", "soak", "wheels", "installs"],

@@ -34,7 +34,10 @@ jobs:
           - install
           - images
           - fuzz
-          - simulate
+          - simulate-signer
+          - simulate-fleet
+          - simulate-lifecycle
+          - simulate-raft
           - store-long
           - clients-long
           - python-long
