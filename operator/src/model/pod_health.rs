@@ -46,6 +46,11 @@ pub(crate) fn all_containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus
     pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten()).chain(main_containers(pod))
 }
 
+/// The init containers of `spec.source`.
+fn source_steps(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    all_containers(pod).filter(|one| [labels::FETCH, labels::INSTALL].contains(&&*one.name))
+}
+
 /// Whether a container of the program runs, whatever its probes say.
 pub(crate) fn program_runs(pod: &Pod) -> bool {
     is_ready(pod)
@@ -69,8 +74,7 @@ pub(crate) fn last_end(container: &ContainerStatus) -> Option<&ContainerStateTer
 
 /// Whether the git server or a package index keeps the pod from installing its commit.
 pub(crate) fn has_server_fault(pod: &Pod) -> bool {
-    let mut steps = all_containers(pod).filter(|one| [labels::FETCH, labels::INSTALL].contains(&&*one.name));
-    steps.any(|step| last_end(step).is_some_and(|end| end.exit_code == SERVER_FAULT))
+    source_steps(pod).any(|step| last_end(step).is_some_and(|end| end.exit_code == SERVER_FAULT))
 }
 
 /// Why the last run of a container has failed, or why it cannot start.
@@ -139,9 +143,10 @@ pub(crate) fn program_started(pod: &Pod) -> Option<Timestamp> {
         .max()
 }
 
-/// Start of the last run of a container that has ended.
+/// Start of the last run that has ended, of the program or of its installation.
 pub(crate) fn last_failed_start(pod: &Pod) -> Option<Timestamp> {
-    let ends = main_containers(pod).filter_map(|container| container.last_state.as_ref()?.terminated.as_ref());
+    let containers = source_steps(pod).chain(main_containers(pod));
+    let ends = containers.filter_map(|container| container.last_state.as_ref()?.terminated.as_ref());
     ends.filter_map(|end| Some(end.started_at.as_ref()?.0)).max()
 }
 

@@ -4,6 +4,7 @@ use crds::v1alpha1::Proof;
 
 use super::trial::Run;
 use super::*;
+use crate::fixtures::condition;
 use crate::model::feed::{FeedProblem, Release};
 use crate::resources::source::problem;
 
@@ -285,6 +286,32 @@ fn a_fault_of_a_server_after_the_stop_counts_against_no_release() {
         });
         assert_eq!(are_long, pauses);
     }
+}
+
+#[test]
+fn an_installation_that_has_failed_after_an_outage_gets_no_further_start() {
+    let is_given_up = |container: &str, started_before: u64| {
+        let mut run = proven(json!({}));
+        run.push("b");
+        run.start_next_pod();
+        let mut pod = json!(aged(run.observed.pod.take().unwrap(), 590, false, Some("PodInitializing")));
+        let end = json!({ "exitCode": 75, "startedAt": now() - Duration::from_secs(started_before) });
+        pod["status"]["initContainerStatuses"] = json!([{
+            "name": container,
+            "restartCount": 3,
+            "state": { "waiting": { "reason": "CrashLoopBackOff" } },
+            "lastState": { "terminated": end },
+        }]);
+        run.observed.pod = serde_json::from_value(pod).unwrap();
+        let mut synced = condition("ChainSynced", "True", "AsExpected");
+        synced.last_transition_time.0 = now() - Duration::from_secs(100);
+        run.node.status.conditions.push(synced);
+        run.at(101).contains("CrashLoopBackOff")
+    };
+    for container in [labels::FETCH, labels::INSTALL] {
+        assert_eq!([101, 99].map(|seconds| is_given_up(container, seconds)), [false, true], "{container}");
+    }
+    assert!(!is_given_up(labels::SIDECAR, 99), "the program has not had its start");
 }
 
 #[test]
