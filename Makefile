@@ -333,7 +333,7 @@ $(VENV)/.test: python/requirements-test.txt .ci/requirements.txt $(VENV)/.build
 
 $(PM2): e2e/subnet/tests/pm2/package-lock.json
 	@mkdir -p $(MYCELIUM_HOME)/pm2 && cp -r $(<D)/. $(MYCELIUM_HOME)/pm2
-	@npm ci --prefix $(MYCELIUM_HOME)/pm2 --ignore-scripts --no-update-notifier --loglevel error
+	@cd $(MYCELIUM_HOME)/pm2 && npm ci --ignore-scripts --no-update-notifier --loglevel error
 	@touch $@
 
 $(TOOLS)/%: | $(VENV)/.build

@@ -314,7 +314,8 @@ def make_npm(folder: Path, sources: list[Path]) -> None:
     for source in sources:
         shutil.copy(source, folder / source.name)
     flags = ["--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier", "--loglevel", "error"]
-    command(["npm", "ci", "--prefix", str(folder), *flags], "install package-lock.json")
+    # npm refuses the lock file if the prefix leads through a symbolic link.
+    command(["npm", "ci", "--prefix", str(folder.resolve()), *flags], "install package-lock.json")
 
 
 def make_sdist(folder: Path, sources: list[Path]) -> None:
