@@ -295,12 +295,17 @@ impl World {
         let account = self.server.get(&format!("{CORE}/serviceaccounts/{kind}-{name}")).unwrap_or_default();
         let machine =
             pod["spec"]["nodeName"].as_str().and_then(|name| self.server.get(&format!("/api/v1/nodes/{name}")));
+        // Only the history knows a pod with another image than that of the spec.
+        let is_from_spec =
+            pod["spec"]["containers"][0]["image"] == node["spec"]["template"]["spec"]["containers"][0]["image"];
+        let history = self.server.get(&format!("{CORE}/configmaps/{kind}-{name}-last-good")).filter(|_| !is_from_spec);
         json!([
             node["metadata"]["uid"],
             node["metadata"]["generation"],
             node["metadata"]["deletionTimestamp"],
             network["metadata"]["generation"],
             account["metadata"]["uid"],
+            history.unwrap_or_default()["metadata"]["uid"],
             machine.is_some_and(|machine| machine["spec"]["unschedulable"] == true),
             // With another sidecar, a pod that has failed gets another chance.
             *self.sidecar_image.lock(),
@@ -808,4 +813,29 @@ fn fleets_converge_to_the_same_state_whatever_happens() {
     let failed = failed.into_inner();
     assert!(failed.is_empty(), "{} of {count} schedules failed: seeds {failed:?}", failed.len());
     println!("{count} schedules of a fleet: all converged to the same state");
+}
+
+#[test]
+fn a_rollback_ends_when_a_user_deletes_the_history() {
+    let (world, played) = on_paused_clock(0, async |world| {
+        let program = |name: &str| world.cluster.lock().program(&format!("miner-{name}"));
+        world.apply_manifests();
+        tokio::spawn(Arc::clone(&world).keep_operator("a"));
+        sleep(Duration::from_mins(5)).await;
+        world.apply(&path_of("m1", "Miner"), "Miner", &spec_of("m1", BROKEN));
+        sleep(Duration::from_mins(30)).await;
+        let working = program("m2");
+        assert!(working.is_some());
+        assert_eq!(program("m1"), working);
+
+        for name in ["m1", "m2"] {
+            world.server.delete(&format!("{CORE}/configmaps/miner-{name}-last-good"));
+        }
+        sleep(Duration::from_mins(1)).await;
+        let pod = world.server.get(&format!("{CORE}/pods/miner-m1")).unwrap();
+        assert_eq!(pod["spec"]["containers"][0]["image"], BROKEN);
+        assert_eq!(program("m2"), working);
+        world.check()
+    });
+    played.unwrap_or_else(|problem| panic!("{}\n{problem}", world.trace.lock().join("\n")));
 }
