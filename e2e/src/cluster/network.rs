@@ -19,6 +19,8 @@ use crate::{cluster::addresses::Addresses, cluster::daemon, command};
 
 /// The bridge of pods and nodes, inside the namespace.
 pub(super) const BRIDGE: &str = "pods0";
+/// Without its own MAC address, a bridge takes the lowest one of its ports. A running pod can then lose its gateway to a new pod.
+const BRIDGE_MAC: &str = "02:00:00:00:00:01";
 /// The namespace's end of the link.
 const UPLINK: &str = "machine0";
 
@@ -193,7 +195,7 @@ impl Network {
         let mut changed = false;
         let links = links(&mut self.inside("ip"))?;
         if !is_up(&links, BRIDGE) {
-            let _ = self.inside_ip(&["link", "add", BRIDGE, "type", "bridge"]);
+            let _ = self.inside_ip(&["link", "add", BRIDGE, "address", BRIDGE_MAC, "type", "bridge"]);
             self.inside_ip(&["link", "set", BRIDGE, "up"])?;
             changed = true;
         }

@@ -2,10 +2,14 @@
 //!
 //! They need the cluster that `make up` started with CLUSTER=local.
 
-use std::{path::Path, process::Command, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use e2e::{kubectl::Kubectl, wait::wait_until};
+use e2e::{cluster::network_namespace, command, kubectl::Kubectl, layout::Layout, wait::wait_until};
 use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_mins(2);
@@ -190,6 +194,25 @@ else:
     );
     apply(&kubectl, ns, vec![server, service, python_pod("client", &client)])?;
     wait_for_phase(&kubectl, ns, "client", "Succeeded")
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn gateway_of_the_pods_keeps_its_mac_address() -> Result<()> {
+    let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?;
+    let namespace = format!("--net={}", network_namespace(&layout).display());
+    let ip = |words: &str| command::run(Command::new("nsenter").args([&namespace, "ip"]).args(words.split(' ')));
+    let address = || -> Result<String> {
+        let links: Value = serde_json::from_str(&ip("-json link show pods0")?)?;
+        Ok(links[0]["address"].as_str().context("the bridge has no address")?.to_owned())
+    };
+    let before = address()?;
+    // The port of a new pod has a random address, which can be the lowest.
+    ip("link add lowest0 address 00:00:00:00:00:01 master pods0 type veth peer name lowest1")?;
+    let after = address();
+    ip("link delete lowest0")?;
+    assert_eq!(after?, before);
+    Ok(())
 }
 
 #[test]
