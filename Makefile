@@ -250,6 +250,9 @@ judge: build $(GO)
 # ---- measurements ------------------------------------------------------------------------------------
 
 REPORT := $(CURDIR)/target/bench/report.json
+# The name of such a program in ONLY selects all its measurements.
+BENCHES := build devchain failover operator sidecar store updates
+COMMA := ,
 
 .PHONY: bench
 bench: ## Measure the optimised programs, and write the tables of docs/benchmarks.md. ONLY=prefix,prefix measures others, and leaves the page alone
@@ -260,6 +263,7 @@ ifeq ($(ONLY),)
 	e2e/benches/page.py write $(REPORT) && exit $$status
 else
 	@$(MAKE) --no-print-directory measure PROFILE=release
+	@e2e/benches/page.py check $(REPORT) $(filter-out $(BENCHES),$(subst $(COMMA), ,$(ONLY)))
 endif
 
 .PHONY: measure
@@ -267,7 +271,7 @@ measure: build package $(GO) $(VENV)/.test
 	@# The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
 	@# The failover is measured on the cluster of the tests, next to that of `make up`.
 	@MYCELIUM_CLUSTER_NAME=mycelium-test MYCELIUM_NETWORK=$(or $(TEST_NETWORK),10.46.0.0/15) \
-		cargo bench --quiet --profile $(PROFILE) --workspace --bench build --bench devchain --bench failover --bench operator --bench sidecar --bench store --bench updates --no-fail-fast -- --only '$(ONLY)' \
+		cargo bench --quiet --profile $(PROFILE) --workspace $(addprefix --bench ,$(BENCHES)) --no-fail-fast -- --only '$(ONLY)' \
 		--report $(REPORT)
 
 # ---- checks ------------------------------------------------------------------------------------------

@@ -1,6 +1,9 @@
 """`make bench` writes each row of the manual's tables from one report."""
 
+import json
 import runpy
+import subprocess
+import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -40,3 +43,17 @@ def test_each_row_has_a_measurement():
     # The benchmark of updates joins the kind of release and the measure.
     parts = [name.removeprefix("updates_").rsplit("_", 1) if name.startswith("updates_") else [name] for name in names]
     assert [words for words in parts if any(f'"{word}"' not in sources for word in words)] == []
+
+
+def test_prefix_that_selects_no_measurement_fails(tmp_path):
+    report = tmp_path / "report.json"
+    report.write_text(json.dumps([ALONE | {"name": "hook_start_ms"}]))
+
+    def check(*prefixes):
+        command = [sys.executable, ROOT / "e2e/benches/page.py", "check", report, *prefixes]
+        return subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert check("hook").returncode == 0
+    mistyped = check("hook", "hoko")
+    assert mistyped.returncode == 1
+    assert "`hoko`" in mistyped.stderr

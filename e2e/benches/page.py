@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Connects `make bench` to the tables of the manual: `page.py names`, or `page.py write REPORT`.
 
+`page.py check REPORT PREFIX...` fails unless the report has a result for each prefix.
+
 A row whose first cell ends with `<!-- NAME -->` shows the result with that name. Its other cells are Mycelium's
 figure and, as far as the table has columns for them, the other side and the limit. A row with several
 names has one cell for each, with the figures of both sides.
@@ -85,8 +87,16 @@ def filled(page: str, results: dict[str, dict[str, Any]]) -> str:
     return RUN.sub(lambda _: machine(), ROW.sub(row, page))
 
 
+def check(report: Path, prefixes: list[str]) -> None:
+    """Exit with an error if a prefix has selected no measurement."""
+    measured = [result["name"] for result in json.loads(report.read_text())]
+    for prefix in prefixes:
+        if not any(name.startswith(prefix) for name in measured):
+            sys.exit(f"error: ONLY has `{prefix}`, which starts no measurement's name: choose from docs/benchmarks.md")
+
+
 def main() -> None:
-    """Print the names of all rows, or write their figures."""
+    """Print the names of all rows, write their figures, or check a selection."""
     names = {name for page in PAGES for found in ROW.finditer(page.read_text()) for name in found["names"].split()}
     match sys.argv[1:]:
         case ["names"]:
@@ -99,8 +109,10 @@ def main() -> None:
                 sys.exit(f"error: {report} lacks {', '.join(missing)}: the output above has the causes")
         case ["write", report]:
             sys.exit(f"error: {report} does not exist, so the pages are unchanged: run `make bench`")
+        case ["check", report, *prefixes]:
+            check(Path(report), prefixes)
         case _:
-            sys.exit("usage: page.py names | page.py write REPORT")
+            sys.exit("usage: page.py names | page.py write REPORT | page.py check REPORT PREFIX...")
 
 
 if __name__ == "__main__":
