@@ -34,6 +34,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 
+pub use self::network::BRIDGE;
 pub use self::state::{NODES_MAX, State, StoreKind, Wanted};
 use self::{
     addresses::Addresses,

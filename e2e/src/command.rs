@@ -4,6 +4,7 @@ use std::{
     collections::VecDeque,
     ffi::OsStr,
     io::{BufRead as _, BufReader, Write as _},
+    path::Path,
     process::{Command, ExitStatus, Stdio},
     thread,
 };
@@ -17,6 +18,13 @@ const TAIL_LINES: usize = 25;
 pub fn line(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
+}
+
+/// A command that runs in the network namespace which is mounted on this file.
+pub fn inside(namespace: &Path, program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new("nsenter");
+    command.arg(format!("--net={}", namespace.display())).arg("--").arg(program);
+    command
 }
 
 /// Runs the command and returns its standard output.

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use crate::{cluster::addresses::Addresses, cluster::daemon, command};
 
 /// The bridge of pods and nodes, inside the namespace.
-pub(super) const BRIDGE: &str = "pods0";
+pub const BRIDGE: &str = "pods0";
 /// Without its own MAC address, a bridge takes the lowest one of its ports. A running pod can then lose its gateway to a new pod.
 const BRIDGE_MAC: &str = "02:00:00:00:00:01";
 /// The namespace's end of the link.
@@ -74,9 +74,7 @@ impl Network {
 
     /// A command that runs inside the namespace.
     pub(super) fn inside(&self, program: &str) -> Command {
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.namespace.display())).arg("--").arg(program);
-        command
+        command::inside(&self.namespace, program)
     }
 
     /// Creates missing parts. `nodes` is the number of node addresses on the bridge.

@@ -9,7 +9,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use e2e::{cluster::network_namespace, command, kubectl::Kubectl, layout::Layout, wait::wait_until};
+use e2e::cluster::{BRIDGE, network_namespace};
+use e2e::{command, kubectl::Kubectl, layout::Layout, wait::wait_until};
 use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_mins(2);
@@ -200,15 +201,15 @@ else:
 #[ignore = "needs a cluster"]
 fn gateway_of_the_pods_keeps_its_mac_address() -> Result<()> {
     let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?;
-    let namespace = format!("--net={}", network_namespace(&layout).display());
-    let ip = |words: &str| command::run(Command::new("nsenter").args([&namespace, "ip"]).args(words.split(' ')));
+    let namespace = network_namespace(&layout);
+    let ip = |words: &str| command::run(command::inside(&namespace, "ip").args(words.split(' ')));
     let address = || -> Result<String> {
-        let links: Value = serde_json::from_str(&ip("-json link show pods0")?)?;
+        let links: Value = serde_json::from_str(&ip(&format!("-json link show {BRIDGE}"))?)?;
         Ok(links[0]["address"].as_str().context("the bridge has no address")?.to_owned())
     };
     let before = address()?;
     // The port of a new pod has a random address, which can be the lowest.
-    ip("link add lowest0 address 00:00:00:00:00:01 master pods0 type veth peer name lowest1")?;
+    ip(&format!("link add lowest0 address 00:00:00:00:00:01 master {BRIDGE} type veth peer name lowest1"))?;
     let after = address();
     ip("link delete lowest0")?;
     assert_eq!(after?, before);

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -42,7 +42,7 @@ impl Prometheus {
         let alerts = fs::read_to_string(source.join("alerts.yaml"))?;
         fs::write(folder.path().join("alerts.yaml"), alerts.replace("for: 10m", "for: 4s"))?;
         let namespace = network_namespace(layout);
-        let mut command = inside(&namespace, &program);
+        let mut command = command::inside(&namespace, &program);
         command.arg(format!("--config.file={}", folder.path().join("prometheus.yaml").display()));
         command.arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()));
         command.arg(format!("--web.listen-address={ADDRESS}"));
@@ -54,7 +54,7 @@ impl Prometheus {
     /// Series that an expression returns, one on each line.
     fn query(&self, expression: &str) -> Result<Vec<String>> {
         let promtool = packages::unpacked("promtool", "prometheus")?;
-        let mut query = inside(&self.namespace, &promtool);
+        let mut query = command::inside(&self.namespace, &promtool);
         let text = command::run(query.args(["query", "instant", &format!("http://{ADDRESS}"), expression]))?;
         Ok(text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect())
     }
@@ -89,13 +89,6 @@ fn targets(world: &World) -> Result<Value> {
         }
     }
     Ok(json!(targets))
-}
-
-/// A program in a network namespace.
-fn inside(namespace: &Path, program: &Path) -> Command {
-    let mut command = Command::new("nsenter");
-    command.arg(format!("--net={}", namespace.display())).arg("--").arg(program);
-    command
 }
 
 /// Seed of a hotkey of the quickstart.
