@@ -34,8 +34,8 @@ const LOADS: [(&str, &str, (Good, f64)); 5] = [
     ("put --val-size=256 --key-size=16 --key-space-size=10000 --total=1000", "Average:", (Good::Below, 1.8)),
     ("--clients=64 --conns=6 range key --total=16000", "Requests/sec:", (Good::Above, 1.15)),
     ("--clients=64 --conns=6 range key --consistency=s --total=32000", "Requests/sec:", (Good::Above, 1.15)),
-    // Known: the three slowest of 300 puts decide, so the ratio differs by a third between runs.
-    ("--clients=6 --conns=6 watch-latency --streams=6 --val-size=256 --put-total=300", "99% in", (Good::Below, 1.5)),
+    // Known: the slowest 1% of the puts decide. With a few hundred puts, one pause of the machine would be the result.
+    ("--clients=6 --conns=6 watch-latency --streams=6 --val-size=256 --put-total=2000", "99% in", (Good::Below, 1.5)),
 ];
 
 /// Number of runs of each load. The median counts.
