@@ -23,7 +23,8 @@ pub(crate) const LARGE: [&str; 1] = ["metagraph_2500_vs_sdk11_ratio"];
 const NEURONS: usize = 1024;
 
 /// Number of turns of Mycelium and of the SDK. A machine that becomes slower during the run then affects both results.
-const TURNS: usize = 3;
+/// Mycelium's turn lasts about 50 ms, so with few turns a short slow phase would be the result.
+const TURNS: usize = 15;
 
 /// Number of measured refreshes in each turn.
 const REFRESHES: u32 = 20;

@@ -20,7 +20,8 @@ sys.path[:0] = [str(E2E / "subnet/tests"), str(E2E / "devchain/python")]
 from world import ROOT, World, output, python  # noqa: E402
 
 ENVIRONMENT = "bittensor-10"
-ROUNDS = 21
+# Enough for about ten seconds, so that a slow second of the machine does not move the median.
+ROUNDS = 251
 
 # The texts are as long as those of a Dendrite. The local key has another address, so the hook leaves it alone.
 SIGN = f"""

@@ -39,7 +39,7 @@ const LOADS: [(&str, &str, (Good, f64)); 5] = [
 ];
 
 /// Number of runs of each load. The median counts.
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 
 /// Size of a value in bytes.
 const VALUE_BYTES: usize = 256;
