@@ -73,7 +73,7 @@ fn compared(name: &'static str, warm: Vec<f64>, sdk: f64) -> Measured {
 /// Measures Mycelium and the SDK alternately.
 fn measure(neurons: usize) -> anyhow::Result<Times> {
     let folder = tempfile::tempdir()?;
-    // A block every 12 s, as on the public chain, so that no block arrives during a request.
+    // A block every 12 s, as on the public chain, so that few requests wait for a new block.
     let chain = Chain::start(&program("MYCELIUM_DEVCHAIN")?, &genesis(folder.path(), neurons, 360)?, "12s")?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let calls = "substrate_rpc_calls_finished_total";
@@ -81,7 +81,8 @@ fn measure(neurons: usize) -> anyhow::Result<Times> {
     let mut refreshes = || -> anyhow::Result<()> {
         runtime.block_on(async {
             let source = SubxtConnect.connect(&chain.endpoint()).await?;
-            let head = source.head().await?;
+            // The sidecar reads final blocks. Any other block costs two more calls, which determine its runtime.
+            let head = source.finalized_head().await?;
             // The first request is cold, because it fetches data that the connection then keeps.
             source.metagraph(NetUid(NETUID), head).await?;
             let before = chain.metric_sum(calls)?;
@@ -108,7 +109,7 @@ fn measure(neurons: usize) -> anyhow::Result<Times> {
         let started = Instant::now();
         runtime.block_on(async {
             let source = SubxtConnect.connect(&chain.endpoint()).await?;
-            let head = source.head().await?;
+            let head = source.finalized_head().await?;
             source.metagraph(NetUid(NETUID), head).await
         })?;
         cold.push(ms(started.elapsed()));
