@@ -256,8 +256,8 @@ COMMA := ,
 
 .PHONY: bench
 bench: ## Measure the optimised programs, and write the tables of docs/benchmarks.md. ONLY=prefix,prefix measures others, and leaves the page alone
-ifeq ($(ONLY),)
 	@rm -f $(REPORT)
+ifeq ($(ONLY),)
 	@# A missed limit is written too. The page has no row for 10,000 nodes.
 	@status=0; NODES_MAX=2000 $(MAKE) --no-print-directory measure PROFILE=release ONLY="$$(e2e/benches/page.py names)" || status=$$?; \
 	e2e/benches/page.py write $(REPORT) && exit $$status
