@@ -1,10 +1,14 @@
-"""`make bench` writes each row of the manual's tables from one report."""
+"""`make bench` writes each row of the manual's tables from one report, and leaves no process behind."""
 
 import json
+import os
 import runpy
+import signal
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = runpy.run_path(str(ROOT / "e2e/benches/page.py"))
@@ -57,3 +61,25 @@ def test_prefix_that_selects_no_measurement_fails(tmp_path):
     mistyped = check("hook", "hoko")
     assert mistyped.returncode == 1
     assert "`hoko`" in mistyped.stderr
+
+
+FLEET = """
+import pathlib, signal, sys
+signal.signal(signal.SIGHUP, signal.SIG_DFL)  # The tests may run under `nohup`.
+import fleet
+with fleet.Processes(pathlib.Path(sys.argv[1])) as processes:
+    print(processes.start("node", "sleep", 600).popen.pid, flush=True)
+    sys.stdin.read()
+"""
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_signal_ends_the_processes_of_a_fleet(tmp_path, number):
+    command = [sys.executable, "-c", FLEET, tmp_path]
+    folder = ROOT / "e2e/benches/sidecar"
+    with subprocess.Popen(command, cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as bench:
+        node = int(bench.stdout.readline())
+        bench.send_signal(number)
+        bench.wait()
+    with pytest.raises(ProcessLookupError):
+        os.kill(node, signal.SIGKILL)

@@ -10,6 +10,7 @@ import http.client
 import json
 import os
 import re
+import signal
 import socket
 import sys
 import tempfile
@@ -24,6 +25,12 @@ sys.path[:0] = [str(E2E / "subnet/tests"), str(E2E / "devchain/python")]
 from world import SIDECAR, Key, Process, free_port, output, python, until  # noqa: E402
 
 from mycelium_devchain import Devchain  # noqa: E402
+
+# `Processes` have sessions of their own, so a signal to `make bench` misses them. They end when their block is left.
+for number in (signal.SIGTERM, signal.SIGHUP):
+    # `nohup` ignores SIGHUP.
+    if signal.getsignal(number) == signal.SIG_DFL:
+        signal.signal(number, signal.default_int_handler)
 
 SUBNETS, WITH_SDK, NEURONS = 30, 3, 256
 CALLS_PER_BLOCK, BURST = 12, 20
