@@ -7,6 +7,8 @@ import socket as sockets
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -62,6 +64,25 @@ def test_status_describes_node_and_chain(sidecar: Sidecar, chain: Devchain) -> N
     assert status.neuron.hotkey == ALICE
     assert status.registry.total == 5
     assert sum(status.registry.states.values()) == status.registry.total
+
+
+def test_results_of_queries_are_valid_arguments(sidecar: Sidecar, chain: Devchain) -> None:
+    class Index:
+        def __index__(self) -> int:
+            return 1
+
+    substrate = get_substrate(subtensor_address=chain.url)
+    # The last one has the shape of a result of the Bittensor SDK.
+    uids: list[Any] = [substrate.query("SubtensorModule", "Uids", [NETUID, BOB]), Index(), SimpleNamespace(value=1)]
+    for uid in uids:
+        assert sidecar.node(uid).hotkey == BOB
+        assert len(sidecar.nodes(limit=uid)) == 1
+        assert sidecar.weights(uid=uid) == sidecar.weights(uid=1)
+    hotkey: Any = substrate.query("SubtensorModule", "Keys", [NETUID, 1])
+    assert sidecar.node(hotkey).uid == 1
+    missing: Any = substrate.query("SubtensorModule", "Uids", [999, BOB])
+    with pytest.raises(ValueError, match="neither a text nor a number"):
+        sidecar.weights(uid=missing)
 
 
 def test_metagraph_contains_all_neurons(sidecar: Sidecar) -> None:

@@ -4,14 +4,16 @@ The results are the classes of `mycelium.models`.
 """
 
 # ruff: noqa: F401
+import contextlib
 import json
+import operator
 import os
 import time
 import uuid
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
 from numbers import Number
-from typing import TYPE_CHECKING, Literal, TypeVar
+from typing import TYPE_CHECKING, Literal, SupportsIndex, TypeVar
 from urllib.parse import quote
 
 from pydantic import Field, ValidationError
@@ -358,14 +360,14 @@ class Sidecar:
         return _read(body, self._client.get(path, given))
 
     def _post(self, body: type[_Body], path: str, request: Mapping[str, object]) -> _Body:
-        return _read(body, self._client.post(path, json.dumps(request), self._timeout))
+        return _read(body, self._client.post(path, _json(request), self._timeout))
 
     def _submit(
         self, path: str, request: Mapping[str, object], key: str | None, wait: Wait, timeout: float
     ) -> Submission:
         # With a key, the result can be found after a broken connection.
         key = key or str(uuid.uuid4())
-        text = json.dumps({**request, "idempotency_key": key, "wait": wait})
+        text = _json({**request, "idempotency_key": key, "wait": wait})
         deadline, lost_at = time.monotonic() + _arguments.seconds("timeout", timeout), None
         while True:
             try:
@@ -399,18 +401,33 @@ def _read(body: type[_Body], text: bytes | str) -> _Body:
         ) from error
 
 
+def _plain(value: object) -> object:
+    """Unwrap a query result of this package or of the SDK, a scalar of numpy or torch, or any other kind of integer."""
+    value = getattr(value, "value", value)
+    item = getattr(value, "item", None)
+    if item is not None and getattr(value, "ndim", None) == 0:
+        return item()
+    if isinstance(value, SupportsIndex) and not isinstance(value, bool):
+        # An array has this method too, and raises an error.
+        with contextlib.suppress(TypeError):
+            return operator.index(value)
+    return value
+
+
 def _parameter(name: str, value: object) -> str:
     """Convert an argument for a URL. The text of any other type would name something else, and get the status 404."""
-    if isinstance(value, bool):
-        return str(value).lower()
-    if isinstance(value, bytes):
-        return _store_key(name, value)
-    # Scalars of numpy and torch have `item`.
-    item = getattr(value, "item", None)
-    number = item() if item is not None and getattr(value, "ndim", None) == 0 else value
-    if not isinstance(number, (str, Number, uuid.UUID)):
+    plain = _plain(value)
+    if isinstance(plain, bool):
+        return str(plain).lower()
+    if isinstance(plain, bytes):
+        return _store_key(name, plain)
+    if not isinstance(plain, (str, Number, uuid.UUID)):
         raise ArgumentError(f"{name}: `{value!r}` is neither a text nor a number: convert it")
-    return _parameter(name, number) if isinstance(number, bool) else str(number)
+    return str(plain)
+
+
+def _json(request: Mapping[str, object]) -> str:
+    return json.dumps({name: _plain(value) for name, value in request.items()})
 
 
 def _segment(name: str, value: object) -> str:
