@@ -1,0 +1,134 @@
+//! The data directories on the volume of `spec.state`.
+//!
+//! Files are named as users know them: by their absolute path below `/code`, or relative to `state.path`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+/// Mycelium's own directory on a volume.
+pub const INTERNAL: &str = ".mycelium-state";
+/// The directory of the volume that is mounted at `/code`.
+pub const SOURCE: &str = ".mycelium-state/source";
+/// Tells the installer that the checkout was restored without its code.
+pub const NEEDS_CODE: &str = "/code/subnet/.mycelium-needs-code";
+/// Tells the installer which package versions a restored validator was running.
+pub const PACKAGES: &str = "/code/restored-packages.txt";
+
+/// A data directory, without the other areas below it. A restore replaces each area as a whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Area {
+    /// `state.path`, or the whole volume for a PVC in the pod template.
+    State,
+    /// Files that the validator writes next to its checkout.
+    BesideCheckout,
+    /// The git checkout.
+    Checkout,
+    /// Edited files that a later commit has replaced.
+    Replaced,
+    /// The home directory.
+    Home,
+    /// `~/.bittensor`.
+    Bittensor,
+}
+
+impl Area {
+    /// All areas. Each comes before the areas below it.
+    pub const ALL: [Self; 6] =
+        [Self::State, Self::BesideCheckout, Self::Checkout, Self::Replaced, Self::Home, Self::Bittensor];
+
+    /// The prefix of the paths in this area.
+    pub fn path(self) -> &'static Path {
+        Path::new(match self {
+            Self::State => "",
+            Self::BesideCheckout => "/code",
+            Self::Checkout => "/code/subnet",
+            Self::Replaced => "/code/replaced",
+            Self::Home => "/code/home",
+            Self::Bittensor => "/code/home/.bittensor",
+        })
+    }
+
+    /// The area that contains a path.
+    pub fn of(path: &Path) -> Self {
+        Self::ALL.into_iter().rfind(|area| path.starts_with(area.path())).unwrap_or(Self::State)
+    }
+
+    /// Whether a path is the top directory of an area.
+    pub fn is_root(path: &Path) -> bool {
+        Self::of(path).path() == path
+    }
+
+    fn name_in_set(self) -> &'static str {
+        match self {
+            Self::State => "state",
+            Self::BesideCheckout => "code",
+            Self::Checkout => "subnet",
+            Self::Replaced => "replaced",
+            Self::Home => "home",
+            Self::Bittensor => "bittensor",
+        }
+    }
+}
+
+/// How the areas are arranged in a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Layout {
+    /// As on the volume and in archives: the state at the top, and the rest below [`SOURCE`].
+    Volume,
+    /// As in a saved file set: one directory for each area.
+    Set,
+}
+
+impl Layout {
+    /// Where a file is stored, relative to the top directory.
+    pub fn locate(self, path: &Path) -> PathBuf {
+        let (directory, prefix) = match (self, Area::of(path)) {
+            (Self::Volume, Area::State) => return path.into(),
+            (Self::Volume, _) => (SOURCE, Area::BesideCheckout.path()),
+            (Self::Set, area) => (area.name_in_set(), area.path()),
+        };
+        Path::new(directory).components().chain(path.strip_prefix(prefix).unwrap_or(path).components()).collect()
+    }
+}
+
+/// A directory that contains the areas: a volume, or a copy of one.
+#[derive(Debug, Clone)]
+pub struct Tree {
+    /// The top directory. Only this path may lead through symlinks.
+    pub root: PathBuf,
+    /// The arrangement below it.
+    pub layout: Layout,
+}
+
+impl Tree {
+    /// A tree with [`Layout::Volume`].
+    pub fn volume(root: impl Into<PathBuf>) -> Self {
+        Self { root: root.into(), layout: Layout::Volume }
+    }
+
+    /// A tree with [`Layout::Set`].
+    pub fn set(root: impl Into<PathBuf>) -> Self {
+        Self { root: root.into(), layout: Layout::Set }
+    }
+
+    /// Where a file is stored.
+    pub fn locate(&self, path: &Path) -> PathBuf {
+        self.root.join(self.layout.locate(path))
+    }
+
+    /// Where a directory is or can be created. `None` if a symlink or a file is in the way.
+    pub fn directory(&self, path: &Path) -> Option<PathBuf> {
+        let relative = self.layout.locate(path);
+        let is_blocked = |part: &Path| fs::symlink_metadata(self.root.join(part)).is_ok_and(|found| !found.is_dir());
+        if relative.ancestors().any(is_blocked) { None } else { Some(self.root.join(relative)) }
+    }
+
+    /// The areas that a copy of this tree covers.
+    pub fn areas(&self) -> Vec<Area> {
+        let has_checkout = self.directory(Area::Checkout.path()).is_some_and(|checkout| checkout.exists());
+        if has_checkout { Area::ALL.into() } else { vec![Area::State] }
+    }
+}

@@ -1,0 +1,122 @@
+//! What a copy reports to the user.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::area::Area;
+
+/// How many paths fit into the message of a condition.
+const DESCRIBED_MAX: usize = 5;
+
+/// Why a copy lacks some data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Reason {
+    /// It exceeds the limit for the size or the number of files.
+    TooLarge,
+    /// It kept changing during the copy.
+    Busy,
+    /// It belongs to a running database server.
+    InUse,
+    /// The copy's user lacks the permission.
+    Inaccessible,
+    /// It is a wallet.
+    Key,
+    /// This mechanism cannot copy this symlink.
+    Symlink,
+}
+
+/// A file or directory that a copy lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Skipped {
+    /// Its path. Bytes that are not UTF-8 are replaced.
+    pub path: String,
+    /// The size of its files.
+    pub bytes: u64,
+    /// Why it was skipped.
+    pub reason: Reason,
+    /// The last change of any of its files: seconds since 1970, and nanoseconds.
+    #[serde(skip)]
+    pub modified: (i64, i64),
+}
+
+impl Skipped {
+    /// An entry without a modification time.
+    pub fn new(path: &Path, bytes: u64, reason: Reason) -> Self {
+        Self { path: path.to_string_lossy().into(), bytes, reason, modified: (0, 0) }
+    }
+
+    /// The area that contains it.
+    pub fn area(&self) -> Area {
+        Area::of(Path::new(&self.path))
+    }
+}
+
+impl fmt::Display for Skipped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reason = match self.reason {
+            Reason::TooLarge => "over the limit",
+            Reason::Busy => "kept changing",
+            Reason::InUse => "a running database",
+            Reason::Inaccessible => "not accessible",
+            Reason::Key => "a wallet",
+            Reason::Symlink => "a symlink",
+        };
+        let path = if self.path.is_empty() { "." } else { &self.path };
+        write!(f, "`{path}` ({}, {reason})", format_size(self.bytes))
+    }
+}
+
+/// Names the largest of the skipped paths on one line, and counts the others.
+pub fn describe<'a>(skipped: impl IntoIterator<Item = &'a Skipped>) -> String {
+    let mut named = Vec::from_iter(skipped);
+    named.sort_by_key(|one| Reverse(one.bytes));
+    let others = named.split_off(named.len().min(DESCRIBED_MAX));
+    let text = named.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    if others.is_empty() {
+        return text;
+    }
+    format!("{text} and {} more ({})", others.len(), format_size(others.iter().map(|one| one.bytes).sum()))
+}
+
+/// A size such as `340 MiB` or `1.5 GiB`.
+pub fn format_size(bytes: u64) -> String {
+    const GIB: u64 = 1 << 30;
+    match bytes {
+        ..1_048_576 => format!("{} KiB", bytes.div_ceil(1024)),
+        1_048_576..GIB => format!("{} MiB", bytes >> 20),
+        _ => format!("{}.{} GiB", bytes / GIB, bytes % GIB * 10 / GIB),
+    }
+}
+
+/// The result of `state export`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ExportReport {
+    /// The number of data files in each area that has any.
+    pub data_files: BTreeMap<Area, u64>,
+    /// Their total size.
+    pub data_bytes: u64,
+    /// The data that is missing, or that may be inconsistent.
+    pub skipped: Vec<Skipped>,
+}
+
+/// A saved set of files, as `state sets` lists it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SetSummary {
+    /// The name by which it is restored.
+    pub name: String,
+    /// The commit or image that wrote the files, if that is on record.
+    pub revision: Option<String>,
+    /// When it was saved, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// The size of its files.
+    pub bytes: u64,
+    /// The data that it lacks.
+    pub skipped: Vec<Skipped>,
+}

@@ -1,0 +1,70 @@
+//! What a copy contains. The scope is stored with the copy, so that a restore leaves everything else alone.
+
+use serde::{Deserialize, Serialize};
+
+use crate::area::Area;
+use crate::class::Class;
+use crate::report::Skipped;
+
+/// The files that a copy stands for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Scope {
+    /// The directories that a restore replaces.
+    pub areas: Vec<Area>,
+    /// The classes that the copy leaves out.
+    pub omitted: Vec<Class>,
+    /// Whether the copy contains all classes but logs in [`Area::State`], which the user has chosen explicitly.
+    pub has_whole_state: bool,
+    /// The patterns in `state.exclude` when the copy was made.
+    pub exclude: Vec<String>,
+    /// The data that the copy lacks.
+    pub skipped: Vec<Skipped>,
+}
+
+impl Scope {
+    /// A scope that has not skipped anything yet.
+    pub fn new(areas: Vec<Area>, omitted: &[Class], exclude: &[String]) -> Self {
+        Self { areas, omitted: omitted.into(), has_whole_state: false, exclude: exclude.into(), skipped: Vec::new() }
+    }
+
+    /// The scope of an archive or checkpoint that does not state one: all of `state.path`.
+    pub fn plain() -> Self {
+        Self::new(vec![Area::State], &[], &[])
+    }
+
+    /// Whether a copy can be restored without its scope.
+    pub fn is_plain(&self) -> bool {
+        self.areas == [Area::State] && self.has_whole_state && self.exclude.is_empty() && self.skipped.is_empty()
+    }
+
+    pub(crate) fn takes(&self, area: Area, class: Class) -> bool {
+        match class {
+            Class::Internal | Class::Excluded => false,
+            Class::Cache | Class::Environment | Class::Key if self.has_whole_state && area == Area::State => true,
+            _ => !self.omitted.contains(&class),
+        }
+    }
+}
+
+/// What the operator and the plugin tell the sidecar's `state` commands. It is JSON in an environment variable, because an
+/// earlier sidecar would reject a flag.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Settings {
+    /// `state.exclude`.
+    pub exclude: Vec<String>,
+    /// Whether the pod runs `spec.source`, with an installer that can complete a checkout from a checkpoint.
+    pub has_source: bool,
+    /// The id of the update that the pod tries.
+    pub update: Option<String>,
+    /// The commit or image from before the update.
+    pub old_revision: Option<String>,
+    /// The commit or image of the update. Outside an update, the one that runs.
+    pub new_revision: Option<String>,
+}
+
+impl Settings {
+    /// The name of the environment variable.
+    pub const VARIABLE: &str = "MYCELIUM_STATE_SETTINGS";
+}
