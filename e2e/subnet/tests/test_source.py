@@ -250,8 +250,47 @@ def test_initial_commit_gets_the_old_versions_and_later_ones_keep_the_extras(nod
     node.env |= {"SOURCE_REQUIREMENTS": "extra==2 scoring==1", "SOURCE_INITIAL_COMMIT": first}
     node.start(first)
     assert node.packages() == ["extra==2", "scoring==1"]
+    # `adopt` removes the field at its end.
+    del node.env["SOURCE_INITIAL_COMMIT"]
     node.start(node.commit("touch next"), first)
     assert node.packages() == ["extra==2", "scoring==2"]
+
+
+@pytest.mark.slow
+def test_backup_returns_with_its_commit_and_its_package_versions(node):
+    first = node.start(node.commit("echo scoring >requirements.txt"))
+    node.run("echo 7 >scores")
+    forge.publish(node.directory, "scoring", 2)
+    script = """mkdir -p old/.mycelium-state new; mv volume old/.mycelium-state/source; rm -rf subnet.git
+        "$MYCELIUM_SIDECAR" state export --all --dir=old | "$MYCELIUM_SIDECAR" state import --all --dir=new
+        mv new/.mycelium-state/source volume"""
+    subprocess.run(["/bin/sh", "-ec", script], cwd=node.directory, check=True)
+    node.start(first)
+    assert node.run(f"{VERSION}; cat scores; git status --short").split() == ["1", "7", "??", "scores"]
+
+
+@pytest.mark.slow
+def test_checkpoint_with_data_in_a_submodule_gets_its_code(node):
+    node.env["GIT_ALLOW_PROTOCOL"] = "file:http"
+    library = "git init -q ../library; cd ../library; echo code >module; git add .; git commit -qm first"
+    commit = node.commit(f"({library}); git submodule -q add {node.directory}/library")
+    (node.tree / "library").mkdir(parents=True)
+    (node.tree / "library/scores").write_text("7")
+    (node.tree / ".mycelium-needs-code").touch()
+    node.start(commit)
+    assert node.run("cat library/module library/scores; echo; ls").split() == ["code", "7", "library"]
+
+
+@pytest.mark.slow
+def test_cache_keeps_only_the_packages_of_kept_environments(node):
+    running = node.start(node.commit("echo scoring==1 >requirements.txt"))
+    for version in (2, 3, 4, 2):
+        forge.publish(node.directory, "scoring", version)
+        commit = node.commit(f"echo scoring=={version} >requirements.txt")
+        node.prepare(commit, running)
+        running = node.start(commit, running, origin="copy")
+        assert node.run(VERSION) == str(version)
+    assert sorted(one.stem for one in node.root.glob("next/cache/**/scoring-*.dist-info")) == ["scoring-2", "scoring-4"]
 
 
 @pytest.mark.parametrize("command", ["python3 neurons/main.py --netuid 7", "python -m neurons.main", "bash run.sh"])

@@ -17,6 +17,8 @@ import commands
 from git import git, head, paths
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from settings import Release, Settings
 
 
@@ -59,6 +61,39 @@ def write_files(settings: Settings, release: Release) -> None:
         # A file that finds a directory in its place stays where it is.
         with contextlib.suppress(IsADirectoryError, NotADirectoryError, FileExistsError):
             _move(returning / name, settings.tree / name)
+
+
+def write_missing_files(settings: Settings, release: Release) -> None:
+    """Add the code to a tree that has only the data of a checkpoint. Edited files stay as they are."""
+    commands.write(settings.records / "pending", "[]")
+    git(settings, "update-ref", "--no-deref", "HEAD", release.commit)
+    git(settings, "reset", "--quiet")
+    files = paths(settings, "ls-tree", "-r", release.commit)
+    missing = [name for name in files if _is_free(settings.tree, name)]
+    git(settings, "checkout-index", "--index", "-z", "--stdin", stdin="\0".join(missing))
+
+
+def _is_free(tree: Path, name: str) -> bool:
+    """Whether a file can be created without replacing anything."""
+    existing = [tree / parent for parent in Path(name).parents if os.path.lexists(tree / parent)]
+    return not os.path.lexists(tree / name) and all(map(_is_directory, existing))
+
+
+@contextlib.contextmanager
+def keeping_data(submodule: Path) -> Iterator[None]:
+    """Move restored data out of the way, because git clones a submodule only into an empty directory."""
+    held = submodule.with_name(f"{submodule.name}.mycelium-data")
+    if _is_directory(submodule) and not (submodule / ".git").exists() and not held.exists():
+        # A mount point cannot be renamed.
+        with contextlib.suppress(OSError):
+            submodule.rename(held)
+            submodule.mkdir()
+    try:
+        yield
+    finally:
+        for name in _files_in(held):
+            _move(held / name, submodule / name)
+        commands.remove(held)
 
 
 def _is_directory(path: Path) -> bool:

@@ -119,7 +119,7 @@ def install(settings: Settings, release: Release, env: dict[str, str]) -> None:
     if _has_uv_lock(settings):
         # Owners forget to lock a new dependency. The locked versions stay in both cases.
         sync = ["uv", "sync", python, "--all-packages"]
-        if "SOURCE_INITIAL_COMMIT" in env:
+        if "SOURCE_INITIAL_COMMIT" in env or env.get("SOURCE_REQUIREMENTS"):
             # The old environment may have extras of the lock file.
             sync.append("--inexact")
         run(sync, otherwise=[*sync, "--frozen"])

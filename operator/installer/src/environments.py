@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import built
+import cache
 import commands
 import dependencies
 import packages
@@ -32,6 +33,7 @@ MARK = "mycelium-v1"
 # Where an environment comes from, and the file in one that has started empty.
 COPY, EMPTY = "copy", "empty"
 EMPTY_MARK = "mycelium-empty"
+RESTORED_PACKAGES = "restored-packages.txt"
 # uv reads no settings of pip.
 OF_PIP = {"PIP_INDEX_URL": "UV_DEFAULT_INDEX", "PIP_EXTRA_INDEX_URL": "UV_INDEX", "PIP_FIND_LINKS": "UV_FIND_LINKS"}
 
@@ -97,6 +99,7 @@ def provide(settings: Settings, release: Release) -> None:
         else:
             _take_cache(settings)
             build(settings, release)
+    commands.remove(settings.volume / RESTORED_PACKAGES)
     if release.origin:
         built.apply(settings, commands.read(settings.venv / MARK))
 
@@ -130,7 +133,7 @@ def build(settings: Settings, release: Release) -> None:
     old = (
         dependencies.installed(base)
         if base
-        else {dependencies.pin(*one.split("==")) for one in _initial_requirements()}
+        else {dependencies.pin(*one.split("==")) for one in _first_packages(settings)[1]}
     )
     before = built.untracked_files(settings)
     if release.origin == EMPTY or not _install_with_old(settings, release, base):
@@ -139,24 +142,26 @@ def build(settings: Settings, release: Release) -> None:
     name = _name(settings, release.commit)
     built.collect(settings, before, name)
     commands.write(settings.venv / MARK, name)
+    cache.prune(settings)
 
 
 def _install_with_old(settings: Settings, release: Release, base: Path | None) -> bool:
     """Return whether that has succeeded. This keeps the packages that the user has added."""
+    commit, requirements = _first_packages(settings)
     try:
         if base:
             commands.remove(settings.venv)
             commands.link_tree(base, settings.linkable.venv, ignored=(MARK, EMPTY_MARK, built.DIRECTORY))
         else:
-            _create(settings, _initial_requirements())
+            _create(settings, requirements)
         _install(settings, release)
-        if not base and release.commit == os.environ.get("SOURCE_INITIAL_COMMIT"):
+        if not base and release.commit == commit:
             # This commit has worked with these versions, whatever its files ask for.
-            dependencies.seed(settings, _initial_requirements(), variables(settings))
+            dependencies.seed(settings, requirements, variables(settings))
     except (commands.ServerError, commands.FullVolumeError):
         raise
     except commands.InstallError as error:
-        if not base and not _initial_requirements():
+        if not base and not requirements:
             raise
         print(f"warning: {error}\nthe next try starts with an empty environment")
         return False
@@ -211,6 +216,14 @@ def _name(settings: Settings, commit: str) -> str:
 
 def _initial_requirements() -> list[str]:
     return os.environ.get("SOURCE_REQUIREMENTS", "").split()
+
+
+def _first_packages(settings: Settings) -> tuple[str, list[str]]:
+    """The packages for the first environment, from a backup or the spec, and the commit that has run with them."""
+    comment, _, restored = commands.read(settings.volume / RESTORED_PACKAGES).partition("\n")
+    if comment:
+        return comment.removeprefix("# "), re.findall(r"(?m)^\w[\w.-]*==[\w.+!-]+$", restored)
+    return os.environ.get("SOURCE_INITIAL_COMMIT", ""), _initial_requirements()
 
 
 def _discard(environment: Path) -> None:

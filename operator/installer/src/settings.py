@@ -10,6 +10,8 @@
 | `replaced/COMMIT` | Edited files of this commit that a later one has replaced |
 | `packages/HASH` | Debian's lists and archives |
 | `cache`, `tools` | uv's cache, and uv |
+| `restored-packages.txt` | The commit and the package versions of a backup, until they are installed |
+| `subnet/.mycelium-needs-code` | Marks a tree from a checkpoint, which has only untracked and edited files |
 | `next` | The `subnet`, `cache` and `tools` in which `prepare` installs the next commit |
 """
 

@@ -23,14 +23,21 @@ FETCH = ["fetch", "--depth=1", "--no-tags", "--no-recurse-submodules"]
 def switch(settings: Settings, release: Release) -> None:
     """Check out the commit, unless the tree has it."""
     done, wanted = settings.records / "checkout", json.dumps([settings.repository, release.name, release.commit])
-    if commands.read(done) == wanted and head(settings) == release.commit:
+    needs_code = settings.tree / ".mycelium-needs-code"
+    if commands.read(done) == wanted and head(settings) == release.commit and not needs_code.exists():
+        # A restore changes the times of the files. Until git knows those, each checkpoint has to hash all code.
+        with contextlib.suppress(commands.InstallError):
+            git(settings, "update-index", "-q", "--refresh")
         return
     add_commit(settings, release)
     commands.remove(done)
+    if needs_code.exists():
+        checkout.write_missing_files(settings, release)
     checkout.write_files(settings, release)
     _pin_origin(settings, release)
     if _update_submodules(settings):
         commands.write(done, wanted)
+    commands.remove(needs_code)
 
 
 def reset(settings: Settings, release: Release) -> None:
@@ -79,7 +86,9 @@ def _update_submodules(settings: Settings) -> bool:
         try:
             git(settings, "submodule", "sync", "--recursive", "--", path)
             update = ["git", "submodule", "update", "--init", "--recursive", "--depth=1", "--", path]
-            commands.run(update, f"cannot update {path!r}", "a submodule needs a public HTTPS URL", cwd=settings.tree)
+            fix = "a submodule needs a public HTTPS URL"
+            with checkout.keeping_data(settings.tree / path):
+                commands.run(update, f"cannot update {path!r}", fix, cwd=settings.tree)
         except commands.InstallError as error:
             print(f"warning: {error}")
             is_complete = False

@@ -1,7 +1,7 @@
 //! What a pod gets for `spec.source`: two init containers, a launcher in front of each command, and their code in a ConfigMap.
 //!
-//! `operator/installer` has that code. The files are on the volume of `spec.state`, in the directory that checkpoints, backups and
-//! restores leave alone. So a volume keeps its files when its node gets a `source`, and no third claim exists.
+//! `operator/installer` has that code. The files are on the volume of `spec.state`, in a directory that the program does not see
+//! there. So a volume keeps its files when its node gets a `source`, and no third claim exists.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -25,9 +25,10 @@ use crate::model::feed::Followed;
 use crate::model::labels;
 use crate::model::node::{NodeObject, NodeSpec};
 
-const FILES: [(&str, &str); 13] = [
+const FILES: [(&str, &str); 14] = [
     ("__main__.py", include_str!("../../installer/src/__main__.py")),
     ("built.py", include_str!("../../installer/src/built.py")),
+    ("cache.py", include_str!("../../installer/src/cache.py")),
     ("checkout.py", include_str!("../../installer/src/checkout.py")),
     ("commands.py", include_str!("../../installer/src/commands.py")),
     ("dependencies.py", include_str!("../../installer/src/dependencies.py")),
