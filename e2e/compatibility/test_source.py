@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from volumes import unpack
+
 INSTALLER = Path(__file__).parents[2] / "operator/installer/src"
 ARCHIVE = Path(__file__).with_name("b397633") / "source.tar.gz"
 SOURCE = {
@@ -28,19 +30,16 @@ IMAGE_PYTHON = "/usr/bin/python3"
 
 
 class Volume:
-    """A copy of the archive, and the containers that mount it."""
+    """The containers that mount `root` at `/code`."""
 
-    def __init__(self, directory: Path, python: str) -> None:
-        self.root, self.python = directory / "code", python
+    def __init__(self, directory: Path, root: Path, python: str, **source: str) -> None:
+        self.root, self.python = root, python
         self.tree = self.root / "subnet"
-        self.settings = json.dumps(SOURCE | {"root": str(self.root), "fetched": str(directory / "fetched")})
-        self.root.mkdir()
-        # The filters of `tarfile` differ between versions of Python, and can refuse the links to the interpreter.
-        subprocess.run(["tar", "-xzf", ARCHIVE, "--no-same-owner", "-C", self.root], check=True)  # noqa: S607
+        self.settings = json.dumps(SOURCE | source | {"root": str(self.root), "fetched": str(directory / "fetched")})
 
         # The installer downloads uv unless the image has one. No step runs it.
         uv = directory / "bin/uv"
-        uv.parent.mkdir()
+        uv.parent.mkdir(exist_ok=True)
         uv.write_text("#!/bin/sh\nexit 1\n")
         uv.chmod(0o755)
         self.env = {
@@ -87,7 +86,7 @@ def is_system_of_the_image() -> bool:
 
 
 def test_files_survive_a_restart_a_rollback_and_a_retry(tmp_path: Path) -> None:
-    volume = Volume(tmp_path, sys.executable)
+    volume = Volume(tmp_path, unpack(ARCHIVE, tmp_path / "code"), sys.executable)
     for pod in PODS:
         volume.start_and_check(*pod)
 
@@ -95,7 +94,7 @@ def test_files_survive_a_restart_a_rollback_and_a_retry(tmp_path: Path) -> None:
 def test_same_image_installs_nothing_again(tmp_path: Path) -> None:
     if not is_system_of_the_image():
         pytest.skip(f"the environments of the archive need Debian 12 on x86-64 with {IMAGE_PYTHON}")
-    volume = Volume(tmp_path, IMAGE_PYTHON)
+    volume = Volume(tmp_path, unpack(ARCHIVE, tmp_path / "code"), IMAGE_PYTHON)
     # `install` replaces these files, so a repeated installation gives them a new time.
     for installed in volume.root.rglob("installed"):
         os.utime(installed, (0, 0))

@@ -4,20 +4,30 @@
 //! [`directory`] replaces its content. [`archive`] turns the files into parts. Both commands use the HTTP API, behind which
 //! [`store`] encrypts the parts and publishes a [`Checkpoint`] in one transaction. So the key stays in the sidecar.
 //!
+//! The other copies of a volume share this code: [`sets`] for rollbacks, and [`export`] and [`tarball`] for backups. All of them ask
+//! `sidecar_data` which files are data, write through [`staging`], and replace the validator's files through [`exchange`].
+//!
 //! # Order
 //! Each start of the program is a *run*. Its number is the time of the start, or more if an earlier run has a higher number. The
 //! directory and the checkpoint both contain their run. A later run replaces an earlier one, and never the other way round. The lease
 //! epoch cannot give this order: a program with a mounted key may have no lease, and an old program can get the lease again.
 
+pub(crate) mod apply;
 pub(crate) mod archive;
 pub(crate) mod directory;
+pub(crate) mod export;
 pub(crate) mod saver;
 pub(crate) mod scan;
 pub(crate) mod sets;
+pub(crate) mod staging;
 pub(crate) mod store;
 pub(crate) mod tarball;
 
+mod description;
+mod exchange;
 mod files;
+mod packages;
+mod plan;
 mod sqlite;
 
 use serde::{Deserialize, Serialize};

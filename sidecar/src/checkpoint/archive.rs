@@ -2,13 +2,15 @@
 //!
 //! The cuts depend on the content, and a part is named by its hash. So the next checkpoint shares all parts that have not changed.
 //! tar would need extensions for exact times, and its readers accept more than a restore as root may write.
+//!
+//! The list has the files of `state.path`. Anything else follows it as an extension with a version of its own. Earlier releases
+//! ignore those bytes, so a standby with an older sidecar still starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs::Metadata;
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path};
 
 use anyhow::{Context as _, ensure};
@@ -18,6 +20,12 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use sidecar_data::{Area, Class, Exclusions, Layout, Scope, database_file};
+use sidecar_util::check_version;
+
+use super::staging::{Attributes, Item, Staging};
+
+const EXTENSION_VERSION: u32 = 1;
 
 /// Minimum, average and maximum size of a part. A checkpoint of 16 MiB has about 200 keys, and a changed page of a database costs
 /// one part.
@@ -26,7 +34,7 @@ const PART_BYTES: [u32; 3] = [16 << 10, 64 << 10, 256 << 10];
 /// A file, a directory or a link. Stored checkpoints contain the fields by position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    /// Relative to the program's directory.
+    /// Relative to `state.path`, or below `/code`.
     #[serde(with = "serde_bytes")]
     pub(super) path: Vec<u8>,
     pub(super) mode: u32,
@@ -47,14 +55,8 @@ pub(super) enum Content {
 
 impl Entry {
     pub(super) fn new(path: &Path, metadata: &Metadata, content: Content) -> Self {
-        Self {
-            path: path.as_os_str().as_bytes().to_vec(),
-            mode: metadata.mode() & 0o7777,
-            uid: metadata.uid(),
-            gid: metadata.gid(),
-            modified: (metadata.mtime(), metadata.mtime_nsec()),
-            content,
-        }
+        let Attributes { mode, uid, gid, modified } = Attributes::of(metadata);
+        Self { path: path.as_os_str().as_bytes().to_vec(), mode, uid, gid, modified, content }
     }
 
     /// A link has no attributes that matter.
@@ -65,6 +67,88 @@ impl Entry {
 
     pub(super) fn path(&self) -> &Path {
         as_path(&self.path)
+    }
+
+    /// Whether it is at or below a path in the same area, or a journal of the database there.
+    pub(super) fn belongs_to(&self, path: &Path) -> bool {
+        (self.path().starts_with(path) || database_file(self.path()) == path) && Area::of(self.path()) == Area::of(path)
+    }
+
+    pub(super) fn attributes(&self) -> Attributes {
+        Attributes { mode: self.mode, uid: self.uid, gid: self.gid, modified: self.modified }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        if let Content::File(bytes) = &self.content { bytes.len() as u64 } else { 0 }
+    }
+}
+
+/// The validator's files at one moment.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Files {
+    pub(super) scope: Scope,
+    /// Each directory comes before its content.
+    pub(super) entries: Vec<Entry>,
+}
+
+impl Files {
+    pub(super) fn bytes(&self) -> u64 {
+        self.entries.iter().map(Entry::bytes).sum()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.iter().all(|entry| entry.content == Content::Directory)
+    }
+
+    pub(super) fn stage(&self, layout: Layout, staging: &mut Staging) -> io::Result<()> {
+        for entry in &self.entries {
+            let item = match &entry.content {
+                Content::Directory => Item::Directory,
+                Content::File(bytes) => Item::File(bytes.as_slice()),
+                Content::Link(target) => Item::Link(as_path(target).into()),
+            };
+            staging.add(&layout.locate(entry.path()), entry.attributes(), item)?;
+        }
+        Ok(())
+    }
+}
+
+/// The content of a checkpoint.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Snapshot {
+    pub(super) files: Files,
+    /// The id of the update whose code has written the files.
+    pub(super) update: Option<String>,
+    /// The revision and the files from before that update.
+    pub(super) copy: Option<(Option<String>, Files)>,
+}
+
+/// The start of the extension, as JSON. Two lists follow: the entries below `/code`, and those of the copy.
+#[derive(Serialize, Deserialize)]
+struct Extension {
+    version: u32,
+    scope: Scope,
+    update: Option<String>,
+    copy: Option<(Option<String>, Scope)>,
+}
+
+impl Snapshot {
+    fn encode(&self) -> Vec<u8> {
+        const PLAIN: &str = "bytes and numbers always serialize";
+        let (state, others): (Vec<_>, Vec<_>) = self.files.entries.iter().partition(|entry| entry.path().is_relative());
+        let bytes = postcard::to_stdvec(&state).expect(PLAIN);
+        if self.files.scope.is_plain() && self.update.is_none() {
+            return bytes;
+        }
+        let copy = self.copy.as_ref().map(|(revision, files)| (revision.clone(), files.scope.clone()));
+        let header = Extension {
+            version: EXTENSION_VERSION,
+            scope: self.files.scope.clone(),
+            update: self.update.clone(),
+            copy,
+        };
+        let of_copy = self.copy.as_ref().map_or(&[][..], |(_, files)| &files.entries);
+        postcard::to_extend(&(serde_json::json!(header).to_string(), others, of_copy), bytes).expect(PLAIN)
     }
 }
 
@@ -85,8 +169,8 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    pub(crate) fn new(entries: &[Entry]) -> Self {
-        let bytes = postcard::to_stdvec(entries).expect("bytes and numbers always serialize");
+    pub(crate) fn new(snapshot: &Snapshot) -> Self {
+        let bytes = snapshot.encode();
         let [min, average, max] = PART_BYTES;
         let places = FastCDC::new(&bytes, min, average, max).map(|part| part.offset..part.offset + part.length);
         let places: Vec<_> = places.map(|place| (id_of(&bytes[place.clone()]), place)).collect();
@@ -120,20 +204,35 @@ pub(crate) fn append_part(bytes: &mut Vec<u8>, id: &str, compressed: &[u8]) -> a
 ///
 /// # Errors
 /// The bytes are no archive, or an entry is outside of the directory.
-pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Vec<Entry>> {
-    let entries: Vec<Entry> = postcard::from_bytes(bytes).context("cannot decode the list of files")?;
+pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Snapshot> {
+    const DAMAGED: &str = "cannot decode the list of files";
+    let (mut entries, rest) = postcard::take_from_bytes::<Vec<Entry>>(bytes).context(DAMAGED)?;
     check(&entries)?;
-    Ok(entries)
+    if rest.is_empty() {
+        return Ok(Snapshot { files: Files { scope: Scope::plain(), entries }, update: None, copy: None });
+    }
+    let (header, rest) = postcard::take_from_bytes::<&str>(rest).context(DAMAGED)?;
+    check_version(Path::new("checkpoint"), header.as_bytes(), "version", EXTENSION_VERSION)?;
+    let Extension { scope, update, copy, .. } = serde_json::from_str(header).context(DAMAGED)?;
+    let (others, of_copy): (Vec<Entry>, _) = postcard::from_bytes(rest).context(DAMAGED)?;
+    ensure!(others.iter().all(|entry| Area::of(entry.path()) != Area::State), "a path is outside of /code");
+    entries.extend(others);
+
+    let files = Files { scope, entries };
+    Exclusions::new(&files.scope.exclude)?;
+    files.stage(Layout::Volume, &mut Staging::default())?;
+    Ok(Snapshot { files, update, copy: copy.map(|(revision, scope)| (revision, Files { scope, entries: of_copy })) })
 }
 
 /// Checks that all entries stay inside the directory, and follow their parent.
-pub(super) fn check(entries: &[Entry]) -> anyhow::Result<()> {
+fn check(entries: &[Entry]) -> anyhow::Result<()> {
     let (mut directories, mut paths) = (BTreeSet::from([Path::new("")]), BTreeSet::new());
     for entry in entries {
         let path = entry.path();
         let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
         let has_parent = path.parent().is_some_and(|parent| directories.contains(parent));
-        let is_free = !super::files::is_reserved(path) && paths.insert(path);
+        let is_free = (path.parent() != Some(Path::new("")) || Class::of_path(path, true) != Class::Internal)
+            && paths.insert(path);
         ensure!(is_plain && has_parent && is_free, "`{}` is no new path inside the directory", path.display());
         match &entry.content {
             Content::Directory => drop(directories.insert(path)),
@@ -152,6 +251,31 @@ mod tests {
         Entry { path: path.into(), mode: 0o640, uid: 1, gid: 2, modified: (3, 4), content }
     }
 
+    fn plain(entries: &[Entry]) -> Archive {
+        let files = Files { scope: Scope { has_whole_state: true, ..Scope::plain() }, entries: entries.into() };
+        Archive::new(&Snapshot { files, update: None, copy: None })
+    }
+
+    #[test]
+    fn stored_extension_opens_and_earlier_releases_find_the_state() {
+        const HEADER: &str = r#"{"version":1,"update":"7","scope":SCOPE,"copy":["old",SCOPE]}"#;
+        const SCOPE: &str = r#"{"areas":["state","home"],"omitted":["code"],"hasWholeState":true,"exclude":["*.pt"],
+            "skipped":[{"path":"/code/home/model","bytes":9,"reason":"tooLarge"}]}"#;
+        let list = |path| vec![entry(path, Content::File(b"hi".to_vec()))];
+        let stored = |header: &str, path| {
+            postcard::to_stdvec(&(list("a"), header.replace("SCOPE", SCOPE), list(path), list("c"))).unwrap()
+        };
+        let snapshot = decode(&stored(HEADER, "/code/home/b")).unwrap();
+        assert_eq!(snapshot.files.entries, [list("a"), list("/code/home/b")].concat());
+        assert_eq!(snapshot.copy.as_ref().unwrap().1.entries, list("c"));
+        assert_eq!(decode(&snapshot.encode()).unwrap(), snapshot);
+        assert_eq!(postcard::from_bytes::<Vec<Entry>>(&snapshot.encode()).unwrap(), list("a"));
+        for path in ["/etc/passwd", "/code/../../run.json", ".mycelium-state/set.json"] {
+            assert!(decode(&stored(HEADER, path)).is_err(), "{path}");
+        }
+        assert!(decode(&stored(r#"{"version":2}"#, "/code/b")).unwrap_err().to_string().contains("version 2"));
+    }
+
     #[test]
     fn stored_archive_of_version_1_opens() {
         let entries = [
@@ -160,8 +284,8 @@ mod tests {
             Entry::link(Path::new("l"), b"d/f".to_vec()),
         ];
         let stored = hex::decode("030164a003010206080003642f66a0030102060801026869016c00000000000203642f66").unwrap();
-        assert_eq!(decode(&stored).unwrap(), entries);
-        assert_eq!(Archive::new(&entries).bytes, stored);
+        assert_eq!(decode(&stored).unwrap().files.entries, entries);
+        assert_eq!(plain(&entries).bytes, stored);
     }
 
     #[test]
@@ -179,16 +303,16 @@ mod tests {
             vec![link("a"), file("l/b")],
         ];
         for entries in cases {
-            assert!(decode(&Archive::new(&entries).bytes).is_err(), "{entries:?}");
+            assert!(decode(&postcard::to_stdvec(&entries).unwrap()).is_err(), "{entries:?}");
         }
     }
 
     #[test]
     fn inserted_bytes_change_few_parts() {
         let mut content: Vec<u8> = (0..1_u32 << 16).flat_map(|i| Sha256::digest(i.to_le_bytes())).collect();
-        let before = Archive::new(&[entry("a", Content::File(content.clone()))]);
+        let before = plain(&[entry("a", Content::File(content.clone()))]);
         content.insert(1 << 20, 7);
-        let after = Archive::new(&[entry("a", Content::File(content))]);
+        let after = plain(&[entry("a", Content::File(content))]);
         let new = after.parts.iter().filter(|id| !before.parts.contains(id)).count();
         assert!(new <= 3 && after.parts.len() > 16, "{new} of {}", after.parts.len());
 

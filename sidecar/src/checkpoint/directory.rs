@@ -9,19 +9,26 @@
 //! | `whole` | They are on the disk | Move the old content to `previous` |
 //! | `moving` | The old content is gone | Move the files to their place |
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{PermissionsExt as _, fchown, symlink};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context as _;
-use rustix::fs::{Mode, OFlags, Timespec, Timestamps, futimens, mkdirat, openat, renameat};
+use rustix::fs::{Mode, OFlags, mkdirat, openat, renameat};
 use rustix::io::Errno;
 use serde_json::{Value, json};
+use sidecar_data::{Area, INTERNAL as OWN, Scope, Selection, Tree, open};
 use sidecar_util::{check_version, rename_durably};
 
-use super::archive::{Content, Entry, as_path};
-use super::files::{OWN, is_log, is_reserved, open, read};
+use super::description::{Description, NEVER_COPIED};
+use super::exchange::Exchange;
+use super::files::{discard, is_directory, read, remove};
+use super::now_ms;
+use super::sets::Sets;
+use super::staging::Staging;
+
+/// The files that the last replacement has moved away.
+pub(super) const PREVIOUS: &str = "previous";
 
 /// File with the run of the content, and the version of that file.
 const RUN_FILE: &str = "run.json";
@@ -72,141 +79,96 @@ impl Directory {
         root.sync_all()
     }
 
-    /// Whether the directory has anything but logs and empty directories. What cannot be read counts.
-    pub(crate) fn has_files(&self) -> bool {
-        fn has_files(root: &Path, path: &Path) -> io::Result<bool> {
-            for found in fs::read_dir(root.join(path))? {
-                let found = found?;
-                let path = path.join(found.file_name());
-                let counts = match found.file_type()?.is_dir() {
-                    _ if is_reserved(&path) => false,
-                    true => has_files(root, &path)?,
-                    false => !is_log(&found.file_name()),
-                };
-                if counts {
-                    return Ok(true);
-                }
-            }
-            Ok(false)
-        }
-        has_files(&self.root, Path::new("")).unwrap_or(true)
+    /// The run for restored files. With an earlier one, `state restore` would prefer the last checkpoint to them.
+    pub(crate) fn next_run(&self) -> anyhow::Result<u64> {
+        Ok(now_ms().max(self.run()?.unwrap_or_default().saturating_add(1)))
     }
 
-    /// Replaces the content. The program must not run, and the entries must have passed [`super::archive::check`].
-    pub(crate) fn replace(&self, entries: &[Entry]) -> io::Result<()> {
-        // After a crash, any checkpoint is as good as these files.
-        self.set_run(0)?;
-        remove(&self.own("previous"))?;
-        let partial = self.own("partial");
-        fs::create_dir(&partial)?;
-        write(&partial, entries)?;
-        rename_durably(&partial, &self.own("whole"))?;
-        self.finish()
+    pub(crate) fn unwritable(&self) -> String {
+        format!("cannot write to `{}`: check its owner and its free space", self.root.display())
     }
 
-    /// Completes or discards a replacement that was interrupted.
-    pub(crate) fn finish(&self) -> io::Result<()> {
+    pub(crate) fn has_data(&self, areas: &[Area]) -> bool {
+        let scope = Scope { has_whole_state: true, ..Scope::new(areas.into(), &NEVER_COPIED, &[]) };
+        Selection::new(&Tree::volume(&self.root), scope).is_ok_and(|selection| selection.has_data())
+    }
+
+    pub(super) fn previous(&self) -> Tree {
+        Tree::volume(self.own(PREVIOUS))
+    }
+
+    /// Replaces the files in the scope that `fill` returns. The program must not run. `revision` has written its present files.
+    pub(crate) fn replace(
+        &self,
+        revision: Option<&str>,
+        fill: impl FnOnce(&mut Staging) -> anyhow::Result<Scope>,
+    ) -> anyhow::Result<()> {
+        let partial = Tree::volume(self.own("partial"));
+        let stage = || {
+            let created = fs::create_dir_all(self.root.join(OWN)).and_then(|()| Staging::create(&partial.root));
+            let mut staging = created.with_context(|| self.unwritable())?;
+            let description = Description::new(revision, fill(&mut staging)?);
+            let commit = || {
+                description.write(&partial)?;
+                staging.finish()?;
+                // After a crash, any checkpoint is as good as these files.
+                self.set_run(0)?;
+                discard(&self.own(PREVIOUS))?;
+                description.write(&self.previous())?;
+                rename_durably(&partial.root, &self.own("whole"))
+            };
+            commit().with_context(|| self.unwritable())
+        };
+        stage().inspect_err(|_| drop(remove(&partial.root)))?;
+        self.finish().with_context(|| self.unwritable())
+    }
+
+    /// Whether the program's files are incomplete until [`Self::finish`] runs.
+    pub(super) fn is_unfinished(&self) -> bool {
+        let sets = Sets { root: self.root.clone() };
+        sets.is_unfinished() || ["whole", "moving"].iter().any(|name| is_directory(&self.own(name)))
+    }
+
+    /// Completes or discards a replacement or an exchange of sets that was interrupted.
+    pub(crate) fn finish(&self) -> anyhow::Result<()> {
         if !is_directory(&self.root.join(OWN)) {
-            return remove(&self.root.join(OWN));
+            return Ok(remove(&self.root.join(OWN))?);
         }
         remove(&self.own("partial"))?;
-        let [whole, moving, previous] = ["whole", "moving", "previous"].map(|name| self.own(name));
-        if is_directory(&whole) {
-            if !is_directory(&previous) {
-                fs::create_dir(&previous)?;
-            }
-            move_content(&self.root, &previous, |_| false)?;
-            rename_durably(&whole, &moving)?;
+        let [whole, moving] = ["whole", "moving"].map(|name| Tree::volume(self.own(name)));
+        let exchange = |incoming: &Tree| {
+            let scope = Description::read(incoming)?.scope;
+            anyhow::Ok(Exchange { volume: Tree::volume(&self.root), outgoing: self.previous(), scope })
+        };
+        if is_directory(&whole.root) {
+            exchange(&whole)?.move_out(&whole)?;
+            rename_durably(&whole.root, &moving.root)?;
         }
-        if is_directory(&moving) {
-            move_content(&moving, &self.root, |_| false)?;
-            fs::remove_dir(&moving)?;
-        }
-        Ok(())
-    }
-}
-
-/// A link to a directory is none.
-pub(super) fn is_directory(path: &Path) -> bool {
-    fs::symlink_metadata(path).is_ok_and(|found| found.is_dir())
-}
-
-/// Removes a file, a link or a directory, if it exists.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
-    match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Ok(found) if found.is_dir() => {
-            unlock_all(path)?;
-            fs::remove_dir_all(path)
-        }
-        _ => fs::remove_file(path),
-    }
-}
-
-/// Lets the owner change a directory. Without this right, only root can move or empty it.
-fn unlock(directory: &Path) -> io::Result<()> {
-    let mode = fs::symlink_metadata(directory)?.permissions().mode();
-    if mode & 0o700 == 0o700 { Ok(()) } else { fs::set_permissions(directory, Permissions::from_mode(mode | 0o700)) }
-}
-
-fn unlock_all(directory: &Path) -> io::Result<()> {
-    unlock(directory)?;
-    for found in fs::read_dir(directory)? {
-        let found = found?;
-        if found.file_type()?.is_dir() {
-            unlock_all(&found.path())?;
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn move_content(from: &Path, to: &Path, stays: fn(&Path) -> bool) -> io::Result<()> {
-    for found in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
-        if is_reserved(found.file_name().as_ref()) || stays(&found.path()) {
-            continue;
-        }
-        if found.file_type()?.is_dir() {
-            unlock(&found.path())?;
-        }
-        fs::rename(found.path(), to.join(found.file_name()))?;
-    }
-    File::open(to)?.sync_all()?;
-    File::open(from)?.sync_all()
-}
-
-/// Writes entries into an empty directory, and waits for the disk.
-fn write(root: &Path, entries: &[Entry]) -> io::Result<()> {
-    for entry in entries {
-        let path = root.join(entry.path());
-        match &entry.content {
-            Content::Directory => fs::create_dir(path)?,
-            Content::Link(target) => symlink(as_path(target), path)?,
-            Content::File(bytes) => {
-                let mut file = File::create_new(path)?;
-                file.write_all(bytes)?;
-                // No file gets the right to run as its owner.
-                set_attributes(&file, entry, entry.mode & 0o777)?;
+        if is_directory(&moving.root) {
+            exchange(&moving)?.move_in(&moving)?;
+            discard(&moving.root)?;
+            // An empty set would only clutter the list.
+            if !self.has_previous_files() {
+                discard(&self.own(PREVIOUS))?;
             }
         }
+        Sets { root: self.root.clone() }.finish().map(drop)
     }
-    // A new file changes the time of its directory.
-    for entry in entries.iter().rev().filter(|entry| entry.content == Content::Directory) {
-        set_attributes(&File::open(root.join(entry.path()))?, entry, entry.mode | 0o700)?;
-    }
-    File::open(root)?.sync_all()
-}
 
-fn set_attributes(file: &File, entry: &Entry, mode: u32) -> io::Result<()> {
-    let time = Timespec { tv_sec: entry.modified.0, tv_nsec: entry.modified.1 };
-    futimens(file, &Timestamps { last_access: time, last_modification: time })?;
-    file.set_permissions(Permissions::from_mode(mode))?;
-    // Only root may give a file away, and other users can choose among their groups.
-    let _ = fchown(file, Some(entry.uid), Some(entry.gid)).or_else(|_| fchown(file, None, Some(entry.gid)));
-    file.sync_all()
+    fn has_previous_files(&self) -> bool {
+        Selection::replaced_by(&self.previous(), Scope::new(Area::ALL.into(), &[], &[])).is_ok_and(|all| all.has_data())
+    }
+
+    /// Removes Mycelium's directory if it has no files of the user. A database can refuse to start beside it.
+    pub(crate) fn remove_records(&self) {
+        let _ = remove(&self.own(RUN_FILE)).and_then(|()| fs::remove_dir(self.root.join(OWN)));
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::symlink;
+
     use super::*;
 
     /// Names of the program's files after the recovery from a crash that has left these files.

@@ -1,39 +1,16 @@
-//! Names with a meaning in the program's directory, and reads that follow no link.
-//!
-//! The program can replace any file by a link while `state save` runs as root. So each name is opened relative to its open directory.
+//! File operations for a volume that the validator can write. None of them follows a symlink.
 
-use std::ffi::OsStr;
-use std::fs::{File, Metadata};
-use std::io::{self, ErrorKind, Read as _, Seek as _};
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, ErrorKind, Read as _, Seek as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use rustix::fs::{Mode, OFlags, openat};
+use rustix::fs::{Access, access};
+use sidecar_data::{Entry, Tree};
+use sidecar_util::rename_durably;
 
-/// Directory of Mycelium inside the program's directory.
-pub(super) const OWN: &str = ".mycelium-state";
-
-/// Whether a path belongs to the volume, and not to the program.
-pub(super) fn is_reserved(path: &Path) -> bool {
-    path == Path::new(OWN) || path == Path::new("lost+found")
-}
-
-/// Whether a file is a log, such as `events.log` or `events.log.1`. `000012.log` is data of `LevelDB` or `RocksDB`.
-pub(super) fn is_log(name: &OsStr) -> bool {
-    let name = name.to_string_lossy();
-    let Some((stem, rotation)) = name.rsplit_once(".log") else { return false };
-    let is_rotation = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || b".-_".contains(&byte));
-    !stem.bytes().all(|byte| byte.is_ascii_digit()) && is_rotation(rotation.trim_end_matches(".gz"))
-}
-
-/// Opens a file or a directory for reading. Returns `None` if it does not exist.
-pub(super) fn open(directory: &File, name: impl AsRef<OsStr>) -> io::Result<Option<File>> {
-    // A named pipe would block.
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    match openat(directory, name.as_ref(), flags, Mode::empty()).map_err(io::Error::from) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        opened => Ok(Some(opened?.into())),
-    }
-}
+/// The size limit of the files in which Mycelium describes a copy.
+pub(super) const RECORD_BYTES_MAX: u64 = 8 << 20;
 
 /// The attributes of a file, and then its first bytes.
 pub(super) fn read(mut file: &File, bytes_max: u64) -> io::Result<(Metadata, Vec<u8>)> {
@@ -44,17 +21,104 @@ pub(super) fn read(mut file: &File, bytes_max: u64) -> io::Result<(Metadata, Vec
     Ok((metadata, bytes))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Reads a small file below `root`. Returns `None` if there is none.
+pub(super) fn read_record(root: &Path, path: impl AsRef<Path>) -> io::Result<Option<Vec<u8>>> {
+    let found = Entry::in_tree(&Tree::volume(root), path.as_ref())?.filter(|entry| entry.metadata.is_file());
+    found.map(|entry| Ok(read(&entry.open()?, RECORD_BYTES_MAX)?.1)).transpose()
+}
 
-    #[test]
-    fn logs_are_told_from_data() {
-        for name in ["events.log", "events.log.1", "a.log.2026-01-31", "a.log.3.gz"] {
-            assert!(is_log(name.as_ref()), "{name}");
+/// Replaces a small file as a whole. The validator must not run.
+pub(super) fn write_record(path: &Path, content: &[u8]) -> io::Result<()> {
+    let draft = path.with_extension("draft");
+    remove(&draft)?;
+    let mut file = File::create_new(&draft)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    rename_durably(&draft, path)
+}
+
+pub(super) fn exists(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok()
+}
+
+/// A link to a directory is none.
+pub(super) fn is_directory(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|found| found.is_dir())
+}
+
+/// Whether a directory is another user's, and closed to this one. The container runtime creates such directories for mounts.
+pub(super) fn is_foreign(path: &Path) -> bool {
+    let is_own = |found: &Metadata| found.uid() == rustix::process::geteuid().as_raw();
+    fs::symlink_metadata(path).is_ok_and(|found| found.is_dir() && !is_own(&found))
+        && access(path, Access::WRITE_OK).is_err()
+}
+
+/// Removes a file, a link or a directory, if it exists.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Ok(found) if found.is_dir() => {
+            unlock_all(path)?;
+            fs::remove_dir_all(path)
         }
-        for name in ["000012.log", "state.npz", "catalog", "a.logits", "a.log.db"] {
-            assert!(!is_log(name.as_ref()), "{name}");
+        _ => fs::remove_file(path),
+    }
+}
+
+/// Removes as much of a directory as this user can. What only root can delete is renamed, so that it blocks no later step.
+pub(super) fn discard(path: &Path) -> io::Result<()> {
+    fn remove_most(path: &Path) {
+        if remove(path).is_err() && is_directory(path) {
+            fs::read_dir(path).into_iter().flatten().flatten().for_each(|entry| remove_most(&entry.path()));
         }
     }
+    if exists(path) {
+        rename_durably(path, &path.with_file_name(format!("trash-{}", jiff::Timestamp::now().as_nanosecond())))?;
+    }
+    for entry in fs::read_dir(path.with_file_name("")).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with("trash") {
+            remove_most(&entry.path());
+        }
+    }
+    Ok(())
+}
+
+/// Lets the owner change a directory. Without this right, only root can move or empty it.
+fn unlock(directory: &Path) -> io::Result<()> {
+    let mode = fs::symlink_metadata(directory)?.permissions().mode();
+    if mode & 0o700 == 0o700 { Ok(()) } else { fs::set_permissions(directory, Permissions::from_mode(mode | 0o700)) }
+}
+
+fn unlock_all(directory: &Path) -> io::Result<()> {
+    unlock(directory)?;
+    for found in fs::read_dir(directory)? {
+        let found = found?;
+        if found.file_type()?.is_dir() {
+            unlock_all(&found.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Moves a file, or a directory even if it is read-only.
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    let metadata = fs::symlink_metadata(from)?;
+    if !metadata.is_dir() || metadata.mode() & 0o700 == 0o700 {
+        return fs::rename(from, to);
+    }
+    unlock(from)?;
+    fs::rename(from, to)?;
+    fs::set_permissions(to, metadata.permissions())
+}
+
+/// Waits until the volume has all files on its disk.
+#[cfg(target_os = "linux")]
+pub(super) fn sync(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(path)?)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn sync(path: &Path) -> io::Result<()> {
+    rustix::fs::sync();
+    File::open(path)?.sync_all()
 }

@@ -1,5 +1,6 @@
 //! Publishes the content of the directory at an interval and at the end, and reports each result to the sidecar.
 
+use std::path::Path;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -8,6 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use sidecar_client::{Client, ClientError};
+use sidecar_data::{NEEDS_CODE, Settings, Tree};
 use sidecar_util::http::CheckpointStatus;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -15,7 +17,8 @@ use tracing::{info, warn};
 
 use crate::checkpoint::archive::Archive;
 use crate::checkpoint::directory::Directory;
-use crate::checkpoint::scan::{ScanError, capture};
+use crate::checkpoint::plan::{Plan, Planner};
+use crate::checkpoint::scan::ScanError;
 use crate::checkpoint::{Checkpoint, PartRequest, PublishBody, PublishRequest, VERSION, now_ms};
 
 /// Longest pause after the store or the sidecar was not available.
@@ -44,6 +47,11 @@ impl Failure {
         Self { reason: UNAVAILABLE.to_owned(), problem: problem.into() }
     }
 
+    /// Whether a checkpoint of `state.path` alone could succeed.
+    fn may_spare_the_state(&self) -> bool {
+        ["StoreFull", "TooLarge", "Unreadable"].contains(&&*self.reason)
+    }
+
     /// Whether the cause usually ends within seconds, as after the start of a pod.
     fn is_temporary(&self) -> bool {
         [UNAVAILABLE, "LeaseNotHeld", "StoreDenied"].contains(&&*self.reason)
@@ -66,7 +74,8 @@ impl From<ClientError> for Failure {
 struct Saver {
     directory: Directory,
     client: Client,
-    bytes_max: u64,
+    planner: Planner,
+    has_source: bool,
     run: u64,
     /// Whether the directory had a file since the start of this process.
     had_files: bool,
@@ -80,55 +89,74 @@ pub(crate) async fn run(
     client: Client,
     interval: Duration,
     bytes_max: u64,
+    settings: Settings,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     let run = directory.run()?.unwrap_or_else(now_ms);
-    let mut saver = Saver { directory, client, bytes_max, run, had_files: false, logged: None };
+    let has_source = settings.has_source;
+    let planner = Planner::new(directory.root.clone(), settings, bytes_max);
+    let mut saver = Saver { directory, client, planner, has_source, run, had_files: false, logged: None };
 
     while !stop.is_cancelled() {
-        let Some(result) = saver.save(stop.cancelled()).await else { break };
+        let Some(result) = saver.save(stop.cancelled(), false).await else { break };
         let pause = if result.as_ref().is_err_and(Failure::is_temporary) { interval.min(RETRY) } else { interval };
         saver.report(result, false).await;
         stop.run_until_cancelled(sleep(pause)).await;
     }
     let late = || Err(Failure::unavailable("the last checkpoint took too long: check the group of validators"));
-    let result = saver.save(sleep(LAST_DEADLINE)).await.unwrap_or_else(late);
+    let result = saver.save(sleep(LAST_DEADLINE), true).await.unwrap_or_else(late);
     saver.report(result, true).await;
     Ok(())
 }
 
 impl Saver {
     /// Returns `None` if `give_up` ends first. That never interrupts the scan, because two scans would end each other's locks.
-    async fn save(&mut self, give_up: impl Future<Output = ()>) -> Option<Result<CheckpointStatus, Failure>> {
+    async fn save(
+        &mut self,
+        give_up: impl Future<Output = ()>,
+        is_last: bool,
+    ) -> Option<Result<CheckpointStatus, Failure>> {
         // A program may empty its directory, and `state restore` keeps files without a run forever.
         if matches!(self.directory.run(), Ok(None))
             && let Err(error) = self.directory.set_run(self.run)
         {
             warn!(%error, "cannot mark the directory: `state restore` will never replace its files");
         }
-        let time_ms = now_ms();
-        let captured = match capture(&self.directory.root, self.bytes_max) {
-            Ok(captured) => captured,
-            Err(error) => return Some(Err(error.into())),
+        // The validator has not run since the restore, and the installer is about to change the checkout.
+        if self.has_source && Tree::volume(&self.directory.root).locate(Path::new(NEEDS_CODE)).exists() {
+            return Some(Ok(CheckpointStatus::default()));
+        }
+        self.planner.round += 1;
+        let attempts = async {
+            match self.attempt(false, is_last).await {
+                Err(failure) if failure.may_spare_the_state() && self.planner.has_more_than_state() => {
+                    self.attempt(true, is_last).await
+                }
+                result => result,
+            }
         };
-        self.had_files |= captured.has_files();
-        let (archive, bytes, problem) = (Archive::new(&captured.entries), captured.bytes, captured.skipped);
-        drop(captured.entries);
+        tokio::select! {
+            biased;
+            () = give_up => None,
+            result = attempts => Some(result),
+        }
+    }
+
+    async fn attempt(&mut self, is_only_state: bool, is_last: bool) -> Result<CheckpointStatus, Failure> {
+        let time_ms = now_ms();
+        let Plan { snapshot, problem } = self.planner.plan(is_only_state, is_last)?;
+        let (archive, bytes) = (Archive::new(&snapshot), snapshot.files.bytes());
+        self.had_files |=
+            !snapshot.files.is_empty() || snapshot.copy.as_ref().is_some_and(|(_, copy)| !copy.is_empty());
         // A program that has started without its checkpoint must not replace it by nothing.
         if self.had_files {
             let checkpoint =
                 Checkpoint { version: VERSION, run: self.run, time_ms, bytes, parts: archive.parts.clone() };
-            let published = tokio::select! {
-                biased;
-                () = give_up => return None,
-                published = self.publish(&checkpoint, &archive) => published,
-            };
-            if let Err(failure) = published {
-                return Some(Err(failure));
-            }
+            self.publish(&checkpoint, &archive).await?;
         }
-        let reason = problem.as_ref().map(|_| "UnsupportedFiles".to_owned());
-        Some(Ok(CheckpointStatus { time_ms: Some(time_ms), bytes, reason, problem }))
+        self.planner.published = snapshot.files;
+        let (reason, problem) = problem.unzip();
+        Ok(CheckpointStatus { time_ms: Some(time_ms), bytes, reason: reason.map(String::from), problem })
     }
 
     async fn publish(&self, checkpoint: &Checkpoint, archive: &Archive) -> Result<(), Failure> {

@@ -5,50 +5,53 @@
 //! middle of a file has the same copy as after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::{OsStr, OsString};
-use std::fs::{File, Metadata};
-use std::io;
-use std::os::unix::ffi::OsStrExt as _;
+use std::fs::Metadata;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{AtFlags, Dir, FileType, readlinkat, statat};
-use rustix::io::Errno;
+use sidecar_data::{
+    Area, Class, PatternError, ReadError, Reason, SQLITE_SUFFIXES, Selection, Skipped, database_file, open,
+};
 
-use super::archive::{Content, Entry, as_path, leads_down};
-use super::files::{is_log, is_reserved, open, read};
+use super::archive::{Content, Entry, Files, leads_down};
+use super::files::read;
 use super::{mebibytes, sqlite};
 
 /// Time for which the files must stay the same. It delays the last checkpoint, and so a planned move.
-const QUIET: Duration = Duration::from_millis(200);
+pub(super) const QUIET: Duration = Duration::from_millis(200);
 
 /// Time to find such a pause.
-const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Maximum number of names in the directory, and maximum depth. Each level keeps a directory open.
-const NAMES_MAX: usize = 10_000;
-const DEPTH_MAX: usize = 64;
+/// The same once `state.path` has had its pause. Other data that is still changing is then skipped.
+const SHORT_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Maximum number of files and directories.
+pub(super) const NAMES_MAX: u64 = 10_000;
 
 /// Reason why there is no copy.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScanError {
     #[error(
         "the directory has {}, and the limit is {}. The largest file is `{}`: raise `spec.state.checkpoint.maxMiB` (--max-mib), or \
-         move files that the program can create again out of the directory",
+         add files that the validator can create again to `spec.state.exclude`",
         mebibytes(*bytes), mebibytes(*bytes_max), largest.display()
     )]
     TooLarge { bytes: u64, bytes_max: u64, largest: PathBuf },
     #[error(
-        "the directory has more than {NAMES_MAX} files or {DEPTH_MAX} levels, at `{}`: move files that the program can create \
-         again out of the directory", .0.display()
+        "the directory has more than {NAMES_MAX} files, at `{}`: add files that the validator can create again to \
+         `spec.state.exclude`", .0.display()
     )]
     TooManyFiles(PathBuf),
-    #[error("cannot read `{}` ({cause}): let the user of the program read it, or remove it", path.display())]
-    Unreadable { path: PathBuf, cause: io::Error },
+    #[error(transparent)]
+    Unreadable(#[from] ReadError),
+    #[error(transparent)]
+    Pattern(#[from] PatternError),
     #[error(
-        "`{}` did not stay the same for {} ms within {} s: write it less often or outside of the directory, or end its name \
-         with `.log` if it needs no copy", .0.display(), QUIET.as_millis(), PATIENCE.as_secs()
+        "`{}` did not stay the same for {} ms within {} s: write it less often, or add it to `spec.state.exclude` \
+         if it needs no copy", .0.display(), QUIET.as_millis(), PATIENCE.as_secs()
     )]
     KeepsChanging(PathBuf),
 }
@@ -57,44 +60,54 @@ impl ScanError {
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::TooLarge { .. } | Self::TooManyFiles(_) => "TooLarge",
-            Self::Unreadable { .. } => "Unreadable",
+            Self::Unreadable(_) | Self::Pattern(_) => "Unreadable",
             Self::KeepsChanging(_) => "KeepsChanging",
         }
     }
 }
 
-/// The content of the directory.
-pub(crate) struct Capture {
-    /// Each directory comes before its content.
-    pub(crate) entries: Vec<Entry>,
-    /// Size of the files.
-    pub(crate) bytes: u64,
-    /// What was left out, and the fix.
-    pub(crate) skipped: Option<String>,
+/// Whether a file that grows is usable up to its last whole line.
+pub(super) fn has_lines(path: &Path) -> bool {
+    path.extension().is_some_and(|ending| ending == "jsonl" || ending == "ndjson")
 }
 
-impl Capture {
-    pub(crate) fn has_files(&self) -> bool {
-        self.entries.iter().any(|entry| entry.content != Content::Directory)
-    }
-}
-
-/// Reads a directory. Blocks for at least [`QUIET`].
+/// Reads the files, and describes those of `state.path` that no checkpoint can contain. Blocks for at least [`QUIET`].
 ///
 /// # Errors
-/// There is no whole and consistent copy.
-pub(crate) fn capture(root: &Path, bytes_max: u64) -> Result<Capture, ScanError> {
-    let deadline = Instant::now() + PATIENCE;
-    let mut first = Scan::of(root, bytes_max)?;
+/// There is no whole and consistent copy of `state.path`.
+pub(super) fn capture(selection: &mut Selection, bytes_max: u64) -> Result<(Files, Option<String>), ScanError> {
+    let begun = Instant::now();
+    let mut first = Scan::of(selection, bytes_max)?;
+    // The last scan in which only data outside `state.path` has changed.
+    let mut usable = None;
     loop {
         std::thread::sleep(QUIET);
-        let second = Scan::of(root, bytes_max)?;
-        match first.confirm(&second) {
-            Ok(()) => return Ok(first.into_capture()),
-            Err(path) if Instant::now() >= deadline => return Err(ScanError::KeepsChanging(path)),
-            Err(_) => first = second,
+        selection.read_git_index();
+        let second = Scan::of(selection, bytes_max)?;
+        let changed = first.confirm(&second);
+        match changed.iter().find(|path| Area::of(path) == Area::State) {
+            None => usable = Some((first, changed)),
+            Some(path) if usable.is_none() && begun.elapsed() >= PATIENCE => {
+                return Err(ScanError::KeepsChanging(path.clone()));
+            }
+            Some(_) => {}
         }
+        if let Some((mut scan, changed)) =
+            usable.take_if(|(_, changed)| changed.is_empty() || begun.elapsed() >= SHORT_PATIENCE)
+        {
+            for path in changed {
+                scan.skip_busy(&path, selection);
+            }
+            let unsupported = scan.describe_unsupported();
+            return Ok((scan.into_files(selection), unsupported));
+        }
+        first = second;
     }
+}
+
+/// Reads files that nothing writes.
+pub(super) fn read_unused(selection: &Selection, bytes_max: u64) -> Result<Files, ScanError> {
+    Ok(Scan::of(selection, bytes_max)?.into_files(selection))
 }
 
 /// One pass through the directory.
@@ -103,27 +116,35 @@ struct Scan {
     bytes_max: u64,
     /// In this order, a directory comes before its content.
     entries: BTreeMap<PathBuf, Entry>,
-    /// The files of databases that were read with a lock, and so need no pause.
+    /// The SQLite databases that were read with a lock, and so need no pause.
     locked: BTreeSet<PathBuf>,
-    /// Directory and path of the databases that are not read yet.
-    databases: Vec<(Rc<File>, PathBuf)>,
-    skipped: Vec<(PathBuf, &'static str)>,
-    names: usize,
+    /// The SQLite databases that are not read yet.
+    databases: BTreeMap<PathBuf, sidecar_data::Entry>,
+    /// The directories of other databases.
+    database_directories: Vec<PathBuf>,
+    /// Directories of the commit, which are only needed if they contain data.
+    code_directories: Vec<PathBuf>,
+    unsupported: Vec<(PathBuf, &'static str)>,
+    names: u64,
     bytes: u64,
     largest: (u64, PathBuf),
 }
 
-fn unreadable<E: Into<io::Error>>(path: &Path) -> impl Fn(E) -> ScanError {
-    move |cause| ScanError::Unreadable { path: path.to_owned(), cause: cause.into() }
-}
-
 impl Scan {
-    fn of(root: &Path, bytes_max: u64) -> Result<Self, ScanError> {
+    fn of(selection: &Selection, bytes_max: u64) -> Result<Self, ScanError> {
         let mut scan = Self { bytes_max, ..Self::default() };
-        let directory = Rc::new(File::open(root).map_err(unreadable(root))?);
-        scan.add_directory(&directory, Path::new(""))?;
-        for (directory, path) in std::mem::take(&mut scan.databases) {
-            scan.add_database(&directory, &path).map_err(unreadable(&path))?;
+        selection.walk(|found| {
+            scan.names += u64::from(found.class != Class::Code && !Area::is_root(&found.path));
+            if scan.names > NAMES_MAX {
+                return Err(ScanError::TooManyFiles(found.path.clone()));
+            }
+            match scan.add(found) {
+                Err(cause) if cause.kind() != ErrorKind::NotFound => Err(found.error(cause).into()),
+                _ => Ok(()),
+            }
+        })?;
+        for database in std::mem::take(&mut scan.databases).into_values() {
+            scan.add_database(&database).map_err(|cause| database.error(cause))?;
         }
         if scan.bytes > bytes_max {
             return Err(ScanError::TooLarge { bytes: scan.bytes, bytes_max, largest: scan.largest.1 });
@@ -136,59 +157,40 @@ impl Scan {
         (self.bytes_max + 1).saturating_sub(self.bytes)
     }
 
-    fn add_directory(&mut self, directory: &Rc<File>, path: &Path) -> Result<(), ScanError> {
-        let mut names = BTreeSet::<OsString>::new();
-        for found in Dir::read_from(&**directory).map_err(unreadable(path))? {
-            let name = OsStr::from_bytes(found.map_err(unreadable(path))?.file_name().to_bytes()).to_owned();
-            if name == "." || name == ".." || is_reserved(&path.join(&name)) {
-                continue;
+    fn add(&mut self, found: &sidecar_data::Entry) -> io::Result<()> {
+        let (path, kind) = (found.path.clone(), found.metadata.file_type());
+        let is_state = Area::of(&path) == Area::State;
+        if kind.is_dir() {
+            if found.database.is_some() && !is_state {
+                self.database_directories.push(path.clone());
             }
-            self.names += 1;
-            if self.names > NAMES_MAX || path.components().count() >= DEPTH_MAX {
-                return Err(ScanError::TooManyFiles(path.join(name)));
+            if found.class == Class::Code {
+                self.code_directories.push(path.clone());
             }
-            names.insert(name);
-        }
-        while let Some(name) = names.pop_first() {
-            let path = path.join(&name);
-            let kind = match statat(&**directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
-                Err(Errno::NOENT) => continue,
-                found => FileType::from_raw_mode(found.map_err(unreadable(&path))?.st_mode),
-            };
-            match kind {
-                FileType::RegularFile | FileType::Symlink if is_log(&name) => {}
-                FileType::RegularFile | FileType::Directory => {
-                    let Some(file) = open(directory, &name).map_err(unreadable(&path))? else { continue };
-                    let metadata = file.metadata().map_err(unreadable(&path))?;
-                    if metadata.is_dir() {
-                        self.entries.insert(path.clone(), Entry::new(&path, &metadata, Content::Directory));
-                        self.add_directory(&Rc::new(file), &path)?;
-                    } else if sqlite::is_database(&file).map_err(unreadable(&path))? {
-                        for ending in sqlite::ENDINGS {
-                            names.remove(&sqlite::with_ending(&name, ending));
-                        }
-                        self.databases.push((directory.clone(), path));
-                    } else {
-                        self.add_file(&path, read(&file, self.room()).map_err(unreadable(&path))?);
-                    }
-                }
-                FileType::Symlink => match readlinkat(&**directory, &name, Vec::new()) {
-                    Err(Errno::NOENT) => {}
-                    target => self.add_link(path.clone(), target.map_err(unreadable(&path))?.into_bytes()),
-                },
-                FileType::Socket => self.skipped.push((path, "a socket")),
-                _ => self.skipped.push((path, "a pipe or a device")),
+            if path != Area::State.path() {
+                self.entries.insert(path, Entry::new(&found.path, &found.metadata, Content::Directory));
+            }
+        } else if kind.is_symlink() {
+            let target = found.link()?;
+            // Earlier releases refuse a checkpoint with such a link in `state.path`.
+            if is_state && !leads_down(&target) {
+                self.unsupported.push((path, "a link whose target starts with `/` or contains `..`"));
+            } else {
+                self.entries.insert(path, Entry::link(&found.path, target.into_os_string().into_encoded_bytes()));
+            }
+        } else if !kind.is_file() {
+            if is_state {
+                self.unsupported.push((path, if kind.is_socket() { "a socket" } else { "a pipe or a device" }));
+            }
+        } else if !self.databases.contains_key(database_file(&path)) {
+            let file = found.open()?;
+            if sqlite::is_database(&file)? {
+                self.databases.insert(path, found.clone());
+            } else {
+                self.add_file(&path, read(&file, self.room())?);
             }
         }
         Ok(())
-    }
-
-    fn add_link(&mut self, path: PathBuf, target: Vec<u8>) {
-        if leads_down(as_path(&target)) {
-            self.entries.insert(path.clone(), Entry::link(&path, target));
-        } else {
-            self.skipped.push((path, "a link whose target starts with `/` or contains `..`"));
-        }
     }
 
     fn add_file(&mut self, path: &Path, (metadata, bytes): (Metadata, Vec<u8>)) {
@@ -201,18 +203,17 @@ impl Scan {
         self.entries.insert(path.to_owned(), Entry::new(path, &metadata, Content::File(bytes)));
     }
 
-    fn add_database(&mut self, directory: &File, path: &Path) -> io::Result<()> {
-        let name = path.file_name().unwrap_or_default();
-        let names = [""].into_iter().chain(sqlite::ENDINGS).map(|ending| sqlite::with_ending(name, ending));
-        if let Some(files) = sqlite::copy(directory, name, self.room())? {
-            self.locked.extend(names.map(|name| path.with_file_name(name)));
+    fn add_database(&mut self, database: &sidecar_data::Entry) -> io::Result<()> {
+        let (path, directory) = (&database.path, database.parent.as_ref().ok_or(ErrorKind::NotFound)?);
+        if let Some(files) = sqlite::copy(directory, database.name(), |file, _| Ok(read(file, self.room())?.1))? {
+            self.locked.insert(path.clone());
             for (name, metadata, bytes) in files {
                 self.add_file(&path.with_file_name(name), (metadata, bytes));
             }
             return Ok(());
         }
         // In its exclusive mode, a writer never unlocks. Its files are then like all others.
-        for name in names {
+        for name in [""].into_iter().chain(SQLITE_SUFFIXES).map(|ending| sqlite::with_ending(database.name(), ending)) {
             if let Some(file) = open(directory, &name)? {
                 self.add_file(&path.with_file_name(name), read(&file, self.room())?);
             }
@@ -220,45 +221,62 @@ impl Scan {
         Ok(())
     }
 
-    /// Checks this scan against a later one, and cuts files of lines that have grown to whole lines. The error is a changed path.
-    fn confirm(&mut self, later: &Self) -> Result<(), PathBuf> {
-        if let Some(new) =
-            later.entries.keys().find(|path| !self.entries.contains_key(*path) && !self.locked.contains(*path))
-        {
-            return Err(new.clone());
-        }
-        for (path, entry) in self.entries.iter_mut().filter(|(path, _)| !self.locked.contains(*path)) {
-            let later = later.entries.get(path).ok_or_else(|| path.clone())?;
-            if entry == later {
+    /// Checks this scan against a later one, and cuts files of lines that have grown to whole lines. Returns the changed paths.
+    fn confirm(&mut self, later: &Self) -> Vec<PathBuf> {
+        let mut changed: Vec<_> =
+            later.entries.keys().filter(|path| !self.entries.contains_key(*path)).cloned().collect();
+        for (path, entry) in &mut self.entries {
+            let later = later.entries.get(path);
+            if Some(&*entry) == later {
                 continue;
             }
-            let has_lines = path.extension().is_some_and(|ending| ending == "jsonl" || ending == "ndjson");
-            match (&mut entry.content, &later.content) {
+            match (&mut entry.content, later.map(|later| &later.content)) {
                 // Logs and journals change the time of their directory.
-                (Content::Directory, Content::Directory) => {}
-                (Content::File(bytes), Content::File(grown))
-                    if has_lines && grown.len() > bytes.len() && grown.starts_with(bytes) =>
+                (Content::Directory, Some(Content::Directory)) => {}
+                (Content::File(bytes), Some(Content::File(grown)))
+                    if has_lines(path) && grown.len() > bytes.len() && grown.starts_with(bytes) =>
                 {
                     bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
                 }
-                _ => return Err(path.clone()),
+                _ => changed.push(path.clone()),
             }
         }
-        Ok(())
+        changed.retain(|path| !self.locked.contains(database_file(path)));
+        changed
     }
 
-    fn into_capture(self) -> Capture {
-        let skipped = self.skipped.first().map(|(path, kind)| {
-            let others = match self.skipped.len() - 1 {
-                0 => String::new(),
-                count => format!(" and {count} more"),
-            };
-            format!(
-                "the checkpoint has all files but `{}` ({kind}){others}: move such files out of the directory, or replace a link \
-                 by its target",
-                path.display()
-            )
-        });
-        Capture { entries: self.entries.into_values().collect(), bytes: self.bytes, skipped }
+    /// Drops a file that has changed, with the rest of its database. A new file can wait for the next checkpoint.
+    fn skip_busy(&mut self, path: &Path, selection: &mut Selection) {
+        let database = self.database_directories.iter().find(|directory| path.starts_with(directory));
+        let unit = database.map_or(database_file(path), |directory| directory);
+        let dropped: Vec<_> = self.entries.extract_if(.., |_, entry| entry.belongs_to(unit)).collect();
+        if !dropped.is_empty() {
+            selection.skip(Skipped::new(unit, dropped.iter().map(|(_, entry)| entry.bytes()).sum(), Reason::Busy));
+        }
+    }
+
+    fn describe_unsupported(&self) -> Option<String> {
+        let (path, kind) = self.unsupported.first()?;
+        let others = match self.unsupported.len() - 1 {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        Some(format!(
+            "the checkpoint has all files but `{}` ({kind}){others}: move such files out of the directory, or replace a link \
+             by its target",
+            path.display()
+        ))
+    }
+
+    fn into_files(mut self, selection: &Selection) -> Files {
+        let scope = selection.scope().clone();
+        for directory in self.code_directories.into_iter().rev() {
+            let next = self.entries.range(directory.clone()..).nth(1).map(|(path, _)| &**path);
+            let mut inside = next.into_iter().chain(scope.skipped.iter().map(|one| Path::new(&one.path)));
+            if !inside.any(|path| path.starts_with(&directory)) {
+                self.entries.remove(&directory);
+            }
+        }
+        Files { scope, entries: self.entries.into_values().collect() }
     }
 }

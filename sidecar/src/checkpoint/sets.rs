@@ -1,48 +1,49 @@
-//! The copy of the program's files for a rollback, and the files that a rollback has put aside.
+//! Saved sets of the validator's files, in `.mycelium-state/files-v1`.
 //!
-//! A *set* has the content of [`PARTS`], without what [`is_left_out`] names. The program uses one set, and `.mycelium-state/files-v1`
-//! has at most two others: `copy` and `aside`. Each has a file `id`, so that no rollback gets the copy of an earlier update.
+//! | name | content |
+//! |---|---|
+//! | `copy` | The files from before the last update |
+//! | `aside` | The newer files that the last rollback has replaced or copied |
+//! | `before-restore` | The files that the last restore of a set has replaced |
+//! | `NAME-TIME` | An earlier set with one of these names. [`retention`] decides how many are kept |
 //!
-//! A set is only copied while the program's own stays as it is. An exchange renames, so it needs no room, and the names show how to
-//! continue after a crash:
+//! A set has a directory for each area, a [`Description`], and a file `id`, so that no rollback gets the copy of an earlier
+//! update. The names show how to continue an exchange after a crash:
 //!
 //! | name | meaning | next step |
 //! |---|---|---|
-//! | `partial`, `trash`, or `NAME.new` alone | A set is being written or deleted | Delete it |
+//! | `partial`, `trash*`, or `NAME.new` alone | A set is being written or deleted | Delete it |
 //! | `whole` | The program is to get this set | Move its files to `NAME.new`. If that fails, move them back |
 //! | `moving` | Its files are gone | Move these in, take back what is left out, and rename `NAME.new` |
 
-use std::fs::{self, File, FileTimes, Metadata};
-use std::io;
-use std::os::unix::fs::{MetadataExt as _, lchown, symlink};
-use std::path::{Path, PathBuf};
+mod retention;
 
-use anyhow::ensure;
-use rustix::fs::{Access, access};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use anyhow::{Context as _, ensure};
+use sidecar_data::{Area, Exclusions, Layout, SOURCE, Selection, Skipped, Tree, format_size};
 use sidecar_util::rename_durably;
 
-use super::directory::{is_directory, move_content, remove};
-use super::files::{is_log, is_reserved};
-use super::{mebibytes, now_ms};
+use super::description::Description;
+use super::exchange::{Exchange, provide};
+use super::files::{discard, exists, is_directory, read_record, remove, sync, write_record};
+use super::staging::Staging;
 
 pub(crate) const COPY: &str = "copy";
 pub(crate) const ASIDE: &str = "aside";
+pub(crate) const BEFORE_RESTORE: &str = "before-restore";
+const PARTIAL: &str = "partial";
 const ID: &str = "id";
+/// An empty set inside `copy` that will receive the newer files, so that a rollback needs no free space.
+const SPARE: &str = "spare";
+/// Contains the id of an update whose code has started without a copy. A later copy would contain its converted files.
+const NO_COPY: &str = "no-copy";
 const SETS: &str = ".mycelium-state/files-v1";
-/// The files of `spec.source`.
-const SOURCE: &str = ".mycelium-state/source";
-/// The name of each part in a set, and its place on the volume. With `.git`, the installer finds the tree as it has left it.
-const PARTS: [(&str, &str); 4] = [
-    ("state", ""),
-    ("subnet", ".mycelium-state/source/subnet"),
-    ("replaced", ".mycelium-state/source/replaced"),
-    ("bittensor", ".mycelium-state/source/home/.bittensor"),
-];
-/// The program is down while its files are copied.
-const BYTES_MAX: u64 = 2 << 30;
-const FILES_MAX: usize = 100_000;
-/// A copy may also take this share of the free space of a fuller volume. Local volumes share the disk of their machine.
-const SMALL_SHARE: u64 = 20;
+/// Contains the name of the last directory of `--clean`, which the user may delete.
+const CLEANED: &str = ".mycelium-state/cleaned";
 
 /// The program's volume.
 pub(crate) struct Sets {
@@ -54,14 +55,12 @@ impl Sets {
         self.root.join(SETS).join(name)
     }
 
-    /// `None` if the program has put a link in the way.
-    fn real(&self, path: &str) -> Option<PathBuf> {
-        let is_link = |part: &Path| fs::symlink_metadata(self.root.join(part)).is_ok_and(|found| !found.is_dir());
-        (!Path::new(path).ancestors().any(is_link)).then(|| self.root.join(path))
+    pub(super) fn tree(&self, set: &str) -> Tree {
+        Tree::set(self.own(set))
     }
 
-    fn parts(&self) -> impl Iterator<Item = (&'static str, PathBuf)> {
-        PARTS.into_iter().filter_map(|(name, path)| Some((name, self.real(path)?)))
+    fn contains(&self, record: impl AsRef<Path>, text: &str) -> bool {
+        read_record(&self.root, record).is_ok_and(|found| found.as_deref() == Some(text.as_bytes()))
     }
 
     /// Creates the directory of the sets.
@@ -74,9 +73,7 @@ impl Sets {
     }
 
     pub(crate) fn has(&self, set: &str, id: &str) -> bool {
-        let path = self.own(set).join(ID);
-        let is_small_file = fs::symlink_metadata(&path).is_ok_and(|found| found.is_file() && found.len() < 1024);
-        is_directory(&self.own(set)) && is_small_file && fs::read(path).is_ok_and(|found| found == id.as_bytes())
+        self.contains(Path::new(SETS).join(set).join(ID), id)
     }
 
     /// Keeps a set for people, but gives it to no program any more.
@@ -84,228 +81,174 @@ impl Sets {
         if is_directory(&self.own(set)) { remove(&self.own(set).join(ID)) } else { Ok(()) }
     }
 
-    /// A set can have directories that only root can empty. They must not block the next step.
-    fn discard(&self, name: &str) -> io::Result<()> {
-        let trash = self.own("trash");
-        if fs::symlink_metadata(self.own(name)).is_ok() {
-            if !is_directory(&trash) {
-                remove(&trash)?;
-                fs::create_dir(&trash)?;
-            }
-            rename_durably(&self.own(name), &trash.join(format!("{name}-{}", now_ms())))?;
-        }
-        remove_most(&trash);
-        Ok(())
+    /// Whether the code of an update has already run without a copy.
+    pub(crate) fn has_missed_copy(&self, id: &str) -> bool {
+        self.contains(Path::new(SETS).join(NO_COPY), id)
     }
 
-    /// Replaces a set by a copy of the program's files, and returns their size.
-    pub(crate) fn copy(&self, set: &str, id: &str) -> anyhow::Result<u64> {
-        self.discard(set)?;
-        let mut files = Vec::new();
-        for (name, part) in self.parts().filter(|(_, part)| part.exists()) {
-            files.push((part.clone(), PathBuf::from(name), fs::metadata(&part)?));
-            list(&part, Path::new(name), &mut files)?;
-        }
-        let bytes = files.iter().filter(|(.., found)| found.is_file()).map(|(.., found)| found.len()).sum();
-        let volume = rustix::fs::statvfs(&self.root)?;
-        check_room(bytes, volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize)?;
+    pub(crate) fn record_missed_copy(&self, id: &str) -> io::Result<()> {
+        write_record(&self.own(NO_COPY), id.as_bytes())
+    }
 
-        let partial = self.own("partial");
-        if let Err(error) = write(&partial, &files).and_then(|()| fs::write(partial.join(ID), id)) {
-            self.discard("partial")?;
-            return Err(error.into());
+    /// Saves a copy of the program's files. Returns its size, and the data that it lacks.
+    pub(crate) fn copy(
+        &self,
+        set: &str,
+        id: &str,
+        revision: Option<&str>,
+        exclude: &[String],
+    ) -> anyhow::Result<(u64, Vec<Skipped>)> {
+        self.shelve(set)?;
+        let (selection, bytes) = self.make_room(exclude)?;
+        let description = Description::new(revision, selection.scope().clone());
+        self.save(set, id, &description, |staging| copy_all(&selection, staging))?;
+        Ok((bytes, description.scope.skipped))
+    }
+
+    /// Saves the files that `fill` provides as a set.
+    pub(super) fn save(
+        &self,
+        set: &str,
+        id: &str,
+        description: &Description,
+        fill: impl FnOnce(&mut Staging) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        self.stage(id, description, fill)?;
+        self.shelve(set)?;
+        Ok(rename_durably(&self.own(PARTIAL), &self.own(set))?)
+    }
+
+    fn stage(
+        &self,
+        id: &str,
+        description: &Description,
+        fill: impl FnOnce(&mut Staging) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let partial = self.tree(PARTIAL);
+        let write = || {
+            let mut staging = Staging::create(&partial.root)?;
+            fill(&mut staging)?;
+            description.write(&partial)?;
+            write_record(&partial.root.join(ID), id.as_bytes())?;
+            anyhow::Ok(staging.finish()?)
+        };
+        write().inspect_err(|_| drop(discard(&partial.root)))
+    }
+
+    /// Writes everything that an exchange for the set `from` needs. `revision` is the one that writes the present files.
+    pub(crate) fn prepare_exchange(&self, from: &str, id: &str, revision: Option<&str>) -> anyhow::Result<()> {
+        let (scope, spare) = (Description::read(&self.tree(from))?.scope, Tree::set(self.own(from).join(SPARE)));
+        Exclusions::new(&scope.exclude)?;
+        if !is_directory(&spare.root) {
+            remove(&spare.root)?;
         }
-        sync(&partial)?;
-        rename_durably(&partial, &self.own(set))?;
-        Ok(bytes)
+        for area in &scope.areas {
+            provide(&spare, area.path(), &Tree::volume(&self.root))?;
+        }
+        Description::new(revision, scope).write(&spare)?;
+        write_record(&spare.root.join(ID), id.as_bytes())?;
+        Ok(sync(&spare.root)?)
     }
 
     /// Decides that the program gets the set `from`, and that its files become the set `to`. [`Self::finish`] does that.
-    pub(crate) fn begin_exchange(&self, from: &str, to: &str, id: &str) -> io::Result<()> {
-        self.discard(to)?;
-        let leaving = self.own(&format!("{to}.new"));
-        for (name, _) in PARTS {
-            fs::create_dir_all(leaving.join(name))?;
+    pub(crate) fn begin_exchange(&self, from: &str, to: &str, id: &str, revision: Option<&str>) -> anyhow::Result<()> {
+        Exclusions::new(&Description::read(&self.tree(from))?.scope.exclude)?;
+        let (spare, leaving) = (format!("{from}/{SPARE}"), self.own(&format!("{to}.new")));
+        if !self.has(&spare, id) {
+            self.prepare_exchange(from, id, revision)?;
         }
-        fs::write(leaving.join(ID), id)?;
-        sync(&leaving)?;
-        rename_durably(&self.own(from), &self.own("whole"))
+        self.shelve(to)?;
+        rename_durably(&self.own(&spare), &leaving)?;
+        // The time of this file is the time of the set.
+        if let Ok(Some(file)) = sidecar_data::open(&File::open(&leaving)?, Description::path(Layout::Set)) {
+            let _ = file.set_modified(SystemTime::now());
+        }
+        Ok(rename_durably(&self.own(from), &self.own("whole"))?)
+    }
+
+    /// Whether the program's files are incomplete until [`Self::finish`] runs.
+    pub(super) fn is_unfinished(&self) -> bool {
+        ["whole", "moving"].iter().any(|name| is_directory(&self.own(name)))
     }
 
     /// Completes an exchange, and removes what was not complete. If the program's files cannot leave, they stay, and the result is the cause.
-    pub(crate) fn finish(&self) -> io::Result<Option<io::Error>> {
-        let [whole, moving] = ["whole", "moving"].map(|name| self.own(name));
-        self.discard("partial")?;
-        for (to, from) in [(COPY, ASIDE), (ASIDE, COPY)] {
-            let name = format!("{to}.new");
-            let leaving = self.own(&name);
-            if is_directory(&leaving) && is_directory(&whole) {
-                let mut parts = self.parts().filter(|(_, part)| part.exists());
-                if let Err(error) = parts.try_for_each(|(name, part)| move_movable(&part, &leaving.join(name))) {
-                    self.move_in(&leaving)?;
-                    rename_durably(&whole, &self.own(from))?;
+    pub(crate) fn finish(&self) -> anyhow::Result<Option<anyhow::Error>> {
+        if !is_directory(&self.root.join(SETS)) {
+            return Ok(None);
+        }
+        let [whole, moving] = ["whole", "moving"].map(|name| self.tree(name));
+        discard(&self.own(PARTIAL))?;
+        for (to, from) in [(COPY, ASIDE), (ASIDE, COPY), (BEFORE_RESTORE, PARTIAL)] {
+            let leaving = self.tree(&format!("{to}.new"));
+            let exchange = |incoming: &Tree| {
+                let scope = Description::read(incoming)?.scope;
+                anyhow::Ok(Exchange { volume: Tree::volume(&self.root), outgoing: leaving.clone(), scope })
+            };
+            if is_directory(&leaving.root) && is_directory(&whole.root) {
+                let exchange = exchange(&whole)?;
+                if let Err(error) = exchange.move_out(&whole) {
+                    exchange.move_in(&leaving)?;
+                    rename_durably(&whole.root, &self.own(from))?;
                     return Ok(Some(error));
                 }
-                rename_durably(&whole, &moving)?;
+                rename_durably(&whole.root, &moving.root)?;
             }
-            if is_directory(&leaving) && is_directory(&moving) {
-                self.move_in(&moving)?;
-                self.parts().for_each(|(name, part)| take_back(&leaving.join(name), &part));
-                sync(&self.root)?;
-                rename_durably(&leaving, &self.own(to))?;
+            if is_directory(&leaving.root) && is_directory(&moving.root) {
+                exchange(&moving)?.move_in(&moving)?;
+                rename_durably(&leaving.root, &self.own(to))?;
             }
-            self.discard(&name)?;
+            discard(&leaving.root)?;
         }
-        remove(&moving).map(|()| None)
+        discard(&moving.root)?;
+        Ok(None)
     }
 
-    fn move_in(&self, set: &Path) -> io::Result<()> {
-        for (name, part) in self.parts() {
-            if is_directory(&set.join(name)) && fs::read_dir(set.join(name))?.next().is_some() {
-                fs::create_dir_all(&part)?;
-                move_movable(&set.join(name), &part)?;
-            }
-        }
+    /// The files of a set that the user has named, if the volume has room to restore them.
+    pub(crate) fn select(&self, name: &str) -> anyhow::Result<Selection> {
+        let mut saved = self.all();
+        let set = saved.remove(name).with_context(|| {
+            let names = saved.into_keys().collect::<Vec<_>>().join(", ");
+            format!("there is no saved set named `{name}`: choose from [{names}]")
+        })?;
+        let (bytes, (free, _)) = (retention::size(&set), self.space()?);
+        ensure!(
+            bytes <= free / 2,
+            "the set `{name}` needs {}, which is more than half of the free {}: free some space, or raise state.size",
+            format_size(bytes),
+            format_size(free)
+        );
+        Ok(Selection::new(&set, Description::read(&set)?.scope)?)
+    }
+
+    /// Gives the program a copy of a set, because a trial may still need the set itself. Its files become [`BEFORE_RESTORE`].
+    pub(crate) fn restore(&self, set: &Selection, revision: Option<&str>) -> anyhow::Result<()> {
+        self.create()?;
+        self.stage("", &Description::new(None, set.scope().clone()), |staging| copy_all(set, staging))?;
+        self.begin_exchange(PARTIAL, BEFORE_RESTORE, "", revision)?;
+        self.finish()?.map_or(Ok(()), Err)?;
+        self.trim();
         Ok(())
     }
 
-    /// Moves all files of `spec.source` to a directory beside the sets, unless that exists.
+    /// Moves all files of `spec.source` to a directory beside the sets, once for each name.
     pub(crate) fn put_source_aside(&self, name: &str) -> io::Result<()> {
+        if self.contains(CLEANED, name) {
+            return Ok(());
+        }
         let (source, target) = (self.root.join(SOURCE), self.own(name));
-        match fs::symlink_metadata(&source) {
-            _ if target.exists() => Ok(()),
-            Ok(_) => rename_durably(&source, &target),
-            Err(_) => fs::create_dir(target),
+        match exists(&source) {
+            _ if exists(&target) => {}
+            true => rename_durably(&source, &target)?,
+            false => fs::create_dir(target)?,
         }
+        remove(&self.root.join(CLEANED))?;
+        write_record(&self.root.join(CLEANED), name.as_bytes())
     }
 }
 
-fn check_room(bytes: u64, free: u64, total: u64) -> anyhow::Result<()> {
-    ensure!(bytes <= BYTES_MAX, "they have {}, and the limit is 2 GiB", mebibytes(bytes));
-    let has_room = free.saturating_sub(bytes) >= total / 2 || bytes <= free / SMALL_SHARE;
-    ensure!(
-        has_room,
-        "they have {}, and less than half of the volume would stay free: raise state.size",
-        mebibytes(bytes)
-    );
-    Ok(())
-}
-
-/// Whether a directory is another user's, and closed to this one. The container runtime creates such directories for mounts.
-fn is_foreign(path: &Path) -> bool {
-    let is_own = |found: &Metadata| found.uid() == rustix::process::geteuid().as_raw();
-    fs::symlink_metadata(path).is_ok_and(|found| found.is_dir() && !is_own(&found))
-        && access(path, Access::WRITE_OK).is_err()
-}
-
-/// Removes all that this user can.
-fn remove_most(path: &Path) {
-    if remove(path).is_err() && is_directory(path) {
-        fs::read_dir(path).into_iter().flatten().flatten().for_each(|entry| remove_most(&entry.path()));
-    }
-}
-
-fn move_movable(from: &Path, to: &Path) -> io::Result<()> {
-    move_content(from, to, is_foreign)
-}
-
-/// Environments, caches, logs and other mounts belong to no set, and stay where they are.
-fn is_left_out(path: &Path, found: &Metadata) -> bool {
-    let name = path.file_name().unwrap_or_default();
-    if !found.is_dir() {
-        return is_log(name) || !(found.is_file() || found.is_symlink());
-    }
-    let has = |file: &str| fs::symlink_metadata(path.join(file)).is_ok();
-    [".venv", ".cache", "__pycache__", "node_modules"].iter().any(|known| name == *known)
-        || is_foreign(path)
-        || has("pyvenv.cfg")
-        || has("CACHEDIR.TAG")
-        || (name == "wandb" && has("latest-run"))
-}
-
-/// A file, its path in a set, and its attributes.
-type Listed = (PathBuf, PathBuf, Metadata);
-
-/// Adds the content of a directory, each directory before its own content.
-fn list(directory: &Path, in_set: &Path, files: &mut Vec<Listed>) -> anyhow::Result<()> {
-    for entry in fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()? {
-        let (path, name, found) = (entry.path(), in_set.join(entry.file_name()), entry.metadata()?);
-        if is_reserved(entry.file_name().as_ref()) || is_left_out(&path, &found) {
-            continue;
-        }
-        ensure!(files.len() < FILES_MAX, "there are more than {FILES_MAX} of them");
-        files.push((path.clone(), name.clone(), found.clone()));
-        if found.is_dir() {
-            list(&path, &name, files)?;
-        }
-    }
-    Ok(())
-}
-
-fn write(set: &Path, files: &[Listed]) -> io::Result<()> {
-    fs::create_dir(set)?;
-    for (path, name, found) in files {
-        let target = set.join(name);
-        if found.is_dir() {
-            fs::create_dir(target)?;
-        } else if found.is_symlink() {
-            symlink(fs::read_link(path)?, target)?;
-        } else {
-            fs::copy(path, target)?;
-        }
-    }
-    // A new file changes the time of its directory.
-    for (_, name, found) in files.iter().rev() {
-        let target = set.join(name);
-        // Only root may give a file away.
-        let _ = lchown(&target, Some(found.uid()), Some(found.gid()));
-        if !found.is_symlink() {
-            File::open(&target)?.set_times(FileTimes::new().set_modified(found.modified()?))?;
-            fs::set_permissions(target, found.permissions())?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns what is left out to its place, if that still exists. What fails stays aside, which costs no data.
-fn take_back(from: &Path, to: &Path) {
-    if !is_directory(to) {
-        return;
-    }
-    for entry in fs::read_dir(from).into_iter().flatten().flatten().collect::<Vec<_>>() {
-        let (path, target) = (entry.path(), to.join(entry.file_name()));
-        match entry.metadata() {
-            Ok(found) if is_left_out(&path, &found) && fs::symlink_metadata(&target).is_err() => {
-                let _ = fs::rename(path, target);
-            }
-            Ok(found) if found.is_dir() => take_back(&path, &target),
-            _ => {}
-        }
-    }
-}
-
-/// Waits until the volume has all files on its disk.
-#[cfg(target_os = "linux")]
-fn sync(path: &Path) -> io::Result<()> {
-    Ok(rustix::fs::syncfs(File::open(path)?)?)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn sync(path: &Path) -> io::Result<()> {
-    rustix::fs::sync();
-    File::open(path)?.sync_all()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn copy_leaves_half_of_the_volume_free_unless_it_is_small() {
-        let fits = |(bytes, free): (u64, u64)| check_room(bytes << 20, free << 20, 30_000 << 20).is_ok();
-        assert_eq!(
-            [(2048, 20_000), (2049, 29_000), (1000, 16_000), (1000, 15_999), (50, 1000)].map(fits),
-            [true, false, true, false, true]
-        );
-    }
+fn copy_all(selection: &Selection, staging: &mut Staging) -> anyhow::Result<()> {
+    ensure!(selection.scope().areas.contains(&Area::State), "state.path is not accessible");
+    selection.walk(|entry| {
+        staging.copy(entry, Layout::Set).with_context(|| format!("`{}` cannot be copied", entry.path.display()))
+    })
 }

@@ -15,17 +15,17 @@ use std::time::{Duration, Instant};
 
 use file_guard::{Lock, try_lock};
 use rustix::process::{Flock, FlockType, fcntl_getlk};
+use sidecar_data::{SQLITE_SUFFIXES, open};
 
-use super::files::{open, read};
+use super::files::read;
 
 /// First bytes of a database.
 const MAGIC: &[u8] = b"SQLite format 3\0";
 
 /// Endings of the files that belong to a database. The index of the log is not copied, because `SQLite` builds it again.
-pub(super) const ENDINGS: [&str; 3] = [JOURNAL, WAL, WAL_INDEX];
-const JOURNAL: &str = "-journal";
-const WAL: &str = "-wal";
-const WAL_INDEX: &str = "-shm";
+const JOURNAL: &str = SQLITE_SUFFIXES[0];
+const WAL: &str = SQLITE_SUFFIXES[1];
+const WAL_INDEX: &str = SQLITE_SUFFIXES[2];
 
 /// Bytes of the database that a writer locks during its transaction, and that readers lock.
 const RESERVED_BYTE: u64 = 0x4000_0001;
@@ -41,8 +41,11 @@ const WAL_HEADER_BYTES: u64 = 32;
 const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_micros(100);
 
+/// How long a commit may wait for the copy. Python's `sqlite3` gives up after 5 seconds.
+const LOCK_TIME_MAX: Duration = Duration::from_secs(2);
+
 /// Name, attributes and content of each file.
-type Files = Vec<(OsString, Metadata, Vec<u8>)>;
+type Files<T> = Vec<(OsString, Metadata, T)>;
 
 pub(super) fn is_database(file: &File) -> io::Result<bool> {
     Ok(read(file, MAGIC.len() as u64)?.1 == MAGIC)
@@ -52,11 +55,16 @@ pub(super) fn with_ending(name: &OsStr, ending: &str) -> OsString {
     [name, ending.as_ref()].into_iter().collect()
 }
 
-/// Reads a database with its journal or log, and at most `bytes_max` of each. Returns `None` if a writer keeps its lock.
-pub(super) fn copy(directory: &File, name: &OsStr, bytes_max: u64) -> io::Result<Option<Files>> {
+/// Reads a database with its journal or log, or returns `None` if a writer keeps its lock. `load` copies one file, and gets a
+/// deadline if writers wait for it.
+pub(super) fn copy<T>(
+    directory: &File,
+    name: &OsStr,
+    load: impl Fn(&File, Option<Instant>) -> io::Result<T>,
+) -> io::Result<Option<Files<T>>> {
     let deadline = Instant::now() + PATIENCE;
     while Instant::now() < deadline {
-        if let Some(files) = try_copy(directory, name, bytes_max)? {
+        if let Some(files) = try_copy(directory, name, &load)? {
             return Ok(Some(files));
         }
         std::thread::sleep(PAUSE);
@@ -64,13 +72,15 @@ pub(super) fn copy(directory: &File, name: &OsStr, bytes_max: u64) -> io::Result
     Ok(None)
 }
 
-fn try_copy(directory: &File, name: &OsStr, bytes_max: u64) -> io::Result<Option<Files>> {
-    let companion = |ending, bytes_max| {
-        let name = with_ending(name, ending);
-        let content = open(directory, &name)?.map(|file| read(&file, bytes_max)).transpose()?;
-        io::Result::Ok(content.filter(|(_, bytes)| !bytes.is_empty()).map(|(metadata, bytes)| (name, metadata, bytes)))
+fn try_copy<T>(
+    directory: &File,
+    name: &OsStr,
+    load: impl Fn(&File, Option<Instant>) -> io::Result<T>,
+) -> io::Result<Option<Files<T>>> {
+    let wal_header = || {
+        let content = open(directory, with_ending(name, WAL))?.map(|file| read(&file, WAL_HEADER_BYTES)).transpose()?;
+        io::Result::Ok(content.map(|(_, header)| header).filter(|header| !header.is_empty()))
     };
-    let wal_header = || io::Result::Ok(companion(WAL, WAL_HEADER_BYTES)?.map(|(_, _, header)| header));
 
     // Closing any descriptor of a file ends the locks of this process, so both files are opened only once.
     let Some(database) = open(directory, name)? else { return Ok(Some(Vec::new())) };
@@ -82,8 +92,19 @@ fn try_copy(directory: &File, name: &OsStr, bytes_max: u64) -> io::Result<Option
         return Ok(None);
     }
 
-    let (metadata, bytes) = read(&database, bytes_max)?;
-    let (wal, journal) = (companion(WAL, bytes_max)?, companion(JOURNAL, bytes_max)?);
+    let deadline = header.is_none().then(|| Instant::now() + LOCK_TIME_MAX);
+    // A journal that starts with a zero is not in use.
+    let companion = |ending| {
+        let name = with_ending(name, ending);
+        let Some(file) = open(directory, &name)? else { return Ok(None) };
+        let (metadata, start) = read(&file, 1)?;
+        if matches!(start[..], [] | [0]) {
+            return Ok(None);
+        }
+        io::Result::Ok(Some((name, metadata, load(&file, deadline)?)))
+    };
+    let (metadata, bytes) = (database.metadata()?, load(&database, deadline)?);
+    let (wal, journal) = (companion(WAL)?, companion(JOURNAL)?);
     // A log can also come and go.
     let has_changed = header.is_none() && database.metadata()?.modified()? != metadata.modified()?;
     if has_changed || wal_header()? != header {
@@ -92,6 +113,7 @@ fn try_copy(directory: &File, name: &OsStr, bytes_max: u64) -> io::Result<Option
     // Only the journal of a writer that has crashed matters. One that lives has not changed the database yet.
     let reserved = Flock { start: RESERVED_BYTE, length: 1, ..Flock::from(FlockType::ReadLock) };
     let has_writer = fcntl_getlk(&database, &reserved)?.is_some();
-    let journal = journal.filter(|(_, _, bytes)| !has_writer && bytes[0] != 0);
+    // A writer may also have rolled back since the journal was read. It then only has pages that the database has too.
+    let journal = if has_writer { None } else { journal };
     Ok(Some([(name.to_owned(), metadata, bytes)].into_iter().chain(wal).chain(journal).collect()))
 }

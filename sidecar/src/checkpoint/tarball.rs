@@ -1,148 +1,174 @@
-//! The program's directory as a `.tar.gz` file, which users can open and create with their own tools.
+//! The validator's files as a `.tar.gz` file, which users can open and create with their own tools.
 //!
-//! No file is unpacked by `tar`. Its entries pass the checks of a checkpoint, and are written like one.
+//! The paths are those of the volume. An archive of version 1 contains only `state.path`. Version 2 adds `/code` below
+//! `.mycelium-state/source`, which earlier releases ignore, and ends with a [`Manifest`]. Unless the archive also starts
+//! with one, that directory is ignored: a user's own `tar` in the pod finds it empty.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
-use std::os::unix::ffi::OsStrExt as _;
+use std::io::{self, BufWriter, Read, Write};
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
+use serde::{Deserialize, Serialize};
+use sidecar_data::{Class, Exclusions, Layout, SOURCE, Scope};
+use sidecar_util::check_version;
 use tar::{EntryType, Header};
 
-use super::archive::{Content, Entry, as_path, check};
-use super::files::is_reserved;
+use super::archive::leads_down;
+use super::files::RECORD_BYTES_MAX;
 use super::mebibytes;
+use super::staging::{Attributes, Item, Staging};
 
-/// What an entry counts for besides its content, so that the limit also bounds the number of entries.
-const ENTRY_BYTES: u64 = 1024;
-/// Room for that in addition to the limit: more than the entries of the largest directory that can be exported.
-const ENTRIES_BYTES_MAX: u64 = 32 << 20;
+const VERSION: u32 = 2;
+const MANIFEST: &str = ".mycelium-state/archive.json";
+const BUFFER_BYTES: usize = 256 << 10;
 
-pub(crate) fn write(entries: &[Entry], output: impl Write) -> io::Result<()> {
-    let mut tar = tar::Builder::new(GzEncoder::new(output, Compression::fast()));
-    for entry in entries {
-        let mut header = Header::new_gnu();
-        header.set_mode(entry.mode);
-        header.set_uid(entry.uid.into());
-        header.set_gid(entry.gid.into());
-        header.set_mtime(entry.modified.0.try_into().unwrap_or_default());
-        header.set_size(0);
-        match &entry.content {
-            Content::Directory => {
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Manifest {
+    version: u32,
+    scope: Scope,
+    /// The entries whose files were deleted while the archive was written. Only the manifest at the end has this list.
+    removed: Option<Vec<PathBuf>>,
+}
+
+pub(super) struct Writer<W: Write> {
+    tar: tar::Builder<BufWriter<GzEncoder<W>>>,
+    scope: Scope,
+    /// Whether version 1 cannot express the content.
+    needs_manifest: bool,
+}
+
+impl<W: Write> Writer<W> {
+    pub(super) fn new(output: W, scope: &Scope) -> io::Result<Self> {
+        let output = BufWriter::with_capacity(BUFFER_BYTES, GzEncoder::new(output, Compression::fast()));
+        let mut writer =
+            Self { tar: tar::Builder::new(output), scope: scope.clone(), needs_manifest: !scope.is_plain() };
+        if writer.needs_manifest {
+            writer.add_manifest(None)?;
+        }
+        Ok(writer)
+    }
+
+    /// A file that has shrunk below `bytes` is filled up, because its header comes first.
+    pub(super) fn add(
+        &mut self,
+        path: &Path,
+        attributes: Attributes,
+        bytes: u64,
+        item: Item<impl Read>,
+    ) -> io::Result<()> {
+        let (name, mut header) = (Layout::Volume.locate(path), Header::new_gnu());
+        header.set_mode(attributes.mode);
+        header.set_uid(attributes.uid.into());
+        header.set_gid(attributes.gid.into());
+        header.set_mtime(attributes.modified.0.try_into().unwrap_or_default());
+        header.set_size(bytes);
+        match item {
+            Item::Directory if name.as_os_str().is_empty() => Ok(()),
+            Item::Directory => {
                 header.set_entry_type(EntryType::Directory);
-                tar.append_data(&mut header, entry.path(), io::empty())?;
+                self.tar.append_data(&mut header, name, io::empty())
             }
-            Content::File(bytes) => {
+            Item::File(content) => {
                 header.set_entry_type(EntryType::Regular);
-                header.set_size(bytes.len() as u64);
-                tar.append_data(&mut header, entry.path(), bytes.as_slice())?;
+                self.tar.append_data(&mut header, name, content.chain(io::repeat(0)).take(bytes))
             }
-            Content::Link(target) => {
+            Item::Link(target) => {
+                self.needs_manifest |= !leads_down(&target);
                 header.set_entry_type(EntryType::Symlink);
-                tar.append_link(&mut header, entry.path(), as_path(target))?;
+                self.tar.append_link(&mut header, name, target)
             }
         }
     }
-    tar.into_inner()?.finish()?.flush()
+
+    fn add_manifest(&mut self, removed: Option<Vec<PathBuf>>) -> io::Result<()> {
+        let json = serde_json::to_vec(&Manifest { version: VERSION, scope: self.scope.clone(), removed })?;
+        if json.len() as u64 > RECORD_BYTES_MAX {
+            return Err(io::Error::other("too many files were deleted during the copy: try again"));
+        }
+        let attributes = Attributes { mode: 0o644, uid: 0, gid: 0, modified: (0, 0) };
+        self.add(Path::new(MANIFEST), attributes, json.len() as u64, Item::File(&*json))
+    }
+
+    pub(super) fn finish(mut self, removed: &[PathBuf]) -> io::Result<()> {
+        if self.needs_manifest || !removed.is_empty() {
+            let names = removed.iter().map(|path| Layout::Volume.locate(path));
+            self.add_manifest(Some(names.filter(|name| name.to_str().is_some()).collect()))?;
+        }
+        self.tar.into_inner()?.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?.flush()
+    }
 }
 
-/// Reads a whole file, whose files have at most `bytes_max` together.
+/// Reads a whole archive, and returns its scope. `bytes_max` limits the files of `state.path`. With a limit, an archive
+/// without files is refused too.
 ///
 /// # Errors
-/// The file is damaged, too large or empty, or an entry would be outside of the directory.
-pub(crate) fn read(input: impl Read, bytes_max: u64) -> anyhow::Result<Vec<Entry>> {
-    let limit = bytes_max + ENTRIES_BYTES_MAX;
-    let too_large = || format!("the files have more than {}: raise --max-mib", mebibytes(bytes_max));
-    let mut tar = tar::Archive::new(MultiGzDecoder::new(input).take(limit));
-    // In this order, a directory comes before its content.
-    let mut entries = BTreeMap::new();
-    let mut bytes = 0_u64;
+/// The file is damaged, too large or of a newer release, or an entry would be outside of the directory.
+pub(crate) fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Staging) -> anyhow::Result<Scope> {
+    let mut tar = tar::Archive::new(MultiGzDecoder::new(input));
+    let (mut manifest, mut outward_link, mut has_files) = (None::<Manifest>, None, false);
+    let (mut sizes, mut bytes) = (BTreeMap::new(), 0_u64);
     for found in tar.entries()? {
         let mut found = found?;
-        bytes = bytes.saturating_add(found.size());
-        ensure!(bytes <= bytes_max && entries.len() as u64 * ENTRY_BYTES <= ENTRIES_BYTES_MAX, too_large());
         let path: PathBuf = found.path()?.components().filter(|part| *part != Component::CurDir).collect();
-        if path.as_os_str().is_empty() || path.ancestors().any(is_reserved) {
+        if path == Path::new(MANIFEST) {
+            let mut json = Vec::new();
+            found.take(RECORD_BYTES_MAX).read_to_end(&mut json)?;
+            check_version(&path, &json, "version", VERSION)?;
+            manifest = Some(serde_json::from_slice(&json).with_context(|| format!("`{MANIFEST}` is damaged"))?);
             continue;
         }
-        let entry = entry(&path, &mut found).with_context(|| format!("`{}`", path.display()))?;
-        entries.insert(path, entry);
+        let is_source = manifest.is_some() && path.starts_with(SOURCE);
+        let is_internal = path.iter().next().is_some_and(|top| Class::of_path(top.as_ref(), true) == Class::Internal);
+        if is_internal && !is_source {
+            continue;
+        }
+        if let (Some(limit), false) = (bytes_max, is_source) {
+            // A file that has changed during the backup is in the archive more than once.
+            bytes = bytes.saturating_add(found.size()) - sizes.insert(path.clone(), found.size()).unwrap_or_default();
+            ensure!(bytes <= limit, "the files have more than {}: raise --max-mib", mebibytes(limit));
+        }
+        if found.link_name()?.is_some_and(|target| !leads_down(&target)) {
+            outward_link = Some(path.clone());
+        }
+        has_files |= !found.header().entry_type().is_dir();
+        unpack(&path, &mut found, staging).with_context(|| format!("`{}`", path.display()))?;
     }
     // The checksum is at the end.
-    let mut rest = tar.into_inner();
-    io::copy(&mut rest, &mut io::sink())?;
-    ensure!(rest.limit() > 0, too_large());
+    io::copy(&mut tar.into_inner(), &mut io::sink())?;
+    ensure!(has_files || bytes_max.is_none(), "the archive has no files");
 
-    let entries: Vec<Entry> = entries.into_values().collect();
-    check(&entries).context("pack a whole directory, with `tar -czf FILE -C DIRECTORY .`")?;
-    ensure!(entries.iter().any(|entry| entry.content != Content::Directory), "the archive has no files");
-    Ok(entries)
+    match (manifest, outward_link) {
+        (None, None) => Ok(Scope::plain()),
+        // Its target is on the machine where the archive was packed, and may have the scores.
+        (None, Some(link)) => bail!("link `{}` leads outside: pack the files with `tar --dereference`", link.display()),
+        (Some(Manifest { scope, removed, .. }), _) => {
+            Exclusions::new(&scope.exclude)?;
+            for path in removed.context("the archive is incomplete")? {
+                staging.remove(&path)?;
+            }
+            Ok(scope)
+        }
+    }
 }
 
-fn entry(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> anyhow::Result<Entry> {
-    let content = match found.header().entry_type() {
-        EntryType::Directory => Content::Directory,
-        EntryType::Symlink => Content::Link(found.link_name_bytes().unwrap_or_default().into_owned()),
-        EntryType::Regular => {
-            let mut bytes = Vec::new();
-            found.read_to_end(&mut bytes)?;
-            Content::File(bytes)
-        }
-        _ => bail!("it is no file, directory or symbolic link: leave it out, or pack with `tar --hard-dereference`"),
-    };
+fn unpack(path: &Path, found: &mut tar::Entry<'_, impl Read>, staging: &mut Staging) -> anyhow::Result<()> {
     let header = found.header();
-    Ok(Entry {
-        path: path.as_os_str().as_bytes().to_vec(),
+    let attributes = Attributes {
         mode: header.mode()? & 0o7777,
         uid: header.uid()?.try_into()?,
         gid: header.gid()?.try_into()?,
         modified: (header.mtime()?.try_into()?, 0),
-        content,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-    use std::process::Command;
-
-    use super::*;
-
-    /// What `tar` makes of a directory with a file and a link.
-    fn packed(link: &str, members: &[&str]) -> Vec<u8> {
-        let root = tempfile::tempdir().unwrap();
-        for directory in ["d", ".mycelium-state"] {
-            fs::create_dir(root.path().join(directory)).unwrap();
-            fs::write(root.path().join(directory).join("f".repeat(120)), "scores").unwrap();
-        }
-        std::os::unix::fs::symlink(link, root.path().join("l")).unwrap();
-        Command::new("tar").args(["-czf", "-"]).args(members).current_dir(&root).output().unwrap().stdout
-    }
-
-    #[test]
-    fn archives_of_tar_and_our_own_open() {
-        let entries = read(packed("d", &["."]).as_slice(), 100).unwrap();
-        let contents: Vec<_> = entries.iter().map(|entry| entry.content.clone()).collect();
-        assert_eq!(contents, [Content::Directory, Content::File(b"scores".into()), Content::Link(b"d".into())]);
-        let mut own = Vec::new();
-        write(&entries, &mut own).unwrap();
-        assert_eq!(read(own.as_slice(), 100).unwrap(), entries);
-        assert!((0..own.len()).all(|size| read(&own[..size], 100).is_err()));
-    }
-
-    #[test]
-    fn large_and_empty_archives_and_links_to_the_outside_are_refused() {
-        for (archive, limit, words) in [
-            (packed("d", &["."]), 5, "--max-mib"),
-            (packed("d", &[".mycelium-state"]), 100, "no files"),
-            (packed("../x", &["."]), 100, "leads outside"),
-        ] {
-            let error = format!("{:#}", read(archive.as_slice(), limit).unwrap_err());
-            assert!(error.contains(words), "{error}");
-        }
-    }
+    };
+    let item = match header.entry_type() {
+        EntryType::Directory => Item::Directory,
+        EntryType::Symlink => Item::Link(found.link_name()?.unwrap_or_default().into()),
+        EntryType::Regular => Item::File(found),
+        _ => bail!("it is no file, directory or symbolic link: leave it out, or pack with `tar --hard-dereference`"),
+    };
+    Ok(staging.add(path, attributes, item)?)
 }

@@ -3,6 +3,7 @@
 mod pack;
 mod restore;
 mod save;
+mod sets;
 mod switch;
 mod transfer;
 mod unpack;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use sidecar_client::{Address, Client};
+use sidecar_data::{Exclusions, Settings};
 
 use crate::args::DEFAULTS;
 use crate::checkpoint::directory::Directory;
@@ -27,9 +29,9 @@ pub(crate) enum StateCommand {
     Restore(StateArgs),
     /// Save a checkpoint whenever the directory has changed, and a last one on SIGTERM. Run this beside the program
     Save(save::SaveArgs),
-    /// Write the files that a checkpoint would have to the standard output, as .tar.gz. The program may run
-    Export(transfer::TransferArgs),
-    /// Replace the content of the directory by a .tar.gz from the standard input. The program must not run
+    /// Write the data and the git checkout to the standard output, as .tar.gz. The program may run
+    Export(transfer::ExportArgs),
+    /// Replace the directories that a .tar.gz from the standard input covers. The program must not run
     Import(transfer::ImportArgs),
     /// Add the files of a .tar.gz of any size from the standard input to the directory. The program must not run
     Unpack(unpack::UnpackArgs),
@@ -37,14 +39,41 @@ pub(crate) enum StateCommand {
     Pack(pack::PackArgs),
     /// Copy the files before newer code starts, or give the copy back to the old code. The program must not run
     Switch(switch::SwitchArgs),
+    /// List the sets of files that updates, rollbacks and restores have saved, as JSON
+    Sets(VolumeArgs),
+    /// Save the current files as a set, and restore another set. The program must not run
+    RestoreSet(sets::RestoreSetArgs),
+}
+
+/// The volume that a command works on.
+#[derive(Debug, Args)]
+pub(crate) struct VolumeArgs {
+    /// Directory of the program
+    #[arg(long)]
+    dir: PathBuf,
+    /// Settings as JSON. Its field `exclude` is a list of gitignore patterns for files to leave out
+    #[arg(long, env = Settings::VARIABLE, value_name = "JSON", default_value = "{}", value_parser = parse_settings)]
+    settings: Settings,
+}
+
+fn parse_settings(text: &str) -> anyhow::Result<Settings> {
+    let settings: Settings = serde_json::from_str(text)?;
+    Exclusions::new(&settings.exclude)?;
+    Ok(settings)
+}
+
+impl VolumeArgs {
+    fn open(&self) -> anyhow::Result<Directory> {
+        anyhow::ensure!(self.dir.is_dir(), "--dir: `{}` is not a directory: create or mount it", self.dir.display());
+        Ok(Directory { root: self.dir.clone() })
+    }
 }
 
 /// Flags of `restore` and `save`.
 #[derive(Debug, Args)]
 pub(crate) struct StateArgs {
-    /// Directory of the program
-    #[arg(long)]
-    dir: PathBuf,
+    #[command(flatten)]
+    volume: VolumeArgs,
     /// Unix socket of the sidecar
     #[arg(long, env = "MYCELIUM_SOCKET", default_value = DEFAULTS.socket)]
     socket: PathBuf,
@@ -57,8 +86,7 @@ impl StateArgs {
     /// Starts the log.
     fn open(&self) -> anyhow::Result<(Directory, Client)> {
         telemetry::start(self.log_format, DEFAULTS.log, None)?;
-        anyhow::ensure!(self.dir.is_dir(), "--dir: `{}` is not a directory: create or mount it", self.dir.display());
-        Ok((Directory { root: self.dir.clone() }, Client::new(Address::Socket(self.socket.clone()), TIMEOUT)))
+        Ok((self.volume.open()?, Client::new(Address::Socket(self.socket.clone()), TIMEOUT)))
     }
 }
 
@@ -71,5 +99,7 @@ pub(super) async fn run(command: StateCommand) -> anyhow::Result<()> {
         StateCommand::Unpack(args) => unpack::run(&args),
         StateCommand::Pack(args) => pack::run(&args),
         StateCommand::Switch(args) => switch::run(&args),
+        StateCommand::Sets(args) => sets::list(&args),
+        StateCommand::RestoreSet(args) => sets::restore(&args),
     }
 }

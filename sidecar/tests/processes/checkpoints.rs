@@ -278,6 +278,9 @@ fn bad_directory_gets_a_problem_and_the_previous_checkpoint_stays() {
     // Each cause begins before the previous one ends.
     fs::write(pod.path("model"), vec![0; 3 << 20]).unwrap();
     fs::rename(pod.path("model"), state.join("model")).unwrap();
+    // A large file matters once it changes.
+    assert!(problem(pod, "StaticFilesSkipped").contains("`model` (3 MiB"));
+    File::open(state.join("model")).unwrap().set_modified(SystemTime::now()).unwrap();
     stays("TooLarge", ["has 3.1 MiB, and the limit is 1.0 MiB. The largest file is `model`", "maxMiB"]);
     fs::write(state.join("private"), "").unwrap();
     fs::set_permissions(state.join("private"), Permissions::from_mode(0o000)).unwrap();

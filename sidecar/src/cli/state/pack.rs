@@ -1,6 +1,5 @@
-//! `state pack`: writes the files that have changed since a time as a stream. It follows no link, and packs none.
+//! `state pack`: writes the files that have changed since a time as a stream. It follows no link, and reports those that it leaves out.
 
-use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -9,9 +8,7 @@ use anyhow::Context as _;
 use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-
-/// Directories of the installation, which mean nothing on another machine.
-const GENERATED: [&str; 5] = [".git", ".venv", "__pycache__", ".mycelium-state", "lost+found"];
+use sidecar_data::{Class, Entry, Reason, Skipped, Walker, describe};
 
 /// Flags of `state pack`.
 #[derive(Debug, Args)]
@@ -34,24 +31,33 @@ pub(super) fn run(args: &PackArgs) -> anyhow::Result<()> {
 fn pack(root: &Path, start: &Path, time: i64, output: impl Write) -> anyhow::Result<()> {
     let mut archive = tar::Builder::new(GzEncoder::new(output, Compression::fast()));
     archive.sparse(false);
-    let mut waiting = vec![start.to_owned()];
-    while let Some(path) = waiting.pop() {
-        let (local, unreadable) = (root.join(&path), || format!("cannot read `/{}`", path.display()));
-        let metadata = match fs::symlink_metadata(&local) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            other => other.with_context(unreadable)?,
-        };
-        if GENERATED.iter().any(|name| path.ends_with(name)) {
-            continue;
+    let mut skipped = Vec::new();
+    let mut add = |entry: &Entry| {
+        // The old machine has its own repository and environment.
+        if matches!(entry.class, Class::Code | Class::Environment | Class::Special | Class::Internal) {
+            return anyhow::Ok(false);
         }
-        if (metadata.is_file() || metadata.is_dir()) && metadata.mtime() > time {
-            archive.append_path_with_name(&local, &path).with_context(unreadable)?;
+        // A rename changes only the second time. So does the kubelet's change of the group, which must not return all models.
+        let is_renamed = entry.class == Class::Data && entry.metadata.is_file() && entry.metadata.ctime() > time;
+        if entry.metadata.mtime() <= time && !is_renamed {
+            return Ok(true);
         }
-        if metadata.is_dir() {
-            for entry in fs::read_dir(&local).with_context(unreadable)? {
-                waiting.push(path.join(entry?.file_name()));
-            }
+        if !entry.metadata.is_symlink() {
+            let name = Path::new(".").join(entry.path.strip_prefix("/")?);
+            archive.append_path_with_name(&entry.local, name).map_err(|cause| entry.error(cause))?;
+        } else if entry.class == Class::Data {
+            skipped.push(Skipped::new(&entry.path, 0, Reason::Symlink));
         }
+        Ok(true)
+    };
+    match Entry::root(&root.join(start), &Path::new("/").join(start)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        top => {
+            Walker::default().walk(&top.with_context(|| format!("cannot read `/{}`", start.display()))?, &mut add)?;
+        }
+    }
+    if !skipped.is_empty() {
+        writeln!(io::stderr(), "warning: not copied back: {}", describe(&skipped))?;
     }
     Ok(archive.into_inner()?.finish()?.flush()?)
 }
@@ -65,8 +71,9 @@ mod tests {
     #[test]
     fn archive_has_only_new_files_of_the_program() {
         let root = tempfile::tempdir().unwrap();
-        let script = "mkdir -p a/old a/.venv; touch a/old/new a/old/old a/.venv/new outside; ln -s .. a/link
-            touch -d @100 a/old/old a/old a";
+        let script =
+            "mkdir -p a/old a/.venv; touch a/old/new a/old/renamed a/old/old.log a/.venv/new outside; ln -s .. a/link
+            touch -d @100 a/old/renamed a/old/old.log a/old a";
         assert!(Command::new("sh").args(["-ec", script]).current_dir(&root).status().unwrap().success());
         let names = |start: &str| -> Vec<PathBuf> {
             let mut bytes = Vec::new();
@@ -74,7 +81,7 @@ mod tests {
             let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(&bytes[..]));
             archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().into()).collect()
         };
-        assert_eq!(names("a"), [Path::new("a/old/new")]);
+        assert_eq!(names("a"), ["a/old/new", "a/old/renamed"].map(Path::new));
         assert!(names("missing").is_empty());
     }
 }

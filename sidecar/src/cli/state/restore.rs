@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use sidecar_client::{Client, ClientError, encode};
+use sidecar_data::{Area, Settings};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::StateArgs;
+use crate::checkpoint::apply::apply;
 use crate::checkpoint::archive::{append_part, decode};
 use crate::checkpoint::directory::Directory;
 use crate::checkpoint::{Checkpoint, NewestCheckpointBody, now_ms};
@@ -21,16 +23,16 @@ pub(super) async fn run(args: &StateArgs) -> anyhow::Result<()> {
     let stop = stop_token()?;
     let (directory, client) = args.open()?;
     tokio::select! {
-        restored = restore(&directory, &client) => restored,
+        restored = restore(&directory, &client, &args.volume.settings) => restored,
         () = stop.cancelled() => anyhow::bail!("stopped by a signal: run the command again before the program"),
     }
 }
 
-async fn restore(directory: &Directory, client: &Client) -> anyhow::Result<()> {
-    let unwritable = || format!("cannot write to `{}`: check its owner and its free space", directory.root.display());
+async fn restore(directory: &Directory, client: &Client, settings: &Settings) -> anyhow::Result<()> {
+    let unwritable = || directory.unwritable();
     directory.finish().with_context(unwritable)?;
     let own_run = directory.run()?;
-    let has_files = directory.has_files();
+    let has_files = directory.has_data(if settings.has_source { &Area::ALL } else { &[Area::State] });
     // Files without a run were there before the first checkpoint, and have no other copy.
     let is_newer = |checkpoint: &Checkpoint| !has_files || own_run.is_some_and(|run| run < checkpoint.run);
 
@@ -45,8 +47,8 @@ async fn restore(directory: &Directory, client: &Client) -> anyhow::Result<()> {
         }
     };
     match (&checkpoint, archive.map(|archive| decode(&archive?))) {
-        (Some(checkpoint), Some(Ok(entries))) => {
-            directory.replace(&entries).with_context(unwritable)?;
+        (Some(checkpoint), Some(Ok(snapshot))) => {
+            apply(directory, &snapshot, settings)?;
             let age_s = now_ms().saturating_sub(checkpoint.time_ms) / 1000;
             info!(bytes = checkpoint.bytes, age_s, "restored the checkpoint");
         }

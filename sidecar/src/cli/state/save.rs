@@ -16,7 +16,7 @@ pub(crate) struct SaveArgs {
     /// Seconds between two checks of the directory
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u32).range(1..))]
     interval_s: u32,
-    /// Maximum size of the files in MiB, without logs, from 1 to 1024. A larger directory gets no checkpoint
+    /// Maximum size of the files in MiB, without logs, from 1 to 1024. The status names the data that does not fit
     #[arg(long, default_value_t = 16, value_parser = value_parser!(u32).range(1..=1024))]
     max_mib: u32,
 }
@@ -25,5 +25,6 @@ pub(super) async fn run(args: &SaveArgs) -> anyhow::Result<()> {
     let stop = stop_token()?;
     let (directory, client) = args.state.open()?;
     let interval = Duration::from_secs(args.interval_s.into());
-    saver::run(directory, client, interval, u64::from(args.max_mib) << 20, &stop).await
+    saver::run(directory, client, interval, u64::from(args.max_mib) << 20, args.state.volume.settings.clone(), &stop)
+        .await
 }

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
+use sidecar_data::{Settings, describe};
 
-use crate::checkpoint::directory::Directory;
+use super::VolumeArgs;
 use crate::checkpoint::mebibytes;
 use crate::checkpoint::sets::{ASIDE, COPY, Sets};
 use crate::cli::client::show;
@@ -16,9 +17,8 @@ const SHOWN: &str = "/var/run/mycelium-files";
 /// Flags of `state switch`.
 #[derive(Debug, Args)]
 pub(crate) struct SwitchArgs {
-    /// Directory of the program
-    #[arg(long)]
-    dir: PathBuf,
+    #[command(flatten)]
+    volume: VolumeArgs,
     /// The code that starts next
     #[arg(long, value_enum, requires = "id")]
     to: Option<Code>,
@@ -55,20 +55,20 @@ pub(super) fn run(args: &SwitchArgs) -> anyhow::Result<()> {
 
 /// Fails only if the program would get a part of a set, or unclean files. A copy that fails does not stop an update.
 fn switch(args: &SwitchArgs) -> anyhow::Result<String> {
-    anyhow::ensure!(args.dir.is_dir(), "--dir: `{}` is not a directory: create or mount it", args.dir.display());
+    let directory = args.volume.open()?;
     let unfinished =
-        || format!("cannot move the files in `{}`: check their owner and the free space", args.dir.display());
-    let sets = Sets { root: args.dir.clone() };
-    Directory { root: args.dir.clone() }.finish().with_context(unfinished)?;
+        || format!("cannot move the files in `{}`: check their owner and the free space", directory.root.display());
+    let sets = Sets { root: directory.root.clone() };
+    directory.finish().with_context(unfinished)?;
     let mut results = Vec::new();
     if let Err(error) = sets.create() {
         anyhow::ensure!(args.clean.is_none(), "{}: {error}", unfinished());
         return Ok(format!("there is no copy of the files, because the volume cannot be written: {error}"));
     }
-    sets.finish().with_context(unfinished)?;
     if let Some(code) = args.to {
-        let result = begin(&sets, code, &args.id);
+        let result = begin(&sets, code, &args.id, &args.volume.settings);
         results.push(sets.finish().with_context(unfinished)?.map_or(result, |error| not_exchanged(&error)));
+        sets.trim();
     }
     if let Some(number) = args.clean {
         let name = format!("unclean-{number}");
@@ -78,19 +78,22 @@ fn switch(args: &SwitchArgs) -> anyhow::Result<String> {
     Ok(results.join("; "))
 }
 
-fn not_exchanged(error: &std::io::Error) -> String {
-    format!("the program keeps the files that it finds, because they cannot be exchanged: {error}")
+fn not_exchanged(error: &anyhow::Error) -> String {
+    format!("the program keeps the files that it finds, because they cannot be exchanged: {error:#}")
 }
 
 /// Each step can be repeated, as after a reboot.
-fn begin(sets: &Sets, code: Code, id: &str) -> String {
-    let exchange = |from: &str, to: &str, result: String| match sets.begin_exchange(from, to, id) {
+fn begin(sets: &Sets, code: Code, id: &str, settings: &Settings) -> String {
+    // The revision that has written the files of a set.
+    let revision = |set: &str| if set == COPY { &settings.old_revision } else { &settings.new_revision }.as_deref();
+    let exchange = |from: &str, to: &str, result: String| match sets.begin_exchange(from, to, id, revision(to)) {
         Ok(()) => result,
         Err(error) => not_exchanged(&error),
     };
-    let copy = |set: &str, result: &str| match sets.copy(set, id) {
-        Ok(bytes) => format!("{result} ({})", mebibytes(bytes)),
-        Err(error) => format!("there is no copy of the files, because {error}"),
+    let copy = |set: &str, result: &str| match sets.copy(set, id, revision(set), &settings.exclude) {
+        Ok((bytes, skipped)) if skipped.is_empty() => format!("{result} ({})", mebibytes(bytes)),
+        Ok((bytes, skipped)) => format!("{result} ({}), without {}", mebibytes(bytes), describe(&skipped)),
+        Err(error) => format!("there is no copy of the files, because {error:#}"),
     };
     let copied = format!("a rollback gets the copy of the files in {SHOWN}/{COPY}");
     let restored =
@@ -98,11 +101,23 @@ fn begin(sets: &Sets, code: Code, id: &str) -> String {
     let kept = format!("the program keeps the newer files, and {SHOWN}/{ASIDE} has a copy of them");
     match code {
         Code::Returning if sets.has(ASIDE, id) => exchange(ASIDE, COPY, "the program has its own files back".into()),
-        Code::New | Code::Returning if sets.has(COPY, id) => copied,
         Code::New | Code::Returning => {
-            // Those files are not the ones of this code.
-            let _ = sets.retire(ASIDE);
-            copy(COPY, &copied)
+            let result = if sets.has(COPY, id) {
+                copied
+            } else if sets.has_missed_copy(id) {
+                "there is no copy of the files, because the update has already run without one".into()
+            } else {
+                // Those files are not the ones of this code.
+                let _ = sets.retire(ASIDE);
+                copy(COPY, &copied)
+            };
+            // A full disk must not stop the update.
+            if sets.has(COPY, id) {
+                let _ = sets.prepare_exchange(COPY, id, revision(ASIDE));
+            } else {
+                let _ = sets.record_missed_copy(id);
+            }
+            result
         }
         Code::Old if sets.has(COPY, id) => exchange(COPY, ASIDE, restored),
         Code::Old if sets.has(ASIDE, id) => restored,

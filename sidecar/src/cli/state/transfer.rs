@@ -1,24 +1,49 @@
-//! `state export` and `state import`: the directory as a `.tar.gz` file on a standard stream. They need no sidecar.
+//! `state export` and `state import`: the validator's files as a `.tar.gz` file on a standard stream. They need no sidecar.
 
+use std::fs::File;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::os::fd::AsFd as _;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use clap::{Args, value_parser};
+use sidecar_data::{Area, Reason};
 
-use crate::checkpoint::directory::Directory;
-use crate::checkpoint::scan::capture;
-use crate::checkpoint::{now_ms, tarball};
+use super::VolumeArgs;
+use crate::checkpoint::export::{self, Extent};
+use crate::checkpoint::scan::ScanError;
+use crate::checkpoint::staging::Staging;
+use crate::checkpoint::tarball;
 
 /// Flags of both commands.
 #[derive(Debug, Args)]
-pub(crate) struct TransferArgs {
-    /// Directory of the program
-    #[arg(long)]
-    dir: PathBuf,
-    /// Maximum size of the files in MiB, from 1 to 4096. They are in memory up to three times
+struct TransferArgs {
+    #[command(flatten)]
+    volume: VolumeArgs,
+    /// Maximum size of the data in MiB, from 1 to 4096
     #[arg(long, default_value_t = 256, value_parser = value_parser!(u32).range(1..=4096))]
     max_mib: u32,
+    /// Transfer all data without a size limit, as `backup all` and `restore all` do
+    #[arg(long, conflicts_with = "max_mib")]
+    all: bool,
+}
+
+impl TransferArgs {
+    fn bytes_max(&self) -> Option<u64> {
+        (!self.all).then_some(u64::from(self.max_mib) << 20)
+    }
+}
+
+/// Flags of `state export`.
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    #[command(flatten)]
+    transfer: TransferArgs,
+    /// Nothing uses the directory, so include the files of database servers such as Postgres
+    #[arg(long, requires = "all")]
+    stopped: bool,
+    /// Write a JSON report to standard error instead of warnings
+    #[arg(long)]
+    report: bool,
 }
 
 /// Flags of `state import`.
@@ -32,35 +57,52 @@ pub(crate) struct ImportArgs {
     /// Check the archive and the directory, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// The directory is a PVC from the pod template. Leave no `.mycelium-state` in it, unless files were replaced
+    #[arg(long)]
+    template_volume: bool,
 }
 
-impl TransferArgs {
-    fn open(&self) -> anyhow::Result<(Directory, u64)> {
-        ensure!(self.dir.is_dir(), "--dir: `{}` is not a directory: create or mount it", self.dir.display());
-        Ok((Directory { root: self.dir.clone() }, u64::from(self.max_mib) << 20))
+pub(super) fn export(args: &ExportArgs) -> anyhow::Result<()> {
+    let volume = &args.transfer.volume;
+    let extent = args.transfer.bytes_max().map_or(Extent::All { is_stopped: args.stopped }, Extent::Limited);
+    // `Stdout` would search the stream for line ends.
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let report = export::export(&volume.open()?, &volume.settings.exclude, extent, output)?;
+    let busy = report.skipped.iter().find(|one| one.reason == Reason::Busy && one.area() == Area::State);
+    if let (Some(busy), Extent::Limited(_)) = (busy, extent) {
+        bail!(ScanError::KeepsChanging(busy.path.clone().into()));
     }
-}
-
-pub(super) fn export(args: &TransferArgs) -> anyhow::Result<()> {
-    let (directory, bytes_max) = args.open()?;
-    let captured = capture(&directory.root, bytes_max)?;
-    if let Some(skipped) = &captured.skipped {
-        writeln!(io::stderr(), "warning: {skipped}")?;
+    if args.report {
+        return Ok(writeln!(io::stderr(), "{}", serde_json::to_string(&report)?)?);
     }
-    tarball::write(&captured.entries, io::stdout().lock()).context("cannot write the archive")
+    for skipped in &report.skipped {
+        writeln!(io::stderr(), "warning: the archive has no usable copy of {skipped}")?;
+    }
+    Ok(())
 }
 
 pub(super) fn import(args: &ImportArgs) -> anyhow::Result<()> {
-    let (directory, bytes_max) = args.transfer.open()?;
-    let entries =
-        tarball::read(io::stdin().lock(), bytes_max).context("cannot use the archive, and nothing has changed")?;
-    ensure!(args.replace || !directory.has_files(), "the directory has files: add --replace to replace them");
+    let volume = &args.transfer.volume;
+    let directory = volume.open()?;
+    let read = |staging: &mut Staging| {
+        let scope = tarball::read(io::stdin().lock(), args.transfer.bytes_max(), staging)
+            .context("cannot use the archive, and nothing has changed")?;
+        ensure!(
+            args.replace || !directory.has_data(&scope.areas),
+            "the directory has files: add --replace to replace them"
+        );
+        Ok(scope)
+    };
     if args.dry_run {
-        return Ok(());
+        return read(&mut Staging::default()).map(drop);
     }
-    let unwritable = || format!("cannot write to `{}`: check its owner and its free space", directory.root.display());
-    directory.finish().with_context(unwritable)?;
-    // With an earlier run, `state restore` would prefer the last checkpoint to these files.
-    let run = now_ms().max(directory.run()?.unwrap_or_default().saturating_add(1));
-    directory.replace(&entries).and_then(|()| directory.set_run(run)).with_context(unwritable)
+    directory.finish().with_context(|| directory.unwritable())?;
+    let run = directory.next_run()?;
+    let replaced = directory.replace(volume.settings.new_revision.as_deref(), read);
+    if args.template_volume {
+        directory.remove_records();
+        return replaced;
+    }
+    replaced?;
+    directory.set_run(run).with_context(|| directory.unwritable())
 }

@@ -33,7 +33,16 @@ impl Volume {
     }
 
     fn switch(&self, to: Option<Code>, id: &str, clean: Option<u64>) -> String {
-        switch(&SwitchArgs { dir: self.0.path().into(), to, id: id.into(), clean, report: None }).unwrap()
+        // An id such as `2b` is a further try of release 2.
+        let settings = Settings { new_revision: id.get(..1).map(String::from), ..Settings::default() };
+        switch(&SwitchArgs {
+            volume: VolumeArgs { dir: self.0.path().into(), settings },
+            to,
+            id: id.into(),
+            clean,
+            report: None,
+        })
+        .unwrap()
     }
 
     /// Runs the step twice, as after a reboot.
@@ -78,7 +87,7 @@ fn copy_of_an_earlier_update_is_not_restored_and_undo_only_copies() {
 
 #[test]
 fn environments_caches_and_logs_are_not_copied_and_stay() {
-    let others = "T/.venv/lib T/env/pyvenv.cfg T/native/target/CACHEDIR.TAG deep/.cache/model deep/events.log";
+    let others = "T/.venv/lib T/env/pyvenv.cfg T/native/target/CACHEDIR.TAG deep/.cache/torch/model deep/events.log";
     let volume = Volume::with(&[("deep/scores", "a"), ("T/native/code", "a")]);
     others.split(' ').for_each(|path| volume.write(path, "x"));
     symlink("/etc", volume.path("link")).unwrap();
@@ -98,7 +107,10 @@ fn environments_caches_and_logs_are_not_copied_and_stay() {
 fn files_above_the_limit_do_not_stop_the_update() {
     let volume = Volume::with(&[]);
     fs::File::create(volume.path("sparse")).unwrap().set_len(3 << 30).unwrap();
-    assert!(volume.start(Code::New, "1").contains("no copy of the files, because they have 3072.0 MiB"));
+    assert!(volume.switch(Some(Code::New), "1", None).contains("no copy of the files, because they have 3072.0 MiB"));
+    // A copy after a restart would contain what the new code has written.
+    volume.write("sparse", "converted");
+    assert!(volume.start(Code::New, "1").contains("has already run without one"));
     assert!(volume.start(Code::Old, "1").contains("keeps the newer files") && volume.path("sparse").exists());
 }
 
@@ -139,6 +151,10 @@ fn clean_keeps_only_the_state_and_deletes_nothing() {
     volume.write("T/code", "c");
     volume.switch(None, "", Some(7));
     assert_eq!(volume.read("scores T/.venv/hostile.pth S/unclean-7/subnet/.venv/hostile.pth T/code"), "a-bc");
+
+    fs::remove_dir_all(volume.path(SETS)).unwrap();
+    volume.switch(None, "", Some(7));
+    assert_eq!(volume.read("T/code"), "c", "a reboot has cleaned again");
 }
 
 #[test]
@@ -150,4 +166,48 @@ fn links_of_the_program_lead_nothing_outside() {
     volume.start(Code::New, "1");
     volume.start(Code::Old, "1");
     assert_eq!((outside.read("id"), fs::read_dir(outside.0.path()).unwrap().count()), ("1".into(), 1));
+}
+
+#[test]
+fn large_home_directory_is_reported_and_survives_the_rollback() {
+    let [scores, model] = ["scores", "models/large"].map(|name| format!(".mycelium-state/source/home/{name}"));
+    let volume = Volume::with(&[("T/db", "a"), (&scores, "a"), (&model, "")]);
+    fs::File::create(volume.path(&model)).unwrap().set_len(3 << 30).unwrap();
+    let result = volume.switch(Some(Code::New), "1", None);
+    assert!(result.ends_with("without `/code/home/models/large` (3.0 GiB, over the limit)"), "{result}");
+    for path in ["T/db", &scores, &model] {
+        volume.write(path, "b");
+    }
+    volume.start(Code::Old, "1");
+    assert_eq!(volume.read(&format!("T/db {scores} {model}")), "aab");
+}
+
+#[test]
+fn later_rollbacks_keep_earlier_sets_and_each_can_be_restored() {
+    let volume = Volume::with(&[("scores", "old")]);
+    let sets = Sets { root: volume.0.path().into() };
+    let fail = |id: &str| {
+        volume.start(Code::New, id);
+        volume.write("scores", id);
+        volume.start(Code::Old, id);
+    };
+    let contents = || {
+        let mut all: Vec<_> =
+            sets.list().iter().map(|set| volume.read(&format!("S/{}/state/scores", set.name))).collect();
+        all.sort();
+        all.join(" ")
+    };
+    ["1", "2", "2b", "2c", "2d"].into_iter().for_each(fail);
+    assert_eq!(contents(), "1 2 2d");
+
+    let first = sets.list().into_iter().find(|set| set.revision.as_deref() == Some("1")).unwrap();
+    for (name, scores) in [(&*first.name, "1"), ("aside", "2d"), ("before-restore", "1")] {
+        sets.restore(&sets.select(name).unwrap(), None).unwrap();
+        assert_eq!(volume.read("scores"), scores);
+    }
+    assert_eq!(contents(), "1 1 2 2d 2d old");
+    assert!(sets.select("../..").unwrap_err().to_string().contains("choose from [aside, aside-"));
+
+    ["3", "4", "5", "6", "7", "8", "9"].into_iter().for_each(fail);
+    assert_eq!(contents(), "2d 4 5 6 7 8 9");
 }

@@ -1,0 +1,64 @@
+//! Puts a checkpoint on the volume of a standby that takes over.
+
+use std::io;
+use std::path::Path;
+
+use sidecar_data::{Area, Class, Entry, Layout, NEEDS_CODE, Scope, Settings, Tree, Walker};
+use tracing::warn;
+
+use super::archive::{Files, Snapshot};
+use super::description::Description;
+use super::directory::Directory;
+use super::sets::{COPY, Sets};
+use super::staging::{Attributes, Item, Staging};
+
+pub(crate) fn apply(directory: &Directory, snapshot: &Snapshot, settings: &Settings) -> anyhow::Result<()> {
+    let volume = Tree::volume(&directory.root);
+    directory.replace(None, |staging| {
+        let scope = restored_scope(&snapshot.files, settings);
+        stage(&snapshot.files, &scope, &volume, Layout::Volume, staging)?;
+        Ok(scope)
+    })?;
+
+    let sets = Sets { root: directory.root.clone() };
+    let Some(id) = snapshot.update.as_ref().filter(|id| !sets.has(COPY, id)) else { return Ok(()) };
+    sets.create()?;
+    sets.record_missed_copy(id)?;
+    if let Some((revision, files)) = &snapshot.copy {
+        let description = Description::new(revision.as_deref(), restored_scope(files, settings));
+        let fill = |staging: &mut Staging| Ok(stage(files, &description.scope, &volume, Layout::Set, staging)?);
+        if let Err(error) = sets.save(COPY, id, &description, fill) {
+            warn!(
+                error = format!("{error:#}"),
+                "cannot save the files from before the update: a rollback will keep the newer ones"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The code on the volume is replaced too, because it can be edited or belong to another commit.
+fn restored_scope(files: &Files, settings: &Settings) -> Scope {
+    let mut scope = files.scope.clone();
+    scope.omitted.retain(|class| *class != Class::Code);
+    scope.areas.retain(|area| *area == Area::State || settings.has_source);
+    scope
+}
+
+fn stage(files: &Files, scope: &Scope, volume: &Tree, layout: Layout, staging: &mut Staging) -> io::Result<()> {
+    files.stage(layout, staging)?;
+    let checkout = files.entries.iter().find(|entry| entry.path() == Area::Checkout.path());
+    let Some(checkout) = checkout.filter(|_| scope.areas.contains(&Area::Checkout)) else { return Ok(()) };
+    let marker = Attributes { mode: 0o644, ..checkout.attributes() };
+    staging.add(&layout.locate(Path::new(NEEDS_CODE)), marker, Item::File(io::empty()))?;
+
+    // With the commits that this volume already has, the installer may not need the git server.
+    let path = Area::Checkout.path().join(".git");
+    if let Some(repository) = Entry::in_tree(volume, &path)? {
+        let mut copy = |entry: &Entry| staging.copy(entry, layout).map(|()| true).map_err(|cause| entry.error(cause));
+        if Walker::default().walk(&repository, &mut copy).is_err() {
+            staging.remove(&layout.locate(&path))?;
+        }
+    }
+    Ok(())
+}

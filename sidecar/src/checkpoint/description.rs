@@ -1,0 +1,59 @@
+//! `set.json`: which revision wrote a saved set of files, and what the set contains. Sets of version 1 have no such file.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use serde::{Deserialize, Serialize};
+use sidecar_data::{Area, Class, INTERNAL, Layout, Scope, Tree};
+use sidecar_util::check_version;
+
+use super::files::{read_record, write_record};
+
+const VERSION: u32 = 2;
+const FILE: &str = "set.json";
+
+/// What rollbacks, checkpoints and backups all leave out.
+pub(super) const NEVER_COPIED: [Class; 4] = [Class::Environment, Class::Cache, Class::Log, Class::Special];
+/// The areas of a set of version 1. A copy for a rollback is never made without them.
+pub(super) const CORE_AREAS: [Area; 4] = [Area::State, Area::Checkout, Area::Replaced, Area::Bittensor];
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Description {
+    version: u32,
+    pub(super) revision: Option<String>,
+    pub(crate) scope: Scope,
+}
+
+impl Description {
+    pub(super) fn new(revision: Option<&str>, scope: Scope) -> Self {
+        Self { version: VERSION, revision: revision.map(String::from), scope }
+    }
+
+    /// The path of the file in a set.
+    pub(super) fn path(layout: Layout) -> PathBuf {
+        match layout {
+            Layout::Set => FILE.into(),
+            Layout::Volume => [INTERNAL, FILE].iter().collect(),
+        }
+    }
+
+    pub(super) fn read(set: &Tree) -> anyhow::Result<Self> {
+        let Some(json) = read_record(&set.root, Self::path(set.layout))? else {
+            let scope = match set.layout {
+                Layout::Set => Scope::new(CORE_AREAS.into(), &NEVER_COPIED, &[".cache/".into()]),
+                Layout::Volume => Scope::plain(),
+            };
+            return Ok(Self::new(None, scope));
+        };
+        let path = set.root.join(Self::path(set.layout));
+        check_version(&path, &json, "version", VERSION)?;
+        serde_json::from_slice(&json).with_context(|| format!("`{}` is damaged", path.display()))
+    }
+
+    pub(super) fn write(&self, set: &Tree) -> std::io::Result<()> {
+        let path = set.root.join(Self::path(set.layout));
+        fs::create_dir_all(path.with_file_name(""))?;
+        write_record(&path, &serde_json::to_vec(self)?)
+    }
+}

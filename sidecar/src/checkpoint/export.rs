@@ -1,0 +1,305 @@
+//! Streams the validator's files into an archive while it runs. No file has to fit into memory.
+//!
+//! A stream cannot take anything back, but in a tar archive the last entry with a name wins. So further passes append the
+//! files that have changed, until a pass finds none. The archive then shows one moment. If the validator never pauses, each
+//! file is still whole, or it is reported. SQLite databases are copied last, under their locks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind, Read as _, Seek as _, Write};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use anyhow::{Context as _, ensure};
+use sidecar_data::{
+    Area, Class, Database, Entry, ExportReport, Need, PACKAGES, Reason, Scope, Selection, Size, Skipped, Tree,
+    database_file,
+};
+use tempfile::SpooledTempFile;
+
+use super::description::NEVER_COPIED;
+use super::directory::Directory;
+use super::scan::{PATIENCE, QUIET, has_lines};
+use super::staging::{Attributes, Item};
+use super::tarball::Writer;
+use super::{mebibytes, packages, sqlite};
+
+/// A pass through many files can take longer than [`PATIENCE`].
+const PASSES_MIN: u32 = 4;
+/// How often one file may be in the archive.
+const COPIES_MAX: u32 = 4;
+/// A larger database is buffered on the disk, and a larger file is only copied again if it may be damaged.
+const SMALL_BYTES: u32 = 16 << 20;
+/// Buffering a database must leave this much free, because the kubelet evicts pods when its disk runs low.
+const FREE_BYTES_MIN: u64 = 4 << 30;
+/// How far from its end a growing file is searched for its last whole line.
+const LINE_BYTES_MAX: u64 = 1 << 20;
+
+/// How much an archive contains.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Extent {
+    /// All of `state.path` except logs, and as much other data as fits into this many bytes.
+    Limited(u64),
+    /// All data, without wallets. The files of a database server only if it is stopped.
+    All { is_stopped: bool },
+}
+
+impl Extent {
+    fn need(self, entry: &Entry) -> Need {
+        let is_stopped = matches!(self, Self::All { is_stopped: true });
+        match entry.class {
+            _ if matches!(self, Self::Limited(_)) && Area::of(&entry.path) == Area::State => Need::Required,
+            // With its commit, the data can be restored even if the owner has deleted the repository.
+            Class::Code => Need::Uncounted,
+            Class::Key => Need::Impossible(Reason::Key),
+            _ if entry.database == Some(Database::Server) && !is_stopped => Need::Impossible(Reason::InUse),
+            _ => Need::Optional,
+        }
+    }
+}
+
+pub(crate) fn export(
+    directory: &Directory,
+    exclude: &[String],
+    extent: Extent,
+    output: impl Write,
+) -> anyhow::Result<ExportReport> {
+    ensure!(!directory.is_unfinished(), "a restore or rollback has not finished: try again when the validator runs");
+    let volume = Tree::volume(&directory.root);
+    let (mut scope, mut limit) = (Scope::new(volume.areas(), &NEVER_COPIED, exclude), Size::UNLIMITED);
+    if let Extent::Limited(bytes) = extent {
+        scope.has_whole_state = true;
+        limit.bytes = bytes;
+    }
+    let mut selection = Selection::new(&volume, scope)?;
+    let size = selection.fit(&Area::ALL, limit, &|entry| extent.need(entry))?;
+    ensure!(
+        size.fits(limit),
+        "state.path contains {}, and the limit is {}: raise --max-mib, add patterns to state.exclude, or use `backup all`",
+        mebibytes(size.bytes),
+        mebibytes(limit.bytes)
+    );
+
+    let mut export = Export {
+        archive: Writer::new(output, selection.scope())?,
+        pass: 0,
+        copied: BTreeMap::new(),
+        databases: BTreeSet::new(),
+        unlocked: BTreeSet::new(),
+        report: ExportReport { skipped: selection.scope().skipped.clone(), ..ExportReport::default() },
+    };
+    let mut busy = export.settle(&selection)?;
+    for path in export.databases.clone() {
+        export.add_database(&volume, &path).with_context(|| format!("cannot copy `{}`", path.display()))?;
+    }
+    if !export.unlocked.is_empty() {
+        busy = export.settle(&selection)?;
+    }
+    if let Some((attributes, list)) = packages::list(&volume) {
+        export.archive.add(Path::new(PACKAGES), attributes, list.len() as u64, Item::File(&*list))?;
+    }
+    export.finish(busy)
+}
+
+/// Changes whenever the content of a file does.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+struct Stamp {
+    inode: u64,
+    bytes: u64,
+    changed: Duration,
+}
+
+impl Stamp {
+    fn of(metadata: &Metadata) -> Self {
+        if metadata.is_dir() {
+            return Self::default();
+        }
+        let (seconds, nanoseconds) = (metadata.ctime().try_into(), metadata.ctime_nsec().try_into());
+        let changed = Duration::new(seconds.unwrap_or_default(), nanoseconds.unwrap_or_default());
+        Self { inode: metadata.ino(), bytes: metadata.len(), changed }
+    }
+
+    /// Whether the validator may be in the middle of writing the file.
+    fn is_fresh(self) -> bool {
+        UNIX_EPOCH.elapsed().is_ok_and(|now| now.abs_diff(self.changed) < QUIET)
+    }
+}
+
+/// The last copy of a path in the archive.
+#[derive(Default)]
+struct Copied {
+    stamp: Stamp,
+    /// Whether the file was unchanged for [`QUIET`] around the copy.
+    is_whole: bool,
+    /// Whether it is only usable with the other files of its database from the same moment.
+    is_in_database: bool,
+    is_data: bool,
+    copies: u32,
+    /// The last pass that has found the path.
+    pass: u32,
+}
+
+struct Export<W: Write> {
+    archive: Writer<W>,
+    pass: u32,
+    copied: BTreeMap<PathBuf, Copied>,
+    /// The SQLite databases that the passes leave out.
+    databases: BTreeSet<PathBuf>,
+    /// Those that could not be locked, and are copied like other files.
+    unlocked: BTreeSet<PathBuf>,
+    report: ExportReport,
+}
+
+impl<W: Write> Export<W> {
+    /// Repeats passes until nothing changes. Returns the files that may be inconsistent if that does not happen.
+    fn settle(&mut self, selection: &Selection) -> anyhow::Result<Vec<Skipped>> {
+        let mut changed = self.pass(selection, true)?;
+        let (deadline, last_pass) = (Instant::now() + PATIENCE, self.pass + PASSES_MIN);
+        while !changed.is_empty() && (self.pass < last_pass || Instant::now() < deadline) {
+            std::thread::sleep(QUIET);
+            changed = self.pass(selection, false)?;
+        }
+        let is_doubtful = |copied: &Copied| copied.is_in_database || (copied.copies > 0 && !copied.is_whole);
+        changed.retain(|path| is_doubtful(&self.copied[path]));
+        Ok(changed.iter().map(|path| Skipped::new(path, self.copied[path].stamp.bytes, Reason::Busy)).collect())
+    }
+
+    /// Returns the paths that are new, changed or gone.
+    fn pass(&mut self, selection: &Selection, is_first: bool) -> anyhow::Result<Vec<PathBuf>> {
+        self.pass += 1;
+        let mut changed = Vec::new();
+        selection.walk(|entry| {
+            if entry.metadata.is_file() && self.databases.contains(database_file(&entry.path)) {
+                return anyhow::Ok(());
+            }
+            let mut copied = self.copied.remove(&entry.path).unwrap_or_default();
+            match self.update(entry, &mut copied, is_first) {
+                Ok(false) => {}
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    return Err(error).context(format!("cannot copy `{}`", entry.path.display()));
+                }
+                _ => changed.push(entry.path.clone()),
+            }
+            self.copied.insert(entry.path.clone(), Copied { pass: self.pass, ..copied });
+            Ok(())
+        })?;
+        let gone = self.copied.iter().filter(|(_, copied)| copied.pass + 1 == self.pass && copied.copies > 0);
+        changed.extend(gone.map(|(path, _)| path.clone()));
+        Ok(changed)
+    }
+
+    /// Copies an entry if that improves the archive. Returns whether the entry differed from its last copy.
+    fn update(&mut self, entry: &Entry, copied: &mut Copied, is_first: bool) -> io::Result<bool> {
+        let stamp = Stamp::of(&entry.metadata);
+        copied.is_data = entry.class != Class::Code && !entry.metadata.is_dir();
+        copied.is_in_database = entry.database.is_some() || self.unlocked.contains(database_file(&entry.path));
+        if copied.copies > 0 && copied.stamp == stamp {
+            copied.is_whole = true;
+            return Ok(false);
+        }
+        if stamp.is_fresh() && (!is_first || copied.copies > 0) {
+            return Ok(!(has_lines(&entry.path) && copied.is_whole && stamp.bytes > copied.stamp.bytes));
+        }
+        let is_good_enough = copied.is_whole && !copied.is_in_database && stamp.bytes > SMALL_BYTES.into();
+        if copied.copies >= COPIES_MAX || is_good_enough {
+            return Ok(true);
+        }
+        if entry.metadata.is_file() {
+            let file = entry.open()?;
+            if !self.unlocked.contains(&entry.path) && sqlite::is_database(&file)? {
+                self.databases.insert(entry.path.clone());
+                return Ok(false);
+            }
+            self.add_file(&entry.path, &file, copied)?;
+        } else {
+            let item = if entry.metadata.is_dir() { Item::<File>::Directory } else { Item::Link(entry.link()?) };
+            self.archive.add(&entry.path, Attributes::of(&entry.metadata), 0, item)?;
+            copied.stamp = stamp;
+            copied.is_whole = true;
+        }
+        copied.copies += 1;
+        Ok(true)
+    }
+
+    fn add_file(&mut self, path: &Path, mut file: &File, copied: &mut Copied) -> io::Result<()> {
+        let metadata = file.metadata()?;
+        let mut stamp = Stamp::of(&metadata);
+        if has_lines(path) && stamp.is_fresh() {
+            stamp.bytes = end_of_last_line(file, stamp.bytes)?;
+        }
+        file.rewind()?;
+        self.archive.add(path, Attributes::of(&metadata), stamp.bytes, Item::File(file))?;
+        let after = file.metadata()?;
+        // A file that was replaced by a rename keeps its content.
+        let is_unchanged = (after.len(), after.modified()?) == (metadata.len(), metadata.modified()?);
+        let has_whole_lines = has_lines(path) && after.len() >= metadata.len();
+        copied.is_whole = has_whole_lines || (is_unchanged && !stamp.is_fresh());
+        copied.stamp = stamp;
+        Ok(())
+    }
+
+    fn add_database(&mut self, volume: &Tree, path: &Path) -> io::Result<()> {
+        let Some(entry) = Entry::in_tree(volume, path)? else { return Ok(()) };
+        let directory = entry.parent.as_ref().ok_or(ErrorKind::NotFound)?;
+        let Ok(Some(files)) = sqlite::copy(directory, entry.name(), buffer) else {
+            self.databases.remove(path);
+            self.unlocked.insert(path.into());
+            return Ok(());
+        };
+        for (name, metadata, mut content) in files {
+            let (path, bytes) = (path.with_file_name(name), content.stream_position()?);
+            content.rewind()?;
+            self.archive.add(&path, Attributes::of(&metadata), bytes, Item::File(content))?;
+            self.copied.remove(&path);
+            self.count(&path, bytes);
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, path: &Path, bytes: u64) {
+        *self.report.data_files.entry(Area::of(path)).or_default() += 1;
+        self.report.data_bytes += bytes;
+    }
+
+    fn finish(mut self, busy: Vec<Skipped>) -> anyhow::Result<ExportReport> {
+        let mut removed = Vec::new();
+        for (path, copied) in std::mem::take(&mut self.copied).into_iter().filter(|(_, copied)| copied.copies > 0) {
+            // A file that only the last pass has missed may just have been rewritten.
+            if copied.pass + 1 < self.pass {
+                removed.push(path);
+            } else if copied.is_data {
+                self.count(&path, copied.stamp.bytes);
+            }
+        }
+        self.archive.finish(&removed).context("cannot write the archive")?;
+        self.report.skipped.extend(busy);
+        Ok(self.report)
+    }
+}
+
+fn end_of_last_line(file: &File, bytes: u64) -> io::Result<u64> {
+    let start = bytes.saturating_sub(LINE_BYTES_MAX);
+    let mut end = vec![0; usize::try_from(bytes - start).unwrap_or_default()];
+    let read = file.read_at(&mut end, start)?;
+    Ok(end[..read].iter().rposition(|byte| *byte == b'\n').map_or(bytes, |last| start + last as u64 + 1))
+}
+
+/// Copies a locked file at the speed of the disk. The validator must not wait for a slow connection.
+fn buffer(mut file: &File, deadline: Option<Instant>) -> io::Result<SpooledTempFile> {
+    let bytes = file.metadata()?.len();
+    if bytes > SMALL_BYTES.into() {
+        let disk = rustix::fs::statvfs(std::env::temp_dir())?;
+        if disk.f_bavail * disk.f_frsize < bytes + FREE_BYTES_MIN {
+            return Err(ErrorKind::StorageFull.into());
+        }
+    }
+    let mut buffer = SpooledTempFile::new(SMALL_BYTES as usize);
+    file.rewind()?;
+    while io::copy(&mut file.take(SMALL_BYTES.into()), &mut buffer)? == u64::from(SMALL_BYTES) {
+        if deadline.is_some_and(|deadline| Instant::now() > deadline) {
+            return Err(ErrorKind::TimedOut.into());
+        }
+    }
+    Ok(buffer)
+}

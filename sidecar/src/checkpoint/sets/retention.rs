@@ -1,0 +1,186 @@
+//! Lists the saved sets, and keeps them within their limits.
+//!
+//! Only earlier sets, which have a time in their name, are ever deleted. Copies from before an update go first: the
+//! validator has continued from those, while the other sets contain files that exist nowhere else.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+
+use anyhow::ensure;
+use jiff::Timestamp;
+use sidecar_data::{Area, Class, Entry, Need, ReadError, Reason, Scope, Selection, SetSummary, Size, Tree};
+use sidecar_util::rename_durably;
+
+use super::{ASIDE, BEFORE_RESTORE, COPY, SETS, Sets};
+use crate::checkpoint::description::{CORE_AREAS, Description, NEVER_COPIED};
+use crate::checkpoint::directory::{Directory, PREVIOUS};
+use crate::checkpoint::files::{discard, exists, is_directory, is_foreign};
+use crate::checkpoint::mebibytes;
+
+/// The limit of a copy, during which the program is down. It also applies to all earlier sets together.
+const LIMIT: Size = Size { bytes: 2 << 30, entries: 100_000 };
+const EARLIER_SETS_MAX: usize = 5;
+/// A copy may also take this share of the free space of a fuller volume. Local volumes share the disk of their machine.
+const SMALL_SHARE: u64 = 20;
+const KINDS: [&str; 3] = [COPY, ASIDE, BEFORE_RESTORE];
+
+/// For an earlier set, the name that it had at first.
+fn former_name(name: &str) -> Option<&'static str> {
+    let is_time = |rest: &str| rest.starts_with('-') && rest.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit());
+    KINDS.into_iter().find(|kind| name.strip_prefix(kind).is_some_and(is_time))
+}
+
+impl Sets {
+    /// All sets by name, with the files that the last archive or checkpoint has replaced.
+    pub(super) fn all(&self) -> BTreeMap<String, Tree> {
+        let mut all = BTreeMap::from([(PREVIOUS.into(), Directory { root: self.root.clone() }.previous())]);
+        for found in fs::read_dir(self.root.join(SETS)).into_iter().flatten().flatten() {
+            let name = found.file_name().to_string_lossy().into_owned();
+            if KINDS.contains(&&*name) || former_name(&name).is_some() {
+                all.insert(name, Tree::set(found.path()));
+            }
+        }
+        all.retain(|_, set| is_directory(&set.root));
+        all
+    }
+
+    /// All sets, the oldest first.
+    pub(crate) fn list(&self) -> Vec<SetSummary> {
+        summarize(self.all().into_iter())
+    }
+
+    /// The sets that may be deleted, in that order.
+    fn earlier(&self) -> Vec<SetSummary> {
+        let mut earlier = summarize(self.all().into_iter().filter(|(name, _)| former_name(name).is_some()));
+        earlier.sort_by_key(|set| former_name(&set.name) != Some(COPY));
+        earlier
+    }
+
+    /// Frees the name of a set. Of all tries of one release, the first and the latest keep their sets.
+    pub(super) fn shelve(&self, name: &str) -> io::Result<()> {
+        let set = self.tree(name);
+        let own = revision(&set).filter(|_| name != BEFORE_RESTORE);
+        let is_first_try = |(other, tree): (&String, &Tree)| former_name(other) == Some(name) && revision(tree) == own;
+        if !is_directory(&set.root) || (own.is_some() && self.all().iter().any(is_first_try)) {
+            return discard(&set.root);
+        }
+        let mut new_name = format!("{name}-{}", time(&set).strftime("%Y%m%d-%H%M%S"));
+        while exists(&self.own(&new_name)) {
+            new_name += "-2";
+        }
+        rename_durably(&set.root, &self.own(&new_name))
+    }
+
+    /// Deletes the earlier sets that exceed their number or their size.
+    pub(crate) fn trim(&self) {
+        let (mut count, mut bytes) = (0, 0);
+        for set in self.earlier().into_iter().rev() {
+            if count < EARLIER_SETS_MAX && bytes + set.bytes <= LIMIT.bytes {
+                count += 1;
+                bytes += set.bytes;
+            } else {
+                let _ = discard(&self.own(&set.name));
+            }
+        }
+    }
+
+    /// The free and the total bytes of the volume.
+    pub(super) fn space(&self) -> io::Result<(u64, u64)> {
+        let volume = rustix::fs::statvfs(&self.root)?;
+        Ok((volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize))
+    }
+
+    /// Selects the files for a new copy, and deletes earlier sets that are in its way. Also returns the size of the copy.
+    pub(super) fn make_room(&self, exclude: &[String]) -> anyhow::Result<(Selection, u64)> {
+        let select = |bytes: u64| {
+            let volume = Tree::volume(&self.root);
+            let mut selection = Selection::new(&volume, Scope::new(volume.areas(), &NEVER_COPIED, exclude))?;
+            let size = selection.fit(&Area::ALL, Size { bytes, ..LIMIT }, &need)?;
+            ensure!(size.entries <= LIMIT.entries, "there are more than {} of them", LIMIT.entries);
+            ensure!(size.bytes <= LIMIT.bytes, "they have {}, and the limit is 2 GiB", mebibytes(size.bytes));
+            Ok((selection, size.bytes))
+        };
+        let room_with = |freed: u64| self.space().map(|(free, total)| room(free + freed, total));
+        let (selection, wanted) = select(LIMIT.bytes)?;
+        if wanted <= room_with(0)? {
+            return Ok((selection, wanted));
+        }
+        let ((_, required), earlier) = (select(0)?, self.earlier());
+        let can_fit = required <= room_with(earlier.iter().map(|set| set.bytes).sum())?;
+        for set in earlier {
+            let is_copy = former_name(&set.name) == Some(COPY);
+            if (is_copy && wanted > room_with(0)?) || (can_fit && required > room_with(0)?) {
+                discard(&self.own(&set.name))?;
+            }
+        }
+        ensure!(
+            required <= room_with(0)?,
+            "they have {}, and less than half of the volume would stay free: raise state.size",
+            mebibytes(required)
+        );
+        select(room_with(0)?)
+    }
+}
+
+/// The home directory and `.cache` often contain models, which must not prevent a copy of the rest.
+fn need(entry: &Entry) -> Need {
+    let is_in_cache = entry.class != Class::Code && entry.path.iter().any(|part| part == ".cache");
+    if entry.metadata.is_dir() && is_foreign(&entry.local) {
+        Need::Impossible(Reason::Inaccessible)
+    } else if CORE_AREAS.contains(&Area::of(&entry.path)) && !is_in_cache {
+        Need::Required
+    } else {
+        Need::Optional
+    }
+}
+
+/// How large a copy may be.
+fn room(free: u64, total: u64) -> u64 {
+    free.saturating_sub(total / 2).max(free / SMALL_SHARE).min(LIMIT.bytes)
+}
+
+fn summarize(sets: impl Iterator<Item = (String, Tree)>) -> Vec<SetSummary> {
+    let summary = |(name, set): (String, Tree)| {
+        let skipped = Description::read(&set).map(|found| found.scope.skipped).unwrap_or_default();
+        SetSummary { name, revision: revision(&set), time_ms: time(&set).as_millisecond(), bytes: size(&set), skipped }
+    };
+    let mut summaries: Vec<_> = sets.map(summary).collect();
+    summaries.sort_by_key(|set| set.time_ms);
+    summaries
+}
+
+fn revision(set: &Tree) -> Option<String> {
+    Description::read(set).ok()?.revision
+}
+
+fn time(set: &Tree) -> Timestamp {
+    let paths = [set.root.join(Description::path(set.layout)), set.root.clone()];
+    paths.iter().find_map(|path| fs::symlink_metadata(path).ok()?.modified().ok()?.try_into().ok()).unwrap_or_default()
+}
+
+/// The size of a set, as far as it can be read.
+pub(super) fn size(set: &Tree) -> u64 {
+    let mut bytes = 0;
+    if let Ok(everything) = Selection::replaced_by(set, Scope::new(Area::ALL.into(), &[], &[])) {
+        let _ = everything.walk(|entry| {
+            bytes += entry.bytes();
+            Ok::<_, ReadError>(())
+        });
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_leaves_half_of_the_volume_free_unless_it_is_small() {
+        let fits = |(bytes, free): (u64, u64)| bytes << 20 <= room(free << 20, 30_000 << 20);
+        assert_eq!(
+            [(2048, 20_000), (2049, 29_000), (1000, 16_000), (1000, 15_999), (50, 1000)].map(fits),
+            [true, false, true, false, true]
+        );
+    }
+}

@@ -1,0 +1,144 @@
+//! Writes the files of a checkpoint, an archive or a set into a new directory.
+//!
+//! The names are not trusted, and this process can be root. So nothing is written outside the directory or through a symlink.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown, lchown, symlink};
+use std::path::{Component, Path, PathBuf};
+
+use rustix::fs::{Timespec, Timestamps, futimens};
+use sidecar_data::{Entry, Layout};
+
+use super::files::{remove, sync};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Attributes {
+    pub(super) mode: u32,
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+    /// Seconds since 1970, and nanoseconds.
+    pub(super) modified: (i64, i64),
+}
+
+impl Attributes {
+    pub(super) fn of(metadata: &Metadata) -> Self {
+        let modified = (metadata.mtime(), metadata.mtime_nsec());
+        Self { mode: metadata.mode() & 0o7777, uid: metadata.uid(), gid: metadata.gid(), modified }
+    }
+
+    pub(super) fn apply(self, file: &File) -> io::Result<()> {
+        let time = Timespec { tv_sec: self.modified.0, tv_nsec: self.modified.1 };
+        futimens(file, &Timestamps { last_access: time, last_modification: time })?;
+        file.set_permissions(Permissions::from_mode(self.mode))?;
+        // Only root may give a file away, and other users can choose among their groups.
+        let _ = fchown(file, Some(self.uid), Some(self.gid)).or_else(|_| fchown(file, None, Some(self.gid)));
+        Ok(())
+    }
+}
+
+/// What to create at a path.
+pub(super) enum Item<R> {
+    Directory,
+    File(R),
+    /// Contains the target.
+    Link(PathBuf),
+}
+
+/// The default only checks the names, and writes nothing.
+#[derive(Default)]
+pub(crate) struct Staging {
+    root: Option<PathBuf>,
+    /// Their attributes are set last, because a new file changes the time of its directory.
+    directories: BTreeMap<PathBuf, Option<Attributes>>,
+    links: BTreeSet<PathBuf>,
+}
+
+impl Staging {
+    pub(super) fn create(root: &Path) -> io::Result<Self> {
+        fs::create_dir(root)?;
+        Ok(Self { root: Some(root.into()), ..Self::default() })
+    }
+
+    /// Adds an entry at a relative path. As with tar, it replaces an earlier entry with that path.
+    pub(super) fn add(&mut self, path: &Path, attributes: Attributes, item: Item<impl Read>) -> io::Result<()> {
+        let Some(parent) = path.parent() else { return self.check(path) };
+        if matches!(item, Item::Directory) && self.directories.contains_key(path) {
+            self.directories.insert(path.into(), Some(attributes));
+            return Ok(());
+        }
+        self.remove(path)?;
+        match item {
+            Item::Directory => drop(self.directories.insert(path.into(), Some(attributes))),
+            Item::Link(_) => drop(self.links.insert(path.into())),
+            Item::File(_) => {}
+        }
+        let Some(root) = &self.root else { return Ok(()) };
+        if !self.directories.contains_key(parent) {
+            fs::create_dir_all(root.join(parent))?;
+            for above in parent.ancestors() {
+                self.directories.entry(above.into()).or_default();
+            }
+        }
+        let local = root.join(path);
+        match item {
+            Item::Directory => fs::create_dir(local),
+            Item::Link(target) => {
+                symlink(target, &local)?;
+                let _ = lchown(local, Some(attributes.uid), Some(attributes.gid));
+                Ok(())
+            }
+            Item::File(mut content) => {
+                let mut file = File::create_new(local)?;
+                io::copy(&mut content, &mut file)?;
+                // No file gets the right to run as its owner.
+                Attributes { mode: attributes.mode & 0o777, ..attributes }.apply(&file)
+            }
+        }
+    }
+
+    /// Copies an entry from another directory.
+    pub(super) fn copy(&mut self, entry: &Entry, layout: Layout) -> io::Result<()> {
+        let item = match entry.metadata.file_type() {
+            kind if kind.is_dir() => Item::Directory,
+            kind if kind.is_symlink() => Item::Link(entry.link()?),
+            kind if kind.is_file() => Item::File(entry.open()?),
+            _ => return Ok(()),
+        };
+        self.add(&layout.locate(&entry.path), Attributes::of(&entry.metadata), item)
+    }
+
+    /// Removes an entry that was added before, if there is one.
+    pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
+        self.check(path)?;
+        self.links.remove(path);
+        if self.directories.contains_key(path) {
+            self.directories.retain(|directory, _| !directory.starts_with(path));
+            self.links.retain(|link| !link.starts_with(path));
+        }
+        match self.root.as_ref().map(|root| remove(&root.join(path))) {
+            Some(Err(error)) if error.kind() != ErrorKind::NotADirectory => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn check(&self, path: &Path) -> io::Result<()> {
+        let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
+        if is_plain && !path.ancestors().skip(1).any(|above| self.links.contains(above)) {
+            return Ok(());
+        }
+        Err(io::Error::new(ErrorKind::InvalidData, "the path leads outside the directory, or through a symlink"))
+    }
+
+    /// Completes the directories, and waits for the disk.
+    pub(super) fn finish(self) -> io::Result<()> {
+        let Some(root) = self.root else { return Ok(()) };
+        for (path, attributes) in self.directories.into_iter().rev() {
+            if let Some(attributes) = attributes {
+                attributes.apply(&File::open(root.join(path))?)?;
+            }
+        }
+        sync(&root)
+    }
+}

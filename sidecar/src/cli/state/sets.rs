@@ -1,0 +1,37 @@
+//! `state sets` and `state restore-set`: the files that updates, rollbacks and restores have saved on the volume.
+
+use anyhow::Context as _;
+use clap::Args;
+
+use super::VolumeArgs;
+use crate::checkpoint::sets::Sets;
+use crate::cli::client::show;
+
+/// Flags of `state restore-set`.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreSetArgs {
+    #[command(flatten)]
+    volume: VolumeArgs,
+    /// Name of the set, such as `copy` or `aside`
+    #[arg(long)]
+    set: String,
+    /// Check the set and the free space, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) fn list(args: &VolumeArgs) -> anyhow::Result<()> {
+    show(&(serde_json::to_string(&Sets { root: args.open()?.root }.list())? + "\n"))
+}
+
+pub(super) fn restore(args: &RestoreSetArgs) -> anyhow::Result<()> {
+    let directory = args.volume.open()?;
+    let sets = Sets { root: directory.root.clone() };
+    if args.dry_run {
+        return sets.select(&args.set).map(drop);
+    }
+    directory.finish().with_context(|| directory.unwritable())?;
+    let (set, run) = (sets.select(&args.set)?, directory.next_run()?);
+    sets.restore(&set, args.volume.settings.new_revision.as_deref()).with_context(|| directory.unwritable())?;
+    directory.set_run(run).with_context(|| directory.unwritable())
+}
