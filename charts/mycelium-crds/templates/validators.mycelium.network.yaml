@@ -1066,14 +1066,15 @@ spec:
                   initialCommit:
                     description: |-
                       Full hash of the commit that the first pod runs, in place of the newest one of `ref`. It gets exactly the versions of
-                      `initialRequirements`, and later commits keep packages that their lock file does not name. `adopt` enters the commit of your clone.
+                      `initialRequirements`, and later commits keep packages that their lock file does not name. `adopt` sets it to the commit of
+                      your clone until the migration has succeeded.
                     nullable: true
                     pattern: ^([0-9a-f]{40}|[0-9a-f]{64})$
                     type: string
                   initialRequirements:
                     description: |-
                       Python packages that an empty virtual environment gets before the installation, at most 1000. They keep their versions unless
-                      a commit needs others. `import` enters those of your old environment.
+                      a commit needs others, and stay installed if its lock file does not name them. `import` enters those of your old environment.
 
                       Example: `["numpy==2.0.2"]`
                     items:
@@ -1144,7 +1145,7 @@ spec:
                 nullable: true
                 properties:
                   checkpoint:
-                    description: "How the directory is copied to the standbys of a Validator with `replicas`. Default: every minute, up to 16 MiB."
+                    description: "How the data is copied to the standbys of a Validator with `replicas`. Default: every minute, up to 16 MiB."
                     nullable: true
                     properties:
                       intervalSeconds:
@@ -1164,6 +1165,18 @@ spec:
                         minimum: 1.0
                         type: integer
                     type: object
+                  exclude:
+                    description: |-
+                      Up to 64 gitignore patterns for files that backups, checkpoints and rollbacks leave out. They are relative to each data
+                      directory: `path`, the git checkout, the home directory, and each PVC in `template`. With standbys, a change restarts the pod.
+
+                      Example: `["models/", "*.ckpt"]`
+                    items:
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    type: array
                   path:
                     default: ~/.bittensor/miners
                     description: |-
@@ -4806,6 +4819,12 @@ spec:
                     minimum: 60.0
                     nullable: true
                     type: integer
+                  restoreFiles:
+                    description: |-
+                      Whether an automatic rollback restores the files from before the update. If false, it saves a copy of the current files and
+                      keeps them, as `undo` does. Choose false if the files must match a database on another volume. Default: true.
+                    nullable: true
+                    type: boolean
                   retries:
                     description: |-
                       Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses.
@@ -4872,9 +4891,9 @@ spec:
                     nullable: true
                     type: string
                   outdated:
-                    description: >-
-                      Whether they have failed for three intervals. A move then waits for the volume,
-                      as it does without a copy.
+                    description: |-
+                      Whether they have failed for three intervals, or lack data that the validator keeps writing.
+                      A move then waits for the volume, as it does without a copy.
                     type: boolean
                   time:
                     description: Last time at which the copy was equal to the directory.
@@ -5304,9 +5323,9 @@ spec:
                     nullable: true
                     type: string
                   outdated:
-                    description: >-
-                      Whether they have failed for three intervals. A move then waits for the volume,
-                      as it does without a copy.
+                    description: |-
+                      Whether they have failed for three intervals, or lack data that the validator keeps writing.
+                      A move then waits for the volume, as it does without a copy.
                     type: boolean
                   time:
                     description: Last time at which the copy was equal to the directory.

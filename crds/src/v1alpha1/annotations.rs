@@ -4,6 +4,12 @@
 pub const ACTIVE_REPLICA: &str = "mycelium.network/active-replica";
 /// Of a node: the Kubernetes node that the scheduler should prefer for its next pods.
 pub const PREFERRED_MACHINE: &str = "mycelium.network/preferred-machine";
+/// Of a node: its [first-start instructions](super::first_start) are no part of its revision. Removing them together with this
+/// annotation restarts nothing.
+pub const FIRST_START: &str = "mycelium.network/first-start";
+
+/// Of a claim: the time at which its replica got another claim. Users remove it to return to this one.
+pub const LEFT_BEHIND: &str = "mycelium.network/left-behind";
 
 /// Of a pod: the request to replace it. The value of each request is its time.
 pub const RESTART: &str = "mycelium.network/restart";

@@ -156,6 +156,14 @@ pub mod reason {
     pub const VOLUME_CANNOT_MOVE: &str = "VolumeCannotMove";
     /// The program has started from an outdated checkpoint, and another volume has newer files.
     pub const CHECKPOINT_OUTDATED: &str = "CheckpointOutdated";
+    /// The checkpoint lacks data that the validator keeps writing, so a failover waits for the disk.
+    pub const DATA_NOT_COPIED: &str = "DataNotCopied";
+    /// The checkpoint lacks only files that do not change, such as a model. A failover does not wait for them.
+    pub const STATIC_FILES_SKIPPED: &str = "StaticFilesSkipped";
+    /// The checkpoint lacks the files from before the update that is on trial, so a rollback on a standby could not restore them.
+    pub const NO_ROLLBACK_COPY: &str = "NoRollbackCopy";
+    /// The pod was created by an earlier release, whose checkpoints lack the git checkout and the home directory.
+    pub const CHECKOUT_NOT_COPIED: &str = "CheckoutNotCopied";
     /// The old pod is terminating. The operator creates the new pod after that.
     pub const REPLACING: &str = "Replacing";
     /// The pod waits, because another pod of the Network restarts first.

@@ -86,7 +86,8 @@ pub struct CheckpointStatus {
     /// Time since which later copies have failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<Time>,
-    /// Whether they have failed for three intervals. A move then waits for the volume, as it does without a copy.
+    /// Whether they have failed for three intervals, or lack data that the validator keeps writing.
+    /// A move then waits for the volume, as it does without a copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outdated: bool,
     /// Name of the claim whose directory was copied.

@@ -5,6 +5,13 @@ pub const CONTAINER: &str = "mycelium-files";
 /// The directory in the program's containers that has the copy, and the files that were put aside.
 pub const SETS_DIR: &str = "/var/run/mycelium-files";
 
+/// The pod's volume for `spec.state`.
+pub const DATA_VOLUME: &str = "mycelium-data";
+/// The name of that volume's claim is this and the name of the pod. Standbys and failovers append `.REPLICA.GENERATION`.
+pub const DATA_CLAIM_PREFIX: &str = "data-";
+/// The sidecar's user and group, and the default `fsGroup` of a pod.
+pub const SIDECAR_ID: i64 = 65532;
+
 /// Name of the Secret with the last lines of the pods that were removed. `pod` is the name of the node's pod.
 pub fn logs_secret(pod: &str) -> String {
     format!("{pod}-last-lines")

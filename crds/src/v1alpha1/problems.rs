@@ -250,8 +250,7 @@ fn late_weights(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
     };
     let mut message = format!("the last weights are from block {last}, and {limit}");
     if node.phase == Some(Phase::OnTrial) {
-        message +=
-            ": the new pod stays until its trial ends. Unless it is still warming up, run `kubectl mycelium undo`";
+        message += ": the new pod stays until its trial ends. Unless it is still warming up, run `kubectl mycelium undo --restore-files`";
     }
     Some(Problem::new(health, WEIGHTS_LATE, message))
 }

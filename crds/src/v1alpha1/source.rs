@@ -31,7 +31,8 @@ pub struct SourceSpec {
     #[schemars(length(min = 1, max = 200))]
     pub git_ref: Option<String>,
     /// Full hash of the commit that the first pod runs, in place of the newest one of `ref`. It gets exactly the versions of
-    /// `initialRequirements`, and later commits keep packages that their lock file does not name. `adopt` enters the commit of your clone.
+    /// `initialRequirements`, and later commits keep packages that their lock file does not name. `adopt` sets it to the commit of
+    /// your clone until the migration has succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^([0-9a-f]{40}|[0-9a-f]{64})$"))]
     pub initial_commit: Option<String>,
@@ -43,7 +44,7 @@ pub struct SourceSpec {
     #[schemars(length(min = 1, max = 8192))]
     pub install: Option<String>,
     /// Python packages that an empty virtual environment gets before the installation, at most 1000. They keep their versions unless
-    /// a commit needs others. `import` enters those of your old environment.
+    /// a commit needs others, and stay installed if its lock file does not name them. `import` enters those of your old environment.
     ///
     /// Example: `["numpy==2.0.2"]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

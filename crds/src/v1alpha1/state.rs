@@ -29,16 +29,24 @@ pub struct StateSpec {
     /// Storage class of the volume. Cannot be changed. Default: `storage.storageClassName`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_class_name: Option<String>,
-    /// How the directory is copied to the standbys of a Validator with `replicas`. Default: every minute, up to 16 MiB.
+    /// How the data is copied to the standbys of a Validator with `replicas`. Default: every minute, up to 16 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointSpec>,
+    /// Up to 64 gitignore patterns for files that backups, checkpoints and rollbacks leave out. They are relative to each data
+    /// directory: `path`, the git checkout, the home directory, and each PVC in `template`. With standbys, a change restarts the pod.
+    ///
+    /// Example: `["models/", "*.ckpt"]`
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
+    pub exclude: Vec<String>,
 }
 
 impl StateSpec {
     /// The state of a node with `source`. The API server fills in the default size, so that value counts as not set.
     pub fn with_source(own: Option<Self>) -> Self {
         let (path, size) = (Self::default_path(), Self::default_size());
-        let mut state = own.unwrap_or(Self { path, size, storage_class_name: None, checkpoint: None });
+        let mut state =
+            own.unwrap_or(Self { path, size, storage_class_name: None, checkpoint: None, exclude: Vec::new() });
         if state.size == Self::default_size() {
             state.size = Quantity("30Gi".into());
         }

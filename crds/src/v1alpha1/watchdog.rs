@@ -34,6 +34,10 @@ pub struct WatchdogSpec {
     /// is on the volume of `state`. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_files: Option<bool>,
+    /// Whether an automatic rollback restores the files from before the update. If false, it saves a copy of the current files and
+    /// keeps them, as `undo` does. Choose false if the files must match a database on another volume. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_files: Option<bool>,
 }
 
 /// How a pod has shown that it works.

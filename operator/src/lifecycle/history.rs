@@ -33,6 +33,9 @@ pub(crate) struct History {
     pub(crate) machine: Option<String>,
     /// Time of a request to install anew, until a pod has done so.
     pub(crate) clean: Option<Timestamp>,
+    /// Set if the node was restored from a backup: the digests that its first pod runs. The plugin stores these, not the operator.
+    #[serde(skip)]
+    pub(crate) restored_images: Option<Vec<Update>>,
 }
 
 /// A pod that has passed its trial.

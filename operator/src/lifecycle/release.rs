@@ -252,7 +252,10 @@ fn wait(
     if !timing::is_approved(spec, &waiting.updates) {
         return Some(Wait::Approval);
     }
-    if spec.wait_for_first_pod && !is_urgent && awaits_first_pod(facts, history, assessment) {
+    if (spec.wait_for_first_pod || history.restored_images.is_some())
+        && !is_urgent
+        && awaits_first_pod(facts, history, assessment)
+    {
         return Some(Wait::FirstPod);
     }
     let due = waiting.since + Duration::from_secs(spec.delay_seconds.unwrap_or(0).into());
@@ -290,8 +293,14 @@ fn wait(
 /// Whether the first pod may still show that the program works here as it did before its move.
 fn awaits_first_pod(facts: &Facts<'_>, history: &History, assessment: &Assessment) -> bool {
     let has_worked = history.working.as_ref().is_some_and(|working| working.proof != Proof::Ready);
-    if has_worked || history.entries.len() > 1 {
+    // The entries from a backup have no revision.
+    let revisions = history.entries.iter().filter(|entry| entry.revision != Revision::default()).count();
+    if has_worked || revisions > 1 {
         return false;
+    }
+    // A container that waits for the restore of the store looks like one that fails.
+    if history.restored_images.is_some() && facts.node.is_in_first_start {
+        return true;
     }
     let Some(pod) = facts.live() else { return true };
     if pod_health::cannot_pull(pod) || pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) {

@@ -105,7 +105,7 @@ fn behind(facts: &Facts<'_>, history: &History, target: &Target, action: &Action
     {
         let message = format!(
             "revision {} does not work, and stays because a rollback does not help: {}: check the program's log and the services \
-             that it needs, or go back for good with `kubectl mycelium undo`",
+             that it needs, or go back for good with `kubectl mycelium undo --restore-files`",
             entry.number,
             entry.cause.as_deref().unwrap_or_default()
         );
@@ -186,9 +186,10 @@ fn waits(images: &str, wait: &Wait, digest: &str) -> Verdict {
         Wait::Download(_) => (reason::UPDATE_PENDING, "for its download".into()),
         Wait::Delay(due) => (reason::UPDATE_PENDING, format!("until {due:.0}, as updates.delaySeconds asks")),
         Wait::Window => (reason::UPDATE_PENDING, "for updates.window".into()),
-        Wait::FirstPod => {
-            (reason::UPDATE_PENDING, "until the first pod has worked, as updates.waitForFirstPod asks".into())
-        }
+        Wait::FirstPod => (
+            reason::UPDATE_PENDING,
+            "until the first pod has worked, because of a restore or updates.waitForFirstPod".into(),
+        ),
         Wait::Pod => (reason::UPDATE_PENDING, "until the pod has started".into()),
         Wait::Weights => (reason::UPDATE_PENDING, "for the first weights of the pod on trial".into()),
     };

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `KIND-NAME-last-good` | `history.v2.json` | The history without its pods. Version 1 of b397633 lacks some fields, and opens as it is |
 //! | | `pod.json`, `previous.json` | The last two working pods |
+//! | | `restored.v1.json` | What `restore all` knows of the history in the old cluster |
 //! | | `images.json`, `proof`, `failed`, `why` | Copies in the format of 328bdb4 |
 //! | `KIND-NAME-updates` | `updates.v1.json` | A copy of the update and of the failed images, in that format |
 //! | `KIND-NAME-previous` | | Only 328bdb4 wrote it |
@@ -14,6 +15,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crds::v1alpha1::restore::{HISTORY, HISTORY_V1, Pin, REVISIONS, Revisions};
 use crds::v1alpha1::{Change, Outcome};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
@@ -28,8 +30,6 @@ use crate::model::revision::{Revision, SharedRevision};
 use crate::resources::pod::program_containers;
 use crate::resources::record::{self, Data, Record};
 
-const HISTORY: &str = "history.v2.json";
-const HISTORY_V1: &str = "history.v1.json";
 const POD: &str = "pod.json";
 const PREVIOUS: &str = "previous.json";
 const IMAGES: &str = "images.json";
@@ -78,11 +78,15 @@ fn parse<T: DeserializeOwned>(data: &Data, key: &str) -> Option<T> {
 
 pub(crate) fn read(get: impl Fn(Record) -> Option<Arc<Data>>) -> Stored {
     let (data, updates) = (get(Record::LastGood).unwrap_or_default(), get(Record::Updates));
+    let restored = parse(&data, REVISIONS).map(of_backup);
     let Some(mut history) = parse::<History>(&data, HISTORY).or_else(|| parse(&data, HISTORY_V1)) else {
-        let history = migrate(&data, get(Record::Previous).as_deref(), updates.and_then(|data| parse(&data, UPDATES)));
+        let history = restored.unwrap_or_else(|| {
+            migrate(&data, get(Record::Previous).as_deref(), updates.and_then(|data| parse(&data, UPDATES)))
+        });
         let file = data.keys().find(|key| key.starts_with("history."));
         return Stored { history, state: file.cloned().map_or(StoredState::Current, StoredState::Unreadable) };
     };
+    history.restored_images = restored.and_then(|restored| restored.restored_images);
     for (working, key) in [(&mut history.working, POD), (&mut history.previous, PREVIOUS)] {
         *working = working.take().zip(parse::<Pod>(&data, key)).map(|(rest, pod)| Working { pod: pod.into(), ..rest });
     }
@@ -90,6 +94,27 @@ pub(crate) fn read(get: impl Fn(Record) -> Option<Arc<Data>>) -> Stored {
         |entry: &Entry| if entry.change.has_release() { updates.is_none() } else { !data.contains_key(FAILED) };
     let retried = history.numbers(|entry| entry.is_barred() && is_retried(entry));
     Stored { history, state: if retried.is_empty() { StoredState::Current } else { StoredState::Edited(retried) } }
+}
+
+/// The history with which a restored node starts.
+fn of_backup(revisions: Revisions) -> History {
+    let convert = |pins: Vec<Pin>| pins.into_iter().map(|Pin { template, image }| Update { template, image }).collect();
+    let mut history = History {
+        updates: convert(revisions.updates),
+        restored_images: Some(convert(revisions.images)),
+        ..History::default()
+    };
+    for pins in revisions.undone {
+        history.push(Entry {
+            change: Change::Release,
+            images: pins.iter().map(|pin| pin.image.clone()).collect(),
+            updates: convert(pins),
+            outcome: Outcome::Final,
+            cause: Some("it was undone before the backup".into()),
+            ..Entry::default()
+        });
+    }
+    history
 }
 
 /// The failures of 328bdb4 are final, because its records do not tell them from an `undo`.

@@ -171,7 +171,12 @@ fn users<'a>(pod: &'a Pod, image: &'a str) -> impl Iterator<Item = &'a Container
 }
 
 fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candidate> {
-    let pinned = pin_followed(facts, asked, history.working.as_ref());
+    let mut pinned = pin_followed(facts, asked, history.working.as_ref());
+    if let (None, Some(restored)) = (&history.working, &history.restored_images) {
+        for update in restored {
+            pin_image(&mut pinned, asked, update);
+        }
+    }
     let from_spec = |updates: &[Update], change: Change| {
         let pod = with_updates(pinned.clone(), asked, updates, spec_hash(asked, updates));
         Candidate { pod, change: Some(change), is_from_spec: true, entry: None }
@@ -266,13 +271,17 @@ fn with_updates(mut pod: Pod, asked: &Pod, updates: &[Update], spec_hash: String
     };
     pod.annotations_mut().insert(labels::SPEC_HASH.into(), spec_hash);
     pod.annotations_mut().insert(labels::UPDATE.into(), annotation.to_string());
-    for update @ Update { template, image } in updates {
+    for update in updates {
         if update.is_commit() {
-            source::pin(&mut pod, image);
+            source::pin(&mut pod, &update.image);
         }
-        images::pin(&mut pod, &users(asked, template).map(|user| (user.name.clone(), image.clone())).collect());
+        pin_image(&mut pod, asked, update);
     }
     pod
+}
+
+fn pin_image(pod: &mut Pod, asked: &Pod, Update { template, image }: &Update) {
+    images::pin(pod, &users(asked, template).map(|user| (user.name.clone(), image.clone())).collect());
 }
 
 /// The working pod once more, with its images, and with the labels and the owner that the node has now.

@@ -34,8 +34,6 @@ pub(crate) const INSTANCE: &str = "app.kubernetes.io/instance";
 pub(crate) const MACHINE: &str = "mycelium.network/machine";
 /// Annotation of a claim whose program has yet to run on [`MACHINE`]: where it has run last. Empty if it has never used this claim.
 pub(crate) const LAST_RUN_ON: &str = "mycelium.network/last-run-on";
-/// Annotation of a claim: the time at which its replica got another claim. Users remove it to return to this one.
-pub(crate) const LEFT_BEHIND: &str = "mycelium.network/left-behind";
 
 /// Label of a signing Lease and of a volume: SS58 address of its hotkey.
 pub(crate) const HOTKEY: &str = "mycelium.network/hotkey";
@@ -53,6 +51,8 @@ pub(crate) const RESTORED: &str = "mycelium.network/restored";
 pub(crate) const UPDATE: &str = "mycelium.network/update";
 /// Annotation of a pod whose commit has crashed with the old packages, and is tried without them.
 pub(crate) const EMPTY_ENVIRONMENT: &str = "mycelium.network/empty-environment";
+/// Annotation of a pod whose checkpoints include the data of `spec.source`.
+pub(crate) const CHECKPOINTS_SOURCE: &str = "mycelium.network/checkpoints-source";
 /// Annotation of a pod: the port at which it receives the requests of peers.
 pub(crate) const AXON_PORT: &str = "mycelium.network/axon-port";
 /// Annotation: name of the signing Lease that the pod may hold.

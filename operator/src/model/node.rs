@@ -141,6 +141,11 @@ impl NodeSpec {
         self.state.as_ref().filter(|_| self.replicas > 1).map(|state| state.checkpoint.unwrap_or_default())
     }
 
+    /// The patterns in `state.exclude`.
+    pub(crate) fn exclude(&self) -> &[String] {
+        self.state.as_ref().map_or(&[], |state| &state.exclude)
+    }
+
     /// Names of the containers that get the socket, the wallet and the state: those that the spec names, or else the first one.
     pub(crate) fn programs(&self, template: &PodSpec) -> Vec<String> {
         let first = || template.containers.iter().take(1).map(|container| container.name.clone()).collect();
@@ -212,6 +217,8 @@ pub(crate) struct NodeObject {
     pub(crate) active_replica: Option<u8>,
     /// See [`labels::PREFERRED_MACHINE`].
     pub(crate) preferred_machine: Option<String>,
+    /// See [`labels::FIRST_START`].
+    pub(crate) is_in_first_start: bool,
     pub(crate) spec: NodeSpec,
     pub(crate) status: NodeStatus,
     /// For events.
@@ -275,6 +282,7 @@ pub(crate) trait Node:
             has_finalizer: self.finalizers().iter().any(|finalizer| finalizer == labels::FINALIZER),
             active_replica: self.active_replica(),
             preferred_machine: self.annotations().get(labels::PREFERRED_MACHINE).cloned(),
+            is_in_first_start: self.annotations().contains_key(labels::FIRST_START),
             spec: self.node_spec(),
             status: self.node_status().cloned().unwrap_or_default(),
             reference: self.object_ref(&()),

@@ -44,6 +44,9 @@ pub(crate) fn spec_problem(node: &NodeObject, network: &Network) -> Option<Strin
     {
         return Some(error.of_field("signer.policy.otherCalls.contract").to_string());
     }
+    if let Err(error) = sidecar_data::Exclusions::new(spec.exclude()) {
+        return Some(error.to_string());
+    }
     if spec.replicas > 1 && network.shares_group() {
         return Some(format!(
             "replicas: {} is not possible in a group with several owners, who list one address for each hotkey: set replicas to 1",

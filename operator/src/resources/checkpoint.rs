@@ -12,7 +12,7 @@ use super::pod::SOCKET_ENV;
 use super::sidecar::{SOCKET_DIR, SOCKET_VOLUME, mount};
 use crate::model::node::NodeObject;
 
-const RESTORE: &str = "mycelium-restore";
+pub(super) const RESTORE: &str = "mycelium-restore";
 const SAVE: &str = "mycelium-checkpoint";
 pub(super) const DIR: &str = "/var/lib/mycelium-state";
 

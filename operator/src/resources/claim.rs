@@ -52,7 +52,7 @@ fn claim_of<'a>(pod: &'a Pod, volume: &str) -> Option<&'a str> {
     Some(&found.persistent_volume_claim.as_ref()?.claim_name)
 }
 
-const PROGRAM_PREFIX: &str = "data-";
+const PROGRAM_PREFIX: &str = crds::v1alpha1::files::DATA_CLAIM_PREFIX;
 
 /// Name of the claim for `spec.state`.
 pub(crate) fn program_name(key: &NodeKey) -> String {

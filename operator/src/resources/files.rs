@@ -6,6 +6,8 @@
 use crds::v1alpha1::files::{CONTAINER, SETS_DIR};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, EmptyDirVolumeSource, EnvVar, Pod, VolumeMount};
+use serde_json::json;
+use sidecar_data::Settings;
 
 use super::checkpoint;
 use super::mounts::DATA_VOLUME;
@@ -69,8 +71,18 @@ pub(crate) fn add(node: &NodeObject, pod: &mut Pod, switch: Option<(Code, Timest
         env: Some(vec![EnvVar { name: COMMAND_ENV.into(), value: Some(command), value_from: None }]),
         ..checkpoint::with_state(node, spec, sidecar)
     };
-    // Right after the sidecar, so that no checkpoint has a part of a set.
-    spec.init_containers.get_or_insert_default().insert(1, container);
+    // A standby has its files only after the restore. And no checkpoint must be saved with a part of a set.
+    let containers = spec.init_containers.get_or_insert_default();
+    let restore = containers.iter().position(|one| one.name == checkpoint::RESTORE);
+    containers.insert(restore.unwrap_or(0) + 1, container);
+}
+
+/// Passes the settings to all containers that copy the files.
+pub(crate) fn configure(pod: &mut Pod, settings: &Settings) {
+    let containers = pod.spec.iter_mut().flat_map(|spec| spec.init_containers.iter_mut().flatten());
+    for container in containers.filter(|container| checkpoint::is_own(container)) {
+        super::source::set(container, Settings::VARIABLE, &json!(settings).to_string());
+    }
 }
 
 /// What the container has done, once it has ended.

@@ -29,9 +29,9 @@ pub(super) const WALLETS: &str = ".bittensor/wallets";
 /// The emptyDir of the home directory, and the prefix of those in it.
 const HOME_VOLUME: &str = "mycelium-home";
 const COVER_VOLUME: &str = "mycelium-cover";
-pub(crate) const DATA_VOLUME: &str = "mycelium-data";
+pub(crate) const DATA_VOLUME: &str = crds::v1alpha1::files::DATA_VOLUME;
 /// The files of `spec.source` on that volume, and the permanent home directory among them.
-pub(super) const SOURCE_SUB_PATH: &str = ".mycelium-state/source";
+pub(super) const SOURCE_SUB_PATH: &str = sidecar_data::SOURCE;
 pub(super) const SOURCE_HOME: &str = crds::v1alpha1::source::HOME;
 
 /// Minor versions of Python 3 that the hook supports.

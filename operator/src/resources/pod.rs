@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crds::v1alpha1::{AxonExposure, Network};
+use crds::v1alpha1::{AxonExposure, Network, first_start};
 use k8s_openapi::api::core::v1::{
     Container, ContainerPort, EnvVar, LocalObjectReference, NodeSelectorRequirement, NodeSelectorTerm, Pod,
     PodAffinityTerm, PodAntiAffinity, PodSpec, PreferredSchedulingTerm, Toleration, WeightedPodAffinityTerm,
@@ -71,8 +71,14 @@ fn template_annotations(node: &NodeObject) -> BTreeMap<String, String> {
 
 fn asked(node: &NodeObject, context: PodContext<'_>, annotations: &BTreeMap<String, String>) -> String {
     let NodeSpec { template, secret, hotkey, signer, axon, sidecar, wallet, state, .. } = &node.spec;
+    let mut lasting = json!({ "template": { "spec": template.spec }, "source": node.spec.source });
+    if node.is_in_first_start {
+        first_start::remove_instructions(&mut lasting);
+    }
+    // Only the checkpoint container reads the patterns while the pod runs.
+    let has_exclude = node.spec.checkpoint().is_some() && !node.spec.exclude().is_empty();
     let asked = json!({
-        "spec": template.spec,
+        "spec": lasting["template"]["spec"],
         "secret": secret,
         "hostPort": (axon.exposure == AxonExposure::HostPort).then_some(axon.port),
         "sidecar": [json!(sidecar.containers), json!(sidecar.resources), json!(sidecar.log)],
@@ -97,7 +103,8 @@ fn asked(node: &NodeObject, context: PodContext<'_>, annotations: &BTreeMap<Stri
         ("chainPort", json!(sidecar.chain_port)),
         ("wallet", json!(wallet.as_ref().map(|wallet| (wallet, axon.program_port())))),
         ("state", json!(state.as_ref().map(|state| &state.path))),
-        ("source", json!(node.spec.source)),
+        ("source", lasting["source"].take()),
+        ("exclude", json!(has_exclude.then(|| node.spec.exclude()))),
         ("checkpoint", json!(node.spec.checkpoint())),
         ("drainSeconds", json!(axon.drain_seconds.filter(|_| node.serves_axon()))),
     ];
@@ -182,6 +189,9 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     annotations.insert(labels::SETTINGS_HASH.into(), made(node, context));
     annotations.insert(labels::SIDECAR_IMAGE.into(), sidecar_image(node, context.network, context.default_image));
     annotations.insert(labels::AXON_PORT.into(), node.spec.axon.pod_port().to_string());
+    if node.spec.checkpoint().is_some() && node.spec.source.is_some() {
+        annotations.insert(labels::CHECKPOINTS_SOURCE.into(), "true".into());
+    }
     if let Some(version) = context.config_version {
         annotations.insert(labels::CONFIG_VERSION.into(), version.to_owned());
     }

@@ -21,7 +21,7 @@ impl Record {
 
     pub(crate) fn suffix(self) -> &'static str {
         match self {
-            Self::LastGood => "last-good",
+            Self::LastGood => crds::v1alpha1::restore::HISTORY_SUFFIX,
             Self::Previous => "previous",
             Self::Updates => "updates",
         }

@@ -25,7 +25,7 @@ use crate::model::node::{
 use crate::model::{labels, quantity};
 
 /// User and group of the sidecar; the group also owns the socket, so that containers with other users may use it.
-pub(crate) const SIDECAR_ID: i64 = 65532;
+pub(crate) const SIDECAR_ID: i64 = crds::v1alpha1::files::SIDECAR_ID;
 
 /// Volume names with this prefix are Mycelium's.
 pub(crate) const VOLUME_PREFIX: &str = "mycelium-";

@@ -350,10 +350,10 @@ impl Cluster {
     }
 
     /// The state of a node's program becomes too large for further checkpoints.
-    pub(super) fn outgrow(&mut self, node: &str) {
+    pub(super) fn outgrow(&mut self, node: &str, reason: &str) {
         let own = self.pods.values_mut().filter_map(|pod| pod.sidecar.as_mut()).filter(|sidecar| sidecar.node == node);
         for checkpoint in own.filter_map(|sidecar| sidecar.checkpoint.as_mut()) {
-            (checkpoint.reason, checkpoint.problem) = (Some("TooLarge".into()), Some("too large".into()));
+            (checkpoint.reason, checkpoint.problem) = (Some(reason.into()), Some("too large".into()));
         }
     }
 

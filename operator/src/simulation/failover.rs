@@ -332,14 +332,31 @@ fn standby_without_a_checkpoint_waits_like_an_empty_volume() {
 }
 
 #[test]
+fn model_that_no_checkpoint_has_delays_no_failover() {
+    play(0, async |world| {
+        world.start_fleet([Setup::Standbys, Setup::Plain]).await;
+        world.cluster.lock().outgrow("validator-v1", "StaticFilesSkipped");
+        sleep(Duration::from_mins(4)).await;
+        assert_eq!(world.condition("v1", "StateCopied")["status"], "True");
+        let home = world.works_on("v1").unwrap();
+        world.strike(&home, Some(Failure::Frozen));
+        sleep(Duration::from_mins(2)).await;
+        assert!(world.works_on("v1").is_some_and(|machine| machine != home));
+        Ok(())
+    });
+}
+
+#[test]
 fn outdated_checkpoint_waits_for_the_better_volume_and_names_it_afterwards() {
-    for event in [Some(Failure::Frozen), None] {
+    for (event, reason) in
+        [(Some(Failure::Frozen), "TooLarge"), (None, "TooLarge"), (Some(Failure::Frozen), "DataNotCopied")]
+    {
         play(0, async |world| {
             world.start_fleet([Setup::Standbys, Setup::Plain]).await;
             world.edit(&path_of("v1", "Validator"), |spec| {
                 spec["failover"] = json!({ "emptyStateAfterSeconds": EMPTY_STATE_AFTER });
             });
-            world.cluster.lock().outgrow("validator-v1");
+            world.cluster.lock().outgrow("validator-v1", reason);
             sleep(Duration::from_mins(4)).await;
             let home = world.works_on("v1").unwrap();
             world.strike(&home, event);

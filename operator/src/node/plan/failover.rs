@@ -259,7 +259,7 @@ fn obstacle(node: &NodeObject, observed: &Observed, since: Timestamp, now: Times
         true if !is_pinned => return None,
         _ if lacks_checkpoint(node) && !has_waited(node, observed, since, now) => {
             if is_outdated {
-                "the checkpoints of spec.state have kept failing"
+                "the checkpoints lack data or have kept failing"
             } else {
                 "spec.state has no checkpoint"
             }

@@ -28,6 +28,7 @@ pub(super) fn patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
     annotations.remove(labels::SIDECAR_IMAGE);
     annotations.remove(labels::LEASE);
     annotations.remove(labels::EMPTY_ENVIRONMENT);
+    annotations.remove(labels::CHECKPOINTS_SOURCE);
     if pod_ip(live).is_none() {
         // The kubelet reads the files when it starts the pod, and only later needs the annotations to refresh them.
         annotations.retain(|name, _| ![labels::CONFIG_VERSION, labels::SETTINGS_VERSION].contains(&name.as_str()));

@@ -25,6 +25,7 @@ mod obstacles;
 mod programs;
 mod records;
 mod requests;
+mod restored;
 mod rollbacks;
 mod source;
 mod trial;

@@ -40,9 +40,13 @@ pub(super) fn status(node: &NodeObject, observed: &Observed, now: Timestamp) -> 
     if status.failing_since.is_none() {
         status.claim = claim.or(status.claim);
     }
-    if reported.reason.as_deref().is_some_and(|reason| reason != UNSUPPORTED_FILES) {
-        let since = status.failing_since.get_or_insert(whole_seconds(now)).0;
-        status.outdated = now >= since + interval * FAILED_INTERVALS_MAX;
+    match reported.reason.as_deref() {
+        None | Some(UNSUPPORTED_FILES | reason::STATIC_FILES_SKIPPED | reason::NO_ROLLBACK_COPY) => {}
+        Some(reason::DATA_NOT_COPIED) => status.outdated = true,
+        Some(_) => {
+            let since = status.failing_since.get_or_insert(whole_seconds(now)).0;
+            status.outdated |= now >= since + interval * FAILED_INTERVALS_MAX;
+        }
     }
     Some(status)
 }

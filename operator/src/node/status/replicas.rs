@@ -1,7 +1,7 @@
 //! The status of standbys, of checkpoints, and of volumes that were left behind. Pure.
 
-use crds::v1alpha1::ReplicaStatus;
 use crds::v1alpha1::conditions::{self as c, reason};
+use crds::v1alpha1::{Phase, ReplicaStatus};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
@@ -38,7 +38,7 @@ pub(super) fn replicas(observed: &Observed) -> Vec<ReplicaStatus> {
 pub(super) fn verdicts(node: &NodeObject, observed: &Observed) -> impl Iterator<Item = (&'static str, Verdict)> {
     let placement = &observed.placement;
     let standbys = (!placement.standbys.is_empty()).then(|| (c::STANDBYS_READY, standbys_ready(node, placement)));
-    let copied = node.spec.checkpoint().map(|_| (c::STATE_COPIED, state_copied(observed)));
+    let copied = node.spec.checkpoint().map(|_| (c::STATE_COPIED, state_copied(node, observed)));
     let left = (!placement.left_behind.is_empty()).then(|| data_left_behind(node, observed));
     let left = match (checkpoint::newer_files(node, observed), left) {
         (Some(newer), Some(left)) => Some(Verdict { message: format!("{}. {}", newer.message, left.message), ..newer }),
@@ -73,10 +73,20 @@ fn standbys_ready(node: &NodeObject, placement: &Placement) -> Verdict {
     placement.standbys.iter().find_map(problem).unwrap_or_else(|| Verdict::yes("all standbys are ready"))
 }
 
-fn state_copied(observed: &Observed) -> Verdict {
+fn state_copied(node: &NodeObject, observed: &Observed) -> Verdict {
     let Some(sidecar) = observed.sidecar.body() else { return silent() };
+    let is_of_earlier_release = |pod: &Pod| !pod.annotations().contains_key(labels::CHECKPOINTS_SOURCE);
+    let lacks_checkout = node.spec.source.is_some() && observed.pod.as_ref().is_some_and(is_of_earlier_release);
+    let may_roll_back = node.status.phase == Some(Phase::OnTrial) && node.spec.watchdog.restore_files != Some(false);
+    let is_harmless =
+        |cause: &str| cause == reason::STATIC_FILES_SKIPPED || (cause == reason::NO_ROLLBACK_COPY && !may_roll_back);
     match sidecar.checkpoint.clone().map(|checkpoint| (checkpoint.reason.zip(checkpoint.problem), checkpoint.time_ms)) {
+        Some((Some((reason, message)), _)) if is_harmless(&reason) => Verdict { status: "True", reason, message },
         Some((Some((reason, problem)), _)) => Verdict::no(&reason, problem),
+        _ if lacks_checkout => Verdict::no(
+            reason::CHECKOUT_NOT_COPIED,
+            "this pod is from an earlier release, and its checkpoints lack /code/subnet and /code/home: run `kubectl mycelium restart`",
+        ),
         Some((None, Some(_))) => Verdict::yes("the store has a checkpoint of the directory"),
         _ => Verdict::unknown("there is no checkpoint yet"),
     }

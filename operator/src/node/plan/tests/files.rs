@@ -60,8 +60,8 @@ fn a_retry_gets_a_new_copy() {
 
 #[test]
 fn undo_restores_files_only_on_request() {
-    for (restores, code) in [(false, "undone"), (true, "old")] {
-        let mut run = working(&json!({}));
+    for (setting, restores, code) in [(true, false, "undone"), (true, true, "old"), (false, true, "old")] {
+        let mut run = working(&json!({ "restoreFiles": setting }));
         run.edit_image(2);
         let (_, id) = run.switch(0).unwrap();
         run.prove_next_pod(140);
@@ -93,4 +93,32 @@ fn a_trial_that_an_earlier_operator_has_begun_continues_without_a_restart() {
     // It has neither the container nor a copy on record.
     run.observed.pod = Some(super::trial::ready_pod(&run.node));
     assert_eq!([run.at(101), run.weights_at(140), run.at(141)], ["", "Weights", ""]);
+}
+
+#[test]
+fn files_that_must_match_a_database_are_copied_and_never_exchanged() {
+    let mut run = working(&json!({ "restoreFiles": false }));
+    run.edit_image(2);
+    let (_, id) = run.switch(0).unwrap();
+    run.crash_next_pod(110);
+    assert_eq!(run.switch(2), Some(("undone".into(), id.clone())));
+    run.crash_next_pod(120);
+    assert_eq!(run.switch(3), Some(("new".into(), id)));
+}
+
+#[test]
+fn standby_gets_its_checkpoint_before_its_files_are_copied() {
+    let mut run = working(&json!({}));
+    run.node.spec.replicas = 3;
+    run.edit_image(2);
+    let (_, id) = run.switch(0).unwrap();
+    let containers = run.next_pod().unwrap().spec.unwrap().init_containers.unwrap();
+    assert!(containers.iter().map(|one| &one.name).eq([
+        "sidecar",
+        "mycelium-restore",
+        CONTAINER,
+        "mycelium-checkpoint"
+    ]));
+    let settings = run.next_variable("mycelium-checkpoint", sidecar_data::Settings::VARIABLE).unwrap();
+    assert!(settings.contains(id.trim_start_matches("--id=")), "{settings}");
 }

@@ -9,6 +9,8 @@ use crate::lifecycle::stored::StoredState;
 
 const RELEASED: &str = include_str!("../../../../../e2e/compatibility/328bdb4/operator.json");
 const HISTORY_V1: &str = include_str!("../../../../../e2e/compatibility/b397633/history.v1.json");
+const ROLLBACK: &str = include_str!("../../../../../e2e/compatibility/2f496c57/rollback.json");
+const STATUS: &str = include_str!("../../../../../e2e/compatibility/2f496c57/status.json");
 const HISTORY_V2: &str = include_str!("history.v2.json");
 
 /// A node as the operator of 328bdb4 has left it.
@@ -119,4 +121,24 @@ fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
     run.records["last-good"]["history.v3.json"] = json!("{}");
     run.load();
     assert_eq!(kinds(&steps(&run.node, &run.observed)), LASTING);
+}
+
+#[test]
+fn history_and_status_of_2f496c57_open_whole() {
+    let objects = serde_json::from_str::<Value>(ROLLBACK).unwrap()["items"].take();
+    let data = |suffix: &str| {
+        let is_named = |object: &&Value| object["metadata"]["name"].as_str().unwrap().ends_with(suffix);
+        &objects.as_array().unwrap().iter().find(is_named).unwrap()["data"]
+    };
+    let mut run = Run::changed();
+    run.records = json!({ "last-good": data("-last-good"), "updates": data("-updates") });
+    run.load();
+    let history: Value = serde_json::from_str(data("-last-good")["history.v2.json"].as_str().unwrap()).unwrap();
+    assert_eq!((json!(run.observed.history), run.observed.history_state), (history, StoredState::Current));
+
+    let others: serde_json::Map<_, _> = serde_json::from_str(STATUS).unwrap();
+    for stored in others.values().chain([&objects[0]["status"]]) {
+        let read = json!(serde_json::from_value::<crds::v1alpha1::NodeStatus>(stored.clone()).unwrap());
+        assert_eq!([&read["week"], &read["requests"]], [&stored["week"], &stored["requests"]]);
+    }
 }

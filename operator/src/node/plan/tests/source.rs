@@ -10,7 +10,7 @@ use crate::resources::source::problem;
 
 const URL: &str = "https://git.example/subnet.git";
 
-fn with_source(change: impl FnOnce(&mut Value)) -> NodeObject {
+pub(super) fn with_source(change: impl FnOnce(&mut Value)) -> NodeObject {
     validator(|value| {
         value["spec"]["source"] = json!({ "repository": URL, "secretRef": { "name": "login" } });
         value["spec"]["wallet"] = json!({});
@@ -20,7 +20,7 @@ fn with_source(change: impl FnOnce(&mut Value)) -> NodeObject {
 }
 
 /// A node that has moved from an image to the commit `a`.
-fn proven(updates: Value) -> Run {
+pub(super) fn proven(updates: Value) -> Run {
     let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
     run.node.spec = with_source(|spec| spec["updates"] = updates).spec;
     assert_eq!(run.at(70), "", "the commit is not known yet");
@@ -30,7 +30,7 @@ fn proven(updates: Value) -> Run {
 }
 
 impl Run {
-    fn push(&mut self, commit: &str) {
+    pub(super) fn push(&mut self, commit: &str) {
         self.observed
             .registry
             .answers
@@ -39,7 +39,7 @@ impl Run {
     }
 
     /// The commit of the next pod, and those that it keeps.
-    fn next_commits(&self) -> [String; 2] {
+    pub(super) fn next_commits(&self) -> [String; 2] {
         let steps = self.next_pod().unwrap().spec.unwrap().init_containers.unwrap();
         let env = steps.into_iter().find(|step| step.name == labels::INSTALL).unwrap().env.unwrap();
         ["SOURCE_RELEASE", "SOURCE_KEPT"]

@@ -97,7 +97,12 @@ impl Run {
                 return plan;
             };
             for map in stored::config_maps(&self.node, &next.history) {
-                self.records[map.name_any().splitn(3, '-').last().unwrap()] = json!(map.data);
+                let record = &mut self.records[map.name_any().splitn(3, '-').last().unwrap()];
+                let before = std::mem::replace(record, json!(map.data));
+                // A server-side apply keeps the key that the plugin has written.
+                if let Some(restored) = before.get(crds::v1alpha1::restore::REVISIONS) {
+                    record[crds::v1alpha1::restore::REVISIONS] = restored.clone();
+                }
             }
             self.load();
             assert_eq!(self.observed.history, next.history, "the history has changed in its ConfigMaps");
