@@ -7,7 +7,8 @@ mod approve;
 mod backup;
 mod copy;
 mod files;
-mod first_start;
+pub(crate) mod first_start;
+mod fleet;
 mod load_check;
 mod local_file;
 mod prepare;
@@ -18,6 +19,7 @@ mod restore;
 mod retry;
 mod space;
 mod start;
+mod storage;
 pub(crate) mod target;
 mod undo;
 mod update;
@@ -29,6 +31,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 pub(crate) use self::copy::size_of;
+pub(crate) use self::files::saved_sets;
 pub(crate) use self::volume_pod::items;
 use crate::kubectl::Kubectl;
 

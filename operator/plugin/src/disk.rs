@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use crds::quantity;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::Value;
+pub(crate) use sidecar_data::format_size as size;
 
 use crate::kubectl::Kubectl;
 
@@ -67,15 +68,6 @@ pub(crate) fn free_at(path: &Path) -> Result<u64> {
     let stats = path.ancestors().find_map(|part| rustix::fs::statvfs(part).ok());
     let stats = stats.with_context(|| format!("cannot read the free space of `{}`", path.display()))?;
     Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
-}
-
-/// A size such as `340 MiB` or `1.5 GiB`.
-pub(crate) fn size(bytes: u64) -> String {
-    match bytes {
-        ..1_048_576 => format!("{} KiB", bytes.div_ceil(1024)),
-        1_048_576..GIB => format!("{} MiB", bytes >> 20),
-        _ => format!("{}.{} GiB", bytes / GIB, bytes % GIB * 10 / GIB),
-    }
 }
 
 #[cfg(test)]

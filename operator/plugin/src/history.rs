@@ -8,18 +8,26 @@ use anyhow::Result;
 use crds::v1alpha1::{NodeStatus, Outcome, RevisionStatus};
 use jiff::Timestamp;
 use serde::Serialize;
+use sidecar_data::{SetSummary, describe, format_size};
 
+use crate::actions::saved_sets;
+use crate::actions::target::Target;
 use crate::kubectl::Kubectl;
 use crate::last_lines;
 use crate::node::Node;
 use crate::output::{self, Format};
 
 /// List the last revisions of a node, each with its result, its cause and the last lines of a pod that has failed. A star marks the one that runs.
+///
+/// After an update, it also lists the sets of files that were saved for rollbacks. A temporary pod reads them from the volume.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  kubectl mycelium history val-1\n  kubectl mycelium history miner/gpu-3 -o json")]
 pub(crate) struct Args {
     /// NAME, validator/NAME or miner/NAME.
     name: String,
+    /// List only the saved sets of files. `restore state --from` restores one.
+    #[arg(long)]
+    files: bool,
     /// Format for programs.
     #[arg(short, long)]
     output: Option<Format>,
@@ -36,6 +44,15 @@ struct Row<'a> {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
+    let sets = || saved_sets(&Target::find(kubectl, &args.name)?);
+    if args.files {
+        match (args.output, sets()?) {
+            (Some(format), sets) => format.print(&sets)?,
+            (None, sets) if sets.is_empty() => output::note("No files have been saved yet."),
+            (None, sets) => output::print(&sets_text(&args.name, &sets)?)?,
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
     let node = Node::find(kubectl, &args.name)?;
     let logs = last_lines::read(kubectl, &node).unwrap_or_else(|error| {
         output::note(&format!("The last lines of failed pods are not available: {error:#}"));
@@ -52,7 +69,29 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         None if node.status.history.is_empty() => output::note("No pod of this node has worked yet."),
         None => output::print(&text(&node.status, &logs, Timestamp::now())?)?,
     }
+    if args.output.is_none() && node.has_state() && node.status.history.len() > 1 {
+        match sets() {
+            Ok(sets) if sets.is_empty() => {}
+            Ok(sets) => output::print(&format!("\n{}", sets_text(&args.name, &sets)?))?,
+            Err(error) => output::note(&format!("The saved files cannot be listed: {error:#}")),
+        }
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+fn sets_text(name: &str, sets: &[SetSummary]) -> Result<String> {
+    let mut rows = vec![["FILES", "SAVED", "SIZE", "WRITTEN BY"].map(String::from).to_vec()];
+    for set in sets {
+        let time = output::time(Timestamp::from_millisecond(set.time_ms)?);
+        let revision = set.revision.as_deref().map_or("unknown".into(), output::short_image);
+        rows.push(vec![set.name.clone(), time, format_size(set.bytes), revision]);
+    }
+    let mut text = output::table(&rows).join("\n") + "\n\n";
+    for set in sets.iter().filter(|set| !set.skipped.is_empty()) {
+        writeln!(text, "{}", output::line(&format!("`{}` lacks {}.", set.name, describe(&set.skipped))))?;
+    }
+    writeln!(text, "To restore a set: kubectl mycelium restore state {name} --from FILES")?;
+    Ok(text)
 }
 
 fn text(status: &NodeStatus, logs: &BTreeMap<u32, Vec<String>>, now: Timestamp) -> Result<String> {

@@ -3,12 +3,14 @@
 //! A client library would know only some of kubectl's logins, proxies and flags, and the commands need `kubectl exec` anyway.
 
 use std::env;
+use std::io::{Seek as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 /// The flags that select cluster, user and namespace. They are passed on to kubectl.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -96,6 +98,25 @@ impl Kubectl {
         let text = self.run(&[&["get", "--output=json", "--chunk-size=0"], args].concat())?;
         serde_json::from_str(&text)
             .with_context(|| format!("cannot read the output of `kubectl get {}`", args.join(" ")))
+    }
+
+    /// Gets one object, such as `secret/NAME`. Returns `None` if it does not exist.
+    pub(crate) fn find<T: DeserializeOwned>(&self, object: &str) -> Result<Option<T>> {
+        let text = self.run(&["get", object, "--ignore-not-found", "--output=json"])?;
+        if text.trim().is_empty() {
+            return Ok(None);
+        }
+        serde_json::from_str(&text).with_context(|| format!("cannot read the output of `kubectl get {object}`"))
+    }
+
+    /// Runs kubectl with JSON on its standard input. A secret in it is in no argument, and in no file that has a name.
+    pub(crate) fn send(&self, args: &[&str], json: &Value) -> Result<String> {
+        let mut input = tempfile::tempfile()?;
+        input.write_all(json.to_string().as_bytes())?;
+        input.rewind()?;
+        let output = self.command(args).stdin(input).output().context("cannot run kubectl")?;
+        ensure!(output.status.success(), "{}", own_errors(&output.stderr));
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// Runs a command of `mycelium-sidecar` in a pod.

@@ -74,6 +74,23 @@ impl Node {
         self.kind == "Validator"
     }
 
+    /// Whether it has a volume for `spec.state`, which `spec.source` implies.
+    pub(crate) fn has_state(&self) -> bool {
+        self.spec["state"].is_object() || self.spec["source"].is_object()
+    }
+
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.spec["suspend"] == true
+    }
+
+    pub(crate) fn network(&self) -> &str {
+        self.spec["networkRef"]["name"].as_str().unwrap_or("default")
+    }
+
+    pub(crate) fn annotation(&self, name: &str) -> Option<&str> {
+        self.metadata.annotations.as_ref()?.get(name).map(String::as_str)
+    }
+
     /// Name of the pod that runs the program.
     pub(crate) fn pod(&self) -> Option<&str> {
         self.status.pod.as_ref().map(|pod| pod.name.as_str())

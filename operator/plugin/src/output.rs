@@ -24,7 +24,7 @@ impl Format {
         print(&self.text(value)?)
     }
 
-    fn text(self, value: &impl Serialize) -> Result<String> {
+    pub(crate) fn text(self, value: &impl Serialize) -> Result<String> {
         let value = serde_json::to_value(value)?;
         let text = match self {
             Self::Json => serde_json::to_string_pretty(&Manifest(&value))? + "\n",
@@ -84,6 +84,11 @@ pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
 /// 0 for a time in the future: the clocks of two machines can differ.
 pub(crate) fn seconds_since(time: jiff::Timestamp, now: jiff::Timestamp) -> u64 {
     now.duration_since(time).as_secs().max(0).unsigned_abs()
+}
+
+/// A time such as `2027-01-31 08:15 UTC`.
+pub(crate) fn time(time: jiff::Timestamp) -> String {
+    time.strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
 /// The last part of an image's name, with its tag and the start of its digest.

@@ -8,15 +8,11 @@
 
 use anyhow::Result;
 pub(crate) use crds::v1alpha1::annotations::FIRST_START_VOLUME as VOLUME;
+pub(crate) use crds::v1alpha1::first_start::gate as name;
 use serde_json::{Value, json};
 
 use crate::kubectl::Kubectl;
 use crate::node::Node;
-
-/// The ConfigMap for the pod with this name.
-pub(crate) fn name(pod: &str) -> String {
-    format!("{pod}-state-restored")
-}
 
 /// The volume and its mount. The kubelet does not wait for a volume without one.
 pub(crate) fn volume(pod: &str) -> (Value, Value) {

@@ -1,34 +1,47 @@
 //! `backup`: streams the program's files or the store to a local file.
 
+use std::fmt;
 use std::fs::File;
 use std::io::{self, BufReader, Read as _, Seek as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 use flate2::read::MultiGzDecoder;
 use sha2::{Digest as _, Sha256};
+use sidecar_data::Reason;
 
 use super::local_file::LocalFile;
 use super::target::Target;
 use super::volume_pod::VolumePod;
+use super::{fleet, storage};
 use crate::kubectl::Kubectl;
 use crate::output;
 use crate::wait::Timeout;
 
-/// Save the files of spec.state, or the keys of the store, to a local file. The program keeps running.
+/// Back up the whole fleet, the data of one validator or miner, or a store. Validators keep running.
 ///
-/// The file has the mode 0600, and gets its name only when it is whole.
+/// `backup all` saves the data, resources, revisions, Secrets, stores and chart values of all namespaces, or of the one that you pass with -n. It leaves out
+/// hotkeys. Run it again with the same directory to update the backup. It exits with 1 if anything is incomplete, and keeps the last complete copy.
+///
+/// `backup state` and `backup store` write one file with the mode 0600, which gets its name only when it is whole.
 #[derive(clap::Args)]
+#[command(override_usage = "kubectl mycelium backup all [OPTIONS] <DIRECTORY>
+       kubectl mycelium backup state|store [OPTIONS] <NAME> <FILE>")]
 #[command(after_help = "Examples:
+  kubectl mycelium backup all ~/mycelium-backup --stop
   kubectl mycelium backup state val-1 scores.tar.gz
   kubectl mycelium backup store val-1 store.db --force")]
 pub(crate) struct Args {
     #[command(flatten)]
     transfer: Transfer,
-    /// Replace the file if it exists.
+    /// The local file, for `state` and `store`.
+    file: Option<PathBuf>,
+    /// Replace the file if it exists. With `all`: accept that a validator's data has disappeared since the last backup.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    fleet: fleet::BackupFlags,
 }
 
 /// What `backup` and `restore` have in common.
@@ -36,11 +49,9 @@ pub(crate) struct Args {
 pub(super) struct Transfer {
     /// The data to copy.
     pub(super) data: Data,
-    /// NAME, validator/NAME or miner/NAME.
+    /// NAME, validator/NAME or miner/NAME. With `all`: the backup directory.
     pub(super) name: String,
-    /// The local file.
-    pub(super) file: PathBuf,
-    /// Maximum size of the files of spec.state in MiB, up to 4096. The temporary pod that copies them may use four times as much memory.
+    /// Size limit for `state` in MiB, up to 4096. The files in state.path must fit, and a backup reports other data that does not.
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(super) max_mib: u32,
     #[command(flatten)]
@@ -55,30 +66,80 @@ impl Transfer {
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Data {
-    /// The files of spec.state, as .tar.gz.
+    /// Everything that is needed to rebuild the fleet, except hotkeys.
+    All,
+    /// The files in state.path, the git checkout and the home directory, as .tar.gz.
     State,
     /// The keys of the store of the validator's Network, as a snapshot.
     Store,
 }
 
-pub(super) fn run(kubectl: &Kubectl, Args { transfer, force }: &Args) -> Result<()> {
+/// The sidecar lacks a command or a flag.
+#[derive(Debug)]
+struct SidecarTooOld;
+
+impl fmt::Display for SidecarTooOld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the sidecar is too old for this command: upgrade it")
+    }
+}
+
+pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, fleet }: &Args) -> Result<()> {
+    if transfer.data == Data::All {
+        ensure!(file.is_none(), "`backup all` takes only a directory: to select a namespace, pass -n");
+        return fleet::back_up(kubectl, Path::new(&transfer.name), fleet, *force, &transfer.timeout);
+    }
+    ensure!(*fleet == fleet::BackupFlags::default(), "--stop and --prune only work with `backup all`: remove them");
+    let file =
+        file.as_ref().context("the name of the local file is missing: add it after the name of the validator")?;
     let target = Target::find(kubectl, &transfer.name)?;
     // An interrupt during the wait for the pod should leave no partial file.
-    drop(LocalFile::create(&transfer.file, *force)?);
-    let volume = match transfer.data {
-        Data::State => Some(VolumePod::start(&target, transfer.max_mib, &transfer.timeout)?),
-        Data::Store => None,
+    drop(LocalFile::create(file, *force)?);
+    let volume = (transfer.data == Data::State).then(|| VolumePod::start(&target, transfer.max_mib, &transfer.timeout));
+    let (volume, backup) = (volume.transpose()?, LocalFile::create(file, *force)?);
+    let omissions = match volume {
+        Some(volume) => save_state(&target, &volume, &transfer.limit(), backup.file())?,
+        None => save_store(&target, backup.file()).map(|()| Vec::new())?,
     };
-    let backup = LocalFile::create(&transfer.file, *force)?;
-    let result = backup.file().try_clone()?.into();
-    match volume {
-        Some(volume) => volume.state(&["export", &transfer.limit()], None, result)?,
-        None => exec(&target.kubectl, &store_pod(&target)?, &["snapshot", "save"], None, result)?,
-    }
-    // kubectl can succeed although its stream was cut off.
-    ensure!(transfer.data.is_whole(backup.file())?, "the download is incomplete, and was discarded: try again");
     let bytes = backup.finish()?;
-    target.say(&format!("saved to {} ({bytes} bytes)", transfer.file.display()))
+    for omission in &omissions {
+        output::note(&output::line(&format!("warning: {omission}")));
+    }
+    target.say(&format!("saved to {} ({bytes} bytes)", file.display()))
+}
+
+/// Returns what the archive lacks.
+fn save_state(target: &Target, volume: &VolumePod, limit: &str, archive: &File) -> Result<Vec<String>> {
+    let mut omissions = Vec::new();
+    match volume.export(0, &[limit], archive) {
+        Err(error) if error.is::<SidecarTooOld>() => {
+            volume.state(&["export", limit], None, archive.try_clone()?.into())?;
+            Data::State.check_download(archive)?;
+            if target.node.spec["source"].is_object() {
+                omissions.push(
+                    "the archive lacks /code/subnet and /code/home, because the sidecar is too old: upgrade it".into(),
+                );
+            }
+        }
+        Err(error) => return Err(error),
+        Ok(report) => {
+            omissions.extend(report.skipped.iter().map(|one| format!("the archive has no usable copy of {one}")));
+            if report.skipped.iter().any(|one| one.reason != Reason::Key) {
+                omissions.push("to save all data, use `backup all`".into());
+            } else if report.data_files.is_empty() {
+                omissions
+                    .push("the volume contains no data: check that state.path is where the validator writes".into());
+            }
+        }
+    }
+    let claims = storage::template_claims(&target.node).into_values();
+    omissions.extend(claims.map(|claim| format!("the archive lacks the PVC `{claim}`: use `backup all`")));
+    Ok(omissions)
+}
+
+pub(super) fn save_store(target: &Target, file: &File) -> Result<()> {
+    exec(&target.kubectl, &store_pod(target)?, &["snapshot", "save"], None, file.try_clone()?.into())?;
+    Data::Store.check_download(file)
 }
 
 pub(super) fn store_pod(target: &Target) -> Result<String> {
@@ -87,6 +148,15 @@ pub(super) fn store_pod(target: &Target) -> Result<String> {
 }
 
 impl Data {
+    /// kubectl can succeed although its stream was cut off.
+    pub(super) fn check_download(self, file: &File) -> Result<()> {
+        ensure!(
+            self.is_whole(file)?,
+            "the download is incomplete, and was discarded: check the free disk space, and try again"
+        );
+        Ok(())
+    }
+
     /// Whether a file has the format of this data, and the right checksum at its end.
     pub(super) fn is_whole(self, mut file: &File) -> Result<bool> {
         file.rewind()?;
@@ -103,19 +173,33 @@ impl Data {
 
 /// Runs `mycelium-sidecar` in a pod, with streams in place of text.
 pub(super) fn exec(kubectl: &Kubectl, pod: &str, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<()> {
-    let stdin = format!("--stdin={}", input.is_some());
-    let mut command =
-        kubectl.command(&[&["exec", pod, "--container=sidecar", &stdin, "--", "mycelium-sidecar"], args].concat());
+    let warnings = exec_in(kubectl, (pod, "sidecar"), args, input, result)?;
+    if !warnings.is_empty() {
+        output::note(&warnings);
+    }
+    Ok(())
+}
+
+/// The same in any container. Returns the standard error.
+pub(super) fn exec_in(
+    kubectl: &Kubectl,
+    (pod, container): (&str, &str),
+    args: &[&str],
+    input: Option<Stdio>,
+    result: Stdio,
+) -> Result<String> {
+    let (container, stdin) = (format!("--container={container}"), format!("--stdin={}", input.is_some()));
+    let mut command = kubectl.command(&[&["exec", pod, &container, &stdin, "--", "mycelium-sidecar"], args].concat());
     let ended =
         command.stdin(input.unwrap_or_else(Stdio::inherit)).stdout(result).output().context("cannot run kubectl")?;
     let message = String::from_utf8_lossy(&ended.stderr);
     let message = message.trim().trim_end_matches("command terminated with exit code 1").trim_end();
-    ensure!(!message.contains("unrecognized subcommand"), "the sidecar is too old for this command: upgrade it");
+    ensure!(
+        !message.contains("error: unrecognized subcommand") && !message.contains("error: unexpected argument"),
+        SidecarTooOld
+    );
     ensure!(ended.status.success(), "{}", message.trim_start_matches("error: "));
-    if !message.is_empty() {
-        output::note(message);
-    }
-    Ok(())
+    Ok(message.into())
 }
 
 #[cfg(test)]

@@ -107,7 +107,7 @@ fn send(target: &Target, from: Option<&Path>, to: &Path, container: &Value, args
     }
     rules.room = claim.and_then(|claim| args.space.of_claim(target, claim));
     if let Some((room, from)) = rules.room.as_ref().zip(from) {
-        room.check(rules.size_of(from))?;
+        room.check(rules.size_of(from, to))?;
     }
 
     let volumes = prepare::start_pod(target, &BTreeSet::new(), container, None, &args.timeout)?;
@@ -142,7 +142,7 @@ pub(crate) fn size_of(from: &Path, to: &str, excluded: &[PathBuf]) -> Result<u64
     if is_clone(from, Path::new(to)) {
         rules.leave_commit(from)?;
     }
-    Ok(rules.size_of(from))
+    Ok(rules.size_of(from, Path::new(to)))
 }
 
 /// `None` for standard input.

@@ -4,7 +4,9 @@ use std::fs::File;
 use std::io::Read as _;
 
 use anyhow::{Result, bail, ensure};
+use crds::v1alpha1::annotations::FIRST_START;
 use crds::v1alpha1::conditions::READY;
+use crds::v1alpha1::first_start::remove_instructions;
 use flate2::read::MultiGzDecoder;
 use serde_json::json;
 
@@ -36,7 +38,8 @@ pub(super) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
 pub(super) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
     for entry in tar::Archive::new(MultiGzDecoder::new(archive)).entries()? {
         let entry = entry?;
-        if !entry.header().entry_type().is_file() {
+        // Only a backup of a pod has that directory, and the tests in a checkout often contain example keys.
+        if !entry.header().entry_type().is_file() || entry.path()?.starts_with(sidecar_data::SOURCE) {
             continue;
         }
         let path = entry.path()?.into_owned();
@@ -73,4 +76,15 @@ pub(super) fn until_scheduled(target: &Target, timeout: &Timeout) -> Result<Targ
 pub(super) fn allow(target: &Target) -> Result<()> {
     let name = state_gate::name(&target.object_name());
     target.create_owned(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name } }))
+}
+
+/// Removes the instructions for the first start from the spec, if that needs no restart.
+pub(crate) fn finish(target: &Target) -> Result<()> {
+    if target.node.annotation(FIRST_START).is_none() {
+        return Ok(());
+    }
+    target.rewrite(|spec, annotations| {
+        remove_instructions(spec);
+        annotations.remove(FIRST_START);
+    })
 }

@@ -18,7 +18,7 @@ use crate::wait::{Progress, Timeout};
 /// The init containers of `spec.source`.
 const INSTALLATION: [&str; 2] = [source::FETCH, source::INSTALL];
 /// The pod of a command that was killed stops after a week, which no copy takes.
-const LIFETIME_SECONDS: u32 = 7 * 86400;
+pub(super) const LIFETIME_SECONDS: u32 = 7 * 86400;
 /// Mostly for the page cache of a copy.
 const MEMORY_MIB: u32 = 256;
 
@@ -92,15 +92,7 @@ pub(super) fn manifest(pod: &Value, images: &BTreeSet<&str>, like: &Value, mut s
     let mut made = volume_pod::beside(pod, like, MEMORY_MIB)?;
     let spec = &mut made["spec"];
     let mut sidecar = spec["containers"][0].take();
-    let mut all = Vec::new();
-    for (index, image) in images.iter().enumerate() {
-        // No image has this command, so none of its code runs.
-        all.push(json!({
-            "name": format!("download-{index}"), "image": image, "command": ["/mycelium-download-only"],
-            "imagePullPolicy": containers(pod).find(|one| one["image"] == *image).map(|one| &one["imagePullPolicy"]),
-            "securityContext": sidecar["securityContext"], "resources": sidecar["resources"],
-        }));
-    }
+    let mut all = downloads(pod, images, &sidecar);
     for step in &mut steps {
         // The waiting pod has reserved the program's share of the machine.
         step["resources"] = json!({ "requests": sidecar["resources"]["requests"] });
@@ -123,9 +115,23 @@ pub(super) fn manifest(pod: &Value, images: &BTreeSet<&str>, like: &Value, mut s
     Ok(made)
 }
 
+/// Containers that only pull these images.
+pub(super) fn downloads(pod: &Value, images: &BTreeSet<&str>, sidecar: &Value) -> Vec<Value> {
+    let download = |(index, image): (usize, &&str)| {
+        // No image has this command, so none of its code runs.
+        json!({
+            "name": format!("download-{index}"), "image": image, "command": ["/mycelium-download-only"],
+            "imagePullPolicy": containers(pod).find(|one| one["image"] == *image).map(|one| &one["imagePullPolicy"]),
+            "securityContext": sidecar["securityContext"], "resources": sidecar["resources"],
+        })
+    };
+    images.iter().enumerate().map(download).collect()
+}
+
 fn progress(pod: Pod) -> Result<Progress<()>> {
-    // The pod of a copy has only the sidecar. It seldom has anything left to install, so its steps are not news.
-    let is_preparation = pod.spec.is_some_and(|spec| spec.containers.len() > 1);
+    // The pod of a copy downloads no images. It seldom has anything left to install, so its steps are not news.
+    let is_preparation =
+        pod.spec.is_some_and(|spec| spec.containers.iter().any(|one| one.name.starts_with("download-")));
     let (name, status) = (pod.metadata.name.unwrap_or_default(), pod.status.unwrap_or_default());
     let starting = || {
         let work = if is_preparation { "downloads its images" } else { "mounts its volumes" };

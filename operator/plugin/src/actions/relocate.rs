@@ -27,6 +27,9 @@ pub(crate) struct Args {
     /// Name of a Kubernetes node, or number of a replica. Default: the first one that can take the program.
     #[arg(long, value_name = "MACHINE|REPLICA")]
     to: Option<String>,
+    /// Switch to a standby even if its checkpoint lacks data, or lacks the files that a rollback of the current trial would need.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     wait: Wait,
 }
@@ -40,7 +43,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         return target.say(&format!("already runs on {from}"));
     }
     let has_standbys = target.node.spec["replicas"].as_u64() > Some(1);
-    let wanted = if has_standbys { switch(&target, to)? } else { reschedule(&target, to)? };
+    let wanted = if has_standbys { switch(&target, to, args.force)? } else { reschedule(&target, to)? };
     if !args.wait.is_on {
         return target.say(&format!("moves to {wanted}"));
     }
@@ -54,11 +57,11 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
 }
 
 /// Promotes a standby, and returns its machine.
-fn switch(target: &Target, to: Option<&str>) -> Result<String> {
+fn switch(target: &Target, to: Option<&str>, force: bool) -> Result<String> {
     // The checkpoint has all other files then.
     let lost = target.node.condition(STATE_COPIED).filter(|it| it.status == "False" && it.reason != "UnsupportedFiles");
-    if let Some(lost) = lost {
-        bail!("a standby would start without the newest files of spec.state: {}", lost.message);
+    if let (Some(lost), false) = (lost, force) {
+        bail!("a standby would start without some files: {}. To switch anyway, pass --force", lost.message);
     }
     let standby = standby(&target.node.status.replicas, to).with_context(|| {
         target.node.condition(STANDBYS_READY).map_or("the status has no standbys yet".into(), |it| it.message.clone())

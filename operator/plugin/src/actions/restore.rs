@@ -1,84 +1,135 @@
 //! `restore`: streams a local file into the program's directory, or into the store.
 
 use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::conditions::UP_TO_DATE;
 use serde_json::json;
 
 use super::backup::{Data, Transfer, exec, store_pod};
-use super::first_start;
 use super::target::Target;
 use super::volume_pod::{VolumePod, state_volume};
+use super::{first_start, fleet};
 use crate::kubectl::Kubectl;
-use crate::wait::Progress;
 use crate::{output, state_gate};
 
-/// Put a backup into the directory of spec.state, or into the store.
+/// Restore the whole fleet, the data of one validator or miner, or a store. A damaged backup changes nothing.
 ///
-/// For the state, the command suspends the node, replaces the files, and starts it again. The file can be any .tar.gz of a directory.
-/// After `import --wait-for-state`, this is the first start of the program, and the archive must have no key of a wallet.
-/// For the store, all programs keep running. A damaged file changes nothing.
+/// `restore all` verifies the backup, shows a plan, and rebuilds all validators and miners, or those that you name. They stay suspended until you repeat the
+/// command with --old-server-is-off. Each one then starts with the commit or image that wrote its data.
+///
+/// `restore state` stops the validator, replaces the directories that the archive covers, and starts it again. The file can be any .tar.gz of a directory.
+/// After `import --wait-for-state`, this is the validator's first start, and the archive must not contain a wallet key.
+///
+/// During `restore store`, all validators keep running.
 #[derive(clap::Args)]
+#[command(override_usage = "kubectl mycelium restore all [OPTIONS] <DIRECTORY> [NAME]...
+       kubectl mycelium restore state|store [OPTIONS] <NAME> <FILE>
+       kubectl mycelium restore state [OPTIONS] <NAME> --from <SET>")]
 #[command(after_help = "Examples:
+  kubectl mycelium restore all ~/mycelium-backup
+  kubectl mycelium restore all ~/mycelium-backup --old-server-is-off
   kubectl mycelium restore state val-1 scores.tar.gz --replace
+  kubectl mycelium restore state val-1 --from aside
   kubectl mycelium restore store val-1 store.db")]
 pub(crate) struct Args {
     #[command(flatten)]
     transfer: Transfer,
+    /// The local file. With `all`: the validators and miners to restore, by default all of them.
+    #[arg(value_name = "FILE")]
+    operands: Vec<PathBuf>,
+    /// With `state`: restore this saved set of files instead of an archive, after saving the current files. `history` lists the sets.
+    #[arg(long, value_name = "SET")]
+    from: Option<String>,
     /// Replace the files or keys that exist. Without this flag, there must be none.
     #[arg(long)]
     replace: bool,
     /// Keep a file or directory of the archive that the command mistakes for the key of a wallet.
     #[arg(long, value_name = "PATH", value_delimiter = ',')]
     not_a_key: Vec<String>,
+    #[command(flatten)]
+    fleet: fleet::RestoreFlags,
+}
+
+/// Where the files for `state` come from.
+#[derive(Clone, Copy)]
+enum Origin<'a> {
+    Archive(&'a Path),
+    Set(&'a str),
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    let (transfer, name) = (&args.transfer, args.transfer.file.display());
-    ensure!(transfer.file.is_file(), "`{name}` is no file: enter the name of a backup");
+    let transfer = &args.transfer;
+    ensure!(args.from.is_none() || transfer.data == Data::State, "--from only works with `restore state`: remove it");
+    if transfer.data == Data::All {
+        let names: Vec<_> = args.operands.iter().map(|name| name.to_string_lossy().into_owned()).collect();
+        let request = fleet::Request { names, replace: args.replace, flags: &args.fleet, timeout: &transfer.timeout };
+        return fleet::restore(kubectl, Path::new(&transfer.name), &request);
+    }
+    ensure!(args.fleet == fleet::RestoreFlags::default(), "one of the flags only works with `restore all`: see --help");
+    let file = match (&args.operands[..], &args.from) {
+        ([file], None) => file,
+        ([], Some(set)) => {
+            let target = Target::find(kubectl, &transfer.name)?;
+            state(&target, Origin::Set(set), args)?;
+            return target
+                .say(&format!("restored from the set `{set}`, and its former files are the set `before-restore`"));
+        }
+        _ => bail!("name one local file to restore, or pass --from with a saved set"),
+    };
+    let name = file.display();
+    ensure!(file.is_file(), "`{name}` is no file: enter the name of a backup, or pass --from for a saved set");
     ensure!(
-        transfer.data.is_whole(&args.open()?)?,
+        transfer.data.is_whole(&open(file)?)?,
         "`{name}` is damaged, incomplete, or no backup of this kind: `state` takes a .tar.gz, and `store` a snapshot"
     );
     let target = Target::find(kubectl, &transfer.name)?;
-    match transfer.data {
-        Data::State => state(&target, args)?,
-        Data::Store => {
-            let command = args.command(&["snapshot", "restore", "-"]);
-            exec(&target.kubectl, &store_pod(&target)?, &command, Some(args.open()?.into()), Stdio::null())?;
-        }
+    if transfer.data == Data::State {
+        state(&target, Origin::Archive(file), args)?;
+    } else {
+        store(&target, open(file)?, args.replace)?;
     }
     target.say(&format!("restored from {name}"))
 }
 
-fn state(target: &Target, args: &Args) -> Result<()> {
+pub(super) fn store(target: &Target, snapshot: File, replace: bool) -> Result<()> {
+    let command = with_replace(&["snapshot", "restore", "-"], replace);
+    exec(&target.kubectl, &store_pod(target)?, &command, Some(snapshot.into()), Stdio::null())
+}
+
+fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     let timeout = &args.transfer.timeout;
     let is_first = state_gate::is_closed(&target.kubectl, &target.node)?;
     let mut target = target.clone();
     // A suspended node gets no pod.
-    if is_first && target.node.spec["suspend"] != true {
-        first_start::refuse_keys(args.open()?, &args.not_a_key)?;
+    if let (Origin::Archive(file), true, false) = (origin, is_first, target.node.is_suspended()) {
+        first_start::refuse_keys(open(file)?, &args.not_a_key)?;
         target = first_start::until_scheduled(&target, timeout)?;
     }
-    target.check_managed()?;
+    if is_first || !target.node.is_suspended() {
+        target.check_managed()?;
+    }
     let volume = VolumePod::start(&target, args.transfer.max_mib, timeout)?;
-    let import = |command: &[&str]| volume.state(&args.command(command), Some(args.open()?.into()), Stdio::null());
     let limit = args.transfer.limit();
-    import(&["import", &limit, "--dry-run"])?;
+    let import = |flags: &[&str]| match origin {
+        Origin::Archive(file) => {
+            let command = with_replace(&[&["import", &limit], flags].concat(), args.replace);
+            volume.state(&command, Some(open(file)?.into()), Stdio::null())
+        }
+        Origin::Set(set) => volume.state(&[&["restore-set", "--set", set], flags].concat(), None, Stdio::null()),
+    };
+    import(&["--dry-run"])?;
 
     let name = target.node.reference();
+    if target.node.is_suspended() {
+        output::note(&format!("{name} stays suspended until you set spec.suspend to false"));
+        return target.until_stopped(timeout).and_then(|()| import(&[]));
+    }
     output::note(&format!("suspending {name}. If you interrupt this command, set spec.suspend to false again"));
     target.patch_node(&json!({ "spec": { "suspend": true } }))?;
-    let stopped = target.until(timeout, |now| {
-        ensure!(
-            now.node.spec["suspend"] == true,
-            "something has reset spec.suspend: pause your GitOps tool, and try again"
-        );
-        Ok(if now.pod.is_none() { Progress::Done(()) } else { Progress::Pending("the program has to stop".into()) })
-    });
-    let mut imported = stopped.and_then(|()| import(&["import", &limit]));
+    let mut imported = target.until_stopped(timeout).and_then(|()| import(&[]));
     if is_first && imported.is_ok() {
         imported = first_start::allow(&target);
     }
@@ -89,18 +140,16 @@ fn state(target: &Target, args: &Args) -> Result<()> {
     output::note("the files are restored");
     let pod = target.until_ready(timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
     ensure!(
-        state_volume(&json!(pod)) == state_volume(&json!(target.pod)),
+        target.pod.is_none() || state_volume(&json!(pod)) == state_volume(&json!(target.pod)),
         "a failover has given the program another volume in the meantime: run the command again"
     );
     Ok(())
 }
 
-impl Args {
-    fn open(&self) -> Result<File> {
-        File::open(&self.transfer.file).with_context(|| format!("cannot read `{}`", self.transfer.file.display()))
-    }
+fn open(file: &Path) -> Result<File> {
+    File::open(file).with_context(|| format!("cannot read `{}`", file.display()))
+}
 
-    fn command<'a>(&self, words: &[&'a str]) -> Vec<&'a str> {
-        words.iter().copied().chain(self.replace.then_some("--replace")).collect()
-    }
+fn with_replace<'a>(words: &[&'a str], replace: bool) -> Vec<&'a str> {
+    words.iter().copied().chain(replace.then_some("--replace")).collect()
 }

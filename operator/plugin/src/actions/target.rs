@@ -2,6 +2,8 @@
 //!
 //! A status can be older than a command's change. So results are read from the pod, and conditions only explain a wait.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::annotations::{SETTINGS_HASH, SIDECAR_IMAGE, SOURCE, SPEC_HASH};
 use crds::v1alpha1::conditions::{INVALID_SPEC, UP_TO_DATE, reason};
@@ -28,9 +30,17 @@ pub(crate) struct Target {
 
 impl Target {
     pub(crate) fn find(kubectl: &Kubectl, name: &str) -> Result<Self> {
-        let node = Node::find(kubectl, name)?;
-        let found = Self { kubectl: kubectl.in_namespace(node.namespace()), node, pod: None };
-        found.reload()?.with_context(|| format!("`{name}` was deleted"))
+        Self::of(kubectl, Node::find(kubectl, name)?).now()
+    }
+
+    /// A node whose pod is not known yet. It need not exist in the cluster.
+    pub(super) fn of(kubectl: &Kubectl, node: Node) -> Self {
+        Self { kubectl: kubectl.in_namespace(node.namespace()), node, pod: None }
+    }
+
+    /// The node and its pod as they are now.
+    pub(super) fn now(&self) -> Result<Self> {
+        self.reload()?.with_context(|| format!("`{}` was deleted", self.node.reference()))
     }
 
     /// Like [`Self::find`], for commands that need the operator to act.
@@ -52,7 +62,7 @@ impl Target {
     }
 
     /// `None` if the node is gone.
-    fn reload(&self) -> Result<Option<Self>> {
+    pub(super) fn reload(&self) -> Result<Option<Self>> {
         let pod = format!("pod/{}", self.object_name());
         let text = self.kubectl.run(&["get", &self.resource(), &pod, "--ignore-not-found", "--output=json"])?;
         let items = if text.trim().is_empty() { Vec::new() } else { serde_json::from_str::<List<Value>>(&text)?.items };
@@ -62,7 +72,7 @@ impl Target {
         Ok(Some(Self { kubectl: self.kubectl.clone(), node: serde_json::from_value(node)?, pod }))
     }
 
-    fn resource(&self) -> String {
+    pub(super) fn resource(&self) -> String {
         format!("{}s.{GROUP}/{}", self.node.kind.to_lowercase(), self.node.name())
     }
 
@@ -95,11 +105,37 @@ impl Target {
         self.patch(&self.resource(), patch)
     }
 
-    /// Creates an object that is deleted together with the node.
+    /// Replaces the spec and the annotations in one step, unless somebody has edited the spec in the meantime.
+    pub(super) fn rewrite(&self, change: impl FnOnce(&mut Value, &mut BTreeMap<String, String>)) -> Result<()> {
+        let (mut spec, mut annotations) =
+            (self.node.spec.clone(), self.node.metadata.annotations.clone().unwrap_or_default());
+        change(&mut spec, &mut annotations);
+        let patch = json!([
+            { "op": "test", "path": "/metadata/generation", "value": self.node.metadata.generation },
+            { "op": "replace", "path": "/spec", "value": spec },
+            { "op": "add", "path": "/metadata/annotations", "value": annotations },
+        ]);
+        let args =
+            ["patch", &self.resource(), "--type=json", "--field-manager=mycelium-plugin", "--patch-file=/dev/stdin"];
+        self.kubectl.send(&args, &patch).map(drop)
+    }
+
+    /// Waits until a node that was just suspended has no pod, and gets none.
+    pub(super) fn until_stopped(&self, timeout: &Timeout) -> Result<()> {
+        self.until(timeout, |now| {
+            ensure!(now.node.is_suspended(), "something has reset spec.suspend: pause your GitOps tool, and try again");
+            let is_stopped = now.pod.is_none() && now.node.status.observed_generation == now.node.metadata.generation;
+            Ok(if is_stopped { Progress::Done(()) } else { Progress::Pending("the program has to stop".into()) })
+        })
+    }
+
+    /// Creates an object that is deleted together with the node, if that exists.
     pub(super) fn create_owned(&self, mut manifest: Value) -> Result<()> {
         let (node, version) = (&self.node, format!("{GROUP}/v1alpha1"));
         let owner = json!({ "apiVersion": version, "kind": node.kind, "name": node.name(), "uid": node.metadata.uid });
-        manifest["metadata"]["ownerReferences"] = json!([owner]);
+        if node.metadata.uid.is_some() {
+            manifest["metadata"]["ownerReferences"] = json!([owner]);
+        }
         let mut file = tempfile::NamedTempFile::new()?;
         serde_json::to_writer(&mut file, &manifest)?;
         self.kubectl.run(&["create", &format!("--filename={}", file.path().display())]).map(drop)

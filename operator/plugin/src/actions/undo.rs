@@ -9,6 +9,7 @@ use serde_json::json;
 use super::files;
 use super::target::{Target, annotation, fingerprint, images};
 use crate::kubectl::Kubectl;
+use crate::output;
 use crate::wait::{Progress, Wait};
 
 /// Return to the pod that worked before the last edit or image update.
@@ -55,5 +56,12 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         Ok(fingerprint(pod) != before || (args.clean && target.is_other(pod)))
     })?;
     target.say(&format!("rolled back to its last working pod, with {}", images(&pod)))?;
-    files::report(&target, &pod, args.clean || args.restore_files)
+    files::report(&target, &pod, args.clean || args.restore_files)?;
+    if !args.restore_files && !args.clean && files::result(&pod).is_some() {
+        let name = target.node.reference();
+        output::note(&format!(
+            "If the old code cannot read the newer files, restore those from before the update: kubectl mycelium restore state {name} --from copy"
+        ));
+    }
+    Ok(())
 }

@@ -1,25 +1,32 @@
-//! A temporary pod with the sidecar's image that mounts the volume of `spec.state`.
+//! A temporary pod with the sidecar's image that mounts a node's volumes.
 //!
 //! The program's image may have no `tar` and no shell, and the sidecar does not mount that volume. An ephemeral container would end
 //! with the program's pod, which a restore has to stop.
 
+use std::fs::File;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result};
+use crds::v1alpha1::files::DATA_VOLUME as VOLUME;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
+use sidecar_data::{ExportReport, SetSummary, Settings};
 use sidecar_util::random;
 
-use super::backup::exec;
+use super::backup::{Data, exec, exec_in};
+use super::storage;
 use super::target::{Target, fault};
 use crate::kubectl::Kubectl;
 use crate::output;
 use crate::wait::{Progress, Timeout};
 
-const VOLUME: &str = "mycelium-data";
 pub(super) const DIRECTORY: &str = "/var/lib/mycelium-state";
 /// The pod of a command that was killed stops after this time.
 const LIFETIME_SECONDS: u32 = 3600;
+/// Enough for the names of a few million files. Their content is streamed.
+pub(super) const MEMORY_MIB: u32 = 1024;
+/// The emptyDir in which large SQLite databases are buffered.
+const BUFFER: &str = "mycelium-buffer";
 
 /// Deleted when it is dropped.
 pub(super) struct VolumePod {
@@ -28,9 +35,13 @@ pub(super) struct VolumePod {
 }
 
 impl VolumePod {
+    /// Starts a pod with the volume of `spec.state`. An earlier sidecar needs memory for four times `max_mib`.
     pub(super) fn start(target: &Target, max_mib: u32, timeout: &Timeout) -> Result<Self> {
         let name = format!("mycelium-files-{:08x}", random::value::<u32>());
-        let manifest = manifest(&json!(target.pod()?), max_mib)?;
+        let pod = storage::model_pod(target)?;
+        state_volume(&pod)
+            .context("the pod has no volume of spec.state: add that field, or use `store` for the store")?;
+        let manifest = manifest(&pod, &[VOLUME], &storage::settings(&target.node), MEMORY_MIB.max(64 + 4 * max_mib))?;
         let started = Self::create(target, name, manifest)?;
         timeout.until(|| {
             let fault = fault(&started.get()?)?;
@@ -55,6 +66,27 @@ impl VolumePod {
     pub(super) fn state(&self, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<()> {
         exec(&self.kubectl, &self.name, &[&["state"], args, &["--dir", DIRECTORY]].concat(), input, result)
     }
+
+    /// The same on the volume with this position in [`manifest`]. Returns the command's standard error.
+    pub(super) fn state_at(&self, volume: usize, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<String> {
+        let args = [&["state"], args, &["--dir", DIRECTORY]].concat();
+        exec_in(&self.kubectl, (&self.name, &container_name(volume)), &args, input, result)
+    }
+
+    /// Streams a volume into an archive, and checks the result.
+    pub(super) fn export(&self, volume: usize, flags: &[&str], archive: &File) -> Result<ExportReport> {
+        let text =
+            self.state_at(volume, &[&["export", "--report"], flags].concat(), None, archive.try_clone()?.into())?;
+        Data::State.check_download(archive)?;
+        // kubectl can add warnings of its own.
+        text.lines().rev().find_map(|line| serde_json::from_str(line).ok()).context("the copy was cut off: try again")
+    }
+
+    pub(super) fn sets(&self) -> Result<Vec<SetSummary>> {
+        let listed = tempfile::NamedTempFile::new()?;
+        self.state(&["sets"], None, listed.reopen()?.into())?;
+        serde_json::from_slice(&std::fs::read(listed.path())?).context("cannot read the list of sets")
+    }
 }
 
 impl Drop for VolumePod {
@@ -77,16 +109,43 @@ pub(super) fn state_volume(pod: &Value) -> Option<&Value> {
     pod["spec"]["volumes"].as_array()?.iter().find(|volume| volume["name"] == VOLUME)
 }
 
-/// The pod for the volume of this one.
-fn manifest(pod: &Value, max_mib: u32) -> Result<Value> {
-    let volume = state_volume(pod)
-        .context("the pod has no volume of spec.state: add that field, or use `store` for the store")?;
-    let mounts = |one: &&Value| items(&one["volumeMounts"]).any(|it| it["name"] == VOLUME);
-    let program = containers(pod).find(mounts).unwrap_or(&Value::Null);
-    // The files are in memory up to three times.
-    let mut made = beside(pod, program, 64 + 4 * max_mib)?;
-    made["spec"]["volumes"] = json!([volume]);
-    made["spec"]["containers"][0]["volumeMounts"] = json!([{ "name": VOLUME, "mountPath": DIRECTORY }]);
+fn container_name(volume: usize) -> String {
+    if volume == 0 { "sidecar".into() } else { format!("sidecar-{volume}") }
+}
+
+/// A pod with one container for each of these volumes of `pod`, because their files can belong to different users.
+pub(super) fn manifest(pod: &Value, volumes: &[&str], settings: &Settings, memory_mib: u32) -> Result<Value> {
+    let container_like = |user: &Value| anyhow::Ok(beside(pod, user, memory_mib)?["spec"]["containers"][0].take());
+    let mut all = Vec::new();
+    for (position, volume) in volumes.iter().enumerate() {
+        let users = containers(pod).filter(|one| items(&one["volumeMounts"]).any(|mount| mount["name"] == *volume));
+        let mut users = users.map(container_like).collect::<Result<Vec<_>>>()?;
+        // The state belongs to the first program. Only root can read a claim that several users share.
+        users.dedup_by(|one, other| {
+            *volume == VOLUME || one["securityContext"]["runAsUser"] == other["securityContext"]["runAsUser"]
+        });
+        let mut container = match users.len() {
+            0 => container_like(&Value::Null)?,
+            1 => users.remove(0),
+            _ => container_like(&json!({ "securityContext": { "runAsUser": 0 } }))?,
+        };
+        container["name"] = json!(container_name(position));
+        container["volumeMounts"] =
+            json!([{ "name": volume, "mountPath": DIRECTORY }, { "name": BUFFER, "mountPath": "/tmp" }]);
+        // The kubelet expands `$(NAME)` in variables.
+        container["env"] =
+            json!([{ "name": Settings::VARIABLE, "value": json!(settings).to_string().replace('$', "$$") }]);
+        all.push(container);
+    }
+    let mut made = beside(pod, &Value::Null, memory_mib)?;
+    let (spec, model) = (&mut made["spec"], &pod["spec"]);
+    let claims = items(&model["volumes"]).filter(|one| volumes.iter().any(|name| one["name"] == *name)).cloned();
+    spec["volumes"] = claims.chain([json!({ "name": BUFFER, "emptyDir": {} })]).collect();
+    spec["containers"] = all.into();
+    if spec["nodeName"].is_null() {
+        spec["nodeSelector"] = model["nodeSelector"].clone();
+        spec["affinity"] = json!({ "nodeAffinity": model["affinity"]["nodeAffinity"] });
+    }
     Ok(made)
 }
 
@@ -94,7 +153,6 @@ fn manifest(pod: &Value, max_mib: u32) -> Result<Value> {
 pub(super) fn beside(pod: &Value, program: &Value, memory_mib: u32) -> Result<Value> {
     let spec = &pod["spec"];
     let sidecar = containers(pod).find(|one| one["name"] == "sidecar").context("the pod has no sidecar")?;
-    let machine = spec["nodeName"].as_str().context("the pod has no Kubernetes node yet: try again when it runs")?;
 
     // The files belong to the program's user. If the template names none, only root is sure to read them.
     let of_program = |field: &str| {
@@ -118,7 +176,7 @@ pub(super) fn beside(pod: &Value, program: &Value, memory_mib: u32) -> Result<Va
         "resources": { "requests": { "cpu": "10m", "memory": "16Mi" }, "limits": limits },
     });
     let spec = json!({
-        "containers": [container], "nodeName": machine,
+        "containers": [container], "nodeName": spec["nodeName"],
         "restartPolicy": "Never", "activeDeadlineSeconds": LIFETIME_SECONDS, "automountServiceAccountToken": false,
         "securityContext": spec["securityContext"], "tolerations": spec["tolerations"], "imagePullSecrets": spec["imagePullSecrets"],
     });
@@ -138,8 +196,8 @@ mod tests {
                 "initContainers": [{ "name": "sidecar", "securityContext": { "runAsUser": 65532 } }],
                 "containers": [{}, { "securityContext": of_program, "volumeMounts": [{ "name": VOLUME }] }],
             });
-            let made = manifest(&json!({ "spec": spec }), 1).unwrap();
-            assert_eq!(made["spec"]["volumes"], json!([{ "name": VOLUME }]));
+            let made = manifest(&json!({ "spec": spec }), &[VOLUME], &Settings::default(), 1).unwrap();
+            assert_eq!(made["spec"]["volumes"], json!([{ "name": VOLUME }, { "name": BUFFER, "emptyDir": {} }]));
             made["spec"]["containers"][0]["securityContext"]["runAsUser"].as_u64()
         };
         assert_eq!(user(json!({}), json!({})), Some(0));

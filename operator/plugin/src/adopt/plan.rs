@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum as _;
+use crds::v1alpha1::annotations::FIRST_START;
 use serde_json::{Value, json};
 use sidecar_util::Endpoint;
 
@@ -104,8 +105,7 @@ impl<'a> Sheet<'a> {
 
 /// An object, or null.
 pub(super) fn find(kubectl: &Kubectl, object: &str) -> Result<Value> {
-    let text = kubectl.run(&["get", object, "--ignore-not-found", "--output=json"])?;
-    Ok(if text.trim().is_empty() { Value::Null } else { serde_json::from_str(&text)? })
+    Ok(kubectl.find(object)?.unwrap_or_default())
 }
 
 pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<Plan<'a>> {
@@ -278,6 +278,9 @@ fn describe_pod(imported: &mut Imported, old: &Old, sheet: &mut Sheet) -> Result
                 sheet.row("copies", format!("{path} of `{service}`{size}"));
             }
         }
+    }
+    if let Some(node) = imported.objects.last_mut() {
+        node["metadata"]["annotations"][FIRST_START] = json!("true");
     }
     match imported.objects.last_mut().and_then(|node| node["spec"].get_mut("updates")) {
         Some(updates) => {

@@ -11,6 +11,7 @@ use std::{env, fs};
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use sidecar_data::Class;
 
 pub(super) use self::code::git;
 use super::plan::Sheet;
@@ -141,7 +142,7 @@ fn check_files(pid: u32, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
     }
     let is_lost = |file: &PathBuf| {
         file.is_file()
-            && file.extension().is_none_or(|end| end != "log")
+            && Class::of_path(file, false) == Class::Data
             && !known.iter().any(|known| file.starts_with(known))
     };
     let mut directories: Vec<_> = processes::written(pid)

@@ -1,6 +1,5 @@
 //! All of a move that happens while the old program runs.
 
-use std::io::{Seek as _, Write as _};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
@@ -11,7 +10,7 @@ use super::plan::Plan;
 use super::record::{self, Stage};
 use super::{Args, Check, worker};
 use crate::install::Loader;
-use crate::kubectl::{Kubectl, own_errors};
+use crate::kubectl::Kubectl;
 use crate::{host, output};
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()> {
@@ -86,12 +85,6 @@ fn load_images(kubectl: &Kubectl, plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-/// The key is in no argument, and in no file that has a name.
 fn create(kubectl: &Kubectl, secret: &Value) -> Result<()> {
-    let mut input = tempfile::tempfile()?;
-    input.write_all(secret.to_string().as_bytes())?;
-    input.rewind()?;
-    let created = kubectl.command(&["create", "--filename=-"]).stdin(input).output()?;
-    ensure!(created.status.success(), "cannot create the hotkey's Secret: {}", own_errors(&created.stderr));
-    output::print(&String::from_utf8_lossy(&created.stdout))
+    output::print(&kubectl.send(&["create", "--filename=-"], secret).context("cannot create the hotkey's Secret")?)
 }

@@ -192,7 +192,11 @@ mod tests {
     #[test]
     fn records_of_version_1_keep_all_their_fields() {
         let samples: Vec<Value> = serde_json::from_str(include_str!("../../tests/adopt/moves-v1.json")).unwrap();
-        for sample in samples {
+        let released = [
+            include_str!("../../../../e2e/compatibility/2f496c57/move-pm2.json"),
+            include_str!("../../../../e2e/compatibility/2f496c57/move-compose.json"),
+        ];
+        for sample in samples.into_iter().chain(released.map(|text| serde_json::from_str(text).unwrap())) {
             let record: Move = serde_json::from_value(sample.clone()).unwrap();
             assert_eq!(serde_json::to_value(record).unwrap(), sample);
         }

@@ -19,6 +19,7 @@ use super::app::Old;
 use super::plan::find;
 use super::record::{self, INTERRUPTED, Move, Stage};
 use super::{back, compose};
+use crate::actions::first_start;
 use crate::actions::target::{Target, fault};
 use crate::import::{DataOrigin, Transfer};
 use crate::kubectl::Kubectl;
@@ -47,6 +48,9 @@ pub(super) fn run(kubectl: &Kubectl, name: &str) -> Result<ExitCode> {
             Stage::Starting => start(kubectl, record),
             Stage::Started => match wait_for_work(kubectl, record)? {
                 Outcome::Works => {
+                    if let Err(error) = Target::find(kubectl, &record.node).and_then(|now| first_start::finish(&now)) {
+                        say(&format!("warning: the spec still has the instructions for the first start: {error:#}"));
+                    }
                     advance(record, Stage::Moved);
                     Ok(())
                 }

@@ -73,6 +73,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         "wallet": { "name": wallet.name, "hotkey": wallet.hotkey, "path": wallet.path, "mode": mode },
         "state": volumes.state.as_ref().map(|(path, _)| json!({ "path": path, "size": volume_size })),
         "source": source,
+        "watchdog": volumes.has_database(&pod.names[..selection.programs]).then(|| json!({ "restoreFiles": false })),
         "updates": if follows_repository { Some(json!({})) } else { selection.followed.spec(&pod.names) },
         "signer": (!calls.is_empty()).then(|| json!({ "policy": { "otherCalls": calls } })),
         "axon": axon,

@@ -57,6 +57,8 @@ pub(super) struct Volumes {
     pub(super) of_pod: BTreeMap<String, Value>,
     /// Each source with its directory on the claim.
     on_claim: Vec<(Source, String)>,
+    /// The containers that write to the claim.
+    claim_writers: BTreeSet<String>,
     /// Secrets that the user creates, each with its argument for `--from-file`: the key, and the path.
     pub(super) files: BTreeMap<String, (&'static str, PathBuf)>,
 }
@@ -109,6 +111,11 @@ impl Volumes {
     /// The name of the claim for all other data, if there is any.
     pub(super) fn claim(&self) -> Option<String> {
         (!self.on_claim.is_empty()).then(|| format!("{}-{CLAIM_VOLUME}", self.prefix))
+    }
+
+    /// Whether another container than the programs stores data, which a rollback of the programs' files would not match.
+    pub(super) fn has_database(&self, programs: &[String]) -> bool {
+        self.claim_writers.iter().any(|container| !programs.contains(container))
     }
 
     /// `volumeMounts` of the container `name`.
@@ -179,6 +186,9 @@ impl Volumes {
                     self.writers.iter().find(|(source, _)| mount.is_read_only && *source == mount.source)
                 {
                     name.clone_from(writer);
+                }
+                if !mount.is_read_only && !matches!(kind, Kind::Log) {
+                    self.claim_writers.insert(container.into());
                 }
                 let directory = self.directory(&mount.source, &name);
                 name = CLAIM_VOLUME.into();

@@ -168,3 +168,15 @@ fn scores_of_the_subnet_template_come_along_beside_another_volume() {
         assert!(!imported.container("validator").to_string().contains("miners"), "{mounts}");
     }
 }
+
+#[test]
+fn rollback_keeps_the_files_beside_a_database_container() {
+    let watchdog = |database: &str| {
+        let file = format!(
+            "services:\n  validator: {{ image: subnet, depends_on: [db] }}\n  db: {{ image: postgres, {database} }}\n"
+        );
+        Project::new(&[("compose.yaml", &file)]).compose().node()["spec"]["watchdog"].clone()
+    };
+    assert_eq!(watchdog("volumes: ['./db:/var/lib/postgresql/data']"), json!({ "restoreFiles": false }));
+    assert!(watchdog("").is_null());
+}

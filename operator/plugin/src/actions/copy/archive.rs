@@ -1,15 +1,17 @@
 //! Packs the files that may go to the cluster into a `.tar.gz` stream. At most the start of one file is in memory.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, Metadata};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
+use std::rc::Rc;
 
 use anyhow::{Context as _, Result, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use sidecar_data::{Class, Entry, Tracked, Walker, format_size};
 use tar::{EntryType, Header};
 
 use crate::actions::space::Room;
@@ -19,6 +21,7 @@ use crate::output::{self, shell};
 /// Paths are relative to the copied directory.
 pub(super) struct Rules {
     excluded: BTreeSet<PathBuf>,
+    walker: Rc<Walker>,
     not_a_key: Vec<PathBuf>,
     /// Whether the old program ran on the machine itself. Its user and its absolute paths then mean nothing in the pod.
     is_of_machine: bool,
@@ -34,6 +37,7 @@ impl Rules {
         Self {
             excluded: excluded.iter().map(plain).collect(),
             not_a_key: not_a_key.iter().map(plain).collect(),
+            walker: Rc::default(),
             is_of_machine,
             room: None,
             is_in_use: false,
@@ -42,19 +46,15 @@ impl Rules {
     }
 
     /// The bytes that a copy would write. What cannot be read fails the copy itself.
-    pub(super) fn size_of(&self, from: &Path) -> u64 {
-        let (mut bytes, mut waiting) = (0, vec![from.to_owned()]);
-        while let Some(local) = waiting.pop() {
-            let Ok(metadata) = fs::symlink_metadata(&local) else { continue };
-            if local.strip_prefix(from).is_ok_and(|path| self.is_excluded(path)) {
-                continue;
+    pub(super) fn size_of(&self, from: &Path, to: &Path) -> u64 {
+        let mut bytes = 0;
+        let _ = walk(&self.walker, from, to, |entry, path| {
+            let is_taken = !self.is_excluded(path) && is_portable(entry.class, path, entry.metadata.is_dir());
+            if is_taken && !self.is_old(&entry.metadata) {
+                bytes += entry.bytes();
             }
-            if metadata.is_file() && !self.is_old(&metadata) {
-                bytes += metadata.len();
-            } else if metadata.is_dir() && !is_environment(&local) {
-                waiting.extend(fs::read_dir(local).into_iter().flatten().flatten().map(|entry| entry.path()));
-            }
-        }
+            Ok(is_taken && entry.metadata.is_dir() && entry.open().is_ok())
+        });
         bytes
     }
 
@@ -76,16 +76,15 @@ impl Rules {
             Ok(String::from_utf8_lossy(&output.stdout).split_terminator('\0').map(PathBuf::from).collect())
         };
         let edited = list(&["diff", "-z", "--name-only", "--ignore-submodules", "--diff-filter=d", "HEAD", "--"])?;
-        self.excluded.extend(list(&["ls-files", "-z", "--recurse-submodules"])?.difference(&edited).cloned());
-        self.excluded.insert(".git".into());
+        let tracked =
+            Tracked::unedited(list(&["ls-files", "-z", "--recurse-submodules"])?.difference(&edited).cloned());
+        self.walker = Rc::new(Walker { tracked, ..Walker::default() });
         Ok(edited)
     }
 
     fn is_excluded(&self, path: &Path) -> bool {
-        let is_generated = |part: &Path| {
-            ["__pycache__", "lost+found", ".mycelium-state"].iter().any(|name| part.ends_with(name))
-                || (self.is_of_machine && part.extension().is_some_and(|end| end == "egg-info"))
-        };
+        // Python would read the version of the old installation from there.
+        let is_generated = |part: &Path| self.is_of_machine && part.extension().is_some_and(|end| end == "egg-info");
         path.ancestors().any(|part| self.excluded.contains(part) || is_generated(part))
     }
 
@@ -98,8 +97,19 @@ fn is_gone(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-fn is_environment(directory: &Path) -> bool {
-    ["pyvenv.cfg", "conda-meta"].iter().any(|mark| directory.join(mark).exists())
+/// Visits the entries of `from` with their relative paths. They are classified by the paths that they will have in the pod.
+fn walk(walker: &Walker, from: &Path, to: &Path, mut visit: impl FnMut(&Entry, &Path) -> Result<bool>) -> Result<()> {
+    let root = Entry::root(from, &Path::new("/").join(to))?;
+    walker.walk(&root, &mut |entry| visit(entry, entry.local.strip_prefix(from)?))
+}
+
+/// Whether a migration takes this class. Caches and logs move too, and the pod installs its own code.
+fn is_portable(class: Class, path: &Path, is_directory: bool) -> bool {
+    match class {
+        Class::Data | Class::Cache | Class::Log => true,
+        Class::Code => is_directory && !path.ends_with(".git"),
+        Class::Environment | Class::Key | Class::Excluded | Class::Special | Class::Internal => false,
+    }
 }
 
 /// The path without `/`, `.` and `..`.
@@ -139,43 +149,35 @@ impl<W: Write> Packer<W> {
     /// Returns the numbers of files and bytes.
     pub(super) fn pack_local(mut self, from: &Path) -> Result<(u64, u64)> {
         self.from = from.into();
-        let mut waiting = vec![from.to_owned()];
-        while let Some(local) = waiting.pop() {
-            let children = self.add_local(&local, local.strip_prefix(from)?);
-            if self.rules.is_in_use && children.as_ref().is_err_and(is_gone) {
-                continue;
-            }
-            let fix = "stop the old program, and read the files of other users with sudo or `docker cp`";
-            waiting.extend(children.with_context(|| format!("cannot copy `{}` ({fix})", local.display()))?);
-        }
+        let walked =
+            walk(&self.rules.walker.clone(), from, &self.to.clone(), |entry, path| match self.add_local(entry, path) {
+                Err(error) if self.rules.is_in_use && is_gone(&error) => Ok(false),
+                added => added.with_context(|| format!("`{}`", path.display())),
+            });
+        let fix = "stop the old program, and read the files of other users with sudo or `docker cp`";
+        walked.with_context(|| format!("cannot copy `{}` ({fix})", from.display()))?;
         self.finish()
     }
 
-    /// Returns the content of a directory.
-    fn add_local(&mut self, local: &Path, path: &Path) -> Result<Vec<PathBuf>> {
-        let metadata = fs::symlink_metadata(local)?;
-        let mut header = Header::new_gnu();
-        header.set_metadata(&metadata);
-        if !self.takes(path, metadata.is_dir()) {
-            return Ok(Vec::new());
+    /// Returns whether the entry is taken.
+    fn add_local(&mut self, entry: &Entry, path: &Path) -> Result<bool> {
+        let (metadata, mut header) = (&entry.metadata, Header::new_gnu());
+        header.set_metadata(metadata);
+        if !self.takes(path, metadata.is_dir(), entry.class) || (metadata.is_file() && self.rules.is_old(metadata)) {
+            return Ok(false);
         }
         if metadata.is_symlink() {
-            self.add(path, header, Some(&fs::read_link(local)?), io::empty())?;
-        } else if metadata.is_file() && self.rules.is_old(&metadata) {
-            return Ok(Vec::new());
-        } else if metadata.is_file() && self.rules.is_in_use {
-            // The header has the size, so a file that shrinks is filled up.
-            self.add(path, header, None, File::open(local)?.chain(io::repeat(0)))?;
-        } else if metadata.is_file() {
-            self.add(path, header, None, File::open(local)?)?;
-            ensure!(fs::metadata(local)?.modified()? == metadata.modified()?, "it has changed during the copy");
-        } else if is_environment(local) {
-            self.leave_out(path, "note", "it is a virtual environment");
+            self.add(path, header, Some(&entry.link()?), io::empty())?;
         } else if metadata.is_dir() {
             self.add(path, header, None, io::empty())?;
-            return fs::read_dir(local)?.map(|entry| Ok(entry?.path())).collect();
+        } else if metadata.is_file() && self.rules.is_in_use {
+            // The header has the size, so a file that shrinks is filled up.
+            self.add(path, header, None, entry.open()?.chain(io::repeat(0)))?;
+        } else if metadata.is_file() {
+            self.add(path, header, None, entry.open()?)?;
+            ensure!(fs::metadata(&entry.local)?.modified()? == metadata.modified()?, "it has changed during the copy");
         }
-        Ok(Vec::new())
+        Ok(true)
     }
 
     pub(super) fn pack_stream(mut self, input: impl Read) -> Result<(u64, u64)> {
@@ -197,7 +199,8 @@ impl<W: Write> Packer<W> {
             header.set_mtime(old.mtime()?);
             header.set_uid(old.uid()?);
             header.set_gid(old.gid()?);
-            if self.takes(&path, header.entry_type().is_dir()) {
+            let is_directory = header.entry_type().is_dir();
+            if self.takes(&path, is_directory, Class::of_path(&path, is_directory)) {
                 self.add(&path, header, link.as_deref(), entry)?;
             }
         }
@@ -206,18 +209,21 @@ impl<W: Write> Packer<W> {
         self.finish()
     }
 
-    /// Decides by the name, because a stream shows the content of a directory only later.
-    fn takes(&mut self, path: &Path, is_directory: bool) -> bool {
+    /// Says why an entry is left out, unless that is obvious.
+    fn takes(&mut self, path: &Path, is_directory: bool, class: Class) -> bool {
         // The pod has its own links to the repositories of submodules.
         if self.rules.is_excluded(path) || (self.rules.is_of_machine && path.ends_with(".git") && !is_directory) {
             return false;
         }
-        if path.ends_with(".venv") || (is_directory && path.ends_with("venv")) {
+        if class == Class::Environment && !path.ends_with("__pycache__") {
             self.leave_out(path, "note", "it is a virtual environment");
-        } else if [&self.from, &self.to].iter().any(|side| side.join(path).ends_with(".bittensor/wallets")) {
+        } else if [&self.from, &self.to].iter().any(|side| Class::of_path(&side.join(path), is_directory) == Class::Key)
+        {
             self.leave_out(path, "note", "it has your wallets");
         } else if is_directory && path.ends_with("wallets") && !self.rules.is_overruled(path) {
             self.leave_out(path, "warning", &format!("it seems to have wallets{}", way_out(path)));
+        } else if !is_portable(class, path, is_directory) {
+            self.rules.excluded.insert(path.into());
         }
         !self.rules.is_excluded(path)
     }
@@ -254,7 +260,7 @@ impl<W: Write> Packer<W> {
             (_, None) => {
                 let (mut start, mut rest) = (Vec::new(), content.take(header.size()?));
                 rest.by_ref().take(keys::SEARCHED_BYTES).read_to_end(&mut start)?;
-                if self.has_no_key(path, &start) {
+                if self.has_no_key(path, &start, header.size()?) {
                     // The size of a stream is not known before.
                     if let Some(room) = &self.rules.room {
                         room.check(self.bytes + header.size()?)?;
@@ -269,11 +275,16 @@ impl<W: Write> Packer<W> {
         Ok(())
     }
 
-    fn has_no_key(&mut self, path: &Path, start: &[u8]) -> bool {
+    fn has_no_key(&mut self, path: &Path, start: &[u8], bytes: u64) -> bool {
+        let size = format_size(bytes);
         let (level, reason) = match keys::in_file(&self.from.join(path), start) {
-            Some(kind @ Kind::Coldkey) => ("warning", format!("it seems to have {}", kind.description())),
+            Some(kind @ Kind::Coldkey) => {
+                ("warning", format!("this file of {size} seems to have {}", kind.description()))
+            }
             _ if self.rules.is_overruled(path) => return true,
-            Some(kind) => ("warning", format!("it seems to have {}{}", kind.description(), way_out(path))),
+            Some(kind) => {
+                ("warning", format!("this file of {size} seems to have {}{}", kind.description(), way_out(path)))
+            }
             None if is_of_import(start) => ("note", "it is an input or output of import, with secrets".into()),
             None => return true,
         };

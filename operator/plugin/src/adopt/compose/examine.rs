@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
+use sidecar_data::Class;
 
 use super::{Container, Moved, Service, Stopped, docker, hook, inspect, items, text};
 use crate::adopt::Check;
@@ -15,9 +16,7 @@ use crate::processes::Sockets;
 
 /// These directories of a container have no data of the program.
 const SYSTEM: &str =
-    "/dev /etc /run /tmp /usr/bin /usr/lib /usr/local/bin /usr/local/lib /usr/share /var/cache /var/tmp";
-/// Nor do those with these names. bittensor 11 fills its caches again.
-const TEMPORARY: &str = "log logs wandb wallets runtime-cache __pycache__ .venv .bash_history";
+    "/dev /etc /run /tmp /usr/bin /usr/lib /usr/local/bin /usr/local/lib /usr/share /var/cache /var/log /var/tmp";
 
 impl Service {
     pub(in crate::adopt) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<Vec<Stopped>> {
@@ -167,16 +166,24 @@ fn lost_directories<'a>(changes: &'a str, kept: &[&str]) -> BTreeSet<&'a Path> {
     let is_lost = |path: &&Path| {
         !parents.contains(path)
             && !kept.iter().any(|kept| path.starts_with(kept) || Path::new(kept).starts_with(path))
-            && !path.iter().any(|part| TEMPORARY.split(' ').any(|name| part == name))
             && !SYSTEM.split(' ').any(|system| path.starts_with(system))
-            && !path.to_string_lossy().contains("/.bittensor/btcli_")
-            && path.extension().is_none_or(|end| end != "log" && end != "pyc")
+            && is_worth_keeping(path)
     };
     let written = changes.lines().filter(|line| !line.starts_with('D')).filter_map(|line| line.get(2..)).map(Path::new);
     let directories: BTreeSet<&Path> = written.filter(is_lost).filter_map(Path::parent).collect();
     let is_top =
         |path: &&Path| !path.ancestors().skip(1).any(|above| above.parent().is_some() && directories.contains(above));
     directories.iter().copied().filter(is_top).collect()
+}
+
+/// A miner serves nothing while it downloads its models again, so `~/.cache` counts too.
+fn is_worth_keeping(path: &Path) -> bool {
+    // `docker diff` does not tell an empty directory from a file.
+    [false, true].into_iter().all(|is_directory| match Class::of_path(path, is_directory) {
+        Class::Data => true,
+        Class::Cache => path.iter().any(|part| part == ".cache"),
+        _ => false,
+    })
 }
 
 /// The pod is in none of Docker's networks.

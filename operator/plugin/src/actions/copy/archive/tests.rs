@@ -27,10 +27,10 @@ fn run(root: &TempDir, script: &str) -> Vec<u8> {
 /// The names of the files and links that arrive.
 fn copied(rules: Rules, pack: impl Fn(Packer<&mut Vec<u8>>) -> Result<(u64, u64)>) -> Vec<String> {
     let (mut bytes, root) = (Vec::new(), directory(&[]));
-    pack(Packer::new(&mut bytes, Path::new("/to"), rules)).unwrap();
+    pack(Packer::new(&mut bytes, Path::new("/code/subnet"), rules)).unwrap();
     tar::Archive::new(GzDecoder::new(&bytes[..])).unpack(&root).unwrap();
     let names = String::from_utf8(run(&root, "find . ! -type d | LC_ALL=C sort")).unwrap();
-    names.lines().map(|name| name.replace("./to/", "")).collect()
+    names.lines().map(|name| name.replace("./code/subnet/", "")).collect()
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn keys_wallets_and_environments_stay_behind() {
     assert_eq!(copied(rules(), |packer| packer.pack_local(root.path())), expected);
     assert_eq!(copied(rules(), |packer| packer.pack_stream(&stream[..])), expected);
     assert!(copied(rules(), |packer| packer.pack_local(&root.path().join("backup/coldkey"))).is_empty());
-    assert_eq!(copied(rules(), |packer| packer.pack_local(&root.path().join("scores.json"))), ["./to"]);
+    assert_eq!(copied(rules(), |packer| packer.pack_local(&root.path().join("scores.json"))), ["./code/subnet"]);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn copy_ends_before_it_fills_the_disk() {
         fs::write(root.path().join(name), vec![b'.'; bytes]).unwrap();
     }
     let rules = |room| Rules { room: Some(Room::of(room)), ..Rules::new(&["logs".into()], &[], true) };
-    assert_eq!(rules(0).size_of(root.path()), 1000);
+    assert_eq!(rules(0).size_of(root.path(), Path::new("/to")), 1000);
     let pack = |room| Packer::new(io::sink(), Path::new("/to"), rules(room)).pack_local(root.path());
     assert_eq!(pack(1000).unwrap(), (2, 1000));
     assert!(format!("{:#}", pack(999).unwrap_err()).contains("--skip-disk-check"));

@@ -1,0 +1,97 @@
+//! The chart values, and each Secret and ConfigMap that they name.
+//!
+//! The values come from Helm's release Secret, because cron may not have Helm in its `PATH`.
+
+use anyhow::{Context as _, Result};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use flate2::read::GzDecoder;
+use k8s_openapi::api::core::v1::Secret;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::directory::Directory;
+use super::index::Chart;
+use super::objects::{self, Object};
+use crate::actions::storage;
+use crate::kubectl::{Kubectl, List};
+use crate::output::shell;
+
+pub(super) const SUBJECT: &str = "the chart values";
+const DEFAULT_NOTIFICATION_SECRET: &str = "mycelium-notifications";
+
+/// Mycelium's Helm release.
+pub(super) struct Release {
+    /// Has the release's namespace.
+    kubectl: Kubectl,
+    /// The values that the user has set. `None` if another tool has rendered the chart, as Argo CD does.
+    pub(super) values: Option<Value>,
+}
+
+impl Release {
+    pub(super) fn find(kubectl: &Kubectl) -> Result<Self> {
+        #[derive(Deserialize)]
+        struct Record {
+            config: Option<Value>,
+        }
+        let operator = storage::operator(kubectl)?.metadata;
+        let kubectl = kubectl.in_namespace(&operator.namespace.unwrap_or_default());
+        let name = operator.annotations.unwrap_or_default().remove("meta.helm.sh/release-name").unwrap_or_default();
+        let mut records: List<Secret> =
+            kubectl.get(&["secrets", &format!("--selector=owner=helm,status=deployed,name={name}")])?;
+        let Some(record) = records.items.pop().and_then(|secret| secret.data?.remove("release")) else {
+            return Ok(Self { kubectl, values: None });
+        };
+        let json = std::io::read_to_string(GzDecoder::new(&*BASE64_STANDARD.decode(record.0)?))?;
+        let record: Record = serde_json::from_str(&json).context("cannot read the Helm release")?;
+        Ok(Self { kubectl, values: Some(record.config.unwrap_or(json!({}))) })
+    }
+
+    pub(super) fn save(&self, directory: &mut Directory) -> Result<()> {
+        let values = self.values.clone().unwrap_or(json!({}));
+        let mut references = objects::references(&values);
+        references.extend(objects::references(&json!({ "secret": notification_secret(&values) })));
+        let resources = objects::list(&objects::fetch(&self.kubectl, &references)?);
+        let chart = Chart {
+            values: directory.add_yaml("chart-values", &values)?,
+            resources: directory.add_yaml("chart-resources", &resources)?,
+        };
+        directory.update(|index| index.chart = Some(chart))
+    }
+}
+
+fn notification_secret(values: &Value) -> &str {
+    values["operator"]["notificationSecret"].as_str().unwrap_or(DEFAULT_NOTIFICATION_SECRET)
+}
+
+/// Verifies the saved files, and says how to apply the values if this installation has others.
+pub(super) fn compare(kubectl: &Kubectl, directory: &Directory) -> Result<Option<String>> {
+    // Each installation has its own images.
+    let settings = |mut values: Value| {
+        for section in
+            values.as_object_mut().into_iter().flat_map(|all| all.values_mut()).filter_map(Value::as_object_mut)
+        {
+            section.remove("image");
+        }
+        values
+    };
+    let (Some(chart), installed) = (&directory.index.chart, Release::find(kubectl)?.values) else { return Ok(None) };
+    directory.verify(&chart.resources)?;
+    let saved = settings(directory.read_yaml(&chart.values)?);
+    let command =
+        shell(["kubectl", "mycelium", "install", "--values", &directory.path_of(&chart.values).to_string_lossy()]);
+    let differs = installed.is_some_and(|installed| settings(installed) != saved);
+    Ok(differs.then(|| format!("This installation has other chart values. To use the saved ones: {command}")))
+}
+
+/// A practice restore gets no notification URLs: it would send false alerts, and its heartbeat would hide a real outage.
+pub(super) fn restore(kubectl: &Kubectl, directory: &Directory, is_production: bool) -> Result<()> {
+    let Some(chart) = &directory.index.chart else { return Ok(()) };
+    let (values, release) = (directory.read_yaml(&chart.values)?, Release::find(kubectl)?);
+    for mut object in directory.read_yaml::<List<Object>>(&chart.resources)?.items {
+        if is_production || object.name() != notification_secret(&values) {
+            object.metadata.namespace = None;
+            object.provide(&release.kubectl)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,186 @@
+//! Restores one validator or miner, and leaves it suspended. Every step can be repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Stdio;
+
+use anyhow::{Context as _, Result, bail};
+use crds::v1alpha1::annotations::FIRST_START;
+use crds::v1alpha1::files::DATA_VOLUME;
+use crds::v1alpha1::restore::{REVISIONS, Revisions};
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::{Value, json};
+
+use super::directory::Directory;
+use super::objects::{CLAIM, MANAGED_BY, Object, SECRET};
+use super::plan::{NodePlan, Step};
+use super::{AWAITS_START, IN_PROGRESS, RESTORED_FROM, Request, hotkeys, save, say};
+use crate::actions::target::Target;
+use crate::actions::volume_pod::VolumePod;
+use crate::actions::{prepare, storage};
+use crate::kubectl::Kubectl;
+use crate::wait::Progress;
+
+/// `filled` has the namespace and the name of each PVC that this run has restored, because nodes can share one.
+pub(super) fn run(
+    directory: &Directory,
+    plan: &NodePlan,
+    request: &Request<'_>,
+    filled: &mut Vec<(String, String)>,
+) -> Result<()> {
+    let kubectl = &plan.target.kubectl;
+    for mut object in plan.objects.iter().filter(|object| object.kind != CLAIM).cloned() {
+        if object.kind == SECRET {
+            hotkeys::insert(&mut object, &plan.keys)?;
+        }
+        object.provide(kubectl)?;
+    }
+    let mut target = Target { pod: None, ..plan.target.clone() };
+    let (mut resource, mut revisions) = (plan.resource.clone(), plan.saved.revisions.clone());
+    if request.flags.newest {
+        revisions = Revisions { undone: revisions.undone, ..Revisions::default() };
+        unpin_followed_images(resource.spec_mut());
+    }
+    target.node.spec = resource.field("spec").clone();
+    let mut claims = storage::data_claims(&target)?;
+    let key = |claim: &String| (target.node.namespace().to_owned(), claim.clone());
+    claims.retain(|volume, claim| plan.saved.volumes.contains_key(volume) && !filled.contains(&key(claim)));
+
+    if plan.step != Step::Keep {
+        for claim in plan.objects.iter().filter(|object| object.kind == CLAIM) {
+            provide_claim(kubectl, claim.clone())?;
+        }
+        if plan.step == Step::Create {
+            mark(&target, &claims, &json!(IN_PROGRESS))?;
+        }
+        let pod = start_pod(&target, plan, &claims, &revisions, request)?;
+        if plan.exists() {
+            say(&format!("{}: stopping it. It stays suspended if this command is interrupted", plan.name));
+            let annotations = json!({ RESTORED_FROM: null, AWAITS_START: null });
+            target.patch_node(
+                &json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": true, "paused": null } }),
+            )?;
+            target.until_stopped(request.timeout)?;
+        }
+        for (position, volume) in claims.keys().enumerate() {
+            let mut command = vec!["import", "--all", "--replace"];
+            if volume != DATA_VOLUME {
+                command.push("--template-volume");
+            }
+            let archive = directory.read(&plan.saved.volumes[volume].archive)?;
+            let imported = pod.state_at(position, &command, Some(archive.into()), Stdio::null());
+            imported.with_context(|| format!("cannot restore the volume `{volume}`"))?;
+        }
+        write_history(&target, &revisions)?;
+        write_node(plan, resource)?;
+    }
+    filled.extend(claims.values().map(key));
+    mark(&target, &claims, &Value::Null)
+}
+
+/// `adopt` pins the digest of the day of the migration, which the registry may have deleted as well.
+fn unpin_followed_images(spec: &mut Value) {
+    if spec["updates"].is_null() {
+        return;
+    }
+    for container in spec["template"]["spec"]["containers"].as_array_mut().into_iter().flatten() {
+        let tagged =
+            container["image"].as_str().and_then(|image| image.split_once('@')).map(|(name, _)| name.to_owned());
+        if let Some(tagged) = tagged.filter(|name| name.rsplit('/').next().is_some_and(|last| last.contains(':'))) {
+            container["image"] = json!(tagged);
+        }
+    }
+}
+
+fn provide_claim(kubectl: &Kubectl, mut claim: Object) -> Result<()> {
+    if claim.live(kubectl)?.is_some() {
+        return Ok(());
+    }
+    // Kubernetes has filled in the old cluster's default class.
+    let class = claim.field("spec")["storageClassName"].as_str().unwrap_or_default();
+    if class.is_empty() || kubectl.find::<Value>(&format!("storageclass/{class}"))?.is_none() {
+        claim.spec_mut()["storageClassName"] = Value::Null;
+    }
+    claim.create(kubectl)
+}
+
+fn mark(target: &Target, claims: &BTreeMap<String, String>, value: &Value) -> Result<()> {
+    let patch = json!({ "metadata": { "annotations": { RESTORED_FROM: value } } });
+    claims.values().try_for_each(|claim| target.patch(&format!("persistentvolumeclaim/{claim}"), &patch))
+}
+
+/// Starts the pod that writes the volumes. It also pulls the node's images, so a practice restore shows that they still exist.
+fn start_pod(
+    target: &Target,
+    plan: &NodePlan,
+    claims: &BTreeMap<String, String>,
+    revisions: &Revisions,
+    request: &Request<'_>,
+) -> Result<VolumePod> {
+    let (mut model, templates) = (storage::model_pod(target)?, storage::template_images(&target.node));
+    if let Some(running) = plan.target.pod.as_ref().and_then(|pod| pod.spec.as_ref()) {
+        model["spec"]["nodeName"] = json!(running.node_name);
+    }
+    let images: BTreeSet<_> = templates.values().map(|image| revisions.image_for(image).unwrap_or(image)).collect();
+    let mut manifest = save::manifest(target, &model, &claims.keys().map(String::as_str).collect::<Vec<_>>())?;
+    let like = save::manifest(target, &model, &[DATA_VOLUME])?["spec"]["containers"][0].take();
+    if let Value::Array(containers) = &mut manifest["spec"]["containers"] {
+        containers.extend(prepare::downloads(&model, &images, &like));
+    }
+
+    let name = format!("mycelium-files-{}", target.object_name());
+    target.kubectl.run(&["delete", "pod", &name, "--ignore-not-found"])?;
+    // A new namespace accepts no pod until it has this account.
+    request.timeout.until(|| {
+        let account = target.kubectl.find::<Value>("serviceaccount/default")?;
+        Ok(account.map_or(Progress::Pending("the namespace is being set up".into()), |_| Progress::Done(())))
+    })?;
+    let pod = VolumePod::create(target, name, manifest)?;
+    request.timeout.until(|| progress(pod.get()?))?;
+    Ok(pod)
+}
+
+fn progress(pod: Pod) -> Result<Progress<()>> {
+    let status = pod.status.unwrap_or_default();
+    let Some(containers) = status.container_statuses else {
+        let cause = status.conditions.into_iter().flatten().find_map(|condition| condition.message).or(status.message);
+        return Ok(Progress::Pending(cause.unwrap_or("the volumes are being created".into())));
+    };
+    let mut progress = Progress::Done(());
+    for container in containers {
+        let Some(waiting) = container.state.and_then(|state| state.waiting) else { continue };
+        if matches!(waiting.reason.as_deref(), Some("ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName")) {
+            bail!(
+                "the image `{}` is not available ({}): provide it, or pass --newest to start with the newest image instead",
+                container.image,
+                waiting.message.unwrap_or_default()
+            );
+        }
+        progress = Progress::Pending(waiting.message.unwrap_or("the images are being pulled".into()));
+    }
+    Ok(progress)
+}
+
+/// Replaces the node's history, so that the operator starts the saved revision.
+fn write_history(target: &Target, revisions: &Revisions) -> Result<()> {
+    let name = save::history_name(target);
+    target.kubectl.run(&["delete", "configmap", &name, "--ignore-not-found"])?;
+    let metadata = json!({ "name": name, "labels": { MANAGED_BY: "mycelium" } });
+    let data = json!({ REVISIONS: json!(revisions).to_string() });
+    target.create_owned(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data }))
+}
+
+fn write_node(plan: &NodePlan, mut resource: Object) -> Result<()> {
+    resource.spec_mut()["suspend"] = json!(true);
+    resource.annotate(RESTORED_FROM, &plan.saved.time.to_string());
+    if plan.awaits_start() {
+        resource.annotate(AWAITS_START, "true");
+    }
+    if !plan.exists() {
+        return resource.create(&plan.target.kubectl);
+    }
+    plan.target.now()?.rewrite(|spec, annotations| {
+        *spec = resource.spec_mut().take();
+        annotations.remove(FIRST_START);
+        annotations.extend(resource.metadata.annotations.unwrap_or_default());
+    })
+}
