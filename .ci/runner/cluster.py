@@ -66,6 +66,7 @@ STEPS = {
         ),
     ],
     "adopt": [Batch(["plugin::adopt::"], threads=3)],
+    "backup": [Batch(["backup::"])],
     "machines": [
         Batch(["updates::long_warm_ups"]),
         Batch(["failover::validator_that_is_cut_off", "failover::standby_continues_with_all_files"], on=On.MACHINES),

@@ -81,6 +81,7 @@ LONG = {
     "wheels": ["wheels"],
     "packages": ["installs", "publish"],
     "upgrade": ["upgrade"],
+    "backup": ["backup"],
     "cluster-long": ["cluster-long"],
     "failover-long": ["failover-long"],
     "failover-releases": ["failover-releases"],

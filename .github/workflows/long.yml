@@ -45,6 +45,7 @@ jobs:
           - wheels
           - packages
           - upgrade
+          - backup
           - cluster-long
           - failover-long
           - failover-releases

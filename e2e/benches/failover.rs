@@ -1,4 +1,4 @@
-//! The cost of a failover, of a bad release, of `spec.source`, of a miner's faults and of an idle node, on a local cluster with three nodes.
+//! The cost of a failover, of a bad release, of `spec.source`, of a backup, of a miner's faults and of an idle node, on a local cluster with three nodes.
 //! The first two scenarios are those of the test suite, with all their checks.
 
 use std::cell::Cell;
@@ -10,6 +10,8 @@ use e2e::cluster::machine::Failure;
 use e2e::command;
 use e2e::kubectl::Kubectl;
 
+#[path = "failover/backup.rs"]
+mod backup;
 #[path = "failover/idle.rs"]
 mod idle;
 #[path = "failover/source.rs"]
@@ -91,6 +93,7 @@ fn main() -> Result<ExitCode> {
             let (restart, update) = shared.measure(source::added_seconds)?;
             Ok(vec![row("source_restart_s", "s", restart, 5.0), row("source_update_s", "s", update, restart + 10.0)])
         }),
+        Bench::new(&backup::NAMES, || shared.measure(backup::measure)),
         Bench::new(&["miner_dead_why_s", "miner_dead_message_s"], || {
             let (why, message) = shared.measure(miners::dead_server::seconds)?;
             Ok(vec![row("miner_dead_why_s", "s", why, 120.0), row("miner_dead_message_s", "s", message, 300.0)])

@@ -38,6 +38,8 @@ pub enum SubnetImage {
     Python,
     /// Debian's Redis with a shell, as the database beside a validator.
     Redis,
+    /// Debian's Postgres with a shell. A pod must name its command.
+    Postgres,
 }
 
 impl SubnetImage {
@@ -48,20 +50,21 @@ impl SubnetImage {
             Self::Bittensor11 => "bittensor-11",
             Self::Python => "python",
             Self::Redis => "redis",
+            Self::Postgres => "postgres",
         }
     }
 
     /// Creates the image. It runs the validator or Redis, and runs as root like most images of subnets.
     pub fn create(self, step: &Step, layout: &Layout, workspace: &Workspace) -> Result<Image> {
         let (bases, _) = base::ensure(step, layout)?;
-        if self == Self::Redis {
-            return self.redis(step, layout, bases.base);
+        if matches!(self, Self::Redis | Self::Postgres) {
+            return self.database(step, layout, bases.base);
         }
         let mut env = vec![path_variable(), ("PYTHONUNBUFFERED".to_owned(), "1".to_owned())];
         // Binary wheels expect the C++ library on the system.
         let mut debian = vec!["libstdc++6"];
         if self == Self::Python {
-            debian.extend(["coreutils", "dash", "git", "python3-venv"]);
+            debian.extend(["coreutils", "dash", "git", "gzip", "python3-venv", "tar"]);
             env.extend([("PIP_NO_INDEX".to_owned(), "1".to_owned()), ("PIP_FIND_LINKS".to_owned(), WHEELS.to_owned())]);
         }
         let (version, folder) = if self == Self::Bittensor10 { (10, "") } else { (11, "/v11") };
@@ -110,22 +113,26 @@ impl SubnetImage {
         })
     }
 
-    fn redis(self, step: &Step, layout: &Layout, base: Layer) -> Result<Image> {
+    fn database(self, step: &Step, layout: &Layout, base: Layer) -> Result<Image> {
         // The package `redis-server` adds only a link to this program, and depends on the tools of an init system.
-        let debian = ["coreutils", "dash", "redis-tools"];
+        let (package, program) =
+            if self == Self::Redis { ("redis-tools", "redis-server") } else { ("postgresql", "sh") };
+        let debian = ["coreutils", "dash", package];
         let system = self.cached(layout, "debian", format!("{} {debian:?}", base.digest), |scratch| {
             let mut files = base::files_of(step, &debian, scratch)?;
-            files.add_link("/usr/bin/redis-server", "redis-check-rdb");
+            if self == Self::Redis {
+                files.add_link("/usr/bin/redis-server", "redis-check-rdb");
+            }
             Ok(files)
         })?;
         let config = Config {
-            arguments: vec!["redis-server".to_owned()],
+            arguments: vec![program.to_owned()],
             env: vec![path_variable()],
             user: "0:0".to_owned(),
             folder: "/data".to_owned(),
             ..Config::default()
         };
-        Ok(Image::new("mycelium/redis", vec![base, system], &config)?.with_alias("dev"))
+        Ok(Image::new(&format!("mycelium/{}", self.name()), vec![base, system], &config)?.with_alias("dev"))
     }
 
     /// Installs the requirements, or downloads them for a later installation in a pod.

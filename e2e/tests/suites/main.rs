@@ -4,6 +4,7 @@
 //! stop the operator or the API server run alone. `.ci/runner/cluster.py` has the order, and the part of each test.
 
 mod alerts;
+mod backup;
 mod chain;
 mod decisions;
 mod empty_cluster;

@@ -1,6 +1,6 @@
 //! Good releases in bad circumstances. Each of them works under Watchtower, so it must run in the end, without a person.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use e2e::image::EXAMPLE;
 use e2e::wait::wait_until;
 use serde_json::{Value, json};
@@ -79,7 +79,7 @@ pub(super) fn warm_up(registry: &Registry) -> Result<()> {
 pub(super) fn longer_warm_up(registry: &Registry) -> Result<()> {
     let follower = start_with_tempo(registry, "slow", 40, "", |_| {})?;
     let digest = follower.repository.release("1.0.0", &program("time.sleep(100)"))?;
-    until_verdict(&follower, "Unless it is still warming up, run `kubectl mycelium undo`")?;
+    until_verdict(&follower, "Unless it is still warming up, run `kubectl mycelium undo --restore-files`")?;
     until_verdict(&follower, "until the last weights are about to expire")?;
     follower.until_weights_of(&digest)?;
     until_results(&follower, &["Proven", "Proven"])?;
@@ -118,7 +118,26 @@ file.write_text(('' if text.startswith('v2') else text) + 'a')";
     follower.until_weights_of(&follower.repository.release("1.0.0", &program(NEW))?)?;
     let answer = follower.plugin(&["undo", "validator", "--restore-files"])?;
     ensure!(answer.contains("/var/run/mycelium-files/aside") && scores()? == "aaa v2aa", "{answer}: {}", scores()?);
-    Ok(())
+
+    // The files of the first rollback are still there, and each set can be restored.
+    let history = follower.plugin(&["history", "validator"])?;
+    let earlier = history.split_whitespace().find(|word| word.starts_with("aside-")).context(history.clone())?;
+    for (set, expected) in [(earlier, "a v2aa"), ("before-restore", "aaaa v2aa")] {
+        follower.plugin(&["restore", "state", "validator", "--from", set])?;
+        wait_until(PATIENCE, expected, || scores().and_then(|found| (found == expected).then_some(()).context(found)))?;
+    }
+    restored_image(&follower)
+}
+
+/// The tag of a validator that is restored leads to a release that the user has undone.
+fn restored_image(follower: &Follower) -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let path = crate::plugin::actions::text(directory.path())?;
+    follower.plugin(&["backup", "all", path])?;
+    follower.plugin(&["restore", "all", path, "--replace", "--yes", "--old-server-is-off"])?;
+    follower.until_weights_of(&follower.digest)?;
+    ensure!(follower.until_reason("UpdateFailed")?.contains("undone before the backup"));
+    follower.until_weights_of(&follower.repository.release("1.0.0", &program("pass"))?).map(drop)
 }
 
 /// The release crashes while its owner's API is down, which ends when the old code has run again. That code crashes too if the release

@@ -130,7 +130,7 @@ impl Subnet {
         Ok(HotkeyPair::from_seed(&self.seed(name)?)?.hotkey().to_string())
     }
 
-    fn apply(&self, version: &str, kind: &str, name: &str, mut object: Value) -> Result<()> {
+    pub(crate) fn apply(&self, version: &str, kind: &str, name: &str, mut object: Value) -> Result<()> {
         object["apiVersion"] = json!(version);
         object["kind"] = json!(kind);
         object["metadata"] = json!({ "name": name, "namespace": self.name() });
