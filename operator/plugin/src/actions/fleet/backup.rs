@@ -50,7 +50,7 @@ pub(in crate::actions) fn back_up(
         failures.check(chart::SUBJECT, release.save(&mut directory));
         match &release.values {
             Some(values) => {
-                node_saver.pull_secrets = objects::references(&json!({ "secret": values["imagePullSecrets"] }))
+                node_saver.pull_secrets = objects::references(&json!({ "secret": values["imagePullSecrets"] }));
             }
             None => say("note: Helm has no release of Mycelium, so the backup lacks the chart values"),
         }
