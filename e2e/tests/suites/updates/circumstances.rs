@@ -272,7 +272,9 @@ pub(super) fn download_and_hotfix(registry: &Registry) -> Result<Follower> {
     follower.plugin(&["update", "validator", "--wait=false"])?;
     until_results(&follower, &["Proven", "Replaced", "Proven"])?;
     let pod = follower.subnet.get(POD)?;
-    ensure!(pod["spec"].to_string().matches(&digest).count() == 3, "{}", pod["spec"]);
+    let containers = ["containers", "initContainers"].iter().filter_map(|list| pod["spec"][list].as_array()).flatten();
+    let updated = containers.filter(|container| container["image"].to_string().contains(&digest));
+    ensure!(updated.count() == 3, "{}", pod["spec"]);
     ensure!(pod["status"]["containerStatuses"][0]["ready"] == false, "the probe works");
     until_verdict(&follower, "needs attention (ProbeFailing)")?;
     never_failed(&follower)?;

@@ -90,7 +90,9 @@ impl Kubernetes {
     /// What `state switch` does for a pod.
     fn switch(&mut self, pod: &Pod) {
         let steps = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-        let command = steps.flat_map(|step| step.env.iter().flatten()).find_map(|variable| variable.value.as_ref());
+        let mut variables = steps.flat_map(|step| step.env.iter().flatten());
+        let variable = variables.find(|variable| variable.name == crate::resources::files::COMMAND_ENV);
+        let command = variable.and_then(|variable| variable.value.as_ref());
         let Some((code, id)) = command.and_then(|command| command.split_once("--to=")?.1.split_once(' ')) else {
             return;
         };
