@@ -78,12 +78,12 @@ fn fails(subnet: &Subnet, args: &[&str], expected: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Presses Ctrl-C when the command prints these words.
-fn interrupt(subnet: &Subnet, args: &[&str], words: &str) -> Result<()> {
+/// Sends a signal, as Ctrl-C does, when the command prints these words.
+fn interrupt(subnet: &Subnet, args: &[&str], words: &str, signal: Signal) -> Result<()> {
     let mut child = mycelium(&subnet.world, subnet.name(), args)?.process_group(0).stderr(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(child.stderr.take().context("no output")?).lines().map_while(Result::ok);
     ensure!(lines.any(|line| line.contains(words)), "{args:?} has not printed `{words}`");
-    kill_process_group(Pid::from_child(&child), Signal::INT)?;
+    kill_process_group(Pid::from_child(&child), signal)?;
     ensure!(!child.wait()?.success());
     Ok(())
 }
@@ -144,15 +144,28 @@ fn back_up(subnet: &Subnet, directory: &str) -> Result<()> {
     let uid = || anyhow::Ok(subnet.get("pod/validator-validator")?["metadata"]["uid"].take());
     let (before, stopping) = (uid()?, ["backup", "all", directory, "--stop"]);
     fails(subnet, &stopping[..3], &["`pgdata`", "a running database", "--stop", "validator/validator: saved"])?;
-    interrupt(subnet, &stopping, "the program has to stop")?;
+    interrupt(subnet, &stopping, "the pod is stopping", Signal::INT)?;
     ensure!(subnet.get(NODES[1])?["spec"]["suspend"] != true, "Ctrl-C has left the validator suspended");
+    sql(subnet, "SELECT 1")?;
+    interrupt(subnet, &stopping, "the pod is stopping", Signal::KILL)?;
+    wait_until(PATIENCE, "the validator to resume after SIGKILL", || {
+        ensure!(subnet.get(NODES[1])?["spec"]["suspend"] != true);
+        Ok(())
+    })?;
     sql(subnet, "SELECT 1")?;
     let summary = succeeds(subnet, &stopping)?;
     ensure!(summary.contains(&subnet.hotkey("second")?) && summary.contains("no registry") && uid()? == before);
 
-    // Neither of these failures may replace a complete backup.
+    // None of these failures may replace a complete backup.
     python(subnet, "miner-miner", "import os; os.remove('/data/scores')")?;
-    fails(subnet, &stopping[..3], &["has disappeared", "second: INCOMPLETE. Its last complete backup"])?;
+    let volumes = json!([{ "name": "token", "secret": { "secretName": "deleted" } }]);
+    let patch = json!({ "spec": { "template": { "spec": { "volumes": volumes } } } });
+    subnet.run(&["patch", NODES[3], "--type=merge", &format!("--patch={patch}")])?;
+    fails(
+        subnet,
+        &stopping[..3],
+        &["has disappeared", "needs secret/deleted", "second: INCOMPLETE. Its last complete backup"],
+    )?;
     let key = subnet.get("secret/validator")?["data"]["hotkey"].take();
     for unwanted in [key.as_str().unwrap_or_default(), &hex::encode(subnet.seed("validator")?), "initialCommit"] {
         ensure!(Command::new("grep").args(["-rF", unwanted, directory]).status()?.code() == Some(1));
@@ -191,7 +204,7 @@ fn restore(subnet: &Subnet, directory: &str, wallets: &Path) -> Result<()> {
     let flags = ["restore", "all", directory, "--wallets", text(wallets)?, "--yes", "--old-server-is-off"];
     let practice = &flags[..6];
     fails(subnet, &flags[..5], &["MISSING", "nothing was changed"])?;
-    interrupt(subnet, practice, "waiting:")?;
+    interrupt(subnet, practice, "waiting:", Signal::INT)?;
     fails(subnet, practice, &["cannot start without the hotkey", "postgres", "is not available", "--newest"])?;
 
     image("postgres")?;

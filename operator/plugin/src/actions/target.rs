@@ -125,7 +125,7 @@ impl Target {
         self.until(timeout, |now| {
             ensure!(now.node.is_suspended(), "something has reset spec.suspend: pause your GitOps tool, and try again");
             let is_stopped = now.pod.is_none() && now.node.status.observed_generation == now.node.metadata.generation;
-            Ok(if is_stopped { Progress::Done(()) } else { Progress::Pending("the program has to stop".into()) })
+            Ok(if is_stopped { Progress::Done(()) } else { Progress::Pending("the pod is stopping".into()) })
         })
     }
 

@@ -91,7 +91,9 @@ pub(in crate::actions) fn back_up(
         }
     }
     failures.finish("backup")?;
-    say(&format!("The backup in {} is complete. It contains API tokens, and is not encrypted.", path.display()));
+    let mut saved = nodes.keys().filter_map(|name| directory.index.nodes.get(name)?.complete.as_ref());
+    let limit = if saved.any(|one| !one.notes.is_empty()) { ", apart from the notes above" } else { "" };
+    say(&format!("The backup in {} is complete{limit}. It contains API tokens, and is not encrypted.", path.display()));
     Ok(())
 }
 
@@ -121,8 +123,8 @@ fn record(directory: &mut Directory, name: &str, saved: Saved, force: bool) -> R
 fn back_up_store(kubectl: &Kubectl, directory: &mut Directory, name: &str, validators: &[&Node]) -> Result<()> {
     let network: Option<Network> = kubectl.find(&storage::network_resource(name))?;
     let has_keys = network.and_then(|network| network.status?.group).is_some_and(|group| group.has_keys);
-    if directory.index.stores.contains_key(name) && (!has_keys || validators.iter().all(|node| node.is_suspended())) {
-        say(&format!("the store of {name}: empty or not running, so its previous snapshot is kept"));
+    if directory.index.stores.contains_key(name) && !has_keys {
+        say(&format!("the store of {name}: empty, so its previous snapshot is kept"));
         return Ok(());
     }
     if !has_keys || validators.is_empty() {

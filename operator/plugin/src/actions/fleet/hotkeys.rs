@@ -114,6 +114,12 @@ impl KnownKeys {
         self.0.extend(forms.map(normalize).filter(|form| !form.is_empty()));
     }
 
+    /// Whether an object contains one of the keys in plain text, as a ConfigMap or a literal environment variable can.
+    pub(super) fn occur_in(&self, object: &Object) -> bool {
+        let text = json!(object).to_string().to_lowercase();
+        self.0.iter().any(|key| key.len() >= DISTINCTIVE_LENGTH && text.contains(key))
+    }
+
     fn is_key(&self, name: &str, content: &[u8]) -> bool {
         let text = normalize(content);
         self.0.iter().any(|key| text == *key || (key.len() >= DISTINCTIVE_LENGTH && text.contains(key)))
@@ -246,6 +252,11 @@ mod tests {
         let entries =
             [("A", &*dotenv), ("B", "hunter2"), ("HOTKEY_SEED", &token), ("PRIVATE_KEY", &token), ("URL", "a/hunter2")];
         assert_eq!(saved("env", &entries).0, "PRIVATE_KEY URL");
+        let is_reported = |text: &str| {
+            let object = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": {}, "data": { "a": text } });
+            known.occur_in(&serde_json::from_value(object).unwrap())
+        };
+        assert!(is_reported(&dotenv) && !is_reported(&token));
     }
 
     #[test]

@@ -133,6 +133,23 @@ pub(super) fn references(value: &Value) -> BTreeSet<String> {
     found
 }
 
+/// The references without which a pod cannot start.
+pub(super) fn required_references(template: &Value) -> BTreeSet<String> {
+    fn without_optional(value: &Value) -> Value {
+        match value {
+            Value::Object(_) if value["optional"] == true => Value::Null,
+            Value::Object(fields) => fields
+                .iter()
+                .filter(|(name, _)| *name != "imagePullSecrets")
+                .map(|(name, field)| (name, without_optional(field)))
+                .collect(),
+            Value::Array(items) => items.iter().map(without_optional).collect(),
+            _ => value.clone(),
+        }
+    }
+    references(&without_optional(template))
+}
+
 /// Those of the objects that exist. A reference can be optional.
 pub(super) fn fetch(kubectl: &Kubectl, references: &BTreeSet<String>) -> Result<Vec<Object>> {
     let found =
@@ -143,6 +160,13 @@ pub(super) fn fetch(kubectl: &Kubectl, references: &BTreeSet<String>) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn optional_references_are_not_required() {
+        let sources = json!([{ "secretRef": { "name": "a", "optional": true } }, { "secretRef": { "name": "b" } }]);
+        let template = json!({ "imagePullSecrets": [{ "name": "c" }], "containers": [{ "envFrom": sources }] });
+        assert_eq!(Vec::from_iter(required_references(&template)), ["secret/b"]);
+    }
 
     #[test]
     fn references_of_templates_signers_networks_and_the_chart_are_found() {

@@ -1,8 +1,10 @@
 //! `--stop`: suspends a node for the duration of its copy, and resumes it however the copy ends.
 //!
-//! A signal handler resumes it after Ctrl-C. After SIGKILL or a power failure, an annotation tells the next backup to do so.
+//! A signal handler resumes it after Ctrl-C. After SIGKILL, a guard process does. After a power failure, an annotation
+//! tells the next backup to do so.
 
 use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{process, thread};
@@ -63,7 +65,9 @@ pub(super) fn while_stopped<T>(
     timeout: &Timeout,
     copy: impl FnOnce() -> Result<T>,
 ) -> (Result<T>, Result<()>) {
+    let mut guard = None;
     let stop_and_copy = || {
+        guard = Some(start_guard(target)?);
         let mut paused = paused();
         *paused = Some(target.clone());
         output::note(&format!("stopping {} for its copy", target.node.reference()));
@@ -83,20 +87,35 @@ pub(super) fn while_stopped<T>(
     let copied = stop_and_copy();
     let mut paused = paused();
     let resumed = resume(target);
+    if let Some(mut guard) = guard {
+        guard.kill().and_then(|()| guard.wait()).ok();
+    }
     *paused = None;
     drop(paused);
     (copied, resumed.and_then(|()| target.until_ready(timeout, READY, |_, _| Ok(true)).map(drop)))
 }
 
+/// Starts a shell that resumes the node when its input closes, which happens however this process ends.
+fn start_guard(target: &Target) -> Result<Child> {
+    let (resume, mut shell) = (resume_command(target), Command::new("/bin/sh"));
+    // The request that suspends the node may still be under way.
+    shell.args(["-c", r#"read -r line; sleep 2; exec "$@""#, "-"]).arg(resume.get_program()).args(resume.get_args());
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    shell.process_group(0).spawn().context("cannot run /bin/sh")
+}
+
+fn resume_command(target: &Target) -> Command {
+    let patch = json!({ "metadata": { "annotations": { PAUSED: null } }, "spec": { "suspend": null } });
+    let patch = format!("--patch={patch}");
+    target.kubectl.command(&["patch", &target.resource(), "--type=merge", "--field-manager=mycelium-plugin", &patch])
+}
+
 pub(super) fn resume(target: &Target) -> Result<()> {
     let name = target.node.reference();
     output::note(&format!("starting {name} again"));
-    let patch = json!({ "metadata": { "annotations": { PAUSED: null } }, "spec": { "suspend": null } });
-    let args =
-        ["patch", &target.resource(), "--type=merge", "--field-manager=mycelium-plugin", &format!("--patch={patch}")];
     let resumed = RESUME_TIMEOUT.until(|| {
         // In its own process group, kubectl survives a second Ctrl-C.
-        let output = target.kubectl.command(&args).process_group(0).output()?;
+        let output = resume_command(target).process_group(0).output()?;
         let error = own_errors(&output.stderr);
         ensure!(!error.contains("(NotFound)") && !error.contains("(Forbidden)"), error);
         Ok(if output.status.success() { Progress::Done(()) } else { Progress::Pending(error) })

@@ -57,10 +57,17 @@ impl Saver<'_> {
             resources: directory.add_yaml(&stem, &objects::list(&resources))?,
             volumes: BTreeMap::new(),
             omitted_keys,
-            problems: Vec::new(),
+            problems: missing_objects(target, &resources)?,
             notes: notes(&target.node, &revisions),
             revisions,
         };
+
+        for object in resources.iter().filter(|object| self.keys.occur_in(object)) {
+            let resource = object.resource();
+            saved
+                .notes
+                .push(format!("{resource} contains a wallet key, so the backup does too: move the key into a Secret"));
+        }
 
         let volumes = bound_volumes(target, &claims)?;
         if volumes.is_empty() {
@@ -118,6 +125,20 @@ impl Saver<'_> {
         all.push(own);
         Ok((all, omitted))
     }
+}
+
+/// A running pod survives the deletion of its Secret, but a restored pod could not start.
+fn missing_objects(target: &Target, saved: &[Object]) -> Result<Vec<String>> {
+    let mut problems = Vec::new();
+    for name in saved.iter().flat_map(|object| objects::required_references(&object.field("spec")["template"]["spec"]))
+    {
+        let is_saved = saved.iter().any(|object| object.resource() == name);
+        if !is_saved && target.kubectl.find::<Object>(&name)?.is_none() {
+            problems
+                .push(format!("its template needs {name}, which does not exist: create it, or remove the reference"));
+        }
+    }
+    Ok(problems)
 }
 
 /// Waits until the files on the volume belong to the revision in the history, which is not so in the middle of a rollback.
