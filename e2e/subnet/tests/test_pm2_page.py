@@ -38,6 +38,9 @@ class Reader:
             "-o mycelium ": "",
             "-o my-user ": "",
         }
+        # Without this file, the first command of pm2 looks for a newer version.
+        (self.home / ".pm2").mkdir(parents=True, exist_ok=True)
+        (self.home / ".pm2/touch").touch()
         self.env = {
             "HOME": str(self.home),
             "PATH": os.pathsep.join([*map(str, programs), os.environ["PATH"]]),

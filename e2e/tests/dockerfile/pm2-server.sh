@@ -39,7 +39,9 @@ start_validator() {
 
 create_server() (
   set -e
-  mkdir -p "$HOME/bin" "$HOME/forge/public/subnet.git"
+  mkdir -p "$HOME/bin" "$HOME/forge/public/subnet.git" "$HOME/.pm2"
+  # Without this file, the first command of pm2 looks for a newer version.
+  touch "$HOME/.pm2/touch"
   ln -s "$PM2" "$HOME/bin/pm2"
   # The command of k3s that the installer uses.
   cat >"$HOME/bin/k3s" <<SCRIPT
