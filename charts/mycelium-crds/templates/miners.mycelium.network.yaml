@@ -1053,11 +1053,13 @@ spec:
                     description: |-
                       Python packages that an empty virtual environment gets before the installation, at most 1000. They keep their versions unless
                       a commit needs others, and stay installed if its lock file does not name them. `import` enters those of your old environment.
+                      For a package that is not from an index, write `NAME@./PATH` with a path in the repository, or `NAME@URL`.
 
-                      Example: `["numpy==2.0.2"]`
+                      Example: `["numpy==2.0.2", "protocol@./lib"]`
                     items:
-                      maxLength: 100
-                      pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*==[A-Za-z0-9._+!-]+$
+                      maxLength: 400
+                      pattern: >-
+                        ^[A-Za-z0-9][A-Za-z0-9._-]*(==[A-Za-z0-9._+!-]+|@(\.|(git\+)?https?://[A-Za-z0-9.:-]+)/[A-Za-z0-9._+~%/@#=-]+)$
                       type: string
                     maxItems: 1000
                     type: array

@@ -13,6 +13,8 @@ pub const FETCH: &str = "mycelium-fetch";
 pub const INSTALL: &str = "mycelium-install";
 /// The limit of `source.initialRequirements`.
 pub const MAX_REQUIREMENTS: usize = 1000;
+/// The length limit for each of its entries.
+pub const MAX_REQUIREMENT_LENGTH: usize = 400;
 
 /// Run your program from a git repository. Each commit is installed once, on the volume of `state`. The containers in
 /// `sidecar.containers` run their `command` in the work tree `/code/subnet`, with its virtual environment. They need one image with
@@ -45,10 +47,11 @@ pub struct SourceSpec {
     pub install: Option<String>,
     /// Python packages that an empty virtual environment gets before the installation, at most 1000. They keep their versions unless
     /// a commit needs others, and stay installed if its lock file does not name them. `import` enters those of your old environment.
+    /// For a package that is not from an index, write `NAME@./PATH` with a path in the repository, or `NAME@URL`.
     ///
-    /// Example: `["numpy==2.0.2"]`
+    /// Example: `["numpy==2.0.2", "protocol@./lib"]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = MAX_REQUIREMENTS), inner(length(max = 100), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*==[A-Za-z0-9._+!-]+$")))]
+    #[schemars(length(max = MAX_REQUIREMENTS), inner(length(max = MAX_REQUIREMENT_LENGTH), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*(==[A-Za-z0-9._+!-]+|@(\.|(git\+)?https?://[A-Za-z0-9.:-]+)/[A-Za-z0-9._+~%/@#=-]+)$")))]
     pub initial_requirements: Vec<String>,
     /// Debian packages for the installation and the program, at most 64. The containers must run as root.
     ///

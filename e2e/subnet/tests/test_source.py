@@ -256,6 +256,49 @@ def test_initial_commit_gets_the_old_versions_and_later_ones_keep_the_extras(nod
     assert node.packages() == ["extra==2", "scoring==2"]
 
 
+# A build backend without dependencies. Its wheel has the files of the project, or points to them if it is editable.
+BACKEND = """
+import pathlib, zipfile
+NAME = pathlib.Path("name").read_text().strip()
+def write(directory, files):
+    info, name = f"{NAME}-1.dist-info", f"{NAME}-1-py3-none-any.whl"
+    files[f"{info}/METADATA"] = f"Metadata-Version: 2.1\\nName: {NAME}\\nVersion: 1\\n"
+    files[f"{info}/WHEEL"] = "Wheel-Version: 1.0\\nRoot-Is-Purelib: true\\nTag: py3-none-any\\n"
+    files[f"{info}/RECORD"] = "".join(f"{path},,\\n" for path in [*files, f"{info}/RECORD"])
+    with zipfile.ZipFile(f"{directory}/{name}", "w") as wheel:
+        for path, text in files.items():
+            wheel.writestr(path, text)
+    return name
+def build_wheel(directory, *args, **kwargs):
+    return write(directory, {f"{NAME}.py": pathlib.Path(f"{NAME}.py").read_text()})
+def build_editable(directory, *args, **kwargs):
+    return write(directory, {f"{NAME}.pth": str(pathlib.Path.cwd())})
+"""
+
+
+@pytest.mark.slow
+def test_packages_from_a_path_and_from_git_keep_their_source(node):
+    for name, directory in (("inside", node.owner / "lib"), ("outside", node.directory / "public-lib")):
+        directory.mkdir()
+        (directory / "name").write_text(name)
+        (directory / f"{name}.py").write_text("print('old')")
+        (directory / "backend.py").write_text(BACKEND)
+        system = '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
+        (directory / "pyproject.toml").write_text(system)
+    url = "git+" + node.env["PIP_INDEX_URL"].partition("/simple")[0] + "/public-lib"
+    library = """cd ../public-lib; git init -q; git add .; git commit -qm old; git rev-parse HEAD >../pinned
+        sed -i s/old/newer/ outside.py; git commit -qam newer"""
+    first = node.commit(f"({library}); printf 'inside\\noutside @ {url}' >requirements.txt")
+    pinned = (node.directory / "pinned").read_text().strip()
+    node.env |= {"SOURCE_REQUIREMENTS": f"inside@./lib outside@{url}@{pinned}", "SOURCE_INITIAL_COMMIT": first}
+    node.start(first)
+    assert node.run("python -c 'import inside, outside'").split() == ["old", "old"]
+    second = node.start(node.commit("sed -i s/old/newer/ lib/inside.py"), first)
+    assert node.run("python -c 'import inside, outside'").split() == ["newer", "newer"]
+    node.start(node.commit("git rm -qr lib; echo scoring >requirements.txt"), second)
+    assert node.run(VERSION) == "1"
+
+
 @pytest.mark.slow
 def test_backup_returns_with_its_commit_and_its_package_versions(node):
     first = node.start(node.commit("echo scoring >requirements.txt"))

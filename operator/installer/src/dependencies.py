@@ -56,7 +56,7 @@ def still_needed(settings: Settings, old: set[str], env: dict[str, str]) -> set[
     while inputs:
         # uv prefers the versions in its output file.
         output.write_text("\n".join(old))
-        command = [*_uv_pip(settings, "compile"), "--quiet", "--no-annotate", f"--output-file={output}", *inputs]
+        command = [*uv_pip_command(settings, "compile"), "--quiet", "--no-annotate", f"--output-file={output}", *inputs]
         try:
             commands.run(command, "cannot resolve the dependencies", FIX, cwd=tree, env=env)
             return old & set(output.read_text().split())
@@ -84,7 +84,8 @@ def _has_uv_lock(settings: Settings) -> bool:
     return commands.read(settings.tree / "uv.lock").count("[[package]]") > 1
 
 
-def _uv_pip(settings: Settings, command: str) -> list[str]:
+def uv_pip_command(settings: Settings, command: str) -> list[str]:
+    """The start of a `uv pip` command for the virtual environment."""
     constraints = settings.root / "build-constraints.txt"
     needs_old = "pkg_resources" in commands.read(settings.tree / "setup.py")
     constraints.write_text(OLD_SETUPTOOLS if needs_old else "setuptools")
@@ -126,7 +127,7 @@ def install(settings: Settings, release: Release, env: dict[str, str]) -> None:
     elif (tree / "poetry.lock").exists():
         run(["uv", "tool", "run", f"--python={sys.executable}", POETRY, "install", "--no-interaction"])
     else:
-        uv_pip = _uv_pip(settings, "install")
+        uv_pip = uv_pip_command(settings, "install")
         if (tree / "requirements.txt").exists():
             # uv refuses some lines that pip accepts, such as `-e git+URL`.
             run([*uv_pip, "-r", "requirements.txt"], otherwise=["pip", "install", "-r", "requirements.txt"])

@@ -22,6 +22,7 @@ import built
 import cache
 import commands
 import dependencies
+import direct
 import packages
 
 if TYPE_CHECKING:
@@ -135,6 +136,8 @@ def build(settings: Settings, release: Release) -> None:
         if base
         else {dependencies.pin(*one.split("==")) for one in _first_packages(settings)[1]}
     )
+    # A package with the same name in the index could be somebody else's.
+    old = {one for one in old if not direct.provides(one)}
     before = built.untracked_files(settings)
     if release.origin == EMPTY or not _install_with_old(settings, release, base):
         _install_in_empty(settings, release, old)
@@ -197,9 +200,11 @@ def _create(settings: Settings, requirements: list[str]) -> None:
 
 
 def _install(settings: Settings, release: Release) -> None:
+    direct.install_missing(settings, variables(settings))
     dependencies.install(settings, release, variables(settings))
     if not (settings.venv / "bin/python").exists():
         raise commands.InstallError("source.install has removed .venv: install into that environment")
+    direct.complete(settings, release, variables(settings))
 
 
 def _origin(environment: Path) -> str:
@@ -223,7 +228,7 @@ def _first_packages(settings: Settings) -> tuple[str, list[str]]:
     comment, _, restored = commands.read(settings.volume / RESTORED_PACKAGES).partition("\n")
     if comment:
         return comment.removeprefix("# "), re.findall(r"(?m)^\w[\w.-]*==[\w.+!-]+$", restored)
-    return os.environ.get("SOURCE_INITIAL_COMMIT", ""), _initial_requirements()
+    return os.environ.get("SOURCE_INITIAL_COMMIT", ""), [one for one in _initial_requirements() if "@" not in one]
 
 
 def _discard(environment: Path) -> None:

@@ -25,13 +25,14 @@ use crate::model::feed::Followed;
 use crate::model::labels;
 use crate::model::node::{NodeObject, NodeSpec};
 
-const FILES: [(&str, &str); 14] = [
+const FILES: [(&str, &str); 15] = [
     ("__main__.py", include_str!("../../installer/src/__main__.py")),
     ("built.py", include_str!("../../installer/src/built.py")),
     ("cache.py", include_str!("../../installer/src/cache.py")),
     ("checkout.py", include_str!("../../installer/src/checkout.py")),
     ("commands.py", include_str!("../../installer/src/commands.py")),
     ("dependencies.py", include_str!("../../installer/src/dependencies.py")),
+    ("direct.py", include_str!("../../installer/src/direct.py")),
     ("environments.py", include_str!("../../installer/src/environments.py")),
     ("fetch.py", include_str!("../../installer/src/fetch.py")),
     ("git.py", include_str!("../../installer/src/git.py")),
