@@ -20,6 +20,7 @@ mod state;
 mod status;
 mod store;
 mod submissions;
+mod subnet_weights;
 mod subnets;
 mod verify;
 mod watch;
@@ -83,6 +84,8 @@ pub(crate) enum Command {
     Doctor(doctor::DoctorArgs),
     /// List the subnets on which a hotkey is registered. It signs nothing, and needs no running sidecar
     Subnets(subnets::SubnetsArgs),
+    /// Print the weights of all validators of a subnet as JSON. It needs neither a key nor a running sidecar
+    SubnetWeights(subnet_weights::SubnetWeightsArgs),
     /// Check whether a hotkey is a validator with sufficient stake. The exit code is 2 if it is not
     Verify(verify::VerifyArgs),
     /// List the validators and miners of the subnet
@@ -135,6 +138,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::CanI(args) => return block_on(can_i::run(&args)),
         Command::Author(args) => return block_on(author::run(&args)),
         Command::Run(args) => run::run(&args)?,
+        Command::SubnetWeights(args) => block_on(Box::pin(subnet_weights::run(&args)))?,
         Command::Subnets(args) => block_on(Box::pin(subnets::run(&args)))?,
         Command::Nodes(args) => block_on(nodes::run(&args))?,
         Command::Weights(args) => block_on(weights::run(&args))?,

@@ -46,6 +46,12 @@ impl Tracked {
         Self(paths.map(|path| (Area::Checkout.path().join(path), None)).collect())
     }
 
+    /// For a directory in which the pod's `/code` is mounted as `code`.
+    pub fn of_mounts(root: &Path) -> Self {
+        // A saved set has the checkout under the same name as `/code` does.
+        Self::read(&Tree::set(root.join("code")))
+    }
+
     pub(crate) fn read(tree: &Tree) -> Self {
         let (checkout, mut files) = (Area::Checkout.path(), BTreeMap::new());
         let mut repositories = vec![(checkout.to_owned(), checkout.join(".git"))];

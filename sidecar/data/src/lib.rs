@@ -9,6 +9,7 @@
 //! | [`Walker`] | What does a directory contain? It never follows a symlink |
 //! | [`Scope`] | Which areas and classes does a copy contain, and which data did it skip? |
 //! | [`Selection`] | Which files belong to a scope, and which of them fit a size limit? |
+//! | [`Inventory`] | Which files has a migration copied? |
 //!
 //! This crate only reads. The sidecar and the plugin make the copies.
 
@@ -17,6 +18,7 @@ mod budget;
 mod class;
 mod exclusions;
 mod git;
+mod inventory;
 mod report;
 mod scope;
 mod selection;
@@ -27,6 +29,7 @@ pub use self::budget::{Need, Size};
 pub use self::class::{Class, Database, SQLITE_SUFFIXES, database_file};
 pub use self::exclusions::{Exclusions, PatternError};
 pub use self::git::Tracked;
+pub use self::inventory::{Inventory, Item, PackRequest};
 pub use self::report::{ExportReport, Reason, SetSummary, Skipped, describe, format_size};
 pub use self::scope::{Scope, Settings};
 pub use self::selection::Selection;

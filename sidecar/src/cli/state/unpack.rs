@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -29,7 +30,11 @@ pub(super) fn run(args: &UnpackArgs) -> anyhow::Result<()> {
 
 fn unpack(input: impl Read, root: &Path) -> anyhow::Result<()> {
     let mut archive = tar::Archive::new(GzDecoder::new(input));
-    archive.set_preserve_ownerships(rustix::process::geteuid().is_root());
+    let is_root = rustix::process::geteuid().is_root();
+    archive.set_preserve_ownerships(is_root);
+    // Files from a pm2 app arrive as root's. If the image has another user, that user has created the checkout.
+    let checkout = root.join("code/subnet/.git").symlink_metadata().ok();
+    let image_user = checkout.map(|found| found.uid()).filter(|uid| is_root && *uid != 0);
     for entry in archive.entries()? {
         let mut entry = entry.context(INCOMPLETE)?;
         let (path, kind) = (entry.path()?.into_owned(), entry.header().entry_type());
@@ -38,7 +43,12 @@ fn unpack(input: impl Read, root: &Path) -> anyhow::Result<()> {
         if kind.is_hard_link() && local.canonicalize().is_ok_and(|real| real.starts_with(root) && real == local) {
             std::fs::remove_file(&local)?;
         }
-        let written = entry.unpack_in(root);
+        // Directories keep their setgid and sticky bits. No file becomes a setuid program.
+        entry.set_preserve_permissions(kind.is_dir());
+        let written = entry.unpack_in(root).and_then(|is_unpacked| match image_user {
+            Some(uid) if is_unpacked && entry.header().uid()? == 0 => lchown(&local, Some(uid), None),
+            _ => Ok(()),
+        });
         // Only root can change the mode of a mount point.
         if !(kind.is_dir() && local.is_dir()) {
             written.with_context(|| {
@@ -58,11 +68,12 @@ mod tests {
     #[test]
     fn only_a_whole_archive_succeeds_and_it_can_be_repeated() {
         let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let script = "mkdir a; echo 7 >a/scores; ln a/scores a/same; tar -cf - a | gzip";
+        let script = "mkdir -m 2770 a; echo 7 >a/scores; ln a/scores a/same; tar -cf - a | gzip";
         let bytes = Command::new("sh").args(["-ec", script]).current_dir(&old).output().unwrap().stdout;
         let root = new.path().canonicalize().unwrap();
         assert!((0..bytes.len()).all(|size| unpack(&bytes[..size], &root).is_err()));
         unpack(&bytes[..], &root).unwrap();
         assert_eq!(std::fs::read(root.join("a/same")).unwrap(), b"7\n");
+        assert_eq!(root.join("a").metadata().unwrap().mode() & 0o7777, 0o2770);
     }
 }

@@ -1,0 +1,47 @@
+//! The list of the files that a migration has copied, from which `adopt --back` learns what the pod has changed.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// Entries by their path in the copied directory. Names that are not UTF-8 are not listed.
+pub type Inventory = BTreeMap<PathBuf, Item>;
+
+/// An entry as it was copied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Item {
+    /// A directory.
+    Directory,
+    /// A symlink with its target.
+    Link(PathBuf),
+    /// A regular file.
+    File {
+        /// Its size.
+        bytes: u64,
+        /// Its modification time, in seconds since 1970.
+        modified: u64,
+        /// The checksum of its content, in hexadecimal.
+        sha256: String,
+    },
+}
+
+impl Item {
+    /// Whether it is a file with this size and modification time.
+    pub fn has_stamp(&self, size: u64, time: u64) -> bool {
+        matches!(self, Self::File { bytes, modified, .. } if (*bytes, *modified) == (size, time))
+    }
+}
+
+/// The standard input of `state pack --compare`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PackRequest {
+    /// The files that the receiver already has.
+    pub copied: Inventory,
+    /// Subdirectories that another request covers.
+    pub skipped: Vec<PathBuf>,
+    /// Whether to leave out caches and logs.
+    pub only_data: bool,
+}
