@@ -12,6 +12,16 @@ pub const DATA_CLAIM_PREFIX: &str = "data-";
 /// The sidecar's user and group, and the default `fsGroup` of a pod.
 pub const SIDECAR_ID: i64 = 65532;
 
+/// Name of the first PVC for `spec.state`. `pod` is the name of the validator's or miner's pod.
+pub fn data_claim(pod: &str) -> String {
+    format!("{DATA_CLAIM_PREFIX}{pod}")
+}
+
+/// Name of the PVC that `import` creates for all other volumes.
+pub fn imported_claim(pod: &str) -> String {
+    format!("{pod}-volumes")
+}
+
 /// Name of the Secret with the last lines of the pods that were removed. `pod` is the name of the node's pod.
 pub fn logs_secret(pod: &str) -> String {
     format!("{pod}-last-lines")

@@ -5,20 +5,20 @@
 mod acknowledge;
 mod approve;
 mod backup;
-mod copy;
+pub(crate) mod copy;
 mod files;
 pub(crate) mod first_start;
 mod fleet;
-mod load_check;
+pub(crate) mod load_check;
 mod local_file;
-mod prepare;
+pub(crate) mod prepare;
 mod relocate;
 mod report;
 mod restart;
 mod restore;
 mod retry;
-mod space;
-mod start;
+pub(crate) mod space;
+pub(crate) mod start;
 mod storage;
 pub(crate) mod target;
 mod undo;
@@ -30,7 +30,6 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-pub(crate) use self::copy::size_of;
 pub(crate) use self::files::saved_sets;
 pub(crate) use self::volume_pod::items;
 use crate::kubectl::Kubectl;

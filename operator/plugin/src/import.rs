@@ -42,11 +42,12 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use serde_json::json;
 
 pub(crate) use self::args::{Args, Role};
-pub(crate) use self::git::root as clone_of;
+pub(crate) use self::chain::is_own_node;
+pub(crate) use self::git::{root as clone_of, split_login};
 use self::guard::Guard;
 pub(crate) use self::machine::CHAIN_PORTS;
 use self::resources::Output;
-pub(crate) use self::running::{Imported, Running};
+pub(crate) use self::running::{Imported, ImportedSpec, Running};
 use self::service::Service;
 use self::source::{Place, Report};
 pub(crate) use self::steps::Transfer;
@@ -110,7 +111,8 @@ fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode
     for output in outputs {
         output::note(&output::line(&guard.redact(&decided::line(&output))));
         // The miners share their Network.
-        let new: Vec<_> = output.objects.into_iter().filter(|object| !objects.contains(object)).collect();
+        let all = output.network.into_iter().chain(output.objects).chain([output.resource]);
+        let new: Vec<_> = all.filter(|object| !objects.contains(object)).collect();
         objects.extend(new);
         steps.push(output.steps);
     }

@@ -2,6 +2,7 @@
 
 mod actions;
 mod adopt;
+mod checksum;
 mod complete;
 mod dashboard;
 mod disk;

@@ -49,7 +49,7 @@ struct Neuron {
 }
 
 /// Shares by UID.
-type Shares = BTreeMap<u16, f64>;
+pub(crate) type Shares = BTreeMap<u16, f64>;
 
 /// The weights of one mechanism.
 #[derive(Debug, Clone, Serialize)]
@@ -147,12 +147,12 @@ impl Matrix {
     }
 }
 
-fn share(shares: &Shares, uid: u16) -> f64 {
+pub(crate) fn share(shares: &Shares, uid: u16) -> f64 {
     shares.get(&uid).copied().unwrap_or(0.0)
 }
 
 /// The highest share that at least half of the stake gives to a miner.
-fn median(votes: &[(f64, Shares)], miner: u16) -> f64 {
+pub(crate) fn median(votes: &[(f64, Shares)], miner: u16) -> f64 {
     let mut votes: Vec<_> = votes.iter().map(|(stake, shares)| (*stake, share(shares, miner))).collect();
     votes.sort_by(|a, b| b.1.total_cmp(&a.1));
     let mut missing = votes.iter().map(|(stake, _)| stake).sum::<f64>() / 2.0;

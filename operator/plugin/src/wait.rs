@@ -36,9 +36,29 @@ pub(crate) struct Timeout {
     limit: Duration,
 }
 
-fn parse(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn parse(text: &str) -> Result<Duration, &'static str> {
     let parsed = if text == "0" { Some(SignedDuration::ZERO) } else { text.parse().ok() };
     parsed.and_then(|time| time.try_into().ok()).ok_or("enter a time with its unit, such as 90s, 10m or 1h30m")
+}
+
+/// Shows each new state of a wait, and chooses the pause before the next check.
+#[derive(Default)]
+pub(crate) struct Pacer {
+    shown: Option<String>,
+    pause: Duration,
+}
+
+impl Pacer {
+    pub(crate) fn pause_for(&mut self, state: String) -> Duration {
+        if self.shown.as_ref() == Some(&state) {
+            self.pause = PAUSE_MAX.min(self.pause + self.pause / 8);
+        } else {
+            output::note(&format!("waiting: {}", output::line(&state)));
+            self.shown = Some(state);
+            self.pause = PAUSE_MIN;
+        }
+        self.pause
+    }
 }
 
 impl Timeout {
@@ -46,10 +66,15 @@ impl Timeout {
         Self { limit }
     }
 
+    /// Repeats an action until it succeeds.
+    pub(crate) fn retry<T>(&self, mut action: impl FnMut() -> Result<T>) -> Result<T> {
+        self.until(|| Ok(action().map_or_else(|error| Progress::Pending(format!("{error:#}")), Progress::Done)))
+    }
+
     /// Repeats `check` until it is done or fails, and shows each new state.
     pub(crate) fn until<T>(&self, mut check: impl FnMut() -> Result<Progress<T>>) -> Result<T> {
         let begun = Instant::now();
-        let (mut shown, mut pause) = (String::new(), PAUSE_MIN);
+        let mut pacer = Pacer::default();
         loop {
             let state = match check()? {
                 Progress::Done(result) => return Ok(result),
@@ -59,13 +84,7 @@ impl Timeout {
             if left.is_zero() {
                 bail!("no result after {}: {state}", output::duration(self.limit.as_secs()));
             }
-            if state == shown {
-                pause = PAUSE_MAX.min(pause + pause / 8);
-            } else {
-                output::note(&format!("waiting: {}", output::line(&state)));
-                (shown, pause) = (state, PAUSE_MIN);
-            }
-            std::thread::sleep(pause.min(left));
+            std::thread::sleep(pacer.pause_for(state).min(left));
         }
     }
 }

@@ -23,7 +23,7 @@ pub(super) const COPYING: &str = "mycelium.network/copying-";
 pub(super) const COPIED: &str = "mycelium.network/copied";
 
 /// A node of which nothing runs yet.
-pub(super) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
+pub(crate) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
     let target = Target::find(kubectl, name)?;
     ensure!(
         state_gate::is_mounted(&target.node) && state_gate::is_closed(kubectl, &target.node)?,

@@ -110,16 +110,28 @@ def is_in_tree(name: str) -> bool:
 
 
 def differences() -> list[str]:
-    """The packages of the old environment that have another version here."""
+    """The packages of the old environment that have another version or another source here."""
     found = []
-    for name, _, old in (one.partition("==") for one in os.environ.get("SOURCE_REQUIREMENTS", "").split()):
+    for requirement in os.environ.get("SOURCE_REQUIREMENTS", "").split():
+        name, separator, old = requirement.partition("@" if "@" in requirement else "==")
         try:
-            new = importlib.metadata.version(name)
+            package = importlib.metadata.distribution(name)
         except importlib.metadata.PackageNotFoundError:
-            new = "missing"
-        if name not in TOOLS and new.partition("+")[0] != old.partition("+")[0]:
+            new, is_same = "missing", False
+        else:
+            if separator == "@":
+                new, is_same = "from another source", has_source(package, old)
+            else:
+                new, is_same = package.version, package.version.partition("+")[0] == old.partition("+")[0]
+        if name not in TOOLS and not is_same:
             found.append(f"{name} was {old}, and is {new}")
     return found
+
+
+def has_source(package: importlib.metadata.Distribution, source: str) -> bool:
+    """Whether a package is not from an index, and has the git commit that `source` may name."""
+    origin = package.read_text("direct_url.json") or ""
+    return bool(origin) and all(commit in origin for commit in re.findall(r"@([0-9a-f]{40,})", source))
 
 
 def main(copied: str, *command: str) -> None:

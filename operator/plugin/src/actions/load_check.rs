@@ -5,23 +5,24 @@ use crds::v1alpha1::source;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
+use super::prepare::PrepareError;
 use super::volume_pod::{containers, items};
 use crate::output;
 
-const NAME: &str = "mycelium-check";
+pub(crate) const NAME: &str = "mycelium-check";
 const SCRIPT: &str = include_str!("load_check.py");
 
 #[derive(clap::Args)]
-pub(super) struct Flags {
+pub(crate) struct Flags {
     /// Do not load the libraries, such as one that needs the GPU.
     #[arg(long)]
-    skip_libraries: bool,
+    pub(crate) skip_libraries: bool,
     /// A module of the program that git does not track, and that `copy` will bring.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
-    copied_module: Vec<String>,
+    pub(crate) copied_module: Vec<String>,
     /// Fail if a package has another version than in source.initialRequirements.
     #[arg(long)]
-    same_packages: bool,
+    pub(crate) same_packages: bool,
 }
 
 impl Flags {
@@ -53,7 +54,7 @@ impl Flags {
         for line in differences.lines() {
             output::note(&output::line(&format!("warning: {line}")));
         }
-        ensure!(!self.same_packages || differences.is_empty(), "the pod has other packages than the old program");
+        ensure!(!self.same_packages || differences.is_empty(), PrepareError::OtherPackages);
         Ok(())
     }
 }

@@ -12,15 +12,14 @@ use super::target::Target;
 use super::volume_pod::{self, VolumePod, containers, items};
 use super::{first_start, load_check};
 use crate::kubectl::Kubectl;
-use crate::state_gate;
+use crate::node::Node;
 use crate::wait::{Progress, Timeout};
+use crate::{output, state_gate};
 
 /// The init containers of `spec.source`.
 const INSTALLATION: [&str; 2] = [source::FETCH, source::INSTALL];
 /// The pod of a command that was killed stops after a week, which no copy takes.
 pub(super) const LIFETIME_SECONDS: u32 = 7 * 86400;
-/// Mostly for the page cache of a copy.
-const MEMORY_MIB: u32 = 256;
 
 /// Download the images of an imported node, and install its repository, while the old program still runs.
 ///
@@ -40,8 +39,23 @@ pub(crate) struct Args {
     timeout: Timeout,
 }
 
+/// The failures of [`prepare`] that a caller can tell apart.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PrepareError {
+    #[error("`{name}` has failed:\n{message}")]
+    Step { name: String, message: String },
+    #[error("the pod has other packages than the old program")]
+    OtherPackages,
+}
+
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    let target = first_start::until_scheduled(&first_start::find_held(kubectl, &args.name)?, &args.timeout)?;
+    let target = first_start::find_held(kubectl, &args.name)?;
+    prepare(&target, &args.check, args.space, &args.timeout)?;
+    target.say("is prepared: stop the old program, and copy its data")
+}
+
+pub(crate) fn prepare(target: &Target, check: &load_check::Flags, space: Space, timeout: &Timeout) -> Result<()> {
+    let target = first_start::until_scheduled(target, timeout)?;
     let pod = json!(target.pod()?);
     // A missing Secret should not appear only after the old program has stopped.
     for secret in
@@ -51,34 +65,36 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
             target.kubectl.run(&["get", "secret", name, "--output=name"])?;
         }
     }
-    args.space.check_download(&target)?;
+    space.check_download(&target)?;
     let images = containers(&pod).filter_map(|container| container["image"].as_str()).collect();
     let like = json!({ "securityContext": pod["spec"]["containers"][0]["securityContext"] });
-    let prepared = start_pod(&target, &images, &like, Some(&args.check), &args.timeout)?;
-    args.check.report(&prepared.get()?)?;
-    target.say("is prepared: stop the old program, and copy its data")
+    let mut steps = installation(&pod);
+    steps.extend(check.container(&pod));
+    let prepared = run_pod(&target, manifest(&pod, &images, &like, steps)?, timeout)?;
+    check.report(&prepared.get()?).inspect_err(|_| {
+        // Only the installer's log says why a package is missing, and it is deleted with the pod.
+        let log = target.kubectl.run(&["logs", &pod_name(&target.node), "--container", source::INSTALL]);
+        for line in log.unwrap_or_default().lines().filter(|line| line.starts_with("warning: cannot install")) {
+            output::note(line);
+        }
+    })
+}
+
+/// The name of the temporary pod.
+pub(crate) fn pod_name(node: &Node) -> String {
+    format!("mycelium-files-{}", node.metadata.uid.as_deref().unwrap_or_default())
 }
 
 /// Removes the pod of an earlier command, so that two never write the same files. Returns its name.
 pub(super) fn remove_pod(target: &Target) -> Result<String> {
-    let name = format!("mycelium-files-{}", target.node.metadata.uid.as_deref().unwrap_or_default());
+    let name = pod_name(&target.node);
     target.kubectl.run(&["delete", "pod", &name, "--ignore-not-found"])?;
     Ok(name)
 }
 
-/// Waits until the commit is installed, the machine has the images, and a sidecar runs with the user and the mounts of `like`.
-pub(super) fn start_pod(
-    target: &Target,
-    images: &BTreeSet<&str>,
-    like: &Value,
-    check: Option<&load_check::Flags>,
-    timeout: &Timeout,
-) -> Result<VolumePod> {
-    let pod = json!(target.pod()?);
-    let mut steps: Vec<_> =
-        containers(&pod).filter(|one| INSTALLATION.iter().any(|name| one["name"] == *name)).cloned().collect();
-    steps.extend(check.and_then(|check| check.container(&pod)));
-    run_pod(target, manifest(&pod, images, like, steps)?, timeout)
+/// The init containers that fetch and install a pod's commit.
+pub(super) fn installation(pod: &Value) -> Vec<Value> {
+    containers(pod).filter(|one| INSTALLATION.iter().any(|name| one["name"] == *name)).cloned().collect()
 }
 
 pub(super) fn run_pod(target: &Target, manifest: Value, timeout: &Timeout) -> Result<VolumePod> {
@@ -89,7 +105,7 @@ pub(super) fn run_pod(target: &Target, manifest: Value, timeout: &Timeout) -> Re
 
 /// `steps` are its init containers.
 pub(super) fn manifest(pod: &Value, images: &BTreeSet<&str>, like: &Value, mut steps: Vec<Value>) -> Result<Value> {
-    let mut made = volume_pod::beside(pod, like, MEMORY_MIB)?;
+    let mut made = volume_pod::beside(pod, like, volume_pod::MEMORY_MIB)?;
     let spec = &mut made["spec"];
     let mut sidecar = spec["containers"][0].take();
     let mut all = downloads(pod, images, &sidecar);
@@ -142,7 +158,8 @@ fn progress(pod: Pod) -> Result<Progress<()>> {
         match state.terminated {
             Some(ended) if ended.exit_code == 0 => {}
             Some(ended) => {
-                bail!("`{}` has failed:\n{}", step.name, ended.message.or(ended.reason).unwrap_or_default().trim())
+                let message = ended.message.or(ended.reason).unwrap_or_default().trim().into();
+                bail!(PrepareError::Step { name: step.name, message })
             }
             None => {
                 let log = if is_preparation {

@@ -11,8 +11,8 @@ const RESERVE: u64 = GIB;
 /// The size of an image or an environment is not known before its download. Few are smaller than this.
 const DOWNLOAD: u64 = GIB;
 
-#[derive(clap::Args, Default)]
-pub(super) struct Space {
+#[derive(clap::Args, Clone, Copy, Default)]
+pub(crate) struct Space {
     /// Continue although the machine's disk seems too full.
     #[arg(long)]
     skip_disk_check: bool,
@@ -27,7 +27,7 @@ pub(super) struct Room {
 
 impl Space {
     /// `None` if it is not known, or the user does not care.
-    fn room(&self, target: &Target) -> Option<Room> {
+    fn room(self, target: &Target) -> Option<Room> {
         if self.skip_disk_check {
             return None;
         }
@@ -35,12 +35,12 @@ impl Space {
         Some(Room { machine: machine.into(), disk: Disk::of_machine(&target.kubectl, machine)? })
     }
 
-    pub(super) fn check_download(&self, target: &Target) -> Result<()> {
+    pub(super) fn check_download(self, target: &Target) -> Result<()> {
         self.room(target).map_or(Ok(()), |room| room.check(DOWNLOAD))
     }
 
     /// `None` also for a volume with a disk of its own.
-    pub(super) fn of_claim(&self, target: &Target, claim: &str) -> Option<Room> {
+    pub(super) fn of_claim(self, target: &Target, claim: &str) -> Option<Room> {
         let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", claim]).ok()?;
         let volume: PersistentVolume = target.kubectl.get(&["persistentvolume", &claim.spec?.volume_name?]).ok()?;
         volume.spec.filter(|spec| spec.local.is_some() || spec.host_path.is_some())?;

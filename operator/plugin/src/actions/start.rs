@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow};
 use crds::v1alpha1::conditions::READY;
 use serde_json::{Value, json};
 
@@ -35,36 +35,55 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         return target.say("does not wait for this command");
     }
     if !args.force {
-        let annotations = target.node.metadata.annotations.clone().unwrap_or_default();
-        if let Some((_, path)) = annotations.iter().find(|(name, _)| name.starts_with(COPYING)) {
-            bail!("the copy to `{path}` is incomplete: repeat it, or pass --force");
-        }
-        ensure!(annotations.contains_key(COPIED), "no data was copied: run `kubectl mycelium copy`, or pass --force");
-        refuse_taken_ports(&target)?;
+        check(&target, true).map_err(|refusal| anyhow!("{refusal}, or pass --force"))?;
     }
-    prepare::remove_pod(&target)?;
-    first_start::allow(&target)?;
-    // The kubelet would try the mount again only after up to two minutes.
-    target.kubectl.run(&["delete", "pod", &target.object_name(), "--ignore-not-found", "--wait=false"])?;
+    open_gate(&target)?;
     if args.wait.is_on {
         target.until_ready(&args.wait.timeout, READY, |_, pod| Ok(target.is_other(pod)))?;
     }
     target.say("started")
 }
 
+/// Why a pod should not start yet.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("the copy to `{0}` is incomplete: repeat it")]
+    IncompleteCopy(String),
+    #[error("no data was copied: run `kubectl mycelium copy`")]
+    NoData,
+    #[error("another program answers on port {port} of {machine}, and would lose its connections: stop it")]
+    PortTaken { port: u16, machine: String },
+}
+
+pub(crate) fn check(target: &Target, needs_data: bool) -> Result<(), Refusal> {
+    let annotations = target.node.metadata.annotations.clone().unwrap_or_default();
+    if let Some((_, path)) = annotations.iter().find(|(name, _)| name.starts_with(COPYING)) {
+        return Err(Refusal::IncompleteCopy(path.clone()));
+    }
+    if needs_data && !annotations.contains_key(COPIED) {
+        return Err(Refusal::NoData);
+    }
+    refuse_taken_ports(target)
+}
+
+pub(crate) fn open_gate(target: &Target) -> Result<()> {
+    prepare::remove_pod(target)?;
+    first_start::allow(target)?;
+    // The kubelet would try the mount again only after up to two minutes.
+    target.kubectl.run(&["delete", "pod", &target.object_name(), "--ignore-not-found", "--wait=false"]).map(drop)
+}
+
 /// A host port would take the connections of the old program, without an error.
-fn refuse_taken_ports(target: &Target) -> Result<()> {
+fn refuse_taken_ports(target: &Target) -> Result<(), Refusal> {
     let Some(pod) = target.pod.as_ref().filter(|_| state_gate::is_mounted(&target.node)) else { return Ok(()) };
     let fields = json!(pod);
     let Some(ip) = fields["status"]["hostIP"].as_str().and_then(|ip| ip.parse::<IpAddr>().ok()) else { return Ok(()) };
     let ports = containers(&fields).flat_map(|container| items(&container["ports"]));
     for port in ports.filter(|port| port["protocol"] == "TCP" && is_on(port, ip)) {
         let Some(number) = port["hostPort"].as_u64().and_then(|number| number.try_into().ok()) else { continue };
-        ensure!(
-            TcpStream::connect_timeout(&SocketAddr::new(ip, number), Duration::from_secs(1)).is_err(),
-            "another program answers on port {number} of {}, and would lose its connections: stop it, or pass --force",
-            machine(pod)
-        );
+        if TcpStream::connect_timeout(&SocketAddr::new(ip, number), Duration::from_secs(1)).is_ok() {
+            return Err(Refusal::PortTaken { port: number, machine: machine(pod).into() });
+        }
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use crds::v1alpha1::annotations::{ACTIVE_REPLICA, LEFT_BEHIND};
-use crds::v1alpha1::files::{DATA_CLAIM_PREFIX, DATA_VOLUME, SIDECAR_ID};
+use crds::v1alpha1::files::{DATA_VOLUME, SIDECAR_ID, data_claim};
 use crds::v1alpha1::{GROUP, Network};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{
@@ -52,7 +52,7 @@ pub(super) fn data_claims(target: &Target) -> Result<BTreeMap<String, String>> {
 }
 
 pub(super) fn first_state_claim(target: &Target) -> String {
-    format!("{DATA_CLAIM_PREFIX}{}", target.object_name())
+    data_claim(&target.object_name())
 }
 
 /// The PVC of `spec.state` that the active replica uses. It may not exist yet.

@@ -253,11 +253,11 @@ pub(crate) fn fault(pod: &Pod) -> Result<Option<String>> {
     Ok(state.or_else(|| Some("the new pod is starting".into())))
 }
 
-pub(super) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+pub(crate) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     pod.metadata.annotations.as_ref()?.get(name).map(String::as_str)
 }
 
-pub(super) fn machine(pod: &Pod) -> &str {
+pub(crate) fn machine(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 

@@ -2,30 +2,57 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::path::PathBuf;
+use std::io::{Seek as _, Write as _};
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use serde_json::Value;
+use sidecar_data::PackRequest;
 
 use super::target::Target;
 use super::{copy, prepare};
-use crate::import::{DataOrigin, Transfer};
 use crate::wait::Timeout;
 
-/// Writes a `.tar.gz`, and returns the start of its names. `pod` is one that the node has had, and `since` a Unix time.
+pub(crate) struct Request<'a> {
+    /// `[CONTAINER:]PATH`.
+    pub(crate) path: &'a str,
+    pub(crate) is_file: bool,
+    /// The Unix time of the copy.
+    pub(crate) since: i64,
+    /// `None` for a migration that has no list of its files. Its sidecar may be too old to compare them.
+    pub(crate) compare: Option<&'a PackRequest>,
+}
+
+/// The paths among `others` that are below `path`, relative to it. All have the form `[CONTAINER:]PATH`.
+pub(crate) fn nested<'a>(pod: &Value, path: &str, others: impl Iterator<Item = &'a str>) -> Result<Vec<PathBuf>> {
+    let (top, mut found) = (copy::destination(pod, path, &[], false)?.0, Vec::new());
+    let container = |text: &str| copy::split_container(text).map(|(name, _)| name.to_owned());
+    for other in others.filter(|other| *other != path && container(other) == container(path)) {
+        found.extend(copy::destination(pod, other, &[], false)?.0.strip_prefix(&top).map(Path::to_owned));
+    }
+    Ok(found)
+}
+
+/// Writes a `.tar.gz`, and returns the start of its names. `pod` is one that the node has had.
 pub(crate) fn fetch(
     target: &Target,
     pod: &Value,
-    (transfer, since): (&Transfer, i64),
+    request: &Request,
     archive: File,
     timeout: &Timeout,
 ) -> Result<PathBuf> {
-    let excluded: Vec<PathBuf> = transfer.excluded.iter().map(Into::into).collect();
-    let is_file = matches!(&transfer.from, DataOrigin::Machine(path) if path.is_file());
-    let (path, like) = copy::destination(pod, &transfer.to, &excluded, is_file)?;
+    let (path, like) = copy::destination(pod, request.path, &[], request.is_file)?;
     let path = path.strip_prefix("/").unwrap_or(&path);
     let volumes = prepare::run_pod(target, prepare::manifest(pod, &BTreeSet::new(), &like, Vec::new())?, timeout)?;
-    let flags = [format!("--path={}", path.display()), format!("--newer-than={since}")];
-    volumes.state(&["pack", &flags[0], &flags[1]], None, archive.into())?;
+    let flags = [format!("--path={}", path.display()), format!("--newer-than={}", request.since)];
+    let (mut args, mut input) = (vec!["pack", &flags[0], &flags[1]], None);
+    if let Some(compare) = request.compare {
+        let mut file = tempfile::tempfile()?;
+        file.write_all(&serde_json::to_vec(compare)?)?;
+        file.rewind()?;
+        args.push("--compare");
+        input = Some(file.into());
+    }
+    volumes.state(&args, input, archive.into())?;
     Ok(path.into())
 }

@@ -1,8 +1,11 @@
 //! The two ways in which a program runs before its move.
 
+use std::path::Path;
+
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
+use super::decide::OldState;
 use super::plan::Sheet;
 use super::{Args, compose, pm2};
 use crate::import::{Imported, Running};
@@ -14,7 +17,7 @@ pub(super) enum App {
 }
 
 /// All that a move stops, and that the way back starts.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Old {
     Pm2(pm2::Stopped),
     Compose(Vec<compose::Stopped>),
@@ -73,6 +76,30 @@ impl Old {
         match self {
             Self::Pm2(apps) => apps.names(),
             Self::Compose(containers) => containers.iter().map(|container| container.name.as_str()).collect(),
+        }
+    }
+
+    /// The git clone of a pm2 app whose pod runs from git.
+    pub(super) fn checkout(&self) -> Option<&Path> {
+        match self {
+            Self::Pm2(apps) => apps.code.as_ref().map(|(clone, _)| &**clone),
+            Self::Compose(_) => None,
+        }
+    }
+
+    /// `name` is that of the migration.
+    pub(super) fn state(&self, name: &str) -> Result<OldState> {
+        match self {
+            Self::Pm2(_) => pm2::state(name),
+            Self::Compose(containers) => compose::state(containers),
+        }
+    }
+
+    /// Creates the containers that were removed, and starts nothing.
+    pub(super) fn recreate(&self) -> Result<()> {
+        match self {
+            Self::Pm2(_) => Ok(()),
+            Self::Compose(containers) => compose::recreate(containers),
         }
     }
 

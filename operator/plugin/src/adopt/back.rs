@@ -1,57 +1,56 @@
 //! `adopt --back`: the old program gets the code and the files of the pod.
 
+mod archive;
+mod changes;
 mod container;
+mod files;
 mod machine;
-mod rules;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use crds::v1alpha1::annotations::SOURCE;
-use crds::v1alpha1::source::WORK_TREE;
-use jiff::Timestamp;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Pod;
+use serde::Deserialize as _;
+use serde_json::json;
 
-use self::rules::Returned;
+pub(super) use self::files::return_files;
 use super::app::Old;
-use super::plan::{Sheet, find};
+use super::plan::Sheet;
 use super::pm2::git;
-use super::record::{self, INTERRUPTED, Move, Stage};
-use super::worker::{self, say};
-use super::{Args, Check, compose, follow};
-use crate::actions::target::Target;
-use crate::actions::written;
+use super::record::{self, Move, Stage};
+use super::worker::say;
+use super::{Args, Check, compose, decide, follow};
+use crate::actions::target::{self, annotation};
 use crate::host;
-use crate::import::{DataOrigin, Transfer};
+use crate::import::ImportedSpec;
 use crate::kubectl::Kubectl;
-use crate::output::shell;
-use crate::wait::Timeout;
+use crate::node::Node;
 
-/// For the start of the pod that reads the volumes.
-const MOUNT: Timeout = Timeout::new(Duration::from_mins(10));
 /// The files from which the packages of a commit follow.
 const REQUIREMENTS: [&str; 5] = ["*requirements*.txt", "*pyproject.toml", "*setup.py", "*uv.lock", "*poetry.lock"];
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Move) -> Result<ExitCode> {
     let kubectl = &record.kubectl(kubectl);
     let mut sheet = Sheet::new(args, kubectl.clone());
-    if matches!(record.stage, Stage::Undoing | Stage::Returning | Stage::Restarting) {
+    let with_files = !args.skips(Check::Files);
+    let Some(stage) = decide::back(record.stage, with_files) else {
         say(&format!("{}: {}", record.name(), record.describe()));
         return if args.dry_run { Ok(ExitCode::SUCCESS) } else { follow::run(kubectl, record, Stage::Returned) };
-    }
+    };
+    record.old.state(record.name()).context("the old program could not be started, so the pod keeps running")?;
     sheet.row("stops", format!("{} in the namespace {}. Its volumes stay", record.node, record.namespace));
-    let has_run = matches!(record.stage, Stage::Started | Stage::Moved);
-    let (mut pod, mut update) = (Value::Null, Update::default());
-    if has_run {
-        pod = last_pod(kubectl, record, &mut sheet)?;
-        update = plan_code(record, &pod, &mut sheet)?;
+    let (mut pod, mut update) = (record.pod.clone(), Update::default());
+    if record.copied_at.is_some() {
+        let last = last_pod(kubectl, record, &mut sheet)?;
+        update = plan_code(record, &last, &mut sheet)?;
+        pod = json!(last);
     }
-    let returns_files = has_run && !args.skips(Check::Files);
-    for transfer in record.transfers.iter().filter(|_| returns_files) {
-        sheet.row("returns", format!("the new files of {}", transfer.to));
+    if stage == Stage::Returning {
+        for transfer in &record.transfers {
+            sheet.row("returns", format!("the pod's changes in {}", transfer.to));
+        }
     }
     sheet.row("starts", record.old.names().join(", "));
     sheet.show()?;
@@ -60,30 +59,22 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Move) -> Result<ExitC
     }
     host::confirm(args.yes)?;
 
-    record::open(record.name(), INTERRUPTED)?;
-    let lock = record::wait_for_lock(record.name())?;
-    let mut record = record.reload()?;
-    if record.stage == Stage::Returned {
-        say(&format!("{} {}", record.name(), record.describe()));
-        return Ok(ExitCode::SUCCESS);
-    }
+    record.old.recreate().context("the pod keeps running")?;
     if let Some((clone, commit)) = &update.forward {
         git(clone, &["merge", "--quiet", "--ff-only", commit])
             .context("cannot update the clone, so the pod keeps running")?;
     }
-    if has_run {
-        record.pod = pod;
-        record.code = update.kept;
-    }
-    record.enter(if returns_files { Stage::Returning } else { Stage::Undoing })?;
+    let lock = record::take_over(record.name())?;
+    let mut record = Move { pod, code: update.kept, failure: None, ..record.reload()? };
+    record.enter(decide::back(record.stage, with_files).unwrap_or(record.stage))?;
     drop(lock);
     follow::run(kubectl, &record, Stage::Returned)
 }
 
 /// A node without a pod has the volumes of its first one, and its status has the last release.
-fn last_pod(kubectl: &Kubectl, record: &Move, sheet: &mut Sheet) -> Result<Value> {
-    let (node, pod) = (find(kubectl, &record.node)?, find(kubectl, &format!("pod/{}", record.pod_name()))?);
-    if node.is_null() {
+fn last_pod(kubectl: &Kubectl, record: &Move, sheet: &mut Sheet) -> Result<Pod> {
+    let node: Option<Node> = kubectl.find(&record.node)?;
+    if node.is_none() {
         let question = format!(
             "{} is deleted, so its files cannot return: apply `{}`",
             record.node,
@@ -91,14 +82,22 @@ fn last_pod(kubectl: &Kubectl, record: &Move, sheet: &mut Sheet) -> Result<Value
         );
         sheet.check(Check::Files, &question, "To start with the files of the day of the move");
     }
-    if pod["spec"]["nodeName"].is_string() {
+    if let Some(pod) =
+        kubectl.find(&format!("pod/{}", record.pod_name()))?.filter(|pod| !target::machine(pod).is_empty())
+    {
         return Ok(pod);
     }
-    let (mut pod, release) = (record.pod.clone(), &node["status"]["updates"]["image"]);
-    if release.is_string() && node["spec"]["source"].is_object() {
-        pod["metadata"]["annotations"][SOURCE] = release.clone();
-    } else if release.is_string() && node["spec"]["updates"]["container"].is_null() {
-        pod["spec"]["containers"][0]["image"] = release.clone();
+    let mut pod = Pod::deserialize(&record.pod)?;
+    let release = node.and_then(|node| ImportedSpec::deserialize(node.spec).ok().zip(node.status.updates?.image));
+    let Some((spec, release)) = release else { return Ok(pod) };
+    if spec.source.is_some() {
+        pod.metadata.annotations.get_or_insert_default().insert(SOURCE.into(), release);
+    } else {
+        let followed = spec.updates.and_then(|updates| updates.container);
+        let mut containers = pod.spec.iter_mut().flat_map(|spec| &mut spec.containers);
+        if let Some(container) = containers.find(|one| followed.as_ref().is_none_or(|name| *name == one.name)) {
+            container.image = Some(release);
+        }
     }
     Ok(pod)
 }
@@ -112,11 +111,11 @@ struct Update {
 }
 
 /// Old code may be unable to read newer scores.
-fn plan_code(record: &Move, pod: &Value, sheet: &mut Sheet) -> Result<Update> {
+fn plan_code(record: &Move, pod: &Pod, sheet: &mut Sheet) -> Result<Update> {
     match &record.old {
         Old::Compose(containers) => check_images(containers, pod, sheet).map(|()| Update::default()),
         Old::Pm2(apps) => {
-            let commit = pod["metadata"]["annotations"][SOURCE].as_str().and_then(|source| source.rsplit('@').next());
+            let commit = annotation(pod, SOURCE).and_then(|source| source.rsplit('@').next());
             let Some(((clone, _), commit)) = apps.code.as_ref().zip(commit) else { return Ok(Update::default()) };
             plan_commit(clone, commit, sheet)
         }
@@ -146,86 +145,21 @@ fn plan_commit(clone: &Path, commit: &str, sheet: &mut Sheet) -> Result<Update> 
     Ok(Update { forward: None, kept: changed.split_terminator('\0').map(Into::into).collect() })
 }
 
-fn check_images(containers: &[compose::Stopped], pod: &Value, sheet: &mut Sheet) -> Result<()> {
-    let lists = ["containers", "initContainers"].map(|list| pod["spec"][list].as_array());
+fn check_images(containers: &[compose::Stopped], pod: &Pod, sheet: &mut Sheet) -> Result<()> {
+    let in_pod = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
     for (old, moved) in containers.iter().filter_map(|old| Some((old, old.moved.as_ref()?))) {
-        let own = lists.into_iter().flatten().flatten().find(|one| one["name"] == moved.container);
-        let image = own.and_then(|own| own["image"].as_str()).unwrap_or(&moved.image);
-        let digest = |image: &str| image.rsplit('@').next().unwrap_or_default().to_owned();
-        let container = compose::inspect("container", &old.name)?;
-        let present = compose::inspect("image", container["Image"].as_str().unwrap_or_default())?;
-        let is_first = digest(image) == digest(&moved.image) && container["Id"] == old.id;
-        if !is_first && !present["RepoDigests"].to_string().contains(&digest(image)) {
-            let tag = &container["Config"]["Image"].as_str().unwrap_or_default().to_owned();
-            let commands =
-                [shell(["docker", "pull", image]), shell(["docker", "tag", image, tag]), compose::recreate(container)];
+        if !old.exists()? {
+            sheet.row("creates", format!("{}, which was removed", old.name));
+        }
+        let image = in_pod.clone().find(|one| one.name == moved.container).and_then(|one| one.image.as_ref());
+        if let Some(commands) = old.commands_for(image.unwrap_or(&moved.image))? {
             let question = format!(
-                "the pod runs another image for `{}`, so run:\n{}\n\
+                "the pod runs another image for `{}`, so run:\n{commands}\n\
                  That command needs the variables with which the project was started",
-                old.service,
-                commands.join(" && ")
+                old.service
             );
-            sheet.check(Check::Code, &question, "To start the image that the container has");
+            sheet.check(Check::Code, &question, "To start the image that Docker has");
         }
     }
     Ok(())
-}
-
-/// If that fails, the pod starts again.
-pub(super) fn return_files(kubectl: &Kubectl, record: &mut Move) -> Result<()> {
-    worker::stop_pod(kubectl, record)?;
-    let Err(error) = transfer_all(kubectl, record) else { return Ok(()) };
-    worker::suspend(kubectl, record, false)?;
-    record.enter(Stage::Moved)?;
-    Err(error.context(
-        "the files have not returned, so the pod starts again. To go back without them, pass --skip-check=files",
-    ))
-}
-
-fn transfer_all(kubectl: &Kubectl, record: &Move) -> Result<()> {
-    let target = Target::find(kubectl, &record.node)?;
-    let aside = record.path(&format!("replaced-{}", Timestamp::now().strftime("%Y%m%d-%H%M%S")))?;
-    let copied_at = record.copied_at.context("the move has copied nothing")?;
-    for (number, transfer) in (1..).zip(&record.transfers) {
-        let in_container = in_container(record, transfer)?;
-        // A new container lacks the files that the old one had outside its volumes.
-        let is_new = |name: &str, id: &str| compose::inspect("container", name).is_ok_and(|now| now["Id"] != id);
-        let since = match (&transfer.from, &in_container) {
-            (DataOrigin::Container { .. }, Some((old, _))) if is_new(&old.name, &old.id) => 0,
-            _ => copied_at,
-        };
-        let archive = tempfile::NamedTempFile::new_in(record::directory(record.name())?)?;
-        let prefix = written::fetch(&target, &record.pod, (transfer, since), archive.reopen()?, &MOUNT)?;
-        let mut excluded: Vec<PathBuf> = transfer.excluded.iter().map(Into::into).collect();
-        if transfer.to == WORK_TREE {
-            excluded.extend(record.code.iter().cloned());
-        }
-        let returned = Returned { archive: archive.path(), prefix, excluded };
-        let aside = aside.join(number.to_string());
-        let count = match (&in_container, &transfer.from) {
-            (Some((old, path)), _) => container::put(&returned, &old.name, path, &aside)?,
-            (None, DataOrigin::Machine(root)) => machine::put(&returned, root, &aside)?,
-            (None, DataOrigin::Container { .. }) => 0,
-        };
-        let kept = if fs::exists(&aside)? {
-            format!(". Those that they replace are in {}", aside.display())
-        } else {
-            String::new()
-        };
-        say(&format!("{} has returned (files: {count}){kept}", transfer.to));
-    }
-    rustix::fs::sync();
-    Ok(())
-}
-
-/// The files of a service belong to its user, so Docker writes them. It cannot replace a file that is mounted by itself.
-fn in_container<'a>(record: &'a Move, transfer: &'a Transfer) -> Result<Option<(&'a compose::Stopped, &'a str)>> {
-    let Old::Compose(containers) = &record.old else { return Ok(None) };
-    Ok(match &transfer.from {
-        DataOrigin::Container { service, path } => Some((compose::container_of(containers, service)?, path)),
-        DataOrigin::Machine(path) if path.is_file() => None,
-        DataOrigin::Machine(_) => transfer.to.split_once(':').and_then(|(name, path)| {
-            Some((containers.iter().find(|old| old.moved.as_ref().is_some_and(|moved| moved.container == name))?, path))
-        }),
-    })
 }

@@ -7,12 +7,14 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::Network;
 use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize;
-use serde_json::Value;
+use sidecar_util::chain::WeightRow;
 use sidecar_util::{Endpoint, Neuron};
 
 use crate::host;
+use crate::import::is_own_node;
 use crate::kubectl::{Kubectl, List, own_errors};
 
 const SIDECAR: &str = "mycelium-sidecar";
@@ -24,6 +26,22 @@ pub(super) struct Chain {
     is_local: bool,
     /// `kubectl port-forward` to the gateway, so that these calls share its budget.
     forward: Option<Child>,
+    /// The API server's path to the gateway's metrics.
+    metrics: Option<String>,
+}
+
+/// The output of `mycelium-sidecar subnet-weights`.
+#[derive(Deserialize)]
+pub(super) struct SubnetWeights {
+    pub(super) block: u64,
+    pub(super) activity_cutoff: u64,
+    pub(super) mechanisms: Vec<MechanismWeights>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct MechanismWeights {
+    pub(super) neurons: Vec<Neuron>,
+    pub(super) rows: Vec<WeightRow>,
 }
 
 /// The output of `mycelium-sidecar subnets`.
@@ -40,12 +58,12 @@ pub(super) struct Registration {
 }
 
 impl Chain {
-    /// `network` is null if the Network does not exist yet.
-    pub(super) fn of(kubectl: &Kubectl, network: &Value) -> Result<Self> {
-        let spec = &network["spec"];
-        let is_local = spec["allowPrivateAddresses"] == true || spec["local"] == true;
-        if let Some(endpoint) = spec["chain"]["endpoints"][0].as_str().map(Endpoint::from) {
-            return Ok(Self { description: endpoint.to_string(), endpoint, is_local, forward: None });
+    /// A Network that does not exist yet will use the gateway.
+    pub(super) fn of(kubectl: &Kubectl, network: Option<&Network>) -> Result<Self> {
+        let is_local = network.is_some_and(|network| network.spec.allows_private_addresses());
+        if let Some(url) = network.and_then(|network| network.spec.chain.endpoints.first()) {
+            let endpoint = Endpoint::from(url.as_str());
+            return Ok(Self { description: endpoint.to_string(), endpoint, is_local, forward: None, metrics: None });
         }
         let selector = "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component=gateway";
         let services: List<Service> = kubectl.get(&["services", "--all-namespaces", selector])?;
@@ -70,26 +88,44 @@ impl Chain {
         // kubectl ends if nobody reads its line for each connection.
         thread::spawn(move || io::copy(&mut output, &mut io::sink()));
         let (description, endpoint) = ("the cluster's gateway".into(), format!("ws://{address}").into());
-        Ok(Self { description, endpoint, is_local, forward: Some(forward) })
+        let metrics = Some(format!("/api/v1/namespaces/{namespace}/services/{name}:9944/proxy/metrics"));
+        Ok(Self { description, endpoint, is_local, forward: Some(forward), metrics })
+    }
+
+    /// Whether the pod is known to use another subtensor node than the public ones.
+    pub(super) fn is_own_node(&self, kubectl: &Kubectl) -> bool {
+        let Some(path) = &self.metrics else { return is_own_node(&self.description) };
+        let metrics = kubectl.run(&["get", "--raw", path]).unwrap_or_default();
+        let mut in_use = metrics
+            .lines()
+            .filter_map(|line| line.strip_prefix("mycelium_gateway_endpoint_in_use")?.strip_suffix(" 1"));
+        in_use.any(is_own_node)
+    }
+
+    pub(super) fn weights(&self, netuid: u16) -> Result<SubnetWeights> {
+        let text = host::run(self.sidecar("subnet-weights").arg(format!("--netuid={netuid}")));
+        Ok(serde_json::from_str(&text.with_context(|| format!("cannot read the weights at {}", self.description))?)?)
     }
 
     /// The address goes into a variable, because it can contain an API key.
-    fn sidecar(&self, command: &str, hotkey: &Path) -> Command {
+    fn sidecar(&self, command: &str) -> Command {
         let beside = env::current_exe().ok().map(|own| own.with_file_name(SIDECAR)).filter(|path| path.is_file());
         let mut sidecar = Command::new(beside.unwrap_or(SIDECAR.into()));
-        sidecar.arg(command).arg("--hotkey-file").arg(hotkey).env("MYCELIUM_ENDPOINTS", self.endpoint.url());
+        sidecar.arg(command).env("MYCELIUM_ENDPOINTS", self.endpoint.url());
         sidecar
     }
 
     pub(super) fn registrations(&self, hotkey: &Path, netuid: Option<u16>) -> Result<Registrations> {
-        let mut command = self.sidecar("subnets", hotkey);
+        let mut command = self.sidecar("subnets");
+        command.arg("--hotkey-file").arg(hotkey);
         command.arg("--output=json").args(netuid.map(|netuid| format!("--netuid={netuid}")));
         Ok(serde_json::from_str(&host::run(&mut command)?)?)
     }
 
     /// Shows the report.
     pub(super) fn doctor(&self, hotkey: &Path, (kind, netuid): (&str, u16), python: Option<&Path>) -> Result<()> {
-        let mut command = self.sidecar("doctor", hotkey);
+        let mut command = self.sidecar("doctor");
+        command.arg("--hotkey-file").arg(hotkey);
         command.arg(format!("--kind={kind}")).arg(format!("--netuid={netuid}"));
         if self.is_local {
             command.arg("--allow-private-addresses");

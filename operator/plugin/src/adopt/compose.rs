@@ -1,8 +1,9 @@
-//! The containers of Compose on this machine: what they run, and how they stop and start. No container is ever removed.
+//! The containers of Compose on this machine, and what they run.
 
 mod document;
 mod examine;
 mod hook;
+mod stopped;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -10,9 +11,9 @@ use std::process::{ChildStdout, Command, Stdio};
 use std::rc::Rc;
 
 use anyhow::{Context as _, Result, ensure};
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub(super) use self::stopped::{Moved, Stopped, check_unchanged, recreate, start, state, stop};
 use super::Args;
 use crate::actions::items;
 use crate::import::Running;
@@ -29,31 +30,12 @@ pub(super) struct Service {
     all: Rc<[Container]>,
 }
 
-/// A container that a move stops. Updaters come first, and a service comes before those that it depends on.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Stopped {
-    pub(super) name: String,
-    pub(super) id: String,
-    pub(super) service: String,
-    restart: String,
-    /// A job has ended already.
-    runs: bool,
-    pub(super) moved: Option<Moved>,
-}
-
-/// A service in the pod.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Moved {
-    pub(super) container: String,
-    pub(super) image: String,
-}
-
 fn docker(args: &[&str]) -> Result<String> {
     host::run(Command::new("docker").args(args))
 }
 
 /// `kind` is `container` or `image`.
-pub(super) fn inspect(kind: &str, name: &str) -> Result<Value> {
+fn inspect(kind: &str, name: &str) -> Result<Value> {
     Ok(serde_json::from_str::<Value>(&docker(&[kind, "inspect", "--", name])?)?[0].take())
 }
 
@@ -171,52 +153,9 @@ pub(super) fn container_of<'a>(containers: &'a [Stopped], service: &str) -> Resu
     found.with_context(|| format!("the move has no service `{service}`"))
 }
 
-/// The command that creates a container again, without starting it. It names the project's files, whatever their names are.
-pub(super) fn recreate(inspected: Value) -> String {
-    let container = Container(inspected);
-    let mut words = vec!["docker", "compose"];
-    for (flag, label) in [("--project-name", "project"), ("--project-directory", "project.working_dir")] {
-        words.extend([flag, container.label(label)]);
-    }
-    for (flag, label) in [("--file", "project.config_files"), ("--env-file", "project.environment_file")] {
-        for file in container.label(label).split_terminator(',') {
-            words.extend([flag, file]);
-        }
-    }
-    words.extend(["up", "--no-start", "--no-deps", container.label("service")]);
-    output::shell(words)
-}
-
-/// The bytes of a directory. Only root could measure Docker's own files, so this needs `du` in the image.
-pub(super) fn size_of(container: &Stopped, path: &str) -> Option<u64> {
-    let line = docker(&["exec", "--user=0", "--", &container.name, "du", "-sk", "--", path]).ok()?;
-    line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
-}
-
-pub(super) fn check_unchanged(containers: &[Stopped]) -> Result<()> {
-    for Stopped { name, id, .. } in containers.iter().filter(|one| one.moved.is_some()) {
-        ensure!(inspect("container", name)?["Id"] == *id, "`{name}` was replaced since the plan: repeat the command");
-    }
-    Ok(())
-}
-
-pub(super) fn stop(containers: &[Stopped]) -> Result<()> {
-    for Stopped { name, .. } in containers {
-        // With `restart: always`, a stopped container returns when the machine boots.
-        docker(&["update", "--restart=no", "--", name])?;
-        docker(&["stop", "--", name])?;
-    }
-    Ok(())
-}
-
-pub(super) fn start(containers: &[Stopped]) -> Result<()> {
-    for Stopped { name, restart, runs, .. } in containers.iter().rev() {
-        docker(&["update", &format!("--restart={restart}"), "--", name])?;
-        if *runs {
-            docker(&["start", "--", name])?;
-        }
-    }
-    Ok(())
+/// The id of a container's image.
+pub(super) fn image_of(container: &str) -> Result<String> {
+    Ok(text(&inspect("container", container)?["Image"]).into())
 }
 
 /// Gives a directory of a container to `read`, as a tar archive. `None` if it does not exist: `read` has then got nothing.
@@ -238,23 +177,4 @@ pub(super) fn read_directory<T>(
     }
     ensure!(has_succeeded, "cannot read `{path}` of `{container}`: {}", message.trim());
     Ok(Some(value))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn container_is_created_from_the_files_of_its_project() {
-        let labels = serde_json::json!({
-            "com.docker.compose.project": "sn7", "com.docker.compose.service": "validator",
-            "com.docker.compose.project.working_dir": "/my subnet",
-            "com.docker.compose.project.config_files": "/my subnet/a.yml,/b.yml",
-        });
-        assert_eq!(
-            recreate(serde_json::json!({ "Config": { "Labels": labels } })),
-            "docker compose --project-name sn7 --project-directory '/my subnet' --file '/my subnet/a.yml' --file /b.yml \
-             up --no-start --no-deps validator"
-        );
-    }
 }

@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::io::{self, Seek as _, SeekFrom};
-use std::process::{ExitCode, Stdio};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::Result;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::record::{self, INTERRUPTED, LOG, Move, Stage};
-use super::worker;
+use super::record::{self, INTERRUPTED, LOG, Move, Stage, TAKEN_OVER};
 use crate::kubectl::Kubectl;
 use crate::output;
 
@@ -27,7 +27,11 @@ pub(super) fn run(kubectl: &Kubectl, record: &Move, goal: Stage) -> Result<ExitC
     let mut child = None;
     if record::lock(name)?.is_some() {
         fs::remove_file(record.path(INTERRUPTED)?).ok();
-        let mut command = worker::plugin(&record.kubectl(kubectl), &["adopt", "--worker", "--", name])?;
+        fs::remove_file(record.path(TAKEN_OVER)?).ok();
+        // An upgrade may have replaced the plugin's file during the preparation.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("kubectl-mycelium");
+        command.args(record.kubectl(kubectl).flags()).args(["adopt", "--worker", "--", name]);
         let output = record::open(name, LOG)?;
         child = Some(command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?);
     }
@@ -38,13 +42,15 @@ pub(super) fn run(kubectl: &Kubectl, record: &Move, goal: Stage) -> Result<ExitC
         };
         io::copy(&mut log, &mut io::stderr())?;
         if has_ended {
-            return Ok(if record.reload()?.stage == goal { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+            let now = record.reload()?;
+            let is_reached = if goal == Stage::Moved { now.has_succeeded() } else { now.stage == goal };
+            return Ok(if is_reached { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         if runtime.block_on(tokio::time::timeout(POLL, interrupts.recv())).is_err() {
             continue;
         }
         if !matches!(record.reload()?.stage, Stage::Switching | Stage::Starting) {
-            output::note("The move continues in the background. The same command shows where it stands.");
+            output::note("The migration continues in the background. The same command shows where it stands.");
             return Ok(ExitCode::FAILURE);
         }
         record::open(name, INTERRUPTED)?;

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
 use sidecar_util::{Neuron, Score};
 
 use super::chain::{Chain, Registration};
-use super::plan::find;
 use crate::import::Role;
 use crate::keys::{self, Kind};
 use crate::kubectl::Kubectl;
@@ -59,14 +59,13 @@ impl Hotkey {
 
     /// The Secret to create. `None` if the cluster has it.
     pub(super) fn secret(&self, kubectl: &Kubectl, name: &str) -> Result<Option<Value>> {
-        let existing = find(kubectl, &format!("secret/{name}"))?;
-        if existing.is_null() {
+        let Some(existing) = kubectl.find::<Secret>(&format!("secret/{name}"))? else {
             let data = json!({ "hotkey": BASE64_STANDARD.encode(&self.content) });
             return Ok(Some(
                 json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "data": data }),
             ));
-        }
-        let content = BASE64_STANDARD.decode(existing["data"]["hotkey"].as_str().unwrap_or_default())?;
+        };
+        let content = existing.data.unwrap_or_default().remove("hotkey").unwrap_or_default().0;
         let address = serde_json::from_slice::<Value>(&content).unwrap_or_default()["ss58Address"].take();
         ensure!(
             content == self.content || address == self.address,

@@ -2,24 +2,28 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum as _;
+use crds::v1alpha1::Network;
 use crds::v1alpha1::annotations::FIRST_START;
+use crds::v1alpha1::files::{data_claim, imported_claim};
+use jiff::Timestamp;
 use serde_json::{Value, json};
+use sidecar_data::Area;
 use sidecar_util::Endpoint;
 
-use super::app::{App, Old};
+use super::app::App;
+use super::baseline::{Baseline, Subject};
 use super::chain::Chain;
 use super::hotkey::{self, Hotkey};
 use super::record::{self, Move, Stage};
-use super::{Args, Check, compose};
-use crate::actions::size_of;
-use crate::import::{DataOrigin, Imported, Running, Transfer};
-use crate::kubectl::Kubectl;
+use super::{Args, Check, data};
+use crate::import::{Imported, Running, is_own_node};
+use crate::kubectl::{Kubectl, List};
 use crate::node::Node;
-use crate::{disk, host, output};
+use crate::output;
 
 /// What the user reads.
 pub(super) struct Sheet<'a> {
@@ -92,20 +96,15 @@ impl<'a> Sheet<'a> {
         }
         lines.extend(self.warnings.iter().map(|warning| output::line(warning)));
         if !self.questions.is_empty() {
-            lines.push("Questions:".into());
+            lines.push("Failed preflight checks:".into());
         }
         for (number, question) in (1..).zip(&self.questions) {
             lines.push(format!("  {number}. {}", output::lines(question).replace('\n', "\n     ")));
         }
         output::print(&(lines.join("\n") + "\n"))?;
-        ensure!(self.questions.is_empty(), "nothing was changed: answer the questions, and repeat the command");
+        ensure!(self.questions.is_empty(), "nothing was changed: resolve the failed checks, and repeat the command");
         Ok(())
     }
-}
-
-/// An object, or null.
-pub(super) fn find(kubectl: &Kubectl, object: &str) -> Result<Value> {
-    Ok(kubectl.find(object)?.unwrap_or_default())
 }
 
 pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<Plan<'a>> {
@@ -121,16 +120,16 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     sheet.warnings.append(&mut imported.warnings);
     sheet.questions.append(&mut imported.questions);
     describe_node(&imported, hotkey.as_ref(), &chain, &mut sheet);
-    add_directories(&mut imported.transfers, app, args)?;
+    let mut not_copied = data::apply_flags(&mut imported.transfers, app, args)?;
     let old = app.examine(&mut imported, &mut sheet)?;
-    describe_pod(&mut imported, &old, &mut sheet)?;
-    sheet.row("stops", old.names().join(", "));
+    if old.checkout().is_some() {
+        not_copied = vec![Area::BesideCheckout.path().display().to_string()];
+    }
+    describe_pod(&mut imported, &mut sheet);
 
     let mut objects = imported.objects;
-    if !imported.decided.network.is_empty()
-        && !find(kubectl, &format!("network/{}", imported.decided.network))?.is_null()
-    {
-        objects.retain(|object| object["kind"] != "Network");
+    if find_network(kubectl, &imported.decided.network)?.is_none() {
+        objects.splice(0..0, imported.network);
     }
     for (name, file) in &imported.files {
         let create =
@@ -140,7 +139,7 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     }
     let secret =
         hotkey.as_ref().and_then(|hotkey| sheet.answer(hotkey.secret(kubectl, &imported.hotkey_secret))).flatten();
-    let record = Move {
+    let mut record = Move {
         version: record::VERSION,
         names: app.names().to_vec(),
         stage: Stage::Preparing,
@@ -151,14 +150,33 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
         transfers: imported.transfers,
         not_a_key: args.import.not_a_key.clone(),
         serves: sheet.serves,
-        cached_at: None,
         copied_at: None,
         pod: Value::Null,
         code: Vec::new(),
+        not_copied,
+        baseline: None,
+        verdict: None,
+        failure: None,
+        returned_generation: None,
     };
-    let leftovers = leftovers(&record, &objects, &nodes, &mut sheet)?;
+    data::plan(&record, &mut sheet)?;
+    sheet.row("stops", record.old.names().join(", "));
+    let hotkey = hotkey.zip(imported.decided.netuid);
+    if let Some((Hotkey { address, .. }, netuid)) = &hotkey {
+        let (network, is_validator) = (imported.decided.network, record.is_validator());
+        let subject = Subject { network, netuid: *netuid, hotkey: address.clone(), is_validator };
+        record.baseline = Some(Baseline::read(kubectl, subject, args.revert_after)?);
+        describe_deadline(&record, &mut sheet);
+    }
+    let resource = json!(imported.resource);
+    let leftovers = leftovers(&record, &resource, &nodes, &mut sheet)?;
+    objects.push(resource);
     sheet.row("record", record::directory(app.name())?.display().to_string());
-    Ok(Plan { sheet, record, objects, hotkey: hotkey.zip(imported.decided.netuid), secret, chain, leftovers })
+    Ok(Plan { sheet, record, objects, hotkey, secret, chain, leftovers })
+}
+
+fn find_network(kubectl: &Kubectl, name: &str) -> Result<Option<Network>> {
+    if name.is_empty() { Ok(None) } else { kubectl.find(&format!("network/{name}")) }
 }
 
 /// Imports, and then again with what the chain knows of the hotkey.
@@ -166,19 +184,19 @@ fn identify(running: &Running, sheet: &mut Sheet) -> Result<(Imported, Chain, Op
     let (kubectl, mut flags) = (sheet.kubectl.clone(), sheet.args.import.clone());
     let first = running.import(&kubectl, &flags)?;
     let name = &first.decided.network;
-    let network = if name.is_empty() { Value::Null } else { find(&kubectl, &format!("network/{name}"))? };
+    let network = find_network(&kubectl, name)?;
     ensure!(
-        !network.is_null() || flags.network.is_none(),
+        network.is_some() || flags.network.is_none(),
         "--network: there is no Network `{name}`: create it, or remove the flag"
     );
-    let of_network = network["spec"]["netuid"].as_u64().and_then(|netuid| netuid.try_into().ok());
+    let of_network = network.as_ref().map(|network| network.spec.netuid);
     flags.netuid = first.decided.netuid.or(of_network);
     if let Some(other) = of_network.filter(|other| Some(*other) != flags.netuid) {
         sheet.ask(format!(
             "the Network `{name}` is for subnet {other}, and the program is not: choose another one with --network"
         ));
     }
-    let chain = Chain::of(&kubectl, &network)?;
+    let chain = Chain::of(&kubectl, network.as_ref())?;
 
     let file = sheet.args.hotkey_file.as_ref().or(first.hotkey_file.as_ref());
     let file = file.context("the command does not show the hotkey: pass `--wallet WALLET/HOTKEY`, and --hotkey-file if the wallet is in a volume");
@@ -204,115 +222,85 @@ fn describe_node(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, sh
         sheet.row("node", format!("{} on subnet {netuid}, in the namespace {namespace}", imported.node));
     }
     if let Some(hotkey) = hotkey {
-        let holder = if imported.objects.last().is_some_and(|node| node["spec"]["wallet"]["mode"] == "Mounted") {
-            "the program gets it too"
-        } else {
-            "only the sidecar gets it"
-        };
+        let holder =
+            if imported.resource.spec.has_hook() { "only the sidecar gets it" } else { "the program gets it too" };
         sheet.row("hotkey", format!("{} ({}): {holder}", hotkey.address, decided.wallet));
     }
     let named: BTreeSet<_> = decided.endpoints.iter().map(|url| Endpoint::from(url.as_str()).to_string()).collect();
     let before = if named.is_empty() { "the program's default".into() } else { Vec::from_iter(named).join(" or ") };
     sheet.row("chain", format!("{before} today, and then {}", chain.description));
+    if decided.endpoints.iter().any(|url| is_own_node(url)) && !chain.is_own_node(&sheet.kubectl) {
+        let question = "the pod would use the public endpoint instead of your own subtensor node: \
+                        add your node to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
+        sheet.check(Check::Endpoint, question, "To use the public endpoint, which is rate-limited");
+    }
 }
 
-/// Applies `--copy` and `--leave-out`.
-fn add_directories(transfers: &mut Vec<Transfer>, app: &App, args: &Args) -> Result<()> {
-    let real = |flag: &str, path: &Path| {
-        fs::canonicalize(path).with_context(|| format!("{flag}: cannot read `{}`", path.display()))
-    };
-    for path in &args.copy {
-        ensure!(matches!(app, App::Pm2(_)), "--copy is for pm2: for a directory in a container, pass --keep-path");
-        let (from, whole) = (real("--copy", path)?, std::path::absolute(path)?);
-        let below = whole.strip_prefix(host::home()?).ok().filter(|below| below.parent().is_some());
-        let below = below.with_context(|| {
-            format!(
-                "--copy: `{}` is not below your home directory, and the pod keeps no other: move it there",
-                path.display()
-            )
-        })?;
-        let to = Path::new("~").join(below).display().to_string();
-        transfers.push(Transfer { from: DataOrigin::Machine(from), to, excluded: Vec::new(), is_optional: false });
-    }
-    for transfer in &mut *transfers {
-        if let DataOrigin::Machine(path) = &mut transfer.from {
-            *path = fs::canonicalize(&path).unwrap_or(path.clone());
-        }
-    }
-    for path in &args.leave_out {
-        let whole = real("--leave-out", path)?;
-        let found = transfers.iter_mut().find_map(|transfer| {
-            let DataOrigin::Machine(from) = &transfer.from else { return None };
-            Some((whole.strip_prefix(from).ok()?.display().to_string(), transfer))
-        });
-        let (below, transfer) = found.with_context(|| {
-            format!("--leave-out has no effect on `{}`, which is not copied: remove the flag", path.display())
-        })?;
-        transfer.excluded.push(below);
-    }
-    transfers.retain(|transfer| !transfer.excluded.iter().any(String::is_empty));
-    Ok(())
-}
-
-fn describe_pod(imported: &mut Imported, old: &Old, sheet: &mut Sheet) -> Result<()> {
+fn describe_pod(imported: &mut Imported, sheet: &mut Sheet) {
     for port in &imported.ports {
         sheet.row("opens", port);
     }
-    let records = record::root()?;
-    for Transfer { from, to, excluded, is_optional } in &imported.transfers {
-        match from {
-            DataOrigin::Machine(path) if *is_optional && !path.exists() => {}
-            DataOrigin::Machine(path) => {
-                let excluded: Vec<PathBuf> = excluded.iter().map(Into::into).collect();
-                sheet.row("copies", format!("{} ({})", path.display(), disk::size(size_of(path, to, &excluded)?)));
-                if records.starts_with(path) {
-                    sheet.ask(format!("`{}` would contain the record of this move, with its secrets: set XDG_STATE_HOME to another directory", path.display()));
-                }
-            }
-            DataOrigin::Container { service, path } => {
-                let size = match old {
-                    Old::Compose(containers) => compose::size_of(compose::container_of(containers, service)?, path),
-                    Old::Pm2(_) => None,
-                };
-                let size = size.map(|bytes| format!(" ({})", disk::size(bytes))).unwrap_or_default();
-                sheet.row("copies", format!("{path} of `{service}`{size}"));
-            }
-        }
-    }
-    if let Some(node) = imported.objects.last_mut() {
-        node["metadata"]["annotations"][FIRST_START] = json!("true");
-    }
-    match imported.objects.last_mut().and_then(|node| node["spec"].get_mut("updates")) {
+    imported.resource.metadata.annotations.get_or_insert_default().insert(FIRST_START.into(), "true".into());
+    match &mut imported.resource.spec.updates {
         Some(updates) => {
-            updates["waitForFirstPod"] = json!(true);
+            updates.wait_for_first_pod = true;
             sheet.row("updates", "start when the first pod has worked");
         }
         None => sheet.row("updates", "none"),
     }
-    Ok(())
+}
+
+fn describe_deadline(record: &Move, sheet: &mut Sheet) {
+    let (work, lack) = if record.is_validator() { ("set weights", "current weights") } else { ("served", "axon") };
+    if let Some(deadline) = record.deadline() {
+        let time = output::duration(output::seconds_since(Timestamp::now(), deadline.time) + 1);
+        sheet.row(
+            "reverts",
+            format!("if the pod has not {work} about {time} after the stop. --revert-after changes that"),
+        );
+        sheet.row("reverts", "A reboot cancels this deadline until you repeat the command");
+    } else if sheet.args.revert_after.is_some() {
+        sheet.row("reverts", "only if the pod crashes");
+    } else {
+        sheet.row(
+            "reverts",
+            format!("only if the pod crashes, because the hotkey has no {lack}. --revert-after sets a deadline"),
+        );
+    }
 }
 
 /// An earlier attempt continues only if its volumes have none of the program's files. Otherwise these would mix with the new copy.
-fn leftovers(record: &Move, objects: &[Value], nodes: &[Node], sheet: &mut Sheet) -> Result<Vec<String>> {
+fn leftovers(record: &Move, resource: &Value, nodes: &[Node], sheet: &mut Sheet) -> Result<Vec<String>> {
     let earlier = Move::find(record.name())?;
     let earlier = earlier.filter(|one| (&one.context, &one.namespace) == (&record.context, &record.namespace));
     let mut leftovers = Vec::new();
     if let Some(earlier) = earlier {
+        if let Some(failure) = &earlier.failure {
+            sheet.warnings.push(format!("warning: the earlier attempt was reverted: {failure}"));
+        }
         let saved = fs::read(earlier.path(record::RESOURCES)?).unwrap_or_default();
-        let saved: Value = serde_json::from_slice(&saved).unwrap_or_default();
+        let is_same = serde_json::from_slice(&saved).is_ok_and(|saved: List<Value>| saved.items.contains(resource));
         let node = nodes.iter().find(|node| node.reference() == earlier.node);
         if let Some(node) = node
-            && node.spec["suspend"] != true
+            && !node.is_suspended()
             && !crate::state_gate::is_closed(&sheet.kubectl, node)?
         {
             sheet.ask(format!("{} of an earlier move runs beside the old program: suspend or delete it", earlier.node));
         }
-        let is_same = saved["items"].as_array().and_then(|items| items.last()) == objects.last();
         if earlier.stage == Stage::Preparing && is_same && node.is_some() {
             return Ok(leftovers);
         }
         leftovers.extend(node.map(Node::reference));
-        leftovers.extend(claims(&sheet.kubectl, &earlier)?);
+        let claims = claims(&sheet.kubectl, &earlier)?;
+        let has_returned = node.is_some_and(|node| node.metadata.generation == earlier.returned_generation);
+        if earlier.copied_at.is_some() && !has_returned && !claims.is_empty() && !sheet.args.delete_volumes {
+            sheet.ask(format!(
+                "the pod of the earlier attempt may have written data that is only on {}.\n\
+                 While {} exists, `kubectl mycelium backup all DIRECTORY` can save it. To delete it, pass --delete-volumes",
+ claims.join(" and "), earlier.node
+            ));
+        }
+        leftovers.extend(claims);
     }
     let taken =
         nodes.iter().map(Node::reference).filter(|name| *name == record.node).chain(claims(&sheet.kubectl, record)?);
@@ -327,7 +315,7 @@ fn leftovers(record: &Move, objects: &[Value], nodes: &[Node], sheet: &mut Sheet
 
 /// The claims that exist with the data of a move's node.
 fn claims(kubectl: &Kubectl, record: &Move) -> Result<Vec<String>> {
-    let names = [format!("data-{}", record.pod_name()), format!("{}-volumes", record.pod_name())];
+    let names = [data_claim(&record.pod_name()), imported_claim(&record.pod_name())];
     let found =
         kubectl.run(&["get", "persistentvolumeclaims", &names[0], &names[1], "--ignore-not-found", "--output=name"])?;
     Ok(found.lines().map(String::from).collect())

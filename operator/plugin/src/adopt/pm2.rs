@@ -1,9 +1,12 @@
 //! The apps of the user's pm2: what they run, and how they leave pm2 and return.
 
 mod code;
+mod home;
+mod origin;
 mod updaters;
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
 use std::{env, fs};
@@ -14,13 +17,17 @@ use serde_json::Value;
 use sidecar_data::Class;
 
 pub(super) use self::code::git;
+use super::decide::OldState;
 use super::plan::Sheet;
 use super::{Check, record};
 use crate::host;
-use crate::import::{DataOrigin, Imported, Running};
+use crate::import::{Imported, Running, Transfer, clone_of};
+use crate::output::shell;
 use crate::processes::{self, Sockets};
 
 const DUMP: &str = "dump.pm2";
+/// The most directories in the home that the plan lists as possible state.
+const SUGGESTED_MAX: usize = 5;
 
 pub(super) struct App {
     pub(super) name: String,
@@ -30,7 +37,7 @@ pub(super) struct App {
 }
 
 /// The apps that a move stops. Updaters come first.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Stopped {
     definitions: Vec<Value>,
     /// Their entries in the file that pm2 reads at a reboot.
@@ -66,6 +73,11 @@ fn read_dump() -> Result<Vec<Value>> {
     }
     serde_json::from_slice(&fs::read(&path)?)
         .with_context(|| format!("cannot read `{}`: run `pm2 save`", path.display()))
+}
+
+pub(super) fn state(name: &str) -> Result<OldState> {
+    let runs = App::all()?.iter().any(|app| app.name == name && app.pid().is_ok());
+    Ok(if runs { OldState::Running } else { OldState::Stopped })
 }
 
 impl App {
@@ -110,7 +122,7 @@ impl App {
         let pid = self.pid()?;
         sheet.serves = Sockets::of(pid).fixed_servers().any(|server| !server.ip().is_loopback());
         let code = code::pin(pid, imported, sheet)?;
-        check_files(pid, imported, sheet)?;
+        self.check_files(imported, sheet)?;
 
         let mut names = updaters::to_stop(&self.all, imported, sheet);
         names.extend(imported.decided.services.iter().map(|(name, _)| name.clone()));
@@ -129,34 +141,69 @@ impl App {
         let dumped = read_dump()?.into_iter().filter(|entry| names.iter().any(|own| own == name(entry))).collect();
         Ok(Stopped { definitions, dumped, code })
     }
+
+    /// Looks for state that no copy takes, which would start empty.
+    fn check_files(&self, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
+        let mut known = vec![home()?, record::root()?];
+        known.extend(imported.transfers.iter().filter_map(Transfer::local).map(Path::to_owned));
+        known.extend(sheet.args.leave_out.iter().flat_map(fs::canonicalize));
+        let mut lost = open_directories(self.pid()?, &known);
+
+        let (home, mut other_clones) = (&host::home()?, BTreeSet::new());
+        known.extend(lost.iter().cloned());
+        for other in (0..self.all.len()).filter(|index| *index != self.index) {
+            let other = Self { name: String::new(), index: other, all: self.all.clone() };
+            other_clones.extend(other.clone_directory());
+            known.extend(other.pid().into_iter().flat_map(processes::written));
+            known.extend(other.definition()["pm_exec_path"].as_str().map(PathBuf::from));
+        }
+        let search = home::Search {
+            home,
+            known,
+            own_code: self.clone_directory().map(|clone| home::references(&clone)).unwrap_or_default(),
+            other_code: other_clones.iter().map(|clone| home::references(clone) + "\n").collect(),
+            started: self.definition()["pm_uptime"].as_i64().unwrap_or_default() / 1000,
+        };
+        let found = search.run();
+        lost.extend(found.named);
+        for path in lost.iter().map(|path| path.display().to_string()) {
+            let mut question =
+                format!("`{}` uses `{path}`, which is not copied: pass `{}`", self.name, shell(["--copy", &path]));
+            if Path::new(&path).starts_with(home) {
+                question = format!("{question} or `{}`", shell(["--leave-out", &path]));
+            }
+            sheet.check(Check::Files, &question, "If it needs no files outside the copied directories");
+        }
+        for path in found.changed.iter().take(SUGGESTED_MAX) {
+            sheet.row(
+                "check",
+                format!(
+                    "{} has changed since the app started. If it holds its state, pass it to --copy",
+                    path.display()
+                ),
+            );
+        }
+        if found.changed.len() > SUGGESTED_MAX {
+            sheet.row("check", format!("{} more have older changes", found.changed.len() - SUGGESTED_MAX));
+        }
+        Ok(())
+    }
+
+    fn clone_directory(&self) -> Option<PathBuf> {
+        let path = |field: &str| self.definition()[field].as_str().map(Path::new);
+        path("pm_cwd").and_then(clone_of).or_else(|| clone_of(path("pm_exec_path")?.parent()?))
+    }
 }
 
-/// A database that the program has open, and that no copy takes, would start empty.
-fn check_files(pid: u32, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
-    let mut known = vec![home()?];
-    known.extend(["/dev", "/proc", "/run", "/sys", "/tmp", "/var/log", "/var/tmp"].map(PathBuf::from));
-    for transfer in &imported.transfers {
-        if let DataOrigin::Machine(path) = &transfer.from {
-            known.push(path.clone());
-        }
-    }
+/// The directories outside `known` in which a process has data files open for writing.
+fn open_directories(pid: u32, known: &[PathBuf]) -> BTreeSet<PathBuf> {
+    let system = ["/dev", "/proc", "/run", "/sys", "/tmp", "/var/log", "/var/tmp"].map(PathBuf::from);
     let is_lost = |file: &PathBuf| {
         file.is_file()
             && Class::of_path(file, false) == Class::Data
-            && !known.iter().any(|known| file.starts_with(known))
+            && !known.iter().chain(&system).any(|known| file.starts_with(known))
     };
-    let mut directories: Vec<_> = processes::written(pid)
-        .into_iter()
-        .filter(is_lost)
-        .filter_map(|file| Some(file.parent()?.to_owned()))
-        .collect();
-    directories.dedup();
-    for directory in directories.iter().map(|directory| directory.display()) {
-        let question =
-            format!("the program writes files in `{directory}`, which is not copied: pass `--copy {directory}`");
-        sheet.check(Check::Files, &question, "If it does not need them");
-    }
-    Ok(())
+    processes::written(pid).into_iter().filter(is_lost).filter_map(|file| Some(file.parent()?.to_owned())).collect()
 }
 
 impl Stopped {
@@ -204,7 +251,10 @@ impl Stopped {
         host::run(Command::new("pm2").arg("resurrect").env("PM2_DUMP_FILE_PATH", file.path()))?;
         let listed = list()?;
         for own in self.names() {
-            ensure!(listed.iter().any(|entry| name(entry) == own), "pm2 has not started `{own}`");
+            ensure!(
+                listed.iter().any(|entry| name(entry) == own && entry["pm2_env"]["status"] != "errored"),
+                "pm2 has not started `{own}`"
+            );
         }
         self.change_dump(&self.dumped)
     }

@@ -1,17 +1,25 @@
 //! All of a move that happens while the old program runs.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
-use jiff::Timestamp;
+use anyhow::{Context as _, Result, anyhow};
 use serde_json::{Value, json};
 
+use super::baseline::Baseline;
 use super::plan::Plan;
 use super::record::{self, Stage};
-use super::{Args, Check, worker};
+use super::{Args, Check, transfer};
+use crate::actions::prepare::{PrepareError, prepare};
+use crate::actions::space::Space;
+use crate::actions::{first_start, load_check};
 use crate::install::Loader;
 use crate::kubectl::Kubectl;
+use crate::wait::Timeout;
 use crate::{host, output};
+
+/// For the downloads and the installation.
+const INSTALLATION: Timeout = Timeout::new(Duration::from_hours(2));
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()> {
     let kubectl = &plan.record.kubectl(kubectl);
@@ -36,30 +44,33 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()>
     }
     output::print(&kubectl.run(&["apply", &format!("--filename={}", resources.display())])?)?;
 
-    let mut prepare = worker::plugin(kubectl, &["prepare", &plan.record.node, "--timeout=2h"])?;
-    prepare.args(plan.sheet.untracked_modules.iter().map(|name| format!("--copied-module={name}")));
-    for (flag, is_on) in
-        [("--skip-libraries", args.skips(Check::Libraries)), ("--same-packages", !args.skips(Check::Packages))]
-    {
-        if is_on {
-            prepare.arg(flag);
-        }
-    }
-    // Its last line tells a person to stop the old program.
-    ensure!(
-        prepare.stdout(Stdio::null()).status()?.success(),
-        "the pod could not be prepared: correct the cause above, and repeat the command. \
-         If a check is wrong, pass --skip-check=libraries or --skip-check=packages"
-    );
-
-    // Models take long to copy, and seldom change.
-    let begun = Timestamp::now().as_second();
-    for transfer in plan.record.transfers.iter().filter(|transfer| worker::is_cache(transfer)) {
-        worker::copy(kubectl, &plan.record, transfer)?;
-    }
-    plan.record.cached_at = Some(begun);
+    prepare_pod(kubectl, args, plan)?;
+    transfer::copy_downloads(kubectl, &plan.record)?;
     plan.record.pod = kubectl.get(&["pod", &plan.record.pod_name()])?;
+    // The installation can have taken hours.
+    if let Some(planned) = plan.record.baseline.take() {
+        plan.record.baseline = Some(Baseline::read(kubectl, planned.subject, args.revert_after)?);
+    }
     plan.record.old.check_unchanged()
+}
+
+fn prepare_pod(kubectl: &Kubectl, args: &Args, plan: &Plan) -> Result<()> {
+    let check = load_check::Flags {
+        skip_libraries: args.skips(Check::Libraries),
+        copied_module: plan.sheet.untracked_modules.clone(),
+        same_packages: !args.skips(Check::Packages),
+    };
+    let target = first_start::find_held(kubectl, &plan.record.node)?;
+    prepare(&target, &check, Space::default(), &INSTALLATION).map_err(|error| {
+        let fix = match error.downcast_ref() {
+            Some(PrepareError::OtherPackages) => "Install them with --install, or pass --skip-check=packages",
+            Some(PrepareError::Step { name, .. }) if name == load_check::NAME => {
+                "If this check is wrong, pass --skip-check=libraries"
+            }
+            _ => "Correct the cause, and repeat the command",
+        };
+        anyhow!("{error:#}\n{fix}")
+    })
 }
 
 fn doctor(args: &Args, plan: &Plan) -> Result<()> {
@@ -67,10 +78,8 @@ fn doctor(args: &Args, plan: &Plan) -> Result<()> {
     if args.skips(Check::Doctor) {
         return Ok(());
     }
-    let has_hook = plan.objects.last().is_some_and(|node| node["spec"]["wallet"]["mode"].is_null());
-    let python = plan.sheet.python.as_deref().filter(|_| has_hook);
     let kind = plan.record.node.split('/').next().unwrap_or_default();
-    plan.chain.doctor(&hotkey.file, (kind, *netuid), python)
+    plan.chain.doctor(&hotkey.file, (kind, *netuid), plan.sheet.python.as_deref())
 }
 
 fn load_images(kubectl: &Kubectl, plan: &Plan) -> Result<()> {

@@ -10,21 +10,27 @@ use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
+use sidecar_data::Inventory;
 
 use super::app::Old;
+use super::baseline::Baseline;
+use super::deadline::Deadline;
+use super::verify::Verdict;
 use crate::host;
 use crate::import::{Transfer, slug};
 use crate::kubectl::Kubectl;
 
-pub(super) const VERSION: u32 = 1;
+pub(super) const VERSION: u32 = 2;
 const RECORD: &str = "move.json";
 const LOCK: &str = "lock";
 pub(super) const RESOURCES: &str = "resources.json";
 pub(super) const LOG: &str = "log";
-/// While this file exists, the worker ends its work as soon as that is safe.
+/// Together with [`INTERRUPTED`], this file asks the worker to leave the migration to another command.
+pub(super) const TAKEN_OVER: &str = "taken-over";
+/// While this file exists, the worker reverts the migration.
 pub(super) const INTERRUPTED: &str = "interrupted";
 
-/// Each is saved before its first action, and each action can be repeated.
+/// [`super::decide`] has the transitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
     Preparing,
@@ -38,6 +44,8 @@ pub(super) enum Stage {
     /// The files have returned.
     Restarting,
     Returned,
+    /// The revert has failed, so the pod starts again.
+    Resuming,
 }
 
 impl Stage {
@@ -47,7 +55,7 @@ impl Stage {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Move {
     pub(super) version: u32,
@@ -63,14 +71,22 @@ pub(super) struct Move {
     pub(super) not_a_key: Vec<String>,
     /// Whether the old program has listened on a port.
     pub(super) serves: bool,
-    /// Unix time at which the early copy of the cache began.
-    pub(super) cached_at: Option<i64>,
     /// Unix time after the last copy. Newer files are those of the pod.
     pub(super) copied_at: Option<i64>,
     /// The last pod that was seen, which shows where the volumes are.
     pub(super) pod: Value,
     /// Tracked files of the clone, which do not return because it keeps an older commit.
     pub(super) code: Vec<PathBuf>,
+    /// Permanent directories of the pod that no transfer covers as a whole. Version 2 adds this field and the ones below.
+    #[serde(default)]
+    pub(super) not_copied: Vec<String>,
+    pub(super) baseline: Option<Baseline>,
+    /// Set once the pod has set weights or served.
+    pub(super) verdict: Option<Verdict>,
+    /// Why the worker has reverted the migration.
+    pub(super) failure: Option<String>,
+    /// The generation of the suspended Validator or Miner whose data has returned completely. With another one, its pod may have run again.
+    pub(super) returned_generation: Option<i64>,
 }
 
 pub(super) fn root() -> Result<PathBuf> {
@@ -110,6 +126,13 @@ pub(super) fn wait_for_lock(name: &str) -> Result<File> {
     Ok(file)
 }
 
+/// Ends a worker that waits for the pod, and returns the lock.
+pub(super) fn take_over(name: &str) -> Result<File> {
+    open(name, TAKEN_OVER)?;
+    open(name, INTERRUPTED)?;
+    wait_for_lock(name)
+}
+
 /// Replaces a file as a whole, with mode 0600.
 pub(super) fn write(path: &Path, value: &impl Serialize) -> Result<()> {
     let write = || -> Result<()> {
@@ -118,7 +141,9 @@ pub(super) fn write(path: &Path, value: &impl Serialize) -> Result<()> {
         file.write_all(&serde_json::to_vec_pretty(value)?)?;
         file.as_file().sync_all()?;
         file.persist(path)?;
-        Ok(File::open(directory)?.sync_all()?)
+        // The new content is visible now, so a caller must not continue as if it were not.
+        File::open(directory).and_then(|directory| directory.sync_all()).ok();
+        Ok(())
     };
     write().with_context(|| format!("cannot write `{}`", path.display()))
 }
@@ -142,12 +167,18 @@ impl Move {
     }
 
     fn read(file: &Path) -> Result<Self> {
-        let read = || -> Result<Self> {
-            let value: Value = serde_json::from_slice(&fs::read(file)?)?;
-            ensure!(value["version"] == VERSION, "it has the version {}: upgrade the plugin", value["version"]);
-            Ok(serde_json::from_value(value)?)
-        };
+        let read = || Self::parse(serde_json::from_slice(&fs::read(file)?)?);
         read().with_context(|| format!("cannot read `{}`", file.display()))
+    }
+
+    fn parse(value: Value) -> Result<Self> {
+        let version = &value["version"];
+        ensure!(*version == 1 || *version == VERSION, "it has the version {version}: upgrade the plugin");
+        let mut record: Self = serde_json::from_value(value)?;
+        if record.version == 1 && record.stage == Stage::Moved {
+            record.verdict = Some(Verdict::NoReference);
+        }
+        Ok(Self { version: VERSION, ..record })
     }
 
     pub(super) fn name(&self) -> &str {
@@ -163,6 +194,33 @@ impl Move {
         write(&self.path(RECORD)?, self)
     }
 
+    /// The files that the transfer with this index has copied. `None` if the migration began with a record of version 1.
+    pub(super) fn inventory(&self, index: usize) -> Result<Option<Inventory>> {
+        let file = self.inventory_file(index)?;
+        let read = || anyhow::Ok(serde_json::from_slice(&fs::read(&file)?)?);
+        file.exists().then(read).transpose().with_context(|| format!("cannot read `{}`", file.display()))
+    }
+
+    pub(super) fn save_inventory(&self, index: usize, inventory: &Inventory) -> Result<()> {
+        write(&self.inventory_file(index)?, inventory)
+    }
+
+    fn inventory_file(&self, index: usize) -> Result<PathBuf> {
+        self.path(&format!("copied-{}.json", index + 1))
+    }
+
+    pub(super) fn deadline(&self) -> Option<Deadline> {
+        self.baseline.as_ref()?.deadline
+    }
+
+    pub(super) fn is_validator(&self) -> bool {
+        self.node.starts_with("validator/")
+    }
+
+    pub(super) fn has_succeeded(&self) -> bool {
+        self.stage == Stage::Moved && self.verdict.is_some_and(Verdict::is_success)
+    }
+
     /// The cluster of the move, also if the user has chosen another context since.
     pub(super) fn kubectl(&self, kubectl: &Kubectl) -> Kubectl {
         kubectl.with_context(&self.context).in_namespace(&self.namespace)
@@ -175,11 +233,15 @@ impl Move {
     pub(super) fn describe(&self) -> String {
         let node = format!("{} in the namespace {}", self.node, self.namespace);
         match self.stage {
-            Stage::Preparing | Stage::Returned => "runs on this machine".into(),
+            Stage::Preparing | Stage::Returned => match &self.failure {
+                Some(failure) => format!("runs on this machine. Its last migration was reverted: {failure}"),
+                None => "runs on this machine".into(),
+            },
             Stage::Switching => format!("is being stopped and copied to {node}"),
-            Stage::Starting => format!("is starting as {node}"),
+            Stage::Starting | Stage::Resuming => format!("is starting as {node}"),
             Stage::Started => format!("runs as {node}, and has yet to show its work"),
-            Stage::Moved => format!("has moved to {node}"),
+            Stage::Moved if self.has_succeeded() => format!("has moved to {node}"),
+            Stage::Moved => format!("runs as {node}, with weights that did not pass the comparison"),
             Stage::Undoing | Stage::Returning | Stage::Restarting => format!("is on its way back from {node}"),
         }
     }
@@ -190,6 +252,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn record_and_inventory_of_version_2_open() {
+        let text = include_str!("../../../../e2e/compatibility/unreleased/adopt.v2/move.json");
+        let sample: Value = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_value(Move::parse(sample.clone()).unwrap()).unwrap(), sample);
+        let text = include_str!("../../../../e2e/compatibility/unreleased/adopt.v2/copied-1.json");
+        assert!(serde_json::from_str::<Inventory>(text).unwrap()[Path::new("scores")].has_stamp(0, 1_800_000_000));
+    }
+
+    #[test]
     fn records_of_version_1_keep_all_their_fields() {
         let samples: Vec<Value> = serde_json::from_str(include_str!("../../tests/adopt/moves-v1.json")).unwrap();
         let released = [
@@ -197,8 +268,15 @@ mod tests {
             include_str!("../../../../e2e/compatibility/2f496c57/move-compose.json"),
         ];
         for sample in samples.into_iter().chain(released.map(|text| serde_json::from_str(text).unwrap())) {
-            let record: Move = serde_json::from_value(sample.clone()).unwrap();
-            assert_eq!(serde_json::to_value(record).unwrap(), sample);
+            let record = Move::parse(sample.clone()).unwrap();
+            assert_eq!(record.has_succeeded(), record.stage == Stage::Moved);
+            let written = serde_json::to_value(record).unwrap();
+            // Without the time of the early copy, the final one takes the whole cache.
+            for (name, value) in
+                sample.as_object().unwrap().iter().filter(|(name, _)| *name != "version" && *name != "cachedAt")
+            {
+                assert_eq!(written[name], *value, "{name}");
+            }
         }
     }
 }

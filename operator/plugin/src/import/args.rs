@@ -18,6 +18,7 @@ pub(crate) enum Role {
 pub(super) enum Lack {
     NoDocker,
     NoDockerNetwork,
+    NoGpu,
     NoLocalhost,
     NoPm2,
 }

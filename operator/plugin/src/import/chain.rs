@@ -49,6 +49,15 @@ pub(super) fn endpoints(program: &Service) -> Vec<String> {
     program.settings().filter(is_chain).map(|(_, value)| value).collect()
 }
 
+fn is_public(value: &str) -> bool {
+    value.contains(".opentensor.ai") || value == "finney"
+}
+
+/// Whether an endpoint is a subtensor node that the user runs or rents.
+pub(crate) fn is_own_node(endpoint: &str) -> bool {
+    !is_public(endpoint) && (endpoint == "local" || endpoint.contains(':'))
+}
+
 /// Whether the SDKs read this flag or variable.
 fn is_known(name: &str) -> bool {
     matches!(name, "--subtensor.network" | "--subtensor.chain.endpoint")
@@ -61,7 +70,7 @@ fn judge(name: &str, value: &str, is_known: bool, is_program: bool) -> Option<(b
     let name = name.to_lowercase();
     let has = |words: &[&str]| name.split(['_', '.', '-']).any(|word| words.contains(&word));
     let is_url = value.starts_with("ws://") || value.starts_with("wss://");
-    let is_public = value.contains(".opentensor.ai") || value == "finney";
+    let is_public = is_public(value);
     // Subnets also read other chains.
     let is_ours = has(&["subtensor", "bittensor", "bt"])
         || matches!(name.trim_start_matches('-'), "chain_endpoint" | "chain.endpoint");

@@ -36,7 +36,7 @@ fn address(hotkey: &Path) -> Option<Hotkey> {
 }
 
 pub(super) fn line(output: &Output) -> String {
-    let (decided, spec) = (&output.decided, output.objects.last().map_or(&Value::Null, |node| &node["spec"]));
+    let (decided, spec) = (&output.decided, &output.resource["spec"]);
     let image = spec["template"]["spec"]["containers"][0]["image"].as_str().unwrap_or_default();
     let mut parts = vec![
         output.steps.node.clone(),

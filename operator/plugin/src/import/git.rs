@@ -100,7 +100,7 @@ fn git(directory: &Path, args: &[&str]) -> Option<String> {
 }
 
 /// Forges serve the repository of an SSH address at the same path over HTTPS.
-fn split_login(url: &str) -> (String, Option<Value>) {
+pub(crate) fn split_login(url: &str) -> (String, Option<Value>) {
     let Some((scheme, rest)) = url.split_once("://") else {
         let address = url.rsplit('@').next().and_then(|address| address.split_once(':'));
         return (address.map_or(url.into(), |(host, path)| format!("https://{host}/{path}")), None);

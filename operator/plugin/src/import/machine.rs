@@ -1,12 +1,13 @@
-//! What the sockets of a running program show that its pod will lack.
+//! What the sockets and devices of a running program show that its pod will lack.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use super::Args;
 use super::args::Lack;
 use super::chain;
-use super::service::Service;
-use crate::processes::Sockets;
+use super::service::{GPU, Service};
+use crate::processes::{self, Sockets};
 
 /// The ports of a chain node, which the Network's endpoint replaces.
 pub(crate) const CHAIN_PORTS: [u16; 2] = [9944, 9933];
@@ -52,10 +53,34 @@ pub(super) fn check(services: &mut [Service], args: &Args) {
                 service.name
             )));
         }
+        let gets_gpu = (index == 0 && args.gpus.is_some()) || !service.container["resources"]["limits"][GPU].is_null();
+        if !gets_gpu
+            && !args.accept.contains(&Lack::NoGpu)
+            && let Some(device) = service.pid.into_iter().flat_map(processes::written).find(|path| is_gpu(path))
+        {
+            messages.push(format!(
+                "`{}` uses the GPU `{}`, and its pod would have none: for an NVIDIA GPU, pass `--gpus 1 --runtime-class nvidia`.\n\
+                 If it works without a GPU, pass --accept=no-gpu",
+                service.name,
+                device.display()
+            ));
+        }
         for message in messages {
             service.report.obstacle(&service.place, message);
         }
     }
+}
+
+fn is_gpu(device: &Path) -> bool {
+    ["/dev/nvidia", "/dev/kfd", "/dev/dri/"].iter().any(|start| device.to_string_lossy().starts_with(start))
+}
+
+/// The subtensor node on this machine to which it is connected, even if no setting names it. In a pod, the relay has that port.
+pub(super) fn local_chain(service: &Service) -> Option<String> {
+    let mut servers = sockets(service).called().into_iter();
+    servers
+        .find(|server| server.ip().is_loopback() && CHAIN_PORTS.contains(&server.port()))
+        .map(|server| format!("ws://{server}"))
 }
 
 fn fixed_ports(sockets: &Sockets) -> BTreeSet<u16> {

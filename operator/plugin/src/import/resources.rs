@@ -12,13 +12,17 @@ use super::steps::{self, OldProgram, Steps};
 use super::text::slug;
 use super::volumes::{self, State, Volumes};
 use super::wallet::{self, Wallet};
-use super::{Args, Context, chain, docker, pod, ports};
+use super::{Args, Context, chain, docker, machine, pod, ports};
 use crate::kubectl::Kubectl;
 
 const API_VERSION: &str = "mycelium.network/v1alpha1";
 
 pub(super) struct Output {
+    pub(super) network: Option<Value>,
+    /// The Secrets and the PVC.
     pub(super) objects: Vec<Value>,
+    /// The Validator or Miner.
+    pub(super) resource: Value,
     pub(super) steps: Steps,
     pub(super) decided: Decided,
 }
@@ -36,7 +40,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         context.report.errors.push(services[0].place.error(message));
     }
     let network = network.unwrap_or_default();
-    let endpoints = chain::endpoints(&services[0]);
+    let endpoints = endpoints(&services[0], context);
     let wallet = wallet::find(&mut services[0], args)?;
     let axon = ports::open(services, selection.role, args)?;
     adapt(services, (selection.programs, selection.role), state.as_ref(), context)?;
@@ -89,15 +93,15 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         prune(&mut metadata);
         json!({ "apiVersion": version, "kind": kind, "metadata": metadata, field: content })
     };
-    let mut objects = Vec::new();
+    let (mut objects, mut new_network) = (Vec::new(), None);
     if args.network.is_none() {
-        objects.push(object(API_VERSION, "Network", &network, "spec", json!({ "netuid": netuid })));
+        new_network = Some(object(API_VERSION, "Network", &network, "spec", json!({ "netuid": netuid })));
     }
     objects.extend(pod.secrets.iter().map(|(name, values)| object("v1", "Secret", name, "stringData", json!(values))));
     objects.extend(login.map(|(name, values)| object("v1", "Secret", &name, "stringData", values)));
     let claim = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": volume_size } } });
     objects.extend(volumes.claim().map(|name| object("v1", "PersistentVolumeClaim", &name, "spec", claim)));
-    objects.push(object(API_VERSION, kind, &name, "spec", spec));
+    let resource = object(API_VERSION, kind, &name, "spec", spec);
 
     let steps = Steps {
         node: format!("{}/{name}", kind.to_lowercase()),
@@ -118,7 +122,19 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         services: services.iter().map(|service| service.name.clone()).zip(pod.names).collect(),
         updaters: selection.updaters.iter().map(|app| (app.name.clone(), app.life == Life::Supervises)).collect(),
     };
-    Ok(Output { objects, steps, decided })
+    Ok(Output { network: new_network, objects, resource, steps, decided })
+}
+
+/// The chain endpoints that the Network replaces. `adopt` can read that Network, so it makes its own check.
+fn endpoints(program: &Service, context: &mut Context) -> Vec<String> {
+    let mut endpoints = chain::endpoints(program);
+    endpoints.extend(machine::local_chain(program));
+    if !context.is_running && endpoints.iter().any(|endpoint| chain::is_own_node(endpoint)) {
+        let message = "your own subtensor node is replaced by the Network's endpoint, which is the public one by default: \
+                       to keep your node, add it to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
+        context.report.warn(&program.place, message);
+    }
+    endpoints
 }
 
 /// Gives the services the chain of the Network, and volumes for the files that they had outside of mounts.

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, ensure};
-use serde_json::Value;
+use crds::v1alpha1::{SourceSpec, UpdatesSpec, WalletMode, WalletSpec};
+use k8s_openapi::api::core::v1::{Container, PodTemplateSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::decided::Decided;
 use super::guard::Guard;
@@ -26,8 +30,46 @@ pub(crate) struct Running {
     pub(crate) project: Option<(PathBuf, BTreeMap<String, u32>)>,
 }
 
+/// A Validator or a Miner.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Resource {
+    api_version: String,
+    kind: String,
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: ImportedSpec,
+}
+
+/// The fields that `adopt` reads or changes. Both kinds have them.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ImportedSpec {
+    template: PodTemplateSpec,
+    pub(crate) wallet: WalletSpec,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) source: Option<SourceSpec>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) updates: Option<UpdatesSpec>,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+impl ImportedSpec {
+    /// The program's container comes first.
+    pub(crate) fn containers(&mut self) -> impl Iterator<Item = &mut Container> {
+        let pod = self.template.spec.get_or_insert_default();
+        pod.containers.iter_mut().chain(pod.init_containers.iter_mut().flatten())
+    }
+
+    pub(crate) fn has_hook(&self) -> bool {
+        self.wallet.mode == WalletMode::Sidecar
+    }
+}
+
 pub(crate) struct Imported {
-    /// The last one is the Validator or Miner.
+    pub(crate) resource: Resource,
+    /// `None` if the user has named an existing one.
+    pub(crate) network: Option<Value>,
+    /// The Secrets and the PVC that the resource needs.
     pub(crate) objects: Vec<Value>,
     pub(crate) decided: Decided,
     /// `validator/NAME` or `miner/NAME`.
@@ -97,6 +139,8 @@ impl Running {
         let files =
             steps.files.into_iter().map(|(name, (key, path))| (name, format!("{key}{}", on_disk(&path).display())));
         Ok(Imported {
+            resource: serde_json::from_value(output.resource)?,
+            network: output.network,
             objects: output.objects,
             decided: output.decided,
             node: steps.node,

@@ -98,6 +98,16 @@ pub(crate) struct Transfer {
     pub(crate) is_optional: bool,
 }
 
+impl Transfer {
+    /// Its directory, unless that is in a container.
+    pub(crate) fn local(&self) -> Option<&Path> {
+        match &self.from {
+            Origin::Machine(path) => Some(path),
+            Origin::Container { .. } => None,
+        }
+    }
+}
+
 /// A title with its commands.
 type Step = (&'static str, Vec<String>);
 

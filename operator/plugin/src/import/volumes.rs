@@ -5,6 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crds::v1alpha1::files::imported_claim;
 use serde_json::{Value, json};
 
 use super::args::Role;
@@ -110,7 +111,7 @@ impl Volumes {
 
     /// The name of the claim for all other data, if there is any.
     pub(super) fn claim(&self) -> Option<String> {
-        (!self.on_claim.is_empty()).then(|| format!("{}-{CLAIM_VOLUME}", self.prefix))
+        (!self.on_claim.is_empty()).then(|| imported_claim(&self.prefix))
     }
 
     /// Whether another container than the programs stores data, which a rollback of the programs' files would not match.

@@ -29,6 +29,16 @@ fn decisions_are_printed() {
 }
 
 #[test]
+fn own_subtensor_node_is_not_replaced_in_silence() {
+    let warns = |endpoint: &str| {
+        let notes = Project::validator(&format!("command: --subtensor.network {endpoint}")).compose().notes;
+        notes.lines().any(|line| line.starts_with("warning") && line.contains("your own subtensor node"))
+    };
+    let endpoints = ["ws://192.0.2.7:9944", "local", "finney", "wss://entrypoint-finney.opentensor.ai:443"];
+    assert_eq!(endpoints.map(warns), [true, true, false, false]);
+}
+
+#[test]
 fn address_is_from_the_public_file_of_the_hotkey() {
     let address = "5GrwvaEF5zXb26Fz9rcQpDWS57CtERHpNehXCPcNoHGKutQY";
     let compose = "services:\n  validator:\n    image: subnet\n    command: --netuid 7 --wallet.name w --wallet.hotkey h\n    \

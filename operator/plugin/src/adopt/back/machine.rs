@@ -1,119 +1,163 @@
-//! Returns files to a directory of this machine.
+//! Applies the pod's changes to a directory of this machine.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, Seek as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown, symlink};
+use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
-use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 
-use super::rules::{self, Entry, Existing, Returned};
+use super::archive::{Archive, Entry, below};
+use super::changes::{Changes, Comparison, Existing};
 
-/// `root` itself for the empty path, which can be a file.
-fn below(root: &Path, path: &Path) -> PathBuf {
-    root.join(path).components().collect()
-}
-
-/// Returns the number of files that have changed.
-pub(super) fn put(returned: &Returned, root: &Path, aside: &Path) -> Result<usize> {
+/// Saves everything that it replaces or removes in `aside`, before it changes anything.
+pub(super) fn put(archive: &Archive, comparison: &Comparison, root: &Path, aside: &Path) -> Result<Changes> {
     let existing = |path: &Path| match fs::symlink_metadata(below(root, path)) {
         Err(_) => Existing::Nothing,
-        Ok(found) if found.is_file() => Existing::File { modified: found.mtime().try_into().unwrap_or(0) },
+        Ok(found) if found.is_file() => Existing::File { bytes: found.len(), modified: found.mtime().unsigned_abs() },
         Ok(found) if found.is_dir() => Existing::Directory,
         Ok(_) => Existing::Link,
     };
-    let (files, mut count) = (returned.files()?, 0);
-    let aside = aside.join(root.file_name().unwrap_or_default());
-    returned.visit(|path, entry| {
+    let changes = comparison.changes(root, &existing);
+    for path in changes.write.iter().chain(&changes.remove).chain(&changes.empty) {
+        let (file, copy) = (below(root, path), below(aside, path));
+        let is_below_link = path.ancestors().skip(1).any(|part| existing(part) == Existing::Link);
+        if !is_below_link && (file.is_symlink() || file.is_file()) {
+            save(&file, &copy).with_context(|| format!("cannot save `{}` as `{}`", file.display(), copy.display()))?;
+        }
+    }
+    for path in changes.remove.iter().rev() {
         let file = below(root, path);
-        if !entry.header().entry_type().is_file() || !rules::permits(root, path, entry, &existing)? {
-            return Ok(());
+        if existing(path) == Existing::Directory {
+            // Another app may have put files into it.
+            fs::remove_dir(file).ok();
+        } else {
+            fs::remove_file(&file).with_context(|| format!("cannot remove `{}`", file.display()))?;
         }
-        let written = || format!("cannot write `{}`", file.display());
-        let Some(new) = draft(&file, entry).with_context(written)? else { return Ok(()) };
-        let is_file = |path: &Path| matches!(existing(path), Existing::File { .. });
-        for journal in rules::journals(path, &files).iter().filter(|journal| is_file(journal)) {
-            keep(&below(root, journal), &below(&aside, journal))?;
-            File::create(below(root, journal))?;
+    }
+    for journal in changes.empty.difference(&changes.remove) {
+        File::create(below(root, journal))?;
+    }
+    archive.visit(|path, entry| {
+        let file = below(root, path);
+        if changes.write.contains(path) {
+            write(&file, entry).with_context(|| format!("cannot write `{}`", file.display()))?;
         }
-        if is_file(path) {
-            keep(&file, &below(&aside, path))?;
-        }
-        new.persist(&file).with_context(written)?;
-        count += 1;
         Ok(())
     })?;
-    Ok(count)
+    Ok(changes)
 }
 
-fn keep(file: &Path, aside: &Path) -> Result<()> {
-    fs::create_dir_all(aside.parent().context("it has no directory")?)?;
-    Ok(fs::copy(file, aside).map(drop)?)
+fn save(file: &Path, copy: &Path) -> Result<()> {
+    fs::create_dir_all(copy.parent().context("it has no directory")?)?;
+    match fs::read_link(file) {
+        _ if copy.symlink_metadata().is_ok() => {}
+        Ok(target) => symlink(target, copy)?,
+        Err(_) => drop(fs::copy(file, copy)?),
+    }
+    Ok(())
 }
 
-fn hash(mut file: &File) -> io::Result<Vec<u8>> {
-    let mut hasher = Sha256::new();
-    file.rewind()?;
-    io::copy(&mut file, &mut hasher)?;
-    Ok(hasher.finalize().to_vec())
-}
-
-/// Writes the entry beside the file that it will replace. `None` if both have the same content.
-fn draft(file: &Path, entry: &mut Entry) -> Result<Option<NamedTempFile>> {
-    let directory = file.parent().context("it has no directory")?;
+fn write(file: &Path, entry: &mut Entry) -> Result<()> {
+    let (directory, mut mode) = (file.parent().context("it has no directory")?, entry.header().mode()? & 0o777);
     fs::create_dir_all(directory)?;
+    if entry.header().entry_type().is_dir() {
+        fs::create_dir_all(file)?;
+        return Ok(fs::set_permissions(file, Permissions::from_mode(mode | 0o700))?);
+    }
+    if entry.header().entry_type().is_symlink() {
+        return Ok(symlink(entry.link_name()?.unwrap_or_default(), file)?);
+    }
     let mut new = NamedTempFile::new_in(directory)?;
     io::copy(entry, &mut new)?;
-    let mut mode = entry.header().mode()? & 0o755;
-    if let Ok(old) = File::open(file) {
-        if hash(&old)? == hash(new.as_file())? {
-            return Ok(None);
-        }
-        let metadata = old.metadata()?;
-        mode = metadata.mode() & 0o777;
+    if let Ok(old) = file.metadata() {
+        mode = old.mode() & 0o777;
         // Only root can do that, and only root would otherwise take the file from its owner.
-        std::os::unix::fs::fchown(new.as_file(), Some(metadata.uid()), Some(metadata.gid())).ok();
+        fchown(new.as_file(), Some(old.uid()), Some(old.gid())).ok();
     }
     new.as_file().set_permissions(Permissions::from_mode(mode))?;
-    new.as_file().set_modified(UNIX_EPOCH + Duration::from_secs(entry.header().mtime()?))?;
-    Ok(Some(new))
+    if let Some(time) = UNIX_EPOCH.checked_add(Duration::from_secs(entry.header().mtime()?)) {
+        new.as_file().set_modified(time)?;
+    }
+    new.persist(file)?;
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use std::process::Command;
 
+    use tempfile::{TempDir, TempPath};
+
     use super::*;
+
+    fn shell(home: &TempDir, script: &str) -> String {
+        let write = r#"write() { text=$1 time=$2; shift 2; for name; do mkdir -p "$(dirname $name)"; echo $text >$name; touch -d @$time $name; done; }"#;
+        let output =
+            Command::new("sh").args(["-ec", &format!("{write}\n{script}")]).current_dir(home).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Copies the directory `old` to `pod`, lets both change, and returns the files twice. Lists the diverted ones.
+    fn revert(before: &str, in_pod: &str, here: &str) -> (TempDir, String) {
+        let home = tempfile::tempdir().unwrap();
+        let pack = || {
+            let file: TempPath = NamedTempFile::new().unwrap().into_temp_path();
+            shell(&home, &format!("touch beside; tar -czPf {} pod pod/../beside; rm beside", file.display()));
+            Archive { file, prefix: "pod".into() }
+        };
+        shell(&home, &format!("mkdir old outside; (cd old; {before}); cp -a old pod"));
+        let copied = pack().list().unwrap().into_iter().map(|(path, item)| (path, item.unwrap())).collect();
+        shell(&home, &format!("(cd pod; {in_pod}); (cd old; {here})"));
+        let archive = pack();
+        let comparison =
+            Comparison { copied, pod: archive.list().unwrap(), excluded: vec!["code.py".into()], is_new: false };
+        let put = |aside| put(&archive, &comparison, &home.path().join("old"), &home.path().join(aside)).unwrap();
+        let diverted: Vec<_> = put("aside").divert.keys().map(|path| path.display().to_string()).collect();
+        put("again");
+        (home, diverted.join(" "))
+    }
+
+    #[test]
+    fn directory_is_as_the_pod_left_it_and_the_old_files_are_saved() {
+        let before =
+            "write old 100 jobs/1.open gone/a round/a same a.db a.db-wal kind x; write xyz 100 y; ln -s round latest";
+        let in_pod = "mv jobs/1.open jobs/1.scored; mv round done; rm -r gone a.db-wal kind latest; ln -s done latest
+            mv x z; mv y x; write new 200 a.db kind/a; mkdir -m 700 empty";
+        let (home, diverted) = revert(before, in_pod, "true");
+        assert_eq!((&*shell(&home, "diff -r --no-dereference old pod; stat -c %a old/empty"), &*diverted), ("700", ""));
+        let saved = "./a.db ./a.db-wal ./gone/a ./jobs/1.open ./kind ./latest ./round/a ./x ./y";
+        assert_eq!(shell(&home, "cd aside; find . ! -type d | LC_ALL=C sort"), saved);
+    }
+
+    #[test]
+    fn files_of_other_apps_stay() {
+        let before = "write old 100 touched deleted finished both.db .cache/torch/model";
+        let in_pod = "touch touched; rm -r deleted .cache; write pod 200 both.db";
+        let (home, diverted) = revert(before, in_pod, "rm finished; write other 300 touched deleted new both.db-wal");
+        let expected = ".cache/torch/model:old both.db-wal:other both.db:old deleted:other new:other touched:other";
+        assert_eq!((&*shell(&home, "cd old; grep -r . | LC_ALL=C sort"), &*diverted), (expected, "both.db"));
+    }
+
+    #[test]
+    fn lost_volume_removes_nothing() {
+        let (home, _) = revert("write old 100 scores", "rm scores", "true");
+        assert_eq!(shell(&home, "cat old/scores"), "old");
+    }
 
     #[test]
     fn files_return_but_not_into_wallets_or_through_links() {
-        let home = tempfile::tempdir().unwrap();
-        let shell = |script: &str| {
-            let output = Command::new("sh").args(["-ec", script]).current_dir(&home).output().unwrap();
-            assert!(output.status.success(), "{output:?}");
-            String::from_utf8(output.stdout).unwrap()
-        };
-        shell(
-            "mkdir -p outside old/keys/owner/hotkeys old/env old/.git; cd old; ln -s ../outside link; ln -s ../outside/file alias
-             for name in scores.db scores.db-wal hotkeys live keys/owner/coldkeypub.txt env/pyvenv.cfg code.py; do echo old >$name; touch -d @100 $name; done
-             touch -d @300 live; cd ..
-             mkdir -p pod/data/link pod/data/keys/owner/hotkeys pod/data/env pod/data/.git pod/data/new; cd pod/data; ln -s /etc escape
-             for name in scores.db hotkeys live alias link/a keys/owner/hotkeys/a keys/owner/coldkeypub.txt env/a .git/config new/a code.py ../beside; do
-               echo new >$name; touch -d @200 $name
-             done
-             cd ..; tar -czPf ../archive data beside data/../beside",
-        );
-        let archive = home.path().join("archive");
-        let returned = Returned { archive: &archive, prefix: "data".into(), excluded: vec!["code.py".into()] };
-        let put = || put(&returned, &home.path().join("old"), &home.path().join("aside")).unwrap();
-        assert_eq!([put(), put()], [3, 0]);
-        assert_eq!(
-            shell("grep -rl new old outside | sort; find old -name escape; ls"),
-            "old/hotkeys\nold/new/a\nold/scores.db\narchive\naside\nold\noutside\npod\n"
-        );
-        assert_eq!(shell("cat old/scores.db-wal aside/old/scores.db aside/old/scores.db-wal"), "old\nold\n");
+        let here = "mkdir -p keys/owner/hotkeys .git; ln -s ../outside link; ln -s ../outside/file alias
+            write old 100 scores.db scores.db-wal hotkeys keys/owner/coldkeypub.txt env/pyvenv.cfg code.py";
+        let in_pod = "ln -s /etc escape; ln -s ../outside up; ln -s keys/owner wallet; ln -s link via
+            write new 200 scores.db hotkeys alias link/a keys/owner/hotkeys/a env/a .git/config new/a code.py";
+        let (home, diverted) = revert("true", in_pod, here);
+        assert_eq!(diverted, ".git/config alias code.py env/a escape keys/owner/hotkeys/a link/a up via wallet");
+        let written = shell(&home, "grep -rl new old outside | sort; ls");
+        assert_eq!(written, "old/hotkeys old/new/a old/scores.db aside old outside pod");
+        assert_eq!(shell(&home, "cat old/scores.db-wal aside/scores.db aside/scores.db-wal"), "old old");
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use serde_json::{Value, json};
 use sidecar_data::Class;
 
 use super::{Container, Moved, Service, Stopped, docker, hook, inspect, items, text};
@@ -33,7 +32,7 @@ impl Service {
         let is_public = |port: &String| !port.contains("127.0.0.1");
         sheet.serves = imported.ports.iter().any(is_public);
         check_files(self.own(), imported, sheet)?;
-        hook::reach(self.own(), &mut imported.objects.last_mut().context("import has made no node")?["spec"], sheet)?;
+        hook::reach(self.own(), &mut imported.resource.spec, sheet)?;
 
         let mut stopped = Vec::new();
         for name in &sheet.args.stop {
@@ -64,20 +63,9 @@ impl Service {
         for neighbour in staying {
             check_neighbour(neighbour, &in_pod, sheet);
         }
-        let updaters = stopped.into_iter().map(|container| entry(container, None));
-        Ok(updaters.chain(moved.into_iter().map(|(container, moved)| entry(container, Some(moved)))).collect())
+        let updaters = stopped.into_iter().map(|container| Stopped::new(container, None));
+        Ok(updaters.chain(moved.into_iter().map(|(container, moved)| Stopped::new(container, Some(moved)))).collect())
     }
-}
-
-fn entry(container: &Container, moved: Option<Moved>) -> Stopped {
-    let policy = &container.0["HostConfig"]["RestartPolicy"];
-    let restart = match (text(&policy["Name"]), policy["MaximumRetryCount"].as_u64()) {
-        ("", _) => "no".into(),
-        (name, Some(retries @ 1..)) => format!("{name}:{retries}"),
-        (name, _) => name.into(),
-    };
-    let (name, id, service) = (container.name().into(), text(&container.0["Id"]).into(), container.service().into());
-    Stopped { name, id, service, restart, runs: container.runs(), moved }
 }
 
 /// The length of its longest chain of dependencies.
@@ -96,16 +84,13 @@ fn repository(image: &str) -> &str {
 
 /// Gives the container `name` of the pod the image that runs now, and returns that.
 fn pin(container: &Container, name: &str, imported: &mut Imported, sheet: &mut Sheet) -> Result<String> {
-    let spec = &mut imported.objects.last_mut().context("import has made no node")?["spec"];
-    let is_followed = spec["updates"].is_object();
-    let lists = spec["template"]["spec"].as_object_mut().into_iter().flat_map(|fields| fields.values_mut());
-    let own =
-        lists.filter_map(Value::as_array_mut).flatten().find(|one| one["name"] == name && one["image"].is_string());
-    let own = own.context("the pod lacks a service")?;
+    let spec = &mut imported.resource.spec;
+    let is_followed = spec.updates.is_some();
+    let own = spec.containers().find(|one| one.name == name).context("the pod lacks a service")?;
     let (named, service) = (text(&container.0["Config"]["Image"]), container.service());
-    if own["image"] != named {
-        sheet.row("code", format!("{} for `{service}`, in place of {named}", text(&own["image"])));
-        return Ok(text(&own["image"]).into());
+    if let Some(other) = own.image.clone().filter(|image| image != named) {
+        sheet.row("code", format!("{other} for `{service}`, in place of {named}"));
+        return Ok(other);
     }
     let (id, image) = (text(&container.0["Image"]), inspect("image", text(&container.0["Image"]))?);
     // With containerd's store, an image that Compose has built has a digest too.
@@ -124,11 +109,11 @@ fn pin(container: &Container, name: &str, imported: &mut Imported, sheet: &mut S
                 sheet.ask(format!("no registry has the image {named} of `{service}`: push it to one, and pass `--image {service}=IMAGE`"));
             }
             sheet.local_images.push((id.into(), local.clone()));
-            own["imagePullPolicy"] = json!("Never");
+            own.image_pull_policy = Some("Never".into());
             local
         }
     };
-    own["image"] = json!(pinned);
+    own.image = Some(pinned.clone());
     sheet.row("code", format!("{pinned} for `{service}`"));
     Ok(pinned)
 }

@@ -2,12 +2,13 @@
 
 use anyhow::Result;
 use crds::v1alpha1::PYTHON_PREFIXES;
+use k8s_openapi::api::core::v1::EnvVar;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::{Container, docker, items};
+use super::{Container, docker};
 use crate::adopt::Check;
 use crate::adopt::plan::Sheet;
+use crate::import::ImportedSpec;
 
 /// With `-S`, this runs no code of the image but the standard library.
 const PROBE: &str = "
@@ -26,8 +27,8 @@ struct Python {
     is_hidden: bool,
 }
 
-pub(super) fn reach(program: &Container, spec: &mut Value, sheet: &mut Sheet) -> Result<()> {
-    if !spec["wallet"].is_object() || spec["wallet"]["mode"] == "Mounted" {
+pub(super) fn reach(program: &Container, spec: &mut ImportedSpec, sheet: &mut Sheet) -> Result<()> {
+    if !spec.has_hook() {
         return Ok(());
     }
     let Some(python) = find(program.name())? else {
@@ -55,21 +56,22 @@ fn find(container: &str) -> Result<Option<Python>> {
 }
 
 /// Returns the setting that it has added. A prefix is the first choice, because a variable also replaces that of each later image.
-fn add_way(python: &Python, spec: &mut Value) -> Option<&'static str> {
-    let program = &mut spec["template"]["spec"]["containers"][0];
-    if items(&program["env"]).any(|variable| variable["name"] == "PYTHONPATH") {
+fn add_way(python: &Python, spec: &mut ImportedSpec) -> Option<&'static str> {
+    let program = spec.containers().next()?;
+    if program.env.iter().flatten().any(|variable| variable.name == "PYTHONPATH") {
         return None;
     }
     // The prefixes of uv contain the version of Python, which a release can change.
     if python.is_hidden || python.prefix.contains("/cpython-") {
-        let variable = json!({ "name": "PYTHONPATH", "value": python.path.replace('$', "$$") });
-        program["env"] = items(&program["env"]).cloned().chain([variable]).collect();
+        let variable =
+            EnvVar { name: "PYTHONPATH".into(), value: Some(python.path.replace('$', "$$")), value_from: None };
+        program.env.get_or_insert_default().push(variable);
         return Some("PYTHONPATH");
     }
     if PYTHON_PREFIXES.contains(&python.prefix.as_str()) {
         return None;
     }
-    spec["wallet"]["pythonPrefixes"] = json!([python.prefix]);
+    spec.wallet.python_prefixes = vec![python.prefix.clone()];
     Some("wallet.pythonPrefixes")
 }
 
@@ -77,12 +79,16 @@ fn add_way(python: &Python, spec: &mut Value) -> Option<&'static str> {
 mod tests {
     use std::process::Command;
 
+    use serde_json::{Value, json};
+
     use super::*;
 
     /// The prefixes and the variables that a pod gets.
     fn added(python: &Python) -> Value {
-        let mut spec = json!({ "wallet": {}, "template": { "spec": { "containers": [{}] } } });
+        let spec = json!({ "wallet": {}, "template": { "spec": { "containers": [{}] } } });
+        let mut spec = serde_json::from_value(spec).unwrap();
         add_way(python, &mut spec);
+        let spec = json!(spec);
         json!([spec["wallet"]["pythonPrefixes"], spec["template"]["spec"]["containers"][0]["env"]])
     }
 

@@ -7,13 +7,12 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use crds::v1alpha1::source::MAX_REQUIREMENTS;
-use percent_encoding::percent_decode_str;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
+use super::origin::{Origin, Package};
 use crate::adopt::Check;
 use crate::adopt::plan::Sheet;
-use crate::import::Imported;
+use crate::import::{Imported, ImportedSpec};
 use crate::{host, processes};
 
 /// The output of `packages.py`.
@@ -24,23 +23,15 @@ struct Environment {
     packages: Vec<Package>,
 }
 
-#[derive(Deserialize)]
-struct Package {
-    name: String,
-    version: String,
-    /// A URL or a directory, unless it is from an index.
-    origin: Option<String>,
-}
-
 pub(in crate::adopt) fn git(clone: &Path, args: &[&str]) -> Result<String> {
     Ok(host::run(Command::new("git").args(args).current_dir(clone).env("GIT_TERMINAL_PROMPT", "0"))?.trim().into())
 }
 
 /// Returns the clone and its commit, unless the pod runs an image.
 pub(super) fn pin(pid: u32, imported: &mut Imported, sheet: &mut Sheet) -> Result<Option<(PathBuf, String)>> {
-    let spec = &mut imported.objects.last_mut().context("import has made no node")?["spec"];
+    let spec = &mut imported.resource.spec;
     let Some(clone) = imported.decided.clone.clone() else {
-        if let Some(image) = spec["template"]["spec"]["containers"][0]["image"].as_str() {
+        if let Some(image) = spec.containers().next().and_then(|program| program.image.as_ref()) {
             sheet.row("code", format!("{image}, in place of the code that runs today"));
         }
         return Ok(None);
@@ -49,9 +40,10 @@ pub(super) fn pin(pid: u32, imported: &mut Imported, sheet: &mut Sheet) -> Resul
     if sheet.args.import.revision.as_ref().is_some_and(|revision| *revision != commit) {
         sheet.ask(format!("the clone has another commit than --revision: pass `--revision {commit}`"));
     }
-    spec["source"]["initialCommit"] = json!(commit);
-    let field = |name: &str| spec["source"][name].as_str().unwrap_or_default();
-    sheet.row("code", format!("commit {commit:.7} of {}, which follows {}", field("repository"), field("ref")));
+    let source = spec.source.get_or_insert_default();
+    source.initial_commit = Some(commit.clone());
+    let followed = source.git_ref.as_deref().unwrap_or_default();
+    sheet.row("code", format!("commit {commit:.7} of {}, which follows {followed}", source.repository));
     sheet.untracked_modules = untracked_modules(&clone)?;
 
     if let Some(environment) = environment(pid)? {
@@ -105,29 +97,20 @@ fn environment(root: u32) -> Result<Option<Environment>> {
     Ok(Some(serde_json::from_str(text.lines().last().unwrap_or_default())?))
 }
 
-fn take_packages(environment: &Environment, clone: &Path, spec: &mut Value, sheet: &mut Sheet) {
-    let (mut same, mut differences) = (Vec::new(), Vec::new());
-    for Package { name, version, origin } in &environment.packages {
+fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpec, sheet: &mut Sheet) {
+    let (mut same, mut direct, mut differences) = (Vec::new(), Vec::new(), Vec::new());
+    for package @ Package { name, version, .. } in &environment.packages {
         let (public, build) = version.split_once('+').unwrap_or((version, ""));
-        match origin
-            .as_deref()
-            .map(|origin| percent_decode_str(origin.trim_start_matches("file://")).decode_utf8_lossy())
-        {
-            Some(origin) if Path::new(&*origin).starts_with(clone) => {}
-            // Conda names the directory of its build, and the index has the same release.
-            Some(origin) if origin.contains("://") || Path::new(&*origin).exists() => {
-                if git(
-                    clone,
-                    &["grep", "--quiet", "--fixed-strings", "-e", origin.trim_end_matches(".git"), "--", ":!*.md"],
-                )
-                .is_err()
-                {
-                    differences.push(format!(
-                        "{name} {version} is from no package index, and the repository does not install it"
-                    ));
-                }
+        match package.origin(clone) {
+            Origin::Repository => {}
+            Origin::Direct(source) => {
+                direct.push(format!("{name} from {source}"));
+                same.push(format!("{name}@{source}"));
             }
-            _ => {
+            Origin::Unreachable => {
+                differences.push(format!("{name} {version} is from a path or a URL that the pod cannot use"));
+            }
+            Origin::Index => {
                 // The build for the processor does nothing that the usual one cannot do.
                 if !matches!(build, "" | "cpu") {
                     differences.push(format!("{name} {version} becomes {public}"));
@@ -150,8 +133,8 @@ fn take_packages(environment: &Environment, clone: &Path, spec: &mut Value, shee
             environment.executable.display()
         ),
     );
-    for difference in &differences {
-        sheet.row("packages", difference);
+    for line in direct.iter().chain(&differences) {
+        sheet.row("packages", line);
     }
     if !differences.is_empty() {
         let question = format!(
@@ -160,13 +143,15 @@ fn take_packages(environment: &Environment, clone: &Path, spec: &mut Value, shee
         );
         sheet.check(Check::Packages, &question, "If you have done that, or the program works anyway");
     }
-    spec["source"]["initialRequirements"] = json!(same);
-    for container in spec["template"]["spec"]["containers"].as_array_mut().into_iter().flatten() {
-        if container["image"].as_str().is_some_and(|image| image.starts_with("python:3."))
+    spec.source.get_or_insert_default().initial_requirements = same;
+    for container in spec.containers() {
+        if container.image.as_ref().is_some_and(|image| image.starts_with("python:3."))
             && sheet.args.import.image.is_empty()
         {
-            container["image"] = json!(format!("python:3.{}", environment.minor));
+            container.image = Some(format!("python:3.{}", environment.minor));
         }
     }
-    sheet.python = Some(environment.executable.clone());
+    if spec.has_hook() {
+        sheet.python = Some(environment.executable.clone());
+    }
 }

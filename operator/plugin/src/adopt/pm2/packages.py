@@ -33,10 +33,16 @@ def main() -> None:
                 names.append(other)
     packages = []
     for name in sorted(names):
-        origin = json.loads(found[name].read_text("direct_url.json") or "{}").get("url")
+        direct = json.loads(found[name].read_text("direct_url.json") or "{}")
         place = str(found[name].locate_file(""))
-        is_installed = place.endswith("-packages")
-        packages.append({"name": name, "version": found[name].version, "origin": origin if is_installed else place})
+        entry = {
+            "name": name,
+            "version": found[name].version,
+            "origin": direct.get("url") if place.endswith("-packages") else place,
+            "commit": direct.get("vcs_info", {}).get("commit_id"),
+            "subdirectory": direct.get("subdirectory"),
+        }
+        packages.append(entry)
     print(json.dumps({"minor": sys.version_info[1], "executable": sys.executable, "packages": packages}))
 
 

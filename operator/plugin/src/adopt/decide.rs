@@ -1,0 +1,200 @@
+//! Chooses the next step of a migration. Pure.
+//!
+//! The rules serve three goals, in this order: no data is lost, the old validator and the pod never run together, and one of
+//! them runs in the end. After a crash, a stage starts again from its first action, so every action must be repeatable.
+//!
+//! ```text
+//! Preparing ─> Switching ─> Starting ─> Started ─> Moved <──── Resuming
+//!                  │           │          │          │ --back    ^   ^
+//!                  └───────────┼──────────┘          v           │   │ the old validator
+//!                      failure v                 Returning ──────┘   │ does not start
+//!                           Undoing                  v     failure   │
+//!                              └───────────────> Restarting ─────────┴─> Returned
+//! ```
+
+use super::record::Stage;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    StopOld,
+    Copy,
+    StartPod,
+    /// Compares the pod's weights, and records the verdict.
+    Verify,
+    /// Only makes the request. The observation shows when the pod is gone.
+    StopPod,
+    ReturnFiles,
+    ResumePod,
+    StartOld,
+}
+
+/// The last result in this stage and in this process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Last {
+    Nothing,
+    Done(Action),
+    Failed(Action),
+    /// The next stage could not be saved.
+    NotSaved,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PodState {
+    /// The API server does not answer.
+    Unknown,
+    Starting,
+    Running,
+    /// The chain has applied its weights, or it serves requests.
+    Working,
+    Failing,
+    /// This migration has suspended it, and it may still run.
+    Stopping,
+    Stopped,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OldState {
+    Running,
+    Stopped,
+    /// Its container was removed or replaced, so it may have lost files.
+    Removed,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Signal {
+    CtrlC,
+    /// Another command, such as `--back`, waits for the lock.
+    TakeOver,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Observation {
+    pub(super) pod: PodState,
+    pub(super) old: OldState,
+    pub(super) signal: Option<Signal>,
+    /// Whether the deadline for the first weights has passed without an excuse.
+    pub(super) is_overdue: bool,
+    /// Until the copy is complete, the pod cannot start.
+    pub(super) is_copied: bool,
+    /// Whether the pod has ever set weights or served.
+    pub(super) has_worked: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RevertCause {
+    Interrupted,
+    StepFailed,
+    PodFails,
+    PodStopped,
+    Silence,
+    OldRuns,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Do(Action),
+    /// Enters a stage only if the record can be saved.
+    Commit(Stage),
+    /// Enters a stage even if the disk is full. It is safe to continue from the earlier stage later.
+    Enter(Stage),
+    /// The same, because the migration has failed.
+    Revert(Stage, RevertCause),
+    /// The same, and ends the worker.
+    Finish(Stage),
+    Wait,
+    /// Waits, and starts the stage again.
+    Repeat,
+    End,
+}
+
+pub(super) fn next(stage: Stage, last: Last, seen: Observation) -> Step {
+    match stage {
+        Stage::Starting | Stage::Started if seen.signal == Some(Signal::TakeOver) => Step::End,
+        Stage::Switching | Stage::Starting | Stage::Started => match revert_cause(stage, last, seen) {
+            // Only the pod still has the files of a removed container.
+            Some(cause) if seen.old == OldState::Removed && seen.is_copied => Step::Revert(Stage::Returning, cause),
+            Some(cause) => Step::Revert(Stage::Undoing, cause),
+            None => migrate(stage, last, seen.pod),
+        },
+        Stage::Undoing => match last {
+            Last::Nothing => Step::Do(Action::StopPod),
+            _ if seen.pod == PodState::Stopped || !seen.is_copied => Step::Enter(Stage::Restarting),
+            _ => Step::Repeat,
+        },
+        Stage::Returning => return_files(last, seen),
+        Stage::Restarting => restart(last, seen),
+        Stage::Resuming => match last {
+            Last::Nothing => Step::Do(Action::ResumePod),
+            Last::Done(_) if seen.has_worked => Step::Finish(Stage::Moved),
+            // The pod may never have started, and it still has a deadline.
+            Last::Done(_) => Step::Enter(Stage::Starting),
+            Last::Failed(_) | Last::NotSaved => Step::End,
+        },
+        Stage::Preparing | Stage::Moved | Stage::Returned => Step::End,
+    }
+}
+
+/// The stage with which `--back` continues. `None` if the migration is already being reverted.
+pub(super) fn back(stage: Stage, with_files: bool) -> Option<Stage> {
+    match stage {
+        Stage::Preparing | Stage::Undoing | Stage::Returning | Stage::Restarting | Stage::Returned => None,
+        Stage::Starting | Stage::Started | Stage::Moved | Stage::Resuming if with_files => Some(Stage::Returning),
+        _ => Some(Stage::Undoing),
+    }
+}
+
+fn revert_cause(stage: Stage, last: Last, seen: Observation) -> Option<RevertCause> {
+    if seen.signal.is_some() {
+        return Some(RevertCause::Interrupted);
+    }
+    if stage != Stage::Switching && seen.old == OldState::Running {
+        return Some(RevertCause::OldRuns);
+    }
+    match (last, seen.pod) {
+        (Last::Done(Action::Verify) | Last::Failed(Action::Verify), _) => None,
+        (Last::Failed(_) | Last::NotSaved, _) => Some(RevertCause::StepFailed),
+        (_, PodState::Failing) => Some(RevertCause::PodFails),
+        (_, PodState::Stopping | PodState::Stopped) => Some(RevertCause::PodStopped),
+        (_, pod) if seen.is_overdue && pod != PodState::Working => Some(RevertCause::Silence),
+        _ => None,
+    }
+}
+
+fn migrate(stage: Stage, last: Last, pod: PodState) -> Step {
+    match (stage, last, pod) {
+        (Stage::Switching, Last::Nothing, _) => Step::Do(Action::StopOld),
+        (Stage::Switching, Last::Done(Action::StopOld), _) => Step::Do(Action::Copy),
+        (Stage::Switching, ..) => Step::Commit(Stage::Starting),
+        (Stage::Starting, Last::Nothing, PodState::Starting) => Step::Do(Action::StartPod),
+        (Stage::Starting, _, PodState::Running | PodState::Working) => Step::Enter(Stage::Started),
+        (Stage::Started, Last::Nothing, PodState::Working) => Step::Do(Action::Verify),
+        (Stage::Started, Last::Done(_) | Last::Failed(_), _) => Step::Finish(Stage::Moved),
+        _ => Step::Wait,
+    }
+}
+
+fn return_files(last: Last, seen: Observation) -> Step {
+    match last {
+        Last::Nothing if seen.old == OldState::Running => Step::Do(Action::StopOld),
+        Last::Failed(Action::StopOld) => Step::End,
+        Last::Nothing | Last::Done(Action::StopOld) => Step::Do(Action::StopPod),
+        Last::Done(Action::ReturnFiles) => Step::Commit(Stage::Restarting),
+        Last::Failed(Action::ReturnFiles) | Last::NotSaved => Step::Enter(Stage::Resuming),
+        _ if seen.pod == PodState::Stopped => Step::Do(Action::ReturnFiles),
+        _ => Step::Repeat,
+    }
+}
+
+fn restart(last: Last, seen: Observation) -> Step {
+    // The pod was gone when this stage began, so an API server that is down is no reason to wait.
+    let is_pod_back = seen.is_copied && !matches!(seen.pod, PodState::Stopped | PodState::Unknown);
+    match last {
+        Last::Nothing if is_pod_back => Step::Enter(Stage::Undoing),
+        Last::Nothing => Step::Do(Action::StartOld),
+        Last::Done(Action::StartOld) => Step::Finish(Stage::Returned),
+        // A part of it may have started.
+        Last::Failed(Action::StartOld) if seen.has_worked => Step::Do(Action::StopOld),
+        Last::Done(_) => Step::Commit(Stage::Resuming),
+        Last::Failed(_) | Last::NotSaved => Step::End,
+    }
+}

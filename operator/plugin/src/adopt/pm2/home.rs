@@ -1,0 +1,129 @@
+//! Finds directories in the user's home that may contain an app's state.
+//!
+//! Most validators close a file after each write, so their open files show little. Two signs remain: the app's code names the
+//! directory, or a file in it has changed since the app started.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use sidecar_data::{Class, Entry, ReadError, Walker};
+
+use super::git;
+
+/// Directories in which each program has its own subdirectory.
+const SHARED: [&str; 4] = ["", ".config", ".local/share", ".local/state"];
+/// What shells, editors and tools write. A name may continue after a dot, a dash or an underscore.
+const TOOLS: &str = "anaconda3 ansible aws bash bashrc bin bittensor btop cache cargo claude codex conda config containers cursor \
+    docker emacs fish gcloud gh git gitconfig gnupg go helm htop ipython jupyter k9s keras kube lesshst local logs miniconda3 \
+    miniforge3 mycelium mysql nano netrc node nohup npm nv nvim nvm oh-my-zsh pip pipx pm2 procps profile psql pyenv python \
+    rustup snap sqlite ssh sudo systemd tmux uv vim viminfo vscode wandb wget Xauthority zcompdump zsh zshrc";
+/// How many entries of one directory are examined.
+const ENTRIES_MAX: usize = 20_000;
+
+pub(super) struct Search<'a> {
+    pub(super) home: &'a Path,
+    /// The paths that are copied, left out, or in use by other apps.
+    pub(super) known: Vec<PathBuf>,
+    /// The results of [`references`] for this app, and for all others.
+    pub(super) own_code: String,
+    pub(super) other_code: String,
+    /// The Unix time at which the app started.
+    pub(super) started: i64,
+}
+
+#[derive(Default)]
+pub(super) struct Candidates {
+    pub(super) named: Vec<PathBuf>,
+    /// The most recently changed one comes first.
+    pub(super) changed: Vec<PathBuf>,
+}
+
+/// The lines of a repository's Python code that refer to the home directory.
+pub(super) fn references(clone: &Path) -> String {
+    let pattern = r#"["']~[/"']|home\(\)|HOME["'}/]"#;
+    git(clone, &["grep", "-hIE", "-e", pattern, "--", "*.py", ":!*tests/*"]).unwrap_or_default()
+}
+
+/// Whether code has this name as a part of a path, or as a whole string.
+fn names(code: &str, name: &str) -> bool {
+    let is_edge = |c: char| "/\"'".contains(c);
+    // Paths such as `~/.bittensor/data` say nothing about `~/data`.
+    let mut lines = code.lines().filter(|line| !line.contains(".bittensor") && !line.contains(".cache"));
+    lines.any(|line| {
+        line.match_indices(name)
+            .any(|(at, _)| line[..at].ends_with(is_edge) && line[at + name.len()..].starts_with(is_edge))
+    })
+}
+
+fn is_tool(name: &str) -> bool {
+    let mut rests = TOOLS.split(' ').filter_map(|tool| name.trim_start_matches('.').strip_prefix(tool));
+    rests.any(|rest| rest.is_empty() || (name.starts_with('.') && rest.starts_with(['.', '-', '_'])))
+        || name == "nohup.out"
+}
+
+/// The Unix time of the newest data file in a directory, outside of git repositories and known paths.
+fn last_change(path: &Path, known: &[PathBuf]) -> Option<i64> {
+    let (mut newest, mut count) = (None, 0);
+    let mut root = Entry::root(&path.canonicalize().ok()?, path).ok()?;
+    root.class = Class::of_path(path, root.metadata.is_dir());
+    let mut visit = |entry: &Entry| {
+        count += 1;
+        let is_known = known.iter().any(|known| entry.local.starts_with(known))
+            || [".git", "pyvenv.cfg"].iter().any(|mark| entry.local.join(mark).exists());
+        let is_data = count <= ENTRIES_MAX && entry.class == Class::Data && !is_known;
+        if is_data && entry.metadata.is_file() {
+            newest = newest.max(Some(entry.modified().0));
+        }
+        Ok::<_, ReadError>(is_data)
+    };
+    Walker::default().walk(&root, &mut visit).ok();
+    newest
+}
+
+impl Search<'_> {
+    pub(super) fn run(&self) -> Candidates {
+        let (mut found, mut changed) = (Candidates::default(), Vec::new());
+        for entry in SHARED.iter().flat_map(|shared| fs::read_dir(self.home.join(shared))).flatten().flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let is_named = names(&self.own_code, &name);
+            if is_tool(&name) || (!is_named && names(&self.other_code, &name)) {
+                continue;
+            }
+            match last_change(&entry.path(), &self.known) {
+                Some(_) if is_named => found.named.push(entry.path()),
+                Some(time) if time >= self.started => changed.push((-time, entry.path())),
+                _ => {}
+            }
+        }
+        found.named.sort();
+        changed.sort();
+        found.changed = changed.into_iter().map(|(_, path)| path).collect();
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn ten_other_apps_and_a_shell_add_nothing_to_the_list() {
+        let home = tempfile::tempdir().unwrap();
+        let script = r#"write() { for file; do mkdir -p "$(dirname "$file")"; echo 1 >"$file"; done; }
+            for n in 0 1 2 3 4 5 6 7 8 9 10; do
+              write "subnets/$n/scores" ".state$n/scores"
+              (cd "subnets/$n"; echo "Path.home() / '.state$n'" >main.py; git init -q; git add main.py)
+            done
+            write .bash_history .python_history .viminfo .lesshst .ssh/known_hosts .vscode-server/a .config/htop/htoprc
+            write .local/share/uv/a .pm2/dump.pm2 out.log env/pyvenv.cfg old/notes .local/share/unknown/scores copied/scores
+            touch -d @100 old/notes .state0/scores"#;
+        assert!(Command::new("sh").args(["-ec", script]).current_dir(&home).status().unwrap().success());
+        let home = &home.path().canonicalize().unwrap();
+        let code = |number| references(&home.join(format!("subnets/{number}"))) + "\n";
+        let (known, other_code) = (vec![home.join("copied")], (1..=10).map(code).collect());
+        let found = Search { home, known, own_code: code(0), other_code, started: 200 }.run();
+        assert_eq!([found.named, found.changed], [[home.join(".state0")], [home.join(".local/share/unknown")]]);
+    }
+}
