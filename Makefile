@@ -267,10 +267,10 @@ else
 endif
 
 .PHONY: measure
-measure: build package $(GO) $(VENV)/.test
+measure: build package $(GO) $(PM2) $(VENV)/.test
 	@# The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
 	@# The failover is measured on the cluster of the tests, next to that of `make up`.
-	@MYCELIUM_CLUSTER_NAME=mycelium-test MYCELIUM_NETWORK=$(or $(TEST_NETWORK),10.46.0.0/15) \
+	@MYCELIUM_CLUSTER_NAME=mycelium-test MYCELIUM_NETWORK=$(or $(TEST_NETWORK),10.46.0.0/15) PM2=$(PM2) \
 		cargo bench --quiet --profile $(PROFILE) --workspace $(addprefix --bench ,$(BENCHES)) --no-fail-fast -- --only '$(ONLY)' \
 		--report $(REPORT)
 

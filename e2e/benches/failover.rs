@@ -1,4 +1,4 @@
-//! The cost of a failover, of a bad release, of `spec.source`, of a backup, of a miner's faults and of an idle node, on a local cluster with three nodes.
+//! The cost of a failover, of a bad release, of `spec.source`, of a migration, of a backup, of a miner's faults and of an idle node, on a local cluster with three nodes.
 //! The first two scenarios are those of the test suite, with all their checks.
 
 use std::cell::Cell;
@@ -10,6 +10,8 @@ use e2e::cluster::machine::Failure;
 use e2e::command;
 use e2e::kubectl::Kubectl;
 
+#[path = "failover/adopt.rs"]
+mod adopt;
 #[path = "failover/backup.rs"]
 mod backup;
 #[path = "failover/idle.rs"]
@@ -31,6 +33,7 @@ mod suites {
         pub(crate) mod fleet;
         mod program;
     }
+    pub(crate) mod server;
     pub(crate) mod updates {
         mod follower;
         pub(crate) mod long;
@@ -45,7 +48,7 @@ mod suites {
 
 use suites::failover::fleet::{CHECKOUT, CLUSTER};
 use suites::failover::{single, standbys};
-use suites::{miners, updates, wallet, world};
+use suites::{miners, server, updates, wallet, world};
 
 fn cluster(words: &[&str]) -> Result<()> {
     command::run(Command::new(CLUSTER).args(words).current_dir(CHECKOUT)).map(drop)
@@ -92,6 +95,9 @@ fn main() -> Result<ExitCode> {
         Bench::new(&["source_restart_s", "source_update_s"], || {
             let (restart, update) = shared.measure(source::added_seconds)?;
             Ok(vec![row("source_restart_s", "s", restart, 5.0), row("source_update_s", "s", update, restart + 10.0)])
+        }),
+        Bench::new(&["adopt_downtime_s"], || {
+            Ok(vec![row("adopt_downtime_s", "s", shared.measure(adopt::downtime_seconds)?, 60.0)])
         }),
         Bench::new(&backup::NAMES, || shared.measure(backup::measure)),
         Bench::new(&["miner_dead_why_s", "miner_dead_message_s"], || {

@@ -23,6 +23,7 @@ mod plugin;
 mod python;
 mod repair;
 mod schedules;
+mod server;
 mod signing;
 mod store;
 mod tour;

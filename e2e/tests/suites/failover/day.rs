@@ -1,11 +1,10 @@
-//! A day with a subnet's own code: the move from Compose, a bad release, and a frozen machine. After each of them, the chain reveals
+//! A day with a subnet's own code: `adopt` from Compose, a bad release, and a frozen machine. After each of them, the chain reveals
 //! new weights, and the program has its scores.
 
-use std::fs;
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::cluster::machine::Failure;
-use e2e::command;
 use serde_json::json;
 
 use super::fleet::{Chain, Fleet};
@@ -13,6 +12,7 @@ use super::machines::Machines;
 use super::releases::Observed;
 use super::standbys::until_standbys;
 use crate::plugin::mycelium;
+use crate::server::Server;
 use crate::updates::registry::Registry;
 use crate::world::World;
 
@@ -20,55 +20,47 @@ const COMPOSE: &str = "
 services:
   validator:
     image: ${IMAGE}
-    environment: { NETUID: 7, BT_WALLET_NAME: owner, BT_WALLET_HOTKEY: hot }
+    network_mode: host
+    stop_grace_period: 1s
+    environment: { NETUID: 7, BT_WALLET_NAME: owner, BT_WALLET_HOTKEY: hot, BT_CHAIN_ENDPOINT: $CHAIN }
     volumes:
       - ~/.bittensor/wallets:/root/.bittensor/wallets:ro
       - ./data:/root/.bittensor/miners
-  watchtower:
-    image: containrrr/watchtower
-    command: --interval 10
-    volumes: [/var/run/docker.sock:/var/run/docker.sock]
 ";
+const SCORES: &str = "subnet/data/owner/hot/netuid7/validator/scores.json";
 const WORKS: &str = "import os; os.execvp('python3', ['python3', 'validator.py', '--interval=8'])";
 const CRASHES: &str = "raise SystemExit('this release is broken')";
 /// Points from the time under Compose. The program cannot earn as many during the test.
 const POINTS: u64 = 1000;
 
-/// The steps of `docs/compose.md`, for a validator with scores.
-fn move_in(fleet: &Fleet, image: &str) -> Result<()> {
-    let home = tempfile::tempdir()?;
-    let scores = home.path().join("data/owner/hot/netuid7/validator");
-    fs::create_dir_all(&scores)?;
-    fs::write(scores.join("scores.json"), json!({ "an earlier miner": POINTS }).to_string())?;
-    fs::write(home.path().join("compose.yaml"), COMPOSE)?;
-    fs::write(home.path().join(".env"), format!("IMAGE={image}\n"))?;
-    let world = World { kubectl: fleet.machines.cluster.kubectl() };
-    let plugin = |args: &[&str]| command::run(mycelium(&world, fleet.namespace(), args)?.current_dir(home.path()));
+/// Runs the validator under Compose until the chain has revealed its weights, and adopts it. Returns its last points there.
+fn migrate(fleet: &Fleet, registry: &Registry, image: &str) -> Result<u64> {
+    let (world, network) = (World { kubectl: fleet.machines.cluster.kubectl() }, fleet.create_network("a")?);
+    // Docker has the registry's login outside the Compose file.
+    let login = json!({ "spec": { "sidecar": { "imagePullSecrets": [{ "name": "login" }] } } });
+    fleet.kubectl(&["patch", "network", &network, "--type=merge", &format!("--patch={login}")])?;
 
-    let network = format!("--network={}", fleet.create_network("a")?);
-    let import = ["import", "compose.yaml", "--with-data", "--name=a", "--hotkey-secret=hotkey", &network];
-    let manifest = plugin(&import)?;
-    // Docker has these settings of the registry outside the Compose file.
-    let pod = json!({ "imagePullSecrets": [{ "name": "login" }] });
-    // Five epochs of this chain are so short that the next try of the bad release would fall into the failover.
-    let watchdog = json!({ "retries": false });
-    let patch =
-        json!({ "spec": { "updates": { "plainHttp": true }, "watchdog": watchdog, "template": { "spec": pod } } })
-            .to_string();
-    let mut edit = world.kubectl.command(&[
-        "patch",
-        "--local",
-        "--filename=-",
-        "--output=json",
-        "--type=merge",
-        "--patch",
-        &patch,
-    ]);
-    world.kubectl.apply(command::run_with_input(&mut edit, manifest.as_bytes())?.as_bytes())?;
-    fleet.say("copying the scores");
-    plugin(&["prepare", "validator/a"])?;
-    plugin(&["copy", "validator/a", "data", "validator:/root/.bittensor/miners"])?;
-    plugin(&["start", "validator/a"]).map(drop)
+    let mut server = Server::new(&world, fleet.namespace(), &network)?;
+    server.add_hotkey("hotkey", "hot")?;
+    server.write(SCORES, &json!({ "an earlier miner": POINTS }).to_string())?;
+    server.write("subnet/compose.yaml", COMPOSE)?;
+    server.write("subnet/.env", &format!("IMAGE={image}\n"))?;
+    fleet.say("starting the validator under Compose");
+    server.start_docker(&format!("--insecure-registry={}", registry.address))?;
+    server.run(&format!(
+        "docker login -u USER -p PASSWORD {}; cd subnet; docker compose up --detach",
+        registry.address
+    ))?;
+    server.until_output("mycelium-sidecar subnet-weights --endpoint=$CHAIN --netuid=7 | grep -c targets", "1")?;
+
+    fleet.say("adopting it");
+    server.adopt(
+        "validator --yes --name=a --hotkey-secret=hotkey --follow=validator",
+        true,
+        &["last weights: 100%", "works"],
+    )?;
+    let scores: BTreeMap<String, u64> = serde_json::from_str(&server.run(&format!("cat {SCORES}"))?)?;
+    Ok(scores.values().sum())
 }
 
 /// Waits until the chain has revealed a commit of the running pod, and checks its image and the reason of `ImageCurrent`.
@@ -86,7 +78,7 @@ fn until_revealed(fleet: &Fleet, digest: &str, reason: &str) -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster with three nodes"]
-fn imported_validator_survives_a_bad_release_and_a_frozen_machine() -> Result<()> {
+fn adopted_validator_survives_a_bad_release_and_a_frozen_machine() -> Result<()> {
     run()
 }
 
@@ -100,10 +92,16 @@ pub(crate) fn run() -> Result<()> {
 
         let machine = *fleet.machines.without_chain()?.first().context("no machine can fail")?;
         fleet.machines.allow_only(&[machine])?;
-        move_in(fleet, &format!("{}:latest", repository.name))?;
+        let migrated = migrate(fleet, &registry, &format!("{}:latest", repository.name))?;
         fleet.machines.restore()?;
-        ensure!(fleet.points_at_start("a")? == POINTS, "the program has started without its scores");
-        let standbys = json!({ "spec": { "replicas": 3, "state": { "checkpoint": { "intervalSeconds": 10 } } } });
+        ensure!(fleet.points_at_start("a")? == migrated, "the program has started without its scores");
+        let standbys = json!({ "spec": {
+            "replicas": 3,
+            "state": { "checkpoint": { "intervalSeconds": 10 } },
+            "updates": { "plainHttp": true, "intervalSeconds": 10 },
+            // Five epochs of this chain are so short that the next try of the bad release would fall into the failover.
+            "watchdog": { "retries": false },
+        } });
         fleet.kubectl(&["patch", "validator", "a", "--type=merge", "--patch", &standbys.to_string()])?;
         until_standbys(fleet)?;
         fleet.until_condition("a", "StateCopied", "True")?;
@@ -112,7 +110,7 @@ pub(crate) fn run() -> Result<()> {
         repository.release("latest", CRASHES)?;
         until_revealed(fleet, &good, "UpdateFailed")?;
         let points = fleet.points_at_start("a")?;
-        ensure!(points > POINTS, "after the rollback, the program has found {points} points");
+        ensure!(points > migrated, "after the rollback, the program has found {points} points");
 
         until_standbys(fleet)?;
         let old = fleet.active("a")?;

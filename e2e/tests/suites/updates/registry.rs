@@ -32,7 +32,7 @@ const LOGIN: &str = "USER:$2a$05$QdNJJipZ5Dmu1n0L2RQAYuKoyKQoSSWSzxOvFFZ5AI9aBiQ
 pub(crate) struct Registry {
     layout: Layout,
     node: String,
-    pub(super) address: String,
+    pub(crate) address: String,
     /// PEM file of the authority that has signed its certificate. `None` without TLS.
     pub(crate) authority: Option<PathBuf>,
 }

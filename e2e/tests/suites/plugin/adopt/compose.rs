@@ -1,12 +1,11 @@
 //! A validator with Redis under Compose. The local cluster stands for k3s on the same machine.
 
 use std::env;
-use std::process::Child;
 
 use e2e::layout::Layout;
 
 use super::*;
-use crate::wallet::subnet::{Chain, image};
+use crate::wallet::subnet::image;
 
 /// The containers share the machine's network, so that Docker needs no bridge.
 const COMPOSE: &str = r#"
@@ -50,62 +49,35 @@ while True:
 ";
 const PASSWORD: &str = "a$(NETUID)$$b-long-enough";
 const START: &str = r#"
-mkdir bin subnet/scores
+mkdir -p bin subnet/scores/open; echo job >subnet/scores/open/1
 printf '#!/bin/sh\nexport CONTAINERD_ADDRESS=%s\nexec "$@"\n' "$CONTAINERD" >bin/k3s; chmod +x bin/k3s
 for image in "$SDK_IMAGE" "$REDIS_IMAGE"; do k3s ctr --namespace k8s.io images export - "$image" | docker load; done
 cd subnet; "$COMPOSE" up --detach
 "#;
 
-/// A Docker daemon with files of its own.
-struct Docker(Server, Child);
-
-impl Drop for Docker {
-    fn drop(&mut self) {
-        let _ =
-            self.0.run(&format!("docker ps --quiet | xargs --no-run-if-empty docker rm --force; kill {}", self.1.id()));
-        let _ = self.1.wait();
-    }
-}
-
-fn start() -> Result<Docker> {
-    let (sdk, redis, dockerd) =
-        (image("bittensor-11")?, image("redis")?, e2e::packages::unpacked("dockerd", "docker.io")?);
-    let rules = json!({ "tempo": 15, "weights_rate_limit": 1, "commit_reveal": false });
-    let mut server =
-        Server::new(Subnet::start_chain("adopt-compose", &rules, &Chain { is_slow: true, ..Chain::default() })?)?;
-    let machine = server.subnet.run(&["get", "nodes", "--output=jsonpath={.items[0].metadata.name}"])?;
-    let (home, layout) =
-        (server.home.path().display().to_string(), Layout::new(env::var_os("MYCELIUM_HOME").map(Into::into))?);
-    let client = directory_of(&e2e::packages::unpacked("docker", "docker.io")?)?;
+fn start(subnet: &Subnet) -> Result<Server> {
+    let mut server = Server::of(subnet)?;
+    let machine = subnet.run(&["get", "nodes", "--output=jsonpath={.items[0].metadata.name}"])?;
+    let layout = Layout::new(env::var_os("MYCELIUM_HOME").map(Into::into))?;
     server.variables.extend([
-        ("COMPOSE", env::var("COMPOSE").context("COMPOSE is not set")?),
         ("CONTAINERD", layout.containerd_socket(&machine).display().to_string()),
-        ("DOCKER_HOST", format!("unix://{home}/docker.sock")),
-        ("K3S_DATA_DIR", format!("{home}/k3s")),
-        ("MORE_PATH", client),
         ("PROGRAM", PROGRAM.into()),
-        ("REDIS_IMAGE", redis),
-        ("SDK_IMAGE", sdk),
+        ("REDIS_IMAGE", image("redis")?),
+        ("SDK_IMAGE", image("bittensor-11")?),
     ]);
     server.write("subnet/compose.yaml", COMPOSE)?;
     server.write("subnet/.env", &format!("PASSWORD='{PASSWORD}'"))?;
-    let daemon = format!(
-        "exec unshare --mount sh -ec 'mount -t tmpfs run /run; echo {{}} >/run/config; exec {} --config-file=/run/config \
-         --host=$DOCKER_HOST --data-root=/run/data --storage-driver=overlay2 --bridge=none --iptables=false --ip-forward=false --log-level=error' >docker.log 2>&1",
-        dockerd.display()
-    );
-    let daemon = server.shell(&daemon)?.spawn()?;
-    let docker = Docker(server, daemon);
-    wait_until(PATIENCE, "Docker", || docker.0.run("docker version"))?;
-    docker.0.run(START)?;
-    Ok(docker)
+    server.start_docker("")?;
+    server.run(START)?;
+    Ok(server)
 }
 
 #[test]
 #[ignore = "needs a cluster"]
 fn services_move_with_their_files_and_return() -> Result<()> {
-    let docker = start()?;
-    let (server, subnet) = (&docker.0, &docker.0.subnet);
+    let rules = json!({ "tempo": 15, "weights_rate_limit": 1, "commit_reveal": false });
+    let subnet = &Subnet::start_chain("adopt-compose", &rules, &Chain { is_slow: true, ..Chain::default() })?;
+    let server = start(subnet)?;
     let last_start = "docker logs subnet-validator-1 | grep started | tail -1";
     server.until_output(last_start, r#"{"event": "started", "runs": [1, 1, 1]}"#)?;
     let states =
@@ -122,18 +94,31 @@ fn services_move_with_their_files_and_return() -> Result<()> {
     server.adopt(
         "validator --yes --keep-path /state",
         true,
-        &["/data of `redis` (", "subnet-validator-1, subnet-redis-1", "has moved"],
+        &["redis:/data (", "subnet-validator-1, subnet-redis-1", "has moved"],
     )?;
     subnet.until_logged(POD, &json!({ "runs": [2, 2, 2] }))?;
     server.until_output(states, "exited {no 0}\nexited {no 0}")?;
     let node = subnet.get(NODE)?.to_string();
     ensure!(!node.contains("long-enough"), "the password is visible: {node}");
 
+    subnet.exec(POD, "validator", &["python3", "-c", "import os; os.rename('/scores/open', '/scores/scored')"])?;
     server.adopt("subnet/validator --back --yes", true, &["runs on this machine again"])?;
+    server.until_output("cd subnet/scores; echo * scored/*", "runs scored scored/1")?;
     server.until_output(last_start, r#"{"event": "started", "runs": [3, 3, 3]}"#)?;
     server.until_output(states, "running {always 0}\nrunning {on-failure 3}")?;
 
     // The signer's journal is from the first move, and the old program has set weights since.
     server.adopt("validator --yes --keep-path /state", true, &["deletes", "has moved"])?;
-    subnet.until_logged(POD, &json!({ "runs": [4, 4, 4] })).map(drop)
+    subnet.until_logged(POD, &json!({ "runs": [4, 4, 4] }))?;
+
+    server.run("docker system prune --force --volumes; mv subnet/.env env")?;
+    server.adopt(
+        "subnet/validator --back --yes",
+        false,
+        &["the pod keeps running", "other settings", "up --no-start"],
+    )?;
+    server.run("mv env subnet/.env")?;
+    server.adopt("subnet/validator --back --yes", true, &["which was removed", "runs on this machine again"])?;
+    server.until_output(last_start, r#"{"event": "started", "runs": [5, 5, 5]}"#)?;
+    server.until_output(states, "running {always 0}\nrunning {on-failure 3}")
 }

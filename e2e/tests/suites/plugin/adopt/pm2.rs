@@ -1,16 +1,13 @@
 //! A validator under pm2, beside its updater and an app of another subnet.
 
-use std::env;
-
 use super::*;
-use crate::wallet::repository::{push, serve};
-use crate::wallet::subnet::{Chain, image};
+use crate::wallet::repository::push;
 
 const NAME: &str = "sn7 $(x)";
 const QUOTED: &str = "'sn7 $(x)'";
 /// The other subnet keeps writing into a directory that the move copies.
 const APPS: &str = r#"
-mkdir -p bin other .bittensor/miners .cache; ln -s "$PM2" bin/pm2
+mkdir -p other .bittensor/miners .cache
 git clone --quiet "http://USER:PASSWORD@$FORGE/subnet" subnet
 head -c 100M /dev/urandom >.bittensor/database
 echo 'while true; do echo more >>~/.bittensor/miners/other; sleep 0.1; done' >other/run.sh
@@ -34,19 +31,12 @@ const REBOOT: &str = r#"for parent in $(pgrep --pgroup "$GROUP"); do
   for child in $(pgrep --parent "$parent" --full 'adopt --worker'); do pkill -KILL --session "$child"; done
 done"#;
 
-struct Pm2(Server);
-
-impl Drop for Pm2 {
-    fn drop(&mut self) {
-        let _ = self.0.run("pm2 kill");
-    }
-}
+struct Pm2(Server, Subnet);
 
 impl Pm2 {
     /// The program starts with the code `first`.
     fn start(subnet: Subnet, first: &str) -> Result<Self> {
-        let python = image("python")?;
-        let forge = serve(&subnet, &python)?;
+        let mut server = Server::with_pm2(&subnet)?;
         // The pod's SDK must encrypt its weights for the beacon of this chain.
         subnet.exec(
             "forge",
@@ -54,18 +44,11 @@ impl Pm2 {
             &["sh", "-c", r#"printf %s "$0" >/forge/subnet/beacon.py"#, include_str!("../../../../beacon.py")],
         )?;
         push(&subnet, first, "bittensor")?;
-        let mut sdk = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/conformance/run.py"));
-        let mut server = Server::new(subnet)?;
         server.variables.extend([
-            ("FORGE", forge),
             ("INSTALL", "uv pip install -r requirements.txt && python beacon.py .venv".into()),
-            ("PM2", env::var("PM2").context("PM2 is not set")?),
-            ("PM2_DISABLE_VERSION_CHECK", "true".into()),
-            ("PYTHON", command::run(sdk.args(["--python", "bittensor-11"]))?.trim().into()),
-            ("MORE_PATH", directory_of(Path::new(command::run(Command::new("which").arg("node"))?.trim()))?),
-            ("FLAGS", format!("--image={python} --ref=main")),
+            ("PYTHON", python_with_sdk()?),
         ]);
-        let started = Self(server);
+        let started = Self(server, subnet);
         started.0.run(APPS)?;
         started.0.until_output(RUNS, "a")?;
         Ok(started)
@@ -85,7 +68,7 @@ fn validator_moves_without_its_terminal_takes_an_update_and_returns() -> Result<
     let rules = json!({ "tempo": 15, "weights_rate_limit": 1, "commit_reveal": true });
     let chain = Chain { limited_block_s: Some(2), ..Chain::default() };
     let pm2 = Pm2::start(Subnet::start_chain("adopt", &rules, &chain)?, "NAME = 'a'")?;
-    let (server, subnet) = (&pm2.0, &pm2.0.subnet);
+    let (server, subnet) = (&pm2.0, &pm2.1);
     let (first, other) = (server.run("git -C subnet rev-parse HEAD")?, server.run("pm2 pid other")?);
     let second = push(subnet, "import os; assert os.environ['OF_SHELL'] == 'kept'; NAME = 'b'", "bittensor")?;
 
@@ -118,7 +101,7 @@ fn validator_moves_without_its_terminal_takes_an_update_and_returns() -> Result<
     server.interrupt_with(&back, "the pod stops", REBOOT)?;
     server.adopt(&back, true, &["on its way back", "runs on this machine again"])?;
     ensure!(
-        !server.has_pod()? && server.run("git -C subnet rev-parse HEAD")? == second,
+        !has_pod(subnet)? && server.run("git -C subnet rev-parse HEAD")? == second,
         "the pod runs, or the clone is old"
     );
     server.until_output(RUNS, "aabb")?;
@@ -148,11 +131,11 @@ server = socket.create_server(('', 18195)); NAME = 'a'";
 
     server.run("cp .bittensor/wallets/owner/hotkeys/validator .bittensor/wallets/owner/coldkey")?;
     let flags = format!("{QUOTED} --yes --hotkey-file=.bittensor/wallets/owner/coldkey");
-    server.adopt(&flags, false, &["is a coldkey", "--close-port 18195"])?;
-    let flags = format!("{QUOTED} --yes --close-port=18195");
+    server.adopt(&flags, false, &["is a coldkey", "--close-port 18195", "helper.py`, which is not copied"])?;
+    let flags = format!("{QUOTED} --yes --close-port=18195 --leave-out=helper.py");
     // The move of another subnet creates the hotkey's Secret while `doctor` runs.
     let secret = "hotkey-owner-validator --from-file=hotkey=.bittensor/wallets/owner/hotkeys/validator";
-    let create = format!("kubectl --namespace={} create secret generic {secret}", server.subnet.name());
+    let create = format!("kubectl --namespace={} create secret generic {secret}", pm2.1.name());
     let output = server.interrupt_with(&flags, "Plan:", &create)?;
     ensure!(output.contains("`import helper`") && output.contains("the old program keeps running"), "{output}");
     ensure!(server.run(&pid)? == before, "the old program was stopped");
@@ -169,8 +152,8 @@ server = socket.create_server(('', 18195)); NAME = 'a'";
     let output = server.interrupt_with(&flags, "has the copy in /code/subnet", REBOOT)?;
     ensure!(output.contains("deletes"), "{output}");
     pm2.check_apps(false)?;
-    server.adopt(&flags, false, &["is being stopped and copied", "this is no server", "the move was undone"])?;
-    ensure!(!server.has_pod()?, "the pod runs beside the old program");
+    server.adopt(&flags, false, &["is being stopped and copied", "this is no server", "the migration was reverted"])?;
+    ensure!(!has_pod(&pm2.1)?, "the pod runs beside the old program");
     pm2.check_apps(true)?;
     server.until_output(RUNS, "aaa")
 }
