@@ -94,7 +94,7 @@ impl Subnet {
             None if chain.is_slow => "--block-time=2s".to_owned(),
             None => "--block-time=500ms".to_owned(),
         };
-        let flags = format!("--listen=0.0.0.0:9944 --netuid-type=newtype --genesis=/etc/chain/genesis.json {flags}");
+        let flags = format!("--listen=0.0.0.0:9944 --admin=127.0.0.1:9945 --netuid-type=newtype --genesis=/etc/chain/genesis.json {flags}");
         let pod = json!({
             "containers": [{
                 "name": "chain", "image": image("mycelium-devchain")?, "args": flags.split(' ').collect::<Vec<_>>(),

@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::baseline::{Mechanism, Subject};
+use super::baseline::{Baseline, Mechanism, Standing, Subject};
 use super::record::Move;
 use super::worker::say;
 use crate::kubectl::Kubectl;
@@ -23,6 +23,8 @@ const OVERLAP_MIN: f64 = 0.7;
 const REST_MIN: f64 = 0.02;
 const DIFFERENCES_SHOWN: usize = 5;
 const READ: Timeout = Timeout::new(Duration::from_mins(10));
+/// How long to wait for the remaining mechanisms. Most validators set them one after the other.
+const OTHER_MECHANISMS: Timeout = Timeout::new(Duration::from_mins(2));
 const CAUSES: &str = "Likely causes:
   - Its scores are in a directory that was not copied. Revert, and add that directory with --copy or --keep-path.
   - The pod lacks a GPU, a tool or an environment variable, or cannot reach a server on localhost. Look for errors in its log.
@@ -34,7 +36,7 @@ pub(super) enum Verdict {
     /// Neither the old validator nor any other one has weights.
     NoReference,
     Differs,
-    /// The chain could not be read.
+    /// The chain could not be read, or a mechanism has no weights from the pod yet.
     Unknown,
 }
 
@@ -53,16 +55,37 @@ pub(super) fn run(kubectl: &Kubectl, record: &Move) -> Verdict {
         Some(baseline) => baseline.subject.read(kubectl),
         None => Subject::of(&Node::find(kubectl, &record.node)?).context("its status has no hotkey")?.read(kubectl),
     };
-    let Ok(standing) = READ.retry(read) else { return Verdict::Unknown };
-    let (mut verdicts, since) = (Vec::new(), record.baseline.as_ref().map(|baseline| baseline.block));
+    let Ok(mut standing) = READ.retry(read) else { return Verdict::Unknown };
+    let baseline = record.baseline.as_ref();
+    if !unchanged(&standing, baseline).is_empty() {
+        // After the timeout, the comparison names the mechanisms that are left.
+        let _ = OTHER_MECHANISMS.retry(|| {
+            standing = read()?;
+            ensure!(unchanged(&standing, baseline).is_empty(), "for weights in the other mechanisms");
+            Ok(())
+        });
+    }
+    compare(&standing, baseline)
+}
+
+/// The mechanisms that still show the old validator's weights.
+fn unchanged(standing: &Standing, baseline: Option<&Baseline>) -> Vec<usize> {
+    // The operator has seen the pod's weights in at least one mechanism.
+    let Some(baseline) = baseline.filter(|_| standing.mechanisms.len() > 1) else { return Vec::new() };
+    let is_old = |now: &Mechanism| now.last_update.is_some_and(|block| block <= baseline.block);
+    standing.mechanisms.iter().enumerate().filter(|(_, now)| is_old(now)).map(|(number, _)| number).collect()
+}
+
+fn compare(standing: &Standing, baseline: Option<&Baseline>) -> Verdict {
+    let mut verdicts = Vec::new();
     for (number, now) in standing.mechanisms.iter().enumerate().filter(|(_, now)| !now.weights.is_empty()) {
         let place = if standing.mechanisms.len() > 1 { format!(" in mechanism {number}") } else { String::new() };
-        if standing.mechanisms.len() > 1 && now.last_update <= since {
-            say(&format!("The pod has not set weights{place} yet, so these are not compared."));
+        if unchanged(standing, baseline).contains(&number) {
+            say(&format!("The old validator set weights{place}, and the pod has not done so yet."));
+            verdicts.push(Verdict::Unknown);
             continue;
         }
-        let old =
-            record.baseline.as_ref().and_then(|baseline| baseline.weights.get(number)).cloned().unwrap_or_default();
+        let old = baseline.and_then(|baseline| baseline.weights.get(number)).cloned().unwrap_or_default();
         for (name, reference) in [("the old validator's last weights", &old), ("the other validators", &now.consensus)]
         {
             if let Some(overlap) = overlap(&now.weights, reference) {
@@ -75,7 +98,7 @@ pub(super) fn run(kubectl: &Kubectl, record: &Move) -> Verdict {
         }
         verdicts.push(verdict);
     }
-    let by_priority = [Verdict::Differs, Verdict::Works, Verdict::NoReference];
+    let by_priority = [Verdict::Differs, Verdict::Unknown, Verdict::Works, Verdict::NoReference];
     by_priority.into_iter().find(|verdict| verdicts.contains(verdict)).unwrap_or(Verdict::Unknown)
 }
 
@@ -92,7 +115,9 @@ pub(super) fn conclude(record: &Move) -> Result<()> {
             output::note(CAUSES);
             bail!("{node} keeps running, but its weights match neither the old ones nor the consensus. {back}")
         }
-        Verdict::Unknown => bail!("{node} has set weights, but they could not be compared: repeat the command. {back}"),
+        Verdict::Unknown => {
+            bail!("{node} has set weights, but not all could be compared: repeat the command later. {back}")
+        }
     }
     Ok(())
 }
@@ -141,6 +166,26 @@ fn differences(now: &Mechanism, old: &Shares) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pod_must_set_weights_in_every_mechanism_that_the_old_validator_served() {
+        let weights = Shares::from([(1, 1.0)]);
+        let subject = Subject { network: String::new(), netuid: 7, hotkey: String::new(), is_validator: true };
+        let baseline = Baseline {
+            subject,
+            time: jiff::Timestamp::now(),
+            block: 100,
+            weights: vec![weights.clone(); 2],
+            deadline: None,
+        };
+        let set_at = |block| Mechanism { last_update: Some(block), weights: weights.clone(), consensus: Shares::new() };
+        for (second, expected) in
+            [(set_at(120), Verdict::Works), (set_at(90), Verdict::Unknown), (Mechanism::default(), Verdict::Works)]
+        {
+            let standing = Standing { mechanisms: vec![set_at(120), second], ..Standing::default() };
+            assert_eq!(compare(&standing, Some(&baseline)), expected);
+        }
+    }
 
     #[test]
     fn weights_differ_only_if_they_are_far_from_both_references() {

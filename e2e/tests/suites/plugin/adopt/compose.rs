@@ -42,6 +42,8 @@ for file in map(pathlib.Path, ('/scores/runs', '/state/runs')):
     runs.append(int(file.read_text()) + 1 if file.exists() else 1)
     file.write_text(str(runs[-1]))
 log('started', runs=runs)
+if 'MYCELIUM_SOCKET' in os.environ and os.path.exists('/scores/silent'):
+    time.sleep(3600)
 while True:
     with contextlib.suppress(bt.BittensorError):
         subtensor.execute(bt.SetWeights(netuid=config.netuid, uids=[1], weights=[1.0]), wallet)
@@ -90,7 +92,7 @@ fn services_move_with_their_files_and_return() -> Result<()> {
         false,
         &["--keep-path /state", "start when the first pod has worked", "shared, which other"],
     )?;
-    server.run("docker rm --force shared")?;
+    server.run("docker rm --force shared; docker cp subnet/scores/open/1 subnet-validator-1:/state/open")?;
     server.adopt(
         "validator --yes --keep-path /state",
         true,
@@ -101,9 +103,11 @@ fn services_move_with_their_files_and_return() -> Result<()> {
     let node = subnet.get(NODE)?.to_string();
     ensure!(!node.contains("long-enough"), "the password is visible: {node}");
 
-    subnet.exec(POD, "validator", &["python3", "-c", "import os; os.rename('/scores/open', '/scores/scored')"])?;
+    let rename = "import os\nfor top in '/scores', '/state': os.rename(top + '/open', top + '/scored')";
+    subnet.exec(POD, "validator", &["python3", "-c", rename])?;
     server.adopt("subnet/validator --back --yes", true, &["runs on this machine again"])?;
     server.until_output("cd subnet/scores; echo * scored/*", "runs scored scored/1")?;
+    server.until_output("echo $(docker cp subnet-validator-1:/state - | tar t)", "state/ state/runs state/scored")?;
     server.until_output(last_start, r#"{"event": "started", "runs": [3, 3, 3]}"#)?;
     server.until_output(states, "running {always 0}\nrunning {on-failure 3}")?;
 
@@ -120,5 +124,12 @@ fn services_move_with_their_files_and_return() -> Result<()> {
     server.run("mv env subnet/.env")?;
     server.adopt("subnet/validator --back --yes", true, &["which was removed", "runs on this machine again"])?;
     server.until_output(last_start, r#"{"event": "started", "runs": [5, 5, 5]}"#)?;
+
+    // After a prune, an automatic revert needs the pod's files too.
+    server.run("touch subnet/scores/silent")?;
+    let flags = "validator --yes --keep-path /state --skip-check=doctor --revert-after 3m";
+    let output = server.interrupt_with(flags, "The pod runs", "docker system prune --force --volumes")?;
+    ensure!(output.contains("reverted: the deadline has passed"), "{output}");
+    server.until_output(last_start, r#"{"event": "started", "runs": [7, 7, 7]}"#)?;
     server.until_output(states, "running {always 0}\nrunning {on-failure 3}")
 }

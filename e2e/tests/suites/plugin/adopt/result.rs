@@ -31,6 +31,21 @@ assert result.success, result.message
 const ROUND: &str = r#"echo '{"seed": "5c1f0a7be3d94268a0c7f15e9b3d8642f7a1c09e5d3b8764210fedcba9876543"}'"#;
 const WINNERS: &str = r#"mycelium-sidecar subnet-weights --endpoint=$CHAIN --netuid=7 |
     python3 -c 'import json, sys; print(*(row["targets"][0][0] for row in json.load(sys.stdin)["mechanisms"][0]["rows"]))'"#;
+const KUBECTL_WITHOUT_EXEC: &str = r#"#!/bin/bash
+[[ " $* " != *" exec "* ]] && exec "$(type -ap kubectl | grep -v -m1 "^$HOME/bin/")" "$@""#;
+/// Installs a package from a wheel in the owner's repository.
+const LOCAL_PACKAGE: &str =
+    "$PYTHON -m pip --python .venv/bin/python install --quiet --no-index wheels/scoring-3-*.whl";
+
+/// Enables a fault of the chain, or disables it with the method `DELETE`.
+fn fault(server: &Server, method: &str, kind: &str) -> Result<()> {
+    let path = if method == "DELETE" { format!("faults/{kind}") } else { "faults".into() };
+    let script = format!(
+        r#"coproc {{ exec kubectl -n $NAMESPACE port-forward pod/chain :9945; }}; trap "kill $!" EXIT
+        read -r _ _ address _ <&"$COPROC"; curl -fsS -X {method} "$address/{path}" -d '{{"kind": "{kind}"}}'"#
+    );
+    server.run(&script).map(drop)
+}
 
 fn start(test: &str, setup: &str) -> Result<(Subnet, Server)> {
     let rules =
@@ -42,6 +57,11 @@ fn start(test: &str, setup: &str) -> Result<(Subnet, Server)> {
     server.add_hotkey("second", "second")?;
     server.write("bin/vote.py", SET_WEIGHTS)?;
     server.write(".subnet/winner", "1")?;
+    subnet.exec(
+        "forge",
+        "forge",
+        &["sh", "-ec", "cd /forge; mkdir subnet/wheels; cp wheels/scoring-3-* subnet/wheels"],
+    )?;
     server.start_app(&subnet, PROGRAM, setup)?;
     server.run("$PYTHON bin/vote.py validator 1; $PYTHON bin/vote.py second 1")?;
     server.until_output(WINNERS, "1 1")?;
@@ -53,7 +73,7 @@ fn start(test: &str, setup: &str) -> Result<(Subnet, Server)> {
 fn lost_scores_are_reported_and_files_travel_unchanged() -> Result<()> {
     let setup = format!(
         "mkdir -p ~/.bittensor/miners ~/disk; echo 7 >~/disk/scores; ln -s ~/disk data; {ROUND} >round.json
-         (umask 077; mkdir jobs; touch jobs/1.open jobs/2.open)"
+         (umask 077; mkdir jobs; touch jobs/1.open jobs/2.open); {LOCAL_PACKAGE}"
     );
     let (subnet, server) = start("adopt-scores", &setup)?;
     let checks = [
@@ -73,9 +93,16 @@ fn lost_scores_are_reported_and_files_travel_unchanged() -> Result<()> {
 
     succeeds(&subnet, &["restart", NODE])?;
     let in_pod = "stat -c %a jobs jobs/1.open; cat data/scores; ls round.json
+        .venv/bin/python -c 'import scoring; print(scoring.VERSION)'
         mv jobs/1.open jobs/1.scored; rm jobs/2.open; echo 8 >data/scores; mkdir jobs/a.egg-info";
     let seen = subnet.exec(POD, "sn7", &["sh", "-ec", in_pod])?;
-    ensure!(seen.split_whitespace().eq(["700", "600", "7", "round.json"]), "{seen}");
+    ensure!(seen.split_whitespace().eq(["700", "600", "7", "round.json", "3"]), "{seen}");
+
+    server.write("bin/kubectl", KUBECTL_WITHOUT_EXEC)?;
+    server.run("chmod +x bin/kubectl")?;
+    server.adopt("sn7 --back --yes", false, &["cannot return the files", "starts again"])?;
+    server.run("rm bin/kubectl")?;
+    server.until_output(&format!("kubectl -n $NAMESPACE exec {POD} -c sn7 -- cat data/scores"), "8")?;
 
     server.adopt("sn7 --back --yes", true, &["/code/home/.subnet/winner: its path was not copied"])?;
     let files = "echo $(stat -c '%n %a' subnet/jobs/*; cat disk/scores .subnet/winner
@@ -101,4 +128,29 @@ fn unplanned_omission_and_silence_are_reverted() -> Result<()> {
     server.adopt("", true, &["was reverted"])?;
     server.adopt(&flags, false, &["only on persistentvolumeclaim/data-", "--delete-volumes", "nothing was changed"])?;
     server.adopt(&format!("{flags} --delete-volumes --dry-run"), true, &["deletes"])
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn halted_chain_pending_commit_and_lost_permit_delay_the_revert() -> Result<()> {
+    let (subnet, server) = start("adopt-delay", "touch silent")?;
+    server.interrupt("sn7 --yes --skip-check=doctor --copy .subnet --revert-after 0", "stopping", "HUP")?;
+    fault(&server, "PUT", "stall")?;
+    server.interrupt("sn7", "The pod runs", "HUP")?;
+    let is_delayed = |reason| server.interrupt("sn7 --revert-after 150s", reason, "HUP");
+    is_delayed("has halted")?;
+
+    server.interrupt("sn7 --revert-after 0", "waiting:", "HUP")?;
+    fault(&server, "PUT", "late_beacon")?;
+    fault(&server, "DELETE", "stall")?;
+    subnet.exec(POD, "sn7", &["rm", "silent"])?;
+    // Three commits span the blocks that the deadline still lacks.
+    server.until_output(&format!("kubectl -n $NAMESPACE logs {POD} -c sn7 | grep -c -m3 ' 20[0-2] '"), "3")?;
+    is_delayed("has committed weights")?;
+
+    let unstake = format!("tx remove-stake --netuid=7 --from=//Alice --hotkey={}", subnet.hotkey("validator")?);
+    subnet.exec("chain", "chain", &["mycelium-devchain"].into_iter().chain(unstake.split(' ')).collect::<Vec<_>>())?;
+    is_delayed("no validator permit")?;
+    ensure!(has_pod(&subnet)?, "the migration was reverted");
+    Ok(())
 }

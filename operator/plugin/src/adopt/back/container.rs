@@ -1,9 +1,10 @@
 //! Applies the pod's changes to a directory of a stopped container, with the owners of the files.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, Seek as _};
 use std::path::{Component, Path, PathBuf};
-use std::process::{ChildStdout, Command};
+use std::process::{ChildStdout, Command, Output};
 
 use anyhow::{Result, ensure};
 
@@ -49,7 +50,15 @@ impl Directory<'_> {
             )?;
         }
         if !changes.remove.is_empty() {
-            self.remove(&changes)?;
+            self.remove_from_volumes(&changes)?;
+            listing = self.list()?;
+        }
+        let is_file = |path: &&PathBuf| listing.get(*path).is_some_and(|(kind, _)| *kind != Existing::Directory);
+        let in_layer: Vec<_> = changes.remove.iter().filter(is_file).collect();
+        if !in_layer.is_empty() {
+            for path in in_layer {
+                self.remove_from_layer(path)?;
+            }
             listing = self.list()?;
         }
         let remaining: Vec<_> = changes.remove.extract_if(.., |path| listing.contains_key(path)).collect();
@@ -99,8 +108,19 @@ impl Directory<'_> {
         Ok(listing)
     }
 
-    /// `docker cp` cannot delete. A second container can, but only in volumes. The caller checks the result.
-    fn remove(&self, changes: &Changes) -> Result<()> {
+    /// Docker has no command that deletes a file of a stopped container. But `docker cp` removes a file before it replaces it, and
+    /// then fails if the replacement is a hard link to itself. The caller checks the result.
+    fn remove_from_layer(&self, path: &Path) -> Result<()> {
+        let mut archive = tar::Builder::new(tempfile::tempfile()?);
+        let mut header = tar::Header::new_gnu();
+        header.set_entry_type(tar::EntryType::Link);
+        header.set_size(0);
+        archive.append_link(&mut header, path, path)?;
+        self.extract(archive, self.root).map(drop)
+    }
+
+    /// Deletes files and empty directories from a second container with the same volumes. The caller checks the result.
+    fn remove_from_volumes(&self, changes: &Changes) -> Result<()> {
         let image = compose::image_of(self.container)?;
         let paths: Vec<_> = changes.remove.iter().rev().map(|path| Path::new(self.root).join(path)).collect();
         for paths in paths.chunks(PATHS_MAX) {
@@ -151,14 +171,16 @@ impl Directory<'_> {
             }
             Ok(())
         })?;
-        let mut input = archive.into_inner()?;
-        input.rewind()?;
-        let output = Command::new("docker")
-            .args(["cp", "--", "-", &format!("{container}:{destination}")])
-            .stdin(input)
-            .output()?;
+        let output = self.extract(archive, destination)?;
         ensure!(output.status.success(), "cannot write `{root}` of `{container}`: {}", own_errors(&output.stderr));
         Ok(())
+    }
+
+    fn extract(&self, archive: tar::Builder<File>, destination: &str) -> Result<Output> {
+        let mut input = archive.into_inner()?;
+        input.rewind()?;
+        let destination = format!("{}:{destination}", self.container);
+        Ok(Command::new("docker").args(["cp", "--", "-", &destination]).stdin(input).output()?)
     }
 }
 
