@@ -94,7 +94,9 @@ impl Subnet {
             None if chain.is_slow => "--block-time=2s".to_owned(),
             None => "--block-time=500ms".to_owned(),
         };
-        let flags = format!("--listen=0.0.0.0:9944 --admin=127.0.0.1:9945 --netuid-type=newtype --genesis=/etc/chain/genesis.json {flags}");
+        let flags = format!(
+            "--listen=0.0.0.0:9944 --admin=127.0.0.1:9945 --netuid-type=newtype --genesis=/etc/chain/genesis.json {flags}"
+        );
         let pod = json!({
             "containers": [{
                 "name": "chain", "image": image("mycelium-devchain")?, "args": flags.split(' ').collect::<Vec<_>>(),
@@ -142,6 +144,8 @@ impl Subnet {
         restrict(&mut pod);
         pod["terminationGracePeriodSeconds"] = json!(1);
         pod["containers"][0]["readinessProbe"] = json!({ "tcpSocket": { "port": port }, "periodSeconds": 1 });
+        // Without a request, a chain gets no CPU time on a busy machine. Each such outage delays a rollback by five minutes.
+        pod["containers"][0]["resources"]["requests"]["cpu"] = json!("30m");
         // A pod is rejected until its namespace has this account.
         wait_until(PATIENCE, "the default ServiceAccount", || self.get("serviceaccount/default"))?;
         self.apply("v1", "Pod", name, json!({ "spec": pod }))?;
