@@ -179,6 +179,9 @@ impl Faults {
             Fault::RateLimit(limit) | Fault::StorageLimit(limit) if concerns(&limit.methods, methods) => limit.clone(),
             _ => return None,
         };
+        if limit.http_only && matches!(work, Work::Message { is_websocket: true, .. }) {
+            return None;
+        }
         let code = limit.code.unwrap_or(usual_code);
         let now = Instant::now();
         if inner.clients.len() >= MAX_CLIENTS && !inner.clients.contains_key(&(kind, peer)) {

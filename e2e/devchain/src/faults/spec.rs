@@ -121,6 +121,9 @@ pub struct RateLimit {
     /// requests are refused during the pause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after: Option<u32>,
+    /// Whether only HTTP requests and handshakes count, so that calls on an open WebSocket are free.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub http_only: bool,
     /// Names of the limited methods, or prefixes of names. Default: all methods.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub methods: Vec<String>,
@@ -137,6 +140,7 @@ impl Default for RateLimit {
             window_s: None,
             code: None,
             retry_after: None,
+            http_only: false,
             methods: Vec::new(),
             times: None,
         }
@@ -431,7 +435,7 @@ impl FromStr for Fault {
             let value = match word.parse::<Number>() {
                 Ok(number) => Value::Number(number),
                 Err(_) if field == "methods" => word.split('+').collect(),
-                Err(_) => Value::from(word),
+                Err(_) => word.parse().map_or_else(|_| Value::from(word), Value::Bool),
             };
             if object.insert(field.to_owned(), value).is_some() {
                 return Err(wrong(format!("duplicate field `{field}`")));
@@ -463,6 +467,7 @@ mod tests {
         check("pool_error:code=1010,custom=6,times=3", r#"{"kind":"pool_error","code":1010,"custom":6,"times":3}"#);
         check("reorg:blocks=2,at_block=9", r#"{"kind":"reorg","blocks":2,"at_block":9}"#);
         check("rate_limit:code=-32004,burst=20", r#"{"kind":"rate_limit","code":-32004,"burst":20}"#);
+        check("rate_limit:http_only=true", r#"{"kind":"rate_limit","http_only":true}"#);
         check("stall", r#"{"kind":"stall"}"#);
     }
 

@@ -335,7 +335,10 @@ async fn operations_and_subscriptions_of_a_connection_are_limited() {
     }
     let Err(ClientError::Call(refused)) = Follow::try_new(&client, false).await else { panic!("no limit") };
     assert_eq!(refused.code(), -32800);
-    others.pop().unwrap().events.unsubscribe().await.unwrap();
+    // The server registers a subscription after its response, and before its first event.
+    let mut last = others.pop().unwrap();
+    last.finalized().await;
+    last.events.unsubscribe().await.unwrap();
     // The response can arrive before the place is free.
     let follow = async {
         loop {
