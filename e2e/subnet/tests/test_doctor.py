@@ -318,3 +318,20 @@ def test_library_with_the_key_and_without_the_hook_cannot_submit(doctor: Doctor,
     # The same program does submit to the chain's own port.
     output(interpreter, json.dumps({"url": doctor.world.chain.url}))
     until("the weights", lambda: doctor.world.chain.weights().get(0))
+
+
+@pytest.mark.parametrize(
+    ("limit", "accepted", "refusal"),
+    [({"retry_after": 60}, 99, "-32005"), ({"code": 1008}, 100, "1008"), ({"http_only": True}, 150, "None")],
+)
+def test_measurement_of_the_limit_stops_at_the_first_refusal(doctor: Doctor, limit, accepted, refusal) -> None:
+    doctor.world.chain.inject("rate_limit", per_window=100, **limit)
+    command = [SIDECAR, "doctor", "--measure-limit", doctor.network[1], "--output=json"]
+    done = subprocess.run(command, input="", capture_output=True, text=True, timeout=DEADLINE_S, check=True)
+
+    result = json.loads(done.stdout)
+    assert (result["accepted"], result["pause_seconds"]) == (accepted, limit.get("retry_after"))
+    assert refusal in str(result["refusal"])
+    assert len(doctor.proxy.requests) == min(accepted + 1, 150)
+    assert "can pause all calls from this server's address" in done.stderr
+    assert API_KEY not in done.stdout + done.stderr

@@ -6,6 +6,8 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
+use sidecar_transport::measure::{self, CALLS_MAX};
+use sidecar_util::Endpoint;
 
 use super::client::{show, show_json};
 use super::output::{table, word};
@@ -16,6 +18,7 @@ use crate::network_file::{NetworkSource, parse_network};
 use crate::signals::stop_token;
 use crate::signer::Policy;
 use crate::signer::keys::Keys;
+use crate::wallet::printable;
 
 /// Exit code if a check has failed or could not run.
 const NOT_PASSED: u8 = 2;
@@ -48,6 +51,10 @@ pub(crate) struct DoctorArgs {
     /// Maximum number of calls a second to the endpoint
     #[arg(long, default_value_t = 1.0)]
     rate: f64,
+    /// Instead of the checks, measure the rate limit of this endpoint, such as `finney`. It sends up to 150 cheap calls on one
+    /// connection, and stops at the first refusal. The endpoint may then pause all calls from this server's address
+    #[arg(long, value_name = "ENDPOINT")]
+    measure_limit: Option<Endpoint>,
     /// Output format
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
@@ -63,6 +70,9 @@ enum Format {
 }
 
 pub(super) async fn run(args: &DoctorArgs) -> anyhow::Result<ExitCode> {
+    if let Some(endpoint) = &args.measure_limit {
+        return measure_limit(endpoint, args.output).await.map(|()| ExitCode::SUCCESS);
+    }
     let network = match network_source(&args.network)? {
         NetworkSource::Flags(network) => *network,
         NetworkSource::File(path) => {
@@ -89,6 +99,33 @@ pub(super) async fn run(args: &DoctorArgs) -> anyhow::Result<ExitCode> {
     }
     let problems = report.count(Outcome::Failed) + report.count(Outcome::Blocked);
     Ok(if problems == 0 { ExitCode::SUCCESS } else { NOT_PASSED.into() })
+}
+
+async fn measure_limit(endpoint: &Endpoint, format: Format) -> anyhow::Result<()> {
+    endpoint.check().context("--measure-limit")?;
+    eprintln!(
+        "warning: this sends up to {CALLS_MAX} calls to {endpoint}. If that exceeds its limit, the endpoint can pause all \
+         calls from this server's address for a minute or longer, including those of your validators."
+    );
+    if std::io::stdin().is_terminal() {
+        eprint!("Press Enter to continue, or Ctrl-C to cancel. ");
+        anyhow::ensure!(std::io::stdin().read_line(&mut String::new())? > 0, "cancelled");
+    }
+    let found = measure::limit(endpoint).await.map_err(|cause| {
+        anyhow::anyhow!("cannot measure {endpoint}: {}. Check the address, or try again later", printable(&cause))
+    })?;
+    if let Format::Json = format {
+        return show_json(&serde_json::to_value(&found)?);
+    }
+    let end = match &found.refusal {
+        Some(refusal) => format!("and refused the next one ({})", printable(refusal)),
+        None => "and refused none".to_owned(),
+    };
+    let pause = found.pause_seconds.map(|seconds| format!(" It asked for a pause of {seconds} s.")).unwrap_or_default();
+    show(&format!(
+        "{endpoint} accepted {} calls in {:.1} s on one WebSocket, {end}.{pause}\n",
+        found.accepted, found.seconds
+    ))
 }
 
 fn text(report: &Report) -> String {

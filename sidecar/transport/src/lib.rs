@@ -4,15 +4,16 @@
 //! lends it to another program.
 //!
 //! [`refusal`] reads the errors of rate limits, [`budget`] learns a rate from them, and [`request_limiter`] makes calls
-//! wait for it. [`endpoints`] chooses the endpoint.
+//! wait for it. [`endpoints`] chooses the endpoint, and [`measure`] finds its limit on request.
 //!
 //! [`tls`] and [`identity`] connect processes that know each other's keys.
 //!
-//! No function has a time limit for connecting. The caller's limit covers name resolution, proxy, TLS and handshake.
+//! Apart from [`measure`], no function has a time limit for connecting. The caller's limit covers name resolution, proxy, TLS and handshake.
 
 pub mod budget;
 pub mod endpoints;
 pub mod identity;
+pub mod measure;
 pub mod refusal;
 pub mod relay;
 pub mod request_limiter;
