@@ -33,7 +33,7 @@ pub struct Config {
     pub call_timeout: Duration,
     /// Time after which a WebSocket that has had a single call counts as abandoned.
     pub abandoned_after: Duration,
-    /// Whether the gateway lacks the methods `author_*`, so that no client can submit an extrinsic.
+    /// Whether the gateway lacks the methods `author_*` and `eth_sendRawTransaction`, so that no client can submit an extrinsic.
     pub read_only: bool,
     /// Whether a WebSocket gets errors with a reason as an HTTP request does, for a client that reports problems. The SDKs take an error
     /// for an empty value, so their reads must wait, or end with a closed connection.

@@ -1,8 +1,9 @@
 //! The methods that the gateway offers, and how it answers each one.
 //!
-//! These are Substrate's legacy methods. Clients that also know `chainHead_v1_*` look at `rpc_methods` first.
+//! These are Substrate's legacy methods, and those of [`evm`]. Clients that also know `chainHead_v1_*` look at `rpc_methods` first.
 
 mod cache;
+mod evm;
 mod reads;
 mod submissions;
 mod subscriptions;
@@ -42,6 +43,7 @@ enum Call {
     NextIndex(turns::Client),
     Pool,
     Submit,
+    SubmitToEvm,
 }
 
 /// Each method with its aliases.
@@ -168,6 +170,7 @@ impl Backend {
             }
             Call::Pool => self.read_pool(origin, method, params).await,
             Call::Submit => self.submit(origin.address, &params).await,
+            Call::SubmitToEvm => self.submit_to_evm(origin.address, &params).await,
         }
     }
 }
@@ -175,7 +178,7 @@ impl Backend {
 /// All methods. The extensions of a request must contain its [`Origin`].
 pub(crate) fn module(backend: Arc<Backend>, read_only: bool) -> Result<RpcModule<Backend>, RegisterMethodError> {
     let mut module = RpcModule::from_arc(backend);
-    for &(method, aliases, call) in CALLS {
+    for &(method, aliases, call) in CALLS.iter().chain(evm::CALLS) {
         module.register_async_method(method, move |params, backend, from| async move {
             backend.call(method, call, list(method, &params)?, &from).await.map(|result| (*result).to_owned())
         })?;
@@ -202,7 +205,8 @@ pub(crate) fn module(backend: Arc<Backend>, read_only: bool) -> Result<RpcModule
         },
     )?;
     if read_only {
-        let of_pool: Vec<_> = module.method_names().filter(|name| name.starts_with("author_")).collect();
+        let of_pool: Vec<_> =
+            module.method_names().filter(|name| name.starts_with("author_") || *name == evm::SEND).collect();
         for name in of_pool {
             module.remove_method(name);
         }

@@ -26,6 +26,9 @@ const WORK_WORDS: [&str; 2] = ["storage work", "historical work"];
 /// Error codes of Substrate's methods.
 const NODE_CODES: std::ops::Range<i32> = 1000..10_000;
 
+/// How other errors of a node begin. An EVM contract chooses the rest of the last two.
+const NODE_PREFIXES: [&str; 3] = ["Client error", "VM Exception", "execution reverted"];
+
 /// The calls that a refusal applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
@@ -48,8 +51,9 @@ impl Refusal {
     /// Reads a JSON-RPC error. `None` if it does not come from a rate limit.
     pub fn parse(code: i32, message: &str, data: Option<&str>) -> Option<Self> {
         // A node's errors can name the chain's own rate limits, and quote the parameters of a client.
-        let is_of_node =
-            NODE_CODES.contains(&code) || code == INVALID_PARAMS_CODE || message.starts_with("Client error");
+        let is_of_node = NODE_CODES.contains(&code)
+            || code == INVALID_PARAMS_CODE
+            || NODE_PREFIXES.iter().any(|start| message.starts_with(start));
         if is_of_node || code == GATEWAY_UNAVAILABLE {
             return None;
         }

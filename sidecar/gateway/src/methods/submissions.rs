@@ -191,7 +191,7 @@ fn extrinsic(params: &[Value]) -> RpcResult<Vec<u8>> {
     bytes.ok_or_else(|| error::invalid_params("the extrinsic is not a string of hex digits"))
 }
 
-fn submission_error(error: CallError) -> ErrorObjectOwned {
+pub(super) fn submission_error(error: CallError) -> ErrorObjectOwned {
     match error {
         CallError::Timeout | CallError::Closed(_) | CallError::Lost(_) => error::outcome_unknown(),
         error => error.into(),

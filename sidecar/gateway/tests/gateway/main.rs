@@ -4,6 +4,7 @@
 
 mod clients;
 mod endpoints;
+mod evm;
 mod joined_reads;
 mod lab;
 mod rate_limits;
