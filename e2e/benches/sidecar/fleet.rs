@@ -34,6 +34,9 @@ pub(crate) const WINDOW: [&str; 2] = ["gateway_window_pauses", "gateway_window_c
 /// Results of [`sdk_calls`].
 pub(crate) const SDK_CALLS: [&str; 1] = ["gateway_sdk_calls_ratio"];
 
+/// Results of [`stray_refusals`].
+pub(crate) const STRAY: [&str; 2] = ["gateway_stray_reads_ratio", "gateway_stray_metagraph_ratio"];
+
 const SUBNETS: u16 = 30;
 
 /// A quarter of the public chain's. With shorter blocks, the processor time of the fleet would decide the result.
@@ -121,4 +124,9 @@ pub(crate) fn sdk_calls() -> anyhow::Result<Vec<Measured>> {
     let [name] = SDK_CALLS;
     let [with, without]: [f64; 2] = python::run("fleet.py", name)?.as_slice().try_into()?;
     Ok(vec![Measured { name, unit: "", ours: with / without, baseline: None, bar: Some((Good::Below, 0.5)) }])
+}
+
+/// A gateway whose endpoint only limits HTTP requests, and is overloaded now and then.
+pub(crate) fn stray_refusals() -> anyhow::Result<Vec<Measured>> {
+    measure("stray.py", STRAY, [("", Some((Good::Below, 1.2))), ("", Some((Good::Below, 1.0)))])
 }

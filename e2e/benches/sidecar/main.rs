@@ -38,6 +38,7 @@ fn main() -> ExitCode {
         Bench::new(&loaded_and_window, fleet::loaded_and_window),
         Bench::new(&fleet::LIMITED, fleet::behind_a_limit),
         Bench::new(&fleet::SDK_CALLS, fleet::sdk_calls),
+        Bench::new(&fleet::STRAY, fleet::stray_refusals),
         Bench::new(&doctor::NAMES, doctor::behind_a_limit),
         Bench::new(&process::IDLE, process::idle),
         python::ratio(&["py_first_nodes_sdk_ratio"], "bittensor 11.3.0", 1.8),

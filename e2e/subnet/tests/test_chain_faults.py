@@ -21,7 +21,7 @@ OF_READS = {
     "half-open": ("half_open", {"methods": READS, "times": 1}),
     "truncate": ("truncate", {"methods": READS, "times": 2}),
     "slow": ("slow", {"methods": READS, "delay_ms": 25_000, "times": 1}),
-    # After the first refusal, the gateway joins the program's reads.
+    # After a pause, the gateway can join the program's reads.
     "bucket": ("rate_limit", {"per_second": 0, "methods": [*READS, "state_query"], "retry_after": 1, "times": 6}),
     "pause": ("rate_limit", WINDOW | {"retry_after": 60}),
     "1008": ("rate_limit", WINDOW | {"code": 1008}),

@@ -2,6 +2,8 @@
 //!
 //! Each round opens a session to all endpoints that are not in use and not in backoff. The best session stays, and the
 //! other ones are closed. A round starts when the endpoint in use fails, and after each probe interval.
+//!
+//! A probe costs four requests, and two names can share one rate limit. So fallbacks are rarely probed while the endpoint in use works.
 
 mod session;
 
@@ -34,6 +36,9 @@ const FINALITY_KEPT: Duration = Duration::from_mins(5);
 
 /// Time for which clients without an endpoint wait for a better one, when the first one has answered.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Fallbacks are probed in one of this many rounds anyway, because an endpoint can announce blocks and still be behind.
+const FALLBACK_ROUNDS: u64 = 20;
 
 /// An endpoint with its last failure.
 struct Candidate {
@@ -99,11 +104,16 @@ impl Failover {
 
     pub(crate) async fn run(mut self) -> Infallible {
         let mut current: Option<Open> = None;
+        let mut rounds: u64 = 0;
         loop {
+            rounds += 1;
             let opened = if let Some((index, session)) = &mut current {
+                let (connection, final_block) = (session.connection.clone(), self.final_block());
                 let probing = async {
                     sleep(self.probe_interval).await;
-                    self.open_others(Some(*index)).await
+                    let works = self.final_block() > final_block && !connection.is_impaired();
+                    let skips_fallbacks = works && !rounds.is_multiple_of(FALLBACK_ROUNDS);
+                    self.open_others(Some(*index), if skips_fallbacks { *index } else { self.candidates.len() }).await
                 };
                 let round = tokio::select! {
                     opened = probing => Ok(opened),
@@ -117,7 +127,7 @@ impl Failover {
                     sleep_until(ready_at).await;
                 }
                 self.attempted_at = Instant::now();
-                self.open_others(None).await
+                self.open_others(None, self.candidates.len()).await
             };
             let before = current.as_ref().map(|(index, _)| *index);
             current = self.choose(current, opened);
@@ -125,14 +135,19 @@ impl Failover {
         }
     }
 
-    async fn open_others(&self, in_use: Option<usize>) -> Vec<(usize, Opened)> {
+    fn final_block(&self) -> u32 {
+        self.blocks.borrow().heads.as_ref().map_or(0, |heads| heads.finalized.header.number)
+    }
+
+    /// Opens a session to each of the first `count` endpoints.
+    async fn open_others(&self, in_use: Option<usize>, count: usize) -> Vec<(usize, Opened)> {
         // An endpoint that hangs must not turn a lost connection into an outage. So a round for waiting clients includes the
         // endpoints in a short backoff, and ends soon after its first success.
         let is_urgent = in_use.is_none() && self.blocks.borrow().heads.is_some();
         let now = Instant::now();
         let latest = if is_urgent { now + BACKOFF.1 } else { now };
         let mut opening = FuturesUnordered::new();
-        for (index, candidate) in self.candidates.iter().enumerate() {
+        for (index, candidate) in self.candidates.iter().enumerate().take(count) {
             let ready_at = self.endpoints.ready_at(index, now);
             if Some(index) != in_use && ready_at <= latest {
                 opening.push(async move {
@@ -205,8 +220,7 @@ impl Failover {
             return Err((FailureClass::WrongChain, reason));
         }
         session.catch_up();
-        let finalized = self.blocks.borrow().heads.as_ref().map_or(0, |heads| heads.finalized.header.number);
-        if session.best.last.number < finalized {
+        if session.best.last.number < self.final_block() {
             if self.served_at.elapsed() < FINALITY_KEPT {
                 return Err((FailureClass::Stale, "it lags behind the last final block".to_owned()));
             }

@@ -40,6 +40,9 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of unanswered calls. The other ones wait in the fair queue, and not in the node's.
 const IN_FLIGHT_MAX: usize = 32;
 
+/// Time after a pause in which reads are still joined, so that the backlog does not cause the next refusal.
+const BACKLOG_TIME: Duration = Duration::from_secs(5);
+
 /// Time between two log lines about refusals of one method.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -290,7 +293,8 @@ impl Upstream {
                     Lane::Read => connection.provider.limiter.budget().ready_at(now),
                 };
                 if ready_at <= now {
-                    return (connection, is_short);
+                    let had_pause = connection.provider.limiter.budget().is_paused_after(now - BACKLOG_TIME);
+                    return (connection, is_short || had_pause);
                 }
                 wake_at = Some(ready_at);
             }

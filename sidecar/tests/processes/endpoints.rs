@@ -68,3 +68,32 @@ fn development_chain_can_have_any_clock() {
     let pod = start(&chain, vec![rewriting(&chain, &[OLD_CLOCK])]);
     assert_eq!(set_weights(&pod, "a").status, 200);
 }
+
+#[test]
+fn other_checks_remain_while_the_metagraph_is_unreadable() {
+    // `hotkeys` in the metadata becomes `hotkeyz`.
+    const NO_HOTKEYS: (&str, &str) = ("1c686f746b657973", "1c686f746b65797a");
+    let chain = start_chain();
+    let unreadable = NetworkConfig { endpoints: vec![rewriting(&chain, &[NO_HOTKEYS])], ..network(&chain) };
+    let mut pod = Pod::new("miner", 1);
+    let policy = pod.path("policy.json");
+    std::fs::write(&policy, r#"{"weights": {"min_count": 2}}"#).unwrap();
+    pod.configure(&unreadable);
+    pod.run_with(&["--signer-policy", policy.to_str().unwrap()]);
+    until("the signer", || (state(&pod) == Some(SignerState::Held)).then_some(()));
+    let weights = json!({"hotkeys": [pod.hotkey, sidecar_util::Hotkey::from([9; 32])], "weights": [1, 1]});
+    let answer = pod.post("/v1/weights", &[], &weights).unwrap();
+    assert!(answer.body.to_string().contains("cannot be checked"), "{}", answer.body);
+
+    let behind = vec![rewriting(&chain, &[NO_HOTKEYS, OLD_CLOCK, WITH_PEERS])];
+    for (network, problem) in [
+        (NetworkConfig { endpoints: behind, ..unreadable.clone() }, "NodeBehind"),
+        (NetworkConfig { subnet_registered_at: Some(999), ..unreadable.clone() }, "SubnetReplaced"),
+        (NetworkConfig { genesis_hash: Some(sidecar_util::BlockHash([1; 32])), ..unreadable }, "GenesisMismatch"),
+    ] {
+        pod.configure(&network);
+        pod.until(problem, |status| status.chain.error.as_ref().is_some_and(|error| error.starts_with(problem)));
+        assert_eq!(pod.post("/v1/commitments", &[], &json!({"text": problem})).unwrap().status, 503, "{problem}");
+    }
+    assert_eq!(chain.rpc().nonce(&pod.hotkey.to_string()), 0);
+}

@@ -1,7 +1,8 @@
 //! The rate at which an endpoint accepts calls. The code is pure and gets the time as an argument.
 //!
-//! Endpoints do not publish their limits. So the budget is unlimited until a call is refused. It then is a token bucket
-//! whose rate falls with each refusal, stays for a while, and then grows with each accepted call to find a raised limit.
+//! Endpoints do not publish their limits, and they also refuse calls when they are overloaded or when other programs share the
+//! address. So a single refusal only causes a pause. If refusals repeat under load, the budget becomes a token bucket. Its rate
+//! falls with each such refusal, stays for a while, grows to find a raised limit, and finally expires.
 //!
 //! The cost of a refusal decides how the rate is estimated:
 //!
@@ -30,12 +31,14 @@ struct Tuning {
     hold_max: Duration,
     /// Growth of the rate with each accepted call. Under full load, 0.02 is 2 % a second at any rate.
     increase: f64,
-    /// Time after the end of a hold at which an estimate from errors is dropped.
+    /// Time after the end of a hold at which an estimate expires.
     forget_after: Duration,
+    /// Whether a single refusal already lowers the rate for a short time.
+    slows_at_once: bool,
 }
 
-/// A gateway repeats refused calls and needs the whole limit. The first error shows only the size of a burst, so the rate grows
-/// until the second one.
+/// A gateway repeats refused calls and needs the whole limit. The first estimate shows only the size of a burst, so the rate grows
+/// until the next error.
 const GATEWAY: Tuning = Tuning {
     rate_min: 0.2,
     restart_max: f64::INFINITY,
@@ -44,6 +47,7 @@ const GATEWAY: Tuning = Tuning {
     hold_max: Duration::from_mins(32),
     increase: 0.02,
     forget_after: Duration::from_mins(5),
+    slows_at_once: false,
 };
 
 /// For a client, one refusal fails a whole connection or refresh. So it stays just below the public rate for long enough
@@ -56,6 +60,7 @@ const CLIENT: Tuning = Tuning {
     hold_max: Duration::from_secs(30),
     increase: 0.1,
     forget_after: Duration::from_secs(90),
+    slows_at_once: true,
 };
 
 /// Share of the rate that is left after an error.
@@ -80,6 +85,12 @@ const WINDOW_HOLD_MAX: Duration = Duration::from_mins(160);
 
 /// Share of a window's rate that must be in use for it to grow. A rate that nobody needs is never tested.
 const USED_UP: f64 = 0.8;
+
+/// A refusal at less than this share of the present rate was not caused by that rate.
+const LOADED_SHARE: f64 = 0.5;
+
+/// Fewer calls a second cannot have filled a window. This is half of the documented limit of public endpoints.
+const WINDOW_LOAD_MIN: f64 = 0.5;
 
 /// Pause after a refusal. It doubles with each refusal in a row, unless the endpoint names a pause.
 pub const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -129,6 +140,7 @@ pub struct Budget {
     counted_at: Instant,
     /// End of the last pause.
     resumes_at: Instant,
+    was_refused: bool,
     refusals_in_a_row: u32,
     /// Number of accepted calls in each second of the longest window, oldest first.
     accepted: VecDeque<(Instant, u32)>,
@@ -156,6 +168,7 @@ impl Budget {
             tokens: pace.burst,
             counted_at: now,
             resumes_at: now,
+            was_refused: false,
             refusals_in_a_row: 0,
             accepted: VecDeque::new(),
         }
@@ -166,6 +179,11 @@ impl Budget {
         Some(self.pace.rate).filter(|rate| rate.is_finite())
     }
 
+    /// Whether refusals have lowered the rate.
+    pub fn is_throttled(&self) -> bool {
+        self.estimate.is_some()
+    }
+
     /// Whether the endpoint refuses all calls, or has asked for a pause that is longer than clients should wait.
     pub fn is_blocked(&self, now: Instant) -> bool {
         self.refusals_in_a_row >= REFUSALS_MAX || self.resumes_at > now + LONG_WAIT
@@ -173,7 +191,7 @@ impl Budget {
 
     /// Whether a refusal has caused a pause that ends after this time.
     pub fn is_paused_after(&self, time: Instant) -> bool {
-        self.estimate.is_some() && self.resumes_at > time
+        self.was_refused && self.resumes_at > time
     }
 
     /// The earliest time for the next call.
@@ -187,14 +205,10 @@ impl Budget {
     }
 
     fn time_of_tokens(&mut self, needed: f64, now: Instant) -> Instant {
-        // Without its estimate, the next burst would fill a window again.
-        let is_over = |estimate: &mut Estimate| {
-            estimate.window.is_none() && now > estimate.hold_until.max(self.resumes_at) + self.tuning.forget_after
-        };
-        if self.estimate.take_if(is_over).is_some() {
+        if self.estimate.take_if(|estimate| now > estimate.hold_until + self.tuning.forget_after).is_some() {
             self.pace = self.configured;
         }
-        let Some(rate) = self.rate() else { return now };
+        let Some(rate) = self.rate() else { return if self.was_refused { now.max(self.resumes_at) } else { now } };
         let idle = now.saturating_duration_since(self.counted_at);
         self.tokens = (self.tokens + idle.as_secs_f64() * rate).min(self.pace.burst);
         self.counted_at += idle;
@@ -241,13 +255,16 @@ impl Budget {
     fn record_refusal(&mut self, now: Instant, asked: Option<Duration>, window: Option<Duration>) {
         let free_at = self.ready_at(now);
         // Refusals that arrive during a pause belong to calls that were sent together, and count once.
-        let is_new = self.estimate.is_none() || now >= self.resumes_at;
+        let is_new = !self.was_refused || now >= self.resumes_at;
         let pause = if is_new { PAUSE_MIN * 2_u32.pow(self.refusals_in_a_row) } else { Duration::ZERO };
+        let filled_window = window.filter(|window| self.has_filled(*window, now));
+        let is_too_fast = self.tuning.slows_at_once || (window.is_none() && self.is_too_fast(now));
         self.resumes_at = self.resumes_at.max(now + asked.unwrap_or(pause));
-        match window {
-            Some(window) => self.estimate_window(window, now),
-            None if is_new => self.estimate_rate(now),
-            None => {}
+        self.was_refused = true;
+        match filled_window {
+            Some(window) if is_new => self.estimate_window(window, now),
+            None if is_new && is_too_fast => self.estimate_rate(now),
+            _ => {}
         }
         self.pace.rate = self.pace.rate.max(self.tuning.rate_min).min(self.configured.rate);
         if is_new {
@@ -259,6 +276,30 @@ impl Budget {
             self.counted_at = self.counted_at.max(free_at);
         }
         self.tokens = 1.0;
+    }
+
+    /// Whether our own calls explain a refusal with a long pause.
+    fn has_filled(&self, window: Duration, now: Instant) -> bool {
+        // The pause may be only the rest of a window.
+        let window = window.max(USUAL_WINDOW);
+        let load = self.accepted_rate(window, now);
+        // Refusals without an accepted call between them are one event.
+        let has_resumed = self.accepted.back().is_some_and(|(second, _)| *second >= self.resumes_at);
+        match self.estimate {
+            _ if !has_resumed => false,
+            Some(Estimate { window: Some(_), .. }) => load >= LOADED_SHARE * self.pace.rate,
+            Some(_) => load >= WINDOW_LOAD_MIN,
+            None => load >= WINDOW_LOAD_MIN && self.was_refused && now <= self.resumes_at + window,
+        }
+    }
+
+    /// Whether our own calls explain an error.
+    fn is_too_fast(&self, now: Instant) -> bool {
+        let is_repeated = self.was_refused && now <= self.resumes_at + RECENT;
+        match self.estimate {
+            Some(_) => is_repeated || self.accepted_rate(RECENT, now) >= LOADED_SHARE * self.pace.rate,
+            None => is_repeated && self.refusals_in_a_row == 0,
+        }
     }
 
     /// Lowers the rate by one step after an error.

@@ -138,8 +138,9 @@ impl RequestLimiter {
     /// The time of the next allowed request, or `None` if the endpoint is not limited.
     pub fn limited_until(&self) -> Option<Instant> {
         let mut budget = self.budget();
-        let ready_at = budget.ready_at(Instant::now());
-        budget.rate().and(Some(ready_at))
+        let now = Instant::now();
+        let ready_at = budget.ready_at(now);
+        (budget.rate().is_some() || budget.is_paused_after(now)).then_some(ready_at)
     }
 
     /// Time until the next allowed request.

@@ -19,6 +19,7 @@ use sidecar_transport::request_limiter::{RequestLimiter, RequestLimiters};
 use sidecar_transport::websocket::{self, Failure, WsClient};
 use sidecar_util::Endpoint;
 use tokio::time::{Instant, sleep_until, timeout};
+use tracing::{info, warn};
 
 use crate::metrics::Metrics;
 use crate::{Config, Json, error};
@@ -83,6 +84,8 @@ pub(crate) struct Provider {
     pub(crate) call_timeout: Duration,
     pub(crate) limiter: Arc<RequestLimiter>,
     pub(crate) metrics: Arc<Metrics>,
+    /// What the log last said about throttling.
+    is_throttled: AtomicBool,
 }
 
 impl Provider {
@@ -96,6 +99,7 @@ impl Provider {
                 call_timeout: config.call_timeout,
                 limiter,
                 metrics: metrics.clone(),
+                is_throttled: AtomicBool::new(false),
             })
         };
         config.endpoints.iter().map(provider).collect()
@@ -105,6 +109,17 @@ impl Provider {
     pub(crate) async fn pace(&self) {
         let at = self.limiter.budget().spend(Instant::now());
         sleep_until(at).await;
+    }
+
+    fn log_throttling(&self) {
+        let (budget, endpoint) = (self.limiter.budget(), &self.endpoint);
+        match (self.is_throttled.swap(budget.is_throttled(), Ordering::Relaxed), budget.is_throttled()) {
+            (false, true) => {
+                warn!(%endpoint, calls_per_second = budget.rate(), "throttling started after repeated refusals");
+            }
+            (true, false) => info!(%endpoint, "throttling ended"),
+            _ => {}
+        }
     }
 
     /// A text from the endpoint, in a form that logs and clients may see.
@@ -229,6 +244,7 @@ impl Connection {
         let parse =
             |error: &ErrorObjectOwned| Refusal::parse(error.code(), error.message(), error.data().map(RawValue::get));
         let refusal = self.provider.limiter.record(method, answer.as_ref().err().and_then(parse));
+        self.provider.log_throttling();
         if let (Err(error), Some(Refusal { scope, pause })) = (&answer, refusal) {
             self.provider.metrics.refusals.inc();
             return Err(match scope {

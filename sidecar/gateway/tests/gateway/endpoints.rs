@@ -51,6 +51,21 @@ async fn an_endpoint_that_lags_is_not_used() {
 }
 
 #[tokio::test]
+async fn a_fallback_is_probed_when_the_endpoint_in_use_stalls_and_not_before() {
+    let (first, second) = (Chain::start().await, Chain::start().await);
+    let probe_interval = Duration::from_secs(2);
+    let gateway = start(Config { probe_interval, ..config(&[first.server.url(), second.server.url()]) }).await;
+    gateway.wait_for_endpoint(first.server).await;
+    for _ in 0..45 {
+        first.blocks(1).await;
+        tokio::time::sleep(probe_interval / 20).await;
+    }
+    assert_eq!(second.calls("chain_getBlockHash").await, 1);
+    second.blocks(60).await;
+    gateway.wait_for_endpoint(second.server).await;
+}
+
+#[tokio::test]
 async fn finality_does_not_go_back_with_a_change_of_the_endpoint() {
     let (mut first, second) = (Chain::start().await, Chain::start().await);
     first.blocks(10).await;

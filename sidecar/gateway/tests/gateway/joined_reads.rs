@@ -19,7 +19,7 @@ async fn start() -> (Chain, Server) {
     (chain, gateway)
 }
 
-/// Makes the endpoint demand a pause, in which the next reads wait. The gateway then makes about one call a second.
+/// Makes the endpoint demand a pause, in which the next reads wait.
 async fn pause(chain: &Chain, gateway: Server) {
     let before = gateway.metric(&["upstream_refusals"]).await;
     chain.fault(json!({"kind": "rate_limit", "per_second": 0, "retry_after": 3, "times": 1})).await;
@@ -115,7 +115,8 @@ async fn an_endpoint_without_the_method_gets_single_reads() {
 
 #[tokio::test]
 async fn a_budget_for_storage_work_gets_smaller_calls() {
-    let (chain, gateway) = start().await;
+    let chain = Chain::start().await;
+    let gateway = chain.gateway_with(|config| config.rate = Some(1.0)).await;
     let mut reads = single_reads(7);
     reads.push(("state_getStorage", json!([format!("{TEMPO}0100")])));
     // Only calls with up to four keys pass. A read that waited for the pause of a larger one would never end.

@@ -7,9 +7,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use jsonrpsee::RpcModule;
 use jsonrpsee::types::ErrorObjectOwned;
+use reqwest::Method;
 use serde_json::json;
 
-use crate::lab::{Chain, NUMBER, Server, account, config, distinct_key, start, until};
+use crate::lab::{Chain, NUMBER, Server, account, config, distinct_key, http, start, until};
 
 #[tokio::test]
 async fn clients_do_not_see_refusals() {
@@ -35,8 +36,20 @@ async fn refusals_of_providers_and_of_a_storage_budget_are_repeated() {
         chain.fault(json!({"kind": kind, "per_second": 0, "code": code, "times": 1})).await;
         client.call("state_getStorage", distinct_key(number)).await;
         assert_eq!(gateway.metric(&["upstream_refusals"]).await, u64::from(number));
-        assert_eq!(is_paced(gateway).await, kind == "rate_limit");
+        assert!(!is_paced(gateway).await);
     }
+}
+
+#[tokio::test]
+async fn a_limit_for_http_requests_does_not_slow_the_gateway() {
+    let chain = Chain::start().await;
+    chain.fault(json!({"kind": "rate_limit", "per_window": 1, "http_only": true})).await;
+    let gateway = chain.gateway().await;
+    let client = gateway.client().await;
+    join_all((0..200).map(|number| client.call("state_getStorageHash", distinct_key(number)))).await;
+    assert_eq!(gateway.metric(&["upstream_refusals"]).await, 0);
+    let call = json!({"jsonrpc": "2.0", "id": 1, "method": "system_health"});
+    assert_eq!(http(Method::POST, format!("http://{}", chain.server.0), &call).await.0, 429);
 }
 
 async fn is_paced(gateway: Server) -> bool {
@@ -58,15 +71,15 @@ async fn a_read_on_a_websocket_outlasts_the_refusals_that_end_one_over_http() {
 }
 
 #[tokio::test]
-async fn a_window_with_a_pause_is_filled_once() {
+async fn a_window_with_a_pause_is_filled_only_twice() {
     let chain = Chain::start().await;
     let gateway = chain.gateway().await;
     let client = gateway.client().await;
     chain.fault(json!({"kind": "rate_limit", "per_window": 50, "window_s": 10, "retry_after": 10})).await;
-    for number in 0..120 {
+    for number in 0..170 {
         client.call("state_getStorageHash", distinct_key(number)).await;
     }
-    assert_eq!(gateway.metric(&["upstream_refusals"]).await, 1);
+    assert_eq!(gateway.metric(&["upstream_refusals"]).await, 2);
     assert!((4.0..5.0).contains(&rate(gateway).await));
 }
 
@@ -85,7 +98,7 @@ async fn close_code_1008_is_a_refusal_and_no_outage() {
     };
     assert_eq!(tokio::join!(client.call("state_getStorage", json!([NUMBER])), watch).0, "0x01000000");
     assert_eq!(gateway.metric(&["upstream_refusals"]).await, 4);
-    assert!(is_paced(gateway).await);
+    assert!(!is_paced(gateway).await);
 }
 
 #[tokio::test]
@@ -99,7 +112,7 @@ async fn the_reason_of_close_code_1008_is_shown() {
 #[tokio::test]
 async fn a_read_that_is_sent_again_keeps_its_place_and_gets_the_newest_block() {
     let chain = Chain::start().await;
-    let gateway = chain.gateway().await;
+    let gateway = chain.gateway_with(|config| config.rate = Some(1.0)).await;
     let (first, others) = (gateway.client().await, gateway.client().await);
     // Nothing is sent until the test has queued all reads, and one call a second afterwards.
     chain.fault(json!({"kind": "rate_limit", "per_second": 0, "retry_after": 5, "times": 1})).await;
@@ -145,18 +158,16 @@ async fn an_expensive_call_delays_no_other_call() {
 }
 
 #[tokio::test]
-async fn a_method_that_always_gets_the_error_of_a_rate_limit_stops_lowering_the_rate() {
+async fn a_method_that_always_gets_the_error_of_a_rate_limit_does_not_lower_the_rate() {
     let chain = Chain::start().await;
     let gateway = chain.gateway().await;
     let client = gateway.client().await;
     chain.fault(json!({"kind": "rate_limit", "per_second": 0, "methods": ["state_getKeys"]})).await;
-    let mut rates = Vec::new();
     for number in 0..2 {
         assert_eq!(gateway.error_over_http("state_getKeys", json!(["0x26"])).await["code"], -32005);
         client.call("state_getStorage", distinct_key(number)).await;
-        rates.push(rate(gateway).await);
+        assert!(!is_paced(gateway).await);
     }
-    assert!(rates[0] < rates[1], "{rates:?}");
 }
 
 #[tokio::test]

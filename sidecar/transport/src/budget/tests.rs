@@ -4,10 +4,51 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_mins(1);
 
 #[test]
-fn only_a_recent_refusal_causes_pacing() {
+fn a_stray_refusal_costs_only_its_pause() {
+    type Refuse = fn(&mut Budget, Instant);
+    let refusals: [(Refuse, u32); 3] = [
+        (|budget, now| budget.record_refused(now, None), 1),
+        (|budget, now| budget.record_refused(now, Some(15 * SECOND)), 15),
+        (Budget::record_closed, 1),
+    ];
+    // A busy gateway with rare refusals, and a quiet one with frequent refusals.
+    for (calls, gap) in [(3000, SECOND / 10), (5, 6 * SECOND)] {
+        for (refuse, pause) in refusals {
+            let mut now = Instant::now();
+            let mut budget = Budget::of_gateway(None, 20, now);
+            for _ in 0..4 {
+                for _ in 0..calls {
+                    now += gap;
+                    budget.record_accepted(now);
+                }
+                refuse(&mut budget, now);
+                assert_eq!([(); 20].map(|()| budget.spend(now)), [now + pause * SECOND; 20]);
+                // The overload outlasts the first pause.
+                now += pause * SECOND;
+                refuse(&mut budget, now);
+                now = budget.ready_at(now);
+                assert_eq!(budget.rate(), None);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_client_forgets_a_stray_pause_within_minutes() {
+    let (mut budget, now) = (Budget::default(), Instant::now());
+    budget.record_refused(now, Some(15 * SECOND));
+    budget.ready_at(now + 3 * MINUTE);
+    assert_eq!(budget.rate(), None);
+}
+
+#[test]
+fn only_recent_refusals_cause_pacing() {
     let start = Instant::now();
     let mut budget = Budget::of_gateway(None, 20, start);
     assert!((0..1000).all(|_| budget.spend(start) == start));
+    budget.record_refused(start, None);
+    let start = start + SECOND;
+    budget.record_accepted(start);
     budget.record_refused(start, None);
     assert_eq!([(); 2].map(|()| (budget.spend(start) - start).as_secs()), [1, 2]);
     let later = start + GATEWAY.forget_after + 2 * SECOND;
@@ -166,9 +207,9 @@ fn a_busy_gateway_uses_most_of_each_limit_with_ever_fewer_refusals() {
 fn a_window_is_not_filled_again_after_its_first_minutes() {
     for limit in [Limit::WindowWithPause(40), Limit::WindowWithPause(100), Limit::WindowThatCloses(100)] {
         let mut simulation = Simulation::new(limit);
-        let (_, refusals) = simulation.run(3 * MINUTE);
+        let (_, refusals) = simulation.run(4 * MINUTE);
         // Each attempt to connect to a full window is refused.
-        assert!(refusals <= if matches!(limit, Limit::WindowThatCloses(_)) { 6 } else { 2 }, "{limit:?}: {refusals}");
+        assert!(refusals <= if matches!(limit, Limit::WindowThatCloses(_)) { 12 } else { 3 }, "{limit:?}: {refusals}");
         let (share, refusals) = simulation.run(15 * MINUTE);
         assert!(share > 0.85 && refusals == 0, "{limit:?}: {share}, {refusals}");
     }
@@ -191,14 +232,18 @@ fn a_raised_limit_is_found() {
 }
 
 #[test]
-fn a_quiet_day_does_not_raise_the_rate_of_a_window() {
+fn an_unused_estimate_ignores_refusals_and_expires() {
     let mut simulation = Simulation::new(Limit::WindowWithPause(100));
     simulation.run(3 * MINUTE);
-    for _ in 0..8640 {
-        simulation.now += 10 * SECOND;
-        simulation.budget.record_accepted(simulation.now);
-    }
-    assert!(simulation.budget.rate().unwrap() < 100.0 / 60.0);
+    let Simulation { mut budget, mut now, .. } = simulation;
+    let learned = budget.rate().unwrap();
+    let rates = [(); 6].map(|()| {
+        now += 5 * MINUTE;
+        budget.record_accepted(now);
+        budget.record_refused(now, Some(15 * SECOND));
+        budget.rate()
+    });
+    assert_eq!((&rates[..4], rates[5]), (&[Some(learned); 4][..], None));
 }
 
 #[test]
