@@ -151,19 +151,20 @@ def test_fiber_gets_no_hotkey_for_the_public_file_of_another(validator: Node) ->
     assert "OtherHotkey" in program("chain_utils.load_hotkey_keypair('other', 'other')")["text"]
 
 
-@pytest.mark.parametrize(
-    ("path", "content", "cause"),
-    [
-        ("bittensor_wallet-99.0.dist-info/METADATA", "Name: bittensor-wallet\nVersion: 99.0\n", "99.0 (its major"),
-        ("bittensor_wallet.py", "class Keypair: ...\nclass errors: ConfigurationError = OSError", "attribute 'sign'"),
-    ],
-    ids=["unknown version", "missing method"],
-)
-def test_unsupported_library_ends_the_import(
-    validator: Node, tmp_path: Path, path: str, content: str, cause: str
-) -> None:
-    (tmp_path / path).parent.mkdir(exist_ok=True)
-    (tmp_path / path).write_text(content)
+def test_unknown_major_version_sets_weights_with_a_warning(validator: Node, tmp_path: Path) -> None:
+    (tmp_path / "bittensor-12.0.0.dist-info").mkdir()
+    (tmp_path / "bittensor-12.0.0.dist-info/METADATA").write_text("Name: bittensor\nVersion: 12.0.0\n")
+    program = validator.driver("bittensor-11", "sdk-11", PYTHONPATH=str(tmp_path))
+
+    assert program("set_weights_with_sdk()")["success"]
+    assert validator.world.chain.weights()[0]
+    assert "warning: the hook is not tested with bittensor 12.0.0" in program.log.read_text()
+    assert validator.wallet()["last_refusal"] is None
+
+
+def test_unsupported_library_ends_the_import(validator: Node, tmp_path: Path) -> None:
+    cause = "attribute 'sign'"
+    (tmp_path / "bittensor_wallet.py").write_text("class Keypair: ...\nclass errors: ConfigurationError = OSError")
     program = validator.run(python("bittensor-10"), TESTS / "programs/sign.py", PYTHONPATH=str(tmp_path))
 
     assert program.finish() == 1

@@ -14,7 +14,7 @@ from mycelium_hook import HookError, extrinsics, fallback, finney, keypairs, loc
 
 
 class Library(NamedTuple):
-    """A package, the major versions that the hook supports, and the function that patches its module."""
+    """A package, the major versions that the hook is tested with, and the function that patches its module."""
 
     package: str
     majors: tuple[str, ...]
@@ -31,12 +31,15 @@ def patch(name: str, module: Any) -> None:
         version = "unknown"
     reports.library(library.package, version)
 
-    if version != "unknown" and version.partition(".")[0] not in library.majors:
-        raise _unsupported(library, version, "its major version is unknown")
     try:
         library.patch(module)
     except (AttributeError, ImportError, TypeError) as error:
         raise _unsupported(library, version, str(error)) from error
+    if version != "unknown" and version.partition(".")[0] not in library.majors:
+        reports.log(
+            f"warning: the hook is not tested with {library.package} {version}. "
+            "Check that weights still arrive, and upgrade Mycelium when you can"
+        )
 
 
 def _unsupported(library: Library, version: str, cause: str) -> HookError:

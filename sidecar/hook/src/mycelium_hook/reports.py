@@ -92,8 +92,13 @@ def library(name: str, version: str) -> None:
 def refusal(text: str) -> None:
     """Report a refusal. It also goes to stderr, because programs often hide exceptions."""
     if _reporter.add({"refusal": _shorten(text, _REFUSAL_BYTES_MAX)}):
-        with contextlib.suppress(OSError):
-            os.write(2, f"mycelium: {text}\n".encode(errors="replace"))
+        log(text)
+
+
+def log(text: str) -> None:
+    """Write a line to stderr."""
+    with contextlib.suppress(OSError):
+        os.write(2, f"mycelium: {text}\n".encode(errors="replace"))
 
 
 def _shorten(text: str, bytes_max: int) -> str:
