@@ -97,10 +97,10 @@ impl App {
     /// because its members wait for each other during the bootstrap.
     pub(crate) fn not_ready(&self) -> Option<ChainProblem> {
         let view = self.subnet.chain.view();
-        match (&view.problem, &view.metagraph) {
-            (Some(problem), Some(_)) if problem.is_configuration() => Some(problem.clone()),
-            (_, Some(_)) => None,
-            (problem, None) => Some(problem.clone().unwrap_or(ChainProblem::Connecting)),
+        match (&view.problem, view.has_found_subnet()) {
+            (Some(problem), true) if problem.is_configuration() => Some(problem.clone()),
+            (_, true) => None,
+            (problem, false) => Some(problem.clone().unwrap_or(ChainProblem::Connecting)),
         }
     }
 }

@@ -514,8 +514,8 @@ impl Signer {
         taken.map_err(|wait| Refusal::Rate { operation: operation.name(), wait })
     }
 
-    /// Nobody else was seen to sign, and the chain has been read once. The metagraph need not be current: it gets old while
-    /// finality stalls or a rate limit holds it back, and the submitter reads what it needs by itself.
+    /// Nobody else was seen to sign, and the chain has been read once. The metagraph may be old or unreadable, because the
+    /// submitter reads what it needs by itself.
     fn clear(&self) -> Result<(), Refusal> {
         if self.is_mounted() {
             return Ok(());
@@ -524,7 +524,7 @@ impl Signer {
             return Err(Refusal::Foreign(finding));
         }
         let view = self.chain.view();
-        if view.metagraph.is_some() {
+        if view.has_found_subnet() {
             return Ok(());
         }
         let problem = view.problem.as_ref().map_or_else(|| "no metagraph yet".to_owned(), ToString::to_string);

@@ -74,8 +74,9 @@ impl ChainFacts {
     fn of(view: &ChainView) -> Option<Facts> {
         // The last metagraph of a removed subnet is not valid any more.
         let gone = view.problem.as_ref().is_some_and(ChainProblem::is_configuration);
-        let metagraph = view.metagraph.clone().filter(|_| !gone)?;
-        Some(Facts { metagraph, read_at: view.refreshed_at?, is_outage: view.problem.is_some() })
+        let metagraph = view.roles().cloned().filter(|_| !gone)?;
+        let read_at = view.unreadable.as_ref().map(|unreadable| unreadable.read_at).or(view.refreshed_at)?;
+        Some(Facts { metagraph, read_at, is_outage: !view.is_following() })
     }
 }
 
@@ -91,6 +92,9 @@ impl StakeFacts for ChainFacts {
                 Some(facts) => return Ok(facts.metagraph),
                 None => ChainProblem::Connecting,
             },
+            Err(ChainProblem::MetagraphUnreadable { .. }) if let Some(facts) = self.held() => {
+                return Ok(facts.metagraph);
+            }
             Err(problem) => problem,
         };
         Err(FactsError { reason: problem.reason(), detail: problem.to_string() })

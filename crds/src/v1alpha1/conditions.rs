@@ -209,6 +209,8 @@ pub mod reason {
     pub const HOTKEY_SHARED: &str = "HotkeyShared";
     /// The sidecar signs, but the previous pod seems to set weights too, from a machine that is cut off.
     pub const PREVIOUS_POD_ACTIVE: &str = "PreviousPodActive";
+    /// The chain's runtime lacks something that the metagraph needs. Signing continues.
+    pub const METAGRAPH_UNREADABLE: &str = "MetagraphUnreadable";
     /// The sidecar signs, but cannot write its journal.
     pub const JOURNAL_IN_MEMORY: &str = "JournalInMemory";
     /// The resource is being deleted.

@@ -156,11 +156,13 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
             || (is_new && [reason::POD_STARTING, reason::REPLACING].contains(&&*problem.reason))
     };
     let of_pod = [reason::POD_FAILING, reason::POD_STARTING, reason::REPLACING, reason::INSTALLING];
+    let unreadable = only(c::CHAIN_SYNCED, Warning, &[reason::METAGRAPH_UNREADABLE]);
+    let is_cut_off = sidecar.is_some_and(|sidecar| !sidecar.synced) && unreadable.is_none();
     let candidates = [
         ready.clone().filter(|ready| !is_about_weights(ready) && !of_pod.contains(&&*ready.reason)),
         rollback(node),
         ready.clone().filter(|ready| !is_about_weights(ready) && !is_passing(ready)),
-        sidecar.filter(|sidecar| !sidecar.synced).map(|_| Problem::new(Failing, SIDECAR_NOT_SYNCED, not_synced)),
+        is_cut_off.then(|| Problem::new(Failing, SIDECAR_NOT_SYNCED, not_synced)),
         ready.filter(is_passing).map(|ready| Problem { health: Warning, ..ready }),
         // A new sidecar waits for its Lease, so only `Ready` knows when the other reasons have lasted too long.
         only(c::SIGNING, Failing, &[FOREIGN_SIGNER]),
@@ -172,6 +174,7 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
             .filter(|problem| [reason::PREVIOUS_POD_ACTIVE, reason::JOURNAL_IN_MEMORY].contains(&&*problem.reason)),
         // `Signing` shows whether the second signer is still there.
         unmet(c::WALLET_REQUESTS, Warning).filter(|refusal| !refusal.message.starts_with(FOREIGN_SIGNER)),
+        unreadable,
         only(c::WEIGHTS_CURRENT, Failing, &[reason::WEIGHTS_STALE]),
         only(c::WEIGHTS_CURRENT, Warning, &[reason::WEIGHTS_NEVER_SET]),
         late_weights(node, now),

@@ -207,7 +207,9 @@ class Node:
         def ready() -> bool:
             assert self.sidecar.popen.poll() is None, "the sidecar has ended"
             with contextlib.suppress(OSError):
-                return bool(self.get("/v1/status")["neuron"]) and (self.wallets / "default/coldkeypub.txt").exists()
+                status = self.get("/v1/status")
+                has_subnet = bool(status["neuron"]) or "MetagraphUnreadable" in str(status["chain"]["error"])
+                return has_subnet and (self.wallets / "default/coldkeypub.txt").exists()
             return False
 
         until("the sidecar", ready)

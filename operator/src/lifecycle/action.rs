@@ -116,7 +116,8 @@ fn converge(
         DisruptionReason::Upgrade
     };
 
-    let can_finish = assessment.watchdog.hindrance.is_none() && target.source_of(pod).is_some();
+    let can_finish =
+        assessment.watchdog.hindrance.is_none() && !facts.chain.is_unreadable() && target.source_of(pod).is_some();
     if reason == DisruptionReason::Upgrade && assessment.phase.is_trial() && can_finish {
         return Action::FinishTrial;
     }

@@ -36,7 +36,7 @@ pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessme
         failed: target.barred().iter().filter_map(id_of).collect(),
         proven: history.previous.as_ref().map(|previous| id(&previous.pod, &working.pod, &name)),
         is_urgent: facts.is_requested(labels::UPDATE_NOW),
-        is_hindered: assessment.watchdog.hindrance.is_some(),
+        is_hindered: assessment.watchdog.hindrance.is_some() || facts.chain.is_unreadable(),
     };
     let Some((chosen, id)) = target.chosen().and_then(|chosen| Some((chosen, id_of(chosen)?))) else { return changes };
     match chosen.entry_in(history) {

@@ -306,6 +306,9 @@ fn awaits_first_pod(facts: &Facts<'_>, history: &History, assessment: &Assessmen
     if pod_health::cannot_pull(pod) || pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) {
         return false;
     }
+    if facts.chain.is_unreadable() {
+        return !pod_health::is_ready(pod);
+    }
     let status = &assessment.watchdog;
     let Some(started) = status.started_block else { return true };
     facts.block() < started + facts.epochs(FIRST_POD_EPOCHS) && !watchdog::is_version_key_raised(status)

@@ -46,10 +46,10 @@ pub(super) async fn accept(ctx: &Context, network: &Network) -> Result<(Endpoint
     Ok((next, verdict))
 }
 
-/// A netuid that the chain has reused is no fault of the endpoint.
+/// A reused netuid or a new runtime is no fault of the endpoint.
 fn serves_chain(state: &ChainState) -> bool {
     match &state.problem {
-        Some(problem) => problem.reason == reason::SUBNET_REPLACED,
+        Some(problem) => problem.reason == reason::SUBNET_REPLACED || state.is_unreadable(),
         None => state.metagraph.is_some(),
     }
 }

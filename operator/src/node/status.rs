@@ -58,6 +58,7 @@ pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outc
                 let neuron = weights::with_time(node, neuron_status(neuron, metagraph), now);
                 weights::with_due(neuron, metagraph, lifecycle.watchdog.as_ref())
             }),
+            None if observed.chain.is_unreadable() => None,
             None => node.status.neuron.clone(),
         },
         lost_commits: weights::lost_commits(node, observed, neuron),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crds::v1alpha1::Network;
+use crds::v1alpha1::conditions::reason;
 use kube::ResourceExt as _;
 use parking_lot::Mutex;
 use sidecar_metagraph::{At, ChainConfig, ChainProblem, ChainView, Connect, Querier};
@@ -28,7 +29,7 @@ pub(crate) struct ChainState {
     /// Block in which the subnet of `metagraph` was registered.
     pub(crate) registered_at: Option<u64>,
     pub(crate) spec_version: Option<u32>,
-    /// The last one read. It stays while there is a problem, so the status keeps the last known values.
+    /// The last one read. It stays during an outage, so the status keeps the last known values.
     pub(crate) metagraph: Option<Arc<Metagraph>>,
     /// The newest final block. The metagraph can be minutes older.
     pub(crate) finalized_block: Option<u64>,
@@ -49,14 +50,25 @@ pub(crate) struct Problem {
     pub(crate) message: String,
 }
 
+impl ChainState {
+    /// Whether the chain works, but this version cannot read its metagraph. That can last for weeks, so nothing may wait for its end.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        self.problem.as_ref().is_some_and(|problem| problem.reason == reason::METAGRAPH_UNREADABLE)
+    }
+}
+
 impl From<&ChainView> for ChainState {
     fn from(view: &ChainView) -> Self {
         Self {
             endpoint: view.endpoint.clone(),
             genesis_hash: view.genesis_hash,
-            registered_at: view.metagraph.as_ref().and(view.registration).map(|registration| registration.block),
+            registered_at: if view.has_found_subnet() {
+                view.registration.map(|registration| registration.block)
+            } else {
+                None
+            },
             spec_version: view.spec_version,
-            metagraph: view.metagraph.clone(),
+            metagraph: if view.unreadable.is_none() { view.metagraph.clone() } else { None },
             finalized_block: view.finalized_block,
             age: view.age(),
             refresh_time: view.refresh_time,

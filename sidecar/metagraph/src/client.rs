@@ -10,25 +10,21 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use jsonrpsee::core::params::ArrayParams;
 use parking_lot::Mutex;
-use scale_decode::DecodeAsType;
 use serde_json::Value as Json;
-use sidecar_util::{BlockHash, Endpoint, EpochConsensus, Hotkey, Metagraph, NetUid};
+use sidecar_util::{BlockHash, Endpoint, Hotkey, NetUid};
 use subxt::config::substrate::H256;
 use subxt::rpcs::RpcClient;
 use tokio::task::JoinHandle;
 
 use crate::ChainError;
 use crate::block_age::BlockAge;
-use crate::convert::to_metagraph;
-use crate::decode_plan::PlanError;
 use crate::error::Cause;
-use crate::queries::{METAGRAPH_API, RawEpochConsensus, RawMetagraph, VALIDATOR_TRUST};
 use crate::reads::block::Block;
 use crate::request_limiter::RequestLimiter;
 use crate::rpc::{Rpc, params};
 use crate::runtime::{Hasher, Header, Runtimes, RuntimesOfBlock, Versions, follow_versions, head_of};
 use crate::source::{ChainSource, Connect, EndpointProbe, Head, Heads};
-use crate::subnet_state::{ExtraEntries, SubnetState};
+use crate::subnet_state::SubnetState;
 
 /// Connects over a WebSocket.
 #[derive(Debug, Clone, Copy, Default)]
@@ -204,69 +200,6 @@ impl ChainConnection {
         self.inner.rpc.call("a call", method, array).await
     }
 
-    /// Reads the metagraph with two parallel calls. A subnet with several mechanisms needs a third one.
-    pub(crate) async fn metagraph_with(
-        &self,
-        runtimes: &RuntimesOfBlock,
-        netuid: NetUid,
-        head: Head,
-        extra: &mut ExtraEntries,
-    ) -> Result<Option<Metagraph>, ChainError> {
-        let (api, method) = METAGRAPH_API;
-        let (calls, storage) = (&runtimes.calls, &runtimes.storage);
-        let (answer_type, plan) = calls.metagraph.as_ref().ok_or_else(|| ChainError::Unsupported {
-            what: format!("{api}.{method}"),
-            spec_version: calls.spec_version,
-        })?;
-        let (trust_type, trust_default, trust_plan) =
-            storage.trust.as_ref().ok_or_else(|| ChainError::Unsupported {
-                what: format!("{}.{}", VALIDATOR_TRUST.0, VALIDATOR_TRUST.1),
-                spec_version: storage.spec_version,
-            })?;
-        let arguments = calls.refresh_arguments(netuid, head).await?.arguments;
-        let storage_keys = storage.refresh_arguments(netuid, head).await?.storage_keys;
-        let (hash, function) = (head.hash.to_string(), format!("{api}_{method}"));
-        let rpc = &self.inner.rpc;
-        let (answer, values) = futures::try_join!(
-            rpc.runtime_call("the metagraph", &function, &arguments, &hash),
-            extra.read_with(rpc, &storage_keys, &hash),
-        )?;
-        let mut values = values.into_iter();
-        let trust = values.next().flatten();
-        let consensus = storage.epoch_consensus.and_then(|of_type| Some((of_type, values.next()??)));
-        let mechanisms = storage.mechanism_count.and_then(|of_type| Some((of_type, values.next()??)));
-
-        let types = calls.metadata.types();
-        // If the decode plan fails, decoding by name takes over. Its errors name the field that does not fit.
-        let read = plan.as_ref().map(|plan| plan.read(types, &answer));
-        let raw = match read {
-            Some(Ok(raw)) => raw,
-            _ => Option::<RawMetagraph>::decode_as_type(&mut answer.as_slice(), *answer_type, types)
-                .map_err(undecodable("the metagraph"))?,
-        };
-        let trust = trust.as_deref().unwrap_or(trust_default);
-        let read: Option<Result<Vec<u16>, PlanError>> = trust_plan.map(|plan| plan.read(trust));
-        let trust = match read {
-            Some(Ok(trust)) => trust,
-            _ => Vec::<u16>::decode_as_type(&mut &*trust, *trust_type, storage.metadata.types())
-                .map_err(undecodable("the validator trust"))?,
-        };
-        // A subnet without a value uses Yuma. So does one with a consensus that this version does not know, because the
-        // limits of Yuma are the strictest.
-        let consensus = consensus.and_then(|(of_type, value)| {
-            RawEpochConsensus::decode_as_type(&mut &*value, of_type, storage.metadata.types()).ok()
-        });
-        let consensus = consensus.map_or(EpochConsensus::Yuma, Into::into);
-        let Some(raw) = raw else { return Ok(None) };
-        let metagraph = to_metagraph(netuid, head, raw, &trust, consensus).map_err(undecodable("the metagraph"))?;
-
-        let count =
-            mechanisms.map(|(of_type, value)| u8::decode_as_type(&mut &*value, of_type, storage.metadata.types()));
-        let count = count.transpose().map_err(undecodable("the number of mechanisms"))?;
-        let block = Block { connection: self.clone(), head, runtimes: runtimes.clone() };
-        block.with_mechanisms(metagraph, count.unwrap_or(1)).await.map(Some)
-    }
-
     async fn subnet_once(
         &self,
         netuid: NetUid,
@@ -368,6 +301,10 @@ impl ChainSource for ChainConnection {
             Err(error) if error.is_decode() => {
                 self.inner.runtimes.invalidate();
                 self.subnet_once(netuid, hotkey, at).await
+            }
+            Ok(Some(subnet)) if subnet.metagraph.is_err() => {
+                self.inner.runtimes.invalidate();
+                Ok(Some(subnet))
             }
             answer => answer,
         }

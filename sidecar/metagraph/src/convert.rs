@@ -91,6 +91,39 @@ pub(crate) fn to_metagraph(
     })
 }
 
+/// Fills the missing values that decide no role with zeros, and returns their names. Such a metagraph must not be shown.
+pub(crate) fn fill_gaps(raw: &mut RawMetagraph) -> Vec<&'static str> {
+    fn fill_column<T: Default + Clone>(column: &mut Option<Vec<T>>, neurons: usize) -> bool {
+        let is_missing = column.as_ref().is_none_or(|values| values.len() != neurons);
+        if is_missing {
+            *column = Some(vec![T::default(); neurons]);
+        }
+        is_missing
+    }
+    fn fill<T: Default>(value: &mut Option<T>) -> bool {
+        let is_missing = value.is_none();
+        value.get_or_insert_default();
+        is_missing
+    }
+    let neurons = raw.hotkeys.as_ref().map_or(0, Vec::len);
+    let filled = [
+        ("last_update", fill_column(&mut raw.last_update, neurons)),
+        ("emission", fill_column(&mut raw.emission, neurons)),
+        ("dividends", fill_column(&mut raw.dividends, neurons)),
+        ("incentives", fill_column(&mut raw.incentives, neurons)),
+        ("consensus", fill_column(&mut raw.consensus, neurons)),
+        ("alpha_stake", fill_column(&mut raw.alpha_stake, neurons)),
+        ("tao_stake", fill_column(&mut raw.tao_stake, neurons)),
+        ("last_step", fill(&mut raw.last_step)),
+        ("blocks_since_last_step", fill(&mut raw.blocks_since_last_step)),
+        ("activity_cutoff", fill(&mut raw.activity_cutoff)),
+        ("weights_rate_limit", fill(&mut raw.weights_rate_limit)),
+        ("immunity_period", fill(&mut raw.immunity_period)),
+        ("max_uids", fill(&mut raw.max_uids)),
+    ];
+    filled.into_iter().filter(|(_, was_missing)| *was_missing).map(|(name, _)| name).collect()
+}
+
 fn to_price(bits: i128) -> Tao {
     Tao::from_rao((bits.saturating_mul(RAO_PER_TAO.into()) >> 32).try_into().unwrap_or(0))
 }
@@ -277,6 +310,17 @@ mod tests {
         raw.total_stake = None;
         let error = to_metagraph(NetUid(1), HEAD, raw, &[], Yuma).unwrap_err();
         assert_eq!(error, ConvertError::Missing("total_stake"));
+    }
+
+    #[test]
+    fn an_empty_column_is_only_filled_if_no_role_depends_on_it() {
+        let mut raw = decode(&chain_struct(Compact(1u16), Compact::<u64>, Compact::<u16>));
+        raw.consensus = Some(Vec::new());
+        assert_eq!(fill_gaps(&mut raw), ["consensus"]);
+        assert!(to_metagraph(NetUid(1), HEAD, raw.clone(), &[], Yuma).is_ok());
+        raw.validator_permit = Some(Vec::new());
+        fill_gaps(&mut raw);
+        assert!(to_metagraph(NetUid(1), HEAD, raw, &[], Yuma).is_err());
     }
 
     #[test]

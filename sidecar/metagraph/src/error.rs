@@ -148,6 +148,11 @@ impl ChainError {
         matches!(self, Self::Decode { .. })
     }
 
+    /// Whether the runtime lacks a name, or has changed its type. A retry would fail too.
+    pub fn is_runtime_mismatch(&self) -> bool {
+        matches!(self, Self::Unsupported { .. } | Self::Argument(_) | Self::Decode { .. })
+    }
+
     /// The error and all its causes in one line.
     pub fn chain(&self) -> String {
         let mut text = self.to_string();
@@ -188,6 +193,8 @@ pub enum ChainProblem {
     Refused { error: String },
     /// A response could not be decoded.
     Decode { error: String },
+    /// The runtime lacks something that the metagraph needs. Signing does not depend on it.
+    MetagraphUnreadable { what: String },
     /// The rate limits of all working endpoints are exceeded. The field names the last one that was used.
     RateLimited { endpoint: Endpoint },
     /// The chain creates new blocks, but no block after `block` has become final.
@@ -212,6 +219,7 @@ impl ChainProblem {
             Self::SubnetReplaced { .. } => "SubnetReplaced",
             Self::Refused { .. } => "RequestRefused",
             Self::Decode { .. } => "DecodeFailed",
+            Self::MetagraphUnreadable { .. } => "MetagraphUnreadable",
             Self::RateLimited { .. } => "RateLimited",
             Self::FinalityStalled { .. } => "FinalityStalled",
             Self::Stale { .. } => "NoNewBlock",
@@ -282,6 +290,11 @@ impl std::fmt::Display for ChainProblem {
             Self::Decode { error } => write!(
                 f,
                 "unexpected response from the chain: {error}; upgrade Mycelium to a version that supports this runtime"
+            ),
+            Self::MetagraphUnreadable { what } => write!(
+                f,
+                "the metagraph is unknown, because the chain's runtime has no {what}. Weights are still signed and \
+                 submitted. Upgrade Mycelium to restore monitoring and rollbacks"
             ),
             Self::RateLimited { endpoint } => write!(
                 f,

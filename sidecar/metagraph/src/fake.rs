@@ -374,6 +374,10 @@ impl ChainSource for FakeConnection {
             neurons,
         });
         let successor = hotkey.and_then(|hotkey| state.successors.get(&hotkey).copied());
-        Ok(metagraph.map(|metagraph| SubnetState { metagraph, registered_at: Some(state.registered_at), successor }))
+        Ok(metagraph.map(|metagraph| SubnetState {
+            metagraph: Ok(metagraph),
+            registered_at: Some(state.registered_at),
+            successor,
+        }))
     }
 }

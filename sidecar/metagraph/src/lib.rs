@@ -39,4 +39,4 @@ pub use registration::Registration;
 pub use request_limiter::{RequestLimiter, RequestLimiters, Usage, with_purpose};
 pub use rpc::{CALL_DEADLINE, CONNECT_DEADLINE};
 pub use source::{ChainSource, Connect, EndpointProbe, Head, Heads};
-pub use subnet_state::SubnetState;
+pub use subnet_state::{SubnetState, Unreadable};

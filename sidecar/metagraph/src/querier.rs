@@ -20,7 +20,7 @@ use crate::reads::Reads;
 use crate::registration::Registration;
 use crate::request_limiter::RequestLimiters;
 use crate::source::Connect;
-use crate::{ChainError, ChainProblem};
+use crate::{ChainError, ChainProblem, Unreadable};
 use demand::Demand;
 use follower::Follower;
 
@@ -87,6 +87,8 @@ pub struct ChainView {
     pub finalized_block: Option<u64>,
     /// The last good metagraph. It is older than `block` if the subnet was removed or replaced.
     pub metagraph: Option<Arc<Metagraph>>,
+    /// Set if the last refresh found the subnet, but could not read its metagraph. `metagraph` is then outdated or absent.
+    pub unreadable: Option<Unreadable>,
     /// The subnet that the querier follows. `None` if the runtime has no blocks of registration.
     pub registration: Option<Registration>,
     /// The hotkey that has replaced [`ChainConfig::hotkey`] with `swap_hotkey`. `None` while the hotkey is registered.
@@ -111,6 +113,21 @@ impl ChainView {
     /// Whether the last refresh succeeded and there is no problem.
     pub fn is_synced(&self) -> bool {
         self.problem.is_none() && self.metagraph.is_some()
+    }
+
+    /// Whether the endpoint works and has the right subnet, even if the metagraph is unreadable.
+    pub fn is_following(&self) -> bool {
+        self.is_synced() || matches!(self.problem, Some(ChainProblem::MetagraphUnreadable { .. }))
+    }
+
+    /// Whether a refresh has ever confirmed the chain and the subnet.
+    pub fn has_found_subnet(&self) -> bool {
+        self.metagraph.is_some() || self.unreadable.is_some()
+    }
+
+    /// The metagraph that decides roles and access. See [`Unreadable::roles`].
+    pub fn roles(&self) -> Option<&Arc<Metagraph>> {
+        self.unreadable.as_ref().map_or(self.metagraph.as_ref(), |unreadable| unreadable.roles.as_ref())
     }
 
     /// Time since the last refresh.

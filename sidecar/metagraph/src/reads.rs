@@ -103,7 +103,7 @@ impl Reads {
     /// All neurons of a subnet, or `None` if the chain has no such subnet.
     pub async fn metagraph(&self, netuid: NetUid, at: At) -> Result<Option<Metagraph>, ChainError> {
         let read = move |block: Block| async move { block.subnet(netuid, None).await };
-        Ok(self.read(at, read).await?.value.map(|subnet| subnet.metagraph))
+        Ok(self.read(at, read).await?.value.map(|subnet| subnet.metagraph).transpose()?)
     }
 
     /// Weights that the validators set in one mechanism of a subnet.

@@ -15,21 +15,18 @@ use std::time::Duration;
 use futures::{Stream, StreamExt};
 use parking_lot::RwLock;
 use serde::Deserialize;
-use sidecar_util::{BlockHash, NetUid};
+use sidecar_util::BlockHash;
 use subxt::OnlineClient;
 use subxt::backend::{BlockRef, LegacyBackend};
 use subxt::client::OnlineClientAtBlock;
 use subxt::config::substrate::{DigestItem, H256, SubstrateConfig, SubstrateExtrinsicParams, SubstrateHeader};
 use subxt::config::{Config, HashFor, Hasher as _};
-use subxt::error::StorageError;
 use subxt::ext::codec::{Decode, Encode};
 use subxt::metadata::{ArcMetadata, Metadata, StorageEntryMetadata};
 use subxt::utils::MultiAddress;
 
 use crate::decode_plan::{MetagraphPlan, SharesPlan};
-use crate::queries::{
-    EPOCH_CONSENSUS, MECHANISM_COUNT, METAGRAPH_API, METAGRAPH_FIELDS, SLOT_DURATION, VALIDATOR_TRUST,
-};
+use crate::queries::{METAGRAPH_API, SLOT_DURATION, VALIDATOR_TRUST};
 use crate::rpc::{HexBytes, Rpc, params, refused};
 use crate::source::Head;
 use crate::{ChainError, error::Cause};
@@ -92,20 +89,8 @@ pub(crate) struct Runtime {
     pub(crate) client: OnlineClient<RuntimeConfig>,
     /// Type of the response of [`METAGRAPH_API`], and its decode plan.
     pub(crate) metagraph: Option<(u32, Option<MetagraphPlan>)>,
-    /// Type of a value of [`VALIDATOR_TRUST`], its default, and its decode plan.
-    pub(crate) trust: Option<(u32, Vec<u8>, Option<SharesPlan>)>,
-    /// Type of a value of [`EPOCH_CONSENSUS`].
-    pub(crate) epoch_consensus: Option<u32>,
-    /// Type of a value of [`MECHANISM_COUNT`].
-    pub(crate) mechanism_count: Option<u32>,
-}
-
-/// Encoded arguments of a refresh. They are the same at every block of a runtime.
-pub(crate) struct RefreshArguments {
-    /// Arguments of [`METAGRAPH_API`].
-    pub(crate) arguments: Vec<u8>,
-    /// Keys of [`VALIDATOR_TRUST`] and, if the runtime has them, [`EPOCH_CONSENSUS`] and [`MECHANISM_COUNT`].
-    pub(crate) storage_keys: Vec<Vec<u8>>,
+    /// The decode plan of [`VALIDATOR_TRUST`].
+    pub(crate) trust: Option<SharesPlan>,
 }
 
 impl Runtime {
@@ -115,19 +100,13 @@ impl Runtime {
         let (api, method) = METAGRAPH_API;
         let answer = metadata.runtime_api_trait_by_name(api).and_then(|api| api.method_by_name(method));
         let metagraph = answer.map(|answer| (answer.output_ty(), MetagraphPlan::of(types, answer.output_ty())));
-        let storage = |name| storage_entry(&metadata, name);
-        let epoch_consensus = storage(EPOCH_CONSENSUS).map(StorageEntryMetadata::value_ty);
-        let mechanism_count = storage(MECHANISM_COUNT).map(StorageEntryMetadata::value_ty);
-        let trust = storage(VALIDATOR_TRUST).map(|entry| {
-            let default = entry.default_value().unwrap_or_default().to_vec();
-            (entry.value_ty(), default, SharesPlan::of(types, entry.value_ty()))
-        });
+        let trust = storage_entry(&metadata, VALIDATOR_TRUST).and_then(|entry| SharesPlan::of(types, entry.value_ty()));
         let config = RuntimeConfig { genesis_hash, versions, metadata: metadata.clone() };
         let backend = LegacyBackend::<RuntimeConfig>::builder().storage_page_size(512).build(rpc.clone());
         let client = OnlineClient::from_backend_with_config(config, Arc::new(backend))
             .await
             .map_err(refused("the genesis hash"))?;
-        Ok(Self { spec_version: versions.0, client, metagraph, trust, epoch_consensus, mechanism_count, metadata })
+        Ok(Self { spec_version: versions.0, client, metagraph, trust, metadata })
     }
 
     /// Description of a storage entry.
@@ -140,25 +119,6 @@ impl Runtime {
         let block = BlockRef::from_hash(H256(head.hash.0));
         let at = self.client.at_block_hash_and_number(block, head.number).await;
         at.map_err(refused("the runtime's metadata"))
-    }
-
-    /// Encodes the arguments of a refresh for this runtime.
-    pub(crate) async fn refresh_arguments(&self, netuid: NetUid, head: Head) -> Result<RefreshArguments, ChainError> {
-        let at = self.at(head).await?;
-        let undecodable = |error: Cause| ChainError::Decode { what: "the arguments of a refresh", source: error };
-        let (api, method) = METAGRAPH_API;
-        let arguments = (netuid.0, METAGRAPH_FIELDS.to_vec());
-        let call = subxt::dynamic::runtime_api_call::<_, ()>(api, method, arguments);
-        let arguments = at.runtime_apis().encode_args(call).map_err(|error| undecodable(error.into()))?;
-        let storage = at.storage();
-        let key = |(pallet, entry)| {
-            let entry = storage.entry(subxt::dynamic::storage::<(u16,), ()>(pallet, entry))?;
-            entry.fetch_key((netuid.0,))
-        };
-        let entries = [VALIDATOR_TRUST].into_iter().chain(self.epoch_consensus.map(|_| EPOCH_CONSENSUS));
-        let entries = entries.chain(self.mechanism_count.map(|_| MECHANISM_COUNT));
-        let storage_keys: Result<_, StorageError> = entries.map(key).collect();
-        Ok(RefreshArguments { arguments, storage_keys: storage_keys.map_err(|error| undecodable(error.into()))? })
     }
 
     /// The declared block time. Chains without Aura and chains that create blocks on demand declare none.

@@ -62,7 +62,7 @@ pub trait ChainSource: Send + Sync {
 
     /// The metagraph of [`Self::subnet`].
     async fn metagraph(&self, netuid: NetUid, at: Head) -> Result<Option<Metagraph>, ChainError> {
-        Ok(self.subnet(netuid, None, at).await?.map(|subnet| subnet.metagraph))
+        Ok(self.subnet(netuid, None, at).await?.map(|subnet| subnet.metagraph).transpose()?)
     }
 
     /// The connection of this source, for reads and extrinsics outside this trait. Sources in memory have none.

@@ -60,7 +60,7 @@ async fn follow(
     loop {
         let view = chain.borrow_and_update().clone();
         let fixed = settings.borrow_and_update().axon;
-        let own = view.metagraph.as_ref().and_then(|metagraph| metagraph.by_hotkey(&subnet.hotkey));
+        let own = view.roles().and_then(|metagraph| metagraph.by_hotkey(&subnet.hotkey));
         // A new registration has no rate limit, and its immunity is running.
         if own.map(|own| own.registered_at) != registered_at {
             (registered_at, last) = (own.map(|own| own.registered_at), None);

@@ -108,7 +108,7 @@ impl Requests {
         self.receiver.check(claim, UnixTime::now())?;
         // Unknown hotkeys are rejected here without a query to the chain.
         let entry = subnet.registry.get(&sender).filter(Entry::is_registered);
-        if entry.is_none() && subnet.chain.view().metagraph.is_some() {
+        if entry.is_none() && subnet.chain.view().roles().is_some() {
             return Err(AuthError::UnknownHotkey);
         }
         if let Some(address) = claim.address {

@@ -25,13 +25,13 @@ pub(crate) async fn run(subnet: Arc<Subnet>, mut groups: watch::Receiver<GroupMe
         let network = networks.borrow_and_update().clone();
         let group = groups.borrow_and_update().clone();
         if let Some(group) = group.running() {
-            group.observe_access(access(view.metagraph.as_deref(), &network));
+            group.observe_access(access(view.roles().map(AsRef::as_ref), &network));
             // The rights to these keys follow each block.
             if group.status().keys > 0 {
                 subnet.chain.mark_used();
             }
         }
-        if let Some(metagraph) = &view.metagraph {
+        if let Some(metagraph) = view.roles() {
             take_in(&subnet, metagraph, &network, group.running());
             if block_hash.replace(metagraph.block_hash) != Some(metagraph.block_hash)
                 && let Some(time) = view.refresh_time

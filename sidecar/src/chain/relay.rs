@@ -50,7 +50,7 @@ async fn connection(client: TcpStream, networks: Networks, mut views: Views) {
     let moved = async {
         while views.changed().await.is_ok() {
             let view = views.borrow_and_update();
-            if view.is_synced() && view.endpoint.as_ref() != Some(endpoint) {
+            if view.is_following() && view.endpoint.as_ref() != Some(endpoint) {
                 return;
             }
         }

@@ -71,7 +71,10 @@ async fn subnet(dry_run: &DryRun, network: &NetworkConfig) -> Found<Metagraph> {
     {
         return Err(NotPassed::failed(ChainProblem::SubnetReplaced { netuid, expected, found }));
     }
-    Ok((format!("subnet {netuid} has {} neurons", subnet.metagraph.neurons.len()), subnet.metagraph))
+    let metagraph = subnet
+        .metagraph
+        .map_err(|unreadable| NotPassed::blocked(ChainProblem::MetagraphUnreadable { what: unreadable.what }))?;
+    Ok((format!("subnet {netuid} has {} neurons", metagraph.neurons.len()), metagraph))
 }
 
 async fn hotkey<'a>(

@@ -52,7 +52,7 @@ pub(crate) fn access(call: Call, mut query: Query) -> Result<Decision, Problem> 
         return Ok(decision);
     }
     let view = app.subnet.chain.view();
-    let metagraph = view.metagraph.as_deref().ok_or_else(|| unread(view.problem.as_ref()))?;
+    let metagraph = view.roles().ok_or_else(|| unread(view.problem.as_ref()))?;
     let table = next(None, &ingest::access(Some(metagraph), &app.subnet.network.borrow())).unwrap_or_default();
     Ok(table.explain(&caller, action, &range))
 }

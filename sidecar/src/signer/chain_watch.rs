@@ -37,12 +37,16 @@ impl Signer {
         loop {
             heard.mark_unchanged();
             let view = views.borrow_and_update().clone();
-            if let (Some(metagraph), Ok(Permit { epoch })) = (&view.metagraph, self.lease.held()) {
-                let (netuid, block) = (metagraph.netuid, view.finalized_block.unwrap_or(metagraph.block));
+            if let (Some(read), Ok(Permit { epoch })) = (view.block, self.lease.held())
+                && view.has_found_subnet()
+            {
+                let (netuid, block) = (self.network.borrow().netuid, view.finalized_block.unwrap_or(read));
+                let metagraph = view.roles().map(AsRef::as_ref);
+                let read = metagraph.map_or(read, |metagraph| metagraph.block);
                 progress.take_if(|progress| (progress.epoch, progress.watched.netuid) != (epoch, netuid));
                 let watched = Watched { netuid, since: block + GRACE_BLOCKS, checked: block, for_successor: false };
                 let progress = progress.get_or_insert(Progress { epoch, watched, changes: None });
-                stop.run_until_cancelled(self.check_if_due(progress, metagraph)).await;
+                stop.run_until_cancelled(self.check_if_due(progress, read, metagraph)).await;
             }
             self.accept_configured();
             tokio::select! {
@@ -55,11 +59,17 @@ impl Signer {
         }
     }
 
-    async fn check_if_due(&self, progress: &mut Progress, metagraph: &Metagraph) {
-        let neuron = metagraph.by_hotkey(&self.hotkey());
-        let weights = |own| metagraph.mechanisms_of(own).map(|values| values.last_update).max().unwrap_or(0);
-        let changes = neuron.map_or((0, 0), |own| (weights(own), own.axon.as_ref().map_or(0, |axon| axon.block)));
-        if progress.changes == Some(changes) && metagraph.block < progress.watched.checked + CALM_BLOCKS {
+    /// The value for [`Progress::changes`].
+    fn changes_in(&self, metagraph: &Metagraph) -> Option<(u64, u64)> {
+        let own = metagraph.by_hotkey(&self.hotkey())?;
+        let weights = metagraph.mechanisms_of(own).map(|values| values.last_update).max().unwrap_or(0);
+        Some((weights, own.axon.as_ref().map_or(0, |axon| axon.block)))
+    }
+
+    /// `read` is the block of the last refresh.
+    async fn check_if_due(&self, progress: &mut Progress, read: u64, metagraph: Option<&Metagraph>) {
+        let changes = metagraph.and_then(|metagraph| self.changes_in(metagraph)).unwrap_or_default();
+        if progress.changes == Some(changes) && read < progress.watched.checked + CALM_BLOCKS {
             return;
         }
         let Ok(handle) = self.with_submitter(Running::handle) else { return };
@@ -74,11 +84,11 @@ impl Signer {
         }
         progress.watched.checked = progress.watched.checked.max(check.block);
         self.lease.note_check(progress.watched, &mut check);
-        let SubnetCheck { block, foreign, journal_problem, missing_grant, .. } = check;
+        let SubnetCheck { block, foreign, journal_problem, missing_grant, has_grant, .. } = check;
         *self.journal_problem.lock() = journal_problem;
         progress.changes = Some(changes).filter(|(weights, axon)| *weights.max(axon) <= block);
 
-        if missing_grant.is_none() && self.keys.signatory.authority != Authority::Hotkey {
+        if has_grant && self.keys.signatory.authority != Authority::Hotkey {
             self.has_had_grant.store(true, Ordering::Relaxed);
         }
         let before = std::mem::replace(&mut *self.missing_grant.lock(), missing_grant.clone());

@@ -525,13 +525,16 @@ impl Policy {
         metagraph: Option<&Metagraph>,
     ) -> Result<(), ValueError> {
         self.weight_limits(weights, version_key)?;
-        // Hotkeys without a uid are left out at the signature, so they must not help to meet a limit.
-        let has_limits = self.weights.min_count > 1 || self.weights.max_share < 1.0;
-        let Some(metagraph) = metagraph.filter(|_| has_limits) else { return Ok(()) };
+        let Some(metagraph) = metagraph.filter(|_| self.needs_registrations()) else { return Ok(()) };
         let registered = hotkeys.iter().zip(weights).filter(|(hotkey, _)| metagraph.by_hotkey(hotkey).is_some());
         let weights: Vec<f64> = registered.map(|(_, weight)| *weight).collect();
         self.weight_limits(&weights, version_key)
             .map_err(|error| ValueError { expected: error.expected + "; only registered hotkeys count", ..error })
+    }
+
+    /// Whether a limit depends on which hotkeys are registered. Those without a UID are left out at the signature.
+    pub(crate) fn needs_registrations(&self) -> bool {
+        self.weights.min_count > 1 || self.weights.max_share < 1.0
     }
 
     fn weight_limits(&self, weights: &[f64], version_key: Option<u64>) -> Result<(), ValueError> {

@@ -107,7 +107,14 @@ mod tests {
         ] {
             let foreign = foreign.map(|block| ForeignExtrinsic { block, has_weights: true });
             predecessor.explain(
-                &mut SubnetCheck { block, foreign, own_weights, journal_problem: None, missing_grant: None },
+                &mut SubnetCheck {
+                    block,
+                    foreign,
+                    own_weights,
+                    journal_problem: None,
+                    missing_grant: None,
+                    has_grant: true,
+                },
                 10,
             );
             assert_eq!(predecessor.for_next_holder().is_some(), is_expected, "{block}");

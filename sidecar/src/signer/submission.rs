@@ -269,12 +269,19 @@ impl Signer {
         };
         Ok(match wanted {
             SubmissionRequest::Weights { targets, values, mechanism, version_key: given } => {
-                let (policy, metagraph) = (self.policy(), self.chain.view().metagraph.clone());
+                let (policy, view) = (self.policy(), self.chain.view());
+                let metagraph = view.roles().cloned();
+                let lacks_neurons = view.unreadable.is_some() && metagraph.is_none();
                 let version_key = given.or(policy.weights.version_key).unwrap_or_default();
                 let weights = match targets {
                     WeightTargets::Uids(uids) => policy
                         .weights(&uids, &values, given, metagraph.map(|metagraph| metagraph.neurons.len()))
                         .and_then(|()| Weights::from_scores(netuid, mechanism, &uids, &values, version_key)),
+                    WeightTargets::Hotkeys(hotkeys) if lacks_neurons && policy.needs_registrations() => {
+                        let expected = "hotkeys cannot be checked against the limits of the signer policy while the \
+                                        metagraph is unreadable: send UIDs, or upgrade Mycelium";
+                        Err(ValueError::new("hotkeys", hotkeys.len(), expected))
+                    }
                     WeightTargets::Hotkeys(hotkeys) => {
                         Weights::from_hotkey_scores(netuid, mechanism, &hotkeys, &values, version_key).and_then(
                             |weights| {

@@ -27,7 +27,7 @@ const REFRESH_BUCKETS: [f64; 11] = [0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25,
 
 /// Values of the label `result` of verifications: the reasons of `VerifyBody` and of a chain problem. The first value
 /// stands for unknown reasons.
-const VERIFICATION_RESULTS: [&str; 18] = [
+const VERIFICATION_RESULTS: [&str; 19] = [
     "other",
     "verified",
     "not_registered",
@@ -46,6 +46,7 @@ const VERIFICATION_RESULTS: [&str; 18] = [
     "RateLimited",
     "FinalityStalled",
     "NodeBehind",
+    "MetagraphUnreadable",
 ];
 
 /// All metrics of the process.

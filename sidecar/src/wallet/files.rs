@@ -155,7 +155,7 @@ impl ColdkeyFile {
     /// Waits for the first metagraph, for a limited time, and writes the file. Programs read it when they start.
     pub(crate) async fn start(wallets: Vec<PathBuf>, hotkey: Hotkey, chain: QuerierHandle) -> Self {
         let mut views = chain.watch();
-        let _ = tokio::time::timeout(COLDKEY_WAIT, views.wait_for(|view| view.metagraph.is_some())).await.map(drop);
+        let _ = tokio::time::timeout(COLDKEY_WAIT, views.wait_for(|view| view.has_found_subnet())).await.map(drop);
         let mut file = Self { wallets, hotkey, chain, written: None };
         file.update();
         if file.written.is_none() {
@@ -178,7 +178,8 @@ impl ColdkeyFile {
     fn update(&mut self) {
         let view = self.chain.view();
         let own = view.metagraph.as_ref().and_then(|metagraph| metagraph.by_hotkey(&self.hotkey));
-        let Some(coldkey) = own.map(|own| own.coldkey).filter(|coldkey| self.written != Some(*coldkey)) else { return };
+        let coldkey = view.unreadable.as_ref().map_or(own.map(|own| own.coldkey), |unreadable| unreadable.coldkey);
+        let Some(coldkey) = coldkey.filter(|coldkey| self.written != Some(*coldkey)) else { return };
         match self.wallets.iter().try_for_each(|wallet| write_coldkey(wallet, coldkey)) {
             Ok(()) => self.written = Some(coldkey),
             Err(error) => warn!(error = format!("{error:#}"), "cannot write the public coldkey"),

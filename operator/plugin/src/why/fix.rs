@@ -99,6 +99,7 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         (problems::NO_STATUS | STATUS_OUTDATED, _) => {
             with_flags(&["get", "pods", "--all-namespaces", "--selector=app.kubernetes.io/component=operator"])
         }
+        (reason::METAGRAPH_UNREADABLE, _) => "kubectl mycelium install # with the plugin of a newer release".into(),
         (cause, _) if has(c::CHAIN_SYNCED, cause) => {
             let network = node.spec["networkRef"]["name"].as_str().unwrap_or("default");
             other_endpoint(kubectl, network)

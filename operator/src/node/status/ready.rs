@@ -47,7 +47,8 @@ pub(super) fn ready(
     if node.spec.suspend {
         return Verdict::no(reason::SUSPENDED, "the node is suspended: set spec.suspend to false to start the pod");
     }
-    let needed = NEEDED.iter().filter_map(|type_| by_type.get(type_));
+    let needed = if observed.chain.is_unreadable() { &[c::HOTKEY_RESERVED][..] } else { &NEEDED };
+    let needed = needed.iter().filter_map(|type_| by_type.get(type_));
     if let Some(missing) = needed.into_iter().find(|verdict| !verdict.holds() && !is_tolerated(verdict)) {
         // Old weights are only the result of a pod that cannot run.
         let is_cause = [reason::POD_FAILING, reason::POD_UNSCHEDULABLE].contains(&&*pod.reason);
@@ -67,6 +68,9 @@ pub(super) fn ready(
         && (signing.reason == FOREIGN_SIGNER || unsigned_for(node, now) >= UNSIGNED_MAX)
     {
         return copy(signing);
+    }
+    if pod.holds() && observed.chain.is_unreadable() {
+        return Verdict::yes("the pod is ready");
     }
     pod
 }

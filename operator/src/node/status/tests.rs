@@ -217,6 +217,20 @@ fn the_chains_last_words_stay_while_it_is_silent() {
 }
 
 #[test]
+fn an_unreadable_metagraph_is_one_warning_without_figures() {
+    let (mut node, mut body) = (validator(|_| {}), status_body());
+    node.status = status_of(&node, &observed());
+    body.chain.synced = false;
+    let mut unreadable = Observed { pod: Some(ready_pod()), sidecar: PollResult::Status(Arc::new(body)), ..observed() };
+    unreadable.chain.metagraph = None;
+    unreadable.chain.problem = Some(Problem { reason: reason::METAGRAPH_UNREADABLE, message: String::new() });
+    let status = status_of(&node, &unreadable);
+    assert_eq!(status.neuron, None);
+    assert_eq!(status.problems, [problems::Problem::new(problems::Health::Warning, reason::METAGRAPH_UNREADABLE, "")]);
+    check(&status, c::READY, ("True", "AsExpected"));
+}
+
+#[test]
 fn an_operator_that_has_just_started_takes_nothing_back() {
     let mut node = validator(|_| {});
     let mut body = status_body();

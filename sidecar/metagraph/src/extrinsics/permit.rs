@@ -26,8 +26,9 @@ async fn forecast(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Result<bool
     };
     let permits: u16 = Encoded::decode(&permits, WHAT)?;
     let Some(subnet) = block.subnet(netuid, None).await? else { return Ok(false) };
-    let Some(own) = subnet.metagraph.by_hotkey(hotkey) else { return Ok(false) };
-    let stakes = subnet.metagraph.neurons.iter().map(|neuron| neuron.total_stake);
+    let metagraph = subnet.metagraph?;
+    let Some(own) = metagraph.by_hotkey(hotkey) else { return Ok(false) };
+    let stakes = metagraph.neurons.iter().map(|neuron| neuron.total_stake);
     Ok(is_too_low(own.total_stake, stakes, permits))
 }
 

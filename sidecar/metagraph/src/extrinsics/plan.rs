@@ -51,11 +51,17 @@ pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request
         }
     };
     let (mechanism, only_weights) = ((request.netuid(), request.mecid()), delegate_call(request.name()).is_some());
-    let (planned, missing) = match futures::try_join!(planned, missing_grant(block, signatory, mechanism, only_weights))
-    {
+    let missing = async {
+        match missing_grant(block, signatory, mechanism, only_weights).await {
+            // The chain checks the permission too.
+            Err(error) if error.is_runtime_mismatch() => Ok(None),
+            missing => missing,
+        }
+    };
+    let (planned, missing) = match futures::try_join!(planned, missing) {
         Ok(both) => both,
         // Only another runtime can change this, so a retry would leave the caller waiting in vain.
-        Err(error @ (ChainError::Unsupported { .. } | ChainError::Argument(_) | ChainError::Decode { .. })) => {
+        Err(error) if error.is_runtime_mismatch() => {
             return Ok(Err(SubmitError::NotOffered { call: request.name(), why: error.chain() }));
         }
         Err(error) => return Err(error),

@@ -36,10 +36,10 @@ impl Demand {
     /// makes their calls once. Other subnets read other blocks, so their calls do not arrive together.
     pub(super) fn can_skip(&self, block: u64, read: u64, block_time: Option<Duration>, view: &ChainView) -> bool {
         let is_idle = self.0.lock().is_some_and(|until| until <= Instant::now());
-        let Some(metagraph) = &view.metagraph else { return false };
+        let (tempo, netuid) = view.roles().map_or((u16::MAX, 0), |metagraph| (metagraph.tempo, metagraph.netuid.0));
         // The operator starts an update within an eighth of an epoch after weights.
-        let interval = u64::from(metagraph.tempo / 8).clamp(1, IDLE_BLOCKS);
-        let period = |block| (block + u64::from(metagraph.netuid.0)) / interval;
-        is_idle && view.is_synced() && block_time >= Some(BLOCK_TIME_MIN) && period(block) == period(read)
+        let interval = u64::from(tempo / 8).clamp(1, IDLE_BLOCKS);
+        let period = |block| (block + u64::from(netuid)) / interval;
+        is_idle && view.is_following() && block_time >= Some(BLOCK_TIME_MIN) && period(block) == period(read)
     }
 }

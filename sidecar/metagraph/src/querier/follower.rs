@@ -562,8 +562,8 @@ impl Follower {
         refreshed: &mut bool,
     ) -> Result<(), End> {
         let took = session.refreshing_since.elapsed();
-        // Nothing can be signed before the first metagraph.
-        if answer.is_ok() || self.view.borrow().metagraph.is_some() {
+        // Nothing can be signed before the first refresh.
+        if answer.is_ok() || self.view.borrow().has_found_subnet() {
             session.rest_until =
                 Instant::now() + (took.saturating_sub(REFRESH_TIME_NORMAL) * REST_FACTOR).min(REST_MAX);
         }
@@ -668,6 +668,9 @@ impl Follower {
 
     fn is_at(&self, head: Head) -> bool {
         let view = self.view.borrow();
+        if view.unreadable.is_some() {
+            return view.is_following() && view.block == Some(head.number);
+        }
         view.problem.is_none() && view.metagraph.as_ref().is_some_and(|metagraph| metagraph.block_hash == head.hash)
     }
 
@@ -693,19 +696,22 @@ impl Follower {
         } else if self.finality_stalled == Some(head) {
             Some(ChainProblem::FinalityStalled { block: head.number })
         } else {
-            None
-        };
-        if problem.is_none() {
             (self.stalled, self.finality_stalled) = (None, None);
-        }
+            let unreadable = accepted.as_ref().ok().and_then(|(subnet, _)| subnet.metagraph.as_ref().err());
+            unreadable.map(|unreadable| ChainProblem::MetagraphUnreadable { what: unreadable.what.clone() })
+        };
         log_change(old.problem.as_ref(), problem.as_ref(), &session.endpoint, head);
-        let (metagraph, registration, successor) = match accepted {
-            Ok((SubnetState { metagraph, successor, .. }, registration)) => {
+        let (metagraph, unreadable, registration, successor) = match accepted {
+            Ok((SubnetState { metagraph: Ok(metagraph), successor, .. }, registration)) => {
                 let successor =
                     successor.filter(|_| config.hotkey.is_some_and(|own| metagraph.by_hotkey(&own).is_none()));
-                (Some(Arc::new(metagraph)), registration.or(old.registration), successor)
+                (Some(Arc::new(metagraph)), None, registration.or(old.registration), successor)
             }
-            Err(_) => (old.metagraph.clone(), old.registration, None),
+            Ok((SubnetState { metagraph: Err(unreadable), successor, .. }, registration)) => {
+                let successor = if unreadable.coldkey.is_none() { successor } else { None };
+                (old.metagraph.clone(), Some(unreadable), registration.or(old.registration), successor)
+            }
+            Err(_) => (old.metagraph.clone(), old.unreadable.clone(), old.registration, None),
         };
         self.view.send_replace(Arc::new(ChainView {
             endpoint: Some(session.endpoint.clone()),
@@ -718,7 +724,8 @@ impl Follower {
             registration,
             successor,
             is_idle: session.finalized.head != Some(head) && session.refresh_at.is_none(),
-            refreshed_at: Some(Instant::now()),
+            refreshed_at: if unreadable.is_some() { old.refreshed_at } else { Some(Instant::now()) },
+            unreadable,
             refresh_time: Some(took),
             problem,
             endpoints: self.endpoints.health(Instant::now()),

@@ -11,9 +11,9 @@ const WHAT: &str = "the mechanisms";
 
 impl Block {
     /// Adds the mechanisms from 1 up to `count`, and the emission that they share, with one call. A subnet with one mechanism needs no call.
-    pub(crate) async fn with_mechanisms(&self, mut metagraph: Metagraph, count: u8) -> Result<Metagraph, ChainError> {
+    pub(crate) async fn add_mechanisms(&self, metagraph: &mut Metagraph, count: u8) -> Result<(), ChainError> {
         if count < 2 {
-            return Ok(metagraph);
+            return Ok(());
         }
         let netuid = metagraph.netuid;
         let subnet = [json!(netuid)];
@@ -36,7 +36,8 @@ impl Block {
             emission_values[index].as_ref()
         };
 
-        let emitted: u64 = Encoded::or_default(value("SubnetAlphaOutEmission"), WHAT).unwrap_or(0);
+        // The emission only caps the earnings, so an unknown one must not lower them.
+        let emitted = value("SubnetAlphaOutEmission").and_then(|emitted| emitted.decode(WHAT).ok()).unwrap_or(u64::MAX);
         let has_cut = value("OwnerCutEnabled").is_none_or(|enabled| enabled.decode(WHAT).unwrap_or(true));
         let cut: u16 = Encoded::or_default(value("SubnetOwnerCut"), WHAT).unwrap_or(0);
         // An owner of zeros is none.
@@ -54,6 +55,6 @@ impl Block {
                 share: Score(split.as_ref().map_or(even, |split| split.get::<usize>(mechanism).copied().unwrap_or(0))),
             });
         }
-        Ok(metagraph)
+        Ok(())
     }
 }

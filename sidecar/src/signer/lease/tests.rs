@@ -156,8 +156,14 @@ impl Sidecar {
 
     /// Passes a check of the chain to the lease, and returns whether it stops the signer.
     fn check(&self, foreign: Option<ForeignExtrinsic>) -> bool {
-        let mut check =
-            SubnetCheck { block: 20, foreign, own_weights: None, journal_problem: None, missing_grant: None };
+        let mut check = SubnetCheck {
+            block: 20,
+            foreign,
+            own_weights: None,
+            journal_problem: None,
+            missing_grant: None,
+            has_grant: true,
+        };
         self.lease.note_check(Watched { netuid: NetUid(1), since: 8, checked: 20, for_successor: false }, &mut check);
         check.foreign.is_some()
     }

@@ -43,6 +43,8 @@ pub struct SubnetCheck {
     pub journal_problem: Option<String>,
     /// Why the account may not set weights for the hotkey, and the call that allows it.
     pub missing_grant: Option<String>,
+    /// Whether the chain has confirmed that permission.
+    pub has_grant: bool,
 }
 
 pub(super) type Answer = Result<Submission, SubmitError>;

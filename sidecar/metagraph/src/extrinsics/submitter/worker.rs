@@ -514,8 +514,8 @@ impl Worker {
     async fn check_subnets(&mut self, link: &Link) -> Result<(), ChainError> {
         while let Some(&(watched, _)) = self.checks.last() {
             let at = link.announced_tips().await?.finalized;
-            let foreign = self.second_signer(link, at, watched).await?;
-            let missing_grant = link.missing_grant(at, &self.signatory, watched.netuid).await?;
+            let foreign = if_supported(self.second_signer(link, at, watched).await)?.flatten();
+            let grant = if_supported(link.missing_grant(at, &self.signatory, watched.netuid).await)?;
             let own_weights = self.journal.entries().filter_map(final_weights).max();
             let journal_problem = self.journal.flush().await.err().map(|error| with_cause(&error));
             if let Some((_, reply)) = self.checks.pop() {
@@ -524,7 +524,8 @@ impl Worker {
                     foreign,
                     own_weights,
                     journal_problem,
-                    missing_grant,
+                    has_grant: grant == Some(None),
+                    missing_grant: grant.flatten(),
                 }));
             }
         }
@@ -941,4 +942,15 @@ fn known_result(entry: &Entry, wait: Wait) -> Option<Answer> {
 /// The callers that this is sufficient for.
 fn reached(receipt: &Receipt) -> Wait {
     if receipt.finalized { Wait::Finalized } else { Wait::Included }
+}
+
+/// `None` if the runtime does not allow a check. That must not hold up the submissions.
+fn if_supported<T>(checked: Result<T, ChainError>) -> Result<Option<T>, ChainError> {
+    match checked {
+        Err(error) if error.is_runtime_mismatch() => {
+            warn!(error = error.chain(), "a check is skipped in this runtime: upgrade Mycelium");
+            Ok(None)
+        }
+        checked => checked.map(Some),
+    }
 }
