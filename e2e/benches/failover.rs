@@ -14,6 +14,8 @@ use e2e::kubectl::Kubectl;
 mod adopt;
 #[path = "failover/backup.rs"]
 mod backup;
+#[path = "failover/busy.rs"]
+mod busy;
 #[path = "failover/idle.rs"]
 mod idle;
 #[path = "failover/source.rs"]
@@ -108,6 +110,7 @@ fn main() -> Result<ExitCode> {
             let down = u32::try_from(shared.measure(miners::fleet::most_down)?)?;
             Ok(vec![row("miners_down_at_once", "", down.into(), 1.0)])
         }),
+        Bench::new(&["busy_restarts"], || Ok(vec![row("busy_restarts", "", shared.measure(busy::restarts)?, 0.0)])),
         Bench::new(&["idle_calls_per_block"], || {
             Ok(vec![row("idle_calls_per_block", "calls", shared.measure(idle::calls_per_block)?, 0.6)])
         }),

@@ -43,14 +43,13 @@ mod simulation;
 /// The runtime starts here and not in `main.rs`: async code is compiled in the crate that polls it, so the operator would be
 /// compiled twice.
 #[expect(clippy::missing_panics_doc, reason = "the runtime of Tokio panics only without memory or threads")]
-#[tokio::main]
-pub async fn main() -> ExitCode {
+pub fn main() -> ExitCode {
     let args = args::Args::parse();
     if args.test_notifications {
-        return notify::test(&args).await;
+        return tokio::runtime::Runtime::new().expect("a runtime can start").block_on(notify::test(&args));
     }
     telemetry::init(&args);
-    match run::run(args).await {
+    match run::run(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(error = format!("{error:#}"), "operator stopped");

@@ -10,6 +10,7 @@ use kube::{Client, ResourceExt as _};
 use kube_runtime::events::Reporter;
 use parking_lot::Mutex;
 use sidecar_metagraph::{Connect, SubxtConnect};
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -46,8 +47,29 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long reconciles may go on after the signal to stop: well below a pod's 30 s, so that the Lease is given back.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Runs until a signal comes or the Lease is lost.
-pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
+#[derive(Debug, thiserror::Error)]
+#[error("the Lease was lost")]
+struct LeaseLost;
+
+/// Runs until a signal comes.
+///
+/// An operator that loses its Lease starts over, because the kubelet would delay a restart by up to five minutes. It replaces the
+/// whole runtime, so that no task of the former leader survives.
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    loop {
+        let runtime = Runtime::new()?;
+        let result = runtime.block_on(run_once(args));
+        runtime.shutdown_timeout(GRACE);
+        match result {
+            Err(error) if error.is::<LeaseLost>() => {
+                tracing::warn!("the Lease was lost, so the operator waits for it again");
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn run_once(args: &Args) -> anyhow::Result<()> {
     let stop = stop_on_signal()?;
     let metrics = Metrics::new();
     let watches = Arc::new(Watches::default());
@@ -60,7 +82,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         poll: Arc::new(poll),
         check: Arc::new(registries::check),
     };
-    let result = operate(&args, clients, metrics, watches, &stop).await;
+    let result = operate(args, clients, metrics, watches, &stop).await;
     stop.cancel();
     endpoints.await.context("the HTTP server panicked")??;
     result
@@ -142,7 +164,7 @@ async fn lead(
             () = leadership.lost() => {
                 // Another replica may lead already, so running reconciles are cancelled.
                 controllers.abort();
-                anyhow::bail!("the Lease was lost");
+                return if stop.is_cancelled() { Ok(()) } else { Err(LeaseLost.into()) };
             }
         }
     }

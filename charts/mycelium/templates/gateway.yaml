@@ -68,11 +68,12 @@ spec:
           livenessProbe:
             httpGet: { path: /healthz, port: rpc }
             periodSeconds: 10
-            timeoutSeconds: 5
+            timeoutSeconds: 10
+            failureThreshold: 30
           readinessProbe:
             httpGet: { path: /readyz, port: rpc }
             periodSeconds: 2
-            timeoutSeconds: 5
+            timeoutSeconds: 10
           resources: {{- toYaml ($gateway.resources | default dict) | nindent 12 }}
           securityContext: {{- include "mycelium.securityContext" $ | nindent 12 }}
           volumeMounts:

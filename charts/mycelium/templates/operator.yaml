@@ -75,10 +75,12 @@ spec:
           livenessProbe:
             httpGet: { path: /healthz, port: http }
             periodSeconds: 10
-            timeoutSeconds: 5
+            timeoutSeconds: 10
+            failureThreshold: 30
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 2
+            timeoutSeconds: 10
           resources: {{- toYaml .Values.operator.resources | nindent 12 }}
           securityContext: {{- include "mycelium.securityContext" . | nindent 12 }}
       {{- if $authorities.volumes }}

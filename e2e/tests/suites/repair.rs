@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;
 
-use crate::world::{NAMESPACE, PATIENCE, SYSTEM, World, quickstart};
+use crate::world::{NAMESPACE, PATIENCE, SYSTEM, World, mycelium, quickstart};
 
 #[test]
 #[ignore = "needs a cluster"]
@@ -37,6 +37,32 @@ fn pods_keep_running_while_the_operator_restarts() -> Result<()> {
         })?;
     }
     ensure!(containers()? == before, "a container was restarted");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn operator_waits_for_a_lost_lease_and_the_plugin_says_so() -> Result<()> {
+    let world = World::at_rest()?;
+    let leader = world.operator_pod()?;
+    let before = world.containers(SYSTEM, &leader)?;
+    let output = |args: &[&str]| -> Result<String> {
+        let output = mycelium(&world, NAMESPACE, args)?.output()?;
+        Ok(String::from_utf8([output.stderr, output.stdout].concat())?)
+    };
+    let patch = r#"--patch={"spec":{"holderIdentity":"gone","leaseDurationSeconds":30,"renewTime":"2020-01-01T00:00:00.000000Z"}}"#;
+    world.run(&["--namespace", SYSTEM, "patch", "lease", "mycelium-operator", "--type=merge", patch])?;
+    for args in [&["status"][..], &["why", "miner-1"]] {
+        let text = output(args)?;
+        ensure!(text.lines().next().is_some_and(|line| line.contains("No operator is running")), "{text}");
+    }
+    wait_until(PATIENCE, "a new leader, and the former one as a candidate", || {
+        ensure!(!output(&["status"])?.contains("No operator"), "no operator leads");
+        let log = world.run(&["--namespace", SYSTEM, "logs", &leader])?;
+        ensure!(log.matches("waiting for the Lease").count() > 1, "{leader} has not started over");
+        Ok(())
+    })?;
+    ensure!(world.containers(SYSTEM, &leader)? == before, "the operator was restarted");
     Ok(())
 }
 

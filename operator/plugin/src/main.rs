@@ -17,6 +17,7 @@ mod last_lines;
 mod logs;
 mod node;
 mod notify;
+mod operator;
 mod output;
 mod plot;
 mod problems;

@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use self::table::Width;
 use crate::kubectl::Kubectl;
 use crate::node::Node;
+use crate::operator;
 use crate::output::{self, Format};
 use crate::summary::Summary;
 
@@ -39,6 +40,9 @@ enum Output {
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     let nodes = Node::list(kubectl, args.all_namespaces)?;
+    if let Some(outage) = operator::outage(kubectl) {
+        output::note(&format!("warning: {outage}"));
+    }
     let rows = Summary::of_all(&nodes, Timestamp::now());
     match args.output {
         Some(Output::Json) => Format::Json.print(&rows)?,

@@ -18,6 +18,7 @@ use sidecar_util::http::{SubmissionBody, SubmissionState};
 use self::evidence::Evidence;
 use crate::kubectl::Kubectl;
 use crate::node::Node;
+use crate::operator;
 use crate::output::{self, Format};
 use crate::plot::{Difference, Plot};
 use crate::problems::{self, Health, Problem};
@@ -45,6 +46,8 @@ pub(crate) struct Args {
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Answer {
+    /// Set if no operator is running, which makes the rest out of date.
+    operator_outage: Option<String>,
     #[serde(flatten)]
     summary: Summary,
     /// Command that fixes the first problem, or shows more about it.
@@ -81,6 +84,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     }
     let problem = (!problems.is_empty()).then(|| problems.remove(0));
     let answer = Answer {
+        operator_outage: operator::outage(&kubectl),
         fix: problem.as_ref().map(|problem| fix::command(&kubectl, &node, &evidence, problem)),
         log: problem.as_ref().map(|problem| evidence.log(&limited, &node, problem, now)).unwrap_or_default(),
         summary: Summary { health, problem, ..Summary::of(&node, now) },
@@ -129,6 +133,9 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
         ("Not available", answer.missing.clone()),
     ];
     let mut text = output::paint(&sentence, colour) + "\n";
+    if let Some(outage) = &answer.operator_outage {
+        text = format!("{}\n\nLast known state: {text}", output::paint(outage, 33));
+    }
     for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
         writeln!(text, "\n{title}:")?;
         for line in lines {

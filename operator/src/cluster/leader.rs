@@ -27,14 +27,15 @@ use crate::args::Args;
 use crate::clock;
 use crate::cluster::watches::Watches;
 use crate::error::chain;
+use crate::model::labels;
 
 /// Name of the election in the response of `/readyz`.
 const HEALTH: &str = "Lease";
 
-/// A replica that stops renewing is replaced after this long.
-const DURATION: Duration = Duration::from_secs(15);
+/// A replica that stops renewing is replaced after this long. Validators can keep every core busy, and sign without the operator.
+const DURATION: Duration = Duration::from_mins(1);
 /// The holder stops acting this much earlier.
-const MARGIN: Duration = Duration::from_secs(3);
+const MARGIN: Duration = Duration::from_secs(5);
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -188,10 +189,13 @@ impl Election {
             spec.lease_transitions = Some(spec.lease_transitions.unwrap_or_default().saturating_add(1));
             spec.acquire_time = Some(now.clone());
         }
-        let metadata = before.map_or_else(
+        let mut metadata = before.map_or_else(
             || ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() },
             |before| before.metadata.clone(),
         );
+        // The plugin finds the Lease by these labels.
+        let labels = [("app.kubernetes.io/name", "mycelium"), (labels::COMPONENT, "operator")];
+        metadata.labels.get_or_insert_default().extend(labels.map(|(name, value)| (name.into(), value.into())));
         let spec = LeaseSpec {
             holder_identity: Some(holder.unwrap_or_default().to_owned()),
             lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),

@@ -24,8 +24,8 @@ const LINES: i64 = 50;
 const BYTES_MAX: usize = 8192;
 /// The API server can only cut the end off, so more is read than kept.
 const READ_BYTES_MAX: i64 = 1 << 20;
-/// The pod's machine may be frozen, and a rollback does not wait for it.
-const TIME_MAX: Duration = Duration::from_secs(5);
+/// The pod's machine may be busy or frozen. A rollback waits this long for it.
+const TIME_MAX: Duration = Duration::from_secs(20);
 
 pub(super) async fn keep(ctx: &Context, node: &NodeObject, pod: &Pod, report: &Report) {
     let Some(revision) = report.revision else { return };

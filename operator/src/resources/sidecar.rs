@@ -372,16 +372,22 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
                 .unwrap_or_else(|| default_resources(node, context.network)),
         ),
         // The user's containers wait for the socket, not for the chain: a chain that is down must not keep them from starting.
-        startup_probe: Some(Probe { period_seconds: Some(1), failure_threshold: Some(60), ..probe("/healthz") }),
+        startup_probe: Some(Probe {
+            period_seconds: Some(1),
+            timeout_seconds: Some(10),
+            failure_threshold: Some(600),
+            ..probe("/healthz")
+        }),
+        // A sidecar on a busy server answers slowly, and a restart would only add load. So it gets five minutes.
         liveness_probe: Some(Probe {
             period_seconds: Some(10),
-            timeout_seconds: Some(5),
-            failure_threshold: Some(3),
+            timeout_seconds: Some(10),
+            failure_threshold: Some(30),
             ..probe("/healthz")
         }),
         readiness_probe: Some(Probe {
             period_seconds: Some(2),
-            timeout_seconds: Some(2),
+            timeout_seconds: Some(10),
             failure_threshold: Some(2),
             ..probe("/readyz")
         }),

@@ -58,7 +58,7 @@ impl Metrics {
 
     /// Exports the values of all nodes from now on.
     pub(crate) fn follow(&self, fleet: Fleet) {
-        // The operator becomes the leader once in its life.
+        // An operator that loses its Lease starts over with new metrics.
         let _ = self.fleet.0.set(fleet);
     }
 

@@ -1,4 +1,4 @@
-//! Reads what the page shows. Only the node that is open costs more than the list of nodes.
+//! Reads what the page shows. Only the node that is open costs more than the list of nodes and the operator's Lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use super::cache::{Cache, Reading};
 use crate::kubectl::{Kubectl, List};
 use crate::logs;
 use crate::node::Node;
+use crate::operator;
 use crate::output::shell;
 use crate::plot::Plot;
 use crate::requests::Requests;
@@ -33,6 +34,7 @@ pub(super) struct Cluster {
     /// Absent with all namespaces.
     namespace: Option<String>,
     nodes: Arc<Cache<Arc<Vec<Node>>>>,
+    outage: Arc<Cache<Option<String>>>,
     /// By the uid of the resource.
     details: Mutex<BTreeMap<Option<String>, Details>>,
 }
@@ -61,6 +63,7 @@ impl Cluster {
             context,
             namespace: (!all_namespaces).then_some(namespace),
             nodes: Cache::new(LIST_INTERVAL),
+            outage: Cache::new(DETAIL_INTERVAL),
             details: Mutex::default(),
         }
     }
@@ -68,7 +71,9 @@ impl Cluster {
     /// All nodes, and the details of the one that is `open`: `NAMESPACE/KIND/NAME`.
     pub(super) async fn view(&self, open: Option<&str>) -> Value {
         let (kubectl, all_namespaces) = (self.kubectl.clone(), self.all_namespaces);
-        let list = self.nodes.get(move || Node::list(&kubectl, all_namespaces).map(Arc::new)).await;
+        let list = self.nodes.get(move || Node::list(&kubectl, all_namespaces).map(Arc::new));
+        let kubectl = self.kubectl.clone();
+        let (list, outage) = tokio::join!(list, self.outage.get(move || Ok(operator::outage(&kubectl))));
         let nodes = list.data.as_deref().map_or(&[][..], Vec::as_slice);
         self.details.lock().await.retain(|uid, _| nodes.iter().any(|node| node.metadata.uid == *uid));
 
@@ -82,6 +87,7 @@ impl Cluster {
             "now": now,
             "context": self.context,
             "namespace": self.namespace,
+            "operatorOutage": outage.data,
             "fleet": list.map(|nodes| Summary::of_all(nodes, now)),
             "node": node,
         })

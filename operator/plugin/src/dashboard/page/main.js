@@ -85,6 +85,7 @@ function renderFreshness() {
   let problem = failure;
   if (last?.fleet.error) problem ??= ["The cluster cannot be read.", last.fleet.error];
   if (age > OLD_SECONDS) problem ??= ["The data is old.", "The dashboard waits for the cluster."];
+  if (last?.operatorOutage) problem ??= ["The operator is down.", last.operatorOutage];
   const [title, text] = problem ?? [];
   const alert = problem && notice("warning", h("strong", title, readAt && " This is the last known state."), h("p", text));
   patch(document.getElementById("alert"), [alert]);
