@@ -6,7 +6,7 @@ operator:
     # Default: the chart's appVersion.
     tag: ""
     pullPolicy: IfNotPresent
-  # Number of replicas, 0 to 5. Only one replica is active. If it fails, another replica takes over within 15 seconds.
+  # Number of replicas, 0 to 5. Only one replica is active. If it fails, another replica takes over within a minute.
   # The replicas prefer different Kubernetes nodes.
   replicas: 2
   # Namespaces whose validators and miners the operator runs. It has no rights in other namespaces. Default: all namespaces.

@@ -7,7 +7,7 @@ spec:
   chain:
     endpoints:
       - wss://entrypoint-finney.opentensor.ai:443
-      - wss://lite.chain.opentensor.ai:443
+      - wss://lite.sub.latent.to:443
     archiveEndpoints:
       - wss://archive.chain.opentensor.ai:443
     genesisHash: "0x2f0555cc76fc2840a25a6ea3b9637146806f1f44b090c175ffde2a7e5ab36c03"

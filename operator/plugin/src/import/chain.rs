@@ -50,7 +50,7 @@ pub(super) fn endpoints(program: &Service) -> Vec<String> {
 }
 
 fn is_public(value: &str) -> bool {
-    value.contains(".opentensor.ai") || value == "finney"
+    value.contains(".opentensor.ai") || value.contains(".sub.latent.to") || value == "finney"
 }
 
 /// Whether an endpoint is a subtensor node that the user runs or rents.

@@ -15,7 +15,11 @@ use super::helm::{Helm, Release};
 use super::images::Images;
 use crate::host;
 
-const PUBLIC_ENDPOINTS: [&str; 2] = ["wss://entrypoint-finney.opentensor.ai:443", "wss://lite.chain.opentensor.ai:443"];
+const PUBLIC_ENDPOINTS: [&str; 2] = ["wss://entrypoint-finney.opentensor.ai:443", FALLBACK];
+/// The fallback of the Bittensor SDK that another party operates.
+const FALLBACK: &str = "wss://lite.sub.latent.to:443";
+/// Two names of one server, which were the defaults of earlier releases.
+const ALIASES: [&str; 2] = ["wss://entrypoint-finney.opentensor.ai", "wss://lite.chain.opentensor.ai"];
 /// The kubelet evicts no pod of this class.
 const PRIORITY_CLASS: &str = "system-cluster-critical";
 
@@ -58,9 +62,26 @@ impl Values {
     /// An endpoint can be open only to the cluster, so this is never a failure.
     pub(super) fn endpoint_checks(&self) -> Vec<Check> {
         let lists = ["gateway", "network"].map(|section| self.merged[section]["endpoints"].as_array());
-        let urls = lists.into_iter().flatten().flatten().filter_map(Value::as_str);
-        urls.map(|url| endpoint_check(&Endpoint::from(url))).collect()
+        let urls: Vec<_> = lists.into_iter().flatten().flatten().filter_map(Value::as_str).collect();
+        urls.iter().map(|url| endpoint_check(&Endpoint::from(*url))).chain(fallback_check(&urls)).collect()
     }
+}
+
+fn fallback_check(urls: &[&str]) -> Option<Check> {
+    if urls.contains(&FALLBACK) {
+        let text = format!(
+            "Latent Holdings operates {FALLBACK}. An endpoint is trusted with your hotkey's account: --endpoint chooses others"
+        );
+        return Some(Check::ok("fallback", text));
+    }
+    if urls.len() < 2 || !urls.iter().all(|url| ALIASES.iter().any(|alias| url.starts_with(alias))) {
+        return None;
+    }
+    let text = format!(
+        "your endpoints are names of the same server. To fall back on the endpoint of Latent Holdings, pass --endpoint {}",
+        PUBLIC_ENDPOINTS.join(" --endpoint ")
+    );
+    Some(Check::warning("fallback", text))
 }
 
 pub(super) fn check_endpoints(urls: &[String]) -> Result<()> {
@@ -123,6 +144,16 @@ fn endpoint_check(endpoint: &Endpoint) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plan_names_who_operates_the_fallback_and_warns_about_aliases() {
+        use crate::install::check::Level;
+
+        let level = |urls: &[&str]| fallback_check(urls).map(|check| (check.level, check.text.contains("Latent")));
+        assert_eq!(level(&PUBLIC_ENDPOINTS), Some((Level::Ok, true)));
+        assert_eq!(level(&[PUBLIC_ENDPOINTS[0], "wss://lite.chain.opentensor.ai:443"]), Some((Level::Warning, true)));
+        assert_eq!(level(&["wss://node.example", PUBLIC_ENDPOINTS[0]]), None);
+    }
 
     #[test]
     fn public_chain_is_the_default_only_for_a_new_release_without_a_chain() {
