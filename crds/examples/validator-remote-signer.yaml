@@ -17,6 +17,8 @@ spec:
       grant: Weights
     policyRef:
       name: signer-policy
+  watchdog:
+    restartBeforeCutoff: true
   template:
     spec:
       containers:

@@ -34,6 +34,8 @@ spec:
     otlpEndpoint: http://collector.monitoring:4317
     probeIntervalSeconds: 300
   failoverAfterSeconds: 300
+  watchdog:
+    restartBeforeCutoff: true
   template:
     spec:
       containers:

@@ -8,6 +8,8 @@ spec:
     name: val-4-hotkey
   wallet: {}
   state: {}
+  watchdog:
+    restartBeforeCutoff: true
   template:
     spec:
       containers:

@@ -7,6 +7,8 @@ spec:
     name: val-1-hotkey
   storage:
     size: 2Gi
+  watchdog:
+    restartBeforeCutoff: true
   template:
     spec:
       containers:

@@ -54,6 +54,7 @@ fn costs() -> Result<Vec<Measured>> {
             let [ours, theirs] = [0, 1].map(|side| releases.iter().map(|one| one[side][index]).sum::<f64>() / divisor);
             let ratio_max = match measure {
                 "delay" if GOOD.contains(&row) => Some((theirs + 0.5) / theirs),
+                "delay" if row == "converting" => Some(5.0 / theirs),
                 "expired" if BAD.contains(&row) => Some(0.0),
                 "restarts" if GOOD.contains(&row) => Some(1.0),
                 _ => None,

@@ -4821,6 +4821,12 @@ spec:
                     minimum: 60.0
                     nullable: true
                     type: integer
+                  restartBeforeCutoff:
+                    description: |-
+                      Restart a validator that has stopped setting weights, in time for it to set new ones before the activity cutoff. It is not
+                      restarted again until it has set weights or a full cutoff has passed. Only for validators. Default: false.
+                    nullable: true
+                    type: boolean
                   restoreFiles:
                     description: |-
                       Whether an automatic rollback restores the files from before the update. If false, it saves a copy of the current files and
@@ -4829,8 +4835,8 @@ spec:
                     type: boolean
                   retries:
                     description: |-
-                      Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses.
-                      Default: true.
+                      Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses. A validator release
+                      that crashed also gets an earlier retry. Default: true.
                     nullable: true
                     type: boolean
                   trialEpochs:

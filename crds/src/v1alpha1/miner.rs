@@ -41,6 +41,8 @@ use super::{
 )]
 #[x_kube(validation = Rule::new("!has(self.watchdog) || !has(self.watchdog.restartAfterEpochs)")
     .message("watchdog.restartAfterEpochs counts epochs without weights, and a miner sets none: use watchdog.restartAfterSeconds"))]
+#[x_kube(validation = Rule::new("!has(self.watchdog) || !has(self.watchdog.restartBeforeCutoff)")
+    .message("watchdog.restartBeforeCutoff is for validators: use watchdog.restartAfterSeconds"))]
 #[x_kube(validation = Rule::new("has(self.hotkeySecretRef) || (has(self.signer) && (has(self.signer.remote) || has(self.signer.delegate)))")
     .message("hotkeySecretRef is required: name the Secret with the hotkey file, or set signer.remote or signer.delegate"))]
 #[x_kube(validation = Rule::new("!has(self.hotkeySecretRef) || !has(self.signer) || !(has(self.signer.remote) || has(self.signer.delegate))")

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// When the operator replaces a pod that runs but does not work. Epochs count only while chain, endpoint and signer work.
 ///
-/// Example: `{restartAfterEpochs: 3}`
+/// Example: `{restartBeforeCutoff: true}`
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WatchdogSpec {
@@ -21,13 +21,17 @@ pub struct WatchdogSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub restart_after_epochs: Option<u32>,
+    /// Restart a validator that has stopped setting weights, in time for it to set new ones before the activity cutoff. It is not
+    /// restarted again until it has set weights or a full cutoff has passed. Only for validators. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart_before_cutoff: Option<bool>,
     /// Seconds for which the condition `Serving` is false before the pod restarts, 60 to 86400. Choose more than the program needs to
     /// load. Only for miners. Default: the pod does not restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 60, max = 86400))]
     pub restart_after_seconds: Option<u32>,
-    /// Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses.
-    /// Default: true.
+    /// Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses. A validator release
+    /// that crashed also gets an earlier retry. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<bool>,
     /// Copy the program's files before another image or commit starts, and give that copy to a rollback. The copy has up to 2 GiB, and
@@ -63,6 +67,7 @@ pub enum DeadlineRule {
     TrialEpochs,
     Axon,
     RestartAfterEpochs,
+    RestartBeforeCutoff,
     Failing,
     Unschedulable,
     Installing,
@@ -87,6 +92,7 @@ impl DeadlineRule {
             Self::TrialEpochs => "watchdog.trialEpochs sets the length of the trial",
             Self::Axon => "a miner has 75 blocks to open its axon, and twice as many with each retry",
             Self::RestartAfterEpochs => "watchdog.restartAfterEpochs limits the time without weights",
+            Self::RestartBeforeCutoff => "watchdog.restartBeforeCutoff restarts the pod unless it sets weights by then",
             Self::Failing => "a container may fail for a minute, and for longer in a retry or after an outage",
             Self::Unschedulable => {
                 "a pod may wait 5 minutes for a Kubernetes node, and longer in a retry or a rollback"

@@ -73,9 +73,12 @@ fn long_warm_ups_outages_and_new_flags_keep_no_good_release_away() -> Result<()>
 #[ignore = "needs a cluster"]
 fn income_is_kept_through_slow_releases_and_rollbacks() -> Result<()> {
     let registry = &Registry::start(false)?;
-    together([&|| circumstances::longer_warm_up(registry), &|| circumstances::converted_scores(registry), &|| {
-        circumstances::equal_image_and_side_container(registry)
-    }])
+    together([
+        &|| circumstances::longer_warm_up(registry),
+        &|| circumstances::converted_scores(registry),
+        &|| circumstances::equal_image_and_side_container(registry),
+        &|| circumstances::hang(registry),
+    ])
     .map(drop)
 }
 

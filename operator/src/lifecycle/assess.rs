@@ -250,12 +250,27 @@ impl Judge<'_> {
             (Kind::Validator, true, Some(blocks)) => after(blocks, DeadlineRule::TrialEpochs),
             (Kind::Validator, false, _) => {
                 let warm_up = deadline::warm_up(metagraph, self.status).unwrap_or(0) + deadline::epochs(metagraph, 0);
-                let restart = deadline::epochs(metagraph, spec.restart_after_epochs?);
-                after(restart, DeadlineRule::RestartAfterEpochs).or_later(after(warm_up, DeadlineRule::WarmUp))
+                let by_epochs = spec.restart_after_epochs.map(|epochs| {
+                    after(deadline::epochs(metagraph, epochs), DeadlineRule::RestartAfterEpochs)
+                        .or_later(after(warm_up, DeadlineRule::WarmUp))
+                });
+                by_epochs.into_iter().chain(self.before_cutoff(metagraph, since)).min_by_key(|deadline| deadline.at)?
             }
             (Kind::Miner, true, Some(blocks)) => after(blocks * u64::from(self.factor()), DeadlineRule::TrialEpochs),
             (Kind::Miner, true, None) => after(STARTING_BLOCKS * u64::from(self.factor()), DeadlineRule::Axon),
             (Kind::Miner, false, _) => return None,
+        })
+    }
+
+    /// The deadline of `watchdog.restartBeforeCutoff`, for a validator that has set weights before.
+    fn before_cutoff(&self, metagraph: &Metagraph, since: u64) -> Option<Deadline<u64>> {
+        let has_worked = self.history.working.as_ref().is_some_and(|working| working.proof == Proof::Weights);
+        if self.facts.node.spec.watchdog.restart_before_cutoff != Some(true) || !has_worked {
+            return None;
+        }
+        Some(Deadline {
+            at: deadline::restart(metagraph, self.status, since)?,
+            rule: DeadlineRule::RestartBeforeCutoff,
         })
     }
 

@@ -77,6 +77,16 @@ pub(super) fn expiry(metagraph: &Metagraph, status: &WatchdogStatus) -> u64 {
     metagraph.limits.activity_cutoff.saturating_sub(rollback + period(metagraph))
 }
 
+/// The block at which a validator counts as hung, if it has been silent since the block `since`.
+pub(super) fn restart(metagraph: &Metagraph, status: &WatchdogStatus, since: u64) -> Option<u64> {
+    let (expiring, started) = (status.newest_weights_block? + expiry(metagraph, status), status.started_block?);
+    // A pod that has started after the deadline is itself the restart.
+    let due = if started >= expiring { started + metagraph.limits.activity_cutoff } else { expiring };
+    // Until the interval is measured, the second round may take as long as the first.
+    let round = if status.interval_blocks.is_none() { status.warm_up_blocks.unwrap_or(0) * 3 / 2 } else { 0 };
+    Some(due.max(since + need(metagraph, status).max(round)))
+}
+
 /// The block after which people are told that weights are late. `last` is the block of the last weights.
 pub(crate) fn weights_due(metagraph: &Metagraph, status: &WatchdogStatus, last: u64) -> u64 {
     let usual = usual(metagraph, status);

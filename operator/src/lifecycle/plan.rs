@@ -134,7 +134,7 @@ impl Next<'_> {
     fn start_pauses(&mut self) {
         for entry in self.history.entries.iter_mut().filter(|entry| entry.outcome == Outcome::RollingBack) {
             entry.outcome = Outcome::RolledBack;
-            entry.retry_block = Some(timing::retry_block(self.facts, entry));
+            entry.retry_block = entry.retry_block.or(Some(timing::retry_block(self.facts, entry)));
         }
     }
 
@@ -194,13 +194,20 @@ impl Next<'_> {
         for kept in self.history.entries.iter_mut().filter(|entry| entry.outcome == Outcome::Kept) {
             set(kept, Outcome::RollingBack, self.facts.now);
         }
-        self.fail(pod, Outcome::RollingBack, cause.to_owned());
+        let has_crashed = pod_health::fault(pod).is_some_and(|(fault, _)| fault == reason::POD_FAILING);
+        let (facts, sets_weights) = (self.facts, self.assessment.required == Proof::Weights);
+        let entry = self.fail(pod, Outcome::RollingBack, cause.to_owned());
+        if has_crashed && sets_weights && entry.change == Change::Release {
+            // It only takes effect once the old release has passed its trial.
+            entry.retry_block = Some(timing::retry_block_after_crash(facts, entry.failures));
+        }
     }
 
-    fn fail(&mut self, pod: &Pod, outcome: Outcome, cause: String) {
+    fn fail(&mut self, pod: &Pod, outcome: Outcome, cause: String) -> &mut Entry {
         let entry = self.record(pod, self.target.change_of(&self.history, pod), outcome);
         entry.failures += 1;
         entry.cause = Some(cause);
+        entry
     }
 
     fn bring_newest_back(&mut self, pod: &Pod, cause: &str) {

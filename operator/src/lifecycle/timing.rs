@@ -37,8 +37,18 @@ pub(super) fn is_in_window(facts: &Facts<'_>) -> bool {
 
 /// The end of the pause that begins now.
 pub(super) fn retry_block(facts: &Facts<'_>, entry: &Entry) -> u64 {
-    let epochs = PAUSE_EPOCHS.saturating_mul(2_u64.saturating_pow(entry.failures.saturating_sub(1)));
+    facts.block().saturating_add(facts.epochs(pause_epochs(entry.failures)))
+}
+
+/// The earliest retry of a release that has just crashed. The cause often passes, and another crash costs only minutes. So one
+/// early retry comes before the usual pauses.
+pub(super) fn retry_block_after_crash(facts: &Facts<'_>, failures: u32) -> u64 {
+    let epochs = if failures <= 1 { 1 } else { pause_epochs(failures - 1) };
     facts.block().saturating_add(facts.epochs(epochs))
+}
+
+fn pause_epochs(failures: u32) -> u64 {
+    PAUSE_EPOCHS.saturating_mul(2_u64.saturating_pow(failures.saturating_sub(1)))
 }
 
 pub(super) fn is_retry_due(facts: &Facts<'_>, assessment: &Assessment, entry: &Entry) -> bool {

@@ -354,7 +354,9 @@ async fn disrupt(
         DisruptionReason::Return => "the rollback has not helped, and the newest revision returns",
         DisruptionReason::Reinstall => "its commit has crashed, and is tried in an empty environment",
         DisruptionReason::Stalled if node.serves_axon() => "it has not served for watchdog.restartAfterSeconds",
-        DisruptionReason::Stalled => "it has set no weights for the epochs of watchdog.restartAfterEpochs",
+        DisruptionReason::Stalled => {
+            "it has set no weights by the deadline of watchdog.restartAfterEpochs or restartBeforeCutoff"
+        }
         DisruptionReason::Registered => "its hotkey has a new registration, which programs notice only at their start",
         DisruptionReason::Release => "it gets a new release",
         DisruptionReason::Edit => "the spec has changed",

@@ -152,9 +152,16 @@ pub(super) fn outage(registry: &Registry, migrates: bool) -> Result<()> {
         if migrates { 30 } else { 0 }
     );
     let digest = follower.repository.release("1.0.0", &program(&new))?;
-    until_results(&follower, &["Proven", if migrates { "Kept" } else { "RolledBack" }])?;
-    let verdict = if migrates { "is failing (RollbackFailed)" } else { "needs attention (UpdateFailed)" };
-    until_verdict(&follower, verdict)?;
+    if migrates {
+        until_results(&follower, &["Proven", "Kept"])?;
+        until_verdict(&follower, "is failing (RollbackFailed)")?;
+    } else {
+        wait_until(2 * PATIENCE, "the retry", || {
+            let events = follower.subnet.run(&["get", "events"])?;
+            ensure!(events.contains("RolledBack") && events.contains("Retrying"), "{events}");
+            Ok(())
+        })?;
+    }
     follower.until_weights_of(&digest)?;
     until_results(&follower, &["Proven", "Proven"])
 }
@@ -177,6 +184,29 @@ pub(super) fn equal_image_and_side_container(registry: &Registry) -> Result<()> 
     follower.until_weights_of(&follower.repository.release("1.0.0", &program("pass"))?)?;
     until_verdict(&follower, "needs attention (SideContainerFailing)")?;
     never_failed(&follower)
+}
+
+/// The loop of the first process ends some time after its trial, and the process lives on.
+pub(super) fn hang(registry: &Registry) -> Result<()> {
+    let setup = "if not Path('/state/hang').exists():
+    sleep = time.sleep; time.sleep = lambda seconds: sleep(1e6 if Path('/state/hang').exists() else seconds)";
+    let rules =
+        json!({ "tempo": 40, "weights_rate_limit": 1, "commit_reveal": false, "activity_cutoff_factor_milli": 8000 });
+    let follower = Follower::with(Subnet::start_with("hang", &rules)?, registry, &program(setup), |spec| {
+        spec["state"] = json!({ "path": "/state" });
+        spec["watchdog"] = json!({ "restartBeforeCutoff": true });
+    })?;
+    let subnet = &follower.subnet;
+    until_verdict(&follower, "restarts the pod unless it sets weights")?;
+    let first = subnet.get(POD)?["metadata"]["uid"].take();
+    subnet.exec("validator-validator", "main", &["python3", "-c", "open('/state/hang', 'w')"])?;
+    wait_until(2 * PATIENCE, "weights of a new pod", || {
+        ensure!(subnet.get(POD)?["metadata"]["uid"] != first, "the hung pod still runs");
+        let watchdog = subnet.get(VALIDATOR)?["status"]["watchdog"].take();
+        let started = watchdog["startedBlock"].as_u64().context("it has not started")?;
+        ensure!(watchdog["appliedBlock"].as_u64() > Some(started), "{watchdog}");
+        Ok(())
+    })
 }
 
 /// The old code refuses the variable that the release needs.

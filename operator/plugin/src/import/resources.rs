@@ -77,7 +77,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         "wallet": { "name": wallet.name, "hotkey": wallet.hotkey, "path": wallet.path, "mode": mode },
         "state": volumes.state.as_ref().map(|(path, _)| json!({ "path": path, "size": volume_size })),
         "source": source,
-        "watchdog": volumes.has_database(&pod.names[..selection.programs]).then(|| json!({ "restoreFiles": false })),
+        "watchdog": watchdog(selection.role, volumes.has_database(&pod.names[..selection.programs])),
         "updates": if follows_repository { Some(json!({})) } else { selection.followed.spec(&pod.names) },
         "signer": (!calls.is_empty()).then(|| json!({ "policy": { "otherCalls": calls } })),
         "axon": axon,
@@ -212,4 +212,16 @@ fn prune(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(prune),
         _ => {}
     }
+}
+
+/// A database would no longer match restored files.
+fn watchdog(role: Role, has_database: bool) -> Value {
+    let mut watchdog = Value::Null;
+    if role == Role::Validator {
+        watchdog["restartBeforeCutoff"] = json!(true);
+    }
+    if has_database {
+        watchdog["restoreFiles"] = json!(false);
+    }
+    watchdog
 }

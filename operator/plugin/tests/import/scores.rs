@@ -177,6 +177,9 @@ fn rollback_keeps_the_files_beside_a_database_container() {
         );
         Project::new(&[("compose.yaml", &file)]).compose().node()["spec"]["watchdog"].clone()
     };
-    assert_eq!(watchdog("volumes: ['./db:/var/lib/postgresql/data']"), json!({ "restoreFiles": false }));
-    assert!(watchdog("").is_null());
+    assert_eq!(
+        watchdog("volumes: ['./db:/var/lib/postgresql/data']"),
+        json!({ "restartBeforeCutoff": true, "restoreFiles": false })
+    );
+    assert_eq!(watchdog(""), json!({ "restartBeforeCutoff": true }));
 }

@@ -128,3 +128,56 @@ fn a_release_waits_for_a_rollback_only_if_the_weights_are_about_to_expire() {
     };
     assert_eq!([next_release(110), next_release(590)], [["Release", "Release"], ["", "Release"]]);
 }
+
+fn guarded(watchdog: &Value) -> Run {
+    let mut run = Run::new("example/validator:1", Proof::Weights, watchdog).with_cutoff(CUTOFF);
+    run.node.spec.watchdog.restart_before_cutoff = Some(true);
+    run.at(100);
+    run
+}
+
+#[test]
+fn a_hung_validator_is_restarted_once_before_its_weights_expire() {
+    let mut run = guarded(&json!({}));
+    assert_eq!([run.at(569), run.at(570)], ["", "Stalled"]);
+    run.start_next_pod();
+    assert_eq!([run.at(571), run.at(570 + CUTOFF), run.at(571 + CUTOFF)], ["", "", "Stalled"]);
+    run.start_next_pod();
+    run.at(1140);
+    run.weights_at(1150);
+    assert_eq!(run.rule(), (1150 + 480, DeadlineRule::RestartBeforeCutoff));
+    assert_eq!(guarded(&json!({ "restartAfterEpochs": 2 })).rule(), (200, DeadlineRule::RestartAfterEpochs));
+}
+
+#[test]
+fn a_slow_validator_is_not_taken_for_a_hung_one() {
+    let mut run = guarded(&json!({}));
+    run.node.status.watchdog.as_mut().unwrap().interval_blocks = None;
+    for block in [500, 900, 1300] {
+        assert_eq!([run.at(block - 1), run.weights_at(block)], ["", ""], "{block}");
+    }
+    run.observed.chain.problem = Some(Problem { reason: "EndpointDown", message: String::new() });
+    assert_eq!(run.at(2500), "");
+    run.observed.chain.problem = None;
+    assert_eq!([run.at(2600), run.at(3000)], ["", ""]);
+}
+
+#[test]
+fn a_release_that_crashed_is_retried_once_the_old_one_has_set_weights() {
+    let mut run = following(json!({}), "1.5.0").with_cutoff(CUTOFF);
+    run.at(101);
+    run.crash_next_pod(110);
+    run.start_next_pod();
+    assert_eq!([run.at(111), run.at(199), run.weights_at(200)], ["", "", "Release"]);
+}
+
+#[test]
+fn an_unreadable_metagraph_neither_rolls_back_nor_holds_up_a_release() {
+    let is_disrupted = |mut run: Run| {
+        run.observed.chain.metagraph = None;
+        run.observed.chain.problem = Some(Problem { reason: "MetagraphUnreadable", message: String::new() });
+        matches!(run.settle(100_000).steps.pop(), Some(Step::Disrupt(_)))
+    };
+    assert!(!is_disrupted(Run::changed()));
+    assert!(is_disrupted(following(json!({}), "1.5.0")));
+}

@@ -74,7 +74,7 @@ fn the_commands_of_328bdb4_still_retry() {
 
     let mut release = following(json!({}), "1.5.0");
     release.expect(0, "Updating", "");
-    release.crash_next_pod(101);
+    release.crash_next_pod(110);
     release.prove_next_pod(140);
     release.records["updates"].take();
 

@@ -273,7 +273,7 @@ fn a_commit_that_crashes_is_tried_in_an_empty_environment_before_its_rollback() 
 
 #[test]
 fn a_fault_of_a_server_after_the_stop_counts_against_no_release() {
-    for (code, pauses) in [(75, [false, false]), (1, [true, true])] {
+    for (code, pauses) in [(75, [false, false]), (1, [false, true])] {
         let mut run = proven(json!({}));
         run.push("b");
         let mut block = 101;
