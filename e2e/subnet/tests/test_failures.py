@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from mycelium_devchain import Devchain
-from world import TESTS, Key, Node, World, python, until
+from world import TESTS, Key, Node, World, free_port, python, until
 
 long = pytest.mark.long
 
@@ -87,6 +87,20 @@ def test_restart_during_a_call_submits_once(world: World, validator: Node, numbe
 
     assert program.receive()["success"] is True
     assert world.extrinsics(world.validator) == 2
+
+
+@pytest.mark.slow
+def test_metagraph_arrives_after_a_restart_while_finality_stalls(world):
+    world.start_gateway()
+    relay = f"127.0.0.1:{free_port()}"
+    node = world.node(world.validator, "--chain-listen", relay)
+    program = node.driver("bittensor-10", "blocking")
+    hotkeys = f"__import__('bittensor').Subtensor('ws://{relay}').metagraph(1).hotkeys"
+    with world.chain.fault("finality_stall"):
+        until("the stall", lambda: "FinalityStalled" in str(node.get("/v1/status")["chain"]["error"]))
+        node.sidecar.stop()
+        node.start()
+        assert program(hotkeys) == [world.validator.address, world.miner.address]
 
 
 def test_sidecar_with_another_hotkey_signs_nothing(world: World, validator: Node) -> None:
