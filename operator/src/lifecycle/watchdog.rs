@@ -27,7 +27,7 @@ use crate::resources::wallet;
 
 /// The kubelet has restarted a changed sidecar after this time, even if the pod never looked unready.
 const SIDECAR_RESTART_MAX: Duration = Duration::from_mins(1);
-/// A check that is this late shows an outage of the operator or the API server. A restart of the operator takes less.
+/// A check that is this late shows an outage of the operator or the API server. A restart takes less, unless it waits for the Lease.
 const OUTAGE_AFTER: Duration = Duration::from_mins(1);
 
 /// The next `status.watchdog`, without proof and deadline.

@@ -164,12 +164,16 @@ fn each_bad_release_costs_at_most_one_epoch_and_the_spec_stays() {
             let has_failed = |name: &str| {
                 let status = fleet.status(name);
                 outages.lock().extend(status["watchdog"]["resumedTime"].as_str().map(String::from));
-                status["updates"]["failed"].to_string().contains(tag)
+                // A release that crashes gets an early retry before its first long pause. That must cost no epoch either.
+                let soon = fleet.block.load(Ordering::Relaxed) + 2 * TEMPO;
+                let is_paused = tag != "broken" || status["history"][2]["retryBlock"].as_u64() > Some(soon);
+                is_paused && status["updates"]["failed"].to_string().contains(tag)
             };
             fleet.until(8, "the rollback", || ["v1", "w1"].map(has_failed) == [true; 2]).await;
             let missed = missed + 2 * outages.lock().len();
             fleet.pass(2).await;
-            assert!(all_have("UpdateFailed") && fleet.pod("v1").to_string().contains("weights:good@"));
+            assert!(all_have("UpdateFailed"), "{tag}: {:#} {:#}", fleet.status("v1"), fleet.status("w1"));
+            assert!(fleet.pod("v1").to_string().contains("weights:good@"));
             assert!(fleet.missed().iter().all(|found| *found <= missed), "{tag}: {:?}", fleet.missed());
         }
         assert_eq!(spec(), before);
