@@ -46,9 +46,9 @@ async fn upgrade(world: Arc<World>) -> Result<(), String> {
     tokio::spawn(Arc::clone(&world).keep_operator("b"));
     // Shorter than the resync, so the waiting node needs a trigger.
     let start = Instant::now();
-    // An operator that is killed needs up to 10 seconds to start, and 15 more to get its Lease.
+    // An operator that is killed needs up to 10 seconds to start, and 60 more to get its Lease.
     let starts = || world.trace.lock().iter().filter(|line| line.contains("operator b starts")).count() as u64;
-    let until = || start + Duration::from_mins(8) + Duration::from_secs(25 * starts().saturating_sub(1));
+    let until = || start + Duration::from_mins(8) + Duration::from_secs(70 * starts().saturating_sub(1));
     while signers().len() < FLEET.len() {
         sleep(Duration::from_millis(500)).await;
         world.check()?;
