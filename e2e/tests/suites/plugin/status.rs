@@ -41,7 +41,7 @@ fn requests_of_status_do_not_grow_with_the_validators() -> Result<()> {
     // With this verbosity, kubectl logs each request.
     let real = world.kubectl.command(&[]);
     let (wrapper, log) = (folder.path().join("kubectl"), folder.path().join("log"));
-    fs::write(&wrapper, "#!/bin/sh\nexec \"$REAL\" -v=6 \"$@\" 2>\"$LOG\"\n")?;
+    fs::write(&wrapper, "#!/bin/sh\nexec \"$REAL\" -v=6 \"$@\" 2>>\"$LOG\"\n")?;
     fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755))?;
     let requests = |validators: usize| -> Result<usize> {
         let one = |number| {
@@ -56,6 +56,7 @@ fn requests_of_status_do_not_grow_with_the_validators() -> Result<()> {
         };
         let list = json!({ "apiVersion": "v1", "kind": "List", "items": (0..validators).map(one).collect::<Value>() });
         world.kubectl.apply(list.to_string().as_bytes())?;
+        fs::write(&log, "")?;
         let mut status = Command::new(plugin());
         status.args(["status", "-o", "json", "-n", namespace.name()]);
         status.envs(real.get_envs().filter_map(|(name, value)| Some((name, value?))));
@@ -65,11 +66,11 @@ fn requests_of_status_do_not_grow_with_the_validators() -> Result<()> {
         // The others fill the discovery cache of kubectl.
         Ok(fs::read_to_string(&log)?
             .lines()
-            .filter(|line| line.contains("GET") && line.contains("/namespaces/"))
+            .filter(|line| line.contains("GET") && (line.contains("/namespaces/") || line.contains("/leases")))
             .count())
     };
     let counts = [requests(1)?, requests(100)?];
-    ensure!(counts == [2, 2], "{counts:?}");
+    ensure!(counts == [3, 3], "{counts:?}");
     Ok(())
 }
 
