@@ -4,6 +4,7 @@
 //! A node is a Validator or a Miner. A Kubernetes node is called a machine.
 
 pub(crate) mod conditions;
+pub(crate) mod earnings;
 pub(crate) mod feed;
 pub(crate) mod genesis;
 pub(crate) mod images;

@@ -13,6 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::conditions::{self as c, reason};
+use super::week::FallCause;
 use super::{NeuronStatus, NodeStatus, Phase};
 
 /// Block time of the public chain.
@@ -43,6 +44,8 @@ pub const VTRUST_LOW: &str = "VtrustLow";
 pub const EARNINGS_FELL: &str = "EarningsFell";
 /// Fewer bad epochs in a row are noise.
 pub const LOW_EPOCHS: u32 = 3;
+/// A subnet that burns this part of the miners' emission pays practically no miner.
+pub const FULL_BURN: f64 = 0.99;
 /// The disk of the sidecar's volume will soon be full.
 pub const DISK_FILLING: &str = "DiskFilling";
 
@@ -103,6 +106,16 @@ impl Problem {
             Health::Warning | Health::Ok => "needs attention",
         };
         format!("{state} ({}): {}", self.reason, self.message)
+    }
+
+    /// Whether all peers have this loss of earnings too, so that the owner has nothing to fix.
+    pub fn is_shared_loss(&self) -> bool {
+        self.has_cause(FallCause::Burn) || self.has_cause(FallCause::SubnetEmission)
+    }
+
+    /// Whether this is a loss of earnings with that cause.
+    pub fn has_cause(&self, cause: FallCause) -> bool {
+        self.cause.as_deref() == Some(cause.name())
     }
 
     /// Whether this says only that weights are missing, and not why.

@@ -119,7 +119,7 @@ pub struct NeuronStatus {
     pub dividends: String,
     /// The chain's value for the alpha of the last epoch. With several mechanisms, it is less than the pay.
     pub emission: String,
-    /// The pay of the last epoch as alpha a day. For a validator, it includes the part of its delegators.
+    /// The last epoch's earnings as alpha a day. For a validator, these are its dividends before they are shared with delegators and parents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alpha_per_day: Option<String>,
     /// Its value in TAO, at the moving price of the subnet. Absent while the subnet has no such price.
@@ -131,6 +131,9 @@ pub struct NeuronStatus {
     /// Number of miners that the last epoch has paid, without those of the subnet's owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paid_miners: Option<u32>,
+    /// The part of the miners' emission that the subnet burned in the last epoch, from 0 to 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subnet_burn: Option<String>,
     /// Whether the hotkey was registered in the last three epochs, so that its first weights may not be revealed yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub newly_registered: bool,

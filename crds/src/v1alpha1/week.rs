@@ -15,13 +15,16 @@ use super::NodeStatus;
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 /// One epoch is too noisy for a comparison, so "yesterday" reaches this far to both sides.
 const AROUND: SignedDuration = SignedDuration::from_hours(6);
+/// A fall is shown while the earnings are below this part of the usual ones.
+const STILL_LOW: f64 = 0.6;
 
 /// The last week of the node, and what the operator has found in it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct WeekStatus {
     /// At most 180 rows, oldest first, each with a semicolon at its end. Commas separate the columns: time in seconds since 1970, number
-    /// of epochs, restarts, alpha a day, TAO a day, percent of the disk in use, rank, vtrust, the other validators' vtrust, and stake.
+    /// of epochs, restarts, alpha a day, TAO a day, percent of the disk in use, rank, vtrust, the other validators' vtrust, stake,
+    /// the alpha a day of all other validators or miners, and the part of the miners' emission that is burned.
     pub epochs: String,
     /// Block of the last epoch in `epochs`.
     pub epoch_block: u64,
@@ -34,6 +37,12 @@ pub struct WeekStatus {
     /// Present while the vtrust is well below that of the other validators.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub low_vtrust: Option<LowVtrust>,
+    /// The level that earnings are compared with, as a row of `epochs`: the best that lasted for three days in the last month.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub baseline: String,
+    /// Start of the last fall that lowered the baseline. Earlier epochs cannot raise it again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub baseline_reset_time: Option<Time>,
     /// Present for up to a day after a large loss of earnings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub earnings_fall: Option<EarningsFall>,
@@ -76,8 +85,65 @@ pub struct LowVtrust {
 pub struct EarningsFall {
     /// Time of the first epoch with low earnings.
     pub since: Time,
-    /// Median of the alpha a day before it.
+    /// Time at which the warning ends, and the lower earnings become the baseline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<Time>,
+    /// Alpha a day before the fall.
     pub usual_alpha_per_day: String,
+    /// The factor that has changed most. `Burn` and `SubnetEmission` affect all peers, and cause no notification.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<FallCause>,
+    /// The cause in words, with its figures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub explanation: Option<String>,
+}
+
+impl EarningsFall {
+    /// Time at which the warning ends. Earlier releases did not record it.
+    pub fn end(&self) -> Timestamp {
+        self.until.as_ref().map_or(self.since.0 + DAY, |until| until.0)
+    }
+
+    /// Whether the peers have lost as much, so that the owner has nothing to fix.
+    pub fn is_shared(&self) -> bool {
+        matches!(self.cause, Some(FallCause::Burn | FallCause::SubnetEmission))
+    }
+
+    /// Whether these earnings are still far below the usual ones.
+    pub fn applies_to(&self, alpha_per_day: f64) -> bool {
+        self.usual_alpha_per_day.parse().is_ok_and(|usual: f64| alpha_per_day < usual * STILL_LOW)
+    }
+}
+
+/// Why earnings have fallen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum FallCause {
+    /// The subnet burns more of the miners' emission.
+    Burn,
+    /// The subnet emits less.
+    SubnetEmission,
+    /// Stake has left the validator.
+    Stake,
+    /// The validator's weights agree less with the consensus.
+    Vtrust,
+    /// Other miners have overtaken this one.
+    Rank,
+    /// The share of the emission is smaller, but stake, vtrust and rank do not explain that.
+    Share,
+}
+
+impl FallCause {
+    /// The value of a problem's `cause`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Burn => "Burn",
+            Self::SubnetEmission => "SubnetEmission",
+            Self::Stake => "Stake",
+            Self::Vtrust => "Vtrust",
+            Self::Rank => "Rank",
+            Self::Share => "Share",
+        }
+    }
 }
 
 /// An epoch, or the mean of several short ones.
@@ -96,9 +162,40 @@ pub struct Epoch {
     pub vtrust: Option<f64>,
     pub others_vtrust: Option<f64>,
     pub stake: Option<f64>,
+    pub peers_alpha_per_day: Option<f64>,
+    pub burn: Option<f64>,
+}
+
+fn column_mean<'a>(rows: impl IntoIterator<Item = &'a Epoch>, column: impl Fn(&Epoch) -> Option<f64>) -> Option<f64> {
+    let (mut sum, mut count) = (0.0, 0.0);
+    for epoch in rows {
+        if let Some(value) = column(epoch) {
+            sum += value * f64::from(epoch.count);
+            count += f64::from(epoch.count);
+        }
+    }
+    (count > 0.0).then(|| sum / count)
 }
 
 impl Epoch {
+    /// Merges rows into one, which has the time of the first. `None` if they contain no epoch.
+    pub fn mean(rows: &[Self]) -> Option<Self> {
+        Some(Self {
+            time: rows.first()?.time,
+            count: rows.iter().map(|row| row.count).fold(0, u32::saturating_add),
+            restarts: rows.iter().map(|row| row.restarts).fold(0, u32::saturating_add),
+            alpha_per_day: column_mean(rows, |row| Some(row.alpha_per_day))?,
+            tao_per_day: column_mean(rows, |row| row.tao_per_day),
+            disk_percent: column_mean(rows, |row| row.disk_percent),
+            rank: column_mean(rows, |row| row.rank),
+            vtrust: column_mean(rows, |row| row.vtrust),
+            others_vtrust: column_mean(rows, |row| row.others_vtrust),
+            stake: column_mean(rows, |row| row.stake),
+            peers_alpha_per_day: column_mean(rows, |row| row.peers_alpha_per_day),
+            burn: column_mean(rows, |row| row.burn),
+        })
+    }
+
     fn parse(row: &str) -> Option<Self> {
         let mut columns = row.split(',');
         let time = Timestamp::from_second(columns.next()?.parse().ok()?).ok()?;
@@ -115,10 +212,13 @@ impl Epoch {
             vtrust: number(),
             others_vtrust: number(),
             stake: number(),
+            peers_alpha_per_day: number(),
+            burn: number(),
         })
     }
 
-    fn print(&self) -> String {
+    /// One row in the format of [`WeekStatus::epochs`].
+    pub fn print(&self) -> String {
         let Self {
             time,
             count,
@@ -130,8 +230,10 @@ impl Epoch {
             vtrust,
             others_vtrust,
             stake,
+            peers_alpha_per_day: peers,
+            burn,
         } = *self;
-        let numbers = [Some(alpha_per_day), tao_per_day, disk_percent, rank, vtrust, others_vtrust, stake];
+        let numbers = [Some(alpha_per_day), tao_per_day, disk_percent, rank, vtrust, others_vtrust, stake, peers, burn];
         let numbers = numbers.map(|number| number.map(four_digits).unwrap_or_default()).join(",");
         format!("{},{count},{restarts},{};", time.as_second(), numbers.trim_end_matches(','))
     }
@@ -159,14 +261,7 @@ impl Week {
 
     /// The mean of a column in a time, if it has a value then.
     pub fn mean(&self, times: Range<Timestamp>, column: impl Fn(&Epoch) -> Option<f64>) -> Option<f64> {
-        let (mut sum, mut count) = (0.0, 0.0);
-        for epoch in self.0.iter().filter(|epoch| times.contains(&epoch.time)) {
-            if let Some(value) = column(epoch) {
-                sum += value * f64::from(epoch.count);
-                count += f64::from(epoch.count);
-            }
-        }
-        (count > 0.0).then(|| sum / count)
+        column_mean(self.0.iter().filter(|epoch| times.contains(&epoch.time)), column)
     }
 
     /// The mean of a column around this time yesterday.
@@ -199,6 +294,9 @@ mod tests {
         let week = Week::parse(&format!("later;1,1,0,NaN;{}{miner}", validator.replace(';', ",new;")));
         assert_eq!(week.print(), [validator, miner].concat());
         assert_eq!((week.0[0].others_vtrust, week.0[1].rank), (Some(0.97), Some(7.0)));
+        let with_peers = "1767225600,1,0,45.4,0.454,41.5,7,,,,190.8,0.92;";
+        let week = Week::parse(&with_peers.replace(';', ",1;"));
+        assert_eq!((&*week.print(), week.0[0].burn), (with_peers, Some(0.92)));
         assert_eq!(four_digits(1_234_567.0), "1235000");
     }
 }

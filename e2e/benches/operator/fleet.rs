@@ -293,7 +293,7 @@ impl Fleet {
         let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
         let rows: Vec<_> = (0..140)
             .rev()
-            .map(|age| format!("{},1,0,525.3,5.253,41.5,,0.9812,0.9734,123400;", now - age * 4320))
+            .map(|age| format!("{},1,0,525.3,5.253,41.5,,0.9812,0.9734,123400,2427;", now - age * 4320))
             .collect();
         let patch = &Patch::Merge(json!({ "status": { "week": { "epochs": rows.concat() } } }));
         let fill = |node| async move {

@@ -58,11 +58,16 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
                 None => Width::Pipe,
             };
             let (miners, validators): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.is_miner());
-            let tables = [validators, miners].into_iter().filter(|rows| !rows.is_empty());
-            let tables: Vec<_> = tables.map(|rows| table::text(&rows, width, args.all_namespaces)).collect();
+            let tables = [&validators, &miners].into_iter().filter(|rows| !rows.is_empty());
+            let tables: Vec<_> = tables.map(|rows| table::text(rows, width, args.all_namespaces)).collect();
             output::print(&tables.join("\n"))?;
-            if let Some(total) = total(&rows) {
-                output::note(&total);
+            if let Some(total) = total(&validators) {
+                output::note(&format!(
+                    "Validator dividends a day, before they are shared with delegators and parents: {total}"
+                ));
+            }
+            if let Some(total) = total(&miners) {
+                output::note(&format!("Miner earnings a day: {total}"));
             }
             if let Some(report) = limit::report(kubectl, &nodes) {
                 report.lines().for_each(output::note);
@@ -73,7 +78,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 }
 
 /// The alpha of two subnets has different prices, so it has no common sum.
-fn total(rows: &[Summary]) -> Option<String> {
+fn total(rows: &[&Summary]) -> Option<String> {
     let mut alpha = BTreeMap::<u16, f64>::new();
     for (netuid, amount) in rows.iter().filter_map(|row| row.netuid.zip(row.alpha_per_day)) {
         *alpha.entry(netuid).or_default() += amount;
@@ -83,5 +88,5 @@ fn total(rows: &[Summary]) -> Option<String> {
     if let [(netuid, alpha)] = Vec::from_iter(alpha)[..] {
         parts.push(format!("{alpha:.2} alpha of subnet {netuid}"));
     }
-    (!parts.is_empty()).then(|| format!("Total a day, at the rate of the last epoch: {}", parts.join(", or ")))
+    (!parts.is_empty()).then(|| parts.join(", or "))
 }

@@ -121,7 +121,14 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
         ("Run", answer.fix.iter().cloned().collect()),
         ("Possible causes of the low vtrust", answer.possible_causes.clone()),
         ("Largest differences from the consensus", trust::table(&answer.differences, has_mechanisms)),
-        ("Earnings", figures(node, &answer.summary)),
+        (
+            if node.is_validator() {
+                "Dividends, before they are shared with delegators and parents"
+            } else {
+                "Earnings"
+            },
+            figures(node, &answer.summary),
+        ),
         ("Requests", answer.requests.as_ref().map(Requests::lines).unwrap_or_default()),
         ("Last submissions", submissions(&answer.submissions, now)),
         ("Last error of the chain", newest_error.into_iter().collect()),
@@ -175,8 +182,7 @@ fn figures(node: &Node, summary: &Summary) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(alpha) = summary.alpha_per_day {
         let tao = summary.tao_per_day.map(|tao| format!(", or {tao:.4} TAO")).unwrap_or_default();
-        let whose = if summary.is_miner() { "" } else { ", with the part of its delegators" };
-        lines.push(format!("a day, at the rate of the last epoch: {alpha:.2} alpha{tao}{whose}"));
+        lines.push(format!("a day, at the rate of the last epoch: {alpha:.2} alpha{tao}"));
     }
     if let Some(alpha) = summary.alpha_per_day_yesterday {
         let change = summary.change.map(|change| format!(" ({} since)", output::change(change))).unwrap_or_default();
@@ -194,6 +200,9 @@ fn figures(node: &Node, summary: &Summary) -> Vec<String> {
         (Some(rank), Some(paid)) => lines.push(format!("rank: {rank} of {paid} paid miners")),
         (None, Some(paid)) => lines.push(format!("rank: not among the {paid} paid miners")),
         (_, None) => {}
+    }
+    if let Some(burn) = node.status.epochs().0.last().and_then(|epoch| epoch.burn).filter(|burn| *burn > 0.0) {
+        lines.push(format!("burned by the subnet: {:.0}% of the miners' emission", burn * 100.0));
     }
     lines.extend(summary.immunity_seconds.map(|seconds| format!("immunity left: {}", output::duration(seconds))));
     lines.extend(

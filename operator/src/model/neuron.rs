@@ -41,6 +41,7 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
         tao_per_day: earnings.tao_per_day.map(|tao| tao.to_string()),
         rank: earnings.rank.map(count),
         paid_miners: Some(count(earnings.paid_miners)),
+        subnet_burn: Some(share(earnings.burn)),
         newly_registered: metagraph.last_step < neuron.registered_at + (NEW_EPOCHS - 1) * u64::from(metagraph.tempo),
         immune_until_block: (immune_until > metagraph.block).then_some(immune_until),
         replaced_after_registrations: metagraph.replaced_after(neuron).map(count),

@@ -34,7 +34,7 @@ mod unregistered;
 mod updates;
 pub(crate) mod wallet;
 pub(crate) mod week;
-mod weights;
+pub(crate) mod weights;
 
 /// The status of a node.
 pub(crate) fn node_status(node: &NodeObject, observed: &Observed, outcome: &Outcome, now: Timestamp) -> NodeStatus {

@@ -13,7 +13,8 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::news::{self, Message};
 use super::sent::{DAILY, Record, Sent};
-use crate::model::node::NodeKey;
+use crate::model::earnings;
+use crate::model::node::{Kind, NodeKey};
 
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 /// After an outage, the morning is over this much later.
@@ -56,42 +57,81 @@ fn change((today, before): (f64, f64)) -> Option<f64> {
     (before > 0.0).then(|| today / before - 1.0)
 }
 
+/// The earnings of all validators, or of all miners. Most of a validator's dividends go to other people, so the two have no common sum.
 #[derive(Default)]
-pub(super) struct Daily {
+struct Total {
     nodes: usize,
-    knows_a_day: bool,
     tao: Option<Sum>,
     alpha: BTreeMap<u16, Sum>,
+}
+
+impl Total {
+    /// Such as "3 miners in the last day: 1.2 TAO". `None` without such nodes.
+    fn text(&self, kind: Kind) -> Option<String> {
+        let plural = match self.nodes {
+            0 => return None,
+            1 => "",
+            _ => "s",
+        };
+        // The alpha of two subnets has no common sum.
+        let mut sums = Vec::from_iter(self.tao.as_ref().map(|tao| tao.text("TAO")));
+        if self.alpha.len() == 1 || sums.is_empty() {
+            sums.extend(self.alpha.iter().map(|(netuid, alpha)| alpha.text(&format!("alpha of subnet {netuid}"))));
+        }
+        Some(format!("{} {}{plural} in the last day: {}", self.nodes, kind.as_str(), sums.join(", ")))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Daily {
+    knows_a_day: bool,
+    validators: Total,
+    miners: Total,
     lines: Vec<(Health, String)>,
 }
 
 impl Daily {
     pub(super) fn add(&mut self, key: &NodeKey, status: &NodeStatus, now: Timestamp) {
         let week = status.epochs();
+        let rows_before = |time| week.0.partition_point(|row| row.time < time);
+        let means = [now - DAY, now - 2 * DAY]
+            .map(|start| Epoch::mean(week.0.get(rows_before(start)..rows_before(start + DAY))?));
         // A hotkey without a UID earns nothing.
         let days = |column: fn(&Epoch) -> Option<f64>| {
-            let [today, before] = [now - DAY, now - 2 * DAY].map(|start| week.mean(start..start + DAY, column));
+            let [today, before] = means.each_ref().map(|mean| mean.as_ref().and_then(column));
             [if status.neuron.is_some() { today } else { before.map(|_| 0.0) }, before]
         };
         let (alpha, tao) = (days(|epoch| Some(epoch.alpha_per_day)), days(|epoch| epoch.tao_per_day));
-        self.nodes += 1;
         self.knows_a_day |= week.0.first().is_some_and(|first| first.time <= now - KNOWN_MIN);
+        let total = if key.kind == Kind::Validator { &mut self.validators } else { &mut self.miners };
+        total.nodes += 1;
         if tao[0].is_some() {
-            self.tao.get_or_insert_default().add(tao);
+            total.tao.get_or_insert_default().add(tao);
         }
         if let Some(netuid) = status.netuid {
-            self.alpha.entry(netuid).or_default().add(alpha);
+            total.alpha.entry(netuid).or_default().add(alpha);
         }
 
         let mut parts = Vec::new();
         let health = problems::health(&status.problems);
-        if let Some(problem) = status.problems.first().filter(|_| health != Health::Suspended) {
+        if let Some(problem) = status.problems.iter().find(|problem| !problem.is_shared_loss())
+            && health != Health::Suspended
+        {
             parts.push(format!("has the problem {}", problem.reason));
         }
         if let [Some(today), Some(before)] = alpha
             && change((today, before)).map_or(today > 0.0, |change| change.abs() >= CHANGE_MIN)
         {
             parts.push(format!("earned {} instead of {} alpha", four_digits(today), four_digits(before)));
+        }
+        // A shared loss has had no notification, so this is the only place that explains it.
+        if let Some(problem) = status.problems.iter().find(|problem| problem.is_shared_loss()) {
+            parts.push(format!("shares a loss with its peers ({})", problem.message));
+        } else if let [Some(today), Some(before)] = &means
+            && status.neuron.is_some()
+            && change((today.alpha_per_day, before.alpha_per_day)).is_some_and(|change| change <= -CHANGE_MIN)
+        {
+            parts.push(format!("because {}", earnings::explain(before, today)));
         }
         let today = || status.history.iter().filter(|entry| entry.time.as_ref().is_some_and(|time| time.0 > now - DAY));
         if today().any(|entry| entry.result == Outcome::Proven && entry.change != Change::First) {
@@ -114,13 +154,13 @@ impl Daily {
         if !self.knows_a_day {
             return None;
         }
-        // The alpha of two subnets has no common sum.
-        let mut sums = Vec::from_iter(self.tao.map(|tao| tao.text("TAO")));
-        if self.alpha.len() == 1 || sums.is_empty() {
-            sums.extend(self.alpha.iter().map(|(netuid, alpha)| alpha.text(&format!("alpha of subnet {netuid}"))));
+        let mut lines = Vec::new();
+        if let Some(text) = self.validators.text(Kind::Validator) {
+            lines.push(format!("Dividends of {text}, before they are shared with delegators and parents"));
         }
-        let nodes = if self.nodes == 1 { "1 node".into() } else { format!("{} nodes", self.nodes) };
-        let mut lines = vec![format!("Earnings of {nodes} in the last day: {}", sums.join(", "))];
+        if let Some(text) = self.miners.text(Kind::Miner) {
+            lines.push(format!("Earnings of {text}"));
+        }
         if self.lines.is_empty() {
             lines.push("No problems, updates or restarts.".into());
         }

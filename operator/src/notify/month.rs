@@ -1,6 +1,6 @@
 //! A fleet of ten validators and ten miners with ordinary noise, from the chain's values and the sidecars' counts to the messages.
 
-use crds::v1alpha1::{NodeStatus, problems};
+use crds::v1alpha1::{NeuronStatus, NodeStatus, Phase, WatchdogStatus, problems};
 use jiff::civil::time;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
@@ -11,13 +11,16 @@ use super::daily::{self, Daily};
 use super::news::{self, News};
 use super::sent::Sent;
 use crate::fixtures::{condition, key, metagraph};
+use crate::model::conditions::whole_seconds;
 use crate::model::neuron::neuron_status;
 use crate::model::node::{Kind, NodeKey};
-use crate::node::status::{losses, week};
+use crate::node::status::{losses, week, weights};
 
 const STEP: SignedDuration = SignedDuration::from_mins(4);
 const STEPS_OF_EPOCH: u32 = 18;
 const EPOCHS_OF_DAY: u32 = 20;
+/// The UID of the subnet's owner, whose incentive is burned.
+const OWNER: usize = 20;
 
 struct Node {
     key: NodeKey,
@@ -25,6 +28,8 @@ struct Node {
     sidecar: http::RequestsStatus,
     /// Epochs for which its vtrust stays down after an update.
     dip: u32,
+    /// Epochs for which it sets no weights.
+    gap: u32,
 }
 
 struct Fleet {
@@ -35,14 +40,20 @@ struct Fleet {
     now: Timestamp,
     /// Epochs for which the vtrust of all validators stays down.
     shared_dip: u32,
+    burn_percent: u32,
+    disk_percent: f64,
     messages: Vec<String>,
     mornings: Vec<String>,
 }
 
 impl Fleet {
     fn new(seed: u64) -> Self {
-        let mut chain = metagraph(&(0..20).map(|number| (number, 1000)).collect::<Vec<_>>());
+        let mut chain = metagraph(&(0..=20).map(|number| (number, 1000)).collect::<Vec<_>>());
         (chain.tempo, chain.last_step, chain.market.price) = (360, 100_000, "0.01".parse().unwrap());
+        chain.limits.activity_cutoff = 5000;
+        chain.neurons[OWNER].coldkey = [7; 32].into();
+        chain.neurons[OWNER].validator_permit = false;
+        chain.market.owner = Some([7; 32].into());
         let node = |number| Node {
             key: NodeKey {
                 kind: if number < 10 { Kind::Validator } else { Kind::Miner },
@@ -50,12 +61,22 @@ impl Fleet {
                 ..key()
             },
             status: NodeStatus {
-                conditions: vec![condition("Ready", "True", ""), condition("Serving", "True", "")],
+                conditions: vec![
+                    condition("Ready", "True", ""),
+                    condition(if number < 10 { "WeightsCurrent" } else { "Serving" }, "True", ""),
+                ],
+                phase: Some(Phase::Working),
+                watchdog: Some(WatchdogStatus {
+                    applied_block: Some(1),
+                    newest_weights_block: Some(1),
+                    ..<_>::default()
+                }),
                 netuid: Some(1),
                 ..NodeStatus::default()
             },
             sidecar: http::RequestsStatus::default(),
             dip: 0,
+            gap: 0,
         };
         let (rng, nodes, news) = (StdRng::seed_from_u64(seed), (0..20).map(node).collect(), News::new(Sent::new()));
         Self {
@@ -65,13 +86,15 @@ impl Fleet {
             news,
             now: Timestamp::UNIX_EPOCH,
             shared_dip: 0,
+            burn_percent: 0,
+            disk_percent: 40.0,
             messages: Vec::new(),
             mornings: Vec::new(),
         }
     }
 
     /// Vtrust is from 0.8 to 1. Once in five days, it halves for two epochs for each validator, and for ten for all of them.
-    /// A miner's pay varies by half, and it misses one epoch in 30.
+    /// As often, a validator skips its weights for four epochs. A miner's pay varies by half, and it misses one epoch in 30.
     fn chain_noise(&mut self) {
         let rng = &mut self.rng;
         let mut next_dip = |dip: u32, epochs: u32| {
@@ -80,18 +103,23 @@ impl Fleet {
         self.shared_dip = next_dip(self.shared_dip, 10);
         for node in &mut self.nodes {
             node.dip = next_dip(node.dip, 2);
+            node.gap = next_dip(node.gap, 4);
         }
+        self.chain.neurons[OWNER].incentive = Score::from_f64(f64::from(self.burn_percent) / 100.0);
         for (node, neuron) in self.nodes.iter().zip(&mut self.chain.neurons) {
-            let percent: u32 = if node.key.kind == Kind::Validator {
+            let amount: u32 = if node.key.kind == Kind::Validator {
                 let own = rng.random_range(80..=100) / if node.dip > 1 { 2 } else { 1 };
                 neuron.vtrust = Score::from_f64(f64::from(own) / if self.shared_dip > 1 { 200.0 } else { 100.0 });
                 neuron.dividends = neuron.vtrust;
-                own
+                if node.gap <= 1 || neuron.last_update < 100_000 {
+                    neuron.last_update = self.chain.block;
+                }
+                own * 100
             } else {
                 neuron.vtrust = Score(0);
-                if rng.random_ratio(1, 30) { 0 } else { rng.random_range(50..=150) }
+                if rng.random_ratio(1, 30) { 0 } else { rng.random_range(50..=150) * (100 - self.burn_percent) }
             };
-            neuron.emission = Alpha::from_rao(u64::from(percent) * 250_000_000);
+            neuron.emission = Alpha::from_rao(u64::from(amount) * 2_500_000);
         }
     }
 
@@ -119,15 +147,19 @@ impl Fleet {
     /// `fault` changes the chain's values.
     fn epoch(&mut self, fault: impl Fn(&mut Metagraph)) {
         self.chain.last_step += 360;
+        self.chain.block = self.chain.last_step;
         self.chain_noise();
         fault(&mut self.chain);
         for (node, neuron) in self.nodes.iter_mut().zip(&self.chain.neurons) {
-            node.status.neuron = Some(neuron_status(neuron, &self.chain));
+            let age = std::time::Duration::from_secs(self.chain.weights_age(neuron) * problems::BLOCK_SECONDS);
+            let last_weights_time = Some(whole_seconds(self.now - age));
+            let status = NeuronStatus { last_weights_time, ..neuron_status(neuron, &self.chain) };
+            node.status.neuron = Some(weights::with_due(status, &self.chain, node.status.watchdog.as_ref()));
             week::add_epoch(
                 node.status.week.get_or_insert_default(),
                 node.key.kind,
                 (&self.chain, neuron),
-                Some(40.0),
+                Some(self.disk_percent),
                 self.now,
             );
         }
@@ -172,12 +204,59 @@ impl Fleet {
 #[test]
 fn healthy_month_has_a_message_each_morning_and_at_most_one_other() {
     let seed = std::env::var("SEED").map_or(0, |seed| seed.parse().unwrap());
-    let fleet = Fleet::new(seed).days(30);
+    let mut fleet = Fleet::new(seed);
+    for (burn_percent, days) in [(0, 8), (92, 4), (0, 5), (100, 3), (20, 5), (70, 5)] {
+        fleet.burn_percent = burn_percent;
+        fleet = fleet.days(days);
+    }
     let alarms: Vec<_> = fleet.messages.iter().filter(|text| !text.contains("no longer")).collect();
     assert!(alarms.len() <= 1, "seed {seed}: {alarms:#?}");
     eprintln!("seed {seed}: {} false messages", alarms.len());
     assert_eq!(fleet.mornings.len(), 29);
-    assert!(fleet.mornings[28].starts_with("Earnings of 20 nodes in the last day: 9"), "{}", fleet.mornings[28]);
+    let last = &fleet.mornings[28];
+    assert!(last.starts_with("Dividends of 10 validators in the last day: 4"), "{last}");
+    assert!(last.contains("\nEarnings of 10 miners in the last day: 1"), "{last}");
+    for part in ["burns 92%", "burns 100%", "burns 70%", "has the problem WeightsLate"] {
+        assert!(fleet.mornings.iter().any(|morning| morning.contains(part)), "{part}: {:#?}", fleet.mornings);
+    }
+}
+
+#[test]
+fn late_weights_are_shown_early_and_notified_at_half_of_the_cutoff_or_in_a_trial() {
+    for (phase, expected) in [(Phase::Working, 7), (Phase::OnTrial, 2)] {
+        let mut fleet = Fleet::new(0).days(1);
+        fleet.nodes[0].status.phase = Some(phase);
+        let last_weights = fleet.chain.block + 360;
+        let notified = (0..20).find(|age| {
+            fleet.epoch(|chain| chain.neurons[0].last_update = last_weights);
+            assert_eq!(!fleet.nodes[0].status.problems.is_empty(), *age >= 2);
+            fleet.messages.iter().any(|text| text.contains("n0 needs attention (WeightsLate)"))
+        });
+        assert_eq!(notified, Some(expected), "{phase:?}");
+    }
+}
+
+#[test]
+fn real_faults_are_notified_during_a_burn() {
+    let mut fleet = Fleet::new(0).days(5);
+    fleet.burn_percent = 92;
+    fleet.disk_percent = 91.0;
+    fleet.nodes[1].status.conditions[0] = condition("Ready", "False", "PodFailing");
+    fleet.epoch(|_| {});
+    assert!(fleet.messages.concat().contains("n1 is failing (PodFailing)"), "{:#?}", fleet.messages);
+    for _ in 0..EPOCHS_OF_DAY / 2 {
+        *fleet.nodes[10].sidecar.results.entry("404".into()).or_default() += 500;
+        fleet.epoch(|chain| {
+            chain.neurons[0].total_stake = "100".parse().unwrap();
+            chain.neurons[0].emission = "2".parse().unwrap();
+            chain.neurons[18].emission = Alpha::ZERO;
+            chain.neurons[19].emission = "0.1".parse().unwrap();
+        });
+    }
+    let text = fleet.messages.join("\n");
+    let parts =
+        ["(DiskFilling)", "(RequestsLost)", "n18 needs attention (NoIncentive)", "from 1000 to 100 alpha", "to rank"];
+    assert!(parts.iter().all(|part| text.contains(part)) && !text.contains("burns"), "{text}");
 }
 
 #[test]
@@ -192,7 +271,7 @@ fn lasting_falls_are_told_in_their_third_epoch_and_the_next_morning() {
         counts.push(fleet.messages.iter().filter(|text| !text.contains(problems::NO_INCENTIVE)).count());
     }
     assert_eq!((&counts[..3], counts.last()), (&[0, 0, 1][..], Some(&1)), "{:#?}", fleet.messages);
-    let text = &fleet.messages[0];
+    let text = fleet.messages.iter().find(|text| text.contains(problems::VTRUST_LOW)).unwrap();
     assert!(
         text.contains("n0 needs attention (VtrustLow): since 1970-01-03 00:00 UTC")
             && text.contains("its vtrust is 0.2000"),

@@ -9,8 +9,8 @@ use std::collections::{BTreeSet, HashMap};
 use crds::redact::Redactor;
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::problems::{self, Health, Problem};
-use crds::v1alpha1::week::Week;
-use crds::v1alpha1::{NodeStatus, Outcome, RevisionStatus};
+use crds::v1alpha1::week::{EarningsFall, Week};
+use crds::v1alpha1::{NodeStatus, Outcome, Phase, RevisionStatus};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
@@ -30,6 +30,8 @@ const RESULT_MAX: SignedDuration = SignedDuration::from_hours(1);
 const NAMES_MAX: usize = 5;
 /// Leaves room for other news in the same message.
 const SENTENCE_CHARS_MAX: usize = 500;
+/// The longest run of unpaid epochs that a miner's habits can excuse. This is a day on most subnets.
+const GAP_EPOCHS_MAX: usize = 20;
 
 const WORKS_AGAIN: &str = "works again";
 
@@ -69,7 +71,10 @@ pub(super) fn topics(key: &NodeKey, status: &NodeStatus, now: Timestamp) -> Topi
                 (is_starting, is_unsettled) = (true, true);
             }
             (Health::Warning, problems::NO_OWN_WEIGHTS) => is_unsettled = true,
-            (_, problems::NO_INCENTIVE) if was_just_paid(status) => {}
+            // The daily summary has that news.
+            _ if problem.is_shared_loss() => {}
+            (_, problems::NO_INCENTIVE) if is_usual_gap(status) => {}
+            (Health::Warning, problems::WEIGHTS_LATE) if can_weights_wait(status, now) => {}
             // The start causes the other problems that follow it.
             (_, reason) if is_starting && ![problems::CLOSE_TO_PRUNING, problems::DISK_FILLING].contains(&reason) => {}
             (health, _) => {
@@ -86,11 +91,26 @@ pub(super) fn topics(key: &NodeKey, status: &NodeStatus, now: Timestamp) -> Topi
     Topics { key: key.clone(), node: name(key), problems: news, open, is_unsettled, change: change(status, now) }
 }
 
-/// Many miners miss an epoch now and then.
-fn was_just_paid(status: &NodeStatus) -> bool {
-    let rows = status.week.as_ref().map_or("", |week| &week.epochs);
-    let last: Vec<&str> = rows.split_inclusive(';').rev().take(problems::LOW_EPOCHS as usize).collect();
-    Week::parse(&last.concat()).0.iter().any(|epoch| epoch.alpha_per_day > 0.0)
+/// Whether an unpaid miner has only missed some epochs, as many do now and then.
+fn is_usual_gap(status: &NodeStatus) -> bool {
+    let Some(week) = &status.week else { return false };
+    let is_habit = !week.baseline.is_empty() && week.earnings_fall.as_ref().is_none_or(EarningsFall::is_shared);
+    let epochs = if is_habit { GAP_EPOCHS_MAX } else { problems::LOW_EPOCHS as usize };
+    let last: Vec<&str> = week.epochs.split_inclusive(';').rev().take(epochs).collect();
+    Week::parse(&last.concat())
+        .0
+        .iter()
+        .any(|epoch| epoch.alpha_per_day > 0.0 || epoch.burn >= Some(problems::FULL_BURN))
+}
+
+/// Real validators often skip a few epochs and recover, which costs almost nothing. Half of the cutoff still leaves eight hours to act.
+fn can_weights_wait(status: &NodeStatus, now: Timestamp) -> bool {
+    if matches!(status.phase, Some(Phase::OnTrial | Phase::RollbackOnTrial)) {
+        return false;
+    }
+    let Some(neuron) = &status.neuron else { return false };
+    let age = problems::weights_age(neuron, now).map(|(_, blocks)| blocks);
+    age.zip(neuron.activity_cutoff_blocks).is_some_and(|(age, cutoff)| age <= cutoff / 2)
 }
 
 fn change(status: &NodeStatus, now: Timestamp) -> Option<Change> {

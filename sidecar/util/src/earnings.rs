@@ -22,7 +22,7 @@ pub struct Market {
 /// The income of a neuron.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Earnings {
-    /// That of a validator includes the parts of its delegators and parents. That of the subnet's owner lacks its cut.
+    /// For a validator, its dividends before they are shared with delegators and parents. The subnet owner's cut is not included.
     pub alpha_per_day: Alpha,
     /// Its value. `None` without a price.
     pub tao_per_day: Option<Tao>,
@@ -30,6 +30,12 @@ pub struct Earnings {
     pub rank: Option<usize>,
     /// Number of miners that the last epoch has paid.
     pub paid_miners: usize,
+    /// What the other paid miners earn together.
+    pub other_miners_per_day: Alpha,
+    /// What the other validators earn together.
+    pub other_validators_per_day: Alpha,
+    /// The part of the miners' emission that the chain burns, because it goes to hotkeys of the subnet's owner.
+    pub burn: Score,
 }
 
 impl Metagraph {
@@ -42,13 +48,23 @@ impl Metagraph {
             paid_miners += 1;
             ahead += usize::from(payout.pay(other) > pay);
         }
-        let per_day = pay * BLOCKS_PER_DAY / f64::from(self.tempo.max(1));
+        let (mut miners, mut validators) = (0.0, 0.0);
+        for other in self.neurons.iter().filter(|other| other.uid != neuron.uid) {
+            let mined = payout.mined(other);
+            miners += mined;
+            validators += payout.pay(other) - mined;
+        }
+        let daily = |rao: f64| rao * BLOCKS_PER_DAY / f64::from(self.tempo.max(1));
+        let per_day = daily(pay);
         let value = per_day * float(self.market.price.rao) / float(RAO_PER_TAO);
         Earnings {
             alpha_per_day: Alpha::from_rao(whole(per_day)),
             tao_per_day: (self.market.price > Tao::ZERO).then(|| Tao::from_rao(whole(value))),
             rank: payout.is_paid_miner(neuron).then_some(1 + ahead),
             paid_miners,
+            other_miners_per_day: Alpha::from_rao(whole(daily(miners))),
+            other_validators_per_day: Alpha::from_rao(whole(daily(validators))),
+            burn: Score::from_f64(payout.burn()),
         }
     }
 }
@@ -87,6 +103,11 @@ impl<'a> Payout<'a> {
         mechanisms.map(|(values, share)| values.incentive.as_f64() * share).sum()
     }
 
+    fn burn(&self) -> f64 {
+        let owned = self.metagraph.neurons.iter().filter(|neuron| self.is_owner(neuron));
+        owned.map(|neuron| self.incentive(neuron)).sum()
+    }
+
     fn is_owner(&self, neuron: &Neuron) -> bool {
         Some(neuron.coldkey) == self.metagraph.market.owner
     }
@@ -105,6 +126,18 @@ impl<'a> Payout<'a> {
             // Before the first weights, the stake decides, and it is the same in each mechanism.
             Some(total) => total * emission / self.emission.max(1.0),
         }
+    }
+
+    /// The part of [`Self::pay`] that is no dividend. A neuron can earn both kinds.
+    fn mined(&self, neuron: &Neuron) -> f64 {
+        if !self.is_paid_miner(neuron) {
+            return 0.0;
+        }
+        if neuron.dividends == Score(0) {
+            return self.pay(neuron);
+        }
+        let incentive = self.incentive(neuron);
+        self.pay(neuron) * incentive / (incentive + neuron.dividends.as_f64())
     }
 
     /// An incentive below 1/65535 is stored as 0, so emission without dividends counts too.

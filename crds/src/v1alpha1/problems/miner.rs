@@ -3,9 +3,10 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::{AXON_UNREACHABLE, Health, NO_INCENTIVE, Problem, REQUESTS_LOST, REQUESTS_TOO_LARGE};
+use super::{AXON_UNREACHABLE, FULL_BURN, Health, NO_INCENTIVE, Problem, REQUESTS_LOST, REQUESTS_TOO_LARGE};
 use crate::v1alpha1::conditions::{SERVING, reason};
 use crate::v1alpha1::requests::{Fate, explain_result};
+use crate::v1alpha1::week::FallCause;
 use crate::v1alpha1::{NeuronStatus, NodeStatus};
 
 /// Validators ask at least once in this time, or the miner cannot expect weights from them. It has five epochs.
@@ -86,6 +87,7 @@ pub(super) fn no_incentive(node: &NodeStatus, now: Timestamp) -> Option<Problem>
     let has_answered = is_recent(requests.last_answer_time.as_ref(), now);
     let has_refused = is_recent(requests.last_refusal_time.as_ref(), now);
     let recent = requests.since(now - RECENT);
+    let burn: f64 = neuron.subnet_burn.as_ref().and_then(|burn| burn.parse().ok()).unwrap_or(0.0);
     let (cause, text) = match (neuron.paid_miners, recent.main_result(Fate::RefusedByGate)) {
         _ if neuron.newly_registered => {
             ("New", "its hotkey is new, and the first weights can take three epochs: wait".into())
@@ -95,6 +97,11 @@ pub(super) fn no_incentive(node: &NodeStatus, now: Timestamp) -> Option<Problem>
         }
         _ if requests.loss.is_some() || (!has_answered && recent.with_fate(Fate::Failed) > 0) => {
             ("Losses", "it loses the requests of validators: check its log".into())
+        }
+        _ if burn >= FULL_BURN => {
+            let text =
+                format!("the subnet burns {:.0}% of the miners' emission, which affects all miners", burn * 100.0);
+            (FallCause::Burn.name(), text)
         }
         (Some(paid @ ..=WINNERS_MAX), refusal) if has_answered || refusal.is_none() => {
             let text = format!(
@@ -152,6 +159,7 @@ mod tests {
         for (neuron, requests, part) in [
             (NeuronStatus { newly_registered: true, ..unpaid.clone() }, &answers, "is new"),
             (NeuronStatus { paid_miners: Some(1), ..unpaid.clone() }, &answers, "almost nobody"),
+            (NeuronStatus { subnet_burn: Some("1.0000".into()), ..unpaid.clone() }, &answers, "burns 100%"),
             (unpaid.clone(), &answers, "improve its answers"),
             (unpaid.clone(), &json!({ "counted": true, "lastAnswerTime": NOW - RECENT }), "no request"),
             (unpaid.clone(), &json!({ "counted": true, "lastRefusalTime": NOW }), "refuses all"),

@@ -26,13 +26,17 @@ pub(super) fn earnings_fell(node: &NodeStatus, is_validator: bool) -> Option<Pro
     let fall = node.week.as_ref()?.earnings_fall.as_ref()?;
     // `NoIncentive` has the cause for a miner that earns nothing.
     let neuron = node.neuron.as_ref().filter(|neuron| is_validator || miner::is_paid(neuron))?;
+    let alpha_per_day = neuron.alpha_per_day.as_ref()?.parse().ok().filter(|alpha| fall.applies_to(*alpha))?;
     let message = format!(
-        "since {}, its earnings have fallen from {} to {} alpha a day",
+        "since {}, its {} have fallen from {} to {} alpha a day{}",
         minute(&fall.since),
+        if is_validator { "dividends" } else { "earnings" },
         fall.usual_alpha_per_day,
-        four_digits(neuron.alpha_per_day.as_ref()?.parse().ok()?)
+        four_digits(alpha_per_day),
+        fall.explanation.as_ref().map(|text| format!(", because {text}")).unwrap_or_default()
     );
-    Some(Problem::new(Health::Warning, EARNINGS_FELL, message))
+    let cause = fall.cause.map(|cause| cause.name().into());
+    Some(Problem { cause, ..Problem::new(Health::Warning, EARNINGS_FELL, message) })
 }
 
 pub(super) fn disk_filling(node: &NodeStatus) -> Option<Problem> {

@@ -23,10 +23,10 @@ fn headings(is_miner: bool, width: Width) -> Vec<&'static str> {
         [&["NAME", "NETUID"][..], &own, &["ACTIVE", "PROBLEM", "PHASE", "IMAGE", "ALPHA/DAY", "TAO/DAY"]].concat();
     match width {
         Width::Terminal if is_miner => {
-            vec!["MINER", "NETUID", "ANSWERED", "RANK", "ALPHA/DAY", "CHANGE", "RESTARTS", "PROBLEM"]
+            vec!["MINER", "NETUID", "ANSWERED", "RANK", "ALPHA/DAY", "TAO/DAY", "CHANGE", "RESTARTS", "PROBLEM"]
         }
         Width::Terminal => {
-            vec!["VALIDATOR", "NETUID", "WEIGHTS", "VTRUST", "ALPHA/DAY", "CHANGE", "RESTARTS", "PROBLEM"]
+            vec!["VALIDATOR", "NETUID", "WEIGHTS", "VTRUST", "ALPHA/DAY", "TAO/DAY", "CHANGE", "RESTARTS", "PROBLEM"]
         }
         Width::Pipe => piped,
         Width::Wide => [&piped[..], &["CHANGE", "RESTARTS", "UPTIME"]].concat(),
@@ -121,6 +121,7 @@ mod tests {
     fn pipe_keeps_its_columns_and_a_terminal_has_the_change() {
         let mut node = validator(5, &[]);
         node.status.neuron.as_mut().unwrap().alpha_per_day = Some("27".into());
+        node.status.neuron.as_mut().unwrap().tao_per_day = Some("0.27".into());
         let [yesterday, today] = [86_400, 60].map(|age| NOW.as_second() - age);
         let epochs = format!("{},1,9,1;{yesterday},1,0,540;{today},1,2,27;", yesterday - 86_400);
         node.status.week = Some(WeekStatus { epochs, ..WeekStatus::default() });
@@ -128,7 +129,7 @@ mod tests {
         let piped = "NAMESPACE NAME NETUID WEIGHTS CUTOFF VTRUST ACTIVE PROBLEM PHASE IMAGE ALPHA/DAY TAO/DAY";
         assert_eq!(lines(&row, Width::Pipe)[0], piped);
         assert_eq!(lines(&row, Width::Wide)[0], format!("{piped} CHANGE RESTARTS UPTIME"));
-        assert_eq!(lines(&row, Width::Terminal)[1], "team a 7 60s ago 27.00 -95% 2 -");
+        assert_eq!(lines(&row, Width::Terminal)[1], "team a 7 60s ago 27.00 0.2700 -95% 2 -");
     }
 
     #[test]

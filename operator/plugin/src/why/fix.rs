@@ -2,6 +2,7 @@
 
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::source::INSTALL;
+use crds::v1alpha1::week::FallCause;
 use crds::v1alpha1::{GROUP, Phase};
 use jiff::Timestamp;
 use serde_json::Value;
@@ -16,6 +17,8 @@ use crate::state_gate;
 
 /// The chain accepts the weights only from another release of the program.
 const PROGRAM_OUTDATED: &str = "ProgramOutdated";
+/// Dividends have fallen because stake has left the hotkey.
+const STAKE_LEFT: &str = "StakeLeft";
 
 /// The reason that selects the command. For a lost commit, it depends on the check that the commit has failed.
 fn cause<'a>(node: &'a Node, problem: &'a Problem) -> &'a str {
@@ -29,6 +32,7 @@ fn cause<'a>(node: &'a Node, problem: &'a Problem) -> &'a str {
             "UidsLengthExceedUidsInSubNet" | "UidVecContainInvalidOne" | "SettingWeightsTooFast" => reason::COMMIT_LOST,
             _ => PROGRAM_OUTDATED,
         },
+        (problems::EARNINGS_FELL, _) if problem.has_cause(FallCause::Stake) => STAKE_LEFT,
         (other, _) => other,
     }
 }
@@ -49,11 +53,13 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         return command;
     }
     match (cause(node, problem), node.pod()) {
+        _ if problem.is_shared_loss() => format!("btcli query metagraph --netuid {netuid} # you have nothing to fix"),
         (reason::NOT_REGISTERED, _) => {
             format!("btcli subnet register --netuid {netuid} --wallet-name WALLET --hotkey HOTKEY")
         }
         (
             reason::BELOW_MINIMUM_STAKE
+            | STAKE_LEFT
             | reason::NO_VALIDATOR_PERMIT
             | "NotEnoughStakeToSetWeights"
             | "NeuronNoValidatorPermit",
@@ -105,7 +111,7 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
             other_endpoint(kubectl, network)
                 .unwrap_or_else(|| with_flags(&["edit", &format!("network.{GROUP}"), network]))
         }
-        (problems::VTRUST_LOW, _) if has(c::IMAGE_CURRENT, reason::UPDATE_PENDING) => {
+        (problems::VTRUST_LOW | problems::EARNINGS_FELL, _) if has(c::IMAGE_CURRENT, reason::UPDATE_PENDING) => {
             with_flags(&["mycelium", "update", &name])
         }
         (problems::VTRUST_LOW | problems::REQUESTS_LOST | problems::EARNINGS_FELL, _) => {
@@ -208,6 +214,25 @@ mod tests {
             let late = crds::v1alpha1::problems::rank(&node.status, true, NOW).remove(0);
             let fix = command(&Kubectl::default(), &node, &Evidence::default(), &late);
             assert_eq!([late.message.contains("undo"), fix.contains("undo")], [names_undo; 2], "{late:?}");
+        }
+    }
+
+    #[test]
+    fn command_for_lower_earnings_follows_their_cause() {
+        let release = [(c::IMAGE_CURRENT, "False", reason::UPDATE_PENDING)];
+        for (cause, conditions, start) in [
+            (FallCause::Burn, &release[..], "btcli query metagraph --netuid 7"),
+            (FallCause::SubnetEmission, &[], "btcli query metagraph"),
+            (FallCause::Stake, &release, "btcli stake add"),
+            (FallCause::Vtrust, &release, "kubectl mycelium update"),
+            (FallCause::Rank, &[], "kubectl mycelium logs"),
+        ] {
+            let problem = Problem {
+                cause: Some(cause.name().into()),
+                ..Problem::new(Health::Warning, problems::EARNINGS_FELL, "")
+            };
+            let fix = command(&Kubectl::default(), &validator(1, conditions), &Evidence::default(), &problem);
+            assert!(fix.starts_with(start), "{cause:?}: {fix}");
         }
     }
 

@@ -4,7 +4,7 @@
 
 use crds::v1alpha1::NodeStatus;
 use crds::v1alpha1::problems::LOW_EPOCHS;
-use crds::v1alpha1::week::{CountedPod, EarningsFall, Epoch, LowVtrust, Week, WeekStatus, four_digits};
+use crds::v1alpha1::week::{CountedPod, Epoch, LowVtrust, Week, WeekStatus};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -13,7 +13,7 @@ use sidecar_util::{Metagraph, Neuron, Score};
 
 use crate::model::conditions::whole_seconds;
 use crate::model::node::{Kind, NodeObject};
-use crate::model::pod_health;
+use crate::model::{earnings, pod_health};
 use crate::node::observe::{Observed, neuron};
 
 const HOUR: SignedDuration = SignedDuration::from_hours(1);
@@ -27,12 +27,6 @@ const NEW_EPOCHS: u64 = 10;
 /// Vtrust is low below the first part of the other validators', and stays so until it reaches the second.
 const VTRUST_LOW: f64 = 0.8;
 const VTRUST_RECOVERED: f64 = 0.9;
-
-/// Earnings are usual after this many epochs.
-const USUAL_EPOCHS_MIN: usize = 10;
-/// They have fallen below this part of the bad epochs of their week. So a miner that wins only some epochs has no fall.
-const EARNINGS_LOW: f64 = 0.5;
-const EARNINGS_RECOVERED: f64 = 0.6;
 
 /// Percent of a disk. k3s evicts pods at the last one.
 const DISK_RECOVERED: f64 = 88.0;
@@ -102,9 +96,12 @@ pub(crate) fn add_epoch(
         epoch.vtrust = Some(neuron.vtrust.as_f64());
         epoch.others_vtrust = others_vtrust(metagraph, neuron);
         epoch.stake = number(neuron.total_stake.to_string());
+        epoch.peers_alpha_per_day = number(earnings.other_validators_per_day.to_string());
         judge_vtrust(week, metagraph, neuron, &epoch);
     } else {
         epoch.rank = earnings.rank.and_then(|rank| u32::try_from(rank).ok()).map(f64::from);
+        epoch.peers_alpha_per_day = number(earnings.other_miners_per_day.to_string());
+        epoch.burn = Some(earnings.burn.as_f64());
     }
 
     let mut rows = Week::parse(&week.epochs);
@@ -113,7 +110,7 @@ pub(crate) fn add_epoch(
     while rows.0.len() > ROWS_MAX {
         shorten(&mut rows.0);
     }
-    week.earnings_fall = earnings_fall(week.earnings_fall.take(), &rows.0, now);
+    earnings::judge(week, &rows.0, now);
     if let Some(used) = disk {
         week.disk_filling = is_disk_filling(week.disk_filling, used, &rows, now);
     }
@@ -127,23 +124,8 @@ fn shorten(rows: &mut Vec<Epoch>) {
         rows.remove(0);
         return;
     };
-    let later = rows.remove(index + 1);
-    let row = &mut rows[index];
-    let part = f64::from(later.count) / f64::from(row.count.saturating_add(later.count).max(1));
-    let mean = |old: f64, new: f64| old + (new - old) * part;
-    let either = |old: Option<f64>, new: Option<f64>| old.zip(new).map(|(old, new)| mean(old, new)).or(old).or(new);
-    *row = Epoch {
-        time: row.time,
-        count: row.count.saturating_add(later.count),
-        restarts: row.restarts.saturating_add(later.restarts),
-        alpha_per_day: mean(row.alpha_per_day, later.alpha_per_day),
-        tao_per_day: either(row.tao_per_day, later.tao_per_day),
-        disk_percent: either(row.disk_percent, later.disk_percent),
-        rank: either(row.rank, later.rank),
-        vtrust: either(row.vtrust, later.vtrust),
-        others_vtrust: either(row.others_vtrust, later.others_vtrust),
-        stake: either(row.stake, later.stake),
-    };
+    let merged = Epoch::mean(&rows[index..index + 2]);
+    rows.splice(index..index + 2, merged);
 }
 
 /// The median of the validators whose weights count. The stake does not weight it: one with half of the stake always has a vtrust of 1.
@@ -174,24 +156,6 @@ fn judge_vtrust(week: &mut WeekStatus, metagraph: &Metagraph, neuron: &Neuron, e
         let (since, epochs) = before.map_or((whole_seconds(epoch.time), 0), |low| (low.since, low.epochs));
         week.low_vtrust = Some(LowVtrust { since, epochs: epochs.saturating_add(1), others: format!("{others:.4}") });
     }
-}
-
-/// After a day, the new earnings are the usual ones.
-fn earnings_fall(before: Option<EarningsFall>, rows: &[Epoch], now: Timestamp) -> Option<EarningsFall> {
-    let (earlier, last) = rows.split_at(rows.len().checked_sub(LOW_EPOCHS as usize)?);
-    let is_below = |limit: f64| last.iter().all(|row| row.alpha_per_day < limit);
-    if let Some(fall) = before {
-        let usual: f64 = fall.usual_alpha_per_day.parse().ok()?;
-        return (now < fall.since.0 + DAY && is_below(usual * EARNINGS_RECOVERED)).then_some(fall);
-    }
-    if earlier.len() < USUAL_EPOCHS_MIN {
-        return None;
-    }
-    let mut amounts: Vec<f64> = earlier.iter().map(|row| row.alpha_per_day).collect();
-    amounts.sort_by(f64::total_cmp);
-    let (bad, median) = (amounts[(amounts.len() - 1) / 10], amounts[amounts.len() / 2]);
-    is_below(bad * EARNINGS_LOW)
-        .then(|| EarningsFall { since: whole_seconds(last[0].time), usual_alpha_per_day: four_digits(median) })
 }
 
 fn is_disk_filling(was_filling: bool, used: f64, rows: &Week, now: Timestamp) -> bool {

@@ -27,7 +27,7 @@ pub(super) fn with_time(node: &NodeObject, neuron: NeuronStatus, now: Timestamp)
 }
 
 /// Adds the block and the time after which the next weights are late. Problems, metrics and alerts all use them.
-pub(super) fn with_due(neuron: NeuronStatus, metagraph: &Metagraph, watchdog: Option<&WatchdogStatus>) -> NeuronStatus {
+pub(crate) fn with_due(neuron: NeuronStatus, metagraph: &Metagraph, watchdog: Option<&WatchdogStatus>) -> NeuronStatus {
     let Some(watchdog) = watchdog.filter(|watchdog| watchdog.newest_weights_block.is_some() && neuron.validator_permit)
     else {
         return neuron;

@@ -64,13 +64,16 @@ export function fleetView({ fleet: { data: rows }, namespace }, query) {
   };
   // The kind of the worst node comes first.
   const kinds = [...new Set(shown.map((row) => row.kind))];
-  const paid = rows.filter((row) => row.taoPerDay != null);
-  const total = amount(paid.reduce((sum, row) => sum + row.taoPerDay, 0), 4);
+  const total = (kind, text) => {
+    const paid = rows.filter((row) => row.kind === kind && row.taoPerDay != null);
+    return paid.length > 0 ? `${amount(paid.reduce((sum, row) => sum + row.taoPerDay, 0), 4)} TAO a day ${text}. ` : "";
+  };
+  const totals = total("Validator", "in validator dividends, before they are shared with delegators and parents") + total("Miner", "in miner earnings");
   return h(
     "div.fleet",
     { "data-key": "fleet" },
     h("h1", { tabindex: -1 }, count(rows.length, "node"), subnets > 0 && ` on ${count(subnets, "subnet")}`),
-    paid.length > 0 && h("p.muted", `${total} TAO a day, at the rate of the last epoch`),
+    totals !== "" && h("p.muted", totals),
     h(
       "div.toolbar",
       h("nav", { "aria-label": "Status" }, [null, ...Object.keys(STATES)].map(chip)),

@@ -73,9 +73,9 @@ fn new_validator_has_ten_epochs() {
 #[test]
 fn fall_of_earnings_needs_three_epochs_and_becomes_usual_after_a_day() {
     let mut run = Run::new();
-    assert!((0..140).all(|epoch| !run.has_fall(if epoch % 30 < 2 { 0 } else { 525 })));
+    assert!((0..140).all(|epoch| !run.has_fall(if epoch % 60 < 2 { 0 } else { 525 })));
     let falls: Vec<bool> = (0..60).map(|_| run.has_fall(27)).collect();
-    assert_eq!((falls.iter().position(|is| *is), falls.iter().rposition(|is| *is)), (Some(2), Some(19)));
+    assert_eq!((falls.iter().position(|is| *is), falls.iter().rposition(|is| *is)), (Some(2), Some(21)));
 
     let mut winner = Run::new();
     assert!((0..300).all(|epoch| !winner.has_fall(if epoch % 12 < 6 { 0 } else { 900 })), "it wins half of the epochs");

@@ -1,0 +1,240 @@
+//! Detects a fall in earnings, and finds its cause. Pure.
+//!
+//! Earnings are compared with a *baseline*: the best level that lasted for three days in the last month. An average would follow a
+//! slow decline, and the single best day could be luck. Whatever the peers lost too is a *shared* fall, which needs no action.
+
+use crds::v1alpha1::problems::{FULL_BURN, LOW_EPOCHS};
+use crds::v1alpha1::week::{EarningsFall, Epoch, FallCause, Week, WeekStatus, four_digits};
+use jiff::{SignedDuration, Timestamp};
+
+use super::conditions::whole_seconds;
+
+const DAY: SignedDuration = SignedDuration::from_hours(24);
+/// How long a baseline is remembered. A decline that takes longer to halve the earnings is not reported.
+const BASELINE_AGE_MAX: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// How many days a level must last. One lucky day can touch two of the days that are compared.
+const GOOD_DAYS: usize = 3;
+/// How many epochs are needed for a first baseline.
+const EPOCHS_MIN: usize = 10;
+
+/// An epoch is low below this part of the baseline. A fall ends early when the earnings are back at the second part.
+const LOW: f64 = 0.5;
+const RECOVERED: f64 = 0.8;
+/// A run of low epochs is a fall if chance would produce it less often than this. Twenty miners have 12,000 epochs a month.
+const CHANCE_MAX: f64 = 0.000_05;
+/// An earlier epoch resembles a low one if it paid at most this part of a day's mean more.
+const SIMILAR: f64 = 0.2;
+/// Stake or vtrust is named as the cause only if it has dropped below this part.
+const CAUSE_MAX: f64 = 0.8;
+
+/// Updates the baseline and the fall after a new epoch, which is the last of `rows`.
+pub(crate) fn judge(week: &mut WeekStatus, rows: &[Epoch], now: Timestamp) {
+    let (earlier, latest) = rows.split_at(rows.len().saturating_sub(LOW_EPOCHS as usize));
+    let Some(latest) = Epoch::mean(latest) else { return };
+    if let Some(fall) = week.earnings_fall.take_if(|fall| now >= fall.end()) {
+        accept(week, &fall, &rows[..rows.len() - 1], now);
+    }
+    let start = week.baseline_reset_time.as_ref().map_or(Timestamp::MIN, |time| time.0);
+    let Some(baseline) = update_baseline(week, after(earlier, start), now) else { return };
+
+    let found = find_fall(&baseline, rows, now);
+    week.earnings_fall = match (week.earnings_fall.take(), found) {
+        // Only a day with some earnings can start a fall, so that a miner without any does not have a new one every day.
+        (None, _) if after(rows, now - DAY).iter().all(|row| row.alpha_per_day == 0.0) => None,
+        (None, found) => found,
+        (Some(fall), Some(found)) if fall.is_shared() && !found.is_shared() => Some(found),
+        (Some(fall), Some(found)) if fall.cause == found.cause => {
+            Some(EarningsFall { explanation: found.explanation, ..fall })
+        }
+        (Some(_), _) if latest.alpha_per_day >= baseline.alpha_per_day * RECOVERED => None,
+        (Some(fall), _) => Some(fall),
+    };
+    // In the first days, the baseline would otherwise follow the fall.
+    if week.earnings_fall.is_some() {
+        week.baseline = baseline.print();
+    }
+}
+
+fn after(rows: &[Epoch], time: Timestamp) -> &[Epoch] {
+    &rows[rows.partition_point(|row| row.time <= time)..]
+}
+
+/// Splits rows into days, counted back from the last row, and adds the mean of each day.
+fn days(rows: &[Epoch]) -> Vec<(Epoch, &[Epoch])> {
+    let Some(last) = rows.last() else { return Vec::new() };
+    let age_in_days = |row: &Epoch| last.time.duration_since(row.time).as_secs() / DAY.as_secs();
+    let days = rows.chunk_by(|one, other| age_in_days(one) == age_in_days(other));
+    let mut days: Vec<_> = days.filter_map(|day| Some((Epoch::mean(day)?, day))).collect();
+    // A few hours, as at the start of the week, are no day.
+    let longest = days.iter().map(|(_, day)| day.len()).max().unwrap_or(0);
+    days.retain(|(_, day)| day.len() >= EPOCHS_MIN.min(longest / 2));
+    days
+}
+
+fn stored_baseline(week: &WeekStatus) -> Option<Epoch> {
+    Week::parse(&week.baseline).0.pop()
+}
+
+/// Returns the higher of the stored baseline and this week's level.
+fn update_baseline(week: &mut WeekStatus, rows: &[Epoch], now: Timestamp) -> Option<Epoch> {
+    // Rows of earlier releases lack the peers, and would make a burn look like the miner's own loss for a month.
+    let is_usable = |stored: &Epoch| now < stored.time + BASELINE_AGE_MAX && stored.peers_alpha_per_day.is_some();
+    let stored = stored_baseline(week).filter(|stored| week.earnings_fall.is_some() || is_usable(stored));
+    if rows.len() < EPOCHS_MIN {
+        return stored;
+    }
+    let mut days = days(rows);
+    days.sort_by(|(one, _), (other, _)| other.alpha_per_day.total_cmp(&one.alpha_per_day));
+    let (level, _) = days.get((GOOD_DAYS - 1).min(days.len() / 2))?;
+    if stored.as_ref().is_some_and(|stored| stored.alpha_per_day > level.alpha_per_day) {
+        return stored;
+    }
+    // The level of the first days may be luck, so it is not remembered.
+    if days.len() > GOOD_DAYS {
+        week.baseline = level.print();
+    }
+    Some(level.clone())
+}
+
+/// Lowers the baseline at the end of a fall, so that the next warning needs another halving.
+///
+/// Unpaid epochs do not count. An outage must not erase the baseline that reveals a slow decline.
+fn accept(week: &mut WeekStatus, fall: &EarningsFall, rows: &[Epoch], now: Timestamp) {
+    let rows = after(rows, fall.since.0);
+    let paid: Vec<Epoch> = rows.iter().filter(|row| row.alpha_per_day > 0.0).cloned().collect();
+    let Some(mut level) = Epoch::mean(&paid).filter(|level| fall.applies_to(level.alpha_per_day)) else { return };
+    if fall.is_shared()
+        && let Some(old) = stored_baseline(week)
+    {
+        // The neuron's own part of the loss has not been reported yet.
+        let alpha_per_day = old.alpha_per_day * shared_factor(&old, &level);
+        level = Epoch { alpha_per_day, peers_alpha_per_day: level.peers_alpha_per_day, burn: level.burn, ..old };
+    }
+    week.baseline = Epoch { time: now, ..level }.print();
+    week.baseline_reset_time = Some(fall.since.clone());
+}
+
+/// The fewest of the last rows that are all low, and too many to be bad luck.
+fn low_run(rows: &[Epoch], expected: impl Fn(&Epoch) -> f64) -> Option<&[Epoch]> {
+    let low = rows.iter().rev().take_while(|row| row.alpha_per_day < expected(row) * LOW);
+    let low: Vec<f64> = low.map(|row| row.alpha_per_day / expected(row)).collect();
+    if low.is_empty() {
+        return None;
+    }
+    let mut usual = Vec::new();
+    for (mean, day) in days(&rows[..rows.len() - low.len()]) {
+        if mean.alpha_per_day > 0.0 {
+            usual.extend(day.iter().map(|row| row.alpha_per_day / mean.alpha_per_day));
+        }
+    }
+    let length = (LOW_EPOCHS as usize..=low.len()).find(|length| chance_of(&low[..*length], &usual) < CHANCE_MAX)?;
+    Some(&rows[rows.len() - length..])
+}
+
+/// How likely a run of such low epochs is, given the `usual` ones. Each value is a part of a day's mean.
+/// A miner that wins only some epochs has many low ones.
+fn chance_of(run: &[f64], usual: &[f64]) -> f64 {
+    let highest = run.iter().copied().fold(0.0, f64::max);
+    let has_unpaid = run.contains(&0.0);
+    let (mut similar, mut total) = (0.0, 0.0_f64);
+    for part in usual {
+        total += 1.0;
+        if *part <= highest + SIMILAR && (*part > 0.0 || has_unpaid) {
+            similar += 1.0;
+        }
+    }
+    run.iter().map(|_| similar / total.max(1.0)).product()
+}
+
+fn find_fall(baseline: &Epoch, rows: &[Epoch], now: Timestamp) -> Option<EarningsFall> {
+    let own = low_run(rows, |row| baseline.alpha_per_day * shared_factor(baseline, row));
+    let run = own.or_else(|| low_run(rows, |_| baseline.alpha_per_day))?;
+    let latest = Epoch::mean(run)?;
+    let (cause, explanation) =
+        if own.is_some() { own_cause(baseline, &latest) } else { shared_cause(baseline, &latest)? };
+    Some(EarningsFall {
+        since: whole_seconds(run[0].time),
+        until: Some(whole_seconds(now + DAY)),
+        usual_alpha_per_day: four_digits(baseline.alpha_per_day),
+        cause: Some(cause),
+        explanation: Some(explanation),
+    })
+}
+
+/// `None` if a value is unknown, or was zero before.
+fn ratio(before: Option<f64>, now: Option<f64>) -> Option<f64> {
+    Some(now? / before.filter(|before| *before > 0.0)?)
+}
+
+/// The part of their earnings that all miners, or all validators, have kept: from 0 to 1.
+fn shared_factor(before: &Epoch, now: &Epoch) -> f64 {
+    // The chain rounds small weights to zero, so it is chance who is paid from the rest.
+    if now.burn >= Some(FULL_BURN) {
+        return 0.0;
+    }
+    let total = |epoch: &Epoch| Some(epoch.alpha_per_day + epoch.peers_alpha_per_day?);
+    let of_total = ratio(total(before), total(now)).unwrap_or(1.0);
+    // Some subnets burn whatever a miner fails to earn. The total falls then too, but the peers lose nothing.
+    let of_peers = ratio(before.peers_alpha_per_day, now.peers_alpha_per_day).unwrap_or(0.0);
+    of_total.max(of_peers).min(1.0)
+}
+
+/// The main cause of lower earnings, as a clause that follows "because".
+pub(crate) fn explain(before: &Epoch, now: &Epoch) -> String {
+    shared_cause(before, now).unwrap_or_else(|| own_cause(before, now)).1
+}
+
+/// `None` if the neuron's own part of the loss is larger than the shared part.
+fn shared_cause(before: &Epoch, now: &Epoch) -> Option<(FallCause, String)> {
+    // The earnings have changed by the product of two factors. The smaller factor is below the square root of that product.
+    let shared = shared_factor(before, now);
+    if shared > (now.alpha_per_day / before.alpha_per_day).sqrt() {
+        return None;
+    }
+    if let Some(burn) = now.burn
+        && (burn >= FULL_BURN || (1.0 - burn) / (1.0 - before.burn.unwrap_or(0.0)) <= shared.sqrt())
+    {
+        let text =
+            format!("the subnet now burns {:.0}% of the miners' emission, which affects all miners", burn * 100.0);
+        return Some((FallCause::Burn, text));
+    }
+    let text = format!("the subnet's emission has fallen, and its peers have also lost {:.0}%", (1.0 - shared) * 100.0);
+    Some((FallCause::SubnetEmission, text))
+}
+
+fn own_cause(before: &Epoch, now: &Epoch) -> (FallCause, String) {
+    let stake = ratio(before.stake, now.stake).unwrap_or(1.0);
+    let vtrust = ratio(before.vtrust, now.vtrust).unwrap_or(1.0);
+    if let Some((old, new)) = before.stake.zip(now.stake)
+        && stake < CAUSE_MAX
+        // A validator that has lost its permit with its stake has no vtrust either.
+        && (stake <= vtrust || stake < LOW)
+    {
+        let text = format!("its stake weight has fallen from {} to {} alpha", four_digits(old), four_digits(new));
+        return (FallCause::Stake, text);
+    }
+    if let Some((old, new)) = before.vtrust.zip(now.vtrust)
+        && vtrust < CAUSE_MAX
+    {
+        return (FallCause::Vtrust, format!("its vtrust has fallen from {old:.2} to {new:.2}"));
+    }
+    // Dividends follow the bonds, which keep shrinking for days after the vtrust has fallen.
+    if let Some((own, others)) = now.vtrust.zip(now.others_vtrust)
+        && own < others * CAUSE_MAX
+    {
+        return (
+            FallCause::Vtrust,
+            format!("its vtrust is {own:.2}, while the other validators' median is {others:.2}"),
+        );
+    }
+    match (before.rank, now.rank) {
+        (Some(old), Some(new)) if new.round() > old.round() => {
+            (FallCause::Rank, format!("it has dropped from rank {} to rank {}", old.round(), new.round()))
+        }
+        (Some(old), None) => (FallCause::Rank, format!("it has lost rank {} among the paid miners", old.round())),
+        _ => (FallCause::Share, "it receives a smaller share of the subnet's emission".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests;
