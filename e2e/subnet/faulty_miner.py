@@ -6,6 +6,7 @@ import itertools
 import os
 import threading
 import time
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from miner import Miner
@@ -36,6 +37,13 @@ class FaultyMiner(Miner):
         self.axon.stop()
 
 
+async def break_off(scope: dict[str, object], _receive: object, send: Callable[[object], Awaitable[None]]) -> None:
+    """Respond with status 200, and stop in the middle of the body."""
+    if scope["type"] == "http":
+        await send({"type": "http.response.start", "status": 200})
+        await send({"type": "http.response.body", "body": b"{", "more_body": True})
+
+
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.set_defaults(commitment="square/1")
@@ -43,5 +51,7 @@ if __name__ == "__main__":
     if os.environ.get("FAULT") == "outdated":
         # The validators have changed their Synapse.
         miner.axon.forward_class_types.clear()
+    if os.environ.get("FAULT") == "truncated":
+        miner.axon.fast_config.app = break_off
     threading.Thread(target=miner.end_server, daemon=True).start()
     miner.run()

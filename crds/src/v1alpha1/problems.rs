@@ -49,7 +49,7 @@ pub const FULL_BURN: f64 = 0.99;
 /// The disk of the sidecar's volume will soon be full.
 pub const DISK_FILLING: &str = "DiskFilling";
 
-/// The miner answers no verified request, or much fewer than it did.
+/// The miner answers no verified request, much fewer than it did, or none of the validators with most of the stake.
 pub const REQUESTS_LOST: &str = "RequestsLost";
 /// A miner gets no known request, and the operator cannot connect to its address on the chain.
 pub const AXON_UNREACHABLE: &str = "AxonUnreachable";
@@ -197,6 +197,7 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
         only(c::AXON_EXPOSED, Warning, &[reason::PORT_CLOSED]),
         miner::too_large(node, now),
         miner::lost_requests(node),
+        miner::unserved_stake(node),
         miner::unreachable(node, now),
         if is_validator { None } else { miner::no_incentive(node, now) },
         close_to_pruning(node),

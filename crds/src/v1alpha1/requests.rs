@@ -50,6 +50,23 @@ pub struct RequestsStatus {
     /// Server errors among the last responses of the last working pod. A trial compares the new pod with them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_errors: Option<Share>,
+    /// Present while the miner does not answer the validators that hold most of the stake.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unserved_stake: Option<UnservedStake>,
+}
+
+/// Validators whose requests keep failing or being refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UnservedStake {
+    /// Their percentage of the stake of all validators that have asked in the last day.
+    pub percent: u8,
+    /// What the largest of them received when the warning began, such as `500`.
+    pub cause: String,
+}
+
+/// Whether a sidecar's name for a result is safe to store and to show.
+pub fn is_result_name(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
 /// A miner's loss of requests.
@@ -123,7 +140,7 @@ pub fn explain_result(name: &str) -> String {
         result::TIMEOUT => "the program does not respond in time".into(),
         result::TOO_LARGE | "gate_body_too_large" => "the request is larger than axon.gate.maxBodyMiB".into(),
         result::NOT_LISTENING => "the program does not listen".into(),
-        result::BLACKLIST => "the program's blacklist has the validator".into(),
+        result::BLACKLIST => "the miner has never answered that validator, which may be on its blacklist".into(),
         "404" => "the program responds with status 404, as it does to a request of a newer release".into(),
         "gate_missing_headers" => "the request has no signature that the gate knows".into(),
         _ => match name.strip_prefix(result::GATE_PREFIX) {
@@ -140,11 +157,9 @@ pub struct Counts(BTreeMap<String, u64>);
 impl Counts {
     /// Adds requests with one result.
     pub fn add(&mut self, name: &str, count: u64) {
-        let is_name =
-            name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         if let Some(sum) = self.0.get_mut(name) {
             *sum = sum.saturating_add(count);
-        } else if count > 0 && is_name && self.0.len() < RESULTS_MAX {
+        } else if count > 0 && is_result_name(name) && self.0.len() < RESULTS_MAX {
             self.0.insert(name.into(), count);
         }
     }

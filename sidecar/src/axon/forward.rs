@@ -1,6 +1,7 @@
 //! Forwards verified requests to the user's container.
 
 pub(super) mod order;
+mod response;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use sidecar_peer::handshake::dendrite;
 use sidecar_util::ValueError;
 
 use self::order::Ticket;
+use self::response::TrackedBody;
 use super::gate::{Body, BrokenOff};
 use super::requests::Verified;
 use super::serving::{Outcome, Serving};
@@ -145,25 +147,22 @@ impl Upstream {
             Ok(Err(_)) => Err(UpstreamProblem::Unreachable),
             Ok(Ok(response)) => Ok(response),
         };
-        if let Some(open) = &mut open {
-            open.set_outcome(match &response {
-                Ok(response) => Outcome::Status(response.status().as_u16()),
-                Err(UpstreamProblem::Timeout) => Outcome::Timeout,
-                Err(_) => Outcome::Unreachable,
+        if let (Some(open), Err(problem)) = (&mut open, &response) {
+            open.finish(if matches!(problem, UpstreamProblem::Timeout) {
+                Outcome::Timeout
+            } else {
+                Outcome::Unreachable
             });
         }
 
         let (mut parts, body) = http::Response::<reqwest::Body>::from(response?).into_parts();
         strip_hop_by_hop(&mut parts.headers);
         strip_own(&mut parts.headers);
-        // The request is open until the server drops the body of its response.
-        let body = body.map_err(move |error| {
-            if let Some(open) = &mut open {
-                open.break_off();
-            }
-            BrokenOff::from(error)
-        });
-        Ok(http::Response::from_parts(parts, body.boxed_unsync()))
+        let body = match open {
+            Some(open) => TrackedBody::new(body, parts.status.as_u16(), open).boxed_unsync(),
+            None => body.map_err(BrokenOff::from).boxed_unsync(),
+        };
+        Ok(http::Response::from_parts(parts, body))
     }
 }
 
@@ -280,6 +279,40 @@ mod tests {
         check("/%zz%4", "/%zz%4", true);
         check("/%0x", "/%0x", true);
         check("/a", "/A", false);
+    }
+
+    #[tokio::test]
+    async fn only_a_complete_response_is_an_answer() {
+        use hyper::body::Body as _;
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+        for (response, is_answer) in [
+            ("200 OK\r\ncontent-length: 2\r\n\r\nok", true),
+            ("204 No Content\r\n\r\n", true),
+            ("200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", true),
+            ("200 OK\r\n\r\nuntil the connection closes", true),
+            ("200 OK\r\ncontent-length: 9\r\n\r\nok", false),
+            ("200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok\r\n", false),
+        ] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            let serving = Serving::new(address.parse().unwrap(), true);
+            let upstream = Upstream::new(&format!("http://{address}"), Some(serving.clone())).unwrap();
+            let miner = async {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                assert!(stream.read(&mut [0; 4096]).await.unwrap() > 0);
+                stream.write_all(format!("HTTP/1.1 {response}").as_bytes()).await.unwrap();
+            };
+            let verified = Verified { proof: Proof { sender: [1; 32].into(), scheme: Scheme::Encrypted }, uid: Uid(7) };
+            let (parts, ()) = http::Request::new(()).into_parts();
+            let sent = upstream.send(&parts, (&verified, [1, 2, 3, 4].into()), (Bytes::new(), None), false);
+            let mut body = tokio::join!(sent, miner).0.unwrap().into_body();
+            // Like the HTTP server, this stops at the announced length.
+            while body.size_hint().exact() != Some(0) && matches!(body.frame().await, Some(Ok(_))) {}
+            drop(body);
+            let requests = serving.status(None).requests.unwrap();
+            assert_eq!([requests.answered, requests.failed], [is_answer, !is_answer].map(u64::from), "{response}");
+        }
     }
 
     #[test]

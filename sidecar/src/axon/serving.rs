@@ -3,6 +3,7 @@
 //! The sidecar connects to the program's port. With the gate, it also knows the result of each verified request, so strangers have no
 //! influence. The verdict never changes the readiness of the pod: a pod outside its Service would get no request that clears a failure.
 
+mod callers;
 mod record;
 
 use std::str::FromStr;
@@ -11,8 +12,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sidecar_peer::handshake::UnixTime;
-use sidecar_util::http::ServingStatus;
-use sidecar_util::{Uid, ValueError};
+use sidecar_util::http::{RequestsStatus, ServingStatus};
+use sidecar_util::{Metagraph, Uid, ValueError};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -29,7 +30,7 @@ const CLOSED_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 /// The program is in the same pod.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
-/// A validator that leaves sooner has not waited for the response. The SDK's default timeout is 12 seconds.
+/// A validator that leaves sooner has not waited for the response, or for its next part. The SDK's default timeout is 12 seconds.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 
 /// Host and port at which the program listens.
@@ -67,17 +68,23 @@ impl Serving {
         Arc::new(Self { address, has_gate, record: Mutex::new(Record::new(now_s())), open: watch::Sender::new(0) })
     }
 
-    pub(crate) fn status(&self) -> ServingStatus {
+    pub(crate) fn status(&self, metagraph: Option<&Metagraph>) -> ServingStatus {
+        let neurons = metagraph.iter().flat_map(|metagraph| &metagraph.neurons);
+        let stakes: Vec<_> = neurons
+            .filter(|neuron| neuron.validator_permit)
+            .map(|neuron| (neuron.uid, neuron.total_stake.rao))
+            .collect();
         let record = self.record.lock();
         let (state, since_s, detail) = record.verdict(self.address.port, now_s());
-        let requests = self.has_gate.then(|| record.requests.clone());
+        let unserved_stake = record.callers.unserved(&stakes, now_s());
+        let requests = self.has_gate.then(|| RequestsStatus { unserved_stake, ..record.requests.clone() });
         ServingStatus { state, detail, since_s, port: self.address.port, requests }
     }
 
     /// Starts a verified request.
     pub(crate) fn begin(self: &Arc<Self>, validator: Uid) -> OpenRequest {
         self.open.send_modify(|open| *open += 1);
-        OpenRequest { serving: self.clone(), validator, started: Instant::now(), outcome: None }
+        OpenRequest { serving: self.clone(), validator, last_progress: Instant::now(), is_counted: false }
     }
 
     /// Counts a request above the limit of the gate. Most schemes sign the body, so their sender is not known.
@@ -86,7 +93,6 @@ impl Serving {
         record.requests.last_too_large_s = Some(now_s());
         if let Some(validator) = validator {
             record.note_request(validator, Outcome::TooLarge, now_s());
-            record.note_end(validator, Outcome::TooLarge);
         } else {
             record.note_refusal("body_too_large");
         }
@@ -126,29 +132,34 @@ impl Serving {
 pub(crate) struct OpenRequest {
     serving: Arc<Serving>,
     validator: Uid,
-    started: Instant,
-    outcome: Option<Outcome>,
+    last_progress: Instant,
+    is_counted: bool,
 }
 
 impl OpenRequest {
-    pub(crate) fn set_outcome(&mut self, outcome: Outcome) {
-        self.outcome = Some(outcome);
-        self.serving.record.lock().note_request(self.validator, outcome, now_s());
+    /// The program has sent a part of its response.
+    pub(crate) fn note_progress(&mut self) {
+        self.last_progress = Instant::now();
     }
 
-    /// The program has closed the connection during its response.
-    pub(crate) fn break_off(&mut self) {
-        self.outcome = Some(Outcome::Unreachable);
+    /// The program has sent the status of its response, so it listens.
+    pub(crate) fn note_status(&mut self) {
+        self.serving.record.lock().note_port(true, now_s());
+    }
+
+    /// Counts the request. Only the first call has an effect.
+    pub(crate) fn finish(&mut self, outcome: Outcome) {
+        if !self.is_counted {
+            self.is_counted = true;
+            self.serving.record.lock().note_request(self.validator, outcome, now_s());
+        }
     }
 }
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        if self.outcome.is_none() && self.started.elapsed() >= ABANDONED_AFTER {
-            self.set_outcome(Outcome::Timeout);
-        }
-        if let Some(outcome) = self.outcome {
-            self.serving.record.lock().note_end(self.validator, outcome);
+        if self.last_progress.elapsed() >= ABANDONED_AFTER {
+            self.finish(Outcome::Timeout);
         }
         self.serving.open.send_modify(|open| *open -= 1);
     }
@@ -211,7 +222,13 @@ mod tests {
             let request = serving.begin(Uid(0));
             sleep(Duration::from_secs(seconds)).await;
             drop(request);
-            assert_eq!(serving.status().requests.unwrap().failed, failed);
+            assert_eq!(serving.status(None).requests.unwrap().failed, failed);
         }
+        // A validator may leave a stream as soon as it has read enough.
+        let mut request = serving.begin(Uid(0));
+        sleep(Duration::from_mins(1)).await;
+        request.note_progress();
+        drop(request);
+        assert_eq!(serving.status(None).requests.unwrap().failed, 1);
     }
 }

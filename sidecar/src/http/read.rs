@@ -69,7 +69,7 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         snapshots: node.snapshots.clone(),
         wallet: app.wallet.get().map(|wallet| wallet.status()),
         checkpoint: node.checkpoint.clone(),
-        serving: app.serving.get().map(|serving| serving.status()),
+        serving: app.serving.get().map(|serving| serving.status(held.map(AsRef::as_ref))),
         disk: app.disk.get().and_then(Disk::status),
     };
     Ok(Status { body, network_file_error: app.network_error.borrow().clone() })

@@ -22,7 +22,7 @@ pub use registry::{
     EntryEvent, EntryReason, EntryState, NodeBody, NodeKind, NodesBody, RegistryStatus, ValidatorBody, ValidatorsBody,
     VerifyBody,
 };
-pub use serving::{RequestsStatus, ServingState, ServingStatus, request_result};
+pub use serving::{RequestsStatus, ServingState, ServingStatus, UnservedStake, request_result};
 pub use signer::{AcknowledgeRequest, PreviousPodStatus, SignBody, SignRequest, SignerBody, SignerState, SignerStatus};
 pub use status::{
     ChainStatus, CheckpointStatus, DiskStatus, HotkeySwapped, LimitsStatus, SnapshotsStatus, StatusBody,

@@ -59,6 +59,17 @@ pub(super) fn lost_requests(node: &NodeStatus) -> Option<Problem> {
     Some(Problem::new(Health::Warning, REQUESTS_LOST, message).with_cause(&loss.cause))
 }
 
+pub(super) fn unserved_stake(node: &NodeStatus) -> Option<Problem> {
+    let unserved = node.requests.as_ref()?.unserved_stake.as_ref()?;
+    let message = format!(
+        "the miner does not answer validators that hold {}% of the stake that queries it, because {}: check its blacklist and its log",
+        unserved.percent,
+        explain_result(&unserved.cause)
+    );
+    // Otherwise `Ready` has that problem already.
+    listens(node).then(|| Problem::new(Health::Warning, REQUESTS_LOST, message).with_cause(&unserved.cause))
+}
+
 pub(super) fn unreachable(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
     let (neuron, requests) = (node.neuron.as_ref()?, node.requests.as_ref()?);
     let is_asked = requests.since(now - RECENT).answered().total > 0
@@ -95,7 +106,10 @@ pub(super) fn no_incentive(node: &NodeStatus, now: Timestamp) -> Option<Problem>
         _ if has_refused && !has_answered => {
             ("Refuses", "its program refuses all validators: check its blacklist and its log".into())
         }
-        _ if requests.loss.is_some() || (!has_answered && recent.with_fate(Fate::Failed) > 0) => {
+        _ if requests.loss.is_some()
+            || requests.unserved_stake.is_some()
+            || (!has_answered && recent.with_fate(Fate::Failed) > 0) =>
+        {
             ("Losses", "it loses the requests of validators: check its log".into())
         }
         _ if burn >= FULL_BURN => {

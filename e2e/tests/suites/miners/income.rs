@@ -67,6 +67,12 @@ fn each_way_to_lose_requests_has_its_cause() -> Result<()> {
     until(&subnet, &["why", "miner/miner"], &["(RolledBack)", "clearly more requests", "status 500"])?;
     until(&subnet, &["logs", "miner/miner", "--failed"], &["the model is not loaded"])?;
 
+    until_working(&subnet, "miner")?;
+    let mut truncated = miner(&image, "truncated");
+    truncated["watchdog"] = json!({ "trialEpochs": 4, "retries": false });
+    subnet.deploy("miner", truncated)?;
+    until(&subnet, &["why", "miner/miner"], &["(RolledBack)", "does not answer the requests"])?;
+
     until(&subnet, &["why", "miner-nat"], &["needs attention (AxonUnreachable): the miner gets no requests"])?;
     until(&subnet, &["why", "miner-outdated"], &["needs attention (RequestsLost)", "has answered none", "status 404"])?;
     subnet.until_condition("miner/miner-outdated", "Ready", "True")?;

@@ -1,7 +1,7 @@
 //! The condition `Serving` and `status.requests`, from the verdict of a miner's sidecar. Pure.
 
 use crds::v1alpha1::conditions::reason;
-use crds::v1alpha1::requests::Share;
+use crds::v1alpha1::requests::{Share, UnservedStake, is_result_name};
 use crds::v1alpha1::{Proof, RequestsStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -71,6 +71,12 @@ pub(super) fn requests(node: &NodeObject, observed: &Observed, now: Timestamp) -
         if is_working && (has_counted || status.server_errors.is_none()) && seen.latest_responses >= responses_min {
             status.server_errors = Some(Share { part: seen.latest_errors, total: seen.latest_responses });
         }
+        // Another cause is news, so two frequent ones must not take turns.
+        let cause = status.unserved_stake.take().map(|before| before.cause);
+        if let Some(unserved) = seen.unserved_stake.as_ref().filter(|unserved| is_result_name(&unserved.result)) {
+            let cause = cause.unwrap_or_else(|| unserved.result.clone());
+            status.unserved_stake = Some(UnservedStake { percent: unserved.percent, cause });
+        }
         // A higher limit comes with a new pod.
         if seen.last_too_large_s.is_none() {
             status.last_too_large_time = None;
@@ -80,6 +86,7 @@ pub(super) fn requests(node: &NodeObject, observed: &Observed, now: Timestamp) -
     losses::expire(&mut status, now);
     if !status.counted {
         status.loss = None;
+        status.unserved_stake = None;
     }
     Some(status)
 }

@@ -1,9 +1,11 @@
 //! The checks of the port and the results of requests, and the verdict that follows from them. Pure. Times are seconds since 1970.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 
 use sidecar_util::Uid;
 use sidecar_util::http::{RequestsStatus, ServingState, request_result as result};
+
+use super::callers::Callers;
 
 /// A server that restarts itself is back within this time.
 const CLOSED_MAX_S: u64 = 30;
@@ -20,14 +22,26 @@ const RESULTS_MAX: usize = 12;
 /// The result of a verified request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The program has responded with this status.
+    /// The program has sent an error status, or a complete response with another status.
     Status(u16),
-    /// The connection to the program has failed.
+    /// The connection to the program has failed, also in the middle of a response.
     Unreachable,
     /// The validator or the gate has stopped waiting.
     Timeout,
     /// The body is above the limit of the gate.
     TooLarge,
+}
+
+/// What an outcome says about the miner. All counts follow from it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Judgement {
+    Answered,
+    /// The miner has never answered this validator, probably on purpose.
+    Blacklisted,
+    Refused,
+    Failed,
+    /// The miner has not opened its port yet.
+    Loading,
 }
 
 /// Each state has the time of its start.
@@ -51,8 +65,7 @@ struct Failures {
 pub(super) struct Record {
     port: Port,
     failures: Option<Failures>,
-    /// The validators that have got an answer.
-    served: HashSet<Uid>,
+    pub(super) callers: Callers,
     /// Whether each of the last responses was a server error.
     latest: VecDeque<bool>,
     pub(super) requests: RequestsStatus,
@@ -63,7 +76,7 @@ impl Record {
         Self {
             port: Port::NeverOpen(now_s),
             failures: None,
-            served: HashSet::new(),
+            callers: Callers::default(),
             latest: VecDeque::new(),
             requests: RequestsStatus { started_s: now_s, ..RequestsStatus::default() },
         }
@@ -78,65 +91,76 @@ impl Record {
         }
     }
 
+    /// Counts a request, once, when its outcome is final.
     pub(super) fn note_request(&mut self, validator: Uid, outcome: Outcome, now_s: u64) {
-        if let Outcome::Status(_) = outcome {
-            self.note_port(true, now_s);
-        }
-        let serves_only_others = self.serves_only_others(validator);
-        let requests = &mut self.requests;
-        match outcome {
-            Outcome::Status(..400) => {
-                (requests.answered, requests.last_answer_s) = (requests.answered + 1, Some(now_s));
-                self.served.insert(validator);
+        let (judgement, name) = (self.judge(validator, outcome), self.result_name(outcome));
+        match judgement {
+            Judgement::Answered => {
+                self.requests.answered += 1;
+                self.requests.last_answer_s = Some(now_s);
                 self.failures = None;
+                self.callers.note_answer(validator, now_s);
+                self.note_response(false);
             }
-            Outcome::Status(status) if status < 500 || serves_only_others => {
-                (requests.refused, requests.last_refusal_s) = (requests.refused + 1, Some(now_s));
+            Judgement::Blacklisted | Judgement::Refused => {
+                self.requests.refused += 1;
+                self.requests.last_refusal_s = Some(now_s);
+                self.callers.note_miss(validator, &name, now_s);
             }
-            // The program still loads.
-            Outcome::Unreachable if matches!(self.port, Port::NeverOpen(_)) => {}
-            _ => {
-                (requests.failed, requests.last_failure_s) = (requests.failed + 1, Some(now_s));
+            Judgement::Failed => {
+                self.requests.failed += 1;
+                self.requests.last_failure_s = Some(now_s);
                 let (count, first_s) =
                     self.current_failures(now_s).map_or((1, now_s), |row| (row.count + 1, row.first_s));
                 self.failures = Some(Failures { count, first_s, last_s: now_s, last: outcome });
+                // The verdict reports a closed port, and ends as soon as the port is open again.
+                if name != result::NOT_LISTENING {
+                    self.callers.note_miss(validator, &name, now_s);
+                }
+                if self.requests.answered > 0 && matches!(outcome, Outcome::Status(_) | Outcome::Unreachable) {
+                    self.note_response(true);
+                }
             }
+            Judgement::Loading => {}
+        }
+        self.count(if judgement == Judgement::Blacklisted { result::BLACKLIST.into() } else { name });
+    }
+
+    fn judge(&self, validator: Uid, outcome: Outcome) -> Judgement {
+        let is_stranger = !self.callers.was_answered(validator);
+        match outcome {
+            Outcome::Status(..400) => Judgement::Answered,
+            Outcome::Status(401 | 403) if is_stranger => Judgement::Blacklisted,
+            Outcome::Status(400..500) => Judgement::Refused,
+            // Some blacklists refuse with a server error.
+            Outcome::Status(_) if is_stranger && self.requests.answered > 0 => Judgement::Blacklisted,
+            Outcome::Unreachable if matches!(self.port, Port::NeverOpen(_)) => Judgement::Loading,
+            _ => Judgement::Failed,
         }
     }
 
-    /// Some blacklists refuse with a server error.
-    fn serves_only_others(&self, validator: Uid) -> bool {
-        !self.served.is_empty() && !self.served.contains(&validator)
-    }
-
-    /// Counts a request at its end. A response can break off after its status.
-    pub(super) fn note_end(&mut self, validator: Uid, outcome: Outcome) {
-        let name = match outcome {
-            Outcome::Status(status) if status < 400 => result::ANSWERED.into(),
-            Outcome::Status(401 | 403) if !self.served.contains(&validator) => result::BLACKLIST.into(),
-            Outcome::Status(500..) if self.serves_only_others(validator) => result::BLACKLIST.into(),
-            Outcome::Status(status) => status.to_string(),
+    fn result_name(&self, outcome: Outcome) -> String {
+        match outcome {
+            Outcome::Status(..400) => result::ANSWERED.into(),
+            Outcome::Status(status) if !self.has_no_room_for(&status.to_string()) => status.to_string(),
+            Outcome::Status(400..500) => "400".into(),
+            Outcome::Status(_) => "500".into(),
             Outcome::Unreachable if matches!(self.port, Port::Open(_)) => result::CLOSED.into(),
             Outcome::Unreachable => result::NOT_LISTENING.into(),
             Outcome::Timeout => result::TIMEOUT.into(),
             Outcome::TooLarge => result::TOO_LARGE.into(),
-        };
-        let is_error = matches!(outcome, Outcome::Status(500..) | Outcome::Unreachable) && name != result::BLACKLIST;
-        if !self.served.is_empty() && (is_error || name == result::ANSWERED) {
-            if self.latest.len() == LATEST_MAX {
-                self.requests.latest_errors -= u32::from(self.latest.pop_front() == Some(true));
-            } else {
-                self.requests.latest_responses += 1;
-            }
-            self.latest.push_back(is_error);
-            self.requests.latest_errors += u32::from(is_error);
         }
-        match outcome {
-            Outcome::Status(status @ 400..) if name != result::BLACKLIST && self.has_no_room_for(&name) => {
-                self.count(if status < 500 { "400" } else { "500" }.into());
-            }
-            _ => self.count(name),
+    }
+
+    /// Adds to the responses that a trial compares.
+    fn note_response(&mut self, is_error: bool) {
+        if self.latest.len() == LATEST_MAX {
+            self.requests.latest_errors -= u32::from(self.latest.pop_front() == Some(true));
+        } else {
+            self.requests.latest_responses += 1;
         }
+        self.latest.push_back(is_error);
+        self.requests.latest_errors += u32::from(is_error);
     }
 
     /// Counts a request that the gate has refused.
@@ -209,7 +233,6 @@ mod tests {
         record.note_port(true, 0);
         for (validator, outcome) in requests {
             record.note_request(Uid(*validator), *outcome, 0);
-            record.note_end(Uid(*validator), *outcome);
         }
         record
     }
@@ -223,6 +246,7 @@ mod tests {
         record.note_port(true, 10);
         record.note_port(false, 20);
         assert_eq!([49, 50].map(|time| state(&record, time)), [Listening, NotListening]);
+        record.note_port(true, 60);
         record.note_request(Uid(0), OK, 60);
         assert_eq!(state(&record, 60), Answering, "a full backlog can fail the check of a server that works");
     }
@@ -255,6 +279,14 @@ mod tests {
             (1, 2),
             "not those of the warm-up"
         );
+    }
+
+    #[test]
+    fn server_errors_for_the_largest_validator_are_reported_with_their_status() {
+        let mut record = after(&[(1, OK)]);
+        (0..4).for_each(|round| record.note_request(Uid(0), ERROR, round * 100));
+        let unserved = record.callers.unserved(&[(Uid(0), 91), (Uid(1), 9)], 300).unwrap();
+        assert_eq!((unserved.percent, &*unserved.result, state(&record, 300)), (91, "500", Answering));
     }
 
     #[test]

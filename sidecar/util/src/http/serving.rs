@@ -39,11 +39,11 @@ pub struct ServingStatus {
 /// Results of verified requests. Times are in seconds since 1970, and null if there was no such request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct RequestsStatus {
-    /// Number of responses with a status below 400.
+    /// Number of complete responses with a status below 400.
     pub answered: u64,
     /// Number of requests that the program has refused on purpose, such as with status 403.
     pub refused: u64,
-    /// Number of requests that got a server error, or no response.
+    /// Number of requests that got a server error, or no complete response.
     pub failed: u64,
     /// Time of the last answer.
     pub last_answer_s: Option<u64>,
@@ -67,6 +67,18 @@ pub struct RequestsStatus {
     /// Number of server errors among them.
     #[serde(default)]
     pub latest_errors: u32,
+    /// Present while the miner does not answer the validators that hold most of the stake.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unserved_stake: Option<UnservedStake>,
+}
+
+/// Validators whose requests keep failing or being refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UnservedStake {
+    /// Their percentage of the stake of all validators that have asked in the last day.
+    pub percent: u8,
+    /// Result of the last request from the largest of them, such as `500`.
+    pub result: String,
 }
 
 /// The keys of [`RequestsStatus::results`] that are no status.
