@@ -57,10 +57,10 @@ use super::{
     .message("wallet.mode Mounted excludes failoverAfterSeconds, because the program on a silent Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"))]
 #[serde(rename_all = "camelCase")]
 pub struct MinerSpec {
-    /// Network of the subnet to mine on. Cannot be changed: delete the Miner and create a new one.
+    /// Network of the subnet to mine on. Cannot be changed: each subnet needs a Miner with a name of its own.
     #[serde(default)]
     #[x_kube(validation = Rule::new("self == oldSelf")
-        .message("networkRef cannot be changed: delete the Miner and create a new one"))]
+        .message("networkRef cannot be changed: to add a subnet, give its Miner another metadata.name"))]
     pub network_ref: NetworkRef,
     /// Secret that contains the hotkey file. Only the sidecar can read it, unless `wallet.mode` is `Mounted`. Another hotkey
     /// replaces the pod, and has a volume of its own. Required, unless `signer.remote` or `signer.delegate` is set.

@@ -60,10 +60,10 @@ use super::{
     .message("replicas needs the hotkey, because standbys are members of the group: add signer.remote, or set replicas to 1"))]
 #[serde(rename_all = "camelCase")]
 pub struct ValidatorSpec {
-    /// Network of the subnet to validate on. Cannot be changed: delete the Validator and create a new one.
+    /// Network of the subnet to validate on. Cannot be changed: each subnet needs a Validator with a name of its own.
     #[serde(default)]
     #[x_kube(validation = Rule::new("self == oldSelf")
-        .message("networkRef cannot be changed: delete the Validator and create a new one"))]
+        .message("networkRef cannot be changed: to add a subnet, give its Validator another metadata.name"))]
     pub network_ref: NetworkRef,
     /// Secret that contains the hotkey file. Only the sidecar can read it, unless `wallet.mode` is `Mounted`. Another hotkey
     /// replaces the pod, and has a volume of its own. Required, unless `signer.remote` or `signer.delegate` is set.

@@ -64,6 +64,8 @@ struct Answer {
     /// What could explain a low vtrust, and the weights that differ most from the consensus.
     possible_causes: Vec<String>,
     differences: Vec<Difference>,
+    /// Features that most users want, but that the spec does not enable.
+    not_enabled: Vec<String>,
     /// What could not be read, and why.
     missing: Vec<String>,
 }
@@ -94,6 +96,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         requests: Requests::of(&node, now),
         possible_causes,
         differences,
+        not_enabled: not_enabled(&node),
         missing: evidence.missing,
     };
     match args.output {
@@ -137,6 +140,7 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
         ("Files", node.status.pod.iter().filter_map(|pod| pod.files.clone()).collect()),
         ("Deadline", answer.deadline.iter().cloned().collect()),
         ("Other problems", others.collect()),
+        ("Not enabled", answer.not_enabled.clone()),
         ("Not available", answer.missing.clone()),
     ];
     let mut text = output::paint(&sentence, colour) + "\n";
@@ -166,6 +170,23 @@ fn verdict(summary: &Summary) -> String {
         };
     };
     problem.sentence(summary.health)
+}
+
+/// The API server drops `state:` and `updates:` without a word if their `{}` is missing.
+fn not_enabled(node: &Node) -> Vec<String> {
+    let mut notes = Vec::new();
+    let mut volumes = node.spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
+    let has_own_volume =
+        volumes.any(|volume| volume["persistentVolumeClaim"].is_object() || volume["hostPath"].is_object());
+    if node.is_validator() && !node.has_state() && !has_own_volume {
+        notes.push("Score files are lost when the pod is replaced. To keep them, add `state: {}` to the spec, with the braces.".into());
+    }
+    if node.spec["updates"].is_null() {
+        notes.push(
+            "New releases are not installed. For auto-updates, add `updates: {}` to the spec, with the braces.".into(),
+        );
+    }
+    notes
 }
 
 fn deadline(node: &Node) -> Option<String> {
@@ -233,4 +254,24 @@ fn submissions(submissions: &[SubmissionBody], now: Timestamp) -> Vec<String> {
     };
     let header = ["AGE", "CALL", "STATE", "BLOCK", "REVEAL", "ERROR"].map(String::from);
     output::table(&std::iter::once(header).chain(submissions.iter().map(row)).map(Vec::from).collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn missing_state_and_updates_are_named() {
+        let own_volume = json!({ "template": { "spec": { "volumes": [{ "persistentVolumeClaim": {} }] } } });
+        for (spec, expected) in [
+            (json!({}), [true, true]),
+            (json!({ "state": {}, "updates": {} }), [false, false]),
+            (own_volume, [false, true]),
+        ] {
+            let notes = not_enabled(&Node { spec, ..problems::tests::validator(1, &[]) }).concat();
+            assert_eq!(["`state: {}`", "`updates: {}`"].map(|fix| notes.contains(fix)), expected);
+        }
+    }
 }

@@ -72,6 +72,17 @@ pub(crate) fn last_end(container: &ContainerStatus) -> Option<&ContainerStateTer
     container.state.iter().chain(&container.last_state).find_map(|state| state.terminated.as_ref())
 }
 
+/// The reason of a container whose process could not be created.
+const START_ERROR: &str = "StartError";
+
+/// The runtime's message, if the container's last start failed before any of its code ran.
+pub(crate) fn start_error(container: &ContainerStatus) -> Option<&str> {
+    if container.state.as_ref()?.running.is_some() {
+        return None;
+    }
+    last_end(container).filter(|end| end.reason.as_deref() == Some(START_ERROR))?.message.as_deref()
+}
+
 /// Whether the git server or a package index keeps the pod from installing its commit.
 pub(crate) fn has_server_fault(pod: &Pod) -> bool {
     source_steps(pod).any(|step| last_end(step).is_some_and(|end| end.exit_code == SERVER_FAULT))
@@ -181,6 +192,9 @@ pub(crate) fn fault(pod: &Pod) -> Option<(&'static str, String)> {
         let message = scheduled.message.clone().unwrap_or_else(|| "no Kubernetes node can run the pod".into());
         return Some((reason::POD_UNSCHEDULABLE, message));
     }
+    if let Some(message) = main_containers(pod).find_map(bad_command) {
+        return Some((reason::POD_FAILING, message));
+    }
     let containers: Vec<&ContainerStatus> = all_containers(pod).collect();
     if let Some(message) = containers.iter().find_map(|container| failure(container)) {
         return Some((reason::POD_FAILING, message));
@@ -226,6 +240,17 @@ fn failed_end(container: &ContainerStatus, end: &ContainerStateTerminated) -> St
 /// The kubelet may give the end of the log, of which the last line says what happened.
 fn last_line(message: &str) -> &str {
     message.trim_end().lines().next_back().unwrap_or_default()
+}
+
+/// Message for a container whose command does not exist, such as flags without a program, or a whole command in one string.
+fn bad_command(container: &ContainerStatus) -> Option<String> {
+    let error = start_error(container).filter(|error| error.contains("exec: "))?;
+    // The fix comes first, because notifications cut off everything after the container's output begins.
+    Some(format!(
+        "the container's command cannot be run: set `command` to the whole command as a list of words, \
+         such as [python, validator.py, --netuid, \"1\"]; {}",
+        container_fault(&container.name, START_ERROR, last_line(error))
+    ))
 }
 
 /// Message for a container that fails to start, with the end of its output.

@@ -132,7 +132,7 @@ fn make_install_runs_the_first_validator_and_upgrades_it() -> Result<()> {
     world.first_validator(&install, home.path())?;
     let run = |script: &str| world.shell(script, Some(home.path())).map_err(anyhow::Error::msg);
     let kubectl = Kubectl::of_running_cluster()?;
-    let pod = || kubectl.json(&["get", "pod", "validator-my-validator"]);
+    let pod = || kubectl.json(&["get", "pod", "validator-sn1"]);
     let before = pod()?;
 
     // The changed file is older than the compiled program, as in another checkout.
@@ -157,7 +157,7 @@ fn make_install_runs_the_first_validator_and_upgrades_it() -> Result<()> {
     // The roles `mycelium:…` belong to the local cluster.
     ensure!(!left.replace("/mycelium:", "").contains("mycelium"), "{left}");
     let claims = run("kubectl get pvc --all-namespaces --selector mycelium.network/node --output=name")?;
-    ensure!(claims.contains("/state-validator-my-validator"), "the validator's volume is not among {claims}");
+    ensure!(claims.contains("/state-validator-sn1"), "the validator's volume is not among {claims}");
     Ok(())
 }
 

@@ -178,9 +178,9 @@ impl World {
         run(install, Some(home))?;
         let commands = self.blocks("docs/subnets.md", "validator")?.concat();
         let output = run(&commands.replace(SUBNET_IMAGE, subnet).replace("--timeout=6h", "--timeout=5m"), Some(home))?;
-        let row = output.lines().find(|line| line.starts_with("my-validator")).context("no validator in the table")?;
+        let row = output.lines().find(|line| line.starts_with("sn1")).context("no validator in the table")?;
         ensure!(row.split_whitespace().nth(1) == Some("True"), "{output}");
-        run("kubectl wait --for=condition=WalletHook validator/my-validator --timeout=3m", None).map(drop)
+        run("kubectl wait --for=condition=WalletHook validator/sn1 --timeout=3m", None).map(drop)
     }
 }
 

@@ -77,7 +77,7 @@ fn readme_installs_a_ready_validator_from_the_registry() -> Result<()> {
     )?;
     let kubectl = Kubectl::of_running_cluster()?;
     wait_until(PATIENCE, "the validator to run the sidecar of 0.2.0", || {
-        let pod = kubectl.json(&["get", "pod", "validator-my-validator"])?;
+        let pod = kubectl.json(&["get", "pod", "validator-sn1"])?;
         // The status names another tag of the same image.
         let image = pod["spec"]["initContainers"][0]["image"].as_str().unwrap_or_default();
         let ready = &pod["status"]["initContainerStatuses"][0]["ready"];

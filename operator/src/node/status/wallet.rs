@@ -13,6 +13,7 @@ use sidecar_util::wallet as reported;
 use super::{Verdict, silent};
 use crate::cluster::events::EventMessage;
 use crate::model::node::NodeObject;
+use crate::model::pod_health;
 use crate::node::observe::Observed;
 use crate::probes::sidecars::PollResult;
 use crate::resources::wallet::{HOOK_DIR, mode_of};
@@ -130,6 +131,9 @@ fn program_start(node: &NodeObject, pod: &Pod) -> Option<Timestamp> {
     let names = node.spec.programs(pod.spec.as_ref()?);
     let containers = pod.status.as_ref()?.container_statuses.iter().flatten();
     let starts = containers.filter(|container| names.contains(&container.name)).filter_map(|container| {
+        if pod_health::start_error(container).is_some() {
+            return None;
+        }
         // A program without the hook often fails at once. Each restart must not give it more time.
         if container.restart_count > 0 {
             return pod.creation_timestamp();

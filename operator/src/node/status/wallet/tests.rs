@@ -93,6 +93,20 @@ fn the_time_for_the_hook_waits_for_the_image_but_not_for_restarts() {
 }
 
 #[test]
+fn command_that_cannot_start_names_its_fix_and_not_the_hook() {
+    let mut world = World::new();
+    let error = r#"exec: "python validator.py": executable file not found in $PATH"#;
+    let container = &mut world.pod["status"]["containerStatuses"][0];
+    container["restartCount"] = json!(3);
+    container["state"] = json!({ "waiting": { "reason": "CrashLoopBackOff" } });
+    container["lastState"] = json!({ "terminated": { "exitCode": 128, "reason": "StartError", "message": error } });
+    world.reconcile(1000);
+    assert_eq!(world.condition(c::WALLET_HOOK), Some(("Unknown", "WaitingForHook")));
+    let (_, message) = pod_health::fault(&serde_json::from_value(world.pod).unwrap()).unwrap();
+    assert!(message.contains("as a list of words") && message.ends_with(error), "{message}");
+}
+
+#[test]
 fn refusals_give_one_event_a_minute_and_the_last_one_is_not_lost() {
     let mut world = World::new();
     world.wallet["python"] = json!("3.12.1");
