@@ -10,6 +10,7 @@ pub mod files;
 pub mod first_start;
 mod miner;
 mod network;
+mod neuron;
 pub mod problems;
 pub mod requests;
 mod reservation;
@@ -38,6 +39,7 @@ pub use network::{
     Network, NetworkChainStatus, NetworkGroupStatus, NetworkSpec, NetworkStatus, RemoteStoreSpec, RemoteValidatorSpec,
     RolloutSpec, SidecarSpec, StoreSpec, TierSpec, VoterStatus,
 };
+pub use neuron::neuron_status;
 pub use requests::RequestsStatus;
 pub use reservation::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder};
 pub use revision::{Change, Outcome, Phase, RevisionStatus};

@@ -10,7 +10,6 @@ pub(crate) mod genesis;
 pub(crate) mod images;
 pub(crate) mod labels;
 pub(crate) mod machine;
-pub(crate) mod neuron;
 pub(crate) mod node;
 pub(crate) mod pod_health;
 pub(crate) mod replicas;

@@ -82,7 +82,7 @@ pub(crate) enum Command {
     /// Your present validator can keep running. The command takes no lease, submits nothing, and signs only extrinsics that have
     /// already expired.
     Doctor(doctor::DoctorArgs),
-    /// List the subnets on which a hotkey is registered. It signs nothing, and needs no running sidecar
+    /// Check a hotkey's weights, vtrust and emissions on all its subnets. It needs neither a key nor a running sidecar
     Subnets(subnets::SubnetsArgs),
     /// Print the weights of all validators of a subnet as JSON. It needs neither a key nor a running sidecar
     SubnetWeights(subnet_weights::SubnetWeightsArgs),
@@ -139,7 +139,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Author(args) => return block_on(author::run(&args)),
         Command::Run(args) => run::run(&args)?,
         Command::SubnetWeights(args) => block_on(Box::pin(subnet_weights::run(&args)))?,
-        Command::Subnets(args) => block_on(Box::pin(subnets::run(&args)))?,
+        Command::Subnets(args) => return block_on(Box::pin(subnets::run(&args))),
         Command::Nodes(args) => block_on(nodes::run(&args))?,
         Command::Weights(args) => block_on(weights::run(&args))?,
         Command::Status(args) => block_on(status::run(&args))?,

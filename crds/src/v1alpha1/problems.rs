@@ -4,6 +4,7 @@
 //! old weights instead of their cause. The operator writes the result of [`rank`] to `status.problems`. The plugin calls it only for a
 //! status that no operator of this release keeps up to date.
 
+pub mod chain;
 mod miner;
 mod week;
 
@@ -255,8 +256,16 @@ pub fn rollback(node: &NodeStatus) -> Option<Problem> {
 fn late_weights(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
     node.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
     let neuron = node.neuron.as_ref()?;
-    let (last, cutoff) = (neuron.last_weights_block, neuron.activity_cutoff_blocks?);
     let (_, age) = weights_age(neuron, now)?;
+    let mut problem = late_at_age(neuron, age)?;
+    if node.phase == Some(Phase::OnTrial) {
+        problem.message += ": the new pod stays until its trial ends. Unless it is still warming up, run `kubectl mycelium undo --restore-files`";
+    }
+    Some(problem)
+}
+
+fn late_at_age(neuron: &NeuronStatus, age: u64) -> Option<Problem> {
+    let (last, cutoff) = (neuron.last_weights_block, neuron.activity_cutoff_blocks?);
     let due = neuron.weights_due_block.unwrap_or(last + cutoff / 2);
     let (health, limit) = if age > cutoff {
         (Health::Failing, format!("are older than the activity cutoff of {cutoff} blocks"))
@@ -265,10 +274,7 @@ fn late_weights(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
     } else {
         return None;
     };
-    let mut message = format!("the last weights are from block {last}, and {limit}");
-    if node.phase == Some(Phase::OnTrial) {
-        message += ": the new pod stays until its trial ends. Unless it is still warming up, run `kubectl mycelium undo --restore-files`";
-    }
+    let message = format!("the last weights are from block {last}, and {limit}");
     Some(Problem::new(health, WEIGHTS_LATE, message))
 }
 

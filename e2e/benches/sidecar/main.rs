@@ -11,6 +11,7 @@ mod doctor;
 mod faults;
 mod fleet;
 mod gate;
+mod health;
 mod load;
 mod peer;
 mod process;
@@ -40,6 +41,7 @@ fn main() -> ExitCode {
         Bench::new(&fleet::SDK_CALLS, fleet::sdk_calls),
         Bench::new(&fleet::STRAY, fleet::stray_refusals),
         Bench::new(&doctor::NAMES, doctor::behind_a_limit),
+        Bench::new(&health::NAMES, health::against_the_sdk),
         Bench::new(&process::IDLE, process::idle),
         python::ratio(&["py_first_nodes_sdk_ratio"], "bittensor 11.3.0", 1.8),
         python::ratio(&["py_first_nodes_fiber_ratio"], "the libraries of Fiber 2.5", 10.0),

@@ -9,6 +9,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::Result;
 use serde::Serialize;
+pub(crate) use sidecar_util::short_duration as duration;
 
 use self::manifest::Manifest;
 
@@ -96,17 +97,6 @@ pub(crate) fn short_image(image: &str) -> String {
     let name = image.rsplit('/').next().unwrap_or(image);
     let Some((name, digest)) = name.split_once('@') else { return name.into() };
     format!("{name}@{:.7}", digest.trim_start_matches("sha256:"))
-}
-
-/// A duration with the precision of kubectl's ages, such as `45s`, `12m` or `3h20m`.
-pub(crate) fn duration(seconds: u64) -> String {
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);
-    match seconds {
-        0..120 => format!("{seconds}s"),
-        120..10_800 => format!("{minutes}m"),
-        10_800..172_800 => format!("{hours}h{}m", minutes % 60),
-        _ => format!("{days}d{}h", hours % 24),
-    }
 }
 
 /// A change such as `+12%`.

@@ -5,7 +5,8 @@
 
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::{
-    GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, ReservationHolder, SidecarStatus, WalletStatus, problems,
+    GroupMemberStatus, NeuronStatus, NodeStatus, PodStatus, ReservationHolder, SidecarStatus, WalletStatus,
+    neuron_status, problems,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -16,7 +17,6 @@ use sidecar_util::{EpochConsensus, Metagraph, Neuron, Tao};
 
 use crate::lifecycle::history::images_of;
 use crate::model::conditions::{Verdict, conditions};
-use crate::model::neuron::neuron_status;
 use crate::model::node::{Kind, NodeObject};
 use crate::node::apply::Outcome;
 use crate::node::blocked::{BlockedReason, blocked_reason};
@@ -325,11 +325,7 @@ fn permit(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
     if neuron.validator_permit {
         return Verdict::yes("the hotkey has a validator permit");
     }
-    stands_by(neuron, consensus).unwrap_or_else(|| {
-        let message = "the hotkey got no validator permit in the last epoch: \
-                       add stake, because the hotkeys with the most stake get the permits";
-        Verdict::no(reason::NO_VALIDATOR_PERMIT, message)
-    })
+    stands_by(neuron, consensus).unwrap_or_else(|| Verdict::no(reason::NO_VALIDATOR_PERMIT, problems::chain::NO_PERMIT))
 }
 
 fn durable(observed: &Observed) -> Verdict {

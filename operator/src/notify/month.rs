@@ -1,6 +1,6 @@
 //! A fleet of ten validators and ten miners with ordinary noise, from the chain's values and the sidecars' counts to the messages.
 
-use crds::v1alpha1::{NeuronStatus, NodeStatus, Phase, WatchdogStatus, problems};
+use crds::v1alpha1::{NeuronStatus, NodeStatus, Phase, WatchdogStatus, neuron_status, problems};
 use jiff::civil::time;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
@@ -12,7 +12,6 @@ use super::news::{self, News};
 use super::sent::Sent;
 use crate::fixtures::{condition, key, metagraph};
 use crate::model::conditions::whole_seconds;
-use crate::model::neuron::neuron_status;
 use crate::model::node::{Kind, NodeKey};
 use crate::node::status::{losses, week, weights};
 

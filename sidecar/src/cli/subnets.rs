@@ -1,12 +1,13 @@
-//! `subnets`: lists the subnets on which a hotkey is registered. It needs no running sidecar.
+//! `subnets`: lists the subnets on which a hotkey is registered, and checks its health there. It needs no running sidecar.
 
-use std::sync::Arc;
+mod health;
+mod scan;
 
-use anyhow::Context as _;
+use std::process::ExitCode;
+
 use clap::Args;
 use serde_json::json;
-use sidecar_metagraph::{At, ChainConnection, Reads};
-use sidecar_util::{Endpoint, Hotkey, NetUid};
+use sidecar_util::{Endpoint, Hotkey, ValueError};
 
 use super::client::{Output, show, show_json};
 use super::output::{share, table, yes_no};
@@ -14,15 +15,25 @@ use crate::args::KeyArgs;
 use crate::config::hotkey_location;
 use crate::signer::keys::Keys;
 
+/// Exit code of `--check` if there is a problem.
+const UNHEALTHY: u8 = 2;
+
 /// Arguments of `subnets`.
 #[derive(Debug, Clone, Args)]
+#[command(
+    mut_arg("hotkey", |arg| arg.help("SS58 address of the hotkey to check. No key is needed")),
+    after_help = "Examples:\n  mycelium-sidecar subnets --hotkey ADDRESS\n  mycelium-sidecar subnets --hotkey ADDRESS --netuid 7,12 --check"
+)]
 pub(crate) struct SubnetsArgs {
-    /// Chain endpoint or the name finney, test or local
-    #[arg(long, env = "MYCELIUM_ENDPOINTS", hide_env_values = true)]
+    /// Chain endpoint, or the name finney (mainnet), test or local
+    #[arg(long, env = "MYCELIUM_ENDPOINTS", hide_env_values = true, default_value = "finney")]
     endpoint: Endpoint,
-    /// Look only at this subnet. Each subnet takes one call
+    /// Look only at these subnets, separated by commas. Each subnet takes two or three calls
+    #[arg(long, value_delimiter = ',')]
+    netuid: Vec<u16>,
+    /// Exit with 2 if the hotkey has a problem that needs action, for cron
     #[arg(long)]
-    netuid: Option<u16>,
+    check: bool,
     #[command(flatten)]
     keys: KeyArgs,
     /// Output format
@@ -30,39 +41,33 @@ pub(crate) struct SubnetsArgs {
     output: Output,
 }
 
-pub(super) async fn run(args: &SubnetsArgs) -> anyhow::Result<()> {
-    let hotkey = Keys::open(&hotkey_location(&args.keys)?, None)?.signatory.hotkey;
-    let reads = Reads::over(ChainConnection::open(&args.endpoint, Arc::default()).await?);
-    let netuids = match args.netuid {
-        Some(netuid) => vec![netuid],
-        None => netuids(&reads, hotkey).await?,
+pub(super) async fn run(args: &SubnetsArgs) -> anyhow::Result<ExitCode> {
+    let keys = &args.keys;
+    let hotkey: Hotkey = match &keys.hotkey {
+        Some(address) => address.parse().map_err(|error: ValueError| error.of_field("--hotkey"))?,
+        None => Keys::open(&hotkey_location(keys)?, None)?.signatory.hotkey,
     };
-    let mut found = Vec::new();
-    for netuid in netuids {
-        let metagraph = reads.metagraph(NetUid(netuid), At::Head).await?;
-        found.extend(metagraph.and_then(|metagraph| Some((netuid, metagraph.by_hotkey(&hotkey)?.clone()))));
-    }
-    if args.output == Output::Json {
-        let subnets: Vec<_> =
-            found.iter().map(|(netuid, neuron)| json!({ "netuid": netuid, "neuron": neuron })).collect();
-        return show_json(&json!({ "hotkey": hotkey, "subnets": subnets }));
-    }
-    let rows = found.iter().map(|(netuid, neuron)| {
-        let (permit, trust) = (yes_no(neuron.validator_permit), share(neuron.vtrust));
-        vec![hotkey.to_string(), netuid.to_string(), neuron.uid.to_string(), permit, trust, share(neuron.incentive)]
-    });
-    show(&table(&["HOTKEY", "NETUID", "UID", "PERMIT", "VTRUST", "INCENTIVE"], rows))
-}
+    // Scripts that pass a key rely on the plain list.
+    let has_key = keys.hotkey.is_none() || keys.remote_signer.is_some() || keys.delegate_key_file.is_some();
+    let shows_health = args.check || !has_key;
 
-/// Without the root network, on which no program runs.
-async fn netuids(reads: &Reads, hotkey: Hotkey) -> anyhow::Result<Vec<u16>> {
-    let entries = reads.storage_entries(("SubtensorModule", "IsNetworkMember"), &[json!(hotkey)], At::Head).await?;
-    let mut netuids = Vec::new();
-    for (keys, _) in entries.value.into_iter().filter(|(_, is_member)| *is_member == true) {
-        let netuid = keys.last().and_then(|key| u16::try_from(key.as_u64()?).ok());
-        netuids.push(netuid.context("the chain's list of subnets has an unknown form: pass --netuid")?);
+    let request =
+        scan::Request { endpoint: &args.endpoint, hotkey, netuids: &args.netuid, rejects_stale_node: shows_health };
+    let scan = scan::run(&request).await?;
+    let report = health::Report::of(hotkey, &scan);
+    let found =
+        scan.subnets.iter().filter_map(|(netuid, metagraph)| Some((netuid, metagraph.as_ref()?.by_hotkey(&hotkey)?)));
+    if args.output == Output::Json {
+        let subnets: Vec<_> = found.map(|(netuid, neuron)| json!({ "netuid": netuid, "neuron": neuron })).collect();
+        show_json(&json!({ "hotkey": hotkey, "block": scan.head.number, "subnets": subnets, "health": report.rows }))?;
+    } else if shows_health {
+        show(&report.text())?;
+    } else {
+        let rows = found.map(|(netuid, neuron)| {
+            let (permit, trust) = (yes_no(neuron.validator_permit), share(neuron.vtrust));
+            vec![hotkey.to_string(), netuid.to_string(), neuron.uid.to_string(), permit, trust, share(neuron.incentive)]
+        });
+        show(&table(&["HOTKEY", "NETUID", "UID", "PERMIT", "VTRUST", "INCENTIVE"], rows))?;
     }
-    netuids.retain(|netuid| *netuid != 0);
-    netuids.sort_unstable();
-    Ok(netuids)
+    Ok(if args.check && report.needs_action() { UNHEALTHY.into() } else { ExitCode::SUCCESS })
 }

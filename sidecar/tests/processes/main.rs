@@ -12,6 +12,7 @@ mod commitments;
 mod endpoints;
 mod gateway;
 mod group;
+mod health;
 mod hotkey_weights;
 mod keys;
 mod monitoring;

@@ -399,3 +399,29 @@ fn only_relevant_chain_changes_trigger_a_node() {
     assert!(wakes(101, &[(2, 1000)]), "no longer registered");
     assert!(wakes(140, &[(1, 1000)]), "a tempo later");
 }
+
+#[test]
+fn rank_leaves_out_validators_and_the_burnt_share_of_the_owner() {
+    let mut chain = metagraph(&[(1, 0), (2, 0), (3, 0), (4, 0), (5, 0)]);
+    for (neuron, emission) in chain.neurons.iter_mut().zip(["9", "8", "2", "0.5", "0"]) {
+        neuron.emission = emission.parse().unwrap();
+    }
+    (chain.neurons[0].coldkey, chain.neurons[1].dividends) = ([7; 32].into(), sidecar_util::Score(1));
+    chain.market = sidecar_util::Market {
+        price: "0.01".parse().unwrap(),
+        owner: Some([7; 32].into()),
+        ..sidecar_util::Market::default()
+    };
+    let all: Vec<_> = chain.neurons.iter().map(|neuron| neuron_status(neuron, &chain)).collect();
+    assert_eq!(all.iter().map(|one| one.rank).collect::<Vec<_>>(), [None, None, Some(1), Some(2), None]);
+    chain.neurons[0].incentive = sidecar_util::Score::from_f64(0.75);
+    let earnings = chain.earnings(&chain.neurons[3]);
+    assert_eq!(
+        [earnings.other_miners_per_day, earnings.other_validators_per_day].map(|alpha| alpha.to_string()),
+        ["360", "1440"]
+    );
+    assert_eq!(earnings.burn, chain.neurons[0].incentive);
+    // A day has 180 epochs of 40 blocks.
+    let NeuronStatus { alpha_per_day, tao_per_day, paid_miners, .. } = &all[3];
+    assert_eq!((alpha_per_day.as_deref(), tao_per_day.as_deref(), *paid_miners), (Some("90"), Some("0.9"), Some(2)));
+}

@@ -4,12 +4,13 @@
 
 use crds::v1alpha1::NodeStatus;
 use crds::v1alpha1::problems::LOW_EPOCHS;
+use crds::v1alpha1::problems::chain::{NEW_VALIDATOR_EPOCHS, VTRUST_LIMIT, others_vtrust};
 use crds::v1alpha1::week::{CountedPod, Epoch, LowVtrust, Week, WeekStatus};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use sidecar_util::http::DiskStatus;
-use sidecar_util::{Metagraph, Neuron, Score};
+use sidecar_util::{Metagraph, Neuron};
 
 use crate::model::conditions::whole_seconds;
 use crate::model::node::{Kind, NodeObject};
@@ -22,10 +23,7 @@ const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
 /// A week has 140 epochs of the usual length. Shorter ones are merged into hours, and the newest stay apart.
 const ROWS_MAX: usize = 180;
 
-/// A new validator's scores need this many epochs.
-const NEW_EPOCHS: u64 = 10;
-/// Vtrust is low below the first part of the other validators', and stays so until it reaches the second.
-const VTRUST_LOW: f64 = 0.8;
+/// A low vtrust stays a problem until it reaches this part of the other validators'.
 const VTRUST_RECOVERED: f64 = 0.9;
 
 /// Percent of a disk. k3s evicts pods at the last one.
@@ -128,25 +126,17 @@ fn shorten(rows: &mut Vec<Epoch>) {
     rows.splice(index..index + 2, merged);
 }
 
-/// The median of the validators whose weights count. The stake does not weight it: one with half of the stake always has a vtrust of 1.
-fn others_vtrust(metagraph: &Metagraph, own: &Neuron) -> Option<f64> {
-    let counts =
-        |other: &&Neuron| other.uid != own.uid && other.validator_permit && other.active && other.vtrust > Score(0);
-    let mut values: Vec<Score> = metagraph.neurons.iter().filter(counts).map(|other| other.vtrust).collect();
-    values.sort_unstable();
-    Some(values.get(values.len().checked_sub(1)? / 2)?.as_f64())
-}
-
 fn judge_vtrust(week: &mut WeekStatus, metagraph: &Metagraph, neuron: &Neuron, epoch: &Epoch) {
     let has_weights = neuron.validator_permit && metagraph.oldest_weights(neuron).is_some();
     let new_at = if has_weights { neuron.registered_at } else { metagraph.last_step };
-    let judged_from = week.vtrust_judged_from_block.unwrap_or(0).max(new_at + NEW_EPOCHS * u64::from(metagraph.tempo));
+    let judged_from =
+        week.vtrust_judged_from_block.unwrap_or(0).max(new_at + NEW_VALIDATOR_EPOCHS * u64::from(metagraph.tempo));
     let is_judged = metagraph.last_step >= judged_from;
     week.vtrust_judged_from_block = (!is_judged).then_some(judged_from);
 
     let before = week.low_vtrust.take();
     let is_problem = before.as_ref().is_some_and(|low| low.epochs >= LOW_EPOCHS);
-    let limit = if is_problem { VTRUST_RECOVERED } else { VTRUST_LOW };
+    let limit = if is_problem { VTRUST_RECOVERED } else { VTRUST_LIMIT };
     // Weights that have expired are another problem.
     if let Some(others) = epoch.others_vtrust
         && is_judged

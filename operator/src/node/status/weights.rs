@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::problems::BLOCK_SECONDS;
+use crds::v1alpha1::problems::chain::{missing_weights, of_mechanism};
 use crds::v1alpha1::{LostCommitStatus, NeuronStatus, WatchdogStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -85,22 +86,10 @@ pub(super) fn weights_current(node: &NodeObject, observed: &Observed, neuron: Op
     if let Some(lost) = lost_commits(node, observed, Some(neuron)).first() {
         return Verdict::no(reason::COMMIT_LOST, of_mechanism(metagraph, lost.mechanism, &lost.message));
     }
-    let stale = |block: u64| format!("the last weights were set at block {block} and are too old: set weights again");
-    match metagraph.oldest_weights(neuron) {
-        Some(oldest) if oldest.active => Verdict::yes("the last weights are recent enough"),
-        Some(oldest) => {
-            Verdict::no(reason::WEIGHTS_STALE, of_mechanism(metagraph, oldest.mechanism, &stale(oldest.last_update)))
-        }
-        None if neuron.active => {
-            Verdict::no(reason::WEIGHTS_NEVER_SET, "the hotkey has not set weights since its registration: set weights")
-        }
-        None => Verdict::no(reason::WEIGHTS_STALE, stale(neuron.last_update)),
+    match missing_weights(metagraph, neuron) {
+        Some(problem) => Verdict::no(&problem.reason, problem.message),
+        None => Verdict::yes("the last weights are recent enough"),
     }
-}
-
-/// Names the mechanism, if the subnet has several.
-fn of_mechanism(metagraph: &Metagraph, mechanism: u8, message: &str) -> String {
-    if metagraph.mechanism_count() > 1 { format!("mechanism {mechanism}: {message}") } else { message.to_owned() }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-use sidecar_util::Alpha;
+use sidecar_util::{Alpha, Score};
 
 use super::*;
 use crate::fixtures::metagraph;

@@ -2,14 +2,15 @@
 
 use std::net::SocketAddr;
 
-use crds::v1alpha1::{AxonStatus, NeuronMechanismStatus, NeuronStatus};
 use sidecar_util::{Metagraph, Neuron, NeuronMechanism, Score};
+
+use super::{AxonStatus, NeuronMechanismStatus, NeuronStatus};
 
 /// Validators find a new neuron, ask it and commit their weights, and the chain reveals them an epoch later.
 const NEW_EPOCHS: u64 = 3;
 
 /// The chain's values as people read them.
-pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronStatus {
+pub fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronStatus {
     let share = |score: Score| format!("{:.4}", score.as_f64());
     let age = |values: NeuronMechanism| metagraph.block.saturating_sub(values.last_update);
     let mechanism = |values: NeuronMechanism| NeuronMechanismStatus {
@@ -62,31 +63,5 @@ pub(crate) fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronSta
             served_at_block: Some(axon.block),
         }),
         block: metagraph.block,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use sidecar_util::Market;
-
-    use super::*;
-    use crate::fixtures::metagraph;
-
-    #[test]
-    fn rank_leaves_out_validators_and_the_burnt_share_of_the_owner() {
-        let mut chain = metagraph(&[(1, 0), (2, 0), (3, 0), (4, 0), (5, 0)]);
-        for (neuron, emission) in chain.neurons.iter_mut().zip(["9", "8", "2", "0.5", "0"]) {
-            neuron.emission = emission.parse().unwrap();
-        }
-        (chain.neurons[0].coldkey, chain.neurons[1].dividends) = ([7; 32].into(), Score(1));
-        chain.market = Market { price: "0.01".parse().unwrap(), owner: Some([7; 32].into()), ..Market::default() };
-        let all: Vec<_> = chain.neurons.iter().map(|neuron| neuron_status(neuron, &chain)).collect();
-        assert_eq!(all.iter().map(|one| one.rank).collect::<Vec<_>>(), [None, None, Some(1), Some(2), None]);
-        // A day has 180 epochs of 40 blocks.
-        let NeuronStatus { alpha_per_day, tao_per_day, paid_miners, .. } = &all[3];
-        assert_eq!(
-            (alpha_per_day.as_deref(), tao_per_day.as_deref(), *paid_miners),
-            (Some("90"), Some("0.9"), Some(2))
-        );
     }
 }

@@ -1,0 +1,88 @@
+//! The rules that need only a metagraph. The operator's conditions and `mycelium-sidecar subnets` share them.
+
+use jiff::Timestamp;
+use sidecar_util::{EpochConsensus, Metagraph, Neuron, RAO_PER_TAO, Score};
+
+use super::{Health, Problem, VTRUST_LOW, close_to_pruning, late_at_age, miner};
+use crate::v1alpha1::conditions::reason;
+use crate::v1alpha1::{NodeStatus, neuron_status};
+
+/// Vtrust is low below this part of the other validators' median.
+pub const VTRUST_LIMIT: f64 = 0.8;
+/// A new validator's scores need this many epochs.
+pub const NEW_VALIDATOR_EPOCHS: u64 = 10;
+/// The message of `NoValidatorPermit`.
+pub const NO_PERMIT: &str = "the hotkey got no validator permit in the last epoch: \
+                             add stake, because the hotkeys with the most stake get the permits";
+/// Mainnet accepts weights only from a hotkey with this stake weight.
+const VALIDATOR_STAKE_MIN_RAO: u64 = 1000 * RAO_PER_TAO;
+
+/// The median of the validators whose weights count. The stake does not weight it: one with half of the stake always has a vtrust of 1.
+pub fn others_vtrust(metagraph: &Metagraph, own: &Neuron) -> Option<f64> {
+    let counts =
+        |other: &&Neuron| other.uid != own.uid && other.validator_permit && other.active && other.vtrust > Score(0);
+    let mut values: Vec<Score> = metagraph.neurons.iter().filter(counts).map(|other| other.vtrust).collect();
+    values.sort_unstable();
+    Some(values.get(values.len().checked_sub(1)? / 2)?.as_f64())
+}
+
+/// Weights that have expired, or were never set.
+pub fn missing_weights(metagraph: &Metagraph, neuron: &Neuron) -> Option<Problem> {
+    let stale = |block: u64| format!("the last weights were set at block {block} and are too old: set weights again");
+    let message = match metagraph.oldest_weights(neuron) {
+        Some(oldest) if oldest.active => return None,
+        Some(oldest) => of_mechanism(metagraph, oldest.mechanism, &stale(oldest.last_update)),
+        None if neuron.active => {
+            let message = "the hotkey has not set weights since its registration: set weights";
+            return Some(Problem::new(Health::Warning, reason::WEIGHTS_NEVER_SET, message));
+        }
+        None => stale(neuron.last_update),
+    };
+    Some(Problem::new(Health::Failing, reason::WEIGHTS_STALE, message))
+}
+
+/// Names the mechanism, if the subnet has several.
+pub fn of_mechanism(metagraph: &Metagraph, mechanism: u8, message: &str) -> String {
+    if metagraph.mechanism_count() > 1 { format!("mechanism {mechanism}: {message}") } else { message.to_owned() }
+}
+
+/// Guesses the role of a neuron, which the chain does not record. Miners can have a permit too, and some set weights on themselves.
+pub fn is_validator(metagraph: &Metagraph, neuron: &Neuron) -> bool {
+    if neuron.vtrust == Score(0) && metagraph.earnings(neuron).rank.is_some() && neuron.incentive > Score(0) {
+        return false;
+    }
+    metagraph.oldest_weights(neuron).is_some()
+        || (neuron.validator_permit && neuron.total_stake.rao >= VALIDATOR_STAKE_MIN_RAO)
+}
+
+/// The problems that one block shows, with causes before their results.
+pub fn at_block(metagraph: &Metagraph, neuron: &Neuron) -> Vec<Problem> {
+    let status = neuron_status(neuron, metagraph);
+    let late = status.weights_age_blocks.and_then(|age| late_at_age(&status, age));
+    let node = NodeStatus { neuron: Some(status), ..NodeStatus::default() };
+    let mut problems = Vec::new();
+    if !is_validator(metagraph, neuron) {
+        // The time only matters for requests, which the chain does not show.
+        problems.extend(miner::no_incentive(&node, Timestamp::UNIX_EPOCH));
+    } else if neuron.validator_permit {
+        problems.extend(missing_weights(metagraph, neuron).or(late));
+        problems.extend(low_vtrust(metagraph, neuron));
+    } else if metagraph.epoch_consensus != EpochConsensus::Null {
+        problems.push(Problem::new(Health::Failing, reason::NO_VALIDATOR_PERMIT, NO_PERMIT));
+    }
+    problems.extend(close_to_pruning(&node));
+    problems
+}
+
+fn low_vtrust(metagraph: &Metagraph, neuron: &Neuron) -> Option<Problem> {
+    let is_new = metagraph.last_step < neuron.registered_at + NEW_VALIDATOR_EPOCHS * u64::from(metagraph.tempo);
+    let (own, others) = (neuron.vtrust.as_f64(), others_vtrust(metagraph, neuron)?);
+    if is_new || !metagraph.oldest_weights(neuron)?.active || own >= others * VTRUST_LIMIT {
+        return None;
+    }
+    let message = format!(
+        "its vtrust was {own:.4} in the last epoch, and the other validators' median was {others:.4}: \
+         if that lasts, check that it runs the subnet's current release"
+    );
+    Some(Problem::new(Health::Warning, VTRUST_LOW, message))
+}
