@@ -94,6 +94,15 @@ def batches() -> list[Batch]:
     return [batch for step in STEPS.values() for batch in step]
 
 
+def check_first_table(step: Step) -> bool:
+    """Return whether `make up` has ended with a table of healthy validators and miners."""
+    table = (LOGS / f"{step.name}.log").read_text().rpartition("$ kubectl mycelium status -A")[2]
+    if "miner/miner-1" not in table or "WeightsLate" in table or "NoIncentive" in table:
+        step.problem = "`make up` has not ended with a table without problems"
+        return False
+    return True
+
+
 def prepare(step: Step, on: On) -> bool:
     """Provide what a batch runs on. Return whether that has succeeded."""
     if on is On.NOTHING:
@@ -101,6 +110,8 @@ def prepare(step: Step, on: On) -> bool:
         return step.make(str(PM2))
     if on is On.RELEASE_FILES:
         return step.make("dist", f"PROFILE={PROFILE}")
+    if on is On.QUICKSTART and step.name == "plugin":
+        return step.make("up") and check_first_table(step)
     if on is On.QUICKSTART:
         return step.make("up", *([str(PM2)] if step.name == "adopt" else []))
     # The validators and miners of the quickstart would only take processor time.

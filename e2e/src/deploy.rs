@@ -29,6 +29,8 @@ pub const NAMESPACE: &str = "mycelium-system";
 /// Time for validators and miners to become Ready. The nodes already have the images, but the chain must start and the
 /// group must form.
 const READY_DEADLINE: Duration = Duration::from_mins(5);
+/// Time for each validator to set weights, and for an epoch to pay the miners.
+const SETTLE_DEADLINE: Duration = Duration::from_mins(1);
 /// Time for the API server to serve newly defined resources.
 const SERVED_DEADLINE: Duration = Duration::from_mins(1);
 
@@ -87,7 +89,27 @@ impl Deployment {
             Ok(())
         })?;
         progress.step("validators and miners", |step| self.wait_for_nodes(step, &manifest))?;
-        progress.step("revealed weights", |step| self.wait_for_weights(step, &manifest))
+        let weights = progress.step("revealed weights", |step| self.wait_for_weights(step, &manifest))?;
+        if !progress.changes().is_empty() {
+            progress.step("first epoch", |step| {
+                // A problem that stays is real, and the table at the end shows it.
+                let settled = wait_until(SETTLE_DEADLINE, "the first epoch", || self.check_settled(&manifest));
+                step.unchanged(if settled.is_ok() { "paid" } else { "some problems remain" });
+                Ok(())
+            })?;
+        }
+        Ok(weights)
+    }
+
+    /// The chain has run for several epochs before the pods start, so weights are late and miners unpaid at first.
+    fn check_settled(&self, manifest: &str) -> Result<()> {
+        let list = self.objects(manifest)?;
+        for item in list["items"].as_array().into_iter().flatten() {
+            if let Some(reason) = item["status"]["problems"][0]["reason"].as_str() {
+                bail!("{} has the problem {reason}", item["metadata"]["name"]);
+            }
+        }
+        Ok(())
     }
 
     /// Output of `kubectl mycelium status`. The directory `bin` has kubectl and the plugin.
