@@ -48,8 +48,8 @@ pub(super) fn ready(
         return Verdict::no(reason::SUSPENDED, "the node is suspended: set spec.suspend to false to start the pod");
     }
     let needed = if observed.chain.is_unreadable() { &[c::HOTKEY_RESERVED][..] } else { &NEEDED };
-    let needed = needed.iter().filter_map(|type_| by_type.get(type_));
-    if let Some(missing) = needed.into_iter().find(|verdict| !verdict.holds() && !is_tolerated(verdict)) {
+    let mut needed = needed.iter().filter_map(|type_| by_type.get(type_));
+    if let Some(missing) = needed.find(|verdict| !verdict.holds() && !is_tolerated(verdict)) {
         // Old weights are only the result of a pod that cannot run.
         let is_cause = [reason::POD_FAILING, reason::POD_UNSCHEDULABLE].contains(&&*pod.reason);
         return if is_cause && missing.reason == reason::WEIGHTS_STALE { pod } else { copy(missing) };
