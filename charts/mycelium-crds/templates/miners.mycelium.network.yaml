@@ -323,7 +323,7 @@ spec:
               networkRef:
                 default:
                   name: default
-                description: "Network of the subnet to mine on. Cannot be changed: delete the Miner and create a new one."
+                description: "Network of the subnet to mine on. Cannot be changed: each subnet needs a Miner with a name of its own."
                 properties:
                   name:
                     default: default
@@ -333,7 +333,7 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: "networkRef cannot be changed: delete the Miner and create a new one"
+                - message: "networkRef cannot be changed: to add a subnet, give its Miner another metadata.name"
                   rule: self == oldSelf
               paused:
                 description: |-
@@ -5081,8 +5081,8 @@ spec:
                     type: integer
                   alphaPerDay:
                     description: >-
-                      The pay of the last epoch as alpha a day. For a validator, it includes the part
-                      of its delegators.
+                      The last epoch's earnings as alpha a day. For a validator, these are its
+                      dividends before they are shared with delegators and parents.
                     nullable: true
                     type: string
                   alphaStake:
@@ -5223,6 +5223,12 @@ spec:
                     type: integer
                   stake:
                     description: Stake weight in alpha, by which the chain ranks the validators.
+                    type: string
+                  subnetBurn:
+                    description: >-
+                      The part of the miners' emission that the subnet burned in the last epoch, from
+                      0 to 1.
+                    nullable: true
                     type: string
                   taoPerDay:
                     description: >-
@@ -5543,6 +5549,25 @@ spec:
                     - part
                     - total
                     type: object
+                  unservedStake:
+                    description: >-
+                      Present while the miner does not answer the validators that hold most of the
+                      stake.
+                    nullable: true
+                    properties:
+                      cause:
+                        description: What the largest of them received when the warning began, such as `500`.
+                        type: string
+                      percent:
+                        description: Their percentage of the stake of all validators that have asked in the last day.
+                        format: uint8
+                        maximum: 255.0
+                        minimum: 0.0
+                        type: integer
+                    required:
+                    - cause
+                    - percent
+                    type: object
                 type: object
               revision:
                 description: Number of the revision in `history` that the pod runs.
@@ -5813,6 +5838,16 @@ spec:
                   hotkey is registered.
                 nullable: true
                 properties:
+                  baseline:
+                    description: "The level that earnings are compared with, as a row of `epochs`: the best that lasted for three days in the last month."
+                    type: string
+                  baselineResetTime:
+                    description: >-
+                      Start of the last fall that lowered the baseline. Earlier epochs cannot raise
+                      it again.
+                    format: date-time
+                    nullable: true
+                    type: string
                   diskFilling:
                     description: Whether the disk of the sidecar's volume will soon be full.
                     type: boolean
@@ -5820,12 +5855,32 @@ spec:
                     description: Present for up to a day after a large loss of earnings.
                     nullable: true
                     properties:
+                      cause:
+                        description: Why earnings have fallen.
+                        enum:
+                        - Burn
+                        - SubnetEmission
+                        - Stake
+                        - Vtrust
+                        - Rank
+                        - Share
+                        nullable: true
+                        type: string
+                      explanation:
+                        description: The cause in words, with its figures.
+                        nullable: true
+                        type: string
                       since:
                         description: Time of the first epoch with low earnings.
                         format: date-time
                         type: string
+                      until:
+                        description: Time at which the warning ends, and the lower earnings become the baseline.
+                        format: date-time
+                        nullable: true
+                        type: string
                       usualAlphaPerDay:
-                        description: Median of the alpha a day before it.
+                        description: Alpha a day before the fall.
                         type: string
                     required:
                     - since
@@ -5841,7 +5896,8 @@ spec:
                     default: ""
                     description: |-
                       At most 180 rows, oldest first, each with a semicolon at its end. Commas separate the columns: time in seconds since 1970, number
-                      of epochs, restarts, alpha a day, TAO a day, percent of the disk in use, rank, vtrust, the other validators' vtrust, and stake.
+                      of epochs, restarts, alpha a day, TAO a day, percent of the disk in use, rank, vtrust, the other validators' vtrust, stake,
+                      the alpha a day of all other validators or miners, and the part of the miners' emission that is burned.
                     type: string
                   lowVtrust:
                     description: Present while the vtrust is well below that of the other validators.
