@@ -4,6 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::{DISK_FILLING, EARNINGS_FELL, Health, LOW_EPOCHS, Problem, VTRUST_LOW, miner};
 use crate::v1alpha1::NodeStatus;
+use crate::v1alpha1::conditions::{WEIGHTS_CURRENT, reason};
 use crate::v1alpha1::week::four_digits;
 
 fn minute(time: &Time) -> String {
@@ -24,6 +25,10 @@ pub(super) fn low_vtrust(node: &NodeStatus) -> Option<Problem> {
 
 pub(super) fn earnings_fell(node: &NodeStatus, is_validator: bool) -> Option<Problem> {
     let fall = node.week.as_ref()?.earnings_fall.as_ref()?;
+    // Expired weights earn nothing. `WeightsStale` reports that, with the right fix.
+    if node.condition(WEIGHTS_CURRENT).is_some_and(|condition| condition.reason == reason::WEIGHTS_STALE) {
+        return None;
+    }
     // `NoIncentive` has the cause for a miner that earns nothing.
     let neuron = node.neuron.as_ref().filter(|neuron| is_validator || miner::is_paid(neuron))?;
     let alpha_per_day = neuron.alpha_per_day.as_ref()?.parse().ok().filter(|alpha| fall.applies_to(*alpha))?;
@@ -49,4 +54,28 @@ pub(super) fn disk_filling(node: &NodeStatus) -> Option<Problem> {
          free some space, before writes fail or Kubernetes evicts the pods"
     );
     Some(Problem::new(Health::Warning, DISK_FILLING, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::v1alpha1::NeuronStatus;
+    use crate::v1alpha1::week::WeekStatus;
+
+    #[test]
+    fn expired_weights_are_not_reported_again_as_a_fall() {
+        let time = "2027-01-01T00:00:00Z";
+        let fall = serde_json::from_value(json!({"since": time, "usualAlphaPerDay": "100"})).unwrap();
+        let mut node = NodeStatus {
+            neuron: Some(NeuronStatus { alpha_per_day: Some("0".into()), ..NeuronStatus::default() }),
+            week: Some(WeekStatus { earnings_fall: Some(fall), ..WeekStatus::default() }),
+            ..NodeStatus::default()
+        };
+        assert!(earnings_fell(&node, true).is_some());
+        let stale = json!({"type": WEIGHTS_CURRENT, "status": "False", "reason": reason::WEIGHTS_STALE, "message": "", "lastTransitionTime": time});
+        node.conditions.push(serde_json::from_value(stale).unwrap());
+        assert!(earnings_fell(&node, true).is_none());
+    }
 }
