@@ -2,6 +2,8 @@
 
 import os
 import secrets
+import socket
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
@@ -14,6 +16,7 @@ from pydantic import BaseModel, Field, ValidationError
 
 from mycelium.errors import MyceliumError, StoreError
 from mycelium.metagraph import Metagraph, Neuron
+from mycelium.models import Axon
 from mycelium.scores import ScoreTable, proportional
 from mycelium.sidecar import Sidecar
 from mycelium.store import Store
@@ -27,6 +30,8 @@ SHARED_BLOCKS = 200
 SMOOTHING = 0.3
 # File in which the scores survive a restart. Without it, they start again with the first round.
 SCORES_FILE = os.environ.get("SCORES_FILE") or None
+# Limits for the whole response of one miner.
+DEADLINE_S = 3
 RESPONSE_BYTES_MAX = 65536
 
 sidecar = Sidecar()
@@ -40,6 +45,28 @@ class Report(BaseModel):
     scores: dict[str, Annotated[float, Field(ge=0, le=1)]]
 
 
+def ask(axon: Axon, body: bytes, headers: dict[str, str]) -> bytes:
+    """Send a request, and read the response within the deadline and the size limit."""
+    end = time.monotonic() + DEADLINE_S
+    with closing(HTTPConnection(axon.ip, axon.port, timeout=DEADLINE_S)) as connection:
+        connection.connect()
+        # `timeout` applies to each read, so it does not stop a miner that sends one byte a second.
+        timer = threading.Timer(end - time.monotonic(), hang_up, [connection.sock])
+        timer.start()
+        try:
+            connection.request("POST", PATH, body, headers)
+            buffer = bytearray(RESPONSE_BYTES_MAX)
+            return bytes(buffer[: connection.getresponse().readinto(buffer)])
+        finally:
+            timer.cancel()
+
+
+def hang_up(connection: socket.socket) -> None:
+    """End the reads of another thread."""
+    with suppress(OSError):
+        connection.shutdown(socket.SHUT_RDWR)
+
+
 def examine(miner: Neuron) -> float:
     """Send a signed request to a miner, and return the share of correct answers."""
     if miner.axon is None:
@@ -49,18 +76,16 @@ def examine(miner: Neuron) -> float:
     # An error of the sidecar ends the round, so that it does not count against the miner.
     headers = sidecar.sign_request(miner.hotkey, "POST", PATH, body)
     try:
-        with closing(HTTPConnection(miner.axon.ip, miner.axon.port, timeout=3)) as connection:
-            connection.request("POST", PATH, body, headers)
-            answers = Numbers.model_validate_json(connection.getresponse().read(RESPONSE_BYTES_MAX)).numbers
-    except (OSError, HTTPException, ValidationError):
+        answers = Numbers.model_validate_json(ask(miner.axon, body, headers)).numbers
+    except (OSError, HTTPException, ValueError):
         return 0.0
     return sum(answer == number**2 for number, answer in zip(numbers, answers, strict=False)) / len(numbers)
 
 
 def score(metagraph: Metagraph, table: ScoreTable) -> Report:
     """Examine all neurons that have an axon, and return their moving averages."""
-    miners = [neuron for neuron in metagraph.neurons if neuron.axon]
-    with ThreadPoolExecutor(max_workers=16) as pool:
+    miners = metagraph.serving()
+    with ThreadPoolExecutor(max_workers=256) as pool:
         results = list(pool.map(examine, miners))
     hotkeys = [miner.hotkey for miner in miners]
     table.retain(hotkeys)

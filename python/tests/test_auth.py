@@ -357,7 +357,13 @@ def test_examples_of_the_documentation(
     thread.start()
     try:
         until("the server", lambda: server.started or None)
-        exec("".join(send), {})  # noqa: S102
+        *single, query_all = send
+        exec("".join(single), miner)  # noqa: S102
+        # Nothing listens on the axons that the chain lists.
+        exec(query_all, miner)  # noqa: S102
+        assert set(miner["answers"]) == {None}
+        listed = SimpleNamespace(hotkey=miner["miner"], axon=f"127.0.0.1:{port}")
+        assert asyncio.run(miner["query_all"]([listed])) == ["why"]
     finally:
         server.should_exit = True
         thread.join()

@@ -139,11 +139,15 @@ class SignerError(MyceliumError, PermissionError):
 
 
 class AuthError(MyceliumError):
-    """A peer refuses a request."""
+    """A peer refuses a request, or its response is invalid or exceeds a limit."""
 
     reason: str | None = None
     status: int | None = None
     """HTTP status."""
+
+
+class KeyExchangeError(AuthError, ArgumentError):
+    """A peer's public key is malformed, too short, or signed by another hotkey. This is also a `ValueError`."""
 
 
 class StoreError(MyceliumError):

@@ -220,6 +220,11 @@ def get_neurons(  # noqa: PLR0913
     or that are new. So it hides the miners of an old subnet. Stakes and emissions are in alpha, and scores are
     from 0 to 1. `min_version` is the version that a neuron has published with its axon. `where` is a function for
     everything else. `sort_by` is the name of a field of `Neuron`; the highest value is first.
+
+    Select miners with `has_axon=True`. `validator_permit=False` would omit the best ones, which earn a permit.
+
+    The chain no longer has rank and trust, so `min_rank` and `min_trust` always raise `ArgumentError`. Use
+    `min_incentive` and `min_consensus` instead.
     """
     for name, given, other in (("min_rank", min_rank, "min_incentive"), ("min_trust", min_trust, "min_consensus")):
         if given is not None:

@@ -133,6 +133,13 @@ class Metagraph(NeuronTable, _Response):
         """Find the neuron with this hotkey."""
         return next((neuron for neuron in self.neurons if neuron.hotkey == hotkey), None)
 
+    def serving(self) -> list[Neuron]:
+        """Return all neurons that have published an axon. These are the miners that a validator should query.
+
+        Do not select miners by a missing validator permit: a good miner earns stake, and with it a permit.
+        """
+        return [neuron for neuron in self.neurons if neuron.axon is not None]
+
     def _table(self) -> tuple[type[BaseModel], Sequence[BaseModel]]:
         return Neuron, self.neurons
 

@@ -150,6 +150,9 @@ class Sidecar:
         `hotkey`, `uid`, `updated_within` in blocks, and `min_stake`, `max_stake` and the same for `vtrust` and
         `incentive`. `sort` is `uid`, `stake`, `incentive` or `vtrust`, with `desc=True` for the highest value first.
         `limit` is the maximum number of nodes.
+
+        `kind="miner"` omits miners that have earned a validator permit. To find the miners to score, use
+        `metagraph().serving()`.
         """
         return self._get(_Nodes, "/v1/nodes", **filters).nodes
 

@@ -18,6 +18,8 @@ def connect(  # noqa: PLR0913
     metagraph: HasNodes | HasNeurons | None = None,
     min_stake: float = 0.0,
     min_version: int = 2,
+    deadline: float | None = None,
+    max_response_bytes: int | None = None,
     **options: Any,  # noqa: ANN401
 ) -> httpx.Client:
     """Return a client whose requests to one miner are signed and encrypted.
@@ -25,9 +27,10 @@ def connect(  # noqa: PLR0913
     Both sides prove their hotkeys when the first request is sent. The miner checks the registration and stake of
     `keypair`. With a `metagraph`, this function checks those of `receiver`. In version 2 of the protocol, the responses
     are encrypted too. Miners that run Fiber speak version 1: `min_version=1` accepts them, without a proof.
-    `options` are those of `httpx.Client`.
+    `deadline` and `max_response_bytes` limit each call, as for `Btauth`. `options` are those of `httpx.Client`.
     """
-    auth = _checked(keypair, receiver, metagraph, min_stake, min_version)
+    _check_stake(receiver, metagraph, min_stake)
+    auth = EncryptedFiber(keypair, receiver, min_version, deadline=deadline, max_response_bytes=max_response_bytes)
     return httpx.Client(base_url=server_address, auth=auth, **options)
 
 
@@ -39,20 +42,17 @@ def connect_async(  # noqa: PLR0913
     metagraph: HasNodes | HasNeurons | None = None,
     min_stake: float = 0.0,
     min_version: int = 2,
+    deadline: float | None = None,
+    max_response_bytes: int | None = None,
     **options: Any,  # noqa: ANN401
 ) -> httpx.AsyncClient:
     """Return an asynchronous client. The arguments are those of `connect`."""
-    auth = _checked(keypair, receiver, metagraph, min_stake, min_version)
+    _check_stake(receiver, metagraph, min_stake)
+    auth = EncryptedFiber(keypair, receiver, min_version, deadline=deadline, max_response_bytes=max_response_bytes)
     return httpx.AsyncClient(base_url=server_address, auth=auth, **options)
 
 
-def _checked(
-    keypair: KeypairLike | Wallet,
-    receiver: str,
-    metagraph: HasNodes | HasNeurons | None,
-    min_stake: float,
-    min_version: int,
-) -> EncryptedFiber:
+def _check_stake(receiver: str, metagraph: HasNodes | HasNeurons | None, min_stake: float) -> None:
     if metagraph is not None:
         stake = stakes(metagraph)(receiver)
         if stake is None:
@@ -63,4 +63,3 @@ def _checked(
                 required=min_stake,
                 actual=stake,
             )
-    return EncryptedFiber(keypair, receiver, min_version)

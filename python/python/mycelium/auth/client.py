@@ -3,12 +3,14 @@
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import httpx
 
 from mycelium import _native
-from mycelium.auth import _envelope, sealed
+from mycelium.auth import _envelope, _exchange, sealed
+from mycelium.auth._limits import Limits, is_compressed
 from mycelium.constants import EXCHANGE_SYMMETRIC_KEY_ENDPOINT, NONCE, PUBLIC_ENCRYPTION_KEY_ENDPOINT
 from mycelium.errors import ArgumentError, AuthError
 from mycelium.keypair import KeypairLike, Wallet, hotkey_of
@@ -30,14 +32,70 @@ class _Signed(httpx.Auth):
 
     requires_request_body = True
 
-    def __init__(self, keypair: KeypairLike | Wallet, receiver: str) -> None:
-        """`receiver` is the address of the receiver's hotkey."""
+    def __init__(
+        self,
+        keypair: KeypairLike | Wallet,
+        receiver: str,
+        *,
+        deadline: float | None = None,
+        max_response_bytes: int | None = None,
+    ) -> None:
+        """`receiver` is the address of the receiver's hotkey.
+
+        `deadline` limits each call in seconds, from connecting until the last byte of the response, and raises
+        `httpx.TimeoutException`. `max_response_bytes` limits the body as it is transmitted, disables compression, and
+        raises `AuthError`.
+        """
+        self._new_limits = partial(Limits, deadline, max_response_bytes)
+        # Reports an invalid limit now instead of in the first request.
+        self._new_limits()
         self._keypair = hotkey_of(keypair)
         self._sender = self._keypair.ss58_address
         self._receiver = receiver
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} from {self._sender} to {self._receiver}>"
+
+    def sync_auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, None]:
+        """Sign a request of a blocking client."""
+        request.read()
+        of_call = self._new_limits()
+        flow = self.auth_flow(request)
+        request = next(flow)
+        while True:
+            limits = _exchange.limits(request, of_call) if _is_exchange(request) else of_call
+            response = yield limits.limit_request(request, is_async=False)
+            limits.limit_response(response)
+            if self._needs_body(request, response):
+                response.read()
+            try:
+                request = flow.send(response)
+            except StopIteration:
+                return
+            response.close()
+            _skip_body(response)
+
+    async def async_auth_flow(self, request: httpx.Request) -> AsyncGenerator[httpx.Request, httpx.Response]:
+        """Sign a request of an asynchronous client."""
+        await request.aread()
+        of_call = self._new_limits()
+        flow = self.auth_flow(request)
+        request = next(flow)
+        while True:
+            limits = _exchange.limits(request, of_call) if _is_exchange(request) else of_call
+            response = yield limits.limit_request(request, is_async=True)
+            limits.limit_response(response)
+            if self._needs_body(request, response):
+                await response.aread()
+            try:
+                request = flow.send(response)
+            except StopIteration:
+                return
+            await response.aclose()
+            _skip_body(response)
+
+    def _needs_body(self, request: httpx.Request, response: httpx.Response) -> bool:  # noqa: ARG002
+        return self.requires_response_body
 
 
 class Btauth(_Signed):
@@ -123,11 +181,22 @@ class EncryptedFiber(_Signed):
 
     Receivers that run Mycelium speak version 2 of the protocol: they prove their hotkey, and encrypt their responses
     too. `min_version=2` refuses all others.
+
+    A failed exchange raises `AuthError` or `httpx.HTTPError`. Each of its two answers must be complete within the
+    client's read timeout.
     """
 
-    def __init__(self, keypair: KeypairLike | Wallet, receiver: str, min_version: int = 1) -> None:
-        """`receiver` is the address of the receiver's hotkey."""
-        super().__init__(keypair, receiver)
+    def __init__(
+        self,
+        keypair: KeypairLike | Wallet,
+        receiver: str,
+        min_version: int = 1,
+        *,
+        deadline: float | None = None,
+        max_response_bytes: int | None = None,
+    ) -> None:
+        """The other arguments are the same as for `Btauth`. `deadline` includes the key exchange."""
+        super().__init__(keypair, receiver, deadline=deadline, max_response_bytes=max_response_bytes)
         if min_version not in (1, 2):
             raise ArgumentError(f"min_version: `{min_version}` is neither 1 nor 2")
         self._min_version = min_version
@@ -135,44 +204,19 @@ class EncryptedFiber(_Signed):
         self._sessions: dict[str, _Session] = {}
         """Symmetric key for each origin."""
 
-    def sync_auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, None]:
-        """Sign a request of a blocking client."""
-        request.read()
-        flow = self.auth_flow(request)
-        request = next(flow)
-        while True:
-            response = yield request
-            if _is_exchange(request) or _may_be_refusal(response):
-                response.read()
-            try:
-                request = flow.send(response)
-            except StopIteration:
-                return
-
-    async def async_auth_flow(self, request: httpx.Request) -> AsyncGenerator[httpx.Request, httpx.Response]:
-        """Sign a request of an asynchronous client."""
-        await request.aread()
-        flow = self.auth_flow(request)
-        request = next(flow)
-        while True:
-            response = yield request
-            if _is_exchange(request) or _may_be_refusal(response):
-                await response.aread()
-            try:
-                request = flow.send(response)
-            except StopIteration:
-                return
+    def _needs_body(self, request: httpx.Request, response: httpx.Response) -> bool:
+        return _is_exchange(request) or _is_short_refusal(response)
 
     def auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, None]:
         """Exchange a key if necessary, and encrypt and sign a request."""
         origin = str(request.url.copy_with(raw_path=b"/"))
         with self._lock:
             known = self._sessions.get(origin)
-        session = known or (yield from self._exchange(request))
+        session = known or (yield from self._exchange_key(request))
         encrypted = self._encrypt(request, session)
         response = yield encrypted
         if known and _needs_new_key(response):
-            session = yield from self._exchange(request)
+            session = yield from self._exchange_key(request)
             encrypted = self._encrypt(request, session)
             response = yield encrypted
         if _may_be_refusal(response) or _envelope.LOST_KEY_HEADER in response.headers:
@@ -183,7 +227,7 @@ class EncryptedFiber(_Signed):
         if not is_sealed and self._min_version > 1 and response.is_success:
             raise _refused(response, "response", "the response is not encrypted")
 
-    def _exchange(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, _Session]:
+    def _exchange_key(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, _Session]:
         timeout = {"timeout": request.extensions.get("timeout", {})}
         origin = request.url.copy_with(raw_path=b"/")
         # The receiver's middleware may require the client's headers, such as an API key.
@@ -193,9 +237,9 @@ class EncryptedFiber(_Signed):
         url = origin.join(PUBLIC_ENCRYPTION_KEY_ENDPOINT)
         response = yield httpx.Request("GET", url, headers=headers, extensions=timeout)
         _check(response, "request for the public key")
-        key, uuid, body = _native.offer_key(response.content, self._receiver)
+        key, uuid, body = _exchange.offer_key(response, self._receiver)
         # `offer_key` has verified the signature.
-        version = 2 if response.json().get("signature") else 1
+        version = 2 if _exchange.key_answer(response).get("signature") else 1
         if version < self._min_version:
             raise _refused(response, "version", "the receiver speaks version 1 of the protocol, without a proof")
         headers.update({"Content-Type": "application/json"} | self._headers(uuid, _native.new_nonce()))
@@ -236,11 +280,24 @@ def _may_be_refusal(response: httpx.Response) -> bool:
     return response.status_code in _KEY_REFUSED and sealed.HEADER not in response.headers
 
 
+def _is_short_refusal(response: httpx.Response) -> bool:
+    """Whether the body may say that the receiver has restarted. Any other body is left to the caller."""
+    length = response.headers.get("Content-Length", "")
+    is_short = length.isdecimal() and len(length) < 10 and int(length) <= _exchange.ANSWER_BYTES_MAX
+    is_plain = "Transfer-Encoding" not in response.headers and not is_compressed(response.headers)
+    return _may_be_refusal(response) and is_short and is_plain
+
+
+def _skip_body(response: httpx.Response) -> None:
+    """Keep httpx from reading a body of any size before the next request. It has no public way to skip one."""
+    vars(response).setdefault("_content", b"")
+
+
 def _needs_new_key(response: httpx.Response) -> bool:
     """Whether the receiver has refused a request because it has restarted."""
     if _envelope.LOST_KEY_HEADER in response.headers:
         return response.is_client_error
-    return _may_be_refusal(response) and any(text in response.content for text in _RESTART_TEXTS)
+    return _is_short_refusal(response) and any(text in response.content for text in _RESTART_TEXTS)
 
 
 def with_nonce(body: bytes) -> bytes:
@@ -250,7 +307,8 @@ def with_nonce(body: bytes) -> bytes:
 
 def _check(response: httpx.Response, task: str) -> None:
     if not response.is_success:
-        text = response.text[:200]
+        # `response.text` would use any codec that the peer names.
+        text = response.content[:200].decode(errors="replace")
         raise _refused(response, "key_exchange", f"it refused the {task}: status {response.status_code}: {text}")
 
 

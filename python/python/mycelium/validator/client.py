@@ -14,6 +14,8 @@ from mycelium.validator.validator_client import ValidatorClient
 if TYPE_CHECKING:
     import httpx
 
+    from mycelium.auth._limits import LimitedClient
+
 logger = get_logger(__name__)
 
 # Miners on the machine of the validator publish this address, because the chain refuses loopback addresses.
@@ -90,10 +92,14 @@ async def make_non_streamed_get(  # noqa: PLR0913, PLR0917
     keypair: KeypairLike | Wallet,
     endpoint: str,
     timeout: float = 10,
+    *,
+    deadline: float | None = None,
+    max_response_bytes: int | None = None,
 ) -> "httpx.Response":
     """Send a GET request. An error status does not raise an exception."""
     headers = _get_headers(validator_ss58_address, miner_ss58_address, keypair)
-    return await httpx_client.get(server_address + endpoint, headers=headers, timeout=timeout)
+    client = _with_limits(httpx_client, deadline, max_response_bytes)
+    return await client.get(server_address + endpoint, headers=headers, timeout=timeout)
 
 
 async def make_non_streamed_post(  # noqa: PLR0913, PLR0917
@@ -105,12 +111,16 @@ async def make_non_streamed_post(  # noqa: PLR0913, PLR0917
     endpoint: str,
     payload: Mapping[str, Any],
     timeout: float = 10,
+    *,
+    deadline: float | None = None,
+    max_response_bytes: int | None = None,
 ) -> "httpx.Response":
     """Send a POST request with a JSON body. An error status does not raise an exception."""
     # The signature covers these bytes. httpx would encode the payload in another way.
     content = json.dumps(payload).encode()
     headers = _get_headers(validator_ss58_address, miner_ss58_address, keypair, content)
-    return await httpx_client.post(server_address + endpoint, content=content, headers=headers, timeout=timeout)
+    client = _with_limits(httpx_client, deadline, max_response_bytes)
+    return await client.post(server_address + endpoint, content=content, headers=headers, timeout=timeout)
 
 
 async def make_streamed_post(  # noqa: PLR0913, PLR0917
@@ -122,6 +132,9 @@ async def make_streamed_post(  # noqa: PLR0913, PLR0917
     endpoint: str,
     payload: Mapping[str, Any],
     timeout: float = 10,
+    *,
+    deadline: float | None = None,
+    max_response_bytes: int | None = None,
 ) -> AsyncGenerator[str, None]:
     """Send a POST request with a JSON body, and return the lines of the response as they arrive.
 
@@ -129,19 +142,37 @@ async def make_streamed_post(  # noqa: PLR0913, PLR0917
     """
     content = json.dumps(payload).encode()
     headers = _get_headers(validator_ss58_address, miner_ss58_address, keypair, content)
+    client = _with_limits(httpx_client, deadline, max_response_bytes)
     async for line in stream_lines(
-        httpx_client, server_address + endpoint, content=content, headers=headers, timeout=timeout
+        client, server_address + endpoint, content=content, headers=headers, timeout=timeout
     ):
         yield line
 
 
-async def stream_lines(httpx_client: "httpx.AsyncClient", url: str, **options: Any) -> AsyncGenerator[str, None]:  # noqa: ANN401
+def _with_limits(
+    client: "httpx.AsyncClient", deadline: float | None, max_response_bytes: int | None
+) -> "httpx.AsyncClient | LimitedClient":
+    if deadline is None and max_response_bytes is None:
+        return client
+    # This module can be imported without httpx.
+    from mycelium.auth._limits import LimitedClient, Limits  # noqa: PLC0415
+
+    return LimitedClient(client, Limits(deadline, max_response_bytes))
+
+
+async def stream_lines(
+    httpx_client: "httpx.AsyncClient | LimitedClient",
+    url: str,
+    **options: Any,  # noqa: ANN401
+) -> AsyncGenerator[str, None]:
     """Send a POST request and return the lines of its response. `options` are those of httpx."""
     request = httpx_client.stream("POST", url, **options)
     async with request as response:
         if response.is_error:
             await response.aread()
-            logger.error("%s returned status %s: %s", url, response.status_code, response.text[:1000])
+            logger.error(
+                "%s returned status %s: %s", url, response.status_code, response.content[:1000].decode(errors="replace")
+            )
         response.raise_for_status()
         async for line in response.aiter_lines():
             yield line

@@ -13,7 +13,7 @@ from mycelium.auth.client import open_response
 from mycelium.constants import NONCE, SYMMETRIC_KEY_UUID, VALIDATOR_HOTKEY
 from mycelium.encrypted.validator.generate_nonce import generate_nonce
 from mycelium.keypair import KeypairLike, Wallet, hotkey_of
-from mycelium.validator.client import construct_server_address, stream_lines
+from mycelium.validator.client import _with_limits, construct_server_address, stream_lines
 
 __all__ = [
     "construct_server_address",
@@ -63,6 +63,9 @@ async def make_non_streamed_get(  # noqa: PLR0913, PLR0917
     symmetric_key_uuid: str = "",
     endpoint: str = "",
     timeout: float = 10,
+    *,
+    deadline: float | None = None,
+    max_response_bytes: int | None = None,
 ) -> httpx.Response:
     """Send a GET request. An error status does not raise an exception.
 
@@ -72,7 +75,8 @@ async def make_non_streamed_get(  # noqa: PLR0913, PLR0917
         headers = {VALIDATOR_HOTKEY: validator_ss58_address, SYMMETRIC_KEY_UUID: symmetric_key_uuid}
     else:
         headers = _get_headers(symmetric_key_uuid, validator_ss58_address, miner_ss58_address, keypair)
-    return await httpx_client.get(server_address + endpoint, headers=headers, timeout=timeout)
+    client = _with_limits(httpx_client, deadline, max_response_bytes)
+    return await client.get(server_address + endpoint, headers=headers, timeout=timeout)
 
 
 async def make_non_streamed_post(  # noqa: PLR0913, PLR0917
@@ -86,11 +90,15 @@ async def make_non_streamed_post(  # noqa: PLR0913, PLR0917
     endpoint: str,
     payload: Mapping[str, Any],
     timeout: float = 10,
+    *,
+    deadline: float | None = None,
+    max_response_bytes: int | None = None,
 ) -> httpx.Response:
     """Send a POST request with an encrypted JSON body. An error status does not raise an exception."""
     headers = _post_headers(symmetric_key_uuid, validator_ss58_address, miner_ss58_address, keypair)
     content = _encrypt(fernet, payload)
-    return await httpx_client.post(
+    client = _with_limits(httpx_client, deadline, max_response_bytes)
+    return await client.post(
         server_address + endpoint, content=content, headers=headers, timeout=timeout, auth=_Sealed(fernet, headers)
     )
 
@@ -106,6 +114,9 @@ async def make_streamed_post(  # noqa: PLR0913, PLR0917
     endpoint: str,
     payload: Mapping[str, Any],
     timeout: float = 10,
+    *,
+    deadline: float | None = None,
+    max_response_bytes: int | None = None,
 ) -> AsyncGenerator[str, None]:
     """Send a POST request with an encrypted JSON body, and return the lines of the response as they arrive.
 
@@ -114,7 +125,8 @@ async def make_streamed_post(  # noqa: PLR0913, PLR0917
     headers = _post_headers(symmetric_key_uuid, validator_ss58_address, miner_ss58_address, keypair)
     content = _encrypt(fernet, payload)
     options = {"content": content, "headers": headers, "timeout": timeout, "auth": _Sealed(fernet, headers)}
-    async for line in stream_lines(httpx_client, server_address + endpoint, **options):
+    client = _with_limits(httpx_client, deadline, max_response_bytes)
+    async for line in stream_lines(client, server_address + endpoint, **options):
         yield line
 
 
