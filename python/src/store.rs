@@ -135,23 +135,41 @@ impl StoreClient {
     fn watch(&self, py: Python<'_>, key: Vec<u8>, end: Vec<u8>, after: Option<i64>) -> PyResult<StoreWatch> {
         let connection = self.0.clone();
         let watch = wait(py, async move { Watch::open(connection, key, end, after).await })?;
-        Ok(StoreWatch(Arc::new(tokio::sync::Mutex::new(watch.map_err(|failure| failed(py, failure))?))))
+        let watch = watch.map_err(|failure| failed(py, failure))?;
+        Ok(StoreWatch {
+            watch: Arc::new(tokio::sync::Mutex::new(watch)),
+            closed: tokio::sync::watch::Sender::new(false),
+        })
     }
 }
 
-/// Iterator over changes of keys.
+/// Reads the changes of keys. Dropping the object ends the watch in the store.
 #[pyclass(frozen, module = "mycelium._native")]
-pub(crate) struct StoreWatch(Arc<tokio::sync::Mutex<Watch>>);
+pub(crate) struct StoreWatch {
+    watch: Arc<tokio::sync::Mutex<Watch>>,
+    closed: tokio::sync::watch::Sender<bool>,
+}
 
 #[pymethods]
 impl StoreWatch {
-    fn __iter__(watch: Py<Self>) -> Py<Self> {
-        watch
+    /// Waits for the next change. Returns `None` after `timeout` seconds, which may be infinite, or after `close`.
+    fn next(&self, py: Python<'_>, timeout: f64) -> PyResult<Option<EventFields>> {
+        let watch = self.watch.clone();
+        let mut closed = self.closed.subscribe();
+        let timeout = Duration::try_from_secs_f64(timeout.max(0.0)).unwrap_or(Duration::MAX);
+        let next = async move {
+            tokio::select! {
+                event = async { watch.lock().await.next().await } => event.map(Some),
+                _ = closed.wait_for(|closed| *closed) => Ok(None),
+                () = sleep(timeout) => Ok(None),
+            }
+        };
+        wait(py, next)?.map_err(|failure| failed(py, failure))
     }
 
-    fn __next__(&self, py: Python<'_>) -> PyResult<EventFields> {
-        let watch = self.0.clone();
-        wait(py, async move { watch.lock().await.next().await })?.map_err(|failure| failed(py, failure))
+    /// Ends the calls of `next` in other threads.
+    fn close(&self) {
+        self.closed.send_replace(true);
     }
 }
 

@@ -354,8 +354,9 @@ def test_pods_find_their_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         # A second container has a socket of its own.
         monkeypatch.setenv("MYCELIUM_SOCKET", str(tmp_path / "containers/second.sock"))
         assert Store().get("shared/a") == b"1"
-        with pytest.raises(StoreError, match="only the store of a pod has roles and signatures"):
-            Store(validator.address).can_i("read", "a")
+        assert Store(validator.address).author("shared/a").hotkey == ALICE
+        with pytest.raises(StoreError, match=r"call them on `Sidecar\(SOCKET\)`"):
+            Store(tmp_path / "other/store.sock").can_i("read", "a")
 
 
 def test_authors_are_proven_without_a_sidecar(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -458,3 +459,21 @@ def test_errors_name_the_argument(message: str, call: Callable[[], object]) -> N
 
 def _compare(field: str, operator: str, value: str | int) -> object:
     return Store("host:1").transaction([Compare("a", field, operator, value)])  # type: ignore[arg-type]
+
+
+def test_watch_ends_at_its_deadline_or_when_it_is_closed(tmp_path: Path) -> None:
+    with store_in_memory(tmp_path) as server:
+        store = Store(server.address)
+        revision = store.put("a", "1")
+        store.put("a", "2")
+        assert [event.value for event in store.watch("a", after=revision, deadline=3)] == [b"2"]
+
+        async def collect() -> list[object]:
+            return [event async for event in aio.Store(server.address).watch("a", deadline=0.1)]
+
+        assert asyncio.run(collect()) == []
+        with store.watch("a") as events:
+            threading.Timer(0.1, events.close).start()
+            assert list(events) == []
+        during_outage = store.watch("a", deadline=0.5)
+    assert list(during_outage) == []

@@ -6,6 +6,9 @@ Each of them must fail, so that the list stays true. A change that can break a p
 import pytest
 
 ACCEPTED = {
+    "test_store.py::test_pods_find_their_store": (
+        "`can_i` answers for a sidecar's store that is opened by its path, instead of claiming that it has no roles"
+    ),
     "test_keypair.py::test_message_with_0x_is_signed_as_its_bytes": (
         "`verify_signature` also accepts the signature of the text, so that f280815 can still be the sender"
     ),

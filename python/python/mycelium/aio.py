@@ -271,13 +271,18 @@ class Store:
         return Lease(await call(self.blocking.lease, ttl))
 
     async def watch(
-        self, key: bytes | str | None = None, *, prefix: bytes | str | None = None, after: int | None = None
+        self,
+        key: bytes | str | None = None,
+        *,
+        prefix: bytes | str | None = None,
+        after: int | None = None,
+        deadline: float | None = None,
     ) -> AsyncIterator[store.Event]:
         """Iterate over changes. Without `after`, the first one is the next change after the start of the iteration."""
-        events = await call(self.blocking.watch, key, prefix=prefix, after=after)
-        with _own_thread() as thread:
-            while True:
-                yield await _run(thread, partial(next, events))
+        events = await call(self.blocking.watch, key, prefix=prefix, after=after, deadline=deadline)
+        with events, _own_thread() as thread:
+            while event := await _run(thread, lambda: next(events, None)):
+                yield event
 
     async def can_i(
         self,

@@ -4,14 +4,16 @@ Keys and values can be `bytes` or `str`. Results contain `bytes`. `prefix` stand
 an empty one for all keys.
 """
 
+import math
 import os
+import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, SupportsIndex
 
 from mycelium import _arguments, _pod
-from mycelium._native import StoreClient, StoreLease
+from mycelium._native import StoreClient, StoreLease, StoreWatch
 from mycelium.errors import ArgumentError, StoreConnectionError, StoreError
 from mycelium.models import Access, Author
 from mycelium.sidecar import Sidecar
@@ -168,6 +170,34 @@ class Lease:
             return
 
 
+class Watch(Iterator[Event]):
+    """The iterator that `Store.watch` returns. A `with` block closes it."""
+
+    def __init__(self, watch: StoreWatch, end: float) -> None:
+        self._watch: StoreWatch | None = watch
+        self._end = end
+
+    def __next__(self) -> Event:
+        watch = self._watch
+        seconds_left = self._end - time.monotonic()
+        if watch is not None and seconds_left > 0 and (event := watch.next(seconds_left)):
+            return Event(*event)
+        self.close()
+        raise StopIteration
+
+    def close(self) -> None:
+        """End the watch. A loop that is waiting for a change in another thread ends too."""
+        if (watch := self._watch) is not None:
+            self._watch = None
+            watch.close()
+
+    def __enter__(self) -> "Watch":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
 class Store:
     """Client for a store. Threads can share it, a forked process can continue to use it, and it can be pickled.
 
@@ -257,17 +287,25 @@ class Store:
         return Lease(self._client.grant_lease(_arguments.integer("ttl", ttl, 9_000_000_000, 1)))
 
     def watch(
-        self, key: bytes | str | None = None, *, prefix: bytes | str | None = None, after: int | None = None
-    ) -> Iterator[Event]:
+        self,
+        key: bytes | str | None = None,
+        *,
+        prefix: bytes | str | None = None,
+        after: int | None = None,
+        deadline: float | None = None,
+    ) -> Watch:
         """Iterate over the changes of a key, or of all keys that start with `prefix`, as they happen.
 
         The iterator returns every change after this call once, also after a lost connection. With `after`, it starts
         with the first change after this revision, and also waits for a store that is down at the start. It raises a
         `StoreError` if the store no longer has the next change.
+
+        With a `deadline`, the iteration ends without an error that many seconds after this call.
         """
+        end_time = time.monotonic() + (math.inf if deadline is None else _arguments.seconds("deadline", deadline))
         start, end = _range(key, prefix)
         revision = None if after is None else _arguments.integer("after", after, _NUMBER_MAX - 1)
-        return map(Event._make, self._client.watch(start, end, revision))
+        return Watch(self._client.watch(start, end, revision), end_time)
 
     def can_i(
         self,
@@ -285,9 +323,18 @@ class Store:
         return self._sidecar().author(key)
 
     def _sidecar(self) -> Sidecar:
-        if not self._is_of_pod:
-            raise StoreError("only the store of a pod has roles and signatures: use Store() in the pod of a node")
-        return Sidecar()
+        if self._is_of_pod:
+            return Sidecar()
+        # A sidecar creates `store.sock` beside its own socket.
+        store = Path(self._address.removeprefix("unix://"))
+        if self._address.startswith("unix://") and store.name == "store.sock":
+            socket = store.with_name("sidecar.sock")
+            if socket.is_socket():
+                return Sidecar(socket)
+        raise StoreError(
+            f"`can_i` and `author` need a sidecar, and there is no `sidecar.sock` beside {self._address}: "
+            "call them on `Sidecar(SOCKET)` instead"
+        )
 
     def __reduce__(self) -> tuple[object, ...]:
         return partial(Store, **self._options), ()
