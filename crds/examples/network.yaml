@@ -27,8 +27,8 @@ spec:
         read: [jobs/]
         write: ["results/{hotkey}/"]
     deny:
-      - to: miner
-        keys: [jobs/private/]
+      - to: 5CiPPseXPECbkjWCa6MnjNokrgYjMqmKndv2rSnekmSK2DjL
+        keys: [results/]
     remote:
       group: 8a5e1c0f72d94b36
       validators:

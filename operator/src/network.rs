@@ -2,6 +2,7 @@
 //! status, the file `network.json` for the sidecars, and the disruption budgets.
 
 mod budget;
+mod deny_rules;
 mod encryption;
 mod endpoints;
 mod file;

@@ -59,11 +59,15 @@ pub const IN_USE: &str = "InUse";
 pub const LEADER_ELECTED: &str = "LeaderElected";
 /// The validators of all owners are in the group. Only with `group.external` or `group.join`.
 pub const MEMBERS_JOINED: &str = "MembersJoined";
+/// Miners cannot escape a rule in `store.deny` by gaining stake. Only on Networks with such rules.
+pub const DENY_RULES_EFFECTIVE: &str = "DenyRulesEffective";
 /// `spec.suspend` is true.
 pub const SUSPENDED: &str = "Suspended";
 
 /// Reasons, grouped by the condition that uses them first.
 pub mod reason {
+    /// Keys that are denied to miners are open to a miner with a validator permit and the minimum stake.
+    pub const ESCAPABLE_BY_STAKE: &str = "EscapableByStake";
     /// The condition has its normal value.
     pub const AS_EXPECTED: &str = "AsExpected";
     /// The operator has not checked the condition yet, or lacks the data to do so.

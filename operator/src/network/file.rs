@@ -62,7 +62,7 @@ fn remote_store(spec: &RemoteStoreSpec) -> RemoteStore {
 }
 
 /// The rules for the store, without those for an invalid hotkey. [`store_problem`] reports these.
-fn store_access(spec: &StoreSpec) -> StoreAccess {
+pub(super) fn store_access(spec: &StoreSpec) -> StoreAccess {
     let prefixes = |prefixes: &[String]| prefixes.iter().filter_map(|prefix| prefix.parse().ok()).collect();
     let binding = |BindingSpec { to, read, write }: &BindingSpec| {
         Some(Binding { to: grantee(to).ok()?, read: prefixes(read), write: prefixes(write) })

@@ -5,7 +5,8 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use super::budget::endpoint_sufficient;
-use super::file::store_problem;
+use super::deny_rules::deny_rules_effective;
+use super::file::{store_access, store_problem};
 use super::group::{NO_LEADER, problem};
 use super::observe::ObservedNetwork;
 use super::owners::members_joined;
@@ -43,16 +44,17 @@ pub(super) fn network_status(
     );
     let budget = endpoint_sufficient(&observed.chain, &before.conditions);
     let generation = network.metadata.generation;
-    let verdicts =
-        [(c::READY, ready), (c::CHAIN_SYNCED, synced), (c::LEADER_ELECTED, led), (c::ENDPOINT_SUFFICIENT, budget)];
+    let mut verdicts =
+        vec![(c::READY, ready), (c::CHAIN_SYNCED, synced), (c::LEADER_ELECTED, led), (c::ENDPOINT_SUFFICIENT, budget)];
+    if let Some(joined) = joined {
+        verdicts.push((c::MEMBERS_JOINED, joined));
+    }
+    if let Some(effective) = deny_rules_effective(&store_access(&network.spec.store)) {
+        verdicts.push((c::DENY_RULES_EFFECTIVE, effective));
+    }
     NetworkStatus {
         observed_generation: generation,
-        conditions: conditions(
-            &before.conditions,
-            verdicts.into_iter().chain(joined.map(|joined| (c::MEMBERS_JOINED, joined))),
-            generation,
-            now,
-        ),
+        conditions: conditions(&before.conditions, verdicts, generation, now),
         chain: Some(chain_status(&observed.chain, before.chain.as_ref(), network.spec.chain.genesis_hash.is_some())),
         validators: observed.validators,
         miners: observed.miners,
