@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sidecar_store::weights::EPOCHS_TO_MOVE;
 use sidecar_util::consensus::{MemberHealth, RankedMember};
 use sidecar_util::http::{GroupRole, WeightBody};
 use sidecar_util::{Hotkey, MemberId};
@@ -38,10 +39,7 @@ impl Standings<'_> {
                 _ => GroupRole::Learner,
             },
             health: self.health(id),
-            reason: match self.ranking.faults(id).describe() {
-                Some(faults) => format!("{}; last in its tier, because {faults}", self.reason(id)),
-                None => self.reason(id),
-            },
+            reason: self.explanation(id, &node.hotkey),
         };
         self.ranked().into_iter().map(member).collect()
     }
@@ -94,6 +92,32 @@ impl Standings<'_> {
             Some(progress) if !progress.is_caught_up() => MemberHealth::Behind,
             Some(_) => MemberHealth::Ready,
         }
+    }
+
+    /// The reason for a member's role, followed by whatever lowers its rank or is about to change it.
+    fn explanation(&self, id: NodeId, hotkey: &Hotkey) -> String {
+        let mut parts = vec![self.reason(id)];
+        if let Some(faults) = self.ranking.faults(id).describe() {
+            parts.push(format!("last in its tier, because {faults}"));
+        }
+        parts.extend(self.pending_change(id, hotkey));
+        parts.join("; ")
+    }
+
+    /// Describes a change of stake that has not lasted long enough to affect the member's rank.
+    fn pending_change(&self, id: NodeId, hotkey: &Hotkey) -> Option<String> {
+        let drift = self.ranking.weights?.entries.get(hotkey)?.drift?;
+        let when = match EPOCHS_TO_MOVE.saturating_sub(drift.epochs) {
+            0 | 1 => "in the next epoch".to_owned(),
+            epochs => format!("in {epochs} epochs"),
+        };
+        Some(if drift.up {
+            format!("its stake has risen, which counts {when}")
+        } else if self.leader == Some(id) {
+            format!("its stake has fallen, which counts {when}: a voter that then ranks higher takes over")
+        } else {
+            format!("its stake has fallen, which counts {when}")
+        })
     }
 
     fn reason(&self, id: NodeId) -> String {
@@ -161,12 +185,28 @@ mod tests {
 
     /// Explains a group in which a member with a higher number has more stake. Returns role, health and reason by rank.
     fn explain(voters: &[NodeId], leader: NodeId, others: &[(NodeId, Progress)]) -> Vec<(u8, MemberHealth, String)> {
+        explain_after_unstaking(0, voters, leader, others)
+    }
+
+    /// Like `explain`, after the leader has had almost no stake for some epochs.
+    fn explain_after_unstaking(
+        epochs: u64,
+        voters: &[NodeId],
+        leader: NodeId,
+        others: &[(NodeId, Progress)],
+    ) -> Vec<(u8, MemberHealth, String)> {
         let ids = || [leader].into_iter().chain(others.iter().map(|(id, _)| *id));
         let seed = |id: NodeId| u8::try_from(id).unwrap();
         let node = |id| (id, PeerNode::new(hotkey(seed(id)), String::new()));
         let nodes: BTreeMap<_, _> = ids().map(node).collect();
         let stakes = ids().map(|id| (hotkey(seed(id)), Tao::from_rao(1 << (10 * id)))).collect();
-        let weights = next(None, &Observation { epoch: 1, block: 7, tiers: Vec::new(), stakes });
+        let mut observation = Observation { epoch: 1, block: 7, tiers: Vec::new(), stakes };
+        let mut weights = next(None, &observation);
+        observation.stakes.insert(hotkey(seed(leader)), Tao::from_rao(1));
+        for _ in 0..epochs {
+            observation.epoch += 1;
+            weights = next(weights.as_ref(), &observation);
+        }
         let standings = Standings {
             membership: &Membership::new(vec![voters.iter().copied().collect()], nodes).unwrap(),
             ranking: Ranking { weights: weights.as_ref(), faults: &BTreeMap::new() },
@@ -178,6 +218,17 @@ mod tests {
         };
         let members = standings.members().into_iter();
         members.map(|member| (member.weight.hotkey.as_bytes()[0], member.health, member.reason)).collect()
+    }
+
+    #[test]
+    fn leader_that_lost_its_stake_announces_the_change() {
+        let reason = |epochs| {
+            let members = explain_after_unstaking(epochs, &[1, 2, 3], 3, &[(1, READY), (2, READY)]);
+            members.into_iter().find(|member| member.0 == 3).unwrap().2
+        };
+        assert!(reason(1).contains("its stake has fallen, which counts in 2 epochs"), "{}", reason(1));
+        assert!(reason(2).contains("in the next epoch: a voter that then ranks higher takes over"), "{}", reason(2));
+        assert!(reason(3).starts_with(&format!("until {} has been ready", hotkey(2))), "{}", reason(3));
     }
 
     #[test]
