@@ -218,7 +218,7 @@ pub struct NetworkArgs {
 /// Flags for the keys, which `run` and `doctor` share.
 #[derive(Debug, Clone, Args)]
 pub struct KeyArgs {
-    /// Hotkey file of a Bittensor wallet
+    /// Hotkey file of a Bittensor wallet, or a development key from //Alice to //Ferdie
     #[arg(long, env = "MYCELIUM_HOTKEY_FILE", default_value = DEFAULTS.hotkey_file)]
     pub hotkey_file: PathBuf,
     /// File with the password of an encrypted hotkey file. Decryption takes a few seconds and 512 MiB of memory

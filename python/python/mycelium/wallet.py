@@ -1,4 +1,4 @@
-"""Reads keys from the files of Bittensor wallets."""
+"""Reads and writes the key files of Bittensor wallets."""
 
 import json
 import os
@@ -8,7 +8,7 @@ from mycelium import _arguments
 from mycelium._native import SecretKey
 from mycelium._pod import socket_of_pod
 from mycelium.errors import WalletError
-from mycelium.keypair import Keypair
+from mycelium.keypair import Keypair, KeypairType
 
 # Folder with the wallets, as in the Bittensor SDK.
 _WALLET_PATH_VARIABLE = "BT_WALLET_PATH"
@@ -73,6 +73,27 @@ def load_hotkey_keypair(wallet_name: str, hotkey_name: str, password: str | None
         return Keypair._of(SecretKey.from_file(path, password))
     except WalletError as error:
         raise WalletError(f"Failed to load keypair: {error}", path=str(path)) from error
+
+
+def write_hotkey_file(keypair: Keypair, path: str | os.PathLike[str]) -> None:
+    """Write an unencrypted hotkey file that only your user can read, for example for a test.
+
+    The sidecar and `load_hotkey_keypair` accept the file. Raises `WalletError` if the file already exists.
+    """
+    if keypair.private_key is None or keypair.crypto_type not in (KeypairType.SR25519, KeypairType.ED25519):
+        raise WalletError(f"keypair: {keypair.ss58_address} has no sr25519 or ed25519 secret: use a key that has one")
+    content = {
+        "ss58Address": keypair.ss58_address,
+        "privateKey": f"0x{keypair.private_key.hex()}",
+        "cryptoType": int(keypair.crypto_type),
+    }
+    try:
+        Path(path).parent.mkdir(parents=True, exist_ok=True)
+        with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+            json.dump(content, file)
+    except OSError as error:
+        message = f"path: cannot create `{path}` ({error.strerror}): choose a new file in a writable directory"
+        raise WalletError(message, path=os.fspath(path)) from error
 
 
 def _public_address(path: Path) -> str | None:

@@ -15,12 +15,15 @@ use std::sync::Arc;
 use anyhow::Context;
 use sidecar_metagraph::extrinsics::{Authority, Signatory};
 use sidecar_metagraph::keys::{HotkeyPair, KeyError, Password, read_hotkey_with};
-use sidecar_util::{AbsentKey, Hotkey, Sign};
+use sidecar_util::{AbsentKey, CryptoType, Hotkey, Sign};
 
 use super::{Cipher, RemoteConfig, RemoteSigner};
 
 /// Purpose of the secret that a key gives to the [`Cipher`].
 const CIPHER: &str = "mycelium-cipher-v1";
+
+/// The well-known keys that can be named instead of a key file. Any other URI is more likely a mistyped path.
+const DEVELOPMENT_KEYS: [&str; 6] = ["//Alice", "//Bob", "//Charlie", "//Dave", "//Eve", "//Ferdie"];
 
 /// Where the hotkey is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,6 +104,9 @@ impl Keys {
 /// # Errors
 /// The file cannot be used. The error never contains the content of the file.
 pub(crate) fn read(file: &Path, password_file: Option<&Path>) -> Result<HotkeyPair, KeyError> {
+    if let Some(uri) = file.to_str().filter(|uri| DEVELOPMENT_KEYS.contains(uri) && !file.exists()) {
+        return HotkeyPair::from_uri(CryptoType::Sr25519, uri);
+    }
     let variable = Password::variable_of(file);
     let password = match (password_file, std::env::var(&variable)) {
         (Some(path), _) => Some(Password::from_file(path)?),

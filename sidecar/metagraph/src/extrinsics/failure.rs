@@ -153,7 +153,11 @@ const RULES: &[Rule] = &[
     Rule("ServingRateLimitExceeded", Wait(ServingRate), "wait until the subnet's serving rate limit has passed"),
     Rule("HotKeyNotRegisteredInNetwork", Stop, "the hotkey is not registered in the subnet: register the hotkey"),
     Rule("InvalidIpType", Configuration, "the address has an unknown type: use an IPv4 or IPv6 address"),
-    Rule("InvalidIpAddress", Configuration, "the chain does not accept this address: use a public one"),
+    Rule(
+        "InvalidIpAddress",
+        Configuration,
+        "the chain does not accept this address: use a public one, or 127.0.0.2 on a local chain",
+    ),
     Rule("InvalidPort", Configuration, "use a port from 1 to 65535"),
     // ---- commitments
     Rule("AccountNotAllowedCommit", Stop, "the hotkey is not registered in the subnet: register the hotkey"),

@@ -4,7 +4,7 @@
 //! compared.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 use sidecar_util::{AxonProtocol, Hotkey, NetUid, ValueError, check_port, check_public_ip};
@@ -222,8 +222,8 @@ impl AxonInfo {
     fn check(&self) -> Result<(), ValueError> {
         check_public_ip("ip", self.ip, self.allow_private)?;
         // The chain rejects these on local networks too.
-        if self.ip.is_loopback() || matches!(self.ip, IpAddr::V4(ip) if ip.is_broadcast()) {
-            let expected = "cannot be reached by other hosts: use the address that peers connect to";
+        if self.ip == Ipv4Addr::LOCALHOST || self.ip == Ipv6Addr::LOCALHOST || self.ip == Ipv4Addr::BROADCAST {
+            let expected = "cannot be reached by other hosts: use the address that peers connect to, or 127.0.0.2 on a local chain";
             return Err(ValueError::new("ip", self.ip, expected));
         }
         check_port("port", self.port.into()).map(drop)
