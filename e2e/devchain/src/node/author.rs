@@ -22,6 +22,7 @@ use super::state::{TipTrie, apply_changes};
 use super::state_map::StateMap;
 use super::store::Store;
 use super::{BlockTime, ChainEvent, Node, RUNTIME_STACK_BYTES, validate};
+use crate::pallets::subtensor::TimelockedWeightCommits;
 use crate::runtime::{Hash, Header, ManyBlocksPerSlot, MinimumPeriod, Runtime, SlotDuration};
 use crate::upgrade::{SpecVersion, next_spec_version};
 
@@ -571,7 +572,9 @@ pub(super) fn next_time(fork: bool) -> (u64, Slot) {
     let slot_duration = SlotDuration::get();
     let last_slot = u64::from(pallet_aura::CurrentSlot::<Runtime>::get());
     let last_time = pallet_timestamp::Now::<Runtime>::get();
-    let next_slot = if ManyBlocksPerSlot::get() { 0 } else { (last_slot + 1) * slot_duration };
+    // A client chooses the round that reveals its commit as if each block took one slot. Instant blocks must keep to that.
+    let awaits_round = TimelockedWeightCommits::<Runtime>::iter_keys().next().is_some();
+    let next_slot = if ManyBlocksPerSlot::get() && !awaits_round { 0 } else { (last_slot + 1) * slot_duration };
     let earliest = next_slot.max(last_time + MinimumPeriod::get());
     let timestamp = if fork { earliest } else { now_ms().max(earliest) };
     (timestamp, Slot::from(timestamp / slot_duration))

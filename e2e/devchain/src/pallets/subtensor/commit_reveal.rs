@@ -12,7 +12,7 @@ use sp_runtime::traits::{BlakeTwo256, Hash};
 use super::MAX_COMMIT_BYTES;
 use super::pallet::*;
 use super::registration::set;
-use super::types::{MechId, NetUid, NetUidStorageIndex};
+use super::types::{GLOBAL_MAX_SUBNET_COUNT, MechId, NetUid, NetUidStorageIndex};
 use crate::beacon;
 
 /// Maximum number of unrevealed commits of a hotkey.
@@ -31,7 +31,52 @@ pub struct Reveal {
     pub version_key: u64,
 }
 
+/// Why the chain dropped a weight commit.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+enum DropReason {
+    #[error("it was not revealed in its epoch")]
+    Expired,
+    #[error("a newer commit of the hotkey replaced it")]
+    Replaced,
+    #[error("its mechanism or subnet was removed")]
+    MechanismRemoved,
+    #[error(
+        "drand round {0} did not arrive before the end of the reveal epoch: pass this chain's block time to the client"
+    )]
+    RoundMissing(u64),
+    #[error(
+        "it is not encrypted for this chain's beacon: set MYCELIUM_LOCAL_CHAIN=1 for the mycelium package, or run \
+         e2e/beacon.py for the Bittensor SDK"
+    )]
+    WrongBeacon,
+    #[error("the decrypted data is not a list of weights")]
+    Malformed,
+    #[error("it was created for another hotkey")]
+    WrongHotkey,
+    #[error("set_weights rejected its weights with {0}")]
+    Rejected(&'static str),
+}
+
 impl<T: Config> Pallet<T> {
+    /// Logs a dropped commit. Mainnet drops commits silently, which is hard to debug.
+    fn log_drop(hotkey: &T::AccountId, index: NetUidStorageIndex, commit_block: u64, reason: DropReason) {
+        let netuid = index % GLOBAL_MAX_SUBNET_COUNT;
+        let mechanism = index / GLOBAL_MAX_SUBNET_COUNT;
+        tracing::warn!(netuid, mechanism, %hotkey, commit_block, %reason, "weight commit dropped");
+    }
+
+    /// Drops all commits of a mechanism.
+    pub(super) fn drop_commits(index: NetUidStorageIndex) {
+        for (hotkey, queue) in WeightCommits::<T>::drain_prefix(index) {
+            for (_, _, block, _) in queue {
+                Self::log_drop(&hotkey, index, block, DropReason::MechanismRemoved);
+            }
+        }
+        for (hotkey, block, ..) in TimelockedWeightCommits::<T>::drain_prefix(index).flat_map(|(_, queue)| queue) {
+            Self::log_drop(&hotkey, index, block, DropReason::MechanismRemoved);
+        }
+    }
+
     /// Hash of a commit.
     pub fn commit_hash(who: &T::AccountId, index: NetUidStorageIndex, reveal: &Reveal) -> H256 {
         let parts = (who, index, &reveal.uids, &reveal.values, &reveal.salt, reveal.version_key);
@@ -77,7 +122,9 @@ impl<T: Config> Pallet<T> {
         WeightCommits::<T>::try_mutate(index, hotkey, |slot| {
             let queue = slot.get_or_insert_with(VecDeque::new);
             let period = RevealPeriodEpochs::<T>::get(netuid);
-            queue.retain(|(_, committed, _, _)| epoch <= committed + period);
+            while let Some((_, _, block, _)) = queue.pop_front_if(|(_, committed, ..)| epoch > *committed + period) {
+                Self::log_drop(hotkey, index, block, DropReason::Expired);
+            }
             ensure!(queue.len() < MAX_UNREVEALED_COMMITS, Error::<T>::TooManyUnrevealedCommits);
             queue.push_back((hash, epoch, Self::block(), 0));
             Ok::<_, Error<T>>(())
@@ -142,7 +189,9 @@ impl<T: Config> Pallet<T> {
         ensure!(Self::reveal_epoch_reached(netuid, committed), Error::<T>::RevealTooEarly);
         Self::do_set_weights(hotkey, netuid, mecid, &reveal.uids, &reveal.values, reveal.version_key)?;
         // A reveal also removes older commits.
-        queue.drain(..=position);
+        for (_, _, block, _) in queue.drain(..=position).take(position) {
+            Self::log_drop(hotkey, index, block, DropReason::Replaced);
+        }
         if queue.is_empty() {
             WeightCommits::<T>::remove(index, hotkey);
         } else {
@@ -172,7 +221,9 @@ impl<T: Config> Pallet<T> {
         let hash = BlakeTwo256::hash(&commit);
         TimelockedWeightCommits::<T>::try_mutate(index, Self::commit_epoch(netuid), |queue| {
             if Self::is_null(netuid) {
-                // A new commit replaces the previous one.
+                for (_, block, ..) in queue.iter().filter(|(who, ..)| who == hotkey) {
+                    Self::log_drop(hotkey, index, *block, DropReason::Replaced);
+                }
                 queue.retain(|(who, ..)| who != hotkey);
             }
             let own = queue.iter().filter(|(who, ..)| who == hotkey).count();
@@ -232,12 +283,16 @@ impl<T: Config> Pallet<T> {
             for epoch in epochs.into_iter().filter(|epoch| *epoch <= due) {
                 let mut commits = TimelockedWeightCommits::<T>::take(index, epoch);
                 if epoch < due {
+                    for (hotkey, block, _, round) in commits {
+                        Self::log_drop(&hotkey, index, block, DropReason::RoundMissing(round));
+                    }
                     continue;
                 }
-                commits.retain(|(hotkey, _, commit, round)| {
+                commits.retain(|(hotkey, block, commit, round)| {
                     let Some(signature) = T::drand_signature(*round) else { return true };
-                    if Self::apply_timelocked(hotkey, netuid, mecid, commit, &signature).is_some() {
-                        Self::deposit_event(Event::TimelockedWeightsRevealed(index, hotkey.clone()));
+                    match Self::apply_timelocked(hotkey, netuid, mecid, commit, &signature) {
+                        Ok(()) => Self::deposit_event(Event::TimelockedWeightsRevealed(index, hotkey.clone())),
+                        Err(reason) => Self::log_drop(hotkey, index, *block, reason),
                     }
                     false
                 });
@@ -248,21 +303,22 @@ impl<T: Config> Pallet<T> {
         }
     }
 
-    /// Decrypts a commit and sets its weights. Returns `None` if one of the steps fails.
+    /// Decrypts a commit and sets its weights.
     fn apply_timelocked(
         hotkey: &T::AccountId,
         netuid: NetUid,
         mecid: MechId,
         commit: &[u8],
         signature: &[u8],
-    ) -> Option<()> {
-        let payload = beacon::decrypt(commit, signature)?;
+    ) -> Result<(), DropReason> {
+        let payload = beacon::decrypt(commit, signature).ok_or(DropReason::WrongBeacon)?;
         let (author, uids, values, version_key) =
-            <(Vec<u8>, Vec<u16>, Vec<u16>, u64)>::decode(&mut payload.as_slice()).ok()?;
+            <(Vec<u8>, Vec<u16>, Vec<u16>, u64)>::decode(&mut payload.as_slice()).map_err(|_| DropReason::Malformed)?;
         // Otherwise a validator could submit a copy of another validator's commit.
         if author != hotkey.encode() {
-            return None;
+            return Err(DropReason::WrongHotkey);
         }
-        Self::do_set_weights(hotkey, netuid, mecid, &uids, &values, version_key).ok()
+        Self::do_set_weights(hotkey, netuid, mecid, &uids, &values, version_key)
+            .map_err(|error| DropReason::Rejected(error.into()))
     }
 }

@@ -123,8 +123,7 @@ impl<T: Config> Pallet<T> {
         let index = netuid.index(mecid);
         let _ = Weights::<T>::clear_prefix(index, u32::MAX, None);
         let _ = Bonds::<T>::clear_prefix(index, u32::MAX, None);
-        let _ = WeightCommits::<T>::clear_prefix(index, u32::MAX, None);
-        let _ = TimelockedWeightCommits::<T>::clear_prefix(index, u32::MAX, None);
+        Self::drop_commits(index);
         Self::clear_weight_delegates(netuid, mecid);
         Incentive::<T>::remove(index);
         ConsensusByMechanism::<T>::remove(index);
