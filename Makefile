@@ -47,9 +47,11 @@ install: ## Build and push the images, and install or upgrade Mycelium in the cu
 # ---- without a cluster -------------------------------------------------------------------------
 
 .PHONY: demo
-demo: preflight-build ## Run an unmodified subnet without its key, as processes, until the chain reveals its weights. Needs no root
+demo: preflight-build package ## Show keyless validators, elections and the store, as processes. Needs no root (KEEP=1 keeps them running)
 	@$(BUILD) --bin mycelium-devchain --bin mycelium-sidecar
-	@PYTHONPATH=e2e/subnet/tests:e2e/devchain/python exec python3 e2e/demo.py
+	@$(VENV)/bin/pip install --quiet --constraint python/requirements-test.txt pydantic
+	@$(VENV)/bin/pip install --quiet --force-reinstall --no-deps --no-index --find-links $(BIN)/wheels mycelium-bittensor
+	@PYTHONPATH=e2e/subnet/tests:e2e/devchain/python exec $(VENV)/bin/python e2e/demo.py $(if $(filter-out 0,$(KEEP)),--keep)
 
 # ---- the local cluster ---------------------------------------------------------------------------
 
@@ -120,9 +122,10 @@ else
 endif
 
 .PHONY: wheel
-wheel: $(VENV)/.build ## Build the wheels of the Python package and of the development chain for users, in target/wheels
+wheel: $(VENV)/.build ## Build the wheels of the Python package, the development chain and the sidecar for users, in target/wheels
 	@$(REPRODUCIBLE) $(MATURIN) python/Cargo.toml $(PORTABLE)
 	@$(REPRODUCIBLE) $(MATURIN) e2e/devchain/Cargo.toml $(PORTABLE)
+	@$(REPRODUCIBLE) $(MATURIN) sidecar/Cargo.toml $(PORTABLE)
 
 # The wheel for all versions of Python does not work without the GIL.
 FREE_THREADED := $(TOOLS)/python-freethreading/3.14/bin/python
@@ -239,8 +242,8 @@ PM2 := $(MYCELIUM_HOME)/pm2/node_modules/.bin/pm2
 
 # Run programs without a key: all library versions, Python 3.9 and 3.14, uv and pm2 (ONLY=part of a name).
 .PHONY: subnets
-subnets: build $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS)/python/3.14/bin/python
-	@cd e2e/subnet && PYTHONPATH=$(CURDIR)/e2e/devchain/python UV=$(UV) PM2=$(PM2) $(VENV)/bin/python -m pytest -q -n 2 -k '$(ONLY)'
+subnets: build package $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS)/python/3.14/bin/python
+	@cd e2e/subnet && PYTHONPATH=$(CURDIR)/e2e/devchain/python:$(BIN)/package UV=$(UV) PM2=$(PM2) $(VENV)/bin/python -m pytest -q -n 2 -k '$(ONLY)'
 
 # Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|clients|outages|update, BEFORE=older sidecar for update).
 .PHONY: judge
@@ -298,7 +301,7 @@ check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks
 	@cd operator/plugin/src && $(VENV)/bin/mypy --strict actions/load_check.py adopt/pm2/packages.py
 	@cd sidecar/hook && $(VENV)/bin/mypy --strict src probe.py
 	@cd e2e/subnet && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
-	@MYPYPATH=e2e/subnet/tests:e2e/devchain/python $(VENV)/bin/mypy --strict e2e/beacon.py e2e/demo.py
+	@MYPYPATH=e2e/subnet/tests:e2e/devchain/python:python/python $(VENV)/bin/mypy --strict --follow-imports=silent e2e/subnet/tests/world.py e2e/beacon.py e2e/demo.py
 	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict doctor.py health.py hook.py fleet.py faults.py stray.py validators.py
 	@cd e2e/benches/sidecar && $(VENV)/bin/mypy --strict --ignore-missing-imports validator.py
 

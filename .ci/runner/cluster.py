@@ -64,6 +64,8 @@ STEPS = {
             ],
             threads=3,
         ),
+        # The tutorial leaves a fourth subnet on the chain.
+        Batch(["tour::tutorial"]),
     ],
     "adopt": [Batch(["plugin::adopt::"], threads=3)],
     "backup": [Batch(["backup::"])],

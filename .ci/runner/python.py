@@ -22,7 +22,7 @@ def environment(name: str, requirements: str, interpreter: str = "python3") -> P
 def install(python: Path, wheels: Path, *packages: str) -> None:
     """Replace the installed packages of Mycelium by wheels of a directory."""
     pip = [str(python), "-m", "pip", "--disable-pip-version-check", "-qq"]
-    output(*pip, "uninstall", "--yes", "mycelium-bittensor", "mycelium-devchain")
+    output(*pip, "uninstall", "--yes", "mycelium-bittensor", "mycelium-devchain", "mycelium-sidecar")
     output(*pip, "install", "--no-deps", "--no-index", "--find-links", wheels, *packages)
 
 
@@ -57,6 +57,8 @@ def compatibility(step: Step) -> None:
 
 def subnet(step: Step, *, marks: str) -> None:
     """The tests of the hook and the installer that have these markers."""
+    # The demo uses the package.
+    install(PYTHON, BIN / "wheels", "mycelium-bittensor")
     step.pytest("e2e/subnet", "-n", "3", "--dist=worksteal", "-m", f"not long and {marks}")
 
 
@@ -125,6 +127,6 @@ def wheels(step: Step) -> None:
     compile_etcd()
     step.run("cargo", "check", "--quiet", "-p", "operator")
     step.make("wheel", "sdist")
-    install(PYTHON, TARGET / "wheels", "mycelium-bittensor", "mycelium-devchain")
+    install(PYTHON, TARGET / "wheels", "mycelium-bittensor", "mycelium-devchain", "mycelium-sidecar")
     # The development chain comes from its wheel.
     step.pytest("python", "-n", "4", "tests", PYTHONPATH="")

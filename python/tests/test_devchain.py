@@ -12,11 +12,13 @@ from typing import Any
 
 import pytest
 
+import mycelium
 from mycelium_devchain import ACCOUNTS, Devchain, DevchainError
-from processes import until
+from processes import program, until
 from snippets import DEVCHAIN, blocks
 
 ALICE, BOB, CHARLIE, DAVE, EVE, FERDIE = ACCOUNTS.values()
+KEY = mycelium.Keypair.create_from_uri("//Alice")
 
 # The tests of a user, which need a chain that other tests have not changed.
 USERS_TESTS = """
@@ -178,3 +180,33 @@ time.sleep(600)
     finally:
         os.kill(child, signal.SIGKILL)
         process.stdout.close()
+
+
+def test_instant_chain_reveals_every_commit(devchain: Devchain) -> None:
+    devchain.make_blocks(365)
+    sudo_set(devchain, "commit_reveal_weights_enabled", "true")
+    for uid in (2, 3, 4):
+        mycelium.set_weights(KEY, netuid=1, weights={uid: 1.0}, url=devchain.url)
+        devchain.make_blocks(730)
+        assert devchain.weights()[0] == {uid: 65535}
+
+
+@pytest.mark.parametrize("reason", ["MYCELIUM_LOCAL_CHAIN=1", "did not arrive", "IncorrectWeightVersionKey"])
+def test_dropped_commit_is_logged_with_its_reason(reason: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MYCELIUM_LOCAL_CHAIN", "0" if reason == "MYCELIUM_LOCAL_CHAIN=1" else "1")
+    with Devchain(hyperparameters={"commit_reveal": True, "tempo": 50}) as chain:
+        chain.make_blocks(105)
+        mycelium.set_weights(KEY, netuid=1, weights={2: 1.0}, url=chain.url)
+        if reason == "did not arrive":
+            chain.inject("late_beacon")
+        sudo_set(chain, "weights_version_key", "5")
+        chain.make_blocks(150)
+        (line,) = (line for line in chain.log.splitlines() if "weight commit dropped" in line)
+        assert reason in line
+        assert ALICE in line
+        assert not chain.weights().get(0)
+
+
+def sudo_set(chain: Devchain, name: str, value: str) -> None:
+    command = [program("MYCELIUM_DEVCHAIN", "e2e-devchain"), "tx", "--url", chain.url, "sudo-set", name, value]
+    subprocess.run([*command, "--netuid", "1"], check=True)

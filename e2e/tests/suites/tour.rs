@@ -1,4 +1,4 @@
-//! The tour of the documentation: its commands succeed and print what the page shows.
+//! The tour and the tutorial of the documentation: their commands succeed and print what the pages show.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,6 +11,7 @@ use crate::page::{Example, Shell, examples};
 use crate::world::{NAMESPACE, PATIENCE, VAL_3, World};
 
 const PAGE: &str = include_str!("../../../docs/tour.md");
+const TUTORIAL: &str = include_str!("../../../docs/write-a-subnet.md");
 
 /// Time for the cluster to reach the state that the page shows. A new cluster needs a minute for its first weights.
 const DEADLINE: Duration = Duration::from_mins(2);
@@ -35,6 +36,31 @@ fn commands_of_the_tour_print_what_the_page_shows() -> Result<()> {
         result = result.and(printed.map(drop));
     }
     result
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn tutorial_ends_with_revealed_weights() -> Result<()> {
+    let world = World::at_rest()?;
+    let project = tempfile::tempdir()?;
+    let mut shell = shell(&world)?;
+    shell.run(&format!("MYCELIUM='{}/..'; cd '{}'", env!("CARGO_MANIFEST_DIR"), project.path().display()))?;
+    let copy = TUTORIAL.split("```").find_map(|block| block.strip_prefix("sh\ncp ")).context("no `cp` command")?;
+    shell.check(&Example { command: format!("cp {copy}"), output: Vec::new() })?;
+    for example in examples(TUTORIAL)? {
+        // Only the commands that check the result show output.
+        let deadline = if example.output.is_empty() { Duration::ZERO } else { PATIENCE };
+        wait_until(deadline, "the output on the page", || shell.check(&example))?;
+    }
+
+    // The author then tries to hide some keys from the miners.
+    for (keys, is_effective) in [("shared/answers/", "False"), ("answers/", "True")] {
+        let patch = serde_json::json!({"spec": {"store": {"deny": [{"to": "miner", "keys": [keys]}]}}});
+        world.run(&["patch", "network", "cubes", "--type=merge", "--patch", &patch.to_string()])?;
+        world.expect_condition("network", "cubes", "DenyRulesEffective", is_effective)?;
+        world.expect_condition("network", "cubes", "Ready", "True")?;
+    }
+    Ok(())
 }
 
 /// Restores the state in which `make up` leaves a cluster: other suites change the leader, and stake grows with every epoch.

@@ -1,10 +1,11 @@
-"""A Bittensor chain for tests, as a process of its own. `plugin` has the fixture for pytest."""
+"""A Bittensor chain for tests, as a process of its own. `subnet` adds sidecars, and `plugin` has the fixtures."""
 
 import codecs
 import contextlib
 import http.client
 import json
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -362,22 +363,21 @@ def _genesis(neurons: int, hyperparameters: Mapping[str, object]) -> dict[str, A
     }
 
 
-def _find_program(path: str | os.PathLike[str] | None) -> str:
+def _find_program(path: str | os.PathLike[str] | None, name: str = _PROGRAM) -> str:
+    variable = name.upper().replace("-", "_")
     if path is None:
-        path = os.environ.get("MYCELIUM_DEVCHAIN")
+        path = os.environ.get(variable)
     if path is not None:
         if not Path(path).is_file():
-            raise DevchainError(
-                f"no program at `{os.fspath(path)}`: correct `program` or the variable MYCELIUM_DEVCHAIN"
-            )
+            raise DevchainError(f"no program at `{os.fspath(path)}`: correct `program` or the variable {variable}")
         return os.fspath(path)
     # The second place is that of `pip install --target`.
     places = [Path(sysconfig.get_path("scripts")), Path(__file__).parent.parent / "bin"]
     places.append(Path(sysconfig.get_path("scripts", f"{os.name}_user")))
-    for place in places:
-        if (place / _PROGRAM).is_file():
-            return str(place / _PROGRAM)
-    raise DevchainError(f"the program `{_PROGRAM}` is not installed: install the wheel `mycelium-devchain`")
+    for place in [*places, *map(Path, os.get_exec_path())]:
+        if found := shutil.which(place.absolute() / name):
+            return os.fspath(found)
+    raise DevchainError(f"the program `{name}` is not installed: install the wheel `{name}`")
 
 
 def _number(data: bytes) -> int:
