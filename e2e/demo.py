@@ -1,10 +1,13 @@
-"""`make demo`: one hotkey validates on two subnets, with unmodified programs that never get its key.
+"""`make demo`: unmodified validators without their key, then elections, the store and stake checks.
 
-Chain, gateway, sidecars and programs are the processes of the tests in `subnet/tests`. They use free ports and a
-temporary directory, so several demos can run at once. The exit status is 0 only if the chain has the weights.
+The first part uses the processes of the tests in `subnet/tests`, and the second part those of the `subnet` fixture.
+Both use free ports and temporary directories, so several demos can run at once. Every result is read from a running
+process, and the exit status is 0 only if all results are the expected ones.
 """
 
+import argparse
 import json
+import shlex
 import shutil
 import signal
 import socket
@@ -12,16 +15,24 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
+from contextlib import ExitStack, closing
 from pathlib import Path
 
-from world import MINER_IP, Node, World, free_port, python, received_signals, until
+from world import MINER_IP, SIDECAR, Node, World, free_port, python, received_signals, until
 
+from mycelium.errors import MyceliumError, StoreError
 from mycelium_devchain import DevchainError
+from mycelium_devchain.subnet import Member, Subnet
 
 SDK = "bittensor-11"
 NETUIDS = (1, 2)
 # Ten seconds. An epoch must have room for a few rounds of the beacon, which reveal the commits.
 TEMPO = 20
+TIERS = {"gold": 40_000, "silver": 10_000, "bronze": 1_000}
+# The first validator creates the group. It has the least stake, so that the others have to elect a better leader.
+STAKES = (5_000, 20_000, 50_000)
+JOB = "shared/jobs/1"
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 STARTED = time.monotonic()
 
@@ -80,8 +91,8 @@ def show_weights(world: World, validators: list[Node]) -> None:
     until("the revealed weights", look)
 
 
-def run(world: World) -> None:
-    """Start everything but the chain, and show the results."""
+def show_unmodified_subnet(world: World) -> None:
+    """Start the gateway, the sidecars and the SDK's programs, and follow their weights."""
     with socket.socket() as probe:
         try:
             probe.bind((MINER_IP, 0))
@@ -91,13 +102,13 @@ def run(world: World) -> None:
     world.start_gateway()
     show(f"chain {world.chain.url}, gateway {world.endpoint}")
 
-    stage("Starting the sidecars, which hold the hotkeys")
+    stage("Starting the sidecars, which hold the signing keys (hotkeys)")
     validators = [world.node(world.validator, netuid=netuid) for netuid in NETUIDS]
     miners = [world.node(world.miner, netuid=netuid) for netuid in NETUIDS]
     show(f"hotkey {world.validator.address} validates on both subnets")
     show_wallet(validators[0])
 
-    stage("Running miner.py and validator.py of e2e/subnet/v11, which import only bittensor")
+    stage("Unmodified validators score their miners, and publish the scores on the chain as weights")
     for miner in miners:
         miner.program(SDK, "--axon.ip", MINER_IP, "--axon.port", free_port())
     for validator in validators:
@@ -105,12 +116,110 @@ def run(world: World) -> None:
     show_weights(world, validators)
 
 
+def denial(request: Callable[[], object]) -> str:
+    """Send a request that the store must deny, and return the caller's role."""
+    try:
+        request()
+    except StoreError as error:
+        if error.role is None:
+            raise
+        return error.role
+    raise DemoError("the store allowed a request that it should deny")
+
+
+def read(member: Member, key: str, expected: str) -> str:
+    """Read a key through a member's sidecar, and check its value."""
+    value = (member.store.get(key) or b"").decode()
+    if value != expected:
+        raise DemoError(f"{member.name} read {value!r} from {key} instead of {expected!r}")
+    return value
+
+
+def show_leader(subnet: Subnet, expected: Member) -> None:
+    """Wait until all running validators follow a leader."""
+    until(f"{expected.name} to lead", lambda: subnet.leader is expected)
+    consensus = expected.sidecar.consensus()
+    (tier,) = (member.tier for member in consensus.members if member.hotkey == expected.hotkey)
+    show(f"{expected.name} ({tier}) is the leader in Raft term {consensus.term}")
+
+
+def show_group(subnet: Subnet) -> None:
+    """Show an election, the store's roles, a lost stake and a failover."""
+    bronze, silver, gold = subnet.validators
+    (miner,) = subnet.miners
+    names: dict[str | None, str] = {member.hotkey: member.name for member in subnet.members}
+
+    stage("Three validators elect a leader. More stake, in the subnet's token alpha, gives a higher tier")
+    for ranked in bronze.sidecar.consensus().members:
+        show(f"{names[ranked.hotkey]} has {ranked.stake:.0f} alpha and the tier {ranked.tier}")
+    show_leader(subnet, gold)
+
+    stage("A validator posts a job to the validators' replicated store, and a miner answers it")
+    answer_key = f"miners/{miner.hotkey}/answer"
+    gold.store.put(JOB, "square 12")
+    job = read(miner, JOB, "square 12")
+    show(f"{miner.name} reads the job '{job}'")
+    miner.store.put(answer_key, str(int(job.removeprefix("square ")) ** 2))
+    answer = read(gold, answer_key, "144")
+    show(f"{gold.name} reads the answer '{answer}', signed by {names[gold.store.author(answer_key).hotkey]}")
+    role = denial(lambda: miner.store.put(f"validators/{gold.hotkey}/scores", "1.0"))
+    show(f"{miner.name} tries to write the scores of {gold.name}: denied for the role {role}")
+
+    stage(f"A validator's stake falls below the minimum of {subnet.minimum_stake} alpha")
+    show(f"{bronze.name} can still read the answer '{read(bronze, answer_key, answer)}'")
+    bronze.set_stake(500)
+    show(f"{bronze.name} unstakes, and the chain shows {subnet.chain.neurons()[bronze.uid].stake:.0f} alpha")
+    role = denial(lambda: bronze.store.get(answer_key))
+    show(f"{bronze.name} tries to read the answer again: denied for the role {role}")
+
+    stage(f"The leader, {gold.name}, is killed")
+    gold.stop()
+    show_leader(subnet, silver)
+    show(f"the store still has the job '{read(silver, JOB, job)}' and the answer '{read(silver, answer_key, answer)}'")
+
+
+def keep_running(world: World, subnet: Subnet) -> None:
+    """Print commands to try, and wait for a signal."""
+    _, silver, gold = subnet.validators
+    gold.start()
+    commands: dict[str, list[object]] = {
+        "Check the health of a hotkey": ["subnets", "--hotkey", world.validator.address, "--endpoint", world.endpoint],
+        "See who leads, and why": ["consensus", "--socket", silver.socket],
+        "Ask why the miner may read the job": ["can-i", "read", JOB, "--socket", subnet.miners[0].socket],
+        "Verify who wrote the job": ["author", JOB, "--socket", silver.socket],
+    }
+    stage(f"{gold.name} has restarted, and everything keeps running. Try these commands in another terminal")
+    for purpose, arguments in commands.items():
+        show(f"# {purpose}")
+        show(shlex.join([SIDECAR, *map(str, arguments)]))
+    stage("Press Ctrl-C to stop")
+    while not received_signals:
+        time.sleep(0.1)
+
+
+def run(directory: Path, *, keep: bool) -> None:
+    """Run both parts."""
+    with ExitStack() as running:
+        # A group changes its leader only after 30 stable seconds. These pass during the first part.
+        stage("Starting a group of three validators and a miner in the background")
+        subnet = running.enter_context(Subnet(validators=STAKES, miners=1, tiers=TIERS, program=SIDECAR))
+        running.callback(lambda: (directory / "group.log").write_text(subnet.recent_logs()))
+        stage("Starting a chain with two commit-reveal subnets, and the gateway")
+        world = running.enter_context(closing(World(directory, tempo=TEMPO, commit_reveal=True)))
+        show_unmodified_subnet(world)
+        show_group(subnet)
+        if keep:
+            keep_running(world, subnet)
+
+
 def main() -> int:
     """Run the demo, and stop its processes however it ends."""
+    parser = argparse.ArgumentParser(description="Show Mycelium on a development chain, without Kubernetes.")
+    parser.add_argument("--keep", action="store_true", help="keep everything running, and print commands to try")
+    arguments = parser.parse_args()
     for number in STOP_SIGNALS:
         signal.signal(number, signal.default_int_handler)
     directory = Path(tempfile.mkdtemp(prefix="mycelium-demo-"))
-    world = None
     status, end = 130, "Interrupted. All processes have stopped"
     try:
         stage("Installing the Bittensor SDK, with the beacon key of the development chain")
@@ -118,20 +227,15 @@ def main() -> int:
         # From here on, a signal only ends a wait. An exception during the start or the stop of a process would lose it.
         for number in STOP_SIGNALS:
             signal.signal(number, lambda received, _: received_signals.append(received))
-        stage("Starting a chain with two commit-reveal subnets, and the gateway")
-        world = World(directory, tempo=TEMPO, commit_reveal=True)
-        run(world)
+        run(directory, keep=arguments.keep)
         status, end = 0, "Done. All processes have stopped. Next: `make up` runs the same programs on Kubernetes"
     except KeyboardInterrupt:
         pass
-    except (AssertionError, DemoError, DevchainError, OSError, subprocess.SubprocessError) as error:
+    except (AssertionError, DemoError, DevchainError, MyceliumError, OSError, subprocess.SubprocessError) as error:
         # Ctrl-C also ends the chain, which can cause an error before the next wait.
         if not received_signals:
             print(f"error: {error}\nThe logs are in {directory}", file=sys.stderr)
             return 1
-    finally:
-        if world:
-            world.close()
     shutil.rmtree(directory)
     stage(end)
     return status

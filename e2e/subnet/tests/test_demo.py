@@ -1,8 +1,10 @@
 """The demo shows revealed weights, and leaves no process behind however it ends."""
 
 import contextlib
+import itertools
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -11,15 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from world import DEADLINE_S, ROOT, TESTS, until
+from world import DEADLINE_S, ROOT, SIDECAR, TESTS, output, until
 
 
 class Demo:
-    def __init__(self, directory, **variables):
-        variables |= {"TMPDIR": directory, "PYTHONPATH": f"{TESTS}:{ROOT}/e2e/devchain/python"}
+    def __init__(self, directory, *flags, **variables):
+        variables |= {"TMPDIR": directory, "PYTHONPATH": f"{TESTS}:{os.environ['PYTHONPATH']}"}
         self.directory = Path(directory)
         self.process = subprocess.Popen(
-            [sys.executable, ROOT / "e2e/demo.py"],
+            [sys.executable, ROOT / "e2e/demo.py", *flags],
             env=os.environ | variables,
             cwd=directory,
             stdout=subprocess.PIPE,
@@ -88,3 +90,19 @@ def test_demo_fails_without_weights(directory):
 
 def test_missing_program_is_named(directory):
     assert "/no/sidecar" in Demo(directory, MYCELIUM_SIDECAR="/no/sidecar").finish(1)
+
+
+@pytest.mark.slow
+def test_kept_demo_prints_commands_that_work(directory):
+    demo = Demo(directory, "--keep")
+    lines = itertools.takewhile(lambda line: "Ctrl-C" not in line, demo.process.stdout)
+    commands = [shlex.split(line) for line in lines if line.strip().startswith(SIDECAR)]
+    try:
+        health, consensus, can_i, author = (output(*command) for command in commands)
+    finally:
+        demo.process.send_signal(signal.SIGINT)
+    assert "VTRUST" in health
+    assert "silver" in consensus
+    assert "shared/" in can_i
+    assert "shared/jobs/1" in author
+    assert "Done" in demo.finish(0)
