@@ -39,7 +39,7 @@ impl Standings<'_> {
                 _ => GroupRole::Learner,
             },
             health: self.health(id),
-            reason: self.explanation(id, &node.hotkey),
+            reason: self.explanation(id, node),
         };
         self.ranked().into_iter().map(member).collect()
     }
@@ -95,12 +95,15 @@ impl Standings<'_> {
     }
 
     /// The reason for a member's role, followed by whatever lowers its rank or is about to change it.
-    fn explanation(&self, id: NodeId, hotkey: &Hotkey) -> String {
+    fn explanation(&self, id: NodeId, node: &PeerNode) -> String {
         let mut parts = vec![self.reason(id)];
         if let Some(faults) = self.ranking.faults(id).describe() {
             parts.push(format!("last in its tier, because {faults}"));
         }
-        parts.extend(self.pending_change(id, hotkey));
+        // The rank of a member that must not vote has no effect.
+        if !self.barred.contains_key(&node.id()) {
+            parts.extend(self.pending_change(id, &node.hotkey));
+        }
         parts.join("; ")
     }
 
