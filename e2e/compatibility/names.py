@@ -150,7 +150,7 @@ def members(parent: griffe.Object | griffe.Alias, path: str, *, with_imports: bo
         if name.startswith("_") and not is_special:
             continue
         if isinstance(member, griffe.Alias) and parent.is_module:
-            is_own = member.target_path.partition(".")[0] in PACKAGES
+            is_own = member.target_path.partition(".")[0] == path.partition(".")[0]
             if not (member.is_exported or (with_imports and is_own)):
                 continue
             if not is_own or member.is_module:

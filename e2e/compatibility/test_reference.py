@@ -34,8 +34,8 @@ def test_each_reason_is_described_and_exists() -> None:
     places = re.findall(r"fn reason\(&self\) -> &'static str \{.*?\n    \}", sidecar, re.DOTALL)
     places += re.findall(r"let reason = .*|refuse\(Refused::.*|reason: refusal.*", sidecar + operator)
     places += re.findall(r'const \w+: &str = .*|(?:EventMessage::\w+|Verdict::no)\(\s*"\w+"', operator)
-    # `Lease` names a check of `/readyz`.
-    used = set(re.findall(r'"((?:[A-Z][a-z]+)+)"', "\n".join(places))) - {"Lease"}
+    # `Lease` names a check of `/readyz`, and `StartError` is a reason of the container runtime.
+    used = set(re.findall(r'"((?:[A-Z][a-z]+)+)"', "\n".join(places))) - {"Lease", "StartError"}
 
     generated, _, written = reference.text_of("conditions").partition(reference.WRITTEN)
 
