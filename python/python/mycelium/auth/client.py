@@ -40,12 +40,7 @@ class _Signed(httpx.Auth):
         deadline: float | None = None,
         max_response_bytes: int | None = None,
     ) -> None:
-        """`receiver` is the address of the receiver's hotkey.
-
-        `deadline` limits each call in seconds, from connecting until the last byte of the response, and raises
-        `httpx.TimeoutException`. `max_response_bytes` limits the body as it is transmitted, disables compression, and
-        raises `AuthError`.
-        """
+        """`receiver` is the address of the receiver's hotkey. `Btauth` describes the limits."""
         self._new_limits = partial(Limits, deadline, max_response_bytes)
         # Reports an invalid limit now instead of in the first request.
         self._new_limits()
@@ -99,7 +94,12 @@ class _Signed(httpx.Auth):
 
 
 class Btauth(_Signed):
-    """`btauth/1` of the Bittensor SDK."""
+    """`btauth/1` of the Bittensor SDK.
+
+    `Btauth(keypair, receiver, deadline=12, max_response_bytes=65_536)` also limits each call. `deadline` is in seconds,
+    from connecting until the last byte of the response, and raises `httpx.TimeoutException`. `max_response_bytes`
+    limits the body as it is transmitted, disables compression, and raises `AuthError`.
+    """
 
     def auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, None]:
         """Sign a request."""
