@@ -54,6 +54,8 @@ STEPS = {
         Batch(["install::", "local_cluster::", "monitoring::", "python::", "repair::", "schedules::"]),
         Batch(["updates::income"]),
         Batch(["gateway::identity::"]),
+        # The tutorial leaves a fourth subnet on the chain.
+        Batch(["tour::tutorial"]),
     ],
     "plugin": [
         # Tests with a chain of their own run beside those that stop the quickstart's chain or change its nodes.
@@ -64,8 +66,6 @@ STEPS = {
             ],
             threads=3,
         ),
-        # The tutorial leaves a fourth subnet on the chain.
-        Batch(["tour::tutorial"]),
     ],
     "adopt": [Batch(["plugin::adopt::"], threads=3)],
     "backup": [Batch(["backup::"])],

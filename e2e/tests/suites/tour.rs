@@ -57,8 +57,10 @@ fn tutorial_ends_with_revealed_weights() -> Result<()> {
     for (keys, is_effective) in [("shared/answers/", "False"), ("answers/", "True")] {
         let patch = serde_json::json!({"spec": {"store": {"deny": [{"to": "miner", "keys": [keys]}]}}});
         world.run(&["patch", "network", "cubes", "--type=merge", "--patch", &patch.to_string()])?;
-        world.expect_condition("network", "cubes", "DenyRulesEffective", is_effective)?;
-        world.expect_condition("network", "cubes", "Ready", "True")?;
+        wait_until(PATIENCE, "the verdict on the deny rule", || {
+            world.expect_condition("network", "cubes", "DenyRulesEffective", is_effective)?;
+            world.expect_condition("network", "cubes", "Ready", "True")
+        })?;
     }
     Ok(())
 }
