@@ -12,6 +12,7 @@ import itertools
 import json
 import os
 import random
+import socket
 import socketserver
 import threading
 import time
@@ -307,3 +308,20 @@ def test_large_refusal_is_not_read(miner: Miner, header: bytes, status: int) -> 
         client.post("/forward")
         with client.stream("POST", "/forward") as answer:
             assert answer.status_code == status
+
+
+def test_slow_connection_does_not_count_against_a_good_miner(miner: Miner, monkeypatch: pytest.MonkeyPatch) -> None:
+    connect = socket.create_connection
+
+    def connect_slowly(*arguments: Any, **options: Any) -> socket.socket:  # noqa: ANN401
+        time.sleep(5)
+        return connect(*arguments, **options)
+
+    monkeypatch.setattr(socket, "create_connection", connect_slowly)
+    call(blocking, miner.answer(GOOD_KEY), timeout=httpx.Timeout(PATIENCE_S, read=4))
+
+
+def test_streamed_request_with_a_deadline_states_its_length_once(miner: Miner) -> None:
+    signer = auth.Btauth(VALIDATOR, RECEIVER, deadline=PATIENCE_S)
+    headers = httpx.post(miner.answer(), content=iter([b"a", b"b"]), auth=signer, verify=TLS).request.headers
+    assert (headers["Content-Length"], headers.get("Transfer-Encoding")) == ("2", None)

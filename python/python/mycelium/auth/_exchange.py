@@ -46,7 +46,8 @@ def invalid_key(response: httpx.Response, cause: str) -> KeyExchangeError:
 
 async def request(client: httpx.AsyncClient, method: str, url: str, **options: Any) -> httpx.Response:  # noqa: ANN401
     """Send one request of an exchange with a shared client, and read the answer. `options` are those of httpx."""
-    limited = LimitedClient(client, Limits(httpx.Timeout(options["timeout"]).read or None, ANSWER_BYTES_MAX))
+    seconds = httpx.Timeout(options["timeout"]).read or None
+    limited = LimitedClient(client, Limits(seconds, ANSWER_BYTES_MAX, outer=Limits(None, None)))
     async with limited.stream(method, url, **options) as response:
         await response.aread()
     return response.raise_for_status()

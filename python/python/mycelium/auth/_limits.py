@@ -32,7 +32,7 @@ class Limits:
     """A deadline and a size limit. The time starts when a connection is available, not while a request is queued."""
 
     def __init__(self, deadline: float | None, max_bytes: int | None, outer: "Limits | None" = None) -> None:
-        """`outer` belongs to the whole call, if that consists of several requests. Its deadline applies too."""
+        """With `outer`, these are the limits of one answer within a call, and connecting counts only for the call."""
         self._seconds = math.inf if deadline is None else _arguments.seconds("deadline", deadline)
         self._max_bytes = math.inf
         if max_bytes is not None:
@@ -89,6 +89,8 @@ class Limits:
                 await users_trace(event, info)
 
         headers = request.headers.copy()
+        # The copy has the whole body, and gets a Content-Length.
+        headers.pop("Transfer-Encoding", None)
         if self._max_bytes < math.inf:
             headers["Accept-Encoding"] = "identity"
         self._received = 0
@@ -124,7 +126,8 @@ class Limits:
 
     def _trace(self, event: str, info: dict[str, Any]) -> None:
         if event in ("connection.connect_tcp.started", "connection.start_tls.started"):
-            info["timeout"] = self.shorten(info["timeout"])
+            of_call = self if self._outer is None else self._outer
+            info["timeout"] = of_call.shorten(info["timeout"])
         elif event in ("connection.connect_tcp.complete", "connection.start_tls.complete"):
             _Connection.of(info["return_value"])
         elif event == "http11.send_request_headers.started":
