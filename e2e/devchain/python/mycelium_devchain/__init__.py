@@ -37,6 +37,7 @@ _VALIDATORS_STAKE = ("50000", "20000")
 _MAX_NEURONS = 2500
 
 _PROGRAM = "mycelium-devchain"
+_PROGRAM_VARIABLE = "MYCELIUM_DEVCHAIN"
 # Time limit in seconds for one request. `make_blocks` with thousands of blocks takes a few seconds.
 _REQUEST_TIMEOUT_S = 60.0
 
@@ -119,7 +120,7 @@ class Devchain:
             self._genesis_name = os.fspath(genesis)
             # The chain gets the text as it is, so that its errors have the lines of the file.
             self._genesis = Path(genesis).read_bytes().removeprefix(codecs.BOM_UTF8)
-        self._program = _find_program(program)
+        self._program = _find_program(program, _PROGRAM, _PROGRAM_VARIABLE)
         self._arguments = ["--block-time", block_time, *arguments]
         if state_dir is not None:
             self._arguments += ["--state-dir", os.fspath(state_dir)]
@@ -363,8 +364,7 @@ def _genesis(neurons: int, hyperparameters: Mapping[str, object]) -> dict[str, A
     }
 
 
-def _find_program(path: str | os.PathLike[str] | None, name: str = _PROGRAM) -> str:
-    variable = name.upper().replace("-", "_")
+def _find_program(path: str | os.PathLike[str] | None, name: str, variable: str) -> str:
     if path is None:
         path = os.environ.get(variable)
     if path is not None:

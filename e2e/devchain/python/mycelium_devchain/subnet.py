@@ -30,6 +30,7 @@ __all__ = ["Member", "Process", "Subnet"]
 
 _T = TypeVar("_T")
 
+_SIDECAR_VARIABLE = "MYCELIUM_SIDECAR"
 _NETUID = 1
 # Each member is a process, so larger subnets should use the `devchain` fixture.
 _MEMBERS_MAX = 64
@@ -190,7 +191,7 @@ class Subnet:
     ) -> None:
         _check_members(validators, miners)
         self.minimum_stake = _check_amount("minimum_stake", minimum_stake)
-        self._program = _find_program(program, "mycelium-sidecar")
+        self._program = _find_program(program, "mycelium-sidecar", _SIDECAR_VARIABLE)
         self._timeout = timeout
         with ExitStack() as unless_started:
             self._resources = unless_started.enter_context(ExitStack())
