@@ -50,7 +50,7 @@ install: ## Build and push the images, and install or upgrade Mycelium in the cu
 demo: preflight-build package ## Show keyless validators, elections and the store, as processes. Needs no root (KEEP=1 keeps them running)
 	@$(BUILD) --bin mycelium-devchain --bin mycelium-sidecar
 	@$(VENV)/bin/pip install --quiet --constraint python/requirements-test.txt pydantic
-	@$(VENV)/bin/pip install --quiet --force-reinstall --no-deps --no-index --find-links $(BIN)/wheels mycelium-bittensor
+	@$(VENV)/bin/pip install --quiet --force-reinstall --no-deps "$$(ls -t $(BIN)/wheels/*-abi3-*.whl | head -1)"
 	@PYTHONPATH=e2e/subnet/tests:e2e/devchain/python exec $(VENV)/bin/python e2e/demo.py $(if $(filter-out 0,$(KEEP)),--keep)
 
 # ---- the local cluster ---------------------------------------------------------------------------

@@ -57,9 +57,9 @@ def compatibility(step: Step) -> None:
 
 def subnet(step: Step, *, marks: str) -> None:
     """The tests of the hook and the installer that have these markers."""
-    # The demo uses the package.
-    install(PYTHON, BIN / "wheels", "mycelium-bittensor")
-    step.pytest("e2e/subnet", "-n", "3", "--dist=worksteal", "-m", f"not long and {marks}")
+    # The demo imports the package that `make package` has built.
+    path = f"{DEVCHAIN}:{BIN}/package"
+    step.pytest("e2e/subnet", "-n", "3", "--dist=worksteal", "-m", f"not long and {marks}", PYTHONPATH=path)
 
 
 def soak(step: Step) -> None:
