@@ -31,7 +31,6 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 pub(crate) use self::files::saved_sets;
-pub(crate) use self::volume_pod::items;
 use crate::kubectl::Kubectl;
 
 #[derive(clap::Subcommand)]

@@ -76,7 +76,11 @@ impl Node {
 
     /// Whether it has a volume for `spec.state`, which `spec.source` implies.
     pub(crate) fn has_state(&self) -> bool {
-        self.spec["state"].is_object() || self.spec["source"].is_object()
+        self.spec["state"].is_object() || self.has_source()
+    }
+
+    pub(crate) fn has_source(&self) -> bool {
+        self.spec["source"].is_object()
     }
 
     pub(crate) fn is_suspended(&self) -> bool {

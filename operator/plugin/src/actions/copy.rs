@@ -3,30 +3,34 @@
 //! A temporary pod has the container's volumes at the same paths, below one directory. So a copy can span several volumes.
 
 mod archive;
+mod destination;
 mod report;
 mod rules;
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::thread;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use crds::v1alpha1::source::{HOME, WORK_TREE};
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use self::archive::Packer;
+pub(super) use self::destination::destination;
+pub(crate) use self::destination::split_container;
+use self::destination::{path_in_pod, volume_roots};
 pub(crate) use self::report::{Cause, Omission, Report};
+use self::rules::Rules;
 pub(crate) use self::rules::{Pass, is_package_metadata};
-use self::rules::{Rules, plain};
 use super::first_start::{self, COPIED, COPYING};
 use super::prepare;
-use super::space::Space;
+use super::space::{DiskFull, Space};
 use super::target::Target;
-use super::volume_pod::{DIRECTORY, containers, items, state_volume};
+use super::volume_pod::{self, state_volume};
 use crate::kubectl::Kubectl;
 use crate::output::{self, shell};
 use crate::wait::Timeout;
@@ -91,6 +95,24 @@ pub(crate) struct Request {
     pub(crate) space: Space,
 }
 
+/// Why a copy has failed. The messages name no flags, because those of `copy` and `adopt` differ.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    #[error(transparent)]
+    DiskFull(DiskFull),
+    #[error("the claim `{0}` is from an earlier node, and may have newer data")]
+    UsedVolume(String),
+    /// The files or the cluster could not be read or written.
+    #[error(transparent)]
+    Transfer(anyhow::Error),
+}
+
+impl From<anyhow::Error> for CopyError {
+    fn from(error: anyhow::Error) -> Self {
+        error.downcast().map_or_else(Self::Transfer, Self::DiskFull)
+    }
+}
+
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let request = Request {
         from: (args.from != Path::new("-")).then(|| args.from.clone()),
@@ -106,7 +128,14 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         space: args.space,
     };
     let target = first_start::find_held(kubectl, &args.name)?;
-    for Omission { path, cause, .. } in copy(&target, &request, io::stdin().lock(), &args.timeout)?.omitted {
+    let report = copy(&target, &request, io::stdin().lock(), &args.timeout).map_err(|error| match error {
+        CopyError::DiskFull(full) => full.with_flag(),
+        CopyError::UsedVolume(_) => anyhow!(
+            "{error}: to use that, run `start --force`. Otherwise delete the node and its claims and apply it again, or pass --merge"
+        ),
+        CopyError::Transfer(error) => error,
+    })?;
+    for Omission { path, cause, .. } in report.omitted {
         let level = if cause.is_harmless() { "note" } else { "warning" };
         let fix = match cause {
             Cause::Symlink(_) => ". If the program needs it, copy it by itself".into(),
@@ -135,17 +164,25 @@ pub(crate) fn scan(request: &Request, runs_from_git: bool, input: impl Read) -> 
 }
 
 /// `target` comes from [`first_start::find_held`].
-pub(crate) fn copy(target: &Target, request: &Request, mut input: impl BufRead, timeout: &Timeout) -> Result<Report> {
+pub(crate) fn copy(
+    target: &Target,
+    request: &Request,
+    mut input: impl BufRead,
+    timeout: &Timeout,
+) -> Result<Report, CopyError> {
     let key = format!("{COPYING}{:.16x}", Sha256::digest(&request.to));
     let annotate = |annotations: Value| target.patch_node(&json!({ "metadata": { "annotations": annotations } }));
     // A script that ignores a failure must not pass `start`.
     annotate(json!({ &key: request.to }))?;
     let scheduled = first_start::until_scheduled(target, timeout)?;
     let is_file = request.from.as_deref().is_some_and(Path::is_file);
-    let place = match destination(&json!(scheduled.pod()?), &request.to, &request.excluded, is_file) {
+    let place = match destination(volume_pod::spec(scheduled.pod()?)?, &request.to, &request.excluded, is_file) {
         Ok(found) => found,
         // No later attempt with this path could remove the annotation.
-        Err(error) => return annotate(json!({ &key: null })).and(Err(error)),
+        Err(error) => {
+            annotate(json!({ &key: null }))?;
+            return Err(error.into());
+        }
     };
     let mut report = Report::default();
     match source(request.from.as_deref(), &mut input) {
@@ -169,28 +206,21 @@ impl Request {
     }
 }
 
-/// The mounts of [`destination`] that are a whole volume, each with the pod's `fsGroup`.
-fn volume_roots(pod: &Value, container: &Value) -> Vec<(PathBuf, u64)> {
-    let Some(group) = pod["spec"]["securityContext"]["fsGroup"].as_u64() else { return Vec::new() };
-    let whole = items(&container["volumeMounts"]).filter(|mount| mount["subPath"].is_null());
-    whole.filter_map(|mount| Some((plain(mount["mountPath"].as_str()?.strip_prefix(DIRECTORY)?), group))).collect()
-}
-
 fn send(
     target: &Target,
     from: Option<&Path>,
     input: impl Read,
-    (to, container): &(PathBuf, Value),
+    (to, container): &(PathBuf, Container),
     request: &Request,
     timeout: &Timeout,
-) -> Result<Report> {
-    let pod = json!(target.pod()?);
-    let claim = state_volume(&pod).and_then(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
+) -> Result<Report, CopyError> {
+    let pod = volume_pod::spec(target.pod()?)?;
+    let claim = state_volume(pod).and_then(|volume| Some(&*volume.persistent_volume_claim.as_ref()?.claim_name));
     if let Some(claim) = claim.filter(|_| !request.may_merge) {
         refuse_used_volume(target, claim)?;
     }
-    let mut rules = request.rules(!target.node.spec["source"].is_null());
-    rules.volume_roots = volume_roots(&pod, container);
+    let mut rules = request.rules(target.node.has_source());
+    rules.volume_roots = volume_roots(pod, container);
     if let Some(clone) = from.filter(|from| is_clone(from, to)) {
         for path in rules.leave_commit(clone)? {
             output::note(&output::line(&format!(
@@ -204,9 +234,10 @@ fn send(
         room.check(rules.size_of(from, to))?;
     }
 
-    let steps = if request.is_prepared { Vec::new() } else { prepare::installation(&pod) };
-    let volumes = prepare::run_pod(target, prepare::manifest(&pod, &BTreeSet::new(), container, steps)?, timeout)?;
-    let (reader, writer) = io::pipe()?;
+    let steps = if request.is_prepared { Vec::new() } else { prepare::installation(pod) };
+    let volumes =
+        prepare::run_pod(target, &prepare::manifest(pod, &BTreeSet::new(), container.clone(), steps), timeout)?;
+    let (reader, writer) = io::pipe().context("cannot create a pipe")?;
     let (packed, unpacked) = thread::scope(|scope| {
         let unpacking = scope.spawn(|| volumes.state(&["unpack"], Some(reader.into()), Stdio::null()));
         let archive = Packer::new(Some(writer), to, rules);
@@ -241,66 +272,11 @@ fn source(from: Option<&Path>, input: &mut impl BufRead) -> Result<Option<PathBu
     from.canonicalize().map(Some).with_context(|| format!("cannot read `{}`", from.display()))
 }
 
-/// Splits `CONTAINER:PATH`.
-pub(crate) fn split_container(text: &str) -> Option<(&str, &str)> {
-    text.split_once(':').filter(|(name, _)| !name.contains('/'))
-}
-
-fn path_in_pod(text: &str, home: &Path) -> PathBuf {
-    let path = Path::new(split_container(text).map_or(text, |(_, path)| path));
-    path.strip_prefix("~").map_or(path.to_owned(), |rest| home.join(rest))
-}
-
-/// The path in the archive, and the user and the mounts of the temporary pod.
-pub(super) fn destination(pod: &Value, text: &str, excluded: &[PathBuf], is_file: bool) -> Result<(PathBuf, Value)> {
-    let named = split_container(text);
-    let container = containers(pod).find(|one| named.is_none_or(|(name, _)| one["name"] == name));
-    let container =
-        container.with_context(|| format!("`{text}` names no container of the pod: use a name of its template"))?;
-    let home = items(&container["env"]).filter(|variable| variable["name"] == "HOME").last();
-    let home = Path::new(home.and_then(|home| home["value"].as_str()).unwrap_or("/root"));
-    let path = path_in_pod(text, home);
-
-    let claims: Vec<_> =
-        items(&pod["spec"]["volumes"]).filter(|volume| volume["persistentVolumeClaim"].is_object()).collect();
-    let with = |mounts: Vec<Value>| json!({ "securityContext": container["securityContext"], "volumeMounts": mounts });
-    let (mut mounts, mut permanent) = (Vec::new(), Vec::new());
-    for mount in
-        items(&container["volumeMounts"]).filter(|mount| claims.iter().any(|claim| claim["name"] == mount["name"]))
-    {
-        let own = mount["mountPath"].as_str().unwrap_or_default();
-        // The kubelet would create a directory for a mounted file that does not exist yet.
-        if let Some(file) = mount["subPath"].as_str()
-            && path == Path::new(own)
-            && is_file
-        {
-            return Ok((file.into(), with(vec![json!({ "name": mount["name"], "mountPath": DIRECTORY })])));
-        }
-        let is_excluded = |below: &Path| excluded.iter().any(|excluded| below.starts_with(excluded));
-        if path.starts_with(own) || Path::new(own).strip_prefix(&path).is_ok_and(|below| !is_excluded(below)) {
-            mounts.push(
-                json!({ "name": mount["name"], "subPath": mount["subPath"], "mountPath": format!("{DIRECTORY}{own}") }),
-            );
-        }
-        permanent.push(own);
-    }
-    ensure!(
-        permanent.iter().any(|own| path.starts_with(own))
-            && !path.components().any(|part| part == Component::ParentDir),
-        "`{}` is on no permanent volume of the container: choose a path in one of [{}]",
-        path.display(),
-        permanent.join(", ")
-    );
-    Ok((path, with(mounts)))
-}
-
 /// A node that was deleted and applied again waits again, although its volumes have newer data than the old machine.
-fn refuse_used_volume(target: &Target, name: &str) -> Result<()> {
+fn refuse_used_volume(target: &Target, name: &str) -> Result<(), CopyError> {
     let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", name])?;
-    ensure!(
-        claim.metadata.creation_timestamp >= target.node.metadata.creation_timestamp,
-        "the claim `{name}` is from an earlier node, and may have newer data: to use that, run `start --force`. \
-         Otherwise delete the node and its claims and apply it again, or pass --merge"
-    );
+    if claim.metadata.creation_timestamp < target.node.metadata.creation_timestamp {
+        return Err(CopyError::UsedVolume(name.into()));
+    }
     Ok(())
 }

@@ -27,7 +27,7 @@ pub(super) fn result(pod: &Pod) -> Option<&String> {
 
 pub(super) fn check_clean(target: &Target, is_asked: bool) -> Result<()> {
     ensure!(
-        !is_asked || target.node.spec["source"].is_object(),
+        !is_asked || target.node.has_source(),
         "--clean is for a program from git, and {} has no source: leave the flag out, as each pod has a clean image",
         target.node.reference()
     );

@@ -2,11 +2,10 @@
 
 use anyhow::{Result, ensure};
 use crds::v1alpha1::source;
-use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
 use super::prepare::PrepareError;
-use super::volume_pod::{containers, items};
+use super::volume_pod::containers;
 use crate::output;
 
 pub(crate) const NAME: &str = "mycelium-check";
@@ -27,23 +26,25 @@ pub(crate) struct Flags {
 
 impl Flags {
     /// It is the installation's container, which has neither wallet nor socket, with the program's launcher.
-    pub(super) fn container(&self, pod: &Value) -> Option<Value> {
-        let mut check = containers(pod).find(|one| one["name"] == source::INSTALL)?.clone();
-        let installer: Vec<&Value> = items(&check["command"]).collect();
-        let has_launcher = |one: &&Value| items(&one["command"]).take(3).eq(installer.iter().copied().take(3));
-        let program = items(&pod["spec"]["containers"]).find(has_launcher)?;
-        let mut words: Vec<Value> = items(&program["command"]).chain(items(&program["args"])).cloned().collect();
-        let mut own = words.split_off(installer.len());
+    pub(super) fn container(&self, pod: &PodSpec) -> Option<Container> {
+        let installer = containers(pod).find(|one| one.name == source::INSTALL)?;
+        let launcher = installer.command.as_ref()?;
+        let has_launcher = |one: &&Container| one.command.iter().flatten().take(3).eq(launcher.iter().take(3));
+        let program = pod.containers.iter().find(has_launcher)?;
+        let mut words: Vec<String> = program.command.iter().chain(&program.args).flatten().cloned().collect();
+        let mut own = words.split_off(launcher.len());
         if self.skip_libraries {
             own.clear();
         }
         // The kubelet expands `$(NAME)`.
-        words.extend(["python", "-c", &SCRIPT.replace('$', "$$"), &self.copied_module.join(",")].map(Value::from));
+        words.extend(["python", "-c", &SCRIPT.replace('$', "$$"), &self.copied_module.join(",")].map(String::from));
         words.extend(own);
-        check["name"] = json!(NAME);
-        check["command"] = words.into();
-        check["workingDir"] = program["workingDir"].clone();
-        Some(check)
+        Some(Container {
+            name: NAME.into(),
+            command: Some(words),
+            working_dir: program.working_dir.clone(),
+            ..installer.clone()
+        })
     }
 
     /// Shows the packages that the check has found to differ.

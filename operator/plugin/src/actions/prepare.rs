@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use crds::v1alpha1::source;
-use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 
-use super::space::Space;
+use super::space::{DiskFull, Space};
 use super::target::Target;
-use super::volume_pod::{self, VolumePod, containers, items};
+use super::volume_pod::{self, VolumePod, containers, mounts};
 use super::{first_start, load_check};
 use crate::kubectl::Kubectl;
 use crate::node::Node;
@@ -19,7 +18,7 @@ use crate::{output, state_gate};
 /// The init containers of `spec.source`.
 const INSTALLATION: [&str; 2] = [source::FETCH, source::INSTALL];
 /// The pod of a command that was killed stops after a week, which no copy takes.
-pub(super) const LIFETIME_SECONDS: u32 = 7 * 86400;
+pub(super) const LIFETIME_SECONDS: i64 = 7 * 86400;
 
 /// Download the images of an imported node, and install its repository, while the old program still runs.
 ///
@@ -50,27 +49,30 @@ pub(crate) enum PrepareError {
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = first_start::find_held(kubectl, &args.name)?;
-    prepare(&target, &args.check, args.space, &args.timeout)?;
+    prepare(&target, &args.check, args.space, &args.timeout).map_err(|error| match error.downcast::<DiskFull>() {
+        Ok(full) => full.with_flag(),
+        Err(error) => error,
+    })?;
     target.say("is prepared: stop the old program, and copy its data")
 }
 
 pub(crate) fn prepare(target: &Target, check: &load_check::Flags, space: Space, timeout: &Timeout) -> Result<()> {
     let target = first_start::until_scheduled(target, timeout)?;
-    let pod = json!(target.pod()?);
+    let pod = volume_pod::spec(target.pod()?)?;
     // A missing Secret should not appear only after the old program has stopped.
-    for secret in
-        items(&pod["spec"]["volumes"]).map(|volume| &volume["secret"]).filter(|secret| secret["optional"] != true)
-    {
-        if let Some(name) = secret["secretName"].as_str() {
+    let secrets = pod.volumes.iter().flatten().filter_map(|volume| volume.secret.as_ref());
+    for secret in secrets.filter(|secret| secret.optional != Some(true)) {
+        if let Some(name) = &secret.secret_name {
             target.kubectl.run(&["get", "secret", name, "--output=name"])?;
         }
     }
     space.check_download(&target)?;
-    let images = containers(&pod).filter_map(|container| container["image"].as_str()).collect();
-    let like = json!({ "securityContext": pod["spec"]["containers"][0]["securityContext"] });
-    let mut steps = installation(&pod);
-    steps.extend(check.container(&pod));
-    let prepared = run_pod(&target, manifest(&pod, &images, &like, steps)?, timeout)?;
+    let images = containers(pod).filter_map(|container| container.image.as_deref()).collect();
+    let user = pod.containers.first().and_then(|program| program.security_context.as_ref());
+    let sidecar = volume_pod::idle_sidecar(pod, user, volume_pod::MEMORY_MIB)?;
+    let mut steps = installation(pod);
+    steps.extend(check.container(pod));
+    let prepared = run_pod(&target, &manifest(pod, &images, sidecar, steps), timeout)?;
     check.report(&prepared.get()?).inspect_err(|_| {
         // Only the installer's log says why a package is missing, and it is deleted with the pod.
         let log = target.kubectl.run(&["logs", &pod_name(&target.node), "--container", source::INSTALL]);
@@ -93,53 +95,59 @@ pub(super) fn remove_pod(target: &Target) -> Result<String> {
 }
 
 /// The init containers that fetch and install a pod's commit.
-pub(super) fn installation(pod: &Value) -> Vec<Value> {
-    containers(pod).filter(|one| INSTALLATION.iter().any(|name| one["name"] == *name)).cloned().collect()
+pub(super) fn installation(pod: &PodSpec) -> Vec<Container> {
+    containers(pod).filter(|one| INSTALLATION.contains(&&*one.name)).cloned().collect()
 }
 
-pub(super) fn run_pod(target: &Target, manifest: Value, timeout: &Timeout) -> Result<VolumePod> {
+pub(super) fn run_pod(target: &Target, manifest: &PodSpec, timeout: &Timeout) -> Result<VolumePod> {
     let started = VolumePod::create(target, remove_pod(target)?, manifest)?;
     timeout.until(|| progress(started.get()?))?;
     Ok(started)
 }
 
 /// `steps` are its init containers.
-pub(super) fn manifest(pod: &Value, images: &BTreeSet<&str>, like: &Value, mut steps: Vec<Value>) -> Result<Value> {
-    let mut made = volume_pod::beside(pod, like, volume_pod::MEMORY_MIB)?;
-    let spec = &mut made["spec"];
-    let mut sidecar = spec["containers"][0].take();
-    let mut all = downloads(pod, images, &sidecar);
+pub(super) fn manifest(
+    pod: &PodSpec,
+    images: &BTreeSet<&str>,
+    sidecar: Container,
+    mut steps: Vec<Container>,
+) -> PodSpec {
     for step in &mut steps {
         // The waiting pod has reserved the program's share of the machine.
-        step["resources"] = json!({ "requests": sidecar["resources"]["requests"] });
-        step["volumeMounts"] =
-            items(&step["volumeMounts"]).filter(|mount| mount["name"] != state_gate::VOLUME).cloned().collect();
+        step.resources = sidecar.resources.clone().map(|resources| ResourceRequirements { limits: None, ..resources });
+        step.volume_mounts.get_or_insert_default().retain(|mount| mount.name != state_gate::VOLUME);
     }
-    sidecar["volumeMounts"] = like["volumeMounts"].clone();
+    let mut all = downloads(pod, images, &sidecar);
     all.push(sidecar);
 
-    let used: Vec<_> =
-        all.iter().chain(&steps).flat_map(|one| items(&one["volumeMounts"])).map(|mount| &mount["name"]).collect();
-    spec["volumes"] =
-        items(&pod["spec"]["volumes"]).filter(|volume| used.contains(&&volume["name"])).cloned().collect();
-    spec["containers"] = all.into();
-    spec["initContainers"] = steps.into();
-    spec["activeDeadlineSeconds"] = json!(LIFETIME_SECONDS);
-    for field in ["hostAliases", "dnsConfig", "dnsPolicy"] {
-        spec[field] = pod["spec"][field].clone();
+    let used: BTreeSet<_> = all.iter().chain(&steps).flat_map(mounts).map(|mount| &mount.name).collect();
+    let volumes = pod.volumes.iter().flatten().filter(|volume| used.contains(&volume.name)).cloned().collect();
+    PodSpec {
+        volumes: Some(volumes),
+        containers: all,
+        init_containers: Some(steps),
+        active_deadline_seconds: Some(LIFETIME_SECONDS),
+        host_aliases: pod.host_aliases.clone(),
+        dns_config: pod.dns_config.clone(),
+        dns_policy: pod.dns_policy.clone(),
+        ..volume_pod::beside(pod)
     }
-    Ok(made)
 }
 
 /// Containers that only pull these images.
-pub(super) fn downloads(pod: &Value, images: &BTreeSet<&str>, sidecar: &Value) -> Vec<Value> {
-    let download = |(index, image): (usize, &&str)| {
-        // No image has this command, so none of its code runs.
-        json!({
-            "name": format!("download-{index}"), "image": image, "command": ["/mycelium-download-only"],
-            "imagePullPolicy": containers(pod).find(|one| one["image"] == *image).map(|one| &one["imagePullPolicy"]),
-            "securityContext": sidecar["securityContext"], "resources": sidecar["resources"],
-        })
+pub(super) fn downloads(pod: &PodSpec, images: &BTreeSet<&str>, sidecar: &Container) -> Vec<Container> {
+    let download = |(index, &image): (usize, &&str)| {
+        let user = containers(pod).find(|one| one.image.as_deref() == Some(image));
+        Container {
+            name: format!("download-{index}"),
+            image: Some(image.into()),
+            // No image has this command, so none of its code runs.
+            command: Some(vec!["/mycelium-download-only".into()]),
+            image_pull_policy: user.and_then(|one| one.image_pull_policy.clone()),
+            security_context: sidecar.security_context.clone(),
+            resources: sidecar.resources.clone(),
+            ..Container::default()
+        }
     };
     images.iter().enumerate().map(download).collect()
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::backup::{Data, Transfer, exec, store_pod};
 use super::target::Target;
-use super::volume_pod::{VolumePod, state_volume};
+use super::volume_pod::{VolumePod, spec, state_volume};
 use super::{first_start, fleet};
 use crate::kubectl::Kubectl;
 use crate::{output, state_gate};
@@ -140,7 +140,7 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     output::note("the files are restored");
     let pod = target.until_ready(timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
     ensure!(
-        target.pod.is_none() || state_volume(&json!(pod)) == state_volume(&json!(target.pod)),
+        target.pod.is_none() || state_volume(spec(&pod)?) == state_volume(spec(target.pod()?)?),
         "a failover has given the program another volume in the meantime: run the command again"
     );
     Ok(())

@@ -1,6 +1,6 @@
 //! A disk that a copy or a download fills would cost all pods of its machine. So the commands look at the free space first.
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 use super::target::{Target, machine};
@@ -23,6 +23,21 @@ pub(crate) struct Space {
 pub(super) struct Room {
     machine: String,
     disk: Disk,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the disk of {machine} is too full for {}: {state}. Free some space", size(*bytes))]
+pub(crate) struct DiskFull {
+    machine: String,
+    bytes: u64,
+    state: String,
+}
+
+impl DiskFull {
+    /// The error of a command that has the flag of [`Space`].
+    pub(super) fn with_flag(self) -> anyhow::Error {
+        anyhow!("{self}, or pass --skip-disk-check")
+    }
 }
 
 impl Space {
@@ -57,10 +72,7 @@ impl Room {
     pub(super) fn check(&self, bytes: u64) -> Result<()> {
         ensure!(
             bytes + RESERVE <= self.disk.room(),
-            "the disk of {} is too full for {}: {}. Free some space, or pass --skip-disk-check",
-            self.machine,
-            size(bytes),
-            self.disk.describe()
+            DiskFull { machine: self.machine.clone(), bytes, state: self.disk.describe() }
         );
         Ok(())
     }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use crds::v1alpha1::conditions::READY;
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::ContainerPort;
 
 use super::first_start::{self, COPIED, COPYING};
 use super::prepare;
 use super::target::{Target, machine};
-use super::volume_pod::{containers, items};
+use super::volume_pod::containers;
 use crate::kubectl::Kubectl;
 use crate::state_gate;
 use crate::wait::Wait;
@@ -76,11 +76,11 @@ pub(crate) fn open_gate(target: &Target) -> Result<()> {
 /// A host port would take the connections of the old program, without an error.
 fn refuse_taken_ports(target: &Target) -> Result<(), Refusal> {
     let Some(pod) = target.pod.as_ref().filter(|_| state_gate::is_mounted(&target.node)) else { return Ok(()) };
-    let fields = json!(pod);
-    let Some(ip) = fields["status"]["hostIP"].as_str().and_then(|ip| ip.parse::<IpAddr>().ok()) else { return Ok(()) };
-    let ports = containers(&fields).flat_map(|container| items(&container["ports"]));
-    for port in ports.filter(|port| port["protocol"] == "TCP" && is_on(port, ip)) {
-        let Some(number) = port["hostPort"].as_u64().and_then(|number| number.try_into().ok()) else { continue };
+    let ip = pod.status.as_ref().and_then(|status| status.host_ip.as_ref()?.parse::<IpAddr>().ok());
+    let Some(ip) = ip else { return Ok(()) };
+    let ports = pod.spec.iter().flat_map(containers).flat_map(|container| container.ports.iter().flatten());
+    for port in ports.filter(|port| port.protocol.as_deref() == Some("TCP") && is_on(port, ip)) {
+        let Some(number) = port.host_port.and_then(|number| number.try_into().ok()) else { continue };
         if TcpStream::connect_timeout(&SocketAddr::new(ip, number), Duration::from_secs(1)).is_ok() {
             return Err(Refusal::PortTaken { port: number, machine: machine(pod).into() });
         }
@@ -88,7 +88,7 @@ fn refuse_taken_ports(target: &Target) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn is_on(port: &Value, ip: IpAddr) -> bool {
-    let own = port["hostIP"].as_str().and_then(|own| own.parse::<IpAddr>().ok());
+fn is_on(port: &ContainerPort, ip: IpAddr) -> bool {
+    let own = port.host_ip.as_ref().and_then(|own| own.parse::<IpAddr>().ok());
     own.is_none_or(|own| own.is_unspecified() || own == ip)
 }

@@ -11,10 +11,11 @@ use k8s_openapi::api::core::v1::{
     Container, LocalObjectReference, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, Volume,
     VolumeMount,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use sidecar_data::Settings;
 
 use super::target::{Target, machine};
+use super::volume_pod;
 use crate::kubectl::{Kubectl, List};
 use crate::node::Node;
 
@@ -90,9 +91,9 @@ pub(super) fn network_resource(name: &str) -> String {
 }
 
 /// The pod from which a temporary pod takes its volumes, users and sidecar image: the running one, or else one from the spec.
-pub(super) fn model_pod(target: &Target) -> Result<Value> {
+pub(super) fn model_pod(target: &Target) -> Result<PodSpec> {
     if let Some(pod) = target.pod.as_ref().filter(|pod| !machine(pod).is_empty()) {
-        return Ok(json!(pod));
+        return volume_pod::spec(pod).cloned();
     }
     let (node, mut pod) = (&target.node, template(&target.node));
     let security = pod.security_context.get_or_insert_default();
@@ -109,7 +110,7 @@ pub(super) fn model_pod(target: &Target) -> Result<Value> {
         }
     }
     add_sidecar(target, &mut pod)?;
-    Ok(json!({ "spec": pod }))
+    Ok(pod)
 }
 
 fn add_sidecar(target: &Target, pod: &mut PodSpec) -> Result<()> {

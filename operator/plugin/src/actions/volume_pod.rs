@@ -8,8 +8,12 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result};
 use crds::v1alpha1::files::DATA_VOLUME as VOLUME;
-use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::{
+    Affinity, Capabilities, Container, EmptyDirVolumeSource, EnvVar, Pod, PodSpec, ResourceRequirements,
+    SecurityContext, Volume, VolumeMount,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use serde_json::json;
 use sidecar_data::{ExportReport, SetSummary, Settings};
 use sidecar_util::random;
 
@@ -22,7 +26,7 @@ use crate::wait::{Progress, Timeout};
 
 pub(super) const DIRECTORY: &str = "/var/lib/mycelium-state";
 /// The pod of a command that was killed stops after this time.
-const LIFETIME_SECONDS: u32 = 3600;
+const LIFETIME_SECONDS: i64 = 3600;
 /// Enough for the names of a few million files. Their content is streamed.
 pub(super) const MEMORY_MIB: u32 = 1024;
 /// The emptyDir in which large SQLite databases are buffered.
@@ -42,7 +46,7 @@ impl VolumePod {
         state_volume(&pod)
             .context("the pod has no volume of spec.state: add that field, or use `store` for the store")?;
         let manifest = manifest(&pod, &[VOLUME], &storage::settings(&target.node), MEMORY_MIB.max(64 + 4 * max_mib))?;
-        let started = Self::create(target, name, manifest)?;
+        let started = Self::create(target, name, &manifest)?;
         timeout.until(|| {
             let fault = fault(&started.get()?)?;
             Ok(fault.map_or(Progress::Done(()), |fault| Progress::Pending(format!("pod {}: {fault}", started.name))))
@@ -50,11 +54,10 @@ impl VolumePod {
         Ok(started)
     }
 
-    pub(super) fn create(target: &Target, name: String, mut manifest: Value) -> Result<Self> {
+    pub(super) fn create(target: &Target, name: String, spec: &PodSpec) -> Result<Self> {
         let labels = json!({ "app.kubernetes.io/name": "mycelium", "app.kubernetes.io/component": "files" });
-        manifest["metadata"]["name"] = json!(name);
-        manifest["metadata"]["labels"] = labels;
-        target.create_owned(manifest)?;
+        let metadata = json!({ "name": name, "labels": labels });
+        target.create_owned(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }))?;
         Ok(Self { kubectl: target.kubectl.clone(), name })
     }
 
@@ -97,16 +100,24 @@ impl Drop for VolumePod {
     }
 }
 
-pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
+pub(super) fn spec(pod: &Pod) -> Result<&PodSpec> {
+    pod.spec.as_ref().context("the pod has no spec")
 }
 
-pub(super) fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
-    items(&pod["spec"]["containers"]).chain(items(&pod["spec"]["initContainers"]))
+pub(super) fn containers(pod: &PodSpec) -> impl Iterator<Item = &Container> {
+    pod.containers.iter().chain(pod.init_containers.iter().flatten())
 }
 
-pub(super) fn state_volume(pod: &Value) -> Option<&Value> {
-    pod["spec"]["volumes"].as_array()?.iter().find(|volume| volume["name"] == VOLUME)
+pub(super) fn mounts(container: &Container) -> impl Iterator<Item = &VolumeMount> {
+    container.volume_mounts.iter().flatten()
+}
+
+pub(super) fn mount(volume: &str, path: &str) -> VolumeMount {
+    VolumeMount { name: volume.into(), mount_path: path.into(), ..VolumeMount::default() }
+}
+
+pub(super) fn state_volume(pod: &PodSpec) -> Option<&Volume> {
+    pod.volumes.iter().flatten().find(|volume| volume.name == VOLUME)
 }
 
 fn container_name(volume: usize) -> String {
@@ -114,77 +125,103 @@ fn container_name(volume: usize) -> String {
 }
 
 /// A pod with one container for each of these volumes of `pod`, because their files can belong to different users.
-pub(super) fn manifest(pod: &Value, volumes: &[&str], settings: &Settings, memory_mib: u32) -> Result<Value> {
-    let container_like = |user: &Value| anyhow::Ok(beside(pod, user, memory_mib)?["spec"]["containers"][0].take());
-    let mut all = Vec::new();
+pub(super) fn manifest(pod: &PodSpec, volumes: &[&str], settings: &Settings, memory_mib: u32) -> Result<PodSpec> {
+    let mut made = beside(pod);
+    // The kubelet expands `$(NAME)` in variables.
+    let settings = serde_json::to_string(settings)?.replace('$', "$$");
+    let variable = EnvVar { name: Settings::VARIABLE.into(), value: Some(settings), value_from: None };
     for (position, volume) in volumes.iter().enumerate() {
-        let users = containers(pod).filter(|one| items(&one["volumeMounts"]).any(|mount| mount["name"] == *volume));
-        let mut users = users.map(container_like).collect::<Result<Vec<_>>>()?;
-        // The state belongs to the first program. Only root can read a claim that several users share.
-        users.dedup_by(|one, other| {
-            *volume == VOLUME || one["securityContext"]["runAsUser"] == other["securityContext"]["runAsUser"]
+        made.containers.push(Container {
+            name: container_name(position),
+            volume_mounts: Some(vec![mount(volume, DIRECTORY), mount(BUFFER, "/tmp")]),
+            env: Some(vec![variable.clone()]),
+            ..reader_of(pod, volume, memory_mib)?
         });
-        let mut container = match users.len() {
-            0 => container_like(&Value::Null)?,
-            1 => users.remove(0),
-            _ => container_like(&json!({ "securityContext": { "runAsUser": 0 } }))?,
-        };
-        container["name"] = json!(container_name(position));
-        container["volumeMounts"] =
-            json!([{ "name": volume, "mountPath": DIRECTORY }, { "name": BUFFER, "mountPath": "/tmp" }]);
-        // The kubelet expands `$(NAME)` in variables.
-        container["env"] =
-            json!([{ "name": Settings::VARIABLE, "value": json!(settings).to_string().replace('$', "$$") }]);
-        all.push(container);
     }
-    let mut made = beside(pod, &Value::Null, memory_mib)?;
-    let (spec, model) = (&mut made["spec"], &pod["spec"]);
-    let claims = items(&model["volumes"]).filter(|one| volumes.iter().any(|name| one["name"] == *name)).cloned();
-    spec["volumes"] = claims.chain([json!({ "name": BUFFER, "emptyDir": {} })]).collect();
-    spec["containers"] = all.into();
-    if spec["nodeName"].is_null() {
-        spec["nodeSelector"] = model["nodeSelector"].clone();
-        spec["affinity"] = json!({ "nodeAffinity": model["affinity"]["nodeAffinity"] });
+    let claims = pod.volumes.iter().flatten().filter(|one| volumes.contains(&&*one.name)).cloned();
+    let buffer = Volume { name: BUFFER.into(), empty_dir: Some(EmptyDirVolumeSource::default()), ..Volume::default() };
+    made.volumes = Some(claims.chain([buffer]).collect());
+    if made.node_name.is_none() {
+        let node_affinity = pod.affinity.clone().and_then(|affinity| affinity.node_affinity);
+        made.affinity = Some(Affinity { node_affinity, ..Affinity::default() });
+        made.node_selector.clone_from(&pod.node_selector);
     }
     Ok(made)
 }
 
-/// A pod without volumes, with the user of one container. It runs on the same machine, because most volumes can be mounted on only one.
-pub(super) fn beside(pod: &Value, program: &Value, memory_mib: u32) -> Result<Value> {
-    let spec = &pod["spec"];
-    let sidecar = containers(pod).find(|one| one["name"] == "sidecar").context("the pod has no sidecar")?;
+/// An idle sidecar whose user can read the volume.
+pub(super) fn reader_of(pod: &PodSpec, volume: &str, memory_mib: u32) -> Result<Container> {
+    let sidecar_as = |user: Option<&SecurityContext>| idle_sidecar(pod, user, memory_mib);
+    let users = containers(pod).filter(|one| mounts(one).any(|mount| mount.name == volume));
+    let mut readers = users.map(|one| sidecar_as(one.security_context.as_ref())).collect::<Result<Vec<_>>>()?;
+    // The state belongs to the first program. Only root can read a claim that several users share.
+    readers.dedup_by(|one, other| volume == VOLUME || user_of(one) == user_of(other));
+    match readers.len() {
+        0 => sidecar_as(None),
+        1 => Ok(readers.remove(0)),
+        _ => sidecar_as(Some(&SecurityContext { run_as_user: Some(0), ..SecurityContext::default() })),
+    }
+}
+
+fn user_of(container: &Container) -> Option<i64> {
+    container.security_context.as_ref()?.run_as_user
+}
+
+/// A pod without containers and volumes. It runs on the same machine, because most volumes can be mounted on only one.
+pub(super) fn beside(pod: &PodSpec) -> PodSpec {
+    PodSpec {
+        node_name: pod.node_name.clone(),
+        restart_policy: Some("Never".into()),
+        active_deadline_seconds: Some(LIFETIME_SECONDS),
+        automount_service_account_token: Some(false),
+        security_context: pod.security_context.clone(),
+        tolerations: pod.tolerations.clone(),
+        image_pull_secrets: pod.image_pull_secrets.clone(),
+        ..PodSpec::default()
+    }
+}
+
+/// A container with the sidecar's image that waits for commands, and runs as the user of `program`.
+pub(super) fn idle_sidecar(pod: &PodSpec, program: Option<&SecurityContext>, memory_mib: u32) -> Result<Container> {
+    let sidecar = containers(pod).find(|one| one.name == "sidecar").context("the pod has no sidecar")?;
+    let own = program.cloned().unwrap_or_default();
+    let of_pod = pod.security_context.clone().unwrap_or_default();
 
     // The files belong to the program's user. If the template names none, only root is sure to read them.
-    let of_program = |field: &str| {
-        let own = &program["securityContext"][field];
-        if own.is_null() { spec["securityContext"][field].clone() } else { own.clone() }
+    let mut security = sidecar.security_context.clone().unwrap_or_default();
+    security.run_as_group = own.run_as_group.or(of_pod.run_as_group);
+    security.run_as_user = own.run_as_user.or(of_pod.run_as_user);
+    let may_be_root = match security.run_as_user {
+        Some(user) => user == 0,
+        None => own.run_as_non_root.or(of_pod.run_as_non_root) != Some(true),
     };
-    let mut security = sidecar["securityContext"].clone();
-    security["runAsGroup"] = of_program("runAsGroup");
-    if of_program("runAsUser").as_u64().map_or(of_program("runAsNonRoot") == true, |user| user != 0) {
-        security["runAsUser"] = of_program("runAsUser");
-    } else {
-        security["runAsUser"] = json!(0);
-        security["runAsNonRoot"] = json!(false);
-        security["capabilities"] = json!({ "drop": ["ALL"], "add": ["CHOWN", "DAC_OVERRIDE", "FOWNER"] });
+    if may_be_root {
+        security.run_as_user = Some(0);
+        security.run_as_non_root = Some(false);
+        let add = ["CHOWN", "DAC_OVERRIDE", "FOWNER"].map(String::from).into();
+        security.capabilities = Some(Capabilities { add: Some(add), drop: Some(vec!["ALL".into()]) });
     }
 
-    let limits = json!({ "memory": format!("{memory_mib}Mi") });
-    let container = json!({
-        "name": "sidecar", "image": sidecar["image"], "imagePullPolicy": sidecar["imagePullPolicy"], "args": ["idle"],
-        "securityContext": security,
-        "resources": { "requests": { "cpu": "10m", "memory": "16Mi" }, "limits": limits },
-    });
-    let spec = json!({
-        "containers": [container], "nodeName": spec["nodeName"],
-        "restartPolicy": "Never", "activeDeadlineSeconds": LIFETIME_SECONDS, "automountServiceAccountToken": false,
-        "securityContext": spec["securityContext"], "tolerations": spec["tolerations"], "imagePullSecrets": spec["imagePullSecrets"],
-    });
-    Ok(json!({ "apiVersion": "v1", "kind": "Pod", "spec": spec }))
+    let amount = |resource: &str, value: &str| (resource.to_owned(), Quantity(value.into()));
+    Ok(Container {
+        name: "sidecar".into(),
+        image: sidecar.image.clone(),
+        image_pull_policy: sidecar.image_pull_policy.clone(),
+        args: Some(vec!["idle".into()]),
+        security_context: Some(security),
+        resources: Some(ResourceRequirements {
+            requests: Some([amount("cpu", "10m"), amount("memory", "16Mi")].into()),
+            limits: Some([amount("memory", &format!("{memory_mib}Mi"))].into()),
+            claims: None,
+        }),
+        ..Container::default()
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     #[test]
@@ -196,9 +233,9 @@ mod tests {
                 "initContainers": [{ "name": "sidecar", "securityContext": { "runAsUser": 65532 } }],
                 "containers": [{}, { "securityContext": of_program, "volumeMounts": [{ "name": VOLUME }] }],
             });
-            let made = manifest(&json!({ "spec": spec }), &[VOLUME], &Settings::default(), 1).unwrap();
-            assert_eq!(made["spec"]["volumes"], json!([{ "name": VOLUME }, { "name": BUFFER, "emptyDir": {} }]));
-            made["spec"]["containers"][0]["securityContext"]["runAsUser"].as_u64()
+            let made = manifest(&serde_json::from_value(spec).unwrap(), &[VOLUME], &Settings::default(), 1).unwrap();
+            assert_eq!(json!(made.volumes), json!([{ "name": VOLUME }, { "name": BUFFER, "emptyDir": {} }]));
+            user_of(&made.containers[0])
         };
         assert_eq!(user(json!({}), json!({})), Some(0));
         assert_eq!(user(json!({ "runAsUser": 7 }), json!({ "runAsUser": 8 })), Some(8));

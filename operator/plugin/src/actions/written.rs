@@ -6,11 +6,11 @@ use std::io::{Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::Pod;
 use sidecar_data::PackRequest;
 
 use super::target::Target;
-use super::{copy, prepare};
+use super::{copy, prepare, volume_pod};
 use crate::wait::Timeout;
 
 pub(crate) struct Request<'a> {
@@ -24,7 +24,8 @@ pub(crate) struct Request<'a> {
 }
 
 /// The paths among `others` that are below `path`, relative to it. All have the form `[CONTAINER:]PATH`.
-pub(crate) fn nested<'a>(pod: &Value, path: &str, others: impl Iterator<Item = &'a str>) -> Result<Vec<PathBuf>> {
+pub(crate) fn nested<'a>(pod: &Pod, path: &str, others: impl Iterator<Item = &'a str>) -> Result<Vec<PathBuf>> {
+    let pod = volume_pod::spec(pod)?;
     let (top, mut found) = (copy::destination(pod, path, &[], false)?.0, Vec::new());
     let container = |text: &str| copy::split_container(text).map(|(name, _)| name.to_owned());
     for other in others.filter(|other| *other != path && container(other) == container(path)) {
@@ -36,14 +37,15 @@ pub(crate) fn nested<'a>(pod: &Value, path: &str, others: impl Iterator<Item = &
 /// Writes a `.tar.gz`, and returns the start of its names. `pod` is one that the node has had.
 pub(crate) fn fetch(
     target: &Target,
-    pod: &Value,
+    pod: &Pod,
     request: &Request,
     archive: File,
     timeout: &Timeout,
 ) -> Result<PathBuf> {
-    let (path, like) = copy::destination(pod, request.path, &[], request.is_file)?;
+    let pod = volume_pod::spec(pod)?;
+    let (path, sidecar) = copy::destination(pod, request.path, &[], request.is_file)?;
     let path = path.strip_prefix("/").unwrap_or(&path);
-    let volumes = prepare::run_pod(target, prepare::manifest(pod, &BTreeSet::new(), &like, Vec::new())?, timeout)?;
+    let volumes = prepare::run_pod(target, &prepare::manifest(pod, &BTreeSet::new(), sidecar, Vec::new()), timeout)?;
     let flags = [format!("--path={}", path.display()), format!("--newer-than={}", request.since)];
     let (mut args, mut input) = (vec!["pack", &flags[0], &flags[1]], None);
     if let Some(compare) = request.compare {

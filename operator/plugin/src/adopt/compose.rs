@@ -15,7 +15,6 @@ use serde_json::Value;
 
 pub(super) use self::stopped::{Moved, Stopped, check_unchanged, recreate, start, state, stop};
 use super::Args;
-use crate::actions::items;
 use crate::import::Running;
 use crate::{host, output};
 
@@ -37,6 +36,10 @@ fn docker(args: &[&str]) -> Result<String> {
 /// `kind` is `container` or `image`.
 fn inspect(kind: &str, name: &str) -> Result<Value> {
     Ok(serde_json::from_str::<Value>(&docker(&[kind, "inspect", "--", name])?)?[0].take())
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
 }
 
 fn text(value: &Value) -> &str {

@@ -5,9 +5,10 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use serde_json::{Value, json};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::Value;
 use sidecar_util::{Neuron, Score};
 
 use super::chain::{Chain, Registration};
@@ -58,12 +59,11 @@ impl Hotkey {
     }
 
     /// The Secret to create. `None` if the cluster has it.
-    pub(super) fn secret(&self, kubectl: &Kubectl, name: &str) -> Result<Option<Value>> {
+    pub(super) fn secret(&self, kubectl: &Kubectl, name: &str) -> Result<Option<Secret>> {
         let Some(existing) = kubectl.find::<Secret>(&format!("secret/{name}"))? else {
-            let data = json!({ "hotkey": BASE64_STANDARD.encode(&self.content) });
-            return Ok(Some(
-                json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "data": data }),
-            ));
+            let metadata = ObjectMeta { name: Some(name.into()), ..ObjectMeta::default() };
+            let data = [("hotkey".into(), ByteString(self.content.clone()))];
+            return Ok(Some(Secret { metadata, data: Some(data.into()), ..Secret::default() }));
         };
         let content = existing.data.unwrap_or_default().remove("hotkey").unwrap_or_default().0;
         let address = serde_json::from_slice::<Value>(&content).unwrap_or_default()["ss58Address"].take();

@@ -10,6 +10,7 @@ use crds::v1alpha1::Network;
 use crds::v1alpha1::annotations::FIRST_START;
 use crds::v1alpha1::files::{data_claim, imported_claim};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
 use sidecar_data::Area;
 use sidecar_util::Endpoint;
@@ -46,7 +47,7 @@ pub(super) struct Plan<'a> {
     pub(super) objects: Vec<Value>,
     /// With the netuid. `None` only if there is a question.
     pub(super) hotkey: Option<(Hotkey, u16)>,
-    pub(super) secret: Option<Value>,
+    pub(super) secret: Option<Secret>,
     pub(super) chain: Chain,
     /// The objects of an earlier attempt that must go first.
     pub(super) leftovers: Vec<String>,

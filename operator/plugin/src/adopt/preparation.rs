@@ -35,10 +35,10 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()>
     plan.record.enter(Stage::Preparing)?;
     load_images(kubectl, plan)?;
     if let Some(secret) = &plan.secret {
-        create(kubectl, secret).or_else(|error| {
+        create(kubectl, &json!(secret)).or_else(|error| {
             // The move of another subnet can have created it since the plan.
             let (hotkey, _) = plan.hotkey.as_ref().context("the plan has no hotkey")?;
-            let missing = hotkey.secret(kubectl, secret["metadata"]["name"].as_str().unwrap_or_default())?;
+            let missing = hotkey.secret(kubectl, secret.metadata.name.as_deref().unwrap_or_default())?;
             if missing.is_some() { Err(error) } else { Ok(()) }
         })?;
     }

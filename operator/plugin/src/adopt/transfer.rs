@@ -4,13 +4,13 @@ use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 
 use super::app::Old;
 use super::record::Move;
 use super::worker::say;
 use super::{compose, data};
-use crate::actions::copy::{self, Pass, Report, Request};
+use crate::actions::copy::{self, CopyError, Pass, Report, Request};
 use crate::actions::first_start;
 use crate::import::{DataOrigin, Transfer};
 use crate::kubectl::Kubectl;
@@ -64,7 +64,16 @@ pub(super) fn copy_all(kubectl: &Kubectl, record: &Move) -> Result<()> {
 
 fn send(kubectl: &Kubectl, record: &Move, transfer: &Transfer, pass: Pass) -> Result<Report> {
     let (target, request) = (first_start::find_held(kubectl, &record.node)?, request(record, transfer, pass));
-    Ok(with_input(record, transfer, |input| copy::copy(&target, &request, input, &MOUNT))?.unwrap_or_default())
+    let copied = with_input(record, transfer, |input| copy::copy(&target, &request, input, &MOUNT).map_err(with_fix));
+    Ok(copied?.unwrap_or_default())
+}
+
+fn with_fix(error: CopyError) -> anyhow::Error {
+    match error {
+        CopyError::DiskFull(_) => anyhow!("{error}, or skip large files with --leave-out"),
+        CopyError::UsedVolume(_) => anyhow!("{error}: choose another name with --name"),
+        CopyError::Transfer(error) => error,
+    }
 }
 
 fn request(record: &Move, transfer: &Transfer, pass: Pass) -> Request {

@@ -15,7 +15,7 @@ use super::objects::{CLAIM, MANAGED_BY, Object, SECRET};
 use super::plan::{NodePlan, Step};
 use super::{AWAITS_START, IN_PROGRESS, RESTORED_FROM, Request, hotkeys, save, say};
 use crate::actions::target::Target;
-use crate::actions::volume_pod::VolumePod;
+use crate::actions::volume_pod::{self, VolumePod};
 use crate::actions::{prepare, storage};
 use crate::kubectl::Kubectl;
 use crate::wait::Progress;
@@ -118,14 +118,12 @@ fn start_pod(
 ) -> Result<VolumePod> {
     let (mut model, templates) = (storage::model_pod(target)?, storage::template_images(&target.node));
     if let Some(running) = plan.target.pod.as_ref().and_then(|pod| pod.spec.as_ref()) {
-        model["spec"]["nodeName"] = json!(running.node_name);
+        model.node_name.clone_from(&running.node_name);
     }
     let images: BTreeSet<_> = templates.values().map(|image| revisions.image_for(image).unwrap_or(image)).collect();
     let mut manifest = save::manifest(target, &model, &claims.keys().map(String::as_str).collect::<Vec<_>>())?;
-    let like = save::manifest(target, &model, &[DATA_VOLUME])?["spec"]["containers"][0].take();
-    if let Value::Array(containers) = &mut manifest["spec"]["containers"] {
-        containers.extend(prepare::downloads(&model, &images, &like));
-    }
+    let like = volume_pod::reader_of(&model, DATA_VOLUME, volume_pod::MEMORY_MIB)?;
+    manifest.containers.extend(prepare::downloads(&model, &images, &like));
 
     let name = format!("mycelium-files-{}", target.object_name());
     target.kubectl.run(&["delete", "pod", &name, "--ignore-not-found"])?;
@@ -134,7 +132,7 @@ fn start_pod(
         let account = target.kubectl.find::<Value>("serviceaccount/default")?;
         Ok(account.map_or(Progress::Pending("the namespace is being set up".into()), |_| Progress::Done(())))
     })?;
-    let pod = VolumePod::create(target, name, manifest)?;
+    let pod = VolumePod::create(target, name, &manifest)?;
     request.timeout.until(|| progress(pod.get()?))?;
     Ok(pod)
 }

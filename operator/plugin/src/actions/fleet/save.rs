@@ -8,8 +8,8 @@ use crds::v1alpha1::files::{CONTAINER, DATA_VOLUME};
 use crds::v1alpha1::first_start::remove_instructions;
 use crds::v1alpha1::restore::{HISTORY_SUFFIX, Revisions};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, PodSpec};
+use serde_json::json;
 use sidecar_data::{ExportReport, Reason, describe};
 
 use super::directory::Directory;
@@ -73,7 +73,7 @@ impl Saver<'_> {
         if volumes.is_empty() {
             return Ok(saved);
         }
-        let pod = prepare::run_pod(target, manifest(target, &storage::model_pod(target)?, &volumes)?, self.timeout)?;
+        let pod = prepare::run_pod(target, &manifest(target, &storage::model_pod(target)?, &volumes)?, self.timeout)?;
         let export = |is_stopped| {
             let archives = export(directory, &stem, &pod, &volumes, is_stopped)?;
             let has_same_code = read_revisions(target)?.updates == saved.revisions.updates;
@@ -185,9 +185,9 @@ fn bound_volumes<'a>(target: &Target, claims: &'a BTreeMap<String, String>) -> R
 }
 
 /// The temporary pod for a copy of any length.
-pub(super) fn manifest(target: &Target, model: &Value, volumes: &[&str]) -> Result<Value> {
+pub(super) fn manifest(target: &Target, model: &PodSpec, volumes: &[&str]) -> Result<PodSpec> {
     let mut pod = volume_pod::manifest(model, volumes, &storage::settings(&target.node), volume_pod::MEMORY_MIB)?;
-    pod["spec"]["activeDeadlineSeconds"] = json!(prepare::LIFETIME_SECONDS);
+    pod.active_deadline_seconds = Some(prepare::LIFETIME_SECONDS);
     Ok(pod)
 }
 

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use crds::v1alpha1::source::WORK_TREE;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use serde::Deserialize as _;
 use sidecar_data::{Inventory, PackRequest};
 use tempfile::NamedTempFile;
 
@@ -103,7 +105,8 @@ fn download<'a>(
     (destination, is_new): (Destination<'a>, bool),
     inventory: Option<Inventory>,
 ) -> Result<Download<'a>> {
-    let skipped = written::nested(&record.pod, path, record.transfers.iter().map(|transfer| &*transfer.to))?;
+    let pod = Pod::deserialize(&record.pod)?;
+    let skipped = written::nested(&pod, path, record.transfers.iter().map(|transfer| &*transfer.to))?;
     let only_data = matches!(destination, Destination::Nowhere);
     let compare = inventory.as_ref().map(|copied| PackRequest {
         copied: if is_new { Inventory::new() } else { copied.clone() },
@@ -117,7 +120,7 @@ fn download<'a>(
         compare: compare.as_ref(),
     };
     let (output, file) = NamedTempFile::new_in(record::directory(record.name())?)?.into_parts();
-    let archive = Archive { file, prefix: written::fetch(target, &record.pod, &request, output, &MOUNT)? };
+    let archive = Archive { file, prefix: written::fetch(target, &pod, &request, output, &MOUNT)? };
     let comparison =
         Comparison { copied: inventory.unwrap_or_default(), pod: archive.list()?, excluded: skipped, is_new };
     Ok(Download { path, destination, archive, comparison })

@@ -5,6 +5,7 @@ use flate2::read::GzDecoder;
 use tempfile::TempDir;
 
 use super::*;
+use crate::actions::copy::CopyError;
 use crate::actions::copy::Pass;
 use crate::actions::space::Room;
 
@@ -110,7 +111,7 @@ fn copy_ends_before_it_fills_the_disk() {
             .map(|report| (report.files, report.bytes))
     };
     assert_eq!(pack(1000).unwrap(), (2, 1000));
-    assert!(format!("{:#}", pack(999).unwrap_err()).contains("--skip-disk-check"));
+    assert!(matches!(pack(999).unwrap_err().into(), CopyError::DiskFull(_)));
 }
 
 #[test]
