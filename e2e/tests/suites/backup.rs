@@ -140,6 +140,26 @@ fn start_fleet(subnet: &Subnet) -> Result<String> {
     Ok(second)
 }
 
+/// Adds a volume to the suspended miner, which never mounts it.
+fn back_up_with_host_path(subnet: &Subnet, directory: &str) -> Result<()> {
+    let set_template = |spec: &Value| {
+        let patch = json!([{ "op": "replace", "path": "/spec/template", "value": spec["template"] }]);
+        subnet.run(&["patch", NODES[3], "--type=json", &format!("--patch={patch}")])
+    };
+    let original = subnet.get(NODES[3])?["spec"].take();
+    let mut spec = original.clone();
+    let pod = &mut spec["template"]["spec"];
+    pod["volumes"] = json!([{ "name": "host", "hostPath": { "path": "/srv/scores" } }]);
+    pod["containers"][0]["volumeMounts"] = json!([{ "name": "host", "mountPath": "/host" }]);
+    set_template(&spec)?;
+    let args = ["backup", "all", directory, "--stop", "--skip-host-paths"];
+    fails(subnet, &args[..4], &["hostPath `/srv/scores`", args[4], "miner/miner-off: saved"])?;
+    sql(subnet, "SELECT 1")?;
+    ensure!(succeeds(subnet, &args)?.contains("`/srv/scores`"));
+    sql(subnet, "SELECT 1")?;
+    set_template(&original).map(drop)
+}
+
 fn back_up(subnet: &Subnet, directory: &str) -> Result<()> {
     let uid = || anyhow::Ok(subnet.get("pod/validator-validator")?["metadata"]["uid"].take());
     let (before, stopping) = (uid()?, ["backup", "all", directory, "--stop"]);
@@ -153,6 +173,7 @@ fn back_up(subnet: &Subnet, directory: &str) -> Result<()> {
         Ok(())
     })?;
     sql(subnet, "SELECT 1")?;
+    back_up_with_host_path(subnet, directory)?;
     let summary = succeeds(subnet, &stopping)?;
     ensure!(summary.contains(&subnet.hotkey("second")?) && summary.contains("no registry") && uid()? == before);
 

@@ -89,7 +89,10 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, fleet }: &Arg
         ensure!(file.is_none(), "`backup all` takes only a directory: to select a namespace, pass -n");
         return fleet::back_up(kubectl, Path::new(&transfer.name), fleet, *force, &transfer.timeout);
     }
-    ensure!(*fleet == fleet::BackupFlags::default(), "--stop and --prune only work with `backup all`: remove them");
+    ensure!(
+        *fleet == fleet::BackupFlags::default(),
+        "--stop, --prune and --skip-host-paths only work with `backup all`: remove them"
+    );
     let file =
         file.as_ref().context("the name of the local file is missing: add it after the name of the validator")?;
     let target = Target::find(kubectl, &transfer.name)?;

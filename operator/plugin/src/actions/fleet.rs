@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`index`], [`directory`] | The format of a backup, and how it is replaced without damaging the previous one |
 //! | [`objects`], [`hotkeys`], [`chart`] | Which Kubernetes objects are saved, and which Secret entries are not |
-//! | [`mod@backup`], [`save`], [`pause`] | The backup of the fleet, of one node, and `--stop` |
+//! | [`mod@backup`], [`save`], [`pause`], [`host_paths`] | The backup of the fleet and of one node, `--stop`, and the data that stays on the server |
 //! | [`plan`], [`rebuild`], [`start`] | The restore: what it will do, the suspended nodes with their data, and their start |
 //!
 //! A restore keeps its progress in annotations, so it can be repeated from any machine. A Validator is created only after its
@@ -13,6 +13,7 @@
 mod backup;
 mod chart;
 mod directory;
+mod host_paths;
 mod hotkeys;
 mod index;
 mod objects;
@@ -49,6 +50,9 @@ pub(super) struct BackupFlags {
     /// Delete the backups of validators and miners that are no longer in the cluster.
     #[arg(long)]
     prune: bool,
+    /// Succeed although a validator can write to a hostPath volume. The backup never contains those, so copy them yourself.
+    #[arg(long)]
+    skip_host_paths: bool,
 }
 
 #[derive(clap::Args, Default, PartialEq)]

@@ -13,7 +13,7 @@ use super::directory::Directory;
 use super::hotkeys::KnownKeys;
 use super::index::{Backups, Saved};
 use super::save::Saver;
-use super::{BackupFlags, Failures, objects, pause, say};
+use super::{BackupFlags, Failures, host_paths, objects, pause, say};
 use crate::actions::backup::save_store;
 use crate::actions::storage;
 use crate::actions::target::Target;
@@ -47,7 +47,7 @@ pub(in crate::actions) fn back_up(
         failures.check(name, node_saver.keys.add(kubectl, node));
     }
     if let Some(release) = failures.check(chart::SUBJECT, Release::find(kubectl)) {
-        failures.check(chart::SUBJECT, release.save(&mut directory));
+        failures.check(chart::SUBJECT, release.save(&mut directory, &node_saver.keys));
         match &release.values {
             Some(values) => {
                 node_saver.pull_secrets = objects::references(&json!({ "secret": values["imagePullSecrets"] }));
@@ -80,6 +80,10 @@ pub(in crate::actions) fn back_up(
                 }
                 None => say(&format!("{name}: INCOMPLETE. It has no complete backup")),
             }
+        }
+        // The index does not record this as a problem, because a restore would then prefer older scores.
+        if !flags.skip_host_paths {
+            failures.check(name, host_paths::check(&storage::template(node)));
         }
     }
     mark_deleted(kubectl, &mut directory, &nodes, flags.prune)?;

@@ -10,8 +10,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::directory::Directory;
+use super::hotkeys::KnownKeys;
 use super::index::Chart;
-use super::objects::{self, Object};
+use super::objects::{self, Object, SECRET};
+use super::say;
 use crate::actions::storage;
 use crate::kubectl::{Kubectl, List};
 use crate::output::shell;
@@ -46,14 +48,22 @@ impl Release {
         Ok(Self { kubectl, values: Some(record.config.unwrap_or(json!({}))) })
     }
 
-    pub(super) fn save(&self, directory: &mut Directory) -> Result<()> {
+    pub(super) fn save(&self, directory: &mut Directory, keys: &KnownKeys) -> Result<()> {
         let values = self.values.clone().unwrap_or(json!({}));
         let mut references = objects::references(&values);
         references.extend(objects::references(&json!({ "secret": notification_secret(&values) })));
-        let resources = objects::list(&objects::fetch(&self.kubectl, &references)?);
+        let mut resources = objects::fetch(&self.kubectl, &references)?;
+        for secret in resources.iter_mut().filter(|object| object.kind == SECRET) {
+            for entry in keys.remove_copies(secret)? {
+                say(&format!(
+                    "note: the entry `{entry}` of the Secret `{}` contains a wallet key, so it is left out",
+                    secret.name()
+                ));
+            }
+        }
         let chart = Chart {
             values: directory.add_yaml("chart-values", &values)?,
-            resources: directory.add_yaml("chart-resources", &resources)?,
+            resources: directory.add_yaml("chart-resources", &objects::list(&resources))?,
         };
         directory.update(|index| index.chart = Some(chart))
     }

@@ -120,9 +120,26 @@ impl KnownKeys {
         self.0.iter().any(|key| key.len() >= DISTINCTIVE_LENGTH && text.contains(key))
     }
 
-    fn is_key(&self, name: &str, content: &[u8]) -> bool {
+    fn is_copy(&self, content: &[u8]) -> bool {
         let text = normalize(content);
         self.0.iter().any(|key| text == *key || (key.len() >= DISTINCTIVE_LENGTH && text.contains(key)))
+    }
+
+    /// Removes the fleet's keys from a Secret that the chart references. Returns the names of the removed entries.
+    pub(super) fn remove_copies(&self, secret: &mut Object) -> Result<Vec<String>> {
+        let mut removed = Vec::new();
+        let Some(Value::Object(entries)) = secret.content.get_mut("data") else { return Ok(removed) };
+        for (name, encoded) in entries.clone() {
+            if self.is_copy(&BASE64_STANDARD.decode(encoded.as_str().unwrap_or_default())?) {
+                entries.remove(&name);
+                removed.push(name);
+            }
+        }
+        Ok(removed)
+    }
+
+    fn is_key(&self, name: &str, content: &[u8]) -> bool {
+        self.is_copy(content)
             || WalletFile::parse(content).signer().is_some()
             || keys::find(name, content).is_some_and(|kind| kind != Kind::Unknown)
     }
@@ -222,6 +239,18 @@ pub(super) fn check_present(keys: &[(OmittedKey, KeySource)]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn secret_of_the_chart_loses_only_copies_of_keys() {
+        let (seed, mut known) = ("5e".repeat(32), KnownKeys::default());
+        known.learn(json!({ "secretSeed": format!("0x{seed}") }).to_string().as_bytes());
+        let token = BASE64_STANDARD.encode("7a".repeat(32));
+        let data = json!({ "seed": BASE64_STANDARD.encode(seed), "token": token });
+        let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": {}, "data": data });
+        let mut secret: Object = serde_json::from_value(secret).unwrap();
+        assert_eq!(known.remove_copies(&mut secret).unwrap(), ["seed"]);
+        assert_eq!(*secret.field("data"), json!({ "token": token }));
+    }
 
     #[test]
     fn keys_and_their_copies_are_left_out_and_api_tokens_stay() {
