@@ -17,13 +17,16 @@ REQUESTS = itertools.count()
 
 
 class FaultyMiner(Miner):
-    """`slow` needs most of a validator's timeout. `errors` fails each request, and `flaky` two of three."""
+    """`slow` needs most of a validator's timeout. `errors` fails each request, and `flaky` two of three.
+
+    A hotkey as the fault fails the requests of that validator.
+    """
 
     async def forward(self, synapse: Square) -> Square:
         """Solve a task, if the fault allows it."""
         log("asked")
         fault = os.environ.get("FAULT")
-        if fault == "errors" or (fault == "flaky" and next(REQUESTS) % 3):
+        if fault in ("errors", synapse.dendrite.hotkey) or (fault == "flaky" and next(REQUESTS) % 3):
             message = "the model is not loaded"
             raise RuntimeError(message)
         if fault == "slow":

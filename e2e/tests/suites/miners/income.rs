@@ -79,6 +79,40 @@ fn each_way_to_lose_requests_has_its_cause() -> Result<()> {
     until(&subnet, &["why", "miner-own"], &["miner-own works", "scheme_not_accepted", "remove axon.gate"])
 }
 
+#[test]
+#[ignore = "needs a cluster"]
+fn failing_the_largest_validator_is_a_warning() -> Result<()> {
+    let chain = Chain { is_slow: true, ..Chain::default() };
+    let (image, subnet) = (image("bittensor-10")?, Subnet::start_chain("unserved", &json!({}), &chain)?);
+    // Most requests come from the smaller validator, and are answered.
+    let mut largest = validator(&image);
+    largest["template"]["spec"]["containers"][0]["args"][2] = json!("--interval=30");
+    subnet.deploy("miner", miner(&image, &subnet.hotkey("validator")?))?;
+    subnet.deploy("validator", largest)?;
+    subnet.deploy("second", validator(&image))?;
+    let warning = "needs attention (RequestsLost): the miner does not answer validators that hold";
+    until(&subnet, &["why", "miner/miner"], &[warning, "status 500", "kubectl mycelium logs miner/miner"])
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn burn_is_named_as_the_cause_of_lower_earnings() -> Result<()> {
+    let rules =
+        json!({ "tempo": 20, "commit_reveal": false, "weights_rate_limit": 0, "activity_cutoff_factor_milli": 50_000 });
+    let chain = Chain { miners: &["miner2"], owner: Some("//Bob"), ..Chain::default() };
+    let (image, subnet) = (image("bittensor-10")?, Subnet::start_chain("burn", &rules, &chain)?);
+    let from = format!("--from=0x{}", hex::encode(subnet.seed("validator")?));
+    tx(&subnet, &["set-weights", &from, "--weights=1:1,3:1"])?;
+    subnet.deploy("miner", miner(&image, "none"))?;
+    wait_until(VERDICT_PATIENCE, "enough epochs for a baseline", || {
+        let week = subnet.get("miner/miner")?["status"]["week"].take();
+        ensure!(week["epochs"].to_string().matches(';').count() >= 15, "{week}");
+        Ok(())
+    })?;
+    tx(&subnet, &["set-weights", &from, "--weights=1:1,3:1,4:8"])?;
+    until(&subnet, &["why", "miner/miner"], &["(EarningsFell)", "the subnet now burns 80%", "you have nothing to fix"])
+}
+
 /// Rewards the first miner, and the second one once the file `release` exists. It ends once when the file `crash` appears.
 const SCORER: &str = "
 print('started \\x1b[2J', time.time(), flush=True)

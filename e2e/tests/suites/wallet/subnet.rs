@@ -39,6 +39,8 @@ pub(crate) fn restrict(pod: &mut Value) {
 pub(crate) struct Chain<'a> {
     /// Whether it takes a fee for weights from the coldkey `//Alice`.
     pub(crate) hotkey_fees: bool,
+    /// The coldkey of the subnet's owner. It has the last UID, whose incentive is burned.
+    pub(crate) owner: Option<&'a str>,
     /// Further miners, whose names start with `miner`.
     pub(crate) miners: &'a [&'a str],
     /// Further validators, with as much stake as `second`.
@@ -81,7 +83,9 @@ impl Subnet {
             subnet.apply("v1", "Secret", name, json!({ "stringData": { "hotkey": file.to_string() } }))?;
         }
         accounts.push(json!({ "account": "//Alice", "balance": "1000" }));
-        let subnets = json!([{ "netuid": 7, "hyperparameters": hyperparameters, "neurons": neurons }]);
+        neurons.extend(chain.owner.map(|owner| json!({ "hotkey": "//Owner", "coldkey": owner })));
+        let subnets =
+            json!([{ "netuid": 7, "owner": chain.owner, "hyperparameters": hyperparameters, "neurons": neurons }]);
         let genesis = json!({ "accounts": accounts, "hotkey_fees": chain.hotkey_fees, "subnets": subnets });
         subnet.apply("v1", "ConfigMap", "genesis", json!({ "data": { "genesis.json": genesis.to_string() } }))?;
 

@@ -4,8 +4,8 @@ use anyhow::{Result, ensure};
 use e2e::wait::wait_until;
 use serde_json::{Value, json};
 
-use super::{fault, python, tx};
-use crate::wallet::subnet::{PATIENCE, Subnet, image};
+use super::{PROGRAM, fault, python, tx, until};
+use crate::wallet::subnet::{Chain, PATIENCE, Subnet, image};
 
 const SLEEP: &str = "import time; time.sleep(1e6)";
 
@@ -43,4 +43,44 @@ fn faults_of_neuron_pod_and_chain() -> Result<()> {
     subnet.run(&["delete", "pod/chain"])?;
     fault(&subnet, "validator", "EndpointDown", &format!("kubectl edit network.mycelium.network {}", subnet.name()))
         .map(drop)
+}
+
+/// A proxy for the chain that renames one storage entry in the metadata, as a runtime upgrade can.
+const WITHOUT_VTRUST: &str = "
+import sys, threading
+from websockets.sync import client, server
+old, new = (bytes([len(name) << 2, *name]).hex() for name in (b'ValidatorTrust', b'SomethingNewer'))
+def forward(source, target):
+    for message in source:
+        target.send(message.replace(old, new))
+def connect(own):
+    with client.connect(sys.argv[1], max_size=None) as chain:
+        threading.Thread(target=forward, args=(chain, own)).start()
+        forward(own, chain)
+server.serve(connect, '0.0.0.0', 9944).serve_forever()
+";
+
+#[test]
+#[ignore = "needs a cluster"]
+fn unreadable_metagraph_is_a_warning_and_weights_arrive() -> Result<()> {
+    let rules = json!({ "commit_reveal": false, "weights_rate_limit": 0 });
+    let chain = Chain { is_slow: true, ..Chain::default() };
+    let (image, subnet) = (image("bittensor-10")?, Subnet::start_chain("why-runtime", &rules, &chain)?);
+    let endpoint = subnet.run(&["get", "network", subnet.name(), "--output=jsonpath={.spec.chain.endpoints[0]}"])?;
+    let proxy = python(&image, &["-c", WITHOUT_VTRUST, &endpoint])["template"]["spec"].take();
+    let patch =
+        json!({ "spec": { "chain": { "endpoints": [format!("ws://{}", subnet.serve("proxy", proxy, 9944)?)] } } });
+    subnet.run(&["patch", "network", subnet.name(), "--type=merge", &format!("--patch={patch}")])?;
+    subnet.deploy("validator", python(&image, &["-c", PROGRAM]))?;
+
+    let neurons = ["mycelium-devchain", "query", "neurons", "--netuid=7", "--json"];
+    wait_until(PATIENCE, "weights on the chain", || {
+        let rows: Value = serde_json::from_str(&subnet.exec("chain", "chain", &neurons)?)?;
+        ensure!(rows[0]["last_update"].as_u64() > Some(0), "{}", subnet.get("validator/validator")?["status"]);
+        Ok(())
+    })?;
+    let text = until(&subnet, "validator", 0, "needs attention (MetagraphUnreadable)")?;
+    eprintln!("{text}");
+    ensure!(text.contains("ValidatorTrust") && text.contains("kubectl mycelium install"), "{text}");
+    Ok(())
 }
