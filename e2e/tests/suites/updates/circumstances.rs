@@ -223,6 +223,8 @@ pub(super) fn new_flag(registry: &Registry) -> Result<()> {
 pub(super) fn quota(registry: &Registry) -> Result<()> {
     let follower = start(registry, "quota", "", |spec| {
         spec["template"]["metadata"] = json!({ "labels": { "access": "database" } });
+        // The pause before a retry can end before the release has passed its trial.
+        spec["watchdog"]["retries"] = json!(false);
     })?;
     let subnet = &follower.subnet;
     subnet.run(&["create", "quota", "full", "--hard=pods=2,requests.ephemeral-storage=1Mi"])?;
@@ -239,6 +241,7 @@ pub(super) fn quota(registry: &Registry) -> Result<()> {
     until_results(&follower, &["Proven", "RolledBack", "Failed", "Proven"])?;
     ensure!(subnet.run(&["get", "events"])?.contains("DownloadRefused"), "no Event names the download");
     subnet.run(&["delete", "quota", "full"])?;
+    subnet.run(&["patch", VALIDATOR, "--type=merge", r#"--patch={"spec":{"watchdog":{"retries":true}}}"#])?;
     until_results(&follower, &["Proven", "Proven", "Failed", "Proven"])
 }
 
