@@ -17,7 +17,9 @@ RUN compile prepare
 FROM tools AS source
 # `dev` optimises less.
 ARG PROFILE=release
-ENV PROFILE=${PROFILE}
+# The git commit that `--version` prints.
+ARG COMMIT=
+ENV PROFILE=${PROFILE} MYCELIUM_COMMIT=${COMMIT}
 COPY . /checkout
 
 # Each image compiles only its own program. The cache shares the dependencies between them, and with the next build.

@@ -10,6 +10,8 @@ export MYCELIUM_HOME ?= $(HOME)/.cache/mycelium
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
 # `release` tests the optimised programs, and takes much longer to compile.
 export PROFILE ?= dev
+# `--version` prints it. It is empty outside a git checkout.
+export MYCELIUM_COMMIT := $(shell git rev-parse --short=8 HEAD 2>/dev/null)
 BIN := $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)
 VENV := $(MYCELIUM_HOME)/venv
 # Programs of conda-forge: folder PACKAGE/VERSION.
@@ -147,14 +149,15 @@ $(VENV)/.build: python/requirements-build.txt
 	@touch $@
 
 .PHONY: release
-release: ## Publish images and charts to an OCI registry (REGISTRY=registry.example/mycelium, TAG=0.1.0)
+release: ## Publish images and charts to an OCI registry (REGISTRY=registry.example/mycelium, TAG=0.2.0)
 	@: $(if $(REGISTRY),,$(error REGISTRY is not set: name a registry and a path in it, such as REGISTRY=registry.example/mycelium))
-	@: $(if $(TAG),,$(error TAG is not set: name the version of the release, such as TAG=0.1.0))
+	@: $(if $(TAG),,$(error TAG is not set: name the version of the release, such as TAG=0.2.0))
 	@$(REPRODUCIBLE) $(MAKE) --no-print-directory build package PROFILE=release
 	@$(CARGO_TARGET_DIR)/release/mycelium-cluster release --registry '$(REGISTRY)' --tag '$(TAG)'
 
 .PHONY: generate
 generate: build $(VENV)/.test ## Generate the CRDs, the description of the sidecar's API, the list of public names and docs/reference from the code
+	@.ci/publish copy-version
 	@$(BUILD) --bin crdgen
 	@$(BIN)/mycelium-sidecar openapi >sidecar/openapi.json.new
 	@mv sidecar/openapi.json.new sidecar/openapi.json

@@ -51,7 +51,7 @@ test-runner: runner test-packages
 # ---- a release on GitHub -------------------------------------------------------------------------------
 
 .PHONY: check-tag
-check-tag: ## Check that Cargo.toml and the charts have the version of a tag (GIT_TAG=v0.1.0)
+check-tag: ## Check that Cargo.toml and the charts have the version of a tag (GIT_TAG=v0.2.0)
 	@.ci/publish check
 
 PROGRAMS := operator/plugin sidecar

@@ -161,7 +161,7 @@ load_into_k3s() {
 # build_target TARGET FLAGS...
 build_target() {
   local flags
-  read -r -a flags <<<"--platform=$platform ${BUILD_FLAGS:-}"
+  read -r -a flags <<<"--platform=$platform ${MYCELIUM_COMMIT:+--build-arg=COMMIT=$MYCELIUM_COMMIT} ${BUILD_FLAGS:-}"
   say "Building $1"
   "${build[@]}" "${flags[@]}" --target "$@" "$root" >&2 || fail "cannot build $1: see the output above. The cluster was not changed"
 }

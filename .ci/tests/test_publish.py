@@ -47,6 +47,18 @@ def test_nothing_is_published_with_another_version(publish, step, fault, error):
     assert error in done.stderr
 
 
+def test_charts_receive_the_version_of_the_workspace(publish, tmp_path):
+    publish("copy-version", chart='apiVersion: v2\nversion: 0.1.0\nappVersion: "0.1.0"\n')
+    assert (tmp_path / "charts/one/Chart.yaml").read_text() == "apiVersion: v2\nversion: 1.2.3\nappVersion: 1.2.3\n"
+
+
+@pytest.mark.parametrize("program", ["DEVCHAIN", "OPERATOR", "PLUGIN", "SIDECAR"])
+def test_version_includes_the_commit(program):
+    commit = subprocess.check_output(["git", "rev-parse", "--short=8", "HEAD"], cwd=ROOT, text=True).strip()
+    version = subprocess.check_output([os.environ[f"MYCELIUM_{program}"], "--version"], text=True)
+    assert version.split()[2:] == [f"({commit})"]
+
+
 def test_registry_is_that_of_the_repository_in_lower_case(publish):
     assert publish("charts").stdout.split()[-3:] == ["release", "REGISTRY=ghcr.io/owner/mycelium", "TAG=1.2.3"]
 
@@ -54,7 +66,7 @@ def test_registry_is_that_of_the_repository_in_lower_case(publish):
 @pytest.mark.parametrize("version", ["1.2.3", "1.3.0-rc.1"])
 def test_release_has_all_files_and_their_checksums(publish, tmp_path, version):
     with zipfile.ZipFile(tmp_path / "tool.whl", "w") as wheel:
-        wheel.writestr("tool-1.data/scripts/tool", f"#!/bin/sh\necho tool {version}\n")
+        wheel.writestr("tool-1.data/scripts/tool", f"#!/bin/sh\necho 'tool {version} (0123abcd)'\n")
     assert "not version 0.0.1" in publish("pack", tmp_path / "tool.whl", version="0.0.1").stderr
     assert publish("pack", tmp_path / "tool.whl", version=version).returncode == 0
     (tmp_path / "assets/python/package.whl").write_text("wheel")

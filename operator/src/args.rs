@@ -8,7 +8,7 @@ use sidecar_util::{Endpoint, ValueError};
 
 /// Run the validators and miners of Bittensor subnets on Kubernetes.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "mycelium-operator", version)]
+#[command(name = "mycelium-operator", version = sidecar_util::version::text())]
 pub(crate) struct Args {
     /// Default image of the sidecar.
     #[arg(long, env = "MYCELIUM_SIDECAR_IMAGE")]

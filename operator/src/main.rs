@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    sidecar_util::version::set_commit(option_env!("MYCELIUM_COMMIT"));
     operator::main()
 }

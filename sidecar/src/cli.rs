@@ -38,7 +38,7 @@ use snapshot::SnapshotCommand;
 
 /// Sidecar for the validators and miners of a Bittensor subnet
 #[derive(Debug, Parser)]
-#[command(name = "mycelium-sidecar", version)]
+#[command(name = "mycelium-sidecar", version = sidecar_util::version::text())]
 pub(crate) struct Cli {
     /// Command (default: `run`)
     #[command(subcommand)]

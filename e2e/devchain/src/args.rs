@@ -17,7 +17,7 @@ use crate::upgrade::{NEWEST_SPEC_VERSION, SPEC_VERSIONS};
 ///
 /// Without a command, the program runs a chain. `tx` and `query` connect to a running chain.
 #[derive(Debug, Parser)]
-#[command(name = "mycelium-devchain", version, args_conflicts_with_subcommands = true)]
+#[command(name = "mycelium-devchain", version = sidecar_util::version::text(), args_conflicts_with_subcommands = true)]
 pub struct Args {
     /// Command (default: `run`).
     #[command(subcommand)]

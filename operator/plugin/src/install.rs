@@ -72,8 +72,8 @@ pub(crate) struct Args {
     /// Install this version over a newer one, whose data it may not be able to read.
     #[arg(long)]
     allow_downgrade: bool,
-    /// What `helm history` shows for this installation.
-    #[arg(long, value_name = "TEXT", default_value = VERSION)]
+    /// What `helm history` shows for this installation. Default: the version and commit of this plugin.
+    #[arg(long, value_name = "TEXT", default_value = sidecar_util::version::text(), hide_default_value = true)]
     description: String,
     #[command(flatten)]
     timeout: Timeout,

@@ -39,7 +39,7 @@ use crate::kubectl::Kubectl;
 
 /// Install Mycelium, and import, inspect and repair its validators and miners.
 #[derive(Parser)]
-#[command(bin_name = "kubectl mycelium", version)]
+#[command(bin_name = "kubectl mycelium", version = sidecar_util::version::text())]
 struct Args {
     #[command(flatten)]
     kubectl: Kubectl,
@@ -88,6 +88,7 @@ fn parse() -> Args {
 }
 
 fn main() -> ExitCode {
+    sidecar_util::version::set_commit(option_env!("MYCELIUM_COMMIT"));
     let result = match complete::requested() {
         Some(words) => complete::run(Args::command(), &words),
         None => run(parse()),

@@ -27,6 +27,7 @@ pub mod http;
 pub mod proof;
 pub mod random;
 pub mod rpc;
+pub mod version;
 pub mod wallet;
 
 pub use account::{AccountId, Coldkey, Hotkey, SS58_PREFIX};

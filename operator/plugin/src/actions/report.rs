@@ -110,7 +110,7 @@ fn cluster(kubectl: &Kubectl, args: &Args, nodes: &[Node]) -> Files {
     let is_used = |network: &Value| nodes.iter().any(|node| node.spec["networkRef"]["name"] == name_of(network));
     let networks = list(kubectl, &[&format!("networks.{GROUP}")], |network| args.all_namespaces || is_used(network));
     let mut files = vec![
-        ("plugin-version.txt".into(), Ok(Content::Text(env!("CARGO_PKG_VERSION").into()))),
+        ("plugin-version.txt".into(), Ok(Content::Text(sidecar_util::version::text().into()))),
         ("kubernetes-version.txt".into(), kubectl.run(&["version"]).map(Content::Text)),
         ("kubernetes-nodes.txt".into(), kubectl.run(&["get", "nodes", "--output=wide"]).map(Content::Text)),
         file("networks", networks),
