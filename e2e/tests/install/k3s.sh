@@ -4,15 +4,29 @@
 # Environment: HOME is empty at first, KUBECONFIG is that of the local cluster, and CONTAINERD the socket of its only machine.
 
 export PREFIX=$HOME/.local K3S_DATA_DIR=$HOME/k3s K3S_KUBECONFIG_OUTPUT=$HOME/k3s/k3s.yaml
-export INSTALL_K3S_BIN_DIR=$HOME/stand-ins INSTALL_K3S_SYSTEMD_DIR=$HOME/units
+export INSTALL_K3S_BIN_DIR=$HOME/stand-ins INSTALL_K3S_SYSTEMD_DIR=$HOME/units K3S_CONFIG_FILE=$HOME/k3s/config.yaml
 
 if [ ! -d "$HOME/stand-ins" ]; then
   mkdir "$HOME/stand-ins"
+  # Like k3s 1.37, this program acts by the name that it was called with, and puts its bundled tools first in a plugin's PATH.
+  bundled=$HOME/.rancher/k3s/data/$(printf '%064d' 0)/bin
+  mkdir -p "$bundled" "$HOME/units"
+  ln -s /bin/false "$bundled/install"
+  cat >"$HOME/k3s-program" <<SCRIPT
+#!/bin/sh
+case "\${0##*/} \$1" in
+  'kubectl '*) KUBECTL_PATH=\$(readlink -f "\$0") PATH=$bundled:\$PATH exec $(command -v kubectl) "\$@" ;;
+  'k3s ctr') CONTAINERD_ADDRESS=$CONTAINERD exec "\$@" ;;
+  *) echo "k3s has no command \$1" >&2 && exit 3 ;;
+esac
+SCRIPT
+  # Like the real installer, each run writes the unit from its own arguments.
   cat >"$HOME/get-k3s" <<SCRIPT
-echo "\$INSTALL_K3S_VERSION \$*" >"$K3S_DATA_DIR/arguments"
+printf "\t'%s' \\\\\\\\\n" "\$@" >"$HOME/units/k3s.service"
 cp "$KUBECONFIG" "$K3S_KUBECONFIG_OUTPUT"
-printf '#!/bin/sh\nCONTAINERD_ADDRESS=$CONTAINERD exec "\$@"\n' >"$HOME/stand-ins/k3s"
-chmod +x "$HOME/stand-ins/k3s"
+echo "\$INSTALL_K3S_VERSION" >"$K3S_DATA_DIR/version"
+install "$HOME/k3s-program" "$HOME/stand-ins/k3s"
+ln -sf k3s "$HOME/stand-ins/kubectl"
 SCRIPT
   # No request leaves the machine. The archive of Helm gets a wrong content.
   cat >"$HOME/stand-ins/curl" <<SCRIPT

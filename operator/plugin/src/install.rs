@@ -84,6 +84,8 @@ struct Plan {
     /// `None` if k3s has to be installed.
     cluster: Option<Cluster>,
     new_k3s: Option<k3s::Installation>,
+    /// Settings that an existing k3s only has as flags.
+    k3s_config: Option<k3s::Config>,
     helm: Helm,
     crds: Release,
     main: Release,
@@ -128,6 +130,12 @@ impl Plan {
         let server = if cluster.is_none() { Some(Server::read()?) } else { None };
         let mut checks = server.as_ref().map(|server| server.checks(args.pod_network)).unwrap_or_default();
         checks.extend(cluster.iter().flat_map(Cluster::checks));
+        let mut k3s_config = None;
+        if cluster.as_ref().is_some_and(Cluster::includes_local_k3s) {
+            let flags = k3s::ServiceFlags::read();
+            checks.extend(flags.check());
+            k3s_config = flags.missing_config(server::cgroup_controllers().is_none());
+        }
         let free = disk::free_at(scratch)?;
         if free < SCRATCH_BYTES {
             let text = format!("the temporary directory has {} free: free 1 GiB, or set TMPDIR", disk::size(free));
@@ -153,11 +161,11 @@ impl Plan {
         check::report(&checks)?;
         let new_k3s =
             server.map(|server| k3s::Installation::download(server, args.pod_network, scratch)).transpose()?;
-        Ok(Self { cluster, new_k3s, helm, crds, main, images, values })
+        Ok(Self { cluster, new_k3s, k3s_config, helm, crds, main, images, values })
     }
 
     fn steps(&self) -> Result<Vec<String>> {
-        let mut steps: Vec<String> = self.new_k3s.iter().map(k3s::Installation::describe).collect();
+        let mut steps: Vec<String> = self.new_k3s.iter().flat_map(k3s::Installation::steps).collect();
         if self.new_k3s.is_some() || self.cluster.as_ref().is_some_and(Cluster::lacks_kubeconfig) {
             steps.push(format!("Copy the kubeconfig to {}, with mode 0600", k3s::copy_of_kubeconfig()?.display()));
         }
@@ -168,6 +176,7 @@ impl Plan {
             steps.push(self.images.describe());
         }
         steps.extend([&self.crds, &self.main].into_iter().filter(|release| !release.is_current).map(Release::describe));
+        steps.extend(self.k3s_config.as_ref().map(k3s::Config::describe));
         Ok(steps)
     }
 
@@ -201,6 +210,10 @@ impl Plan {
         if !self.main.is_current {
             cluster.until_crds()?;
             self.helm.upgrade(&cluster, &self.main, &self.values, &args.description)?;
+        }
+        // This comes after the charts, so that a user without root can still change a value.
+        if let Some(config) = &self.k3s_config {
+            config.write().context("the charts are applied, but it is not safe to upgrade k3s yet")?;
         }
         cluster.until_ready(&self.main, &args.timeout)?;
 

@@ -2,7 +2,6 @@
 //!
 //! A client library would know only some of kubectl's logins, proxies and flags, and the commands need `kubectl exec` anyway.
 
-use std::env;
 use std::io::{Seek as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -11,6 +10,8 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use crate::launch;
 
 /// The flags that select cluster, user and namespace. They are passed on to kubectl.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -74,7 +75,7 @@ impl Kubectl {
 
     /// A command line of kubectl, for callers that stream its input or output.
     pub(crate) fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(env::var_os("KUBECTL_PATH").unwrap_or_else(|| "kubectl".into()));
+        let mut command = Command::new(launch::kubectl());
         command.args(self.flags()).args(args);
         command
     }

@@ -14,6 +14,7 @@ mod install;
 mod keys;
 mod kubectl;
 mod last_lines;
+mod launch;
 mod logs;
 mod node;
 mod notify;
@@ -89,10 +90,10 @@ fn parse() -> Args {
 
 fn main() -> ExitCode {
     sidecar_util::version::set_commit(option_env!("MYCELIUM_COMMIT"));
-    let result = match complete::requested() {
+    let result = launch::prefer_system_tools().and_then(|()| match complete::requested() {
         Some(words) => complete::run(Args::command(), &words),
         None => run(parse()),
-    };
+    });
     result.unwrap_or_else(|error| {
         // A reader such as `head` has seen enough.
         if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {

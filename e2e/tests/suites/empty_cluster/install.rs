@@ -4,7 +4,6 @@
 
 mod in_use;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
@@ -87,6 +86,21 @@ impl Server {
     }
 }
 
+/// The installer of k3s forgets flags, so the settings must be in a file, also for a k3s that 2f496c57 installed.
+fn k3s_settings_are_in_a_file(server: &Server) -> Result<()> {
+    server.prints("cat ~/k3s/version", "+k3s")?;
+    ensure!(!server.run("cat ~/units/k3s.service")?.contains("--"), "k3s has flags");
+    let file = "~/k3s/config.yaml.d/50-mycelium.yaml";
+    server.prints(&format!("cat {file}"), "secrets-encryption: true")?;
+
+    let flags =
+        "--disable=traefik --secrets-encryption --node-name=old --flannel-backend=host-gw --write-kubeconfig-mode=0600";
+    server.run(&format!("rm {file} && sh ~/get-k3s server {flags}"))?;
+    server.refuses("echo n | kubectl mycelium install", "1. Save these k3s settings")?;
+    server.run(&format!("test ! -e {file} && kubectl mycelium install --yes"))?;
+    server.prints(&format!("cat {file}"), "secrets-encryption: true\nnode-name: \"old\"")
+}
+
 #[test]
 #[ignore = "starts a cluster"]
 fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
@@ -96,7 +110,7 @@ fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
 
     // Nothing of this may change the machine.
     let install = "kubectl-mycelium install --set devchain.enabled=true";
-    server.prints(&format!("{install} --check"), "1. Install k3s v1.")?;
+    server.prints(&format!("{install} --check"), "2. Install k3s v1.")?;
     server.refuses(&format!("echo n | {install}"), "nothing was changed")?;
     server.refuses(install, "pass --yes")?;
     server.refuses(&format!("{install} --yes --set netwrok.netuid=1"), "netwrok")?;
@@ -107,11 +121,7 @@ fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
     ensure!(!home.join("k3s").exists() && !home.join(".kube/k3s.yaml").exists(), "a refused run has left files");
 
     server.first_weights()?;
-    let flags = fs::read_to_string(home.join("k3s/arguments"))?;
-    ensure!(
-        flags.starts_with("v1.") && flags.contains(" server --disable=traefik --secrets-encryption --node-name="),
-        "{flags}"
-    );
+    k3s_settings_are_in_a_file(&server)?;
     server.prints("stat --format=%a ~/.kube/k3s.yaml", "600")?;
     server.run(
         "grep 3Gi $K3S_DATA_DIR/agent/etc/kubelet.conf.d/*.conf && ls $K3S_DATA_DIR/agent/images/mycelium-*.tar",

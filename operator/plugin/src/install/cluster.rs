@@ -96,12 +96,15 @@ impl Cluster {
 
     /// Without a registry, only this machine gets the images.
     pub(super) fn is_this_machine_alone(&self) -> bool {
-        let [only] = &self.machines[..] else { return false };
+        self.machines.len() == 1 && self.includes_local_k3s()
+    }
+
+    pub(super) fn includes_local_k3s(&self) -> bool {
         let has = |path: &str, value: &str| fs::read_to_string(path).unwrap_or_default().trim() == value;
         let is_here = |info: &NodeSystemInfo| {
             has("/proc/sys/kernel/random/boot_id", &info.boot_id) && has("/etc/machine-id", &info.machine_id)
         };
-        info(only).is_some_and(is_here) && k3s::program().is_some()
+        self.machines.iter().filter_map(info).any(is_here) && k3s::program().is_some()
     }
 
     pub(super) fn name_in_kind(&self) -> Option<&str> {

@@ -266,10 +266,8 @@ mod tests {
     }
 
     #[test]
-    fn pinned_versions_are_those_of_the_tests() {
+    fn pinned_helm_is_the_tested_one() {
         let packages = include_str!("../../../../e2e/programs/packages.txt");
         assert!(packages.contains(&format!("kubernetes-helm={VERSION}\n")));
-        let kubernetes = super::super::k3s::VERSION.trim_start_matches('v').split('+').next().unwrap();
-        assert!(packages.contains(&format!("kubernetes-server={kubernetes}\n")));
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! The settings of a k3s that exists are never changed, because that takes a restart at a time that the user should choose.
 
+mod config;
+
 use std::fmt::{self, Write as _};
 use std::io::Write as _;
 use std::net::Ipv4Addr;
@@ -15,14 +17,15 @@ use k8s_openapi::api::core::v1::Node as Machine;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
+pub(super) use self::config::{Config, ServiceFlags};
 use super::check::Check;
 use super::release;
 use super::server::Server;
 use crate::disk::Disk;
 use crate::{host, output};
 
-/// The version of Kubernetes that the tests run.
-pub(super) const VERSION: &str = "v1.34.3+k3s1";
+/// A release from the stable channel of k3s. The local cluster of the tests runs an older Kubernetes.
+pub(super) const VERSION: &str = "v1.36.4+k3s1";
 const INSTALLER: &str = "https://get.k3s.io";
 /// The default ranges of k3s for pods and for Services, together.
 pub(super) const POD_NETWORK: &str = "10.42.0.0/15";
@@ -73,6 +76,11 @@ fn kubelet_settings() -> PathBuf {
     data_directory().join("agent/etc/kubelet.conf.d/50-mycelium.conf")
 }
 
+/// The systemd unit and the init script of a k3s server.
+fn service_files() -> [PathBuf; 2] {
+    [path("INSTALL_K3S_SYSTEMD_DIR", "/etc/systemd/system").join("k3s.service"), "/etc/init.d/k3s".into()]
+}
+
 fn disk_limits() -> String {
     let both = |size: String| json!({ "imagefs.available": size, "nodefs.available": size });
     let settings = json!({
@@ -94,13 +102,13 @@ pub(super) fn kubeconfig() -> Result<Option<String>> {
         let text = fs::read_to_string(&file).or_else(|_| host::run(host::as_root("cat").arg(&file)));
         return text.map(Some).with_context(|| format!("cannot read `{}`: run the command as root", file.display()));
     }
-    let units = path("INSTALL_K3S_SYSTEMD_DIR", "/etc/systemd/system");
+    let [unit, script] = service_files();
     ensure!(
-        !units.join("k3s-agent.service").exists(),
+        !unit.with_file_name("k3s-agent.service").exists(),
         "this machine is an agent of another k3s: run the command on its server, or set KUBECONFIG"
     );
     ensure!(
-        !units.join("k3s.service").exists() && !Path::new("/etc/init.d/k3s").exists(),
+        !unit.exists() && !script.exists(),
         "k3s is installed, but `{}` is missing: run `sudo systemctl enable --now k3s`, or set KUBECONFIG",
         file.display()
     );
@@ -140,6 +148,12 @@ pub(super) fn import(archive: &Path) -> Result<()> {
 
 fn install_file(from: &Path, to: &Path) -> Result<()> {
     host::run(host::as_root("install").args(["-D", "-m", "644"]).args([from, to])).map(drop)
+}
+
+fn write_file(text: &str, to: &Path) -> Result<()> {
+    let mut draft = tempfile::NamedTempFile::new()?;
+    draft.write_all(text.as_bytes())?;
+    install_file(draft.path(), to).with_context(|| format!("cannot write `{}`: run the command as root", to.display()))
 }
 
 /// A line for a shell that gives the server a fixed name.
@@ -190,28 +204,24 @@ impl Installation {
         Ok(Self { server, network, script })
     }
 
-    fn flags(&self) -> Vec<String> {
+    fn config(&self) -> Config {
         let [pods, services] = self.network.halves();
-        let mut flags = vec![
-            // Traefik would take the ports 80 and 443 from other programs.
-            "--disable=traefik".into(),
-            "--secrets-encryption".into(),
-            format!("--node-name={}", node_name(&self.server.host_name)),
-            // The default opens 8472/udp, which leads into the network of the pods.
-            "--flannel-backend=host-gw".into(),
-            "--write-kubeconfig-mode=0600".into(),
-        ];
+        let mut flags = config::FIXED_FLAGS.map(String::from).to_vec();
+        flags.push(format!("--node-name={}", node_name(&self.server.host_name)));
+        if self.server.has_cgroup_v1() {
+            flags.push(config::ALLOW_CGROUP_V1.into());
+        }
         if self.network.to_string() != POD_NETWORK {
             flags.extend([format!("--cluster-cidr={pods}"), format!("--service-cidr={services}")]);
         }
         if self.server.has_faulty_iptables() {
             flags.push("--prefer-bundled-bin".into());
         }
-        flags
+        Config { flags }
     }
 
-    pub(super) fn describe(&self) -> String {
-        format!("Install k3s {VERSION} with the script of {INSTALLER}: {}", self.flags().join(" "))
+    pub(super) fn steps(&self) -> [String; 2] {
+        [self.config().describe(), format!("Install k3s {VERSION} with the script of {INSTALLER}")]
     }
 
     pub(super) fn firewall_rules(&self) -> String {
@@ -236,11 +246,10 @@ impl Installation {
 
     /// The script runs sudo itself, and checks the sum of its download.
     pub(super) fn run(&self) -> Result<()> {
-        let settings = self.script.with_file_name("kubelet.conf");
-        fs::write(&settings, disk_limits())?;
-        install_file(&settings, &kubelet_settings())?;
+        write_file(&disk_limits(), &kubelet_settings())?;
+        self.config().write()?;
         let mut script = Command::new("sh");
-        script.arg(&self.script).arg("server").args(self.flags()).env("INSTALL_K3S_VERSION", VERSION);
+        script.arg(&self.script).arg("server").env("INSTALL_K3S_VERSION", VERSION);
         // These would install something else.
         script.env_remove("K3S_URL").env_remove("INSTALL_K3S_EXEC").env_remove("INSTALL_K3S_COMMIT");
         let status = script.status().context("cannot run sh")?;
@@ -275,10 +284,12 @@ mod tests {
     fn other_network_is_split_between_pods_and_services() {
         let flags = |network: &str| {
             Installation { server: Server::default(), network: network.parse().unwrap(), script: PathBuf::new() }
+                .config()
                 .describe()
         };
         assert!(flags("10.52.0.0/15").ends_with("--cluster-cidr=10.52.0.0/16 --service-cidr=10.53.0.0/16"));
         assert!(!flags(POD_NETWORK).contains("cidr"));
+        assert!(flags(POD_NETWORK).contains("fail-cgroupv1=false"), "the default server has no cgroup v2");
         assert!(
             ["10.53.0.0/15", "8.8.0.0/15", "10.52.0.0/16", ""].iter().all(|text| text.parse::<PodNetwork>().is_err())
         );

@@ -61,7 +61,7 @@ impl Server {
             host_name: read("/proc/sys/kernel/hostname").trim().into(),
             kernel: read("/proc/sys/kernel/osrelease").trim().into(),
             has_service_manager: host::find("systemctl").is_some() || Path::new("/sbin/openrc-run").exists(),
-            controllers: fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").ok(),
+            controllers: cgroup_controllers(),
             cgroups: read("/proc/cgroups"),
             memory: read("/proc/meminfo"),
             sockets: read("/proc/net/tcp") + &read("/proc/net/tcp6"),
@@ -96,9 +96,9 @@ impl Server {
             let fix = "add `cgroup_enable=memory cgroup_memory=1` to the kernel's command line, and reboot";
             return Check::failed("cgroups", format!("the memory controller is off: {fix}"));
         }
-        if self.controllers.is_none() {
+        if self.has_cgroup_v1() {
             let fix = "add `systemd.unified_cgroup_hierarchy=1` to the kernel's command line before you upgrade k3s";
-            return Check::warning("cgroups", format!("v1 works up to Kubernetes 1.34: {fix}"));
+            return Check::warning("cgroups", format!("v1 is deprecated, and needs an extra kubelet setting: {fix}"));
         }
         Check::ok("cgroups", "v2")
     }
@@ -174,10 +174,19 @@ impl Server {
         self.routes().find(|route| route.prefix == 0).map_or("eth0", |route| route.interface)
     }
 
+    pub(super) fn has_cgroup_v1(&self) -> bool {
+        self.controllers.is_none()
+    }
+
     /// These versions add the same rules again and again, until the machine is slow.
     pub(super) fn has_faulty_iptables(&self) -> bool {
         (0..=4).any(|patch| self.iptables.split_whitespace().any(|word| word == format!("v1.8.{patch}")))
     }
+}
+
+/// The controllers of cgroup v2. `None` with v1.
+pub(super) fn cgroup_controllers() -> Option<String> {
+    fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").ok()
 }
 
 pub(super) fn root_check() -> Check {
